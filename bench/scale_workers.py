@@ -21,8 +21,8 @@ from faceloom.curation._cut.drafts import Draft
 from faceloom.curation._stills.runner import _run_task, _Search
 from faceloom.curation._writing import Written, write_block
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.exports._precuts import Precut
-from faceloom.curation.exports._precutting import Precutter
+from faceloom.curation.exports._cutting.precuts import Precut
+from faceloom.curation.exports._cutting.precutting import Precutter
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.workers import FaceWork, FlowWork

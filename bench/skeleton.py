@@ -23,7 +23,7 @@ import cv2
 import numpy as np
 
 from faceloom.curation._vision.faces import CensusConfig, FaceFinder
-from faceloom.curation.exports._poses import Poses
+from faceloom.curation.exports._cutting.poses import Poses
 from faceloom.landmarks._skeleton import HEAD, NECK, POINTS
 from faceloom.landmarks.landmarker import Box, landmarker_file
 

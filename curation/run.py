@@ -63,7 +63,7 @@ from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, SHARD_FOLDER, Da
 from faceloom.storage.location import is_remote
 
 if TYPE_CHECKING:
-    from faceloom.curation.exports._precutting import Precutter
+    from faceloom.curation.exports._cutting.precutting import Precutter
 
 _MOST_RETURNED = 16
 """Up to this ``window.most``, a call returns one object for each sample that there may be. Beyond, it returns a stream."""

@@ -51,7 +51,7 @@ from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
 
 if TYPE_CHECKING:
-    from faceloom.curation.exports._precutting import Precutter
+    from faceloom.curation.exports._cutting.precutting import Precutter
 
 
 class FaceWork:

@@ -13,7 +13,7 @@ from faceloom.curation._framing.crop import CropConfig, head_boxes, render_windo
 from faceloom.curation._framing.export_crop import ExportConfig, Subject, choose_frame
 from faceloom.curation._framing.neighbours import corners
 from faceloom.curation._vision.character import CharacterConfig, face_height_px
-from faceloom.curation.exports._landmarks import _MAX_GAP_S, write_control
+from faceloom.curation.exports._cutting.landmarks import _MAX_GAP_S, write_control
 from faceloom.curation.exports._record import RECORD, ExportRecord, read_record
 from faceloom.curation.exports._storage import find_bytes
 from faceloom.curation.footage.given_files import Picture, check_writable, naming, read_image

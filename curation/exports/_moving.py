@@ -5,7 +5,6 @@ from contextlib import suppress
 from importlib import resources
 from pathlib import Path
 
-from faceloom.curation.exports._recipes import write_settings
 from faceloom.curation.exports._relocate import (
     PLACES,
     SCRIPT,
@@ -15,7 +14,7 @@ from faceloom.curation.exports._relocate import (
     find_data_paths,
     read_places,
 )
-from faceloom.curation.exports._storage import as_trainer_sees
+from faceloom.curation.exports._storage import as_trainer_sees, write_settings
 from faceloom.shards._format.storage import write_atomic
 from faceloom.storage.location import is_remote
 

@@ -6,9 +6,9 @@ from dataclasses import replace
 from pydantic import Field
 
 from faceloom.curation._framing.export_crop import ExportConfig
-from faceloom.curation.exports._control import with_control
-from faceloom.curation.exports._frames import Lengths
 from faceloom.curation.exports._references.voices import with_voices
+from faceloom.curation.exports._targets.control import with_control
+from faceloom.curation.exports._targets.frames import Lengths
 from faceloom.curation.exports.targets import Target, target_of
 from faceloom.shards._format.record import SealedRecord
 from faceloom.shards._format.storage import read_bytes

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from faceloom.config import Section
+from faceloom.curation.exports._relocate import sign
 from faceloom.shards._format.storage import file_names, read_bytes, write_atomic
 from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import StorageConfig, current, download
@@ -56,3 +57,10 @@ def keep_copy(out: Path, file: Path) -> Path:
     data, names = read_bytes(file), (out / f"{file.name}.edited-{number}" for number in count(1))
     write_atomic(copy := next(name for name in names if find_bytes(name) in (None, data)), data)
     return copy
+
+
+def write_settings(path: Path, text: str, comment: str = "# {}") -> None:
+    """Write a file, unless the user has made or edited it. Its first line is a ``comment`` with the checksum that tells."""
+    found, wanted = find_bytes(path), sign(text.encode(), comment)
+    if found is None or wanted != found == sign(found.partition(b"\n")[2], comment):
+        write_atomic(path, wanted)

@@ -16,16 +16,16 @@ from typing import Any
 import numpy as np
 from PIL import Image
 
-from faceloom.curation.exports._frames import Frames
-from faceloom.curation.exports._listening import listen
+from faceloom.curation.exports._checking.listening import listen
+from faceloom.curation.exports._checking.repeats import repeat_fault
+from faceloom.curation.exports._checking.tracks import OfVoice, track_faults
+from faceloom.curation.exports._checking.voice_faults import voice_faults
 from faceloom.curation.exports._packing.check import check_shards
 from faceloom.curation.exports._references.faults import mixed_fault, references_faults, voice_reference_faults
-from faceloom.curation.exports._repeats import repeat_fault
-from faceloom.curation.exports._tracks import OfVoice, track_faults
-from faceloom.curation.exports._voice_faults import voice_faults
+from faceloom.curation.exports._targets.frames import Frames
+from faceloom.curation.exports._targets.loader import AT_START, ON_ROW
 from faceloom.curation.exports.decord_trial import DecordTrial
 from faceloom.curation.exports.folders import Listing, listings
-from faceloom.curation.exports.loaders import AT_START, LTX2, ON_ROW, VIDEOX
 from faceloom.curation.exports.rows import _IMAGES, Fault, Row
 from faceloom.curation.exports.targets import TEXTS, Part, Target
 from faceloom.curation.footage.given_files import image_size
@@ -362,10 +362,8 @@ def _of_other(
 
 def _of_control(column: str, path: Path, video: _Video | None, listing: Listing) -> Iterator[Fault]:
     """Faults of a control video or mask, whose frames are paired with those of ``video`` by their numbers."""
-    loader, ending = listing.target.loader, path.suffix.lower()
-    # These trainers also take one image, the path of a camera, or a folder of frames.
-    is_other = (loader == LTX2 and ending in _IMAGES) or (loader == VIDEOX and ending == ".txt")
-    if (is_other or (loader.settings == "musubi" and path.is_dir())) and path.exists():
+    loader = listing.target.loader
+    if listing.target._trainer.takes_as_control(path) and path.exists():
         return
     control = _Video(column, path)
     if video is None:

@@ -21,18 +21,15 @@ from faceloom.curation._framing.planes import Cropper
 from faceloom.curation._pipeline.fetch import FetchError, SourceChangedError, _Sources
 from faceloom.curation._pipeline.judged import Duplicates, Judged
 from faceloom.curation._self_test import check_video
-from faceloom.curation.exports._copying import Written, copy_or_write
-from faceloom.curation.exports._frames import Lengths, parse_frames
-from faceloom.curation.exports._landmarks import FACE_MODELS, MEASURED, FaceFollower, write_measured
-from faceloom.curation.exports._poses import POSE_MODELS, Poses, draw, in_crop, points_file
-from faceloom.curation.exports._precuts import Stored, can_precut_videos, precut_path, remove_precuts
-from faceloom.curation.exports._references.origins import Kind, Origin, replace_origins
-from faceloom.curation.exports._references.taking import Taker
-from faceloom.curation.exports._reframing import Reframer, Shapes, stored_frame
-from faceloom.curation.exports._repeats import RepeatWatch, share_foreseen, share_in, too_few_frames
-from faceloom.curation.exports._takes import KeptClip as KeptClip
-from faceloom.curation.exports._takes import Take
-from faceloom.curation.exports._timeline import (
+from faceloom.curation.exports._checking.repeats import RepeatWatch, share_foreseen, share_in, too_few_frames
+from faceloom.curation.exports._cutting.copying import Written, copy_or_write
+from faceloom.curation.exports._cutting.landmarks import FACE_MODELS, MEASURED, FaceFollower, write_measured
+from faceloom.curation.exports._cutting.poses import POSE_MODELS, Poses, draw, in_crop, points_file
+from faceloom.curation.exports._cutting.precuts import Stored, can_precut_videos, precut_path, remove_precuts
+from faceloom.curation.exports._cutting.reframing import Reframer, Shapes, stored_frame
+from faceloom.curation.exports._cutting.takes import KeptClip as KeptClip
+from faceloom.curation.exports._cutting.takes import Take
+from faceloom.curation.exports._cutting.timeline import (
     UnfitError,
     as_curated,
     on_timeline,
@@ -41,8 +38,11 @@ from faceloom.curation.exports._timeline import (
     window_of,
     with_audio,
 )
+from faceloom.curation.exports._prompts.words import prompt, with_references, with_silence
+from faceloom.curation.exports._references.origins import Kind, Origin, replace_origins
+from faceloom.curation.exports._references.taking import Taker
+from faceloom.curation.exports._targets.frames import Lengths, parse_frames
 from faceloom.curation.exports._updating.mending import read_aside, take_own_frame
-from faceloom.curation.exports._words import prompt, with_references, with_silence
 from faceloom.curation.exports.drivers import same_moments, window_around
 from faceloom.curation.exports.faces import _mesh_boxes, cut_face, face_boxes
 from faceloom.curation.exports.targets import BLACK, Part, Target

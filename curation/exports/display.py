@@ -12,13 +12,13 @@ import pyarrow.compute as pc
 
 from faceloom.curation._audio.roles import LISTENS, OVERLAPS
 from faceloom.curation._blame import is_defect
-from faceloom.curation.exports._audio_notes import audio_notes
-from faceloom.curation.exports._frames import in_words
-from faceloom.curation.exports._readme import README
+from faceloom.curation.exports._choosing.audio_notes import audio_notes
+from faceloom.curation.exports._prompts.words import quotes_chinese, tells_speech
 from faceloom.curation.exports._references.origins import Kind, Place, place_lines, places_in
 from faceloom.curation.exports._states import State, is_refused
 from faceloom.curation.exports._storage import as_trainer_sees
-from faceloom.curation.exports._words import quotes_chinese, tells_speech
+from faceloom.curation.exports._targets.contents import README
+from faceloom.curation.exports._targets.frames import in_words
 from faceloom.curation.exports.outcomes import fragment_path
 from faceloom.curation.exports.plan import ExportPlan
 from faceloom.curation.exports.rows import Row

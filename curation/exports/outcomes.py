@@ -15,14 +15,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from faceloom.curation.exports._frames import Lengths, parse_frames
 from faceloom.curation.exports._mirror import OUTCOMES, mirror
 from faceloom.curation.exports._record import RECORD, ExportRecord
 from faceloom.curation.exports._references import origins
 from faceloom.curation.exports._states import KEPT_ASIDE, State, is_waiting, read_state
 from faceloom.curation.exports._storage import find_bytes
+from faceloom.curation.exports._targets.contents import Listed
+from faceloom.curation.exports._targets.frames import Lengths, parse_frames
+from faceloom.curation.exports._targets.lists import write_all_lists
 from faceloom.curation.exports.cutting import Cut
-from faceloom.curation.exports.targets import Target, _Listed, _write_lists
+from faceloom.curation.exports.targets import Target
 from faceloom.errors import UserError
 from faceloom.host._counting import counting
 from faceloom.shards._format.ledger_columns import CUT
@@ -245,12 +247,12 @@ def exported_sizes(out: AnyPath, parts: Iterable[int]) -> dict[str, tuple[int, i
 def write_lists_of(out: AnyPath, target: Target, frames: int | Lengths, parts: Sequence[int]) -> None:
     """Write the trainer's lists and settings for the exported clips of these parts."""
     out = location(out)
-    _write_lists(out, target, parse_frames(frames), _list_clips(out, parts))
+    write_all_lists(out, target, parse_frames(frames), _list_clips(out, parts))
 
 
-def _list_clips(out: Path, parts: Iterable[int]) -> Iterator[_Listed]:
+def _list_clips(out: Path, parts: Iterable[int]) -> Iterator[Listed]:
     for _, table in _read_fragments(out, parts, ["clip_id", "outcome", "caption", *_SIZE, "frames", "voice_sample"]):
         rows = table.filter(pc.equal(table["outcome"], "exported")).drop_columns("outcome").to_pydict()
         sizes = zip(rows["width"], rows["height"], strict=True) if "width" in rows else repeat(None)
         voiced = map(bool, rows.get("voice_sample", repeat(None)))
-        yield from map(_Listed, rows["clip_id"], rows["caption"], sizes, rows.get("frames", repeat(None)), voiced)
+        yield from map(Listed, rows["clip_id"], rows["caption"], sizes, rows.get("frames", repeat(None)), voiced)

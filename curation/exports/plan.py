@@ -13,25 +13,25 @@ from faceloom.curation._music import find_music
 from faceloom.curation._other_voices import shared_audio
 from faceloom.curation._pipeline import judged
 from faceloom.curation.config import CurationConfig, recorded_config
-from faceloom.curation.exports._audio_rules import unfit_audio
-from faceloom.curation.exports._chosen import Choice, read_held, select
-from faceloom.curation.exports._control import parse_control, with_control
-from faceloom.curation.exports._edits import is_moved
-from faceloom.curation.exports._frames import Frames, Lengths, in_words, is_auto
-from faceloom.curation.exports._recaptioning import captions_for
+from faceloom.curation.exports._choosing.audio_rules import unfit_audio
+from faceloom.curation.exports._choosing.chosen import Choice, read_held, select
+from faceloom.curation.exports._choosing.silence import SURPLUS, find_silent, refuse_silence
+from faceloom.curation.exports._cutting.reframing import Shapes
+from faceloom.curation.exports._prompts.spoken import own_words
 from faceloom.curation.exports._record import RECORD as RECORD
 from faceloom.curation.exports._record import ExportRecord as ExportRecord
 from faceloom.curation.exports._record import read_record as read_record
 from faceloom.curation.exports._references.choosing import Chooser
 from faceloom.curation.exports._references.voices import OPTION, refuse_voices
-from faceloom.curation.exports._reframing import Shapes
-from faceloom.curation.exports._shapes import crops_of, window_seconds
-from faceloom.curation.exports._silence import SURPLUS, find_silent, refuse_silence
-from faceloom.curation.exports._spoken import own_words
 from faceloom.curation.exports._states import Reason, State
 from faceloom.curation.exports._storage import find_bytes
+from faceloom.curation.exports._targets.control import parse_control, with_control
+from faceloom.curation.exports._targets.frames import Frames, Lengths, in_words, is_auto
+from faceloom.curation.exports._targets.shapes import crops_of, resolve_lengths, window_seconds
+from faceloom.curation.exports._updating.edits import is_moved
 from faceloom.curation.exports._updating.left_out import LeftOut
 from faceloom.curation.exports._updating.planner import Scope, plan_changes
+from faceloom.curation.exports._updating.recaptioning import captions_for
 from faceloom.curation.exports._updating.report import Followed
 from faceloom.curation.exports._updating.writer import apply_changes
 from faceloom.curation.exports.cutting import _REFERENCE_META, KeptClip
@@ -259,7 +259,7 @@ def prepare(
         # Released versions gave DiffSynth-Studio only the longest.
         lengths = (frames_of(trainer, target, None, config.window.longer_s, window_seconds(config)),)
     if crops is not None:
-        target._refuse_buckets(lengths, crops.sizes)
+        target._trainer.refuse_buckets(lengths, crops.sizes)
     if not caption.strip():
         raise UserError("--caption is empty, and some trainers stop at an empty caption; leave it out, or give a text")
     record = ExportRecord(dataset="", trainer=trainer, frames=lengths[-1], caption=caption, fps=fps)._following(base)
@@ -405,8 +405,8 @@ def _lengths_in(
     """
     longer_s, own = config.window.longer_s, config.export.frames
     if frames and not is_auto(frames):
-        return tuple(frames_of(trainer, target, each, longer_s, window_s) for each in target._lengths_of(frames))
-    asked = target._lengths_of(frames) if frames else ()
+        return tuple(frames_of(trainer, target, each, longer_s, window_s) for each in resolve_lengths(target, frames))
+    asked = resolve_lengths(target, frames) if frames else ()
     most = frames_of(trainer, target, None, longer_s, window_s)
     if asked:
         return tuple(each for each in asked if each <= most) or (most,)

@@ -13,8 +13,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, TextIO
 
-from faceloom.curation.exports.loaders import AT_START, ON_ROW
-from faceloom.curation.exports.targets import Part, Target
+from faceloom.curation.exports._targets.loader import AT_START, ON_ROW
+from faceloom.curation.exports._targets.target import Part, Target
 from faceloom.inputs.delimited import is_text
 from faceloom.storage.location import AnyPath, location
 

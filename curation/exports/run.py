@@ -9,16 +9,17 @@ from typing import Any, cast
 import ray
 
 from faceloom.curation._pipeline.fetch import remote_source
-from faceloom.curation.exports._checksums import Checksums
-from faceloom.curation.exports._clip_files import changing, follow_rows, remove_unfinished
-from faceloom.curation.exports._committing import Committed, Committer
+from faceloom.curation.exports._cutting.checksums import Checksums
+from faceloom.curation.exports._cutting.committing import Committed, Committer
+from faceloom.curation.exports._cutting.placing import Placer
+from faceloom.curation.exports._cutting.precuts import can_precut
 from faceloom.curation.exports._mirror import update_catalogue
 from faceloom.curation.exports._packing.run import Packer
-from faceloom.curation.exports._placing import Placer
-from faceloom.curation.exports._precuts import can_precut
-from faceloom.curation.exports._recut import return_recut_texts
-from faceloom.curation.exports._still_files import follow_stills
+from faceloom.curation.exports._targets.lists import write_all_lists
+from faceloom.curation.exports._updating.clip_files import changing, follow_rows, remove_unfinished
 from faceloom.curation.exports._updating.planner import plan_changes
+from faceloom.curation.exports._updating.recut import return_recut_texts
+from faceloom.curation.exports._updating.still_files import follow_stills
 from faceloom.curation.exports._updating.writer import apply_changes
 from faceloom.curation.exports.cutting import Cut, CutWorker, KeptClip, models_of, write_black
 from faceloom.curation.exports.outcomes import (
@@ -27,7 +28,6 @@ from faceloom.curation.exports.outcomes import (
     committed_parts,
 )
 from faceloom.curation.exports.plan import ExportPlan, _Asked
-from faceloom.curation.exports.targets import _write_lists
 from faceloom.errors import UserError
 from faceloom.runtime._dealing.crew import make_deputy
 from faceloom.runtime._placing import can_grow, place
@@ -127,7 +127,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
         if plan.record._gets_stills:
             follow_stills(plan.dataset, plan.out, plan.target)
         clips = _list_clips(plan.out, range(plan.parts))
-        plan._followed.copies += _write_lists(plan.out, plan.target, plan.record.lengths, clips)
+        plan._followed.copies += write_all_lists(plan.out, plan.target, plan.record.lengths, clips)
         update_catalogue(plan.out)
         _store_record(plan.out, plan.record.model_copy(update={"complete": True}))
         return True

@@ -6,7 +6,7 @@ from pathlib import Path
 from faceloom._review.clips import Clips
 from faceloom._review.details import Details
 from faceloom._review.flags import flags
-from faceloom.curation.exports._recaptioning import has_caption
+from faceloom.curation.exports._updating.recaptioning import has_caption
 from faceloom.curation.exports.outcomes import _find_fragment
 from faceloom.curation.exports.plan import ExportRecord
 

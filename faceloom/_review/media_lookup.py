@@ -20,7 +20,7 @@ from faceloom.curation.audit.page._sources import WITHHELD, find_on_disk, unread
 from faceloom.curation.audit.page._timelines import lost_samples
 from faceloom.curation.exports._files import audio_of, video_of
 from faceloom.curation.exports._packing.tars import find_video
-from faceloom.curation.exports._recut import find_exported_twins
+from faceloom.curation.exports._updating.recut import find_exported_twins
 from faceloom.curation.exports.plan import RECORD, read_record
 from faceloom.curation.exports.targets import ASIDE, Part, Target
 from faceloom.curation.footage._audio_file import UnpairedError

@@ -17,7 +17,7 @@ from faceloom._review.media_jobs import LONGEST_S, Job, Made
 from faceloom._review.media_lookup import Lookup
 from faceloom.curation.audit.page._sources import note_of
 from faceloom.curation.audit.page._stills import small_jpeg
-from faceloom.curation.exports._timeline import on_timeline
+from faceloom.curation.exports._cutting.timeline import on_timeline
 from faceloom.curation.exports.cutting import long_enough
 from faceloom.curation.exports.plan import read_record
 from faceloom.curation.footage._photo_file import probe_photo, shrink_photo

@@ -11,7 +11,7 @@ import numpy as np
 from faceloom._review.media_lookup import Lookup
 from faceloom.curation._audio.finding import VOICE_KEY, VoiceConfig, find_voice, speech_finder
 from faceloom.curation._pipeline.fetch import SourceChangedError
-from faceloom.curation.exports._timeline import UnfitError, on_timeline, shown_frames, sound_start_s
+from faceloom.curation.exports._cutting.timeline import UnfitError, on_timeline, shown_frames, sound_start_s
 from faceloom.curation.exports.cutting import long_enough
 from faceloom.curation.exports.plan import read_record
 from faceloom.curation.footage._hearing import Hearing, heard, plain_hearings

@@ -7,7 +7,7 @@ import pyarrow.compute as pc
 
 from faceloom._review.details import Details
 from faceloom.curation._audio.said import TRANSCRIPT
-from faceloom.curation.exports._given_caption import choose_caption
+from faceloom.curation.exports._prompts.given_caption import choose_caption
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.captions import COLUMNS
 

@@ -17,7 +17,7 @@ from faceloom.curation._reselect.dataset import can_reselect
 from faceloom.curation._stretches import LEFTOVER
 from faceloom.curation._time.words import amount
 from faceloom.curation.config import CurationConfig, _list_packaged, reconfigured
-from faceloom.curation.exports._frames import AUTO
+from faceloom.curation.exports._targets.frames import AUTO
 from faceloom.curation.exports.targets import target_of
 from faceloom.curation.rules.expressions import Setting, read_setting
 from faceloom.curation.rules.table import RULES, rules_under

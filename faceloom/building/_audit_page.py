@@ -17,7 +17,7 @@ from faceloom.building._takedown import Beside
 from faceloom.curation.audit.page._shown import Export
 from faceloom.curation.audit.page.page import render, write_page
 from faceloom.curation.exports._files import video_of
-from faceloom.curation.exports._recut import find_exported_twins
+from faceloom.curation.exports._updating.recut import find_exported_twins
 from faceloom.curation.exports.outcomes import exported_clips, fragment_path
 from faceloom.curation.exports.plan import read_record
 from faceloom.errors import UserError

@@ -12,9 +12,10 @@ from faceloom.building._recipe import SPEAKER_RULES, Recipe
 from faceloom.building._takedown import Beside
 from faceloom.config import leaves, load, values
 from faceloom.curation.config import CurationConfig, _with_own, own_measures, reconfigured
-from faceloom.curation.exports._control import parse_control
-from faceloom.curation.exports._frames import AUTO, Frames, Lengths, as_option
-from faceloom.curation.exports._sizes import spelled
+from faceloom.curation.exports._targets.control import parse_control
+from faceloom.curation.exports._targets.frames import AUTO, Frames, Lengths, as_option
+from faceloom.curation.exports._targets.shapes import resolve_lengths
+from faceloom.curation.exports._targets.sizes import spelled
 from faceloom.curation.exports.plan import read_record
 from faceloom.curation.exports.targets import Target, target_of
 from faceloom.curation.measure._loading.own import Own
@@ -146,7 +147,7 @@ def second_cut(footage: object, build: Path, recipe: Recipe, more: Sequence[str]
 def _as_asked(lengths: Lengths, target: Target) -> Frames | None:
     """The shortest way to ask for ``lengths``."""
     if len(lengths) > 1:
-        return AUTO if lengths == target._lengths_of(AUTO) else lengths
+        return AUTO if lengths == resolve_lengths(target, AUTO) else lengths
     return None if lengths[0] == target.usual_frames else lengths[0]
 
 

@@ -12,14 +12,14 @@ from rich.console import Console
 from faceloom.building._request import ExportOptions, Request
 from faceloom.building._setup import Setup
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.exports._checksums import Checksums
 from faceloom.curation.exports._clip_ids import ClipIds
-from faceloom.curation.exports._frames import as_option
-from faceloom.curation.exports._precuts import can_precut, can_precut_videos, remove_leftovers
-from faceloom.curation.exports._precutting import Precutter
-from faceloom.curation.exports._reframing import Shapes
-from faceloom.curation.exports._shapes import crops_of
+from faceloom.curation.exports._cutting.checksums import Checksums
+from faceloom.curation.exports._cutting.precuts import can_precut, can_precut_videos, remove_leftovers
+from faceloom.curation.exports._cutting.precutting import Precutter
+from faceloom.curation.exports._cutting.reframing import Shapes
 from faceloom.curation.exports._stills import list_stills
+from faceloom.curation.exports._targets.frames import as_option
+from faceloom.curation.exports._targets.shapes import crops_of
 from faceloom.curation.exports._updating.repairing import repair_export
 from faceloom.curation.exports.display import empty_note, outcome_lines
 from faceloom.curation.exports.outcomes import committed_parts, exported_clips, read_outcomes

@@ -10,7 +10,7 @@ from faceloom.building._sources.relisting import Relisting
 from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation._repair.run import name_blocks
 from faceloom.curation.display import plan_table
-from faceloom.curation.exports._frames import in_words
+from faceloom.curation.exports._targets.frames import in_words
 from faceloom.curation.model_files import fetch_large_models
 from faceloom.curation.preflight import CurationPlan, PoolSizes
 from faceloom.curation.run import Runner

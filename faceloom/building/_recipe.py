@@ -18,9 +18,9 @@ from faceloom.curation._audio.roles import MOST_LISTENING_S, MOST_OVERLAP_S
 from faceloom.curation._clip_lengths import own_frames, window_frames
 from faceloom.curation._framing.export_crop import ExportConfig
 from faceloom.curation.config import CurationConfig, _keep_weights, _read_weights, with_measures
-from faceloom.curation.exports._audio_rules import audio_limits, has_limits
-from faceloom.curation.exports._frames import Frames
-from faceloom.curation.exports._shapes import crops_of
+from faceloom.curation.exports._choosing.audio_rules import audio_limits, has_limits
+from faceloom.curation.exports._targets.frames import Frames
+from faceloom.curation.exports._targets.shapes import crops_of, resolve_lengths
 from faceloom.curation.exports.cutting import later_by
 from faceloom.curation.exports.plan import frames_of
 from faceloom.curation.exports.targets import Target, target_of
@@ -126,12 +126,12 @@ class Recipe:
     def _for_trainer(self, name: str, tree: dict[str, Any], sound: dict[str, Any]) -> dict[str, Any]:
         """``tree`` with windows as long as the trainer's clips, with its crops, and with ``sound`` if it trains on audio."""
         target, given = target_of(name, self.fps), self._loaded()
-        lengths = target._lengths_of(self.frames or target.usual_frames)
+        lengths = resolve_lengths(target, self.frames or target.usual_frames)
         crops = self.crops(target, self._loaded({"export": tree["export"]}).export)
         for frames in lengths:
             target.refuse_length(frames)
             frames_of(name, target, frames, _LONGEST_S)
-        target._refuse_buckets(lengths, crops.sizes)
+        target._trainer.refuse_buckets(lengths, crops.sizes)
         written, fps = [*map(target.written, lengths)], given.video.fps
         window = {
             "frames": window_frames(written[-1] + later_by(target), target.fps, fps),

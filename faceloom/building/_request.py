@@ -7,12 +7,12 @@ from typing import Any
 
 from faceloom.building._recipe import SPEAKER_RULES, Recipe
 from faceloom.curation.config import CurationConfig, other_than_default, recorded_config
-from faceloom.curation.exports._control import parse_control, with_control
-from faceloom.curation.exports._frames import Frames, Lengths
+from faceloom.curation.exports._choosing.silence import refuse_silence
 from faceloom.curation.exports._references.voices import OPTION, refuse_voices
-from faceloom.curation.exports._shapes import window_seconds
-from faceloom.curation.exports._silence import refuse_silence
-from faceloom.curation.exports._sizes import spelled
+from faceloom.curation.exports._targets.control import parse_control, with_control
+from faceloom.curation.exports._targets.frames import Frames, Lengths
+from faceloom.curation.exports._targets.shapes import window_seconds
+from faceloom.curation.exports._targets.sizes import spelled
 from faceloom.curation.exports.folders import exported_frames
 from faceloom.curation.exports.plan import RECORD, ExportRecord, _lengths_in, read_record, refuse_unpaired
 from faceloom.curation.exports.targets import Target, target_of
@@ -148,7 +148,7 @@ class Request:
         wanted = self.frames or (before and before.lengths) or None
         frames = _lengths_in(self.target, target, wanted, config, window_seconds(config) if wanted else seconds)
         crops = self.recipe.crops(target, (before and before.crops) or config.export)
-        target._refuse_buckets(frames, crops.sizes)
+        target._trainer.refuse_buckets(frames, crops.sizes)
         if before is not None and before.crops is None and not (self.size or self.framing):
             options = ExportOptions(frames, None, None)
         else:

@@ -11,9 +11,9 @@ import pyarrow as pa
 from faceloom.building._person.sheet import is_sheet
 from faceloom.building._request import Request
 from faceloom.curation.audit.page.page import is_page_of
-from faceloom.curation.exports._still_files import remove_forgotten, restore_list
 from faceloom.curation.exports._stills import list_stills
 from faceloom.curation.exports._updating.report import Followed
+from faceloom.curation.exports._updating.still_files import remove_forgotten, restore_list
 from faceloom.curation.exports.plan import _follow, read_record
 from faceloom.curation.manifest._unboxed import stays_out
 from faceloom.curation.manifest.clips import Manifest, is_manifest, open_manifest, record_batches, write_batches

@@ -24,7 +24,7 @@ from faceloom.building._steps import Step, StepDisplay
 from faceloom.building._stills.run import Stills, Wishes, update_stills
 from faceloom.building._transcripts import LateTranscripts
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.exports._edits import is_moved
+from faceloom.curation.exports._updating.edits import is_moved
 from faceloom.curation.exports.plan import RECORD, _resumed
 from faceloom.errors import UserError
 from faceloom.shards._format.leases import writing

@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from faceloom.curation.exports._trainers.table import list_names
 from faceloom.storage.location import local_path
 
 
@@ -80,9 +81,7 @@ NewDataset = Annotated[
     typer.Option("--out", metavar="NEW", parser=local_path, help="Folder for the new dataset. Must not exist yet."),
 ]
 TRAINERS = (
-    "ltx2, musubi, musubi:h3, ai-toolkit, ai-toolkit:ltx2, ai-toolkit:h3, diffusion-pipe, diffusion-pipe:h3, diffsynth, "
-    "diffsynth:animate1, diffsynth:animate2, diffsynth:s2v, videox-fun, videox-fun:animate, videox-fun:s2v, nemo, "
-    "nemo:wan-animate2, webdataset for shards, or folder for any other. "
+    f"{', '.join(list_names())}. webdataset is for shards, and folder for any other trainer. "
     "Without a model, all but ltx2 are for Wan's image- and text-to-video models."
 )
 Trainer = Annotated[

@@ -351,8 +351,8 @@ def _check(
     as_json: bool,
     headers_only: bool,
 ) -> None:
-    from faceloom.curation.exports._control import parse_control, require_control
-    from faceloom.curation.exports._voice_faults import wants_speech
+    from faceloom.curation.exports._checking.voice_faults import wants_speech
+    from faceloom.curation.exports._targets.control import parse_control, require_control
     from faceloom.curation.exports.check import check, wants_decord
     from faceloom.curation.exports.display import tell_faults
     from faceloom.curation.exports.folders import _exported_control, exported_frames

@@ -14,9 +14,9 @@ from faceloom.building._footage import list_footage
 from faceloom.building._neighbours.run import Neighbours
 from faceloom.building._recipe import Recipe
 from faceloom.curation.captions._table import read_table
-from faceloom.curation.exports._control import CONTROLS, with_control
 from faceloom.curation.exports._packing.contents import Slot
 from faceloom.curation.exports._packing.samples import _label, list_fields
+from faceloom.curation.exports._targets.control import CONTROLS, with_control
 from faceloom.curation.exports.cutting import ClipCutter
 from faceloom.curation.exports.targets import TARGETS, TEXTS, write_lists
 from faceloom.curation.manifest._survey import surveying

@@ -10,8 +10,8 @@ import faceloom
 from faceloom.curation._reselect.block import Question
 from faceloom.curation._reselect.dataset import reselect_dataset
 from faceloom.curation.config import recorded_config
-from faceloom.curation.exports._precuts import Stored
-from faceloom.curation.exports._recut import find_exported_twins
+from faceloom.curation.exports._cutting.precuts import Stored
+from faceloom.curation.exports._updating.recut import find_exported_twins
 from faceloom.errors import UserError
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.decisions import read_decisions

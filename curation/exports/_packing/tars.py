@@ -10,6 +10,7 @@ from pathlib import Path
 
 import google_crc32c
 
+from faceloom.curation.exports._cutting.s3 import remove_many
 from faceloom.curation.exports._packing import contents
 from faceloom.curation.exports._packing.contents import Slot, find_volume, locate_shard, read_slots
 from faceloom.curation.exports._packing.samples import (
@@ -21,7 +22,6 @@ from faceloom.curation.exports._packing.samples import (
     read_loose,
     write_loose,
 )
-from faceloom.curation.exports._s3 import remove_many
 from faceloom.curation.exports._states import KEPT_ASIDE
 from faceloom.curation.exports._storage import find_bytes
 from faceloom.curation.exports.targets import ASIDE, Target

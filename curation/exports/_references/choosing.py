@@ -18,7 +18,7 @@ from faceloom.curation._measured import measured_rows
 from faceloom.curation._music import MOST_IN_VOICE, find_music
 from faceloom.curation._pipeline import judged
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.exports._audio_rules import judge_audio
+from faceloom.curation.exports._choosing.audio_rules import judge_audio
 from faceloom.curation.exports._references.origins import Candidate, Candidates, Place, drawn
 from faceloom.curation.exports._references.places import PEOPLE_COLUMNS, Numbers, Places, places_of
 from faceloom.curation.exports._references.samples import Chosen, is_chosen, kept_samples

@@ -7,9 +7,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from faceloom.curation.exports._listening import listen
-from faceloom.curation.exports._tracks import OfVoice
-from faceloom.curation.exports.loaders import AT_START
+from faceloom.curation.exports._checking.listening import listen
+from faceloom.curation.exports._checking.tracks import OfVoice
+from faceloom.curation.exports._targets.loader import AT_START
 from faceloom.curation.exports.rows import Fault
 from faceloom.curation.footage.given_files import image_size
 from faceloom.curation.footage.video import VideoError, skim

@@ -15,10 +15,17 @@ from faceloom.curation._clock import StepClock
 from faceloom.curation._framing.crop import CropWindow, render_window
 from faceloom.curation._pipeline.fetch import FetchError, TooLargeError, _Sources
 from faceloom.curation._pipeline.judged import Opener
+from faceloom.curation.exports._cutting.reframing import Reframer, Shapes, stored_frame
+from faceloom.curation.exports._cutting.timeline import (
+    UnfitError,
+    as_curated,
+    on_timeline,
+    shown_frames,
+    window_of,
+    with_audio,
+)
 from faceloom.curation.exports._references.origins import Candidate, Candidates, Origin, drawn
-from faceloom.curation.exports._reframing import Reframer, Shapes, stored_frame
-from faceloom.curation.exports._sizes import Size
-from faceloom.curation.exports._timeline import UnfitError, as_curated, on_timeline, shown_frames, window_of, with_audio
+from faceloom.curation.exports._targets.sizes import Size
 from faceloom.curation.footage._hearing import Hearing, heard
 from faceloom.curation.footage._mixing import SILENCE, peak, unclipped
 from faceloom.curation.footage.video import FrameReader, NotAFileError, Probe, VideoError

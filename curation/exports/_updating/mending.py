@@ -6,9 +6,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.curation.exports._cutting.takes import KeptClip
 from faceloom.curation.exports._references.origins import Origin
 from faceloom.curation.exports._storage import find_bytes
-from faceloom.curation.exports._takes import KeptClip
 from faceloom.curation.exports.targets import ASIDE, Target
 from faceloom.curation.footage.video import FrameReader, probe
 

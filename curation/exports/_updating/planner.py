@@ -11,13 +11,11 @@ from typing import Any, Literal
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation.exports._clip_files import list_files
+from faceloom.curation.exports._choosing.silence import find_surplus
 from faceloom.curation.exports._clip_ids import ClipIds
-from faceloom.curation.exports._recaptioning import find_outdated
 from faceloom.curation.exports._record import ExportRecord
 from faceloom.curation.exports._references.origins import KINDS, has_origins
 from faceloom.curation.exports._references.samples import Chosen
-from faceloom.curation.exports._silence import find_surplus
 from faceloom.curation.exports._states import (
     KEPT_ASIDE,
     UNCHOSEN,
@@ -28,7 +26,9 @@ from faceloom.curation.exports._states import (
     is_waiting,
     read_state,
 )
+from faceloom.curation.exports._updating.clip_files import list_files
 from faceloom.curation.exports._updating.left_out import SCHEMA, LeftOut
+from faceloom.curation.exports._updating.recaptioning import find_outdated
 from faceloom.curation.exports.outcomes import _STATE, _open_fragments, committed_parts, drivers_of
 from faceloom.curation.exports.targets import ASIDE, Part
 from faceloom.shards._contents.clips import ClipTable

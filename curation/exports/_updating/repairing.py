@@ -3,7 +3,7 @@
 import hashlib
 from pathlib import Path
 
-from faceloom.curation.exports._checksums import Checksums
+from faceloom.curation.exports._cutting.checksums import Checksums
 from faceloom.curation.exports._packing.check import find_faulty
 from faceloom.curation.exports._storage import find_bytes, keep_copy
 from faceloom.curation.exports._updating.report import Followed

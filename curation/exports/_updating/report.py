@@ -4,10 +4,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from faceloom.curation.exports._recipes import DATASET
-from faceloom.curation.exports._still_files import StillChanges
+from faceloom.curation.exports._targets.contents import DATASET
+from faceloom.curation.exports._updating.still_files import StillChanges
 from faceloom.curation.exports._updating.strays import UNKNOWN
-from faceloom.curation.exports.loaders import LTX2, NEMO, NEMO_TRIPLETS
 from faceloom.curation.exports.targets import Target
 from faceloom.host._plural import counted
 
@@ -68,14 +67,5 @@ class Followed:
                 f"note: {counted(len(copies), 'file')} that you had edited had to be written again; your version is "
                 f"kept, such as {copies[0]}; {how}"
             )
-        if self.summary() and self.may_have_cache and (remedy := _cache_remedy(target, bool(self.prompts))):
+        if self.summary() and self.may_have_cache and (remedy := target._trainer.advise_on_cache(bool(self.prompts))):
             yield f"note: the trainer does not notice this; if you have made its cache, {remedy}"
-
-
-def _cache_remedy(target: Target, new_prompts: bool) -> str | None:
-    """For the trainers that train on a cache which another command has made. The others look at the files themselves."""
-    if target.loader.settings == "musubi":
-        return "run both caching scripts again" + ", the one for prompts without --skip_existing" * new_prompts
-    if target.loader == LTX2:
-        return "run process_dataset.py again" + ", with --overwrite" * new_prompts
-    return "delete it and run the preprocessing again" if target.loader in (NEMO, NEMO_TRIPLETS) else None

@@ -4,12 +4,12 @@ from collections.abc import Collection, Mapping
 from functools import cache
 from pathlib import Path
 
-from faceloom.curation.exports._clip_files import follow_rows, list_files, move_files, name_files
 from faceloom.curation.exports._clip_ids import ClipIds
 from faceloom.curation.exports._packing.tars import unpack_clips
 from faceloom.curation.exports._references.origins import replace_origins
 from faceloom.curation.exports._stills import IMAGES, list_stills
 from faceloom.curation.exports._storage import find_bytes, find_files
+from faceloom.curation.exports._updating.clip_files import follow_rows, list_files, move_files, name_files
 from faceloom.curation.exports.targets import ASIDE, Target
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.stills import STILL_FILE, read_stills

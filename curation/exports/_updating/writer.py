@@ -12,20 +12,21 @@ from typing import Any
 
 import pyarrow as pa
 
-from faceloom.curation.exports._chosen import forget_taken_down
-from faceloom.curation.exports._clip_files import changing, follow_rows, recover, remove_files
-from faceloom.curation.exports._dataset_toml import is_unrecorded
-from faceloom.curation.exports._edits import keep_edited_lists, keep_edited_texts, remove_copies
+from faceloom.curation.exports._choosing.chosen import forget_taken_down
 from faceloom.curation.exports._mirror import OUTCOMES, update_catalogue
 from faceloom.curation.exports._packing.run import Packer
-from faceloom.curation.exports._recaptioning import follow_captions, undo_interrupted
 from faceloom.curation.exports._record import ExportRecord, read_record
-from faceloom.curation.exports._recut import keep_recut_texts
 from faceloom.curation.exports._references.origins import FIELDS
 from faceloom.curation.exports._states import LOST, UNCHOSEN, WITH_FILES, Reason, State, read_state
-from faceloom.curation.exports._still_files import follow_stills, remove_taken_down
+from faceloom.curation.exports._targets.dataset_toml import is_unrecorded
+from faceloom.curation.exports._targets.lists import write_all_lists
+from faceloom.curation.exports._updating.clip_files import changing, follow_rows, recover, remove_files
+from faceloom.curation.exports._updating.edits import keep_edited_lists, keep_edited_texts, remove_copies
 from faceloom.curation.exports._updating.planner import Action, Changes
+from faceloom.curation.exports._updating.recaptioning import follow_captions, undo_interrupted
+from faceloom.curation.exports._updating.recut import keep_recut_texts
 from faceloom.curation.exports._updating.report import Followed
+from faceloom.curation.exports._updating.still_files import follow_stills, remove_taken_down
 from faceloom.curation.exports._updating.strays import UNKNOWN, forget_origins, keep_unknown, remove_strays
 from faceloom.curation.exports.outcomes import (
     _list_clips,
@@ -37,7 +38,6 @@ from faceloom.curation.exports.outcomes import (
     with_drivers,
     without_files,
 )
-from faceloom.curation.exports.targets import _write_lists
 from faceloom.runtime import logs
 from faceloom.runtime._runner import unwritable
 from faceloom.shards._format.receipts import read_receipts
@@ -140,7 +140,7 @@ class _Writer:
 
     def _write_lists(self, *, unchanged: bool = False) -> None:
         clips = _list_clips(self._out, self._changes.parts)
-        self._followed.copies += _write_lists(self._out, self._target, self._record.lengths, clips, unchanged)
+        self._followed.copies += write_all_lists(self._out, self._target, self._record.lengths, clips, unchanged)
 
     def _discard_stale(self) -> None:
         self._begin()

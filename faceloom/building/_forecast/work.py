@@ -10,8 +10,8 @@ from faceloom.building._forecast.footage import Footage
 from faceloom.building._forecast.gpus import GpuKind
 from faceloom.building._request import ExportOptions
 from faceloom.curation.config import CurationConfig, _list_packaged
-from faceloom.curation.exports._landmarks import MEASURED
-from faceloom.curation.exports._sizes import area
+from faceloom.curation.exports._cutting.landmarks import MEASURED
+from faceloom.curation.exports._targets.sizes import area
 from faceloom.curation.exports.cutting import _has_skeleton
 from faceloom.curation.exports.targets import Target
 from faceloom.curation.measure._transcript import CPU_MODEL, GPU_MODEL

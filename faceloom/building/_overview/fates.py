@@ -7,7 +7,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation.exports._recut import find_exported_twins
+from faceloom.curation.exports._updating.recut import find_exported_twins
 from faceloom.curation.exports.outcomes import SCHEMA, _read_fragments
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.left_out import REASONS

@@ -13,7 +13,7 @@ from faceloom.building._prompts.voice import voice_in
 from faceloom.curation._audio.said import Transcript
 from faceloom.curation.captions.measured import FIELDS
 from faceloom.curation.captions.sources import Sample
-from faceloom.curation.exports._words import transcripts
+from faceloom.curation.exports._prompts.words import transcripts
 from faceloom.errors import UserError
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.analysis import Tables

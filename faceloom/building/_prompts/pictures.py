@@ -14,8 +14,8 @@ from faceloom.curation._framing.crop import render_window
 from faceloom.curation._pipeline.fetch import FetchError
 from faceloom.curation._pipeline.judged import Judged, Opener
 from faceloom.curation.captions.sources import Sample, _spread
-from faceloom.curation.exports._reframing import Reframer, stored_frame
-from faceloom.curation.exports._timeline import UnfitError, as_curated, on_timeline, shown_frames, window_of
+from faceloom.curation.exports._cutting.reframing import Reframer, stored_frame
+from faceloom.curation.exports._cutting.timeline import UnfitError, as_curated, on_timeline, shown_frames, window_of
 from faceloom.curation.footage.video import FrameReader, VideoError
 from faceloom.errors import UserError
 from faceloom.landmarks.record import dequantise

@@ -6,8 +6,8 @@ from typing import Any
 
 from faceloom.building._request import ExportOptions, Request
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.exports._reframing import Shapes
-from faceloom.curation.exports._shapes import crops_of
+from faceloom.curation.exports._cutting.reframing import Shapes
+from faceloom.curation.exports._targets.shapes import crops_of
 from faceloom.curation.exports.cutting import long_enough
 from faceloom.curation.exports.plan import read_record
 from faceloom.shards._format.inventory import has_file

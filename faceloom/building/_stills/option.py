@@ -7,7 +7,7 @@ from pathlib import Path
 from faceloom.building._person.wanted import start_again
 from faceloom.building._request import Request
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.exports._control import parse_control, with_control
+from faceloom.curation.exports._targets.control import parse_control, with_control
 from faceloom.curation.exports.plan import RECORD, read_record
 from faceloom.curation.exports.targets import TARGETS, target_of
 from faceloom.errors import UserError

@@ -17,7 +17,7 @@ import faceloom
 from faceloom.curation.adding._columns.plan import prepare
 from faceloom.curation.adding._columns.stored_window import StoredWindow, stored_samples
 from faceloom.curation.audit.sql import ask
-from faceloom.curation.exports._words import transcripts
+from faceloom.curation.exports._prompts.words import transcripts
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.ledger import Decision, write_fragment
 from faceloom.curation.manifest.clips import Clip

@@ -10,9 +10,9 @@ import numpy as np
 import pytest
 import yaml
 
-from faceloom.curation.exports._clip_files import remove_files
-from faceloom.curation.exports._control import with_control
 from faceloom.curation.exports._references.voices import with_voices
+from faceloom.curation.exports._targets.control import with_control
+from faceloom.curation.exports._updating.clip_files import remove_files
 from faceloom.curation.exports.check import check
 from faceloom.curation.exports.targets import TARGETS, write_lists
 from faceloom.errors import UserError

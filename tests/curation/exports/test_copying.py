@@ -7,8 +7,9 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 
-from faceloom.curation.exports import _takes, cutting, run
-from faceloom.curation.exports._checksums import Checksums
+from faceloom.curation.exports import cutting, run
+from faceloom.curation.exports._cutting import takes
+from faceloom.curation.exports._cutting.checksums import Checksums
 from faceloom.curation.exports.outcomes import fragment_path, write_fragment
 from faceloom.curation.exports.plan import prepare
 from faceloom.curation.exports.targets import CAPTION
@@ -62,7 +63,7 @@ def again(old_folder, new, meta=None, **options):
 
 def test_the_same_clip_is_copied_without_decoding_and_can_be_copied_again(old, tmp_path, monkeypatch):
     folder, files = old
-    monkeypatch.setattr(_takes, "FrameReader", None)
+    monkeypatch.setattr(takes, "FrameReader", None)
 
     assert again(folder, tmp_path) == (True, files)
 

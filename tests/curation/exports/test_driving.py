@@ -12,7 +12,8 @@ from PIL import Image, PngImagePlugin
 
 from faceloom.curation._framing.export_crop import ExportConfig
 from faceloom.curation.exports._record import ExportRecord
-from faceloom.curation.exports.targets import _Listed, _write_lists
+from faceloom.curation.exports._targets.contents import Listed
+from faceloom.curation.exports._targets.lists import write_all_lists
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.record import quantise
 from faceloom.storage.location import location
@@ -155,5 +156,5 @@ def test_the_guide_has_the_commands_of_the_exports_readme(tmp_path):
         return [line.split() for line in blocks.replace("\\\n", "").splitlines() if not line.startswith("faceloom")]
 
     target = ExportRecord(dataset="", trainer="musubi", frames=77, caption="a", control=("landmarks",)).target
-    _write_lists(tmp_path, target, (77,), [_Listed("a", "a man", (480, 832), 77, False)])
+    write_all_lists(tmp_path, target, (77,), [Listed("a", "a man", (480, 832), 77, False)])
     assert list_commands(Path(__file__).parents[3] / "docs/guides/control.md") == list_commands(tmp_path / "README.md")

@@ -9,7 +9,7 @@ import pytest
 from faceloom.building._looks import uneven_lines
 from faceloom.curation._framing.export_crop import ExportConfig
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.exports._reframing import Shapes
+from faceloom.curation.exports._cutting.reframing import Shapes
 from faceloom.curation.exports.cutting import ClipCutter
 from faceloom.curation.exports.plan import prepare
 from faceloom.curation.exports.targets import CAPTION

@@ -16,9 +16,9 @@ from faceloom.building import _exporting
 from faceloom.building._exporting import follow_beside
 from faceloom.building._update import update_export
 from faceloom.curation.captions.store import Caption, caption_texts, write_captions
-from faceloom.curation.exports._checksums import Checksums
+from faceloom.curation.exports._cutting.checksums import Checksums
 from faceloom.curation.exports._files import audio_of, video_of
-from faceloom.curation.exports._words import Transcript, Word
+from faceloom.curation.exports._prompts.words import Transcript, Word
 from faceloom.curation.exports.check import check
 from faceloom.curation.exports.cutting import ClipCutter
 from faceloom.curation.exports.outcomes import fragment_path, read_fragment

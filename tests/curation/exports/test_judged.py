@@ -18,7 +18,7 @@ from faceloom._review.media_jobs import Item, Job, Made
 from faceloom.curation._pipeline.fetch import read_checksum
 from faceloom.curation._pipeline.judged import Finder
 from faceloom.curation.audit.page import _stills, previews
-from faceloom.curation.exports import _takes
+from faceloom.curation.exports._cutting import takes
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
@@ -108,8 +108,8 @@ def test_exported_clips_stay_while_a_missing_source_is_found_in_its_new_place(tm
 
 
 def test_a_file_that_is_overwritten_after_the_check_leaves_no_clip(tmp_path, monkeypatch):
-    dataset, reader = judge(tmp_path, as_file(tmp_path, FRAMES)), _takes.FrameReader
-    monkeypatch.setattr(_takes, "FrameReader", lambda probed: as_file(tmp_path, FRAMES[::-1]) and reader(probed))
+    dataset, reader = judge(tmp_path, as_file(tmp_path, FRAMES)), takes.FrameReader
+    monkeypatch.setattr(takes, "FrameReader", lambda probed: as_file(tmp_path, FRAMES[::-1]) and reader(probed))
     (row,), _ = export(dataset, tmp_path / "out", frames=5)
     assert "has changed while it was read" in row["message"]
     assert not list((tmp_path / "out").rglob("*.mp4"))

@@ -11,12 +11,12 @@ import pytest
 
 from bench.control_points import compare
 from faceloom.building._recipe import Recipe
-from faceloom.curation.exports._copying import EARLIER_SCHEMA
-from faceloom.curation.exports._landmarks import MEASURED, FaceFollower, write_measured
-from faceloom.curation.exports._placing import Placer
-from faceloom.curation.exports._precutting import Precutter
-from faceloom.curation.exports._reframing import Shapes
-from faceloom.curation.exports._timeline import UnfitError
+from faceloom.curation.exports._cutting.copying import EARLIER_SCHEMA
+from faceloom.curation.exports._cutting.landmarks import MEASURED, FaceFollower, write_measured
+from faceloom.curation.exports._cutting.placing import Placer
+from faceloom.curation.exports._cutting.precutting import Precutter
+from faceloom.curation.exports._cutting.reframing import Shapes
+from faceloom.curation.exports._cutting.timeline import UnfitError
 from faceloom.curation.exports.cutting import ClipCutter
 from faceloom.curation.exports.plan import prepare
 from faceloom.curation.exports.targets import CAPTION, TARGETS

@@ -13,6 +13,7 @@ import yaml
 
 from faceloom.building._changes import recipe_of, second_cut
 from faceloom.building._recipe import Recipe
+from faceloom.curation.exports._targets.shapes import resolve_lengths
 from faceloom.curation.exports.check import check
 from faceloom.curation.exports.folders import exported_frames
 from faceloom.curation.exports.plan import prepare
@@ -98,7 +99,7 @@ def listed(out, trainer, lengths, sizes):
 @pytest.mark.parametrize("trainer", [*FLAT, "musubi"])
 def test_an_export_of_several_lengths_passes_the_check(tmp_path, trainer):
     target = TARGETS[trainer]
-    lengths = target._lengths_of("auto")[:2]
+    lengths = resolve_lengths(target, "auto")[:2]
     (tmp_path / "videos").mkdir()
     for name, (size, frames) in listed(tmp_path, trainer, lengths, SIZES.values()).items():
         video(tmp_path / f"videos/{name}.mp4", frames, target.fps, size, heard=bool(target.track))
@@ -143,7 +144,7 @@ def test_ai_toolkit_counts_the_frames_of_each_video(tmp_path):
 @pytest.mark.parametrize("trainer", ["diffusion-pipe", "diffusion-pipe:h3"])
 @pytest.mark.parametrize("size", ["480p", "720p", "960x544"])
 def test_diffusion_pipe_computes_the_sizes_of_the_clips_from_its_configuration(tmp_path, trainer, size):
-    sizes, lengths = TARGETS[trainer].sizes_of(size), TARGETS[trainer]._lengths_of("auto")
+    sizes, lengths = TARGETS[trainer].sizes_of(size), resolve_lengths(TARGETS[trainer], "auto")
     listed(tmp_path, trainer, lengths, sizes)
     dataset = tomllib.loads((tmp_path / "dataset.toml").read_text())
     assert ("size_buckets" in dataset, dataset["enable_ar_bucket"]) == (False, True)

@@ -5,7 +5,7 @@ import pytest
 
 from faceloom.building._audio_notes import describe_music
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.exports._words import Transcript, prompt
+from faceloom.curation.exports._prompts.words import Transcript, prompt
 from faceloom.shards._format.measures import Column, MeasureRecord, write_parts
 from faceloom.shards.dataset import DatasetRecord
 from tests.curation.exports import test_references

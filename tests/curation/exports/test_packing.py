@@ -12,10 +12,11 @@ import av
 import numpy as np
 import pytest
 
-from faceloom.curation.exports._checksums import Checksums
+from faceloom.curation.exports._cutting.checksums import Checksums
 from faceloom.curation.exports._files import video_of
 from faceloom.curation.exports._packing import contents, volumes
 from faceloom.curation.exports._packing.run import Packer
+from faceloom.curation.exports._targets.shapes import resolve_lengths
 from faceloom.curation.exports.check import check
 from faceloom.curation.exports.plan import follow_takedowns, frames_of, prepare
 from faceloom.curation.exports.targets import CAPTION, TARGETS, target_of
@@ -249,5 +250,5 @@ def test_a_later_build_copies_from_the_shards(made, tmp_path):
 
 def test_lengths_that_nobody_names_suit_wan_and_ltx2():
     target = target_of("webdataset", 25)
-    assert (target.usual_frames, target._lengths_of("auto")) == (97, (73, 81, 89, 97, 105, 113, 121))
+    assert (target.usual_frames, resolve_lengths(target, "auto")) == (97, (73, 81, 89, 97, 105, 113, 121))
     assert [frames_of("webdataset", target, asked, 5.0) for asked in (None, 124)] == [121, 124]

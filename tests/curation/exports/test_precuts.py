@@ -13,11 +13,11 @@ import ray
 
 from faceloom.building._recipe import Recipe
 from faceloom.curation.exports import run
-from faceloom.curation.exports._checksums import Checksums
-from faceloom.curation.exports._copying import EARLIER_SCHEMA
-from faceloom.curation.exports._precuts import Stored, remove_leftovers, remove_precuts
-from faceloom.curation.exports._precutting import Precutter
-from faceloom.curation.exports._reframing import Shapes
+from faceloom.curation.exports._cutting.checksums import Checksums
+from faceloom.curation.exports._cutting.copying import EARLIER_SCHEMA
+from faceloom.curation.exports._cutting.precuts import Stored, remove_leftovers, remove_precuts
+from faceloom.curation.exports._cutting.precutting import Precutter
+from faceloom.curation.exports._cutting.reframing import Shapes
 from faceloom.curation.exports.cutting import ClipCutter
 from faceloom.curation.exports.plan import prepare
 from faceloom.curation.exports.targets import CAPTION, TARGETS

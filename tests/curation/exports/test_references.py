@@ -17,9 +17,9 @@ import pytest
 import yaml
 
 from faceloom.building._request import Request as BuildRequest
-from faceloom.curation.exports._checksums import Checksums
+from faceloom.curation.exports._cutting.checksums import Checksums
+from faceloom.curation.exports._prompts.words import Transcript, Word, prompt, with_references
 from faceloom.curation.exports._states import LOST
-from faceloom.curation.exports._words import Transcript, Word, prompt, with_references
 from faceloom.curation.exports.check import check
 from faceloom.curation.exports.cutting import ClipCutter
 from faceloom.curation.exports.display import outcome_lines

@@ -9,7 +9,8 @@ import pytest
 from faceloom.building._audit_page import export_beside
 from faceloom.building._cataloguing import EXTRACTS
 from faceloom.building._takedown import Beside
-from faceloom.curation.exports import _mirror, _recaptioning, targets
+from faceloom.curation.exports import _mirror
+from faceloom.curation.exports._updating import recaptioning
 from faceloom.curation.exports.check import check
 from faceloom.curation.exports.display import outcome_lines
 from faceloom.curation.exports.outcomes import read_outcomes
@@ -75,8 +76,8 @@ def comparable(files, out=OUT):
     ],
 )
 def test_it_follows_as_a_local_one_does(tmp_path, footage, s3, monkeypatch, trainer, options, cached):
-    monkeypatch.setattr(targets, "_FLAT_CLIPS", 3)
-    monkeypatch.setattr(_recaptioning, "_FEW_PARTS", 2)
+    monkeypatch.setattr("faceloom.curation.exports._targets.target._FLAT_CLIPS", 3)
+    monkeypatch.setattr(recaptioning, "_FEW_PARTS", 2)
     (dataset, (a, b, c)), local = three(tmp_path, footage), tmp_path / "out"
 
     def both(step=lambda out: export(dataset, out, trainer, **options)):
@@ -181,7 +182,7 @@ def test_only_a_new_large_export_has_subfolders(tmp_path, footage, monkeypatch, 
     dataset, clips = three(tmp_path, footage)
     export(dataset, begun := tmp_path / "begun", trainer)
     (begun / "outcomes/part-00001.parquet").unlink()
-    monkeypatch.setattr(targets, "_FLAT_CLIPS", 3)
+    monkeypatch.setattr("faceloom.curation.exports._targets.target._FLAT_CLIPS", 3)
     for out, digits in ((begun, 0), (tmp_path / "new", 2 * nested)):
         export(dataset, out, trainer)
         assert set(out.rglob("*.mp4")) == {out / "videos" / clip[:digits] / f"{clip}.mp4" for clip in clips}

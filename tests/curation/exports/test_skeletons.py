@@ -8,7 +8,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.exports._poses import POSE_MODELS, Poses, in_crop, points_file
+from faceloom.curation.exports._cutting.poses import POSE_MODELS, Poses, in_crop, points_file
 from faceloom.landmarks._skeleton import HANDS, HEAD, HIPS, NECK, NOSE, SHOULDERS
 from tests import fetched
 

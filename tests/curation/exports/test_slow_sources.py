@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from faceloom.building._recipe import Recipe
-from faceloom.curation.exports._repeats import RepeatWatch, share_foreseen
+from faceloom.curation.exports._checking.repeats import RepeatWatch, share_foreseen
 from faceloom.curation.exports.check import check
 from faceloom.curation.exports.targets import TARGETS
 from faceloom.shards.dataset import DatasetRecord

@@ -8,9 +8,10 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from faceloom.curation.exports import _still_files, _stills
-from faceloom.curation.exports._still_buckets import choose_buckets, separate_sizes
-from faceloom.curation.exports._still_files import StillChanges, follow_stills
+from faceloom.curation.exports import _stills
+from faceloom.curation.exports._targets.still_buckets import choose_buckets, separate_sizes
+from faceloom.curation.exports._updating import still_files
+from faceloom.curation.exports._updating.still_files import StillChanges, follow_stills
 from faceloom.curation.exports.targets import TARGETS
 from faceloom.shards._format.stills import STILLS_FOLDER
 from tests import videos
@@ -52,7 +53,7 @@ def test_no_still_shrinks_another(multiple, count, least):
 @pytest.mark.parametrize(("trainer", "choose"), [("ltx2", as_ltx2), ("diffusion-pipe", as_diffusion_pipe)])
 def test_photos_keep_their_pixels_when_a_small_still_comes_and_goes(tmp_path, monkeypatch, trainer, choose):
     rows, out, target = [], tmp_path / "export", TARGETS[trainer]
-    monkeypatch.setattr(_still_files, "judge_stills", lambda _: rows)
+    monkeypatch.setattr(still_files, "judge_stills", lambda _: rows)
     (stored := tmp_path / STILLS_FOLDER).mkdir()
     out.mkdir()
 

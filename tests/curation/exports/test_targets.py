@@ -11,8 +11,8 @@ import pytest
 import yaml
 
 from faceloom.cli.options import TRAINERS
-from faceloom.curation.exports._clip_files import remove_files
 from faceloom.curation.exports._references.voices import with_voices
+from faceloom.curation.exports._updating.clip_files import remove_files
 from faceloom.curation.exports.targets import TARGETS, write_lists
 from faceloom.errors import UserError
 

@@ -19,7 +19,7 @@ from PIL import Image
 
 from faceloom.curation.exports._references.voices import with_voices
 from faceloom.curation.exports._relocate import PLACES, SCRIPT, Move
-from faceloom.curation.exports._still_buckets import choose_buckets
+from faceloom.curation.exports._targets.still_buckets import choose_buckets
 from faceloom.curation.exports.check import check
 from faceloom.curation.exports.display import outcome_lines
 from faceloom.curation.exports.outcomes import SCHEMA

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.curation.exports._words import Transcript, Word, prompt, transcripts
+from faceloom.curation.exports._prompts.words import Transcript, Word, prompt, transcripts
 from faceloom.shards.dataset import ledger_path
 from tests.curation.ledgers import decided, write_whole_dataset
 

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from faceloom.curation._analyse.combs import decombed
-from faceloom.curation.exports._timeline import as_curated, shown_frames
+from faceloom.curation.exports._cutting.timeline import as_curated, shown_frames
 from faceloom.curation.footage._combing.finding import find_letters
 from faceloom.curation.footage.video import FrameReader, probe
 from tests import videos

@@ -13,7 +13,7 @@ from faceloom.curation._audio.roles import LISTENS, OVERLAPS, REVISION
 from faceloom.curation._other_voices import samples_with_other_voice
 from faceloom.curation._time.words import label
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.exports._words import Transcript, Word, prompt
+from faceloom.curation.exports._prompts.words import Transcript, Word, prompt
 from faceloom.curation.exports.cutting import ClipCutter
 from faceloom.curation.exports.plan import prepare
 from faceloom.curation.footage.video import probe

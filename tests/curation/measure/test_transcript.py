@@ -13,7 +13,7 @@ from faceloom.curation._audio.transcribing import Recording, Tools
 from faceloom.curation._audio.whisper import Heard
 from faceloom.curation.adding._columns.stored_window import StoredWindow, stored_samples
 from faceloom.curation.config import CurationConfig, with_measures
-from faceloom.curation.exports._words import prompt
+from faceloom.curation.exports._prompts.words import prompt
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure import sound
 from faceloom.curation.measure._transcript import Transcription

@@ -1,0 +1,1 @@
+"""Decides which of the kept clips an export takes."""

@@ -1,0 +1,1 @@
+"""Puts caption and spoken words together."""

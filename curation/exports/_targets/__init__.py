@@ -1,0 +1,1 @@
+"""What all trainers share: how one is described, and how its lists and README are written."""

@@ -1,0 +1,65 @@
+"""What an export holds, as its configurations and its README need to know it."""
+
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+from faceloom.curation.exports._targets.frames import Lengths
+from faceloom.curation.exports._targets.sizes import Size
+
+
+@dataclass(frozen=True)
+class Contents:
+    """What an export holds."""
+
+    out: Path
+    """As the trainer sees it."""
+    videos: Path
+    lengths: Lengths
+    fps: int
+    sizes: tuple[Size, ...]
+    """At least one."""
+    family: tuple[Size, ...]
+    """The model's own three sizes if ``sizes`` are among them, or else ``sizes``."""
+    multiple: int
+    """Of the sides of the trainer's buckets."""
+    voices: bool = False
+    """Whether clips come with their person's voice from another clip."""
+    buckets: Collection[tuple[Size, int]] = ()
+    """The sizes and frames that clips have."""
+    subfolders: bool = False
+    stills: Collection[Size] = ()
+    """The sizes that stills have."""
+    has_clips: bool = True
+    """False if there are only stills. Trainers stop at an empty folder of videos."""
+    voice: str | None = None
+    """The file of one voice, within the export."""
+    control: bool = False
+    masks: bool = False
+    """Whether clips come with a video of their landmarks, and with a mask of the face."""
+
+    @property
+    def frames(self) -> int:
+        """Of the longest clips."""
+        return self.lengths[-1]
+
+
+SizeArguments = Callable[[Contents], str]
+Recipe = Callable[[Contents], Mapping[str, str]]
+"""Gives the text of each configuration file by its name."""
+Guide = str | Callable[[Contents], str]
+"""Commands for the README. ``PRINTED`` stands for the export's arguments."""
+
+README = "README.md"
+DATASET, TRAIN_TOML, TRAIN_YAML = "dataset.toml", "train.toml", "train.yaml"
+
+
+class Listed(NamedTuple):
+    """A clip in a list. ``size`` and ``frames`` are None where the export records none."""
+
+    clip_id: str
+    prompt: str
+    size: Size | None
+    frames: int | None
+    voiced: bool

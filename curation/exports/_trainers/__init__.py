@@ -1,0 +1,1 @@
+"""One module for each trainer. CONTRIBUTING.md says how to add one."""
