@@ -5,9 +5,9 @@ from collections import defaultdict
 from collections.abc import Collection
 from pathlib import Path
 
+from faceloom._text.captions import SEVERAL, find_captions
 from faceloom.host._plural import counted
 from faceloom.inputs._caption_tables import CaptionTable, crosses_splits, tidy_name
-from faceloom.inputs._captions import SEVERAL, find_captions
 from faceloom.inputs.tables import plain
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from pathlib import Path
 
+from faceloom._text.captions import HEADINGS, choose_headings, rank_headings
 from faceloom.errors import UserError
-from faceloom.inputs._captions import HEADINGS, choose_headings, rank_headings
 from faceloom.inputs.cell_values import unguarded
 from faceloom.inputs.tables import NoHeader, Row, Table, plain
 

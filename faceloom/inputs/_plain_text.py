@@ -5,7 +5,6 @@ those of one language, and the one with most common words of its language wins.
 """
 
 import re
-import unicodedata
 from typing import NamedTuple
 
 from faceloom.inputs.delimited import _encoding
@@ -67,12 +66,6 @@ def decoded(data: bytes) -> str:
     if text is None or unsure or _BINARY.search(text):
         raise ValueError("its encoding cannot be told, or it is damaged; save it as UTF-8")
     return text
-
-
-def one_line(text: str) -> str:
-    """``text`` with single spaces in place of line breaks, control characters and halves of characters."""
-    kept = (" " if unicodedata.category(each) in ("Cc", "Cs") else each for each in text.replace("\ufeff", ""))
-    return " ".join("".join(kept).split())
 
 
 def _of_code_page(data: bytes) -> str | None:

@@ -13,6 +13,8 @@ from decimal import Decimal
 from pathlib import Path
 from urllib.parse import unquote
 
+from faceloom._text.cells import guarded as guarded
+from faceloom._text.cells import unguarded as unguarded
 from faceloom.storage._archives.names import split_member
 from faceloom.storage.location import is_remote, location
 
@@ -21,8 +23,6 @@ _GROUPED = re.compile(r"[+-]?\d{1,3}([.,])\d{3}(?:\1\d{3})*(?!\1)([.,]\d+)?")
 _WHOLE = re.compile(r"\+?(\d+)([.,]0{0,2})?")
 _ROUNDED = re.compile(r"\+?(\d)(?:[.,](\d+))?e\+?(\d+)", re.IGNORECASE)
 _CLOCK = re.compile(r"(?:(\d+) days?,? )?(?:(\d+):)?(\d+):(\d\d?(?:[.,]\d+)?)")
-_FORMULA = re.compile(r"'*[=+\-@\t\r]")
-"""What spreadsheets calculate, or what :func:`guarded` made of it."""
 _WINDOWS = re.compile(r"[A-Za-z]:[\\/]|\\\\")
 
 
@@ -44,16 +44,6 @@ def number(text: str, *, comma_is_decimal: bool) -> float:
     if not _NUMBER.fullmatch(plain) or abs(float(plain)) == float("inf"):
         raise ValueError("is not a number")
     return float(plain)
-
-
-def guarded(text: str) -> str:
-    """The text for a cell of a CSV file, so that spreadsheets do not take it for a formula: with ``'`` before ``=1+2``."""
-    return f"'{text}" if _FORMULA.match(text) else text
-
-
-def unguarded(text: str) -> str:
-    """The text that :func:`guarded` wrote."""
-    return text[1:] if text.startswith("'") and _FORMULA.match(text) else text
 
 
 def whole(text: str) -> int:

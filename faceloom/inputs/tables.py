@@ -13,6 +13,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, TypeVar
 
+from faceloom._text.cells import ABSENT, SPREADSHEET_ERROR
+from faceloom._text.cells import plain as plain
 from faceloom.errors import UserError
 from faceloom.inputs._json_rows import Rows, json_rows
 from faceloom.inputs._paired_lines import find_partner, pair_lines
@@ -35,9 +37,6 @@ _ALIKE = 0.85
 """From which similarity on a heading is taken for a misspelt one. 1 is equality. ``state`` and ``start`` have 0.8."""
 _INDEX = re.compile(r"|unnamed\d+|level\d+|indexlevel\d+")
 """Headings of the row numbers that pandas saves, as :func:`plain` writes them."""
-_ABSENT = frozenset({"", "nan", "NaN", "<NA>", "NaT", "None", "null", "NULL", "n/a", "N/A", "#N/A"})
-"""What programs write into a cell without a value."""
-_SPREADSHEET_ERROR = re.compile(r"#(REF!|NAME\?|VALUE!|DIV/0!|NUM!|NULL!|#+)")
 _INVISIBLE = "\u200b\u200e\u200f\u202a\u202b\u202c\u202d\u202e\u2066\u2067\u2068\u2069\ufeff"
 """Characters that Windows and web pages copy together with a path."""
 _JSON = re.compile(r'\s*(\{\s*("|$)|\[\s*(\{|$))')
@@ -78,9 +77,9 @@ class Row:
         if isinstance(cell, list | dict | bytes):
             raise self.bad(column, "is not a text")
         text = str(cell).strip().strip(_INVISIBLE).strip()
-        if text in _ABSENT:
+        if text in ABSENT:
             return ""
-        if _SPREADSHEET_ERROR.fullmatch(text):
+        if SPREADSHEET_ERROR.fullmatch(text):
             raise self.bad(column, "is an error of the spreadsheet; fix the formula")
         if not text.isprintable() and any(unicodedata.category(character) in ("Cc", "Cs") for character in text):
             raise self.bad(column, "holds a line break or another control character; remove it")
@@ -317,8 +316,3 @@ def looks_like(heading: str, columns: Columns) -> str | None:
     letters = plain(heading)
     alike = [each for each in names if sorted(each) == sorted(letters)] or get_close_matches(letters, names, 1, _ALIKE)
     return names[alike[0]] if alike else None
-
-
-def plain(heading: str) -> str:
-    """A heading without letter case, spaces and punctuation, to compare it with another."""
-    return re.sub(r"[\W_]+", "", unicodedata.normalize("NFKC", heading).casefold())

@@ -14,6 +14,7 @@ import pyarrow.parquet as pq
 import pytest
 from markdown_it import MarkdownIt
 
+from faceloom._text.wording import no_caption
 from faceloom.building._exporting import follow_beside
 from faceloom.building._footage import is_given_manifest, list_footage
 from faceloom.building._neighbours.folders import read_small
@@ -25,7 +26,6 @@ from faceloom.curation.exports.plan import RECORD, read_record
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.curation.rules.outcome import Kept, Rejected
-from faceloom.inputs._wording import no_caption
 from faceloom.shards._format.card import update_card
 from faceloom.storage.location import location
 from tests.curation.exports.test_exports import dataset_of, export

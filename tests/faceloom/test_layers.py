@@ -3,15 +3,18 @@
 import ast
 import re
 from graphlib import TopologicalSorter
+from itertools import compress
 from pathlib import Path
 
+import numpy as np
 import pytest
+from scipy.sparse.csgraph import connected_components
 
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs/architecture.md").read_text("utf-8")
 ROOMS = ("landmarks", "shards", "curation", "training", "evaluation", "animation")
 TASKS = ("building", "_opening", "_review")
-SHARED = ("host", "inputs", "page", "runtime", "storage", "weights")
+SHARED = ("_text", "host", "inputs", "page", "runtime", "storage", "weights")
 
 
 def table(heading: str) -> dict[str, set[str]]:
@@ -81,15 +84,46 @@ def test_one_module_writes_the_outcomes_and_the_record_of_an_export():
     assert [file.name for file in files if writes.search(file.read_text("utf-8"))] == ["outcomes.py"]
 
 
-def test_storage_has_no_import_cycle():
-    graph = {}
-    for file in (ROOT / "faceloom/storage").rglob("*.py"):
-        nodes = [node for node in ast.walk(ast.parse(file.read_text("utf-8"))) if isinstance(node, ast.ImportFrom)]
-        modules = {
-            name for node in nodes for each in node.names for name in (node.module, f"{node.module}.{each.name}")
-        }
-        graph[".".join(file.relative_to(ROOT).with_suffix("").parts)] = modules
-    assert "faceloom.storage.location" in TopologicalSorter(graph).static_order()  # raises for a cycle
+@pytest.fixture(scope="module")
+def graph():
+    """Module → the modules that it imports, in any package and also within functions, but not for annotations."""
+
+    def find(node):
+        if isinstance(node, ast.ImportFrom):
+            yield from (name for each in node.names for name in (node.module, f"{node.module}.{each.name}"))
+        elif isinstance(node, ast.Import):
+            yield from (each.name for each in node.names)
+        elif not isinstance(node, ast.expr) and getattr(getattr(node, "test", None), "id", "") != "TYPE_CHECKING":
+            for child in ast.iter_child_nodes(node):
+                yield from find(child)
+
+    files = {file.resolve().relative_to(ROOT) for room in ("faceloom", *ROOMS) for file in (ROOT / room).rglob("*.py")}
+    names = {"faceloom." + ".".join(file.with_suffix("").parts).removeprefix("faceloom."): file for file in files}
+    return {name: set(find(ast.parse((ROOT / file).read_text("utf-8")))) & names.keys() for name, file in names.items()}
+
+
+def test_no_import_cycle_passes_through_storage_or_a_trainer_or_leaves_its_package(graph):
+    _, groups = connected_components(
+        np.array([[other in graph[name] for other in graph] for name in graph]), connection="strong"
+    )
+    assert graph["faceloom.storage.location"]
+    for group in np.flatnonzero(np.bincount(groups) > 1):
+        cycle = sorted(compress(graph, groups == group))
+        packages = {name.split(".")[1] for name in cycle}
+        assert len(packages) == 1 and packages != {"storage"} and "._trainers." not in str(cycle), cycle
+
+
+def test_the_shared_packages_import_each_other_in_one_direction(graph):
+    order = TopologicalSorter()
+    for name, modules in graph.items():
+        if (package := name.split(".")[1]) in SHARED:
+            order.add(package, *{each.split(".")[1] for each in modules} - {package})
+    assert set(order.static_order()) >= set(SHARED)  # raises for a cycle
+
+
+def test_shared_code_imports_no_trainer(graph):
+    trainers = {name for name in graph if "._trainers." in name and not name.endswith((".table", ".models"))}
+    assert [name for name in graph if graph[name] & trainers] == ["faceloom.curation.exports.loaders"]  # public names
 
 
 def test_few_modules_outside_shards_touch_the_ledger():

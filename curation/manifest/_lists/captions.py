@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from typing import Any
 
+from faceloom._text.captions import SEVERAL, choose_headings, find_captions, split_cell
 from faceloom.curation.manifest._lists.columns import Layout
 from faceloom.curation.manifest._lists.headings import option
 from faceloom.curation.manifest._lists.sample import Sample
-from faceloom.inputs._captions import SEVERAL, choose_headings, find_captions, split_cell
 from faceloom.inputs.tables import Row
 
 

@@ -16,15 +16,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom._text.captions import SEVERAL, choose_headings, find_captions, lift_nested
+from faceloom._text.cells import one_line
+from faceloom._text.wording import LONG_S, no_caption
 from faceloom.building._neighbours.folders import read_small
 from faceloom.building._neighbours.readings import Readings, parse_answer
 from faceloom.building._neighbours.unused import Unused
 from faceloom.building._sources.tables import flags, hash_originals
 from faceloom.curation.captions._by_build import BY_BUILD
 from faceloom.curation.captions.store import FROM_FILE, Caption, write_captions
-from faceloom.inputs._captions import SEVERAL, choose_headings, find_captions, lift_nested
-from faceloom.inputs._plain_text import decoded, one_line
-from faceloom.inputs._wording import LONG_S, no_caption
+from faceloom.inputs._plain_text import decoded
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.lease import _check_held
 from faceloom.shards._contents.clips import ROW, ClipTable

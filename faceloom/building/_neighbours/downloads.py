@@ -10,11 +10,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
+from faceloom._text.cells import one_line
 from faceloom.building._neighbours.folders import DETAILS, Folders, read_small
 from faceloom.building._neighbours.readings import Readings, parse_answer
 from faceloom.building._neighbours.unused import Unused
 from faceloom.curation.manifest.clips import label_text, write_batches
-from faceloom.inputs._plain_text import one_line
 from faceloom.shards._format.card import ADDRESS_LABEL
 from faceloom.shards._format.sources import hash_sources
 from faceloom.storage.storage_errors import holds_secret

@@ -4,9 +4,9 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable
 
+from faceloom._text.captions import rank_headings
 from faceloom.building._neighbours.folders import Folders, split_video
 from faceloom.curation.manifest._finding.names import compose, is_companion, is_video
-from faceloom.inputs._captions import rank_headings
 from faceloom.inputs._paired_lines import OF_VIDEOS
 
 _FIELD = re.compile(r"(.+)\.([a-z]\w*)", re.IGNORECASE)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 from functools import cache, cached_property
 from typing import NamedTuple
 
+from faceloom._text.captions import SEVERAL, find_captions, rank_headings
 from faceloom.building._neighbours.folders import DETAILS, Folders, split_video
 from faceloom.building._neighbours.unused import Unused
 from faceloom.curation.manifest._finding.archives import unpack_path
@@ -17,7 +18,6 @@ from faceloom.curation.manifest._survey import Folder, _climb
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.inputs._caption_tables import CaptionTable, crosses_splits, tidy_name
-from faceloom.inputs._captions import SEVERAL, find_captions, rank_headings
 from faceloom.inputs._paired_lines import OF_CAPTIONS, OF_VIDEOS, UnequalLines, find_partner
 from faceloom.inputs.tables import NoHeader, _copy_here, plain
 from faceloom.storage._archives.names import split_member

@@ -12,6 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from faceloom._text.captions import choose_headings
 from faceloom.building._neighbours.captions import FILES, Source, give_captions, is_json, of_table, read_caption
 from faceloom.building._neighbours.downloads import add_details, read_details
 from faceloom.building._neighbours.folders import CAPTION, DETAILS, SUBTITLES, Folders
@@ -26,7 +27,6 @@ from faceloom.curation.manifest._beside import BesideConfig
 from faceloom.curation.manifest._listing import PLAIN, ListingConfig
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.host._plural import counted
-from faceloom.inputs._captions import choose_headings
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.photos import is_photo

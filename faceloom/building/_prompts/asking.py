@@ -6,6 +6,7 @@ from functools import partial
 from logging import getLogger
 from pathlib import Path
 
+from faceloom._text.cells import one_line
 from faceloom.building._prompts.describing import Described, describe
 from faceloom.building._prompts.pictures import read_pictures
 from faceloom.building._prompts.storing import wants_an_answer
@@ -16,7 +17,6 @@ from faceloom.curation.captions._captioning import Answer, Failures, kept_sample
 from faceloom.curation.captions.sources import Sample, _Shown
 from faceloom.curation.captions.store import Caption, read_captions, write_captions
 from faceloom.errors import UserError
-from faceloom.inputs._plain_text import one_line
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.captions import StoredCaptions, by_clip

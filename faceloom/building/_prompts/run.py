@@ -8,6 +8,7 @@ from pathlib import Path
 
 from rich.console import Console
 
+from faceloom._text.cells import one_line
 from faceloom.building._neighbours.captions import catalogue_captions
 from faceloom.building._prompts.asking import Asking
 from faceloom.building._prompts.captioner import Captioner, normalised
@@ -22,7 +23,6 @@ from faceloom.curation.captions.store import write_captions
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host._counting import counting
-from faceloom.inputs._plain_text import one_line
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.lease import Lease

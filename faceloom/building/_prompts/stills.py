@@ -8,6 +8,7 @@ from pathlib import Path
 from PIL import Image
 from rich.console import Console
 
+from faceloom._text.cells import one_line
 from faceloom.building._prompts.asking import note_answer
 from faceloom.building._prompts.captioner import Captioner
 from faceloom.building._prompts.pictures import shrink
@@ -17,7 +18,6 @@ from faceloom.curation.captions._claims import name_shot
 from faceloom.curation.captions.sources import Sample, _Shown
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
-from faceloom.inputs._plain_text import one_line
 from faceloom.shards._format.inventory import find_bytes
 from faceloom.shards._format.prompts import PromptsRecord, read_prompts
 from faceloom.shards._format.stills import STILLS_FOLDER, Still

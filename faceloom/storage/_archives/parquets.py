@@ -10,7 +10,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.inputs._captions import choose_headings, find_captions, lift_nested
+from faceloom._text.captions import choose_headings, find_captions, lift_nested
 from faceloom.storage._archives.entries import Entry, FormatError
 from faceloom.storage._archives.pages import ArrowFile, parsing, scan_column
 from faceloom.storage._archives.parts import Cursor, Parts

@@ -8,10 +8,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
 
-from faceloom.inputs._plain_text import one_line
-from faceloom.inputs._wording import count_words, no_caption
-from faceloom.inputs.cell_values import unguarded
-from faceloom.inputs.tables import _ABSENT, _SPREADSHEET_ERROR, plain
+from faceloom._text.cells import ABSENT, SPREADSHEET_ERROR, one_line, plain, unguarded
+from faceloom._text.wording import count_words, no_caption
 
 HEADINGS = ("caption", "prompt", "cap", "text", "txt", "description")
 """The best first. Each may be in the plural, and have a number or words of ``_KINDS`` around it."""
@@ -60,7 +58,7 @@ def split_cell(cell: object) -> list[str]:
     if not isinstance(cell, str):
         return []
     text = unguarded(" ".join(cell.split()) if cell.isprintable() else one_line(cell))
-    return [] if text in _ABSENT or _SPREADSHEET_ERROR.fullmatch(text) or _FILE.fullmatch(text) else [text]
+    return [] if text in ABSENT or SPREADSHEET_ERROR.fullmatch(text) or _FILE.fullmatch(text) else [text]
 
 
 def find_captions(cells: Mapping[str, object], headings: Iterable[str] | None = None) -> list[str]:

@@ -3,7 +3,7 @@
 import re
 from collections import Counter
 
-from faceloom.inputs._plain_text import one_line
+from faceloom._text.cells import one_line
 
 LONG_S = 60
 """From this length on, a video has a dozen samples, and no detailed text is true of each."""
