@@ -143,15 +143,15 @@ def draw_on(frame: NDArray[np.uint8], points_px: Floats, style: str = "a1_3d") -
     return canvas
 
 
-def _draw_over(canvas: NDArray[np.uint8], points_px: Floats, style: str) -> None:
-    """Draw ``points_px[T, 478, 2]`` into ``canvas[T, H, W, 3]``, in place."""
+def _draw_over(canvas: NDArray[np.uint8], points_px: Floats, style: str, thickness: int = 0) -> None:
+    """Draw ``points_px[T, 478, 2]`` into ``canvas[T, H, W, 3]``, in place. A ``thickness`` of 0 follows the height."""
     if style not in STYLES:
         raise ValueError(f"unknown drawing style {style!r}; choose one of {', '.join(STYLES)}")
     frames, height, width, _ = canvas.shape
     if points_px.shape != (frames, POINTS, 2):
         raise ValueError(f"points_px must be {[frames, POINTS, 2]}, not {list(points_px.shape)}")
     # One pixel at 480 lines; a larger picture then looks the same after it is scaled down.
-    thickness = max(1, round(height / 480))
+    thickness = thickness or max(1, round(height / 480))
     size = np.array([width, height])
     inside = np.all((points_px >= 0) & (points_px <= size), axis=-1)
     pixels = np.minimum(np.where(inside[..., None], points_px, 0), size - 1).astype(np.int32)

@@ -47,6 +47,9 @@ class ExportConfig(Section):
     sizes: tuple[tuple[_Side, _Side], ...] = ()
     """Widths and heights to choose from. Each window is cropped to the one that fits it best, and its sample is that crop,
     cut or padded to 3:2. Without any, ``crop.mode`` decides."""
+    small_size: tuple[_Side, _Side] | None = Field(None, exclude_if=lambda size: size is None)
+    """A last resort where ``sizes`` give no clean crop within ``crop.max_upscale``. A build without ``--size`` has one if its
+    trainer does not enlarge it again; null turns it off."""
     framing: Framing = "wide"
     """``auto``: shape and crop are chosen for the person, who is whole and near the middle, or else a rule rejects the
     window; this also holds for samples without ``sizes``. ``close``: a close-up. ``upper``: the upper body. ``wide``: as
@@ -64,6 +67,15 @@ class ExportConfig(Section):
     """How the videos of these sizes are compressed."""
     even_steps: bool = Field(False, exclude_if=lambda even: not even)
     """Whether a frame of these videos that falls between two of the source is interpolated, instead of being the nearer."""
+
+    @property
+    def all_sizes(self) -> tuple[tuple[int, int], ...]:
+        """With the small size last."""
+        return (*self.sizes, self.small_size) if self.sizes and self.small_size else self.sizes
+
+    def with_sizes(self, *sizes: tuple[int, int]) -> "ExportConfig":
+        """The same with only these sizes."""
+        return self.model_copy(update={"sizes": sizes, "small_size": None})
 
 
 class Place(NamedTuple):

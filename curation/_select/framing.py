@@ -2,18 +2,19 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import cache
 
 import numpy as np
 
 from faceloom.curation._analyse.census import Census
 from faceloom.curation._analyse.followed import FollowedClip
 from faceloom.curation._analyse.per_frame import Span
-from faceloom.curation._framing.crop import CropWindow, choose_window_without
-from faceloom.curation._framing.export_crop import ExportConfig, Subject, choose_frame
+from faceloom.curation._framing.export_crop import ExportConfig
 from faceloom.curation._framing.framed import Framed
-from faceloom.curation._framing.neighbours import Neighbour, sample_crop
-from faceloom.curation._framing.search import search_crop, shows_head
+from faceloom.curation._framing.neighbours import Neighbour
+from faceloom.curation._framing.search import shows_head
 from faceloom.curation._framing.surroundings import ASIDE, Surroundings
+from faceloom.curation._select.sizing import blame_enlargement, frame_subject
 from faceloom.curation._vision.silhouettes import Silhouettes, between
 from faceloom.curation._vision.timed_boxes import TimedBox, during
 from faceloom.curation.config import CurationConfig
@@ -30,38 +31,25 @@ def frame_window(clip: FollowedClip, shot: Span, window: Span, config: CurationC
     if export.framing == "auto" and len(export.sizes) > 1:
         if shot not in clip._shapes:
             clip._shapes[shot] = _shape_of(clip, shot, config)
-        export = export.model_copy(update={"sizes": (clip._shapes[shot],)})
-    return _framed(clip, window, export, config)
-
-
-def crop_of(
-    name: str, subject: Subject, around: Surroundings, export: ExportConfig, config: CurationConfig
-) -> CropWindow:
-    """The crop of ``subject`` in one of the sizes of ``export``, or else a sample's, whose random choices ``name`` seeds."""
-    least = config.character.min_face_window_share
-    if around.searched:
-        return search_crop(subject, around, export, config.crop, least)
-
-    def choose(subject: Subject) -> CropWindow:
-        if export.sizes:
-            return choose_frame(subject, export, config.crop.max_upscale, least)
-        if around.large is not None:
-            return sample_crop(subject, name, config.crop, least, balanced=export.framing == "auto")
-        return choose_window_without(subject.boxes, subject.face_px, subject.content, subject.avoid, name, config.crop)
-
-    return around.crop(subject, choose, config.crop)
+        export = export.with_sizes(clip._shapes[shot])
+    return blame_enlargement(_framed(clip, window, export, config), config.export, config)
 
 
 def _shape_of(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[int, int]:
-    """The size in which most windows of ``shot`` have a good crop; of equals, the cleanest, or the most chosen."""
+    """The size in which most windows of ``shot`` have a good crop; of equals, the cleanest, or the most chosen.
+
+    The small size never wins a tie.
+    """
     start, stop = shot
     length = min(config.window.min_frames, stop - start)
     firsts = np.linspace(start, stop - length, min(_MOST_TRIED, 2 * (stop - start) // length)).round().astype(int)
     windows = [(first, first + length) for first in firsts.tolist() if clip.track.record.found[first:][:length].any()]
-    chosen = [_framed(clip, window, config.export, config).crop.size for window in windows]
+    own, small = config.export.with_sizes(*config.export.sizes), config.export.small_size
+    chosen = [_framed(clip, window, own, config).crop.size for window in windows]
 
+    @cache
     def merit(size: tuple[int, int]) -> tuple[int, ...]:
-        alone = config.export.model_copy(update={"sizes": (size,)})
+        alone = own.with_sizes(size)
         tried = [_framed(clip, window, alone, config) for window in windows]
         good = [each for each in tried if first_failure(each.statistics, config) is None]
         blemishes = sum(each.around.blemishes(each.crop, clip.census.content) for each in good)
@@ -70,7 +58,8 @@ def _shape_of(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[i
         whole = (sum(shows_head(each.crop, each.subject, config.crop) for each in some) for some in (good, tried))
         return *whole, len(good), size in chosen, -blemishes, chosen.count(size)
 
-    return max(config.export.sizes, key=merit)
+    best = max(own.sizes, key=merit)
+    return small if small and merit(best)[0] < len(windows) and merit(small)[0] > merit(best)[0] else best
 
 
 def _framed(clip: FollowedClip, window: Span, export: ExportConfig, config: CurationConfig) -> Framed:
@@ -80,9 +69,7 @@ def _framed(clip: FollowedClip, window: Span, export: ExportConfig, config: Cura
     )
     found = clip.track.record.found[part]
     subject = around.subject(frames.boxes[part][found], median(frames.heights_px[part][found]), clip.census.content)
-    in_crop = clip.neighbours is not None or bool(export.sizes)
-    crop = crop_of(clip.clip_id, subject, around, export, config)
-    return Framed(crop, subject, around, in_crop, in_crop and export.framing == "auto")
+    return frame_subject(clip.clip_id, subject, around, export, config)
 
 
 def find_people_around(

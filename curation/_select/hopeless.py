@@ -10,7 +10,8 @@ from faceloom.curation._analyse.people import Person
 from faceloom.curation._framing.crop import CropWindow
 from faceloom.curation._framing.framed import Framed
 from faceloom.curation._framing.neighbours import corners
-from faceloom.curation._select.framing import crop_of, find_people_around
+from faceloom.curation._select.framing import find_people_around
+from faceloom.curation._select.sizing import blame_enlargement, crop_of, frame_subject
 from faceloom.curation._vision.character import face_height_px
 from faceloom.curation._vision.spans import runs_of
 from faceloom.curation.config import CurationConfig
@@ -98,7 +99,10 @@ def _estimate(
         turned = {"yaw_p95_deg": yaw_deg[-1 - free], "yaw_p10_deg": yaw_deg[0]}
         return Framed(crop, subject, around, True, export.framing == "auto").statistics | turned
 
-    yield measure(best := crop_of(name, subject, around, export, config))
-    for size in export.sizes:
-        if size != best.size:
-            yield measure(crop_of(name, subject, around, export.model_copy(update={"sizes": (size,)}), config))
+    best = frame_subject(name, subject, around, export, config)
+    yield measure((blamed := blame_enlargement(best, export, config)).crop)
+    if blamed is not best:
+        yield measure(best.crop)
+    for size in export.all_sizes:
+        if size != best.crop.size:
+            yield measure(crop_of(name, subject, around, export.with_sizes(size), config))

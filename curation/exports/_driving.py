@@ -74,7 +74,7 @@ def retarget_like(
     add_travel(points_px, motion, shown, reader.backend, Box(0, 0, *size))
     try:
         with replacement(out) as stream:
-            write_control(stream, "control", points_px, size, target.fps)
+            write_control(stream, "control", points_px, size, target.fps, record.line_thickness)
             write_atomic(image, _encode_portrait(picture))
     except OSError as error:
         raise UserError(f"cannot write {out}: {error.strerror}; choose another --out") from None
@@ -95,7 +95,7 @@ def _read_export(given: Path) -> ExportRecord:
 def _frame_portrait(picture: Picture, crops: ExportConfig, reader: FaceReader, report: Report) -> Picture:
     """Its largest face, framed like a clip. A picture in one of the export's sizes is taken as it is."""
     height, width = picture.shape[:2]
-    if (width, height) in crops.sizes:
+    if (width, height) in crops.all_sizes:
         return picture
     points = reader.still(picture).points
     box, face_px = landmark_box(points[0], width, height), float(face_height_px(points, width, height)[0])

@@ -51,6 +51,8 @@ class ExportRecord(SealedRecord):
     """Whether clips come with their person's voice from another clip."""
     control: tuple[str, ...] = Field((), exclude_if=lambda control: not control)
     """The words of ``--control``."""
+    line_thickness: int = Field(0, exclude_if=lambda thickness: not thickness)
+    """Of all control drawings, as OpenCV counts it. In released versions it is 0, and follows each clip's height."""
     silent_share: float | None = Field(None, exclude_if=lambda share: share is None)
     """The largest share of clips in which the person is silent or listens."""
     subfolder_digits: int = Field(0, exclude_if=lambda digits: not digits)
@@ -98,7 +100,11 @@ class ExportRecord(SealedRecord):
         target = with_control(self.trainer, target, self.control)
         silent = target.together and self.crops is None
         return replace(
-            target, skeleton=self.skeleton, track=None if silent else target.track, _digits=self.subfolder_digits
+            target,
+            skeleton=self.skeleton,
+            track=None if silent else target.track,
+            _digits=self.subfolder_digits,
+            _thickness=self.line_thickness,
         )
 
 

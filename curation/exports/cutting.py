@@ -230,6 +230,7 @@ class ClipCutter:
     def _precut_path(self, meta: dict[str, Any], checksum: str | None) -> Path:
         target, how = self._target, self._compression.model_dump(mode="json")
         options = [target.fps, target.delay, target.track, target.hears, self._lengths, how, *self._measured]
+        options += [target._thickness] * bool(target._thickness)
         return precut_path(self._root, meta, checksum, [*options, self._even, self._max_repeated_share])
 
     def _with_prompt(self, kept: KeptClip, start_s: float, frames: int, *, has_voice: bool) -> KeptClip:
@@ -347,6 +348,7 @@ class ClipCutter:
             "face": [take.landmarks, take.landmarks_s, take.meta["source_wh"]] if len(parts) > 1 else None,
             "poses": [*map(sha256_of, POSE_MODELS)] if self._poses else None,
             **({"combing": probed._combing} if probed._combing else {}),
+            **({"thickness": target._thickness} if target._thickness else {}),
             **({"even_steps": True} if self._even else {}),
             **({"measured": [*map(sha256_of, FACE_MODELS), bool(take.kept._cut)]} if self._measured else {}),
         }
@@ -384,7 +386,7 @@ class ClipCutter:
         if follower is not None:
             record = follower.finish()
             for part in self._measured:
-                write_measured(self._path(part, kept), part, record, target.fps)
+                write_measured(self._path(part, kept), part, record, target.fps, target._thickness)
         if body is not None:
             self._write_skeleton(take, body.points()[take.list_delayed(target.delay)])
 

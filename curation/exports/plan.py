@@ -46,6 +46,7 @@ from faceloom.curation.exports.outcomes import (
 )
 from faceloom.curation.exports.targets import SAMPLE_S, Target, target_of
 from faceloom.errors import UserError
+from faceloom.landmarks._control import choose_thickness
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
@@ -253,11 +254,11 @@ def prepare(
         refuse_voices(trainer, dataset, config)
     if silent_share is not None:
         refuse_silence(silent_share, trainer, dataset, config, has_voices=voice_references)
-    crops = crops_of(target, size, framing, config.export)
     lengths = _lengths_in(trainer, target, frames, config, window_seconds(config))
     if not frames and lengths[1:] and find_bytes(out / RECORD) and not read_record(out).shorter:
         # Released versions gave DiffSynth-Studio only the longest.
         lengths = (frames_of(trainer, target, None, config.window.longer_s, window_seconds(config)),)
+    crops = crops_of(target, size, framing, config.export, lengths)
     if crops is not None:
         target._trainer.refuse_buckets(lengths, crops.sizes)
     if not caption.strip():
@@ -269,6 +270,8 @@ def prepare(
     references = voice_references or ("reference" in target.parts and has_people(dataset))
     record = record.model_copy(update={"references": references, "voice_references": voice_references})
     record = record.model_copy(update={"silent_share": None if silent_share is None else float(silent_share)})
+    if "control" in target.parts:
+        record = record.model_copy(update={"line_thickness": choose_thickness(crops.sizes if crops else ())})
     if drivers is not None:
         record = record.model_copy(update={"pairs": drivers.fingerprint})
     return _planned(dataset, base, out, record, drivers, retry=True)
@@ -467,10 +470,18 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
         before = before._following(base).model_copy(update={"complete": False})
     own = {
         name: getattr(record, name)
-        for name in ("skeleton", "references", "subfolder_digits", "takedowns", "shards", "dataset_id")
+        for name in (
+            "skeleton",
+            "references",
+            "subfolder_digits",
+            "line_thickness",
+            "takedowns",
+            "shards",
+            "dataset_id",
+        )
     }
     if before.model_copy(update={"complete": False, **own}) != record:
-        sizes = ", ".join(f"{w}×{h}" for w, h in before.crops.sizes) if before.crops else "720×480"
+        sizes = ", ".join(f"{w}×{h}" for w, h in before.crops.all_sizes) if before.crops else "720×480"
         shape = (
             f" ({sizes}{f'; {before.crops.framing}' if before.crops else ''})" if before.crops != record.crops else ""
         )

@@ -272,7 +272,7 @@ EFFECTS: tuple[Effect, ...] = (
     Effect(("export.even_steps",), "sample", "decides whether frames of exported clips are interpolated"),
     Effect(("export.video",), "sample", "decides how exported clips are compressed"),
     Effect(
-        ("export.sizes", "export.framing", "export.seconds"),
+        ("export.sizes", "export.small_size", "export.framing", "export.seconds"),
         "measurement",
         "decides where windows and their crops are",
         stale=_measured_from("window"),

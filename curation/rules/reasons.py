@@ -70,7 +70,7 @@ _WORDS: dict[str, tuple[str, str]] = {
     "occluded": ("something covers the face in {} of the frames", "%"),
     "speed": ("the head turns at {}", "°/s"),
     "motion": ("head, mouth and expression reach {} of the required motion", "%"),
-    "upscale": ("the crop would be enlarged {} times", ""),
+    "upscale": ("a clean crop would be enlarged {} times", ""),
     "padding": ("black bars would fill {} of the width", "%"),
     "no_audio": ("the video has no audio", ""),
     **dict(row for each in built_in(CurationConfig()).values() for row in _words_of(each.limits, each.statistics)),

@@ -2,7 +2,7 @@
 
 import shlex
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pyarrow as pa
@@ -17,9 +17,10 @@ from faceloom.curation.exports._cutting.checksums import Checksums
 from faceloom.curation.exports._cutting.precuts import can_precut, can_precut_videos, remove_leftovers
 from faceloom.curation.exports._cutting.precutting import Precutter
 from faceloom.curation.exports._cutting.reframing import Shapes
+from faceloom.curation.exports._record import RECORD
 from faceloom.curation.exports._stills import list_stills
+from faceloom.curation.exports._storage import find_bytes
 from faceloom.curation.exports._targets.frames import as_option
-from faceloom.curation.exports._targets.shapes import crops_of
 from faceloom.curation.exports._updating.repairing import repair_export
 from faceloom.curation.exports.display import empty_note, outcome_lines
 from faceloom.curation.exports.outcomes import committed_parts, exported_clips, read_outcomes
@@ -28,6 +29,7 @@ from faceloom.curation.exports.run import ExportRunner, _finish_without_cutting
 from faceloom.curation.exports.targets import CAPTION
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
+from faceloom.landmarks._control import choose_thickness
 from faceloom.runtime import logs
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.failures import failure_lines
@@ -57,9 +59,12 @@ def make_precutter(request: Request, options: ExportOptions | None, config: Cura
     if options.selection or options.voice_references or request.person:
         return None
     target = options.make_target(request.target)
-    crops = crops_of(target, options.size, options.framing, config.export)
+    crops = options.make_crops(target, config)
     if crops is None or not (can_precut(target, shapes := Shapes(crops, config)) or can_precut_videos(target, shapes)):
         return None
+    if "control" in target.parts:
+        begun = read_record(request.export) if find_bytes(request.export / RECORD) else None
+        target = replace(target, _thickness=begun.line_thickness if begun else choose_thickness(crops.sizes))
     return Precutter(str(request.dataset.absolute()), target, options.frames, shapes)
 
 
@@ -73,7 +78,7 @@ def export(setup: Setup, count: Callable[[int, int], None]) -> Exported:
         return Exported(None, [*follow_beside(request.dataset, request.address), *_describe_lag(request)])
     assert options is not None
     plan = prepare(
-        request.dataset, request.export, request.target, caption=CAPTION, pairs=request.pairs, **vars(options)
+        request.dataset, request.export, request.target, caption=CAPTION, pairs=request.pairs, **options.as_arguments()
     )
     if not _finish_without_cutting(plan):
         checksums = _load_checksums(setup)

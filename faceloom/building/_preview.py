@@ -11,6 +11,7 @@ from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation._repair.run import name_blocks
 from faceloom.curation.display import plan_table
 from faceloom.curation.exports._targets.frames import in_words
+from faceloom.curation.exports._targets.sizes import spelled
 from faceloom.curation.model_files import fetch_large_models
 from faceloom.curation.preflight import CurationPlan, PoolSizes
 from faceloom.curation.run import Runner
@@ -74,6 +75,7 @@ def _print_plan(setup: Setup, plan: CurationPlan, sizes: PoolSizes, other: Hardw
             table.add_row(name, ", ".join(f"{count:,} {what}" for what, count in counts.items()))
     if options := setup.options:
         shape = f"; {options.size}, {options.framing}" if options.size else ""
+        shape += f"; {spelled([options.small_size])} for small videos" if options.small_size else ""
         shape += f"; {options.selection}" if options.selection else ""
         table.add_row(
             "export", Text(f"{request.export}: {in_words(options.frames)} frames for {request.target}{shape}")

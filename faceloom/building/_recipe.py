@@ -19,7 +19,7 @@ from faceloom.curation._clip_lengths import own_frames, window_frames
 from faceloom.curation._framing.export_crop import ExportConfig
 from faceloom.curation.config import CurationConfig, _keep_weights, _read_weights, with_measures
 from faceloom.curation.exports._choosing.audio_rules import audio_limits, has_limits
-from faceloom.curation.exports._targets.frames import Frames
+from faceloom.curation.exports._targets.frames import Frames, Lengths
 from faceloom.curation.exports._targets.shapes import crops_of, resolve_lengths
 from faceloom.curation.exports.cutting import later_by
 from faceloom.curation.exports.plan import frames_of
@@ -85,9 +85,9 @@ class Recipe:
         config = self._loaded(self._defaults(), {section: {name: False}})
         return bool(getattr(getattr(config, section), name))
 
-    def crops(self, target: Target, known: ExportConfig) -> ExportConfig:
+    def crops(self, target: Target, known: ExportConfig, lengths: Lengths) -> ExportConfig:
         """The sizes and the framing of the export; those of ``known`` where none are asked for."""
-        crops = crops_of(target, self.size, self.framing or known.framing, known)
+        crops = crops_of(target, self.size, self.framing or known.framing, known, lengths)
         assert crops is not None  # a build always has the model's own sizes
         return crops
 
@@ -127,7 +127,11 @@ class Recipe:
         """``tree`` with windows as long as the trainer's clips, with its crops, and with ``sound`` if it trains on audio."""
         target, given = target_of(name, self.fps), self._loaded()
         lengths = resolve_lengths(target, self.frames or target.usual_frames)
-        crops = self.crops(target, self._loaded({"export": tree["export"]}).export)
+        crops = self.crops(target, self._loaded({"export": tree["export"]}).export, lengths)
+        small = None if self.size or given.export.sizes else target._choose_small_size(lengths, crops.sizes)
+        if given.export.small_size not in (None, small):
+            choices = f"{list(small)} or null" if small else "null with this trainer, length and size"
+            raise UserError(f"export.small_size must be {choices}; name sizes of your own with --size")
         for frames in lengths:
             target.refuse_length(frames)
             frames_of(name, target, frames, _LONGEST_S)
@@ -142,7 +146,7 @@ class Recipe:
         tree |= {
             "flow": {"model": "none"},
             "face": {"encoder": "none"},
-            "export": values(crops) | export | {"video": dict(tree["sample_video"])},
+            "export": values(crops) | export | {"small_size": small, "video": dict(tree["sample_video"])},
         }
         tree["video"]["max_fps"] = fps  # frames that are closer together would make a window too short
         # Motion and sync cannot be judged in less time.

@@ -6,13 +6,14 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.building._recipe import SPEAKER_RULES, Recipe
+from faceloom.curation._framing.export_crop import ExportConfig
 from faceloom.curation.config import CurationConfig, other_than_default, recorded_config
 from faceloom.curation.exports._choosing.silence import refuse_silence
 from faceloom.curation.exports._references.voices import OPTION, refuse_voices
 from faceloom.curation.exports._targets.control import parse_control, with_control
 from faceloom.curation.exports._targets.frames import Frames, Lengths
-from faceloom.curation.exports._targets.shapes import window_seconds
-from faceloom.curation.exports._targets.sizes import spelled
+from faceloom.curation.exports._targets.shapes import crops_of, window_seconds
+from faceloom.curation.exports._targets.sizes import Size, spelled
 from faceloom.curation.exports.folders import exported_frames
 from faceloom.curation.exports.plan import RECORD, ExportRecord, _lengths_in, read_record, refuse_unpaired
 from faceloom.curation.exports.targets import Target, target_of
@@ -38,6 +39,16 @@ class ExportOptions:
     fps: int | None = None
     control: tuple[str, ...] = ()
     silent_share: float | None = None
+    small_size: Size | None = None
+
+    def as_arguments(self) -> dict[str, Any]:
+        """For :func:`prepare`, which takes a given size as exact."""
+        given = vars(self).copy()
+        return given | {"size": None} if given.pop("small_size") else given
+
+    def make_crops(self, target: Target, config: CurationConfig) -> ExportConfig | None:
+        """The crops that :func:`prepare` will choose."""
+        return crops_of(target, self.as_arguments()["size"], self.framing, config.export, self.frames)
 
     def make_target(self, trainer: str) -> Target:
         """What ``trainer`` reads with these options, apart from voices."""
@@ -147,12 +158,12 @@ class Request:
             seconds = min(seconds, config.export.seconds - 0.5 / target.fps)
         wanted = self.frames or (before and before.lengths) or None
         frames = _lengths_in(self.target, target, wanted, config, window_seconds(config) if wanted else seconds)
-        crops = self.recipe.crops(target, (before and before.crops) or config.export)
+        crops = self.recipe.crops(target, (before and before.crops) or config.export, frames)
         target._trainer.refuse_buckets(frames, crops.sizes)
         if before is not None and before.crops is None and not (self.size or self.framing):
             options = ExportOptions(frames, None, None)
         else:
-            options = ExportOptions(frames, spelled(crops.sizes), crops.framing)
+            options = ExportOptions(frames, spelled(crops.sizes), crops.framing, small_size=crops.small_size)
         same = before is not None and (before.lengths, before.crops) == (frames, crops if options.size else None)
         if not same and (names := file_names(self.export)):
             holds = "an export for another trainer, length or size" if RECORD in names else "other files"

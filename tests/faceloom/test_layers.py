@@ -110,7 +110,8 @@ def test_no_import_cycle_passes_through_storage_or_a_trainer_or_leaves_its_packa
     for group in np.flatnonzero(np.bincount(groups) > 1):
         cycle = sorted(compress(graph, groups == group))
         packages = {name.split(".")[1] for name in cycle}
-        assert len(packages) == 1 and packages != {"storage"} and "._trainers." not in str(cycle), cycle
+        assert len(packages) == 1, cycle
+        assert not re.search(r"faceloom\.storage|\._trainers\.", str(cycle)), cycle
 
 
 def test_the_shared_packages_import_each_other_in_one_direction(graph):

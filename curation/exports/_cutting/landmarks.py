@@ -92,7 +92,7 @@ class FaceFollower:
         return interpolate_missing(LandmarkRecord(points, blendshapes, pose, found, *size), most)
 
 
-def write_measured(path: Path, part: Part, record: LandmarkRecord, fps: int) -> None:
+def write_measured(path: Path, part: Part, record: LandmarkRecord, fps: int, thickness: int) -> None:
     """Write one of :data:`MEASURED`."""
     points_px = record.points * np.array([record.width, record.height, record.width], np.float32)
     if part == "landmarks":
@@ -101,11 +101,16 @@ def write_measured(path: Path, part: Part, record: LandmarkRecord, fps: int) -> 
         write_atomic(path, archive.getvalue())
     else:
         with replacement(path) as stream:
-            write_control(stream, part, points_px, (record.width, record.height), fps)
+            write_control(stream, part, points_px, (record.width, record.height), fps, thickness)
 
 
 def write_control(
-    target: str | BinaryIO, part: str, points_px: Iterable[np.ndarray], size: tuple[int, int], fps: float
+    target: str | BinaryIO,
+    part: str,
+    points_px: Iterable[np.ndarray],
+    size: tuple[int, int],
+    fps: float,
+    thickness: int,
 ) -> None:
     """Write an MP4 of :func:`draw_control` for each frame's points.
 
@@ -114,4 +119,4 @@ def write_control(
     layout = "yuv444p" if part == "control" else "yuv420p"
     with Mp4Writer(target, fps, iter(()), crf=0, preset="ultrafast", _layout=layout) as video:
         for points in points_px:
-            video.add(draw_control(part, points, size))
+            video.add(draw_control(part, points, size, thickness))

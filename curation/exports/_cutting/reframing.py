@@ -9,11 +9,10 @@ import numpy as np
 from faceloom.curation._analyse.census import census_times
 from faceloom.curation._analyse.looks import Looks, look_at
 from faceloom.curation._framing.crop import CropWindow, head_boxes
-from faceloom.curation._framing.export_crop import ExportConfig, choose_frame
-from faceloom.curation._framing.framed import Framed
+from faceloom.curation._framing.export_crop import ExportConfig
 from faceloom.curation._framing.neighbours import corners
-from faceloom.curation._framing.search import search_crop
 from faceloom.curation._framing.surroundings import ASIDE, Surroundings
+from faceloom.curation._select.sizing import blame_enlargement, frame_subject
 from faceloom.curation._snapping import fit_crop
 from faceloom.curation._vision.bystanders import bystanders
 from faceloom.curation._vision.character import Cast, _linked, face_height_px
@@ -42,6 +41,11 @@ class Shapes:
     @property
     def stored(self) -> bool:
         """Whether curation chose and judged these very crops."""
+        return self.is_alike and self.wanted.small_size == self.config.export.small_size
+
+    @property
+    def is_alike(self) -> bool:
+        """Whether it did so for all but the small size."""
         return (self.wanted.sizes, self.wanted.framing) == (self.config.export.sizes, self.config.export.framing)
 
     @property
@@ -56,7 +60,7 @@ class Shapes:
         return {} if self.stored else census_weights(self.config) | _silhouette_weights(self.config) | text
 
 
-def stored_frame(meta: dict[str, Any]) -> CropWindow:
+def stored_frame(meta: Mapping[str, Any]) -> CropWindow:
     """The crop that curation chose for the export of a sample."""
     x, y, w, h = meta["framed"]["crop_xywh"]
     width, height = meta["framed"]["size"]
@@ -69,6 +73,7 @@ class Reframer:
     def __init__(self, shapes: Shapes) -> None:
         bring_to_node(shapes.models)
         self._wanted, self._config = shapes.wanted, shapes.config
+        self._stored_sizes = shapes.wanted.sizes if shapes.is_alike else ()
         task_file = model_path("face_landmarker", "census")
         self._finder = FaceFinder(task_file, self._config.census, self._config.landmarks.runtime)
         character = self._config.character
@@ -92,6 +97,8 @@ class Reframer:
         away here.
         """
         config, size = self._config, (probed.width, probed.height)
+        if self._stored_sizes and (stored := stored_frame(meta)).size in self._stored_sizes:
+            return stored, None
         if given := meta.get(CUT, {}).get("crop"):
             return fit_crop(given, size, self._wanted.sizes), None
         looks_s = census_times(probed.pts_s[shown], fps, config)
@@ -114,12 +121,8 @@ class Reframer:
         searched = config.crop.search and self._wanted.framing == "auto"
         around = Surroundings(others, people, (), _bodies(looks, cast, content), overlays, signs, passers, searched)
         subject = around.subject(boxes, float(np.median(face_height_px(points, *size))), content)
-        limits = config.crop.max_upscale, config.character.min_face_window_share
-        if searched:
-            crop = search_crop(subject, around, self._wanted, config.crop, config.character.min_face_window_share)
-        else:
-            crop = around.crop(subject, lambda each: choose_frame(each, self._wanted, *limits), config.crop)
-        statistics = Framed(crop, subject, around, in_crop=True, composed=self._wanted.framing == "auto").statistics
+        framed = blame_enlargement(frame_subject("", subject, around, self._wanted, config), self._wanted, config)
+        crop, statistics = framed.crop, framed.statistics
         if statistics["other_in_crop"]:
             return crop, "every crop of these sizes shows a second face"
         if self._text is not None and first_failure(statistics, config) is None:

@@ -13,10 +13,13 @@ from faceloom.errors import UserError
 from faceloom.shards.schema import FRAMES
 
 
-def crops_of(target: Target, size: str | None, framing: str | None, known: ExportConfig) -> ExportConfig | None:
+def crops_of(
+    target: Target, size: str | None, framing: str | None, known: ExportConfig, lengths: Lengths
+) -> ExportConfig | None:
     """The crops for ``--size`` and ``--framing``; None for those of the samples.
 
-    What is not given is as ``known``, or else the target's default. Raises :class:`UserError` if the model cannot take it.
+    What is not given is as ``known``, or else the target's default. A given ``size`` is exact, and has no small size.
+    Raises :class:`UserError` if the model cannot take it.
     """
     if framing is not None and framing not in get_args(Framing):
         raise UserError(f"--framing {framing}: choose one of {', '.join(get_args(Framing))}")
@@ -26,7 +29,10 @@ def crops_of(target: Target, size: str | None, framing: str | None, known: Expor
     if size is None and known.sizes:
         with suppress(UserError):  # they are another model's
             sizes = target.sizes_of(spelled(known.sizes))
-    return ExportConfig.model_validate({"sizes": sizes, "framing": framing or known.framing, "video": known.video})
+    small = target._choose_small_size(lengths, sizes) if size is None and known.small_size else None
+    return ExportConfig.model_validate(
+        {"sizes": sizes, "small_size": small, "framing": framing or known.framing, "video": known.video}
+    )
 
 
 def window_seconds(config: CurationConfig) -> float:

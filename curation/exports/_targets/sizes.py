@@ -22,6 +22,8 @@ BY_32: Named = {
     "720p": ((1280, 704), (704, 1280), (960, 960)),
 }
 """For LTX-2 and MiniMax-H3."""
+SMALL, SMALL_APART = (480, 480), (448, 480)
+"""For small videos. A square leaves out captions and logos best. The second is for trainers that take a shape only once."""
 
 _WRITTEN = re.compile(r"([0-9]{1,9})\s*[x×]\s*([0-9]{1,9})")
 

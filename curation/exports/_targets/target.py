@@ -11,7 +11,7 @@ from faceloom.curation.exports._storage import as_trainer_sees
 from faceloom.curation.exports._targets.contents import Contents, Guide, Recipe, SizeArguments
 from faceloom.curation.exports._targets.frames import Lengths, parse_frames
 from faceloom.curation.exports._targets.loader import Loader
-from faceloom.curation.exports._targets.sizes import WAN, Size, area, family, parse_sizes, spelled
+from faceloom.curation.exports._targets.sizes import SMALL, SMALL_APART, WAN, Size, area, family, parse_sizes, spelled
 from faceloom.curation.exports._targets.trainer import Trainer
 from faceloom.errors import UserError
 from faceloom.shards.schema import HEIGHT, WIDTH
@@ -128,6 +128,8 @@ class Target:
     _control_columns: Mapping[Part, str] = field(default_factory=dict)
     _packed: bool = False
     """Whether clips go into tars. Their files lie in :attr:`folder` only until then."""
+    _thickness: int = 0
+    """See ``ExportRecord.line_thickness``."""
 
     @property
     def _trainer(self) -> Trainer:
@@ -193,6 +195,15 @@ class Target:
             )
         return sizes
 
+    def _choose_small_size(self, lengths: Lengths, sizes: Collection[Size]) -> Size | None:
+        """A last resort beside ``sizes``; None if the trainer would enlarge it again."""
+        small = SMALL_APART if self._trainer.buckets_by_shape else SMALL
+        try:
+            self._trainer.refuse_buckets(lengths, (*sizes, small))
+        except UserError:
+            return None
+        return None if self.loader.one_shape or self.loader.own_buckets else small
+
     def _choose_lengths(self) -> Lengths:
         """For ``--frames auto``: from about 2.5 s to the usual length. Without short clips, the trainer gets longer ones."""
         first, last = (self.frames_in(seconds) for seconds in _AUTO_S)
@@ -238,7 +249,7 @@ class Target:
         self, out: Path, lengths: Lengths, sizes: Collection[Size], stills: Collection[ExportedStill], has_clips: bool
     ) -> Contents:
         # An export without clips still gets valid files.
-        present = tuple(sorted(set(sizes), key=lambda size: (-size[0], size[1]))) or next(iter(self.sizes.values()))
+        present = tuple(sorted(set(sizes), key=lambda size: (-size[0], -size[1]))) or next(iter(self.sizes.values()))
         own = family(present, self.sizes) or present
         places = as_trainer_sees(out), as_trainer_sees(out) / self.folder
         contents = Contents(*places, lengths, self.fps, present, own, self.multiple, "voice" in self.parts)

@@ -7,7 +7,6 @@ from typing import Any
 from faceloom.building._request import ExportOptions, Request
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.exports._cutting.reframing import Shapes
-from faceloom.curation.exports._targets.shapes import crops_of
 from faceloom.curation.exports.cutting import long_enough
 from faceloom.curation.exports.plan import read_record
 from faceloom.shards._format.inventory import has_file
@@ -37,7 +36,7 @@ class View:
         """That of the export that ``request`` asks for with these ``options``, or else of the one that the build has."""
         if request.target is not None and options is not None:
             target, lengths = options.make_target(request.target), options.frames
-            crops = crops_of(target, options.size, options.framing, config.export)
+            crops = options.make_crops(target, config)
         elif (export := _find_export(request.dataset)) is not None:
             record = read_record(export)
             target, lengths, crops = record.target, record.lengths, record.crops

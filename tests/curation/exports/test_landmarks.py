@@ -192,6 +192,6 @@ def test_a_short_gap_is_filled_and_a_long_one_is_black_only_in_a_reviewers_cut(r
         follow(reader, long, 0, man[0])
     record = follow(reader, long, 0, man[0], "a decision")
     for part in MEASURED - {"keep_mask"}:
-        write_measured(path := tmp_path / part, part, record, 16)
+        write_measured(path := tmp_path / part, part, record, 16, 0)
         values = np.load(path)["landmarks"] if part == "landmarks" else decode(path)
         assert [each.any() for each in values] == [True, *[False] * 5, True]

@@ -11,7 +11,7 @@ from faceloom import config as configs
 from faceloom.building._recipe import Recipe
 from faceloom.curation._framing.export_crop import face_in
 from faceloom.curation._framing.surroundings import ASIDE, Surroundings
-from faceloom.curation._select.framing import crop_of
+from faceloom.curation._select.sizing import crop_of
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.table import first_failure
