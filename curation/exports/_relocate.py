@@ -193,7 +193,7 @@ def main() -> None:
         if paths and _find_encoding(file) != _UTF8:
             _say(f"note: {file.name} is in UTF-16; save it as UTF-8 for the trainer")
         outside = [path for path in paths if not path.startswith(move.here + "/")]
-        if paths and outside == paths and file.stem in ("dataset", "train", "train_stills"):
+        if paths and outside == paths and file.stem in ("dataset", "train", "train_high", "train_stills"):
             sys.exit(f"{file.name} names {paths[0]}, but nothing in this folder; run: python {SCRIPT} OLD_FOLDER")
         for path in outside:
             _say(f"note: {file.name} also names {path}, which was left as it is")

@@ -13,6 +13,7 @@ from faceloom.curation.exports._targets.frames import Lengths, parse_frames
 from faceloom.curation.exports._targets.lists import write_all_lists
 from faceloom.curation.exports._targets.sizes import Size
 from faceloom.curation.exports._targets.target import ASIDE, BLACK, CAPTION, MOST_FRAMES, SAMPLE_S, TEXTS, Part, Target
+from faceloom.curation.exports._trainers import models
 from faceloom.curation.exports._trainers.table import list_names
 from faceloom.errors import UserError
 from faceloom.storage.location import AnyPath, location
@@ -45,6 +46,8 @@ TARGETS: Mapping[str, Target] = _load_targets()
 def target_of(trainer: str, fps: int | None) -> Target:
     """The target that ``--for`` names, at the rate of ``--fps``. Raises :class:`UserError` if there is none."""
     if trainer not in TARGETS:
+        if names := [name for name, each in TARGETS.items() if models.is_named(trainer, each)]:
+            raise UserError(f"--for {trainer}: that is a model; choose one of its trainers: {', '.join(names)}")
         raise UserError(f"--for {trainer}: choose one of {', '.join(TARGETS)}")
     target = TARGETS[trainer]
     if fps is None:

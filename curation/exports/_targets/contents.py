@@ -1,5 +1,6 @@
 """What an export holds, as its configurations and its README need to know it."""
 
+import math
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -38,6 +39,23 @@ class Contents:
     control: bool = False
     masks: bool = False
     """Whether clips come with a video of their landmarks, and with a mask of the face."""
+    samples: int = 0
+    """Clips and stills."""
+
+    @property
+    def steps(self) -> int:
+        """Of a first training, with one sample in each: 16 epochs within 500 to 4000 steps, but at least one epoch."""
+        return math.ceil(max(500, min(16 * self.samples, 4000), self.samples) / 100) * 100
+
+    @property
+    def epochs(self) -> int:
+        """For a trainer that cannot stop within one."""
+        return max(1, round(self.steps / max(1, self.samples)))
+
+    @property
+    def save_steps(self) -> int:
+        """From one checkpoint to the next. A long training saves less often, or it would fill the disk."""
+        return min(1000, math.ceil(self.steps / 4000) * 100)
 
     @property
     def frames(self) -> int:

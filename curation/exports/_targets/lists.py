@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import cache, partial
-from itertools import chain, islice
+from itertools import chain, count, islice
 from json.encoder import encode_basestring
 from pathlib import Path
 from tempfile import SpooledTemporaryFile
@@ -47,7 +47,8 @@ def write_all_lists(
     lists: dict[str, IO[bytes]] = {}
     stills, clips = target._list_stills(out), iter(clips)
     first = list(islice(clips, 1))
-    clips = chain(first, clips)
+    samples = count(len(stills))
+    clips = (clip for clip, _ in zip(chain(first, clips), samples, strict=False))
     apart = target._trainer.bucket_lists
     follow_move(out)
 
@@ -82,6 +83,7 @@ def write_all_lists(
         sizes = {size for size, _ in buckets}
         voice = target.file("voice", first[0].clip_id) if first and "voice" in target.parts else None
         contents = replace(target._contents(out, lengths, sizes, stills, bool(first)), buckets=buckets, voice=voice)
+        contents = replace(contents, samples=next(samples))
         files = _configure(target, contents, sizes)
         named = [name for name in lists if f'/{name}"' in files[DATASET]]
         for name in named:

@@ -18,7 +18,7 @@ from faceloom.curation.exports._storage import find_bytes
 from faceloom.curation.exports._targets.contents import TRAIN_YAML, Contents
 from faceloom.curation.exports._targets.frames import Lengths
 from faceloom.curation.exports._targets.loader import AS_STILL, NO_TEXT, PICTURE_ONLY, Loader
-from faceloom.curation.exports._targets.readme import show
+from faceloom.curation.exports._targets.readme import describe_run, show
 from faceloom.curation.exports._targets.sizes import Size, area
 from faceloom.curation.exports._targets.still_buckets import STILL_SIDE
 from faceloom.curation.exports._targets.target import Target
@@ -101,10 +101,10 @@ config:
         {network}
       save:
         dtype: bf16
-        save_every: 250
+        save_every: {export.save_steps}
       train:
         batch_size: 1
-        steps: 2000
+        steps: {export.steps}
         lr: 0.0001
         optimizer: adamw8bit
         dtype: bf16
@@ -180,11 +180,27 @@ def _read_dataset(dataset: Mapping[str, Any], target: Target) -> Iterator[Folder
     yield Folder(folder, loader, lengths)
 
 
-_GUIDE = "In a checkout of https://github.com/ostris/ai-toolkit:" + show("python run.py PRINTED")
+def _guide(export: Contents) -> str:
+    memory = (
+        f"It is unknown: the trainer gives no figure for video. `{TRAIN_YAML}` already quantises the weights.\n"
+        "If they do not fit, these settings under `model` keep a share of them in main memory."
+    )
+    options = {
+        80: "nothing",
+        48: "`layer_offloading: true` and `layer_offloading_transformer_percent: 0.5`",
+        24: "`layer_offloading: true`; long clips may still not fit",
+    }
+    return (
+        "In a checkout of https://github.com/ostris/ai-toolkit:"
+        + show("python run.py PRINTED")
+        + describe_run(export, memory, options, "To resume, run the same command again.")
+    )
+
+
 _SHARED: Mapping[str, Any] = {
     "arguments": "{out}/train.yaml",
     "caches": tuple(f"{folder}/{kind}" for folder in ("videos", IMAGES) for kind in ("_latent_cache", "_t_e_cache")),
-    "_guide": _GUIDE,
+    "_guide": _guide,
 }
 TARGETS = {
     "ai-toolkit": replace(models.WAN, loader=AI_TOOLKIT, recipe=_WAN, **_SHARED),

@@ -2,16 +2,18 @@
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from faceloom.curation.exports._targets.contents import Contents
 from faceloom.curation.exports._targets.loader import ON_ROW, PANDAS, Loader
-from faceloom.curation.exports._targets.readme import introduce_inference, show
+from faceloom.curation.exports._targets.readme import describe_run, introduce_inference, show
 from faceloom.curation.exports._targets.sizes import Size, area
 from faceloom.curation.exports._targets.target import Part, Target
 from faceloom.curation.exports._targets.trainer import Trainer
 from faceloom.curation.exports._trainers import models
+from faceloom.host._plural import counted
 from faceloom.shards.schema import HEIGHT, WIDTH
 
 _ARGUMENTS = (
@@ -52,13 +54,31 @@ def _spell_sizes(export: Contents) -> str:
     return f"--max_pixels {max(map(area, export.sizes))}" if others else f"--width {width} --height {height}"
 
 
-def _guide(script: str, launch: str = "each") -> str:
-    """For the model whose example is ``script``."""
+def _guide(model: str, export: Contents, *, experts: bool = False, cached: bool = False, claim: str = "") -> str:
+    """For the example script of ``model``. It has a launch for each of its ``experts``, or one to get its data ``cached``."""
+    run = f"--dataset_repeat 1 --num_epochs {export.epochs} --save_steps {export.save_steps}"
+    if cached:
+        edits = f"Append this to its first `accelerate launch`:{show('PRINTED')}Append this to the second"
+    else:
+        edits, run = "Append this to each `accelerate launch`", f"PRINTED {run}"
+    # The other scripts use DeepSpeed, which rules out the offloading of weights.
+    options = {
+        80: "nothing, or else the next row",
+        48: "append `--use_gradient_checkpointing_offload --enable_model_cpu_offload`, on one GPU only",
+        24: "the same; long clips may still not fit",
+    }
+    memory = claim or "It is unknown: the trainer gives no figure." + " The script is for 8 GPUs." * (not experts)
+    resume = (
+        "To resume, append `--lora_checkpoint` with the last `step-N.safetensors`, the remaining `--num_epochs`, and a new "
+        "`--output_path`.\nThe optimizer, the epoch and the count of steps start anew."
+    )
+    length = f"{counted(export.epochs, 'epoch')}, and saves every {export.save_steps} steps"
     return (
         "In a checkout of https://github.com/modelscope/DiffSynth-Studio, edit "
-        f"`examples/wanvideo/model_training/lora/{script}`.\nSet `EXPORT` there, and delete its `modelscope download`, "
-        f"`--height` and `--width`.\nAppend this to {launch} `accelerate launch`, and run the script:"
-        + show("PRINTED --dataset_repeat 1")
+        f"`examples/wanvideo/model_training/lora/{model}.sh`.\nSet `EXPORT` there, and delete its `modelscope download`, "
+        f"`--height` and `--width`.\n{edits}, and run the script:{show(run)}"
+        + f"{models.BOTH_EXPERTS}\n\n" * experts
+        + describe_run(export, memory, options if experts else {}, resume, length)
     )
 
 
@@ -66,8 +86,9 @@ def _guide_control(export: Contents) -> str:
     """Its inference is a script without arguments."""
     (width, height), model = export.sizes[0], "Wan2.2-Fun-A14B-Control"
     script, size = f"examples/wanvideo/model_training/validate_lora/{model}.py", f"height={height}, width={width}"
-    return _guide(f"{model}.sh") + (
-        f"{introduce_inference(export)}, end the following script with these lines after `load_lora`, and run it:"
+    return _guide(model, export, experts=True) + (
+        f"{introduce_inference(export)}, edit the following script.\nName the last `step-N.safetensors` in each `load_lora`, "
+        "end it with these lines after them, and run it:"
         + show(
             f'control = VideoData("control.mp4", {size})',
             'video = pipe(prompt="A person talks to the camera.",',
@@ -92,7 +113,7 @@ TARGETS = {
         columns={"video": "video", "prompt": "caption"},
         arguments=_ARGUMENTS.format(files="video", inputs="input_image"),
         **_SHARED,
-        _guide=_guide("Wan2.2-I2V-A14B.sh"),
+        _guide=partial(_guide, "Wan2.2-I2V-A14B", experts=True),
         _control_columns={"control": "control_video"},
     ),
     "diffsynth:animate1": Target(
@@ -111,7 +132,7 @@ TARGETS = {
             inputs="input_image,animate_pose_video,animate_face_video",
         ),
         **_SHARED,
-        _guide=_guide("Wan2.2-Animate-14B.sh"),
+        _guide=partial(_guide, "Wan2.2-Animate-14B", claim="The trainer claims 8 GPUs of 80 GB; one is not enough."),
     ),
     "diffsynth:s2v": Target(
         loader=DIFFSYNTH,
@@ -123,7 +144,7 @@ TARGETS = {
         delay=1,
         arguments=_ARGUMENTS.format(files="video,input_audio", inputs="input_image,input_audio"),
         **_SHARED,
-        _guide=_guide("Wan2.2-S2V-14B.sh"),
+        _guide=partial(_guide, "Wan2.2-S2V-14B"),
     ),
     "diffsynth:animate2": Target(
         loader=DIFFSYNTH,
@@ -141,6 +162,6 @@ TARGETS = {
             inputs="animate2_reference_image,animate2_reference_video,animate2_prompt_ref",
         ),
         **_SHARED,
-        _guide=_guide("Wan2.2-Animate-2-14B.sh", "the first"),
+        _guide=partial(_guide, "Wan2.2-Animate-2-14B", cached=True),
     ),
 }

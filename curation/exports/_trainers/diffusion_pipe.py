@@ -18,7 +18,7 @@ from faceloom.curation.exports._storage import as_trainer_sees
 from faceloom.curation.exports._targets.contents import DATASET, TRAIN_TOML, Contents
 from faceloom.curation.exports._targets.frames import Lengths
 from faceloom.curation.exports._targets.loader import ANY, AS_STILL, AT_START, PICTURE_ONLY, TWICE, Loader
-from faceloom.curation.exports._targets.readme import show
+from faceloom.curation.exports._targets.readme import describe_run, show
 from faceloom.curation.exports._targets.sizes import Size, area, spelled
 from faceloom.curation.exports._targets.still_buckets import choose_buckets
 from faceloom.curation.exports._targets.target import Target
@@ -92,24 +92,50 @@ def _spell_buckets(export: Contents) -> str:
 
 @dataclass(frozen=True)
 class _Recipe:
-    """A recipe for diffusion-pipe. ``model`` is that section of its TOML."""
+    """A recipe for diffusion-pipe. ``trainings`` has the section ``model`` of each, by the name of its file.
 
-    model: str
+    With so many ``swapped`` blocks, the trainer claims 24 GB for ``claim``.
+    """
+
+    trainings: Mapping[str, str]
+    swapped: int
+    claim: str
 
     def __call__(self, export: Contents) -> Mapping[str, str]:
-        """The dataset's file, and that of the training, which names it."""
+        """The dataset's file, and a file for each training, which names it."""
         directory, parts = "[[directory]]\npath = {}\nnum_repeats = 1\n", []
         if export.has_clips:
             parts += [_spell_buckets(export) + "\n", directory.format(quote(export.videos))]
         if buckets := [[*size, 1] for size in choose_buckets(export.stills, export.multiple)]:
             parts.append(directory.format(quote(export.out / IMAGES)) + f"size_buckets = {buckets}\n")
-        return {
-            DATASET: "\n".join(parts),
-            TRAIN_TOML: f"""\
+        return {DATASET: "\n".join(parts)} | {name: self._configure(export, name) for name in self.trainings}
+
+    def guide(self, export: Contents) -> str:
+        """A command for each training."""
+        memory = f"For these clips it is unknown. With the last row, the trainer claims 24 GB for {self.claim}."
+        options = {
+            80: "nothing",
+            48: 'set `activation_checkpointing = "unsloth"`',
+            24: f"the same, with `blocks_to_swap = {self.swapped}` beside it",
+        }
+        resume = "Its state is saved every 30 minutes. To resume, append `--resume_from_checkpoint` to the command."
+        return (
+            f"Set the paths of the weights in `{'` and `'.join(self.trainings)}`. "
+            "Then, in a checkout of https://github.com/tdrussell/diffusion-pipe:"
+            + show(*(f"deepspeed --num_gpus=1 train.py --deepspeed --config $EXPORT/{name}" for name in self.trainings))
+            + f"{models.BOTH_EXPERTS}\n\n" * (len(self.trainings) > 1)
+            + describe_run(export, memory, options, resume)
+        )
+
+    def _configure(self, export: Contents, name: str) -> str:
+        """Each training has its own output, because the trainer resumes the latest run there."""
+        return f"""\
 dataset = {quote(export.out / DATASET)}
-output_dir = "output"
-epochs = 20
-save_every_n_epochs = 5
+output_dir = "{Path(name).stem.replace("train", "output")}"
+epochs = 1000  # max_steps ends it sooner
+max_steps = {export.steps}
+save_every_n_steps = {export.save_steps}
+checkpoint_every_n_minutes = 30
 # Each bucket is cut to whole batches: GPUs × these two. Larger ones drop clips.
 micro_batch_size_per_gpu = 1
 gradient_accumulation_steps = 1
@@ -120,7 +146,7 @@ activation_checkpointing = true
 # Set the paths to your weights.
 [model]
 dtype = "bfloat16"
-{self.model}
+{self.trainings[name]}
 [adapter]
 type = "lora"
 rank = 32
@@ -129,19 +155,18 @@ dtype = "bfloat16"
 [optimizer]
 type = "adamw_optimi"
 lr = 0.0001
-""",
-        }
+"""
 
 
-_WAN = _Recipe("""\
+_EXPERT = """\
 type = "wan"
 ckpt_path = "models/Wan2.2-T2V-A14B"
-transformer_path = "models/Wan2.2-T2V-A14B/low_noise_model"
+transformer_path = "models/Wan2.2-T2V-A14B/{}_noise_model"
 transformer_dtype = "float8"
-min_t = 0.0
-max_t = 0.875
-""")
-_H3 = _Recipe("""\
+min_t = {}
+max_t = {}
+"""
+_H3_MODEL = """\
 type = "minimax_h3"
 diffusion_model = "models/minimax_h3_fl2va_pruned_int8_convrot.safetensors"
 vae = "models/minimax_h3_video_vae_fp16.safetensors"
@@ -150,7 +175,13 @@ text_encoders = [{path = "models/qwen3vl_32b_minimax_h3_int8_convrot.safetensors
 timestep_sample_method = "uniform"
 shift = 8
 cfg = 4
-""")
+"""
+_WAN = _Recipe(
+    {TRAIN_TOML: _EXPERT.format("low", 0.0, 0.875), "train_high.toml": _EXPERT.format("high", 0.875, 1.0)},
+    32,
+    "512×512×81, with the optimizer `AdamW8bitKahan`",
+)
+_H3 = _Recipe({TRAIN_TOML: _H3_MODEL}, 48, "its own example")
 
 
 def _read_folders(path: Path, target: Target, move: Move) -> Iterator[Folder | Fault]:
@@ -235,20 +266,16 @@ def _nearest(buckets: Sequence[tuple[int, int, int]], size: Size, frames: int) -
     return width, height
 
 
-_GUIDE = (
-    f"Set the paths of the weights in `{TRAIN_TOML}`. Then, in a checkout of https://github.com/tdrussell/diffusion-pipe:"
-    + show("deepspeed --num_gpus=1 train.py --deepspeed PRINTED")
-)
 _SHARED: Mapping[str, Any] = {
     "arguments": "--config {out}/train.toml",
     "packed_caches": ("videos/cache", f"{IMAGES}/cache"),
-    "_guide": _GUIDE,
 }
 TARGETS = {
     "diffusion-pipe": replace(
         models.WAN,
         loader=DIFFUSION_PIPE,
         recipe=_WAN,
+        _guide=_WAN.guide,
         **_SHARED,
     ),
     "diffusion-pipe:h3": replace(
@@ -259,6 +286,7 @@ TARGETS = {
         fewest=17,
         usual=136,
         recipe=_H3,
+        _guide=_H3.guide,
         **_SHARED,
     ),
 }

@@ -9,7 +9,7 @@ from faceloom.curation.exports._stills import IMAGES
 from faceloom.curation.exports._storage import as_trainer_sees
 from faceloom.curation.exports._targets.contents import TRAIN_YAML, Contents
 from faceloom.curation.exports._targets.loader import PANDAS, Loader
-from faceloom.curation.exports._targets.readme import PROMPT, introduce_inference, show
+from faceloom.curation.exports._targets.readme import PROMPT, describe_run, introduce_inference, show
 from faceloom.curation.exports._targets.sizes import Size, spelled
 from faceloom.curation.exports._targets.still_buckets import choose_buckets
 from faceloom.curation.exports._targets.target import Target
@@ -33,6 +33,13 @@ _ON_MASKS = (
     "In half of the steps, the model is given all but the face, and learns to fill that in.\n"
     "The face is black in `keep_mask/`, because LTX-2 keeps what is white.\n\n"
 )
+_MEMORY = "The trainer claims 80 GB for these settings, and 32 GB for the leaner ones below."
+_OPTIONS = {
+    80: "nothing",
+    48: "set `acceleration.quantization: int8-quanto`, `acceleration.load_text_encoder_in_8bit: true`, "
+    "`optimization.optimizer_type: adamw8bit`, `lora.rank: 16` and `lora.alpha: 16`",
+    24: "the trainer has no settings for it",
+}
 
 
 class _Ltx2(Trainer):
@@ -136,7 +143,7 @@ training_strategy:
     latents_dir: latents{strategy}
 optimization:
   learning_rate: 0.0001
-  steps: 2000
+  steps: {export.steps}
   batch_size: 1  # clips of several sizes cannot share a batch
   enable_gradient_checkpointing: true
 acceleration:
@@ -148,7 +155,8 @@ validation:
   video_dims: {[*export.sizes[0], export.frames]}
   frame_rate: {export.fps}
 checkpoints:
-  interval: 250
+  interval: {export.save_steps}
+  keep_last_n: 10
 output_dir: outputs/{name}
 """
 
@@ -156,6 +164,10 @@ output_dir: outputs/{name}
 def _guide(export: Contents) -> str:
     """Its command names the configuration that trains on everything."""
     name = _STILLS if export.stills else TRAIN_YAML
+    folder = f"outputs/{'stills' if export.stills else 'faces'}/checkpoints"
+    resume = (
+        f"To resume, set `model.load_checkpoint: {folder}`, and run `train.py` again. Only the optimizer starts anew."
+    )
     return (
         f"Set the paths of the weights in `{name}`. Then, in `packages/ltx-trainer` of https://github.com/Lightricks/LTX-2:"
         + show(
@@ -163,10 +175,11 @@ def _guide(export: Contents) -> str:
             "--text-encoder-path models/gemma",
             f"python scripts/train.py $EXPORT/{name}",
         )
-        + f"{_ON_STILLS}." * bool(export.stills and export.has_clips)
+        + f"{_ON_STILLS}.\n\n" * bool(export.stills and export.has_clips)
         + _ON_MASKS * export.masks
+        + f"{_ON_VOICES}.\n\n" * export.voices
+        + describe_run(export, _MEMORY, _OPTIONS, resume)
         + _guide_inference(export) * export.control
-        + f"{_ON_VOICES}." * export.voices
     )
 
 
@@ -175,7 +188,8 @@ def _guide_inference(export: Contents) -> str:
     return f"{introduce_inference(export)}, which the pipeline's second stage doubles in size:" + show(
         "python -m ltx_pipelines.ic_lora --distilled-checkpoint-path models/ltx-2-distilled.safetensors "
         "--spatial-upsampler-path models/ltx-2-spatial-upscaler.safetensors --gemma-root models/gemma "
-        "--lora outputs/faces/checkpoints/lora_weights_step_02000.safetensors 1.0 --image control_portrait.png 0 1.0 "
+        f"--lora outputs/faces/checkpoints/lora_weights_step_{export.steps:05}.safetensors 1.0 "
+        "--image control_portrait.png 0 1.0 "
         f"--video-conditioning control.mp4 1.0 --width {2 * width} --height {2 * height} --num-frames {export.frames} "
         f"--frame-rate {export.fps} {PROMPT} --output-path result.mp4"
     )

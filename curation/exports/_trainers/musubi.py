@@ -7,7 +7,7 @@ import os
 import re
 import tomllib
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -26,7 +26,7 @@ from faceloom.curation.exports._storage import as_trainer_sees
 from faceloom.curation.exports._targets.contents import DATASET, Contents, Listed
 from faceloom.curation.exports._targets.frames import Lengths
 from faceloom.curation.exports._targets.loader import AT_START, PICTURE_ONLY, TWICE, Loader
-from faceloom.curation.exports._targets.readme import PROMPT, introduce_inference, show
+from faceloom.curation.exports._targets.readme import PROMPT, describe_run, introduce_inference, show
 from faceloom.curation.exports._targets.sizes import Size, area, spelled
 from faceloom.curation.exports._targets.still_buckets import STILL_SIDE
 from faceloom.curation.exports._targets.target import VIDEO_AND_TEXT, Part, Target
@@ -260,46 +260,130 @@ def _follow_rows(rows: Iterator[Row], move: Move) -> Iterator[Row]:
     return (replace(row, cells=json.loads(move.follow_row(json.dumps(row.cells)))) for row in rows)
 
 
+@dataclass(frozen=True)
+class _Memory:
+    """The GiB of a Wan model in training, counted with the trainer's own model and LoRA on tensors without data.
+
+    ``block`` has 16 bits. ``fixed`` is the other weights, and a LoRA of rank 32 with gradients and AdamW. ``work`` is the
+    peak of one block's backward pass, for 832×480×81.
+    """
+
+    block: float
+    fixed: float
+    work: float
+
+    def list_options(self, export: Contents) -> Iterator[tuple[str, float]]:
+        """Options and their GiB for the largest sample, from the fastest to the leanest."""
+        buckets = export.buckets or [(size, export.frames) for size in export.sizes if export.has_clips]
+        tokens = max([area(size) * (frames // 4 + 1) for size, frames in buckets] + [STILL_SIDE**2]) / 256
+        least, inputs = self.fixed + self.work * tokens / 32_760, _BLOCKS * tokens * _WIDTH * 2 / 2**30
+        yield "", least + inputs + _BLOCKS * self.block
+        options, least = "--fp8_base --fp8_scaled", least + self.block  # one block is widened for its turn
+        yield options, least + inputs + _BLOCKS * self.block / 2
+        options, least = f"{options} --gradient_checkpointing_cpu_offload", least + inputs / _BLOCKS
+        yield options, least + _BLOCKS * self.block / 2
+        for swapped in range(4, _BLOCKS, 4):
+            yield f"{options} --blocks_to_swap {swapped}", least + (_BLOCKS + 1 - swapped) * self.block / 2
+
+    def describe(self, export: Contents, name: str) -> str:
+        """The README's sections for the training whose output has this ``name``."""
+        options, rows = dict(self.list_options(export)), {}
+        for gb in (80, 48, 24):
+            if (fit := next((each for each, gib in options.items() if gib <= _USABLE * gb), None)) is None:
+                rows[gb] = "it does not fit; export with fewer `--frames` or a smaller `--size`"
+            else:
+                rows[gb] = f"append `{fit}` to the training ({options[fit]:.0f} GiB)" if fit else "nothing"
+        memory = (
+            f"As written, a training needs {options['']:.0f} GiB for the largest sample. That is computed, not measured.\n"
+            "The trainer recommends 64 GB of main memory."
+        )
+        return describe_run(export, memory, rows, _explain_resuming(export, name))
+
+
+_BLOCKS, _WIDTH = 40, 5120
+_USABLE = 0.87  # GiB for each GB in a GPU's name; the rest is for CUDA and fragmentation
+_T2V, _CONTROL = _Memory(0.655, 2.72, 11.0), _Memory(0.752, 3.13, 11.7)
 _WHERE = "In a checkout of https://github.com/kohya-ss/musubi-tuner, with the weights that its `docs/{}.md` names:"
-_T5 = "--t5 models_t5_umt5-xxl-enc-bf16.pth"
-_END = "--sdpa --gradient_checkpointing --output_dir lora --output_name faces"
-_GUIDE = (
-    _WHERE.format("wan")
-    + show(
-        "python src/musubi_tuner/wan_cache_latents.py PRINTED --vae Wan2.1_VAE.pth",
-        f"python src/musubi_tuner/wan_cache_text_encoder_outputs.py PRINTED {_T5}",
-        "accelerate launch --mixed_precision fp16 src/musubi_tuner/wan_train_network.py PRINTED --task t2v-A14B "
-        "--dit wan2.2_t2v_low_noise_14B_fp16.safetensors --network_module networks.lora_wan --network_dim 32 "
-        "--optimizer_type adamw --learning_rate 2e-4 --timestep_sampling shift --discrete_flow_shift 12.0 "
-        f"--min_timestep 0 --max_timestep 875 --preserve_distribution_shape --mixed_precision fp16 {_END}",
+_VAE, _T5 = "--vae Wan2.1_VAE.pth", "--t5 models_t5_umt5-xxl-enc-bf16.pth"
+_CACHE_PROMPTS = f"python src/musubi_tuner/wan_cache_text_encoder_outputs.py PRINTED {_T5}"
+_EXPERT = "wan2.2_t2v_{}_noise_14B_fp16.safetensors"
+
+
+def _spell_run(export: Contents, name: str) -> str:
+    return (
+        f"--sdpa --gradient_checkpointing --max_train_steps {export.steps} --save_every_n_steps {export.save_steps} "
+        f"--save_state --save_last_n_steps_state {export.save_steps} --output_dir lora --output_name {name}"
     )
-    + "This trains Wan 2.2's low-noise model for text to video.\n"
-    "For image to video, add `--i2v` to the first command, and train its weights with "
-    "`--task i2v-A14B --discrete_flow_shift 5.0 --max_timestep 900`.\n"
-    "Stills do not suit image to video, because the model is given the only frame."
-)
+
+
+def _spell_training(export: Contents, model: str, precision: str, name: str) -> str:
+    return (
+        f"accelerate launch --mixed_precision {precision} src/musubi_tuner/wan_train_network.py PRINTED {model} "
+        "--network_module networks.lora_wan --network_dim 32 --optimizer_type adamw --learning_rate 2e-4 "
+        f"--timestep_sampling shift --mixed_precision {precision} {_spell_run(export, name)}"
+    )
+
+
+def _explain_resuming(export: Contents, name: str) -> str:
+    done = export.save_steps
+    return (
+        "To resume, name the last saved state. The trainer counts from 0 again, so give it the remaining steps and a new "
+        f"folder, where the LoRA will then be.\nAfter {done} steps, append "
+        f"`--resume lora/{name}-step{done:08}-state --max_train_steps {export.steps - done} --output_dir lora2`."
+    )
+
+
+def _guide(export: Contents) -> str:
+    """One run can train both experts, but it holds both, or copies them to and fro."""
+    width, height = export.sizes[0]
+    trainings = (
+        _spell_training(
+            export,
+            f"--task t2v-A14B --dit {_EXPERT.format(expert)} --force_v2_1_time_embedding --discrete_flow_shift 12.0 "
+            f"--min_timestep {first} --max_timestep {last} --preserve_distribution_shape",
+            "fp16",
+            f"faces_{expert}",
+        )
+        for expert, first, last in (("low", 0, 875), ("high", 875, 1000))
+    )
+    return (
+        _WHERE.format("wan")
+        + show(f"python src/musubi_tuner/wan_cache_latents.py PRINTED {_VAE}", _CACHE_PROMPTS, *trainings)
+        + f"This trains text to video. {models.BOTH_EXPERTS}\n"
+        "For image to video, add `--i2v` to the first command, and train its weights with "
+        "`--task i2v-A14B --discrete_flow_shift 5.0`, and with 900 in place of 875.\n"
+        "Stills do not suit image to video, because the model is given the only frame.\n\n"
+        + _T2V.describe(export, "faces_low")
+        + "## Generating\n\nOn a small GPU, append `--fp8 --fp8_scaled --blocks_to_swap 20`."
+        + show(
+            f"python src/musubi_tuner/wan_generate_video.py --task t2v-A14B --dit {_EXPERT.format('low')} "
+            f"--dit_high_noise {_EXPERT.format('high')} --lazy_loading --force_v2_1_time_embedding {_VAE} {_T5} "
+            "--lora_weight lora/faces_low.safetensors --lora_weight_high_noise lora/faces_high.safetensors "
+            f"--video_size {height} {width} --video_length {export.frames} --fps {export.fps} {PROMPT} --save_path results"
+        )
+    )
 
 
 def _guide_control(export: Contents) -> str:
     """Image to video. Of Fun-Control, it has only Wan 2.1's first version."""
     width, height = export.sizes[0]
-    encoders = "--vae Wan2.1_VAE.pth --clip models_clip_open-clip-xlm-roberta-large-vit-huge-14.pth"
+    size = f"{height + 8} {width}" if height > width else f"{height} {width + 8}"
+    encoders = f"{_VAE} --clip models_clip_open-clip-xlm-roberta-large-vit-huge-14.pth"
     model = "--task i2v-14B-FC --dit Wan2.1-Fun-14B-Control/diffusion_pytorch_model.safetensors"
     return (
         _WHERE.format("wan")
         + show(
             f"python src/musubi_tuner/wan_cache_latents.py PRINTED --i2v {encoders}",
-            f"python src/musubi_tuner/wan_cache_text_encoder_outputs.py PRINTED {_T5}",
-            f"accelerate launch --mixed_precision bf16 src/musubi_tuner/wan_train_network.py PRINTED {model} "
-            "--network_module networks.lora_wan --network_dim 32 --optimizer_type adamw --learning_rate 2e-4 "
-            f"--timestep_sampling shift --discrete_flow_shift 3.0 --mixed_precision bf16 {_END}",
+            _CACHE_PROMPTS,
+            _spell_training(export, f"{model} --discrete_flow_shift 3.0", "bf16", "faces"),
         )
         + "This trains Wan 2.1 Fun-Control. A task without `-FC` ignores the control videos.\n\n"
-        + f"{introduce_inference(export)}:"
+        + _CONTROL.describe(export, "faces")
+        + f"{introduce_inference(export)}, with 8 added to the longer side, because the script rounds down:"
         + show(
             f"python src/musubi_tuner/wan_generate_video.py {model} {encoders} {_T5} "
             "--lora_weight lora/faces.safetensors --image_path control_portrait.png --control_path control.mp4 "
-            f"--video_size {height} {width} --video_length {export.frames} --fps {export.fps} {PROMPT} --save_path results"
+            f"--video_size {size} --video_length {export.frames} --fps {export.fps} {PROMPT} --save_path results"
         )
     )
 
@@ -310,16 +394,30 @@ def _guide_h3(export: Contents) -> str:
     Without the guidance loss, training undoes the model's distillation: videos wash out, and stills lose their proportions.
     """
     given, weights = ("PRINTED", "ref2va") if export.voices else ("--task t2va PRINTED", "fl2va")
-    return _WHERE.format("minimax_h3") + show(
-        f"python minimax_h3_cache_latents.py {given} --video_vae minimax_h3_video_vae_fp16.safetensors "
-        "--audio_vae minimax_h3_audio_vae_fp32.safetensors",
-        f"python minimax_h3_cache_text_encoder_outputs.py {given} --text_encoder qwen3vl_32b_minimax_h3_bf16.safetensors "
-        "--uncond_output ./uncond.safetensors",
-        f"accelerate launch --mixed_precision bf16 minimax_h3_train_network.py {given} "
-        f"--dit minimax_h3_{weights}_bf16.safetensors --network_module networks.lora_minimax_h3 --network_dim 16 "
-        "--network_alpha 16 --optimizer_type adamw8bit --learning_rate 1e-4 --max_train_epochs 16 --blocks_to_swap 48 "
-        "--h3_guidance_loss_scale 4.0 --h3_guidance_loss_sigma_min 0.15 --h3_guidance_loss_uncond_cache ./uncond.safetensors "
-        f"--mixed_precision bf16 {_END}",
+    memory = (
+        "The peak is unknown. The trainer's docs give 48 GB for the text encoder, and 66 GB for the transformer.\n"
+        "As in their example, 48 of its 50 blocks wait in main memory."
+    )
+    options = {
+        80: "nothing; fewer `--blocks_to_swap` are faster",
+        48: "append `--text_encoder_blocks_to_swap 50` to the second command",
+        24: f"the same, and train with `--dit minimax_h3_{weights}_pruned_int8_convrot.safetensors`",
+    }
+    return (
+        _WHERE.format("minimax_h3")
+        + show(
+            f"python minimax_h3_cache_latents.py {given} --video_vae minimax_h3_video_vae_fp16.safetensors "
+            "--audio_vae minimax_h3_audio_vae_fp32.safetensors",
+            f"python minimax_h3_cache_text_encoder_outputs.py {given} --text_encoder qwen3vl_32b_minimax_h3_bf16.safetensors "
+            "--uncond_output ./uncond.safetensors",
+            f"accelerate launch --mixed_precision bf16 minimax_h3_train_network.py {given} "
+            f"--dit minimax_h3_{weights}_bf16.safetensors --network_module networks.lora_minimax_h3 --network_dim 16 "
+            "--network_alpha 16 --optimizer_type adamw8bit --learning_rate 1e-4 --blocks_to_swap 48 "
+            "--h3_guidance_loss_scale 4.0 --h3_guidance_loss_sigma_min 0.15 "
+            "--h3_guidance_loss_uncond_cache ./uncond.safetensors "
+            f"--mixed_precision bf16 {_spell_run(export, 'faces')}",
+        )
+        + describe_run(export, memory, options, _explain_resuming(export, "faces"))
     )
 
 
@@ -336,7 +434,7 @@ TARGETS = {
         columns=VIDEO_AND_TEXT,
         settings=_SETTINGS,
         **_SHARED,
-        _guide=_GUIDE,
+        _guide=_guide,
         _control_columns={"control": "control_path"},
     ),
     "musubi:h3": replace(models.H3, loader=MUSUBI_H3, fewest=124, most=345, **_SHARED, _guide=_guide_h3),

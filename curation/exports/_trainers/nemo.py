@@ -5,10 +5,11 @@ from pathlib import Path
 
 from faceloom.curation.exports._targets.contents import Contents
 from faceloom.curation.exports._targets.loader import Loader
-from faceloom.curation.exports._targets.readme import show
+from faceloom.curation.exports._targets.readme import describe_run, show
 from faceloom.curation.exports._targets.sizes import WAN, Size, area
 from faceloom.curation.exports._targets.target import VIDEO_AND_TEXT, Target
 from faceloom.curation.exports._targets.trainer import Trainer
+from faceloom.host._plural import counted
 
 
 class _NeMo(Trainer):
@@ -55,21 +56,35 @@ def _spell_triplet_size(export: Contents) -> str:
     return f"--max_pixels {area(export.sizes[0]) + 1}"
 
 
-def _guide(version: str, preprocessing: str, recipe: str) -> str:
+def _spell_commands(export: Contents, version: str, preprocessing: str, recipe: str) -> str:
     return f"In a checkout of https://github.com/NVIDIA-NeMo/Automodel{version}:" + show(
         f"python -m tools.diffusion.preprocessing_multiprocess {preprocessing} --output_dir cache PRINTED",
         f"torchrun --nproc-per-node 8 examples/diffusion/finetune/finetune.py -c examples/diffusion/finetune/{recipe} "
-        "--data.dataloader.cache_dir cache --checkpoint.checkpoint_dir checkpoints",
+        "--data.dataloader.cache_dir cache --checkpoint.checkpoint_dir checkpoints "
+        f"--step_scheduler.num_epochs {export.epochs} --step_scheduler.ckpt_every_steps {export.save_steps // 2}",
     )
 
 
-_GUIDE = (
-    _guide("", "video --processor wan", "wan2_1_t2v_flow.yaml")
-    + "For clips of 720×480, append `--width 720 --height 480` to the first command."
-)
-_GUIDE_TRIPLETS = _guide(
-    "/pull/3496", "wan-animate --model_name Wan-AI/Wan2.2-Animate-2-14B-Diffusers", "wan_animate2_flow.yaml"
-)
+def _describe_run(export: Contents, memory: str) -> str:
+    length = f"{counted(export.epochs, 'epoch')}, and saves every {export.save_steps // 2} steps of 8 samples"
+    memory = f"This recipe trains the whole model, on 8 GPUs. {memory}"
+    return describe_run(export, memory, {}, "To resume, run the second command again.", length)
+
+
+def _guide(export: Contents) -> str:
+    return (
+        _spell_commands(export, "", "video --processor wan", "wan2_1_t2v_flow.yaml")
+        + "For clips of 720×480, append `--width 720 --height 480` to the first command.\n\n"
+        + _describe_run(export, "The trainer recommends 80 GB for each; its minimum of 40 GB is for Wan 1.3B.")
+    )
+
+
+def _guide_triplets(export: Contents) -> str:
+    preprocessing = "wan-animate --model_name Wan-AI/Wan2.2-Animate-2-14B-Diffusers"
+    commands = _spell_commands(export, "/pull/3496", preprocessing, "wan_animate2_flow.yaml")
+    return commands + _describe_run(export, "Its memory is unknown.")
+
+
 TARGETS = {
     "nemo": Target(
         loader=NEMO,
@@ -78,7 +93,7 @@ TARGETS = {
         columns=VIDEO_AND_TEXT,
         arguments="--video_dir {out}/videos --caption_format sidecar --target_frames {frames}",
         size_arguments=_spell_sizes,
-        _guide=_GUIDE,
+        _guide=_guide,
     ),
     "nemo:wan-animate2": Target(
         loader=NEMO_TRIPLETS,
@@ -95,6 +110,6 @@ TARGETS = {
         sizes={name: sizes[:1] for name, sizes in WAN.items()},
         size_arguments=_spell_triplet_size,
         sample_arguments="--resolution_preset 512p",
-        _guide=_GUIDE_TRIPLETS,
+        _guide=_guide_triplets,
     ),
 }

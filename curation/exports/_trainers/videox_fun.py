@@ -2,12 +2,13 @@
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from faceloom.curation.exports._targets.contents import Contents
 from faceloom.curation.exports._targets.loader import Loader
-from faceloom.curation.exports._targets.readme import introduce_inference, show
+from faceloom.curation.exports._targets.readme import describe_run, introduce_inference, show
 from faceloom.curation.exports._targets.sizes import Named, Size
 from faceloom.curation.exports._targets.target import Part, Target
 from faceloom.curation.exports._targets.trainer import Trainer
@@ -79,22 +80,46 @@ def _spell_image_sizes(export: Contents) -> str:
     return _spell_sizes(export) + (f" --image_sample_size={export.family[-1][0]}" if export.sizes[1:] else "")
 
 
-def _guide(script: str, folder: str = "wan2.2") -> str:
-    """For the model whose example is ``script``."""
+def _guide(script: str, export: Contents, *, experts: bool = False) -> str:
+    """For the model whose example is ``script``.
+
+    The scripts with two ``experts`` load a state only into their own kind of LoRA, not into PEFT's. The others load the
+    model's weights too, which a state has only under FSDP or DeepSpeed.
+    """
+    run = f"PRINTED --max_train_steps={export.steps} --checkpointing_steps={export.save_steps}"
+    if experts:
+        run += " --save_state --checkpoints_total_limit=5 --resume_from_checkpoint=latest"
+        edits = (
+            f" and `--use_peft_lora`. With the latter, it cannot resume.\n{models.BOTH_EXPERTS}\n"
+            "Run the script twice, each time with one of these lines appended to its `accelerate launch`:"
+        ) + show(*(f"{run} --boundary_type={each} --output_dir=lora_{each}" for each in ("low", "high")))
+        resume = "To resume, run the script again."
+    else:
+        edits = ".\nAppend this to its `accelerate launch`, and run the script:" + show(run)
+        resume = (
+            "As written, the script saves only the LoRA, and cannot resume.\nTo be able to, launch it with FSDP from the "
+            "start, as the README beside it shows, and append `--resume_from_checkpoint=latest`."
+        )
+    memory = (
+        "It is unknown: the trainer gives no figure. The script has `--low_vram` already, and keeps the whole transformer "
+        "on the GPU, so 24 GB are not enough.\nThe README beside it shows how FSDP shares it among several GPUs."
+    )
     return (
-        f"In a checkout of https://github.com/aigc-apps/VideoX-Fun, edit `scripts/{folder}/{script}`.\n"
-        "Set `EXPORT` there, and delete its `--random_hw_adapt`.\nAppend this to its `accelerate launch`, and run the script:"
-        + show("PRINTED")
-        + "For clips of 720×480, also append `--fix_sample_size 480 720`."
+        f"In a checkout of https://github.com/aigc-apps/VideoX-Fun, edit `scripts/{script}`.\n"
+        f"Set `EXPORT` there, and delete its `--random_hw_adapt`{edits}"
+        "For clips of 720×480, also append `--fix_sample_size 480 720`.\n\n" + describe_run(export, memory, {}, resume)
     )
 
 
 def _guide_control(export: Contents) -> str:
     """The trainer draws its reference image from the clip."""
     width, height = export.sizes[0]
-    return _guide("train_control_lora.sh", "wan2.2_fun") + (
-        f"\n\n{introduce_inference(export)}, set `lora_path`, `prompt` and these in the following script, and run it:"
+    lora = f"checkpoint-{export.steps}/lora_diffusion_pytorch_model.safetensors"
+    return _guide("wan2.2_fun/train_control_lora.sh", export, experts=True) + (
+        f"{introduce_inference(export)}, set `prompt` and these in the following script, and run it:"
         + show(
+            f'lora_path = "lora_low/{lora}"\nlora_high_path = "lora_high/{lora}"',
+            "lora_weight = 1.0\nlora_high_weight = 1.0",
             'control_video = "control.mp4"\nref_image = "control_portrait.png"',
             f"sample_size = {[height, width]}\nvideo_length = {export.frames}",
             language="python",
@@ -117,7 +142,7 @@ TARGETS = {
         sizes=_SIZES,
         arguments=_ARGUMENTS,
         size_arguments=_spell_image_sizes,
-        _guide=_guide("train_lora.sh"),
+        _guide=partial(_guide, "wan2.2/train_lora.sh", experts=True),
         _control_columns={"control": "control_file_path"},
     ),
     "videox-fun:animate": Target(
@@ -134,7 +159,7 @@ TARGETS = {
         trains_middle=True,
         pose_on_reference=True,
         **_SHARED,
-        _guide=_guide("train_animate_lora.sh"),
+        _guide=partial(_guide, "wan2.2/train_animate_lora.sh"),
     ),
     "videox-fun:s2v": Target(
         loader=VIDEOX_SPEECH,
@@ -143,6 +168,6 @@ TARGETS = {
         columns={**_COLUMNS, "control_file_path": "pose", "audio_path": "sound"},
         remainder=0,
         **_SHARED,
-        _guide=_guide("train_s2v_lora.sh"),
+        _guide=partial(_guide, "wan2.2/train_s2v_lora.sh"),
     ),
 }

@@ -100,7 +100,7 @@ def test_a_build_refuses_before_it_curates_and_goes_on_with_its_selection(datase
         options(None, take="1h")
     with pytest.raises(UserError, match="less than one sample"):
         options(take="1s")
-    begun = vars(options(take="1h")) | {"frames": 49}
+    begun = options(take="1h").as_arguments() | {"frames": 49}
     prepare(dataset, tmp_path / "export", "musubi", caption="a person", **begun)
     assert options().selection == selection_of(take="60min")
     with pytest.raises(UserError, match="holds an export with --take 1h"):

@@ -14,6 +14,7 @@ from faceloom.curation._framing.export_crop import ExportConfig
 from faceloom.curation.exports._record import ExportRecord
 from faceloom.curation.exports._targets.contents import Listed
 from faceloom.curation.exports._targets.lists import write_all_lists
+from faceloom.curation.exports.plan import read_record
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.record import quantise
 from faceloom.storage.location import location
@@ -158,3 +159,16 @@ def test_the_guide_has_the_commands_of_the_exports_readme(tmp_path):
     target = ExportRecord(dataset="", trainer="musubi", frames=77, caption="a", control=("landmarks",)).target
     write_all_lists(tmp_path, target, (77,), [Listed("a", "a man", (480, 832), 77, False)])
     assert list_commands(Path(__file__).parents[3] / "docs/guides/control.md") == list_commands(tmp_path / "README.md")
+
+
+@pytest.mark.parametrize(("recorded", "is_thick"), [(1, False), (0, True)])
+def test_an_upright_drawing_has_the_lines_of_its_export(retarget, recorded, is_thick):
+    change = {"crops": ExportConfig(sizes=((480, 832),)), "line_thickness": recorded}
+    read_record("wan/export").model_copy(update=change).write(Path("wan/export/export.json"))
+    assert retarget(*PAIR, "--frames", "5")[0] == 0
+    assert has_thick_lines("me_talk.mp4") == is_thick
+
+
+def has_thick_lines(path):
+    lit = np.uint8(decoded(path)[1][0].max(axis=2) > 40)
+    return cv2.erode(lit, np.ones((2, 2), np.uint8)).sum() > 0.3 * lit.sum()

@@ -21,6 +21,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import decode_field
 from tests import videos
 from tests.curation.datasets import write_dataset
+from tests.curation.exports.test_driving import has_thick_lines
 from tests.curation.exports.test_exports import export
 
 CHEAP = [
@@ -194,3 +195,12 @@ def test_a_build_refuses_what_the_model_cannot_take_before_any_work(run, tmp_pat
     assert code == 2
     assert any(each in error for each in told.split("|"))
     assert not (tmp_path / "out").exists()
+
+
+def test_a_new_export_has_thin_lines_in_upright_clips_and_a_begun_one_keeps_its_own(paper, tmp_path):
+    options = {"size": "480x832", "control": "landmarks"}
+    record = prepare(paper, tmp_path / "begun", "musubi", 5, CAPTION, **options).record
+    record.model_copy(update={"line_thickness": 0}).write(tmp_path / "begun/export.json")
+    for name in ("new", "begun"):
+        export(paper, tmp_path / name, "musubi", 5, **options)
+        assert has_thick_lines(next(tmp_path.glob(f"{name}/control/*"))) == (name == "begun")

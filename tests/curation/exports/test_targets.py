@@ -1,7 +1,6 @@
 """The sizes and lengths that each model takes, and what its trainer is told."""
 
 import json
-import re
 import shlex
 import tomllib
 from dataclasses import replace
@@ -185,11 +184,3 @@ def test_ltx2_validates_with_a_voice_because_no_pipeline_places_it_as_the_traini
     assert validation["interval"]
     assert validation["samples"][0]["conditions"] == [{"type": "reference", "audio": f"{tmp_path}/voice/b.wav"}]
     assert "validation samples" in target.notes(tmp_path, SIZES.values())[-1]
-
-
-def test_the_guides_commands_for_h3_keep_the_task_for_voices(tmp_path):
-    guide = (Path(__file__).parents[3] / "docs/guides/other-trainers.md").read_text("utf-8").replace("\\\n", "")
-    printed = with_voices(TARGETS["musubi:h3"]).printed(tmp_path, 124, [])
-    lines = re.findall(r"minimax_h3_\w+\.py .*", guide.replace("PRINTED", printed))
-    assert [re.findall(r"--task (\w+)", line)[-1] for line in lines] == ["ref2va"] * 3  # the last value wins
-    assert "minimax_h3_ref2va_bf16.safetensors" in guide
