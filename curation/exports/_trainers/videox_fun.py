@@ -80,7 +80,7 @@ def _spell_image_sizes(export: Contents) -> str:
     return _spell_sizes(export) + (f" --image_sample_size={export.family[-1][0]}" if export.sizes[1:] else "")
 
 
-def _guide(script: str, export: Contents, *, experts: bool = False) -> str:
+def _guide(script: str, export: Contents, *, experts: bool = False, repair: str = "") -> str:
     """For the model whose example is ``script``.
 
     The scripts with two ``experts`` load a state only into their own kind of LoRA, not into PEFT's. The others load the
@@ -95,7 +95,7 @@ def _guide(script: str, export: Contents, *, experts: bool = False) -> str:
         ) + show(*(f"{run} --boundary_type={each} --output_dir=lora_{each}" for each in ("low", "high")))
         resume = "To resume, run the script again."
     else:
-        edits = ".\nAppend this to its `accelerate launch`, and run the script:" + show(run)
+        edits = f".{repair}\nAppend this to its `accelerate launch`, and run the script:" + show(run)
         resume = (
             "As written, the script saves only the LoRA, and cannot resume.\nTo be able to, launch it with FSDP from the "
             "start, as the README beside it shows, and append `--resume_from_checkpoint=latest`."
@@ -128,6 +128,7 @@ def _guide_control(export: Contents) -> str:
     )
 
 
+_S2V_REPAIR = "\nIn `train_s2v_lora.py`, add `args.save_state = False` after `args = parse_args()`, or it stops when it first saves."
 _SHARED: Mapping[str, Any] = {
     "sizes": _SIZES,
     "arguments": _ARGUMENTS,
@@ -168,6 +169,6 @@ TARGETS = {
         columns={**_COLUMNS, "control_file_path": "pose", "audio_path": "sound"},
         remainder=0,
         **_SHARED,
-        _guide=partial(_guide, "wan2.2/train_s2v_lora.sh"),
+        _guide=partial(_guide, "wan2.2/train_s2v_lora.sh", repair=_S2V_REPAIR),
     ),
 }

@@ -14,6 +14,7 @@ import pytest
 from faceloom.curation.exports import _trainers, targets
 from faceloom.curation.exports._targets.control import with_control
 from faceloom.curation.exports._trainers.table import TRAINERS
+from faceloom.curation.exports.check import check
 from faceloom.curation.exports.targets import TARGETS, target_of, write_lists
 from faceloom.errors import UserError
 from tests.curation.exports import test_following
