@@ -128,7 +128,10 @@ def _guide_control(export: Contents) -> str:
     )
 
 
-_S2V_REPAIR = "\nIn `train_s2v_lora.py`, add `args.save_state = False` after `args = parse_args()`, or it stops when it first saves."
+_S2V_REPAIR = (
+    "\nIn `train_s2v_lora.py`, add `args.save_state = False` after `args = parse_args()`, "
+    "or it stops when it first saves."
+)
 _SHARED: Mapping[str, Any] = {
     "sizes": _SIZES,
     "arguments": _ARGUMENTS,
