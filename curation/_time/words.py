@@ -6,87 +6,18 @@ from typing import Any
 
 from faceloom.curation._stretches import LEFTOVER, LIMIT
 from faceloom.curation._time.table import NOT_CHOSEN, REMOVED
-from faceloom.curation.config import CurationConfig, declarations
-from faceloom.curation.rules.reasons import in_words
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.rules.reasons import in_words, name_rule
 from faceloom.shards._format.photos import is_photo
 from faceloom.shards._format.tracks import TAKEN_DOWN, TO_RECOMPUTE
 
-LABELS = {
+_LABELS = {
     LEFTOVER: "too short for another sample",
     LIMIT: "over your limit on samples",
     NOT_CHOSEN: "outside the chosen windows",
     REMOVED: "left out of this dataset",
     TAKEN_DOWN: "taken down",
     TO_RECOMPUTE: "to be curated again",
-    "duplicate": "copy of another file",
-    "photo": "a photo, only for stills",
-    "audio_only": "audio file without pictures",
-    "damaged": "damaged or missing in the file",
-    "stereo_3d": "3D video",
-    "slow_motion": "slow motion",
-    "time_lapse": "time-lapse",
-    "sideways": "on its side or upside down",
-    "swapped_colours": "red and blue swapped",
-    "too_short": "clip too short",
-    "too_few_frames": "frame rate too low",
-    "crowd": "too many people",
-    "no_face": "no face",
-    "second_face": "a second face",
-    "inset": "face in an inset picture",
-    "face_too_small": "face too small",
-    "face_too_small_in_window": "face too small for the crop",
-    "face_too_large": "face too close",
-    "other_person": "not the person in the photos",
-    "face_lost": "face turned away, hidden or gone",
-    "shot_too_short": "shot too short",
-    "second_face_in_shot": "not alone for long enough",
-    "no_window": "face lost too often",
-    "face_outside": "face partly out of the picture",
-    "poster": "motionless face, as on a poster",
-    "mirror": "mirror image",
-    "other_face": "another person in every crop",
-    "other_body": "another person's body in the crop",
-    "frozen": "still picture",
-    "held": "picture freezes",
-    "replayed": "loop or boomerang",
-    "overexposed": "overexposed face",
-    "washed_out": "too little contrast",
-    "colour_jump": "jump of colour",
-    "blurred": "blurred face",
-    "passer": "somebody walks past",
-    "overlay": "caption or logo in every crop",
-    "head_cut_off": "head cut off",
-    "off_centre": "person at the edge",
-    "identity": "person changes",
-    "identity_in_shot": "person changes within the shot",
-    "identity_looks": "face does not look the same throughout",
-    "yaw": "head turned to the side",
-    "profile": "head stays turned away",
-    "pitch_median": "head held up or down",
-    "pitch": "head nods too far",
-    "roll": "head tilted",
-    "pose": "head turned and tilted",
-    "occluded": "face covered",
-    "speed": "head moves too fast",
-    "motion": "too little motion",
-    "upscale": "resolution too low",
-    "padding": "black bars too wide",
-    "no_audio": "video without audio",
-    "no_speech": "too little speech",
-    "still_lips": "speech with still lips",
-    "voice": "voice does not match the lips",
-    "out_of_sync": "audio out of sync",
-    "company_people_behind": "people in the background",
-    "speaker_overlap": "two people speak at once",
-    "speaker_listens": "somebody else speaks",
-    "cover_on_face": "mouth or eyes covered",
-    "picture_dark": "too dark",
-    "picture_blocky": "face spoilt by compression",
-    "picture_enlarged": "enlarged from a low resolution",
-    "picture_soft": "face blurred or enlarged",
-    "hand": "hand in front of the face",
-    "text": "text in the crop",
-    "face_text": "text on the face",
 }
 _UNUSED = {
     LEFTOVER: "breaks no rule, but is too short for another sample",
@@ -109,11 +40,7 @@ def label(outcome: str, rule: str | None, config: CurationConfig | None = None) 
         return "could not be processed"
     if outcome == "unknown":
         return "to be curated again"
-    for declared in declarations(config):
-        for limit in declared.limits:
-            if declared.column(limit.rule) == rule and rule not in LABELS:
-                return f"{limit.rule.replace('_', ' ')} ({declared.name})"
-    return LABELS.get(rule, rule) if rule else outcome
+    return _LABELS.get(rule) or name_rule(rule, config) if rule else outcome
 
 
 def reason(stretch: Mapping[str, Any], config: CurationConfig | None) -> str:

@@ -125,7 +125,9 @@ def story_tables(story: Story, config: CurationConfig | None = None) -> Iterator
     yield _pairs("clip", _headlines(story, config))
     if len(story.stretches) > 1:
         yield _stretches_table(story, config)
-    rules = Table(title="rules", title_justify="left")
+    rules = Table(
+        title="rules, for this row's own window only" if len(story.stretches) > 1 else "rules", title_justify="left"
+    )
     for column in ("rule", "scope", "verdict"):
         rules.add_column(column)
     for column in ("value", "threshold", "margin"):

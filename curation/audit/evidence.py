@@ -17,7 +17,8 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader
 from faceloom.curation.measure.hands import _looks, hand_before
 from faceloom.curation.measure.occlusion import occluded
-from faceloom.curation.rules.table import RULES
+from faceloom.curation.rules._telling import Curve
+from faceloom.curation.rules.table import find_rule
 from faceloom.landmarks.angles import angular_speed_deg_s, head_pose_deg
 from faceloom.landmarks.hand_networks import HandFinder
 from faceloom.landmarks.landmarker import landmark_box
@@ -26,14 +27,7 @@ from faceloom.shards.schema import HEIGHT
 Flags = npt.NDArray[np.bool_]
 Values = npt.NDArray[np.float64]
 
-_SCOPES = {rule.name: rule.scope for rule in RULES}
-_ANGLES: Final = {
-    "yaw": (0, "turn to the side, degrees"),
-    "profile": (0, "turn to the side, degrees"),
-    "pitch_median": (1, "nod, degrees"),
-    "pitch": (1, "nod, degrees from its median"),
-    "roll": (2, "tilt, degrees"),
-}
+_AXES: Final = {Curve.YAW: 0, Curve.PITCH: 1, Curve.NOD: 1, Curve.ROLL: 2}
 
 
 @dataclass
@@ -67,19 +61,20 @@ def evidence(
     rule: str, threshold: float, trace: Trace, config: CurationConfig, hands: HandFinder | None
 ) -> Evidence | None:
     """What ``rule``, which rejected a clip at its ``threshold``, saw in it; None if the ``trace`` ended before that."""
-    scope, sampling = _SCOPES.get(rule, "window"), trace.sampling
+    declared, sampling = find_rule(rule, config), trace.sampling
+    scope, curve = (declared.scope, declared.told.curve) if declared else ("window", Curve.WINDOWS)
     if scope == "census" and trace.census is not None and sampling is not None:
         at = np.searchsorted(sampling.times_s, trace.census.cast.times_s)
-        found = _of_census(rule, threshold, trace.census, at, config)
+        found = _of_census(curve, threshold, trace.census, at, config)
         # The census is of a whole shot, and a person's lane may be only a part of it.
         own = (trace.census.cast.times_s >= sampling.times_s[0]) & (at < len(sampling.times_s))
         return Evidence(at[own], found.what, found.values[own], found.limit, found.decided[own])
     if scope == "track" and trace.followed is not None:
-        return _of_track(rule, trace.followed)
+        return _of_track(curve, trace.followed)
     if scope == "window" and trace.followed is not None and trace.window is not None:
         if rule == "hand" and hands is not None:
             return _of_hands(trace, trace.window, hands)
-        return _of_window(rule, threshold, trace.followed, trace.window, config)
+        return _of_window(curve, threshold, trace.followed, trace.window, config)
     return None if sampling is None else _nothing(np.arange(len(sampling.indices)))
 
 
@@ -101,37 +96,32 @@ def _flagged(frames: npt.NDArray[np.int64], what: str, flags: npt.ArrayLike) -> 
 
 
 def _of_census(
-    rule: str, threshold: float, census: Census, at: npt.NDArray[np.int64], config: CurationConfig
+    curve: Curve, threshold: float, census: Census, at: npt.NDArray[np.int64], config: CurationConfig
 ) -> Evidence:
     main, (width, height) = census.cast.main, census.size
-    if rule == "no_face":
-        return _flagged(at, "1 where no face was found", [face is None for face in main])
-    if rule == "second_face":
-        return _flagged(at, "1 where there is a second character", census.contest)
+    if curve is Curve.NO_FACE:
+        return _flagged(at, curve, [face is None for face in main])
+    if curve is Curve.SECOND_FACE:
+        return _flagged(at, curve, census.contest)
     px = np.array([np.nan if face is None else face_height_px(face.points, width, height) for face in main], np.float64)
-    match rule:
-        case "face_too_small":
-            return _limited(at, "height of the face, px", px, threshold, at_most=False)
-        case "face_too_small_in_window":
-            limit = threshold * HEIGHT / config.crop.max_upscale
-            return _limited(at, "height of the face, px", px, limit, at_most=False)
-        case "face_too_large":
-            return _limited(at, "height of the face as a share of the frame's", px / census.content[3], threshold)
+    match curve:
+        case Curve.FACE_PX:
+            return _limited(at, curve, px, threshold, at_most=False)
+        case Curve.FACE_IN_CROP:
+            return _limited(at, curve, px * config.crop.max_upscale / HEIGHT, threshold, at_most=False)
+        case Curve.FACE_SHARE:
+            return _limited(at, curve, px / census.content[3], threshold)
     return _nothing(at)
 
 
-def _of_track(rule: str, clip: FollowedClip) -> Evidence:
+def _of_track(curve: Curve, clip: FollowedClip) -> Evidence:
     lost = ~clip.track.record.found
     frames = np.arange(len(lost))
-    if rule == "face_lost":
-        return _flagged(frames, "1 where the face was lost", lost)
-    if rule == "shot_too_short":
-        return _flagged(frames, "1 where the face was lost or a shot begins", lost | clip.track.starts)
-    return _flagged(
-        frames,
-        "1 where the face was lost, a shot begins, or another character is near",
-        lost | clip.track.starts | ~clip.clear,
-    )
+    if curve is Curve.LOST:
+        return _flagged(frames, curve, lost)
+    if curve is Curve.LOST_OR_CUT:
+        return _flagged(frames, curve, lost | clip.track.starts)
+    return _flagged(frames, curve, lost | clip.track.starts | ~clip.clear)
 
 
 def _of_hands(trace: Trace, window: Candidate, hands: HandFinder) -> Evidence:
@@ -144,34 +134,35 @@ def _of_hands(trace: Trace, window: Candidate, hands: HandFinder) -> Evidence:
     return _flagged(looks, "1 where a hand is in front of the face", seen)
 
 
-def _of_window(rule: str, threshold: float, clip: FollowedClip, window: Candidate, config: CurationConfig) -> Evidence:
+def _of_window(
+    curve: Curve, threshold: float, clip: FollowedClip, window: Candidate, config: CurationConfig
+) -> Evidence:
     frames, part = np.arange(window.start, window.stop), slice(window.start, window.stop)
     track, record = clip.track, clip.track.record.frames(part)
     span = window.start, window.stop
     view = Trial(clip, span, span, config)
-    if rule in _ANGLES:
-        axis, what = _ANGLES[rule]
-        angles = head_pose_deg(view.pose)[:, axis]
-        level = np.nanmedian(angles) if rule == "pitch" else 0.0
-        return _limited(frames, what, np.abs(angles - level), threshold)
-    match rule:
-        case "pose":
-            return _limited(frames, "largest angle over its default limit", pose_ratio(view.pose), threshold)
-        case "speed":
+    if curve in _AXES:
+        angles = head_pose_deg(view.pose)[:, _AXES[curve]]
+        level = np.nanmedian(angles) if curve is Curve.NOD else 0.0
+        return _limited(frames, curve, np.abs(angles - level), threshold)
+    match curve:
+        case Curve.POSE:
+            return _limited(frames, curve, pose_ratio(view.pose), threshold)
+        case Curve.SPEED:
             speed = np.append([np.nan], angular_speed_deg_s(view.pose, clip.sampling.fps))
-            return _limited(frames, "speed of the head, degrees per second", speed, threshold)
-        case "occluded":
+            return _limited(frames, curve, speed, threshold)
+        case Curve.COVERED:
             covered = occluded(track.skin[part], track.forehead[part], config.occlusion, view.pose)
-            return _flagged(frames, "1 where something covers the face", covered)
-        case "face_outside":
+            return _flagged(frames, curve, covered)
+        case Curve.OUTSIDE:
             boxes = [landmark_box(points, record.width, record.height) for points in record.points[record.found]]
             away = np.zeros(len(frames), bool)
             away[record.found] = outside(np.array([[b.x0, b.y0, b.x1, b.y1] for b in boxes]), view.picture)
-            return _flagged(frames, "1 where part of the face is out of frame", away)
-        case "frozen":
+            return _flagged(frames, curve, away)
+        case Curve.CHANGE:
             change = np.where(np.isfinite(view.change), view.change, np.nan)
             still = np.nextafter(config.quality.still_change, np.inf)  # a repeat may change by just that much
-            return _limited(frames, "change of the image, levels", change, float(still), at_most=False)
-        case "blurred":
-            return _limited(frames, "sharpness of the face, levels²", track.sharpness[part], threshold, at_most=False)
+            return _limited(frames, curve, change, float(still), at_most=False)
+        case Curve.SHARPNESS:
+            return _limited(frames, curve, track.sharpness[part], threshold, at_most=False)
     return _nothing(frames)

@@ -4,7 +4,8 @@ A sheet has frames with their landmarks, the same frames under the flow mask, th
 provenance and every statistic. It is the only place where a bad sample can be seen before training.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+import sys
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation._features.flow import CELL, STRIDE
-from faceloom.curation.audit.rejected_sheet import write_rejected
+from faceloom.curation.audit._stretch_evidence import Row
+from faceloom.curation.audit.rejected_sheet import _write_sheets
 from faceloom.curation.audit.sheets import (
     BACKGROUND,
     FAINT,
@@ -67,6 +69,8 @@ def inspect(
 ) -> Iterator[Path]:
     """Draw every kept clip, or those that ``clip`` names, or those that one of ``rules`` rejected (none: any rule).
 
+    With ``clip`` or ``rules``, rejected stretches are drawn too.
+
     Yields the path of each sheet when it is written. In the folder ``out``, it is named for the clip's source and span or,
     unless ``by_source``, for its id. Of rejected clips, only the first ``most`` are drawn. Raises errors like
     :func:`write_contact_sheets`, and if nothing was rejected.
@@ -78,10 +82,7 @@ def inspect(
     ledger, wanted = views(dataset)["ledger"], pc.scalar(True)
     if clip is not None:
         wanted = (pc.field("clip_id") == clip) | (pc.field("source_key") == clip)
-    is_rejected = wanted & (pc.field("outcome") == "rejected")
-    if rules:
-        is_rejected &= pc.field("rule").isin(rules)
-    rejected = ledger.to_table(filter=is_rejected) if most is None else ledger.head(most, filter=is_rejected)
+    rejected, stretches = _find_rejected(ledger.to_batches(filter=wanted), ledger.schema, rules, most)
     if rules is None and (not len(rejected) or ledger.count_rows(filter=wanted & (pc.field("outcome") == "kept"))):
         yield from _write_kept(dataset, out, clip, by_source)  # or say why there is nothing to draw
     elif not len(rejected):
@@ -89,7 +90,29 @@ def inspect(
         raise UserError(
             f"{dataset} has no clip{named} that was rejected{' by ' + ' or '.join(rules or ()) if rules else ''}"
         )
-    yield from write_rejected(dataset, out, rejected, by_source)
+    yield from _write_sheets(dataset, out, rejected, stretches, by_source)
+
+
+def _find_rejected(
+    batches: Iterable[pa.RecordBatch], schema: pa.Schema, rules: Sequence[str] | None, most: int | None
+) -> tuple[pa.Table, list[list[Row | None]]]:
+    """The rows with something to draw, and the stretches of each; None is for a rejected row, with all its rule's time."""
+
+    def is_wanted(each: Row) -> bool:
+        return each["outcome"] == "rejected" and (not rules or each["rule"] in rules)
+
+    rows, wanted, left = [], [], sys.maxsize if most is None else most
+    for batch in batches:
+        for at, row in enumerate(batch.select(["outcome", "rule", "stretches"]).to_pylist()):
+            own: list[Row | None] = [None] * is_wanted(row)
+            own += [each for each in row["stretches"] or () if is_wanted(each) and each["rule"] != row["rule"]]
+            if own := own[:left]:
+                rows.append(batch.take([at]))
+                wanted.append(own)
+                left -= len(own)
+        if not left:
+            break
+    return pa.Table.from_batches(rows, schema), wanted
 
 
 def write_contact_sheets(dataset: AnyPath, out: AnyPath, clip: str | None = None) -> list[Path]:

@@ -8,20 +8,30 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import cv2
 import numpy as np
 import pyarrow as pa
 
+from faceloom.curation._analyse.lanes import Lane
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation._pipeline.fetch import SourceChangedError
 from faceloom.curation._pipeline.judged import Finder, Judged
+from faceloom.curation._time.words import reason
+from faceloom.curation.audit._stretch_evidence import (
+    Row,
+    locate_stretch,
+    narrow_evidence,
+    read_measured,
+    trace_windows,
+    try_window,
+)
 from faceloom.curation.audit.evidence import Evidence, Trace, evidence
 from faceloom.curation.audit.explain import source_text
-from faceloom.curation.audit.page._sources import unreadable
+from faceloom.curation.audit.page._sources import WITHHELD, unreadable
 from faceloom.curation.audit.sheets import (
     BACKGROUND,
     FAINT,
@@ -44,16 +54,17 @@ from faceloom.curation.audit.sheets import (
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.rules.reasons import in_words
+from faceloom.curation.rules.reasons import name_rule
 from faceloom.curation.rules.statistics import STATISTICS
-from faceloom.curation.rules.table import RULES, rules_under
+from faceloom.curation.rules.table import RULES, find_rule
 from faceloom.errors import UserError
 from faceloom.host.machine import cores
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.landmarker import Box, landmarker_file
 from faceloom.runtime.subprocesses import apart
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._format.receipts import refuse_put_back
+from faceloom.shards._format.receipts import kept_out, refuse_put_back
+from faceloom.shards._format.tracks import TAKEN_DOWN
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import AnyPath, location
 
@@ -61,10 +72,8 @@ _CHART_HEIGHT = 120
 _DEADLINE_S = 600.0
 _MAIN, _OTHER, _CROP, _BAD = (40, 130, 220), (225, 110, 40), (240, 240, 240), (200, 60, 30)
 _CLIP = [field.name for field in fields(Clip)]
-_OF_THE_CROP = {
-    *("upscale", "padding", "poster", "mirror", "other_face", "face_outside"),
-    *("passer", "overlay", "head_cut_off", "off_centre"),
-}
+_DAMAGED = "its frames are damaged or missing"
+_CHANGED = "this time, it was decided before this rule: the source or the version has changed"
 _SCOPES = {rule.name: rule.scope for rule in RULES}
 
 
@@ -77,59 +86,74 @@ class Seen:
     frames: tuple[tuple[Picture, str], ...] = ()
 
 
+class _Asked(NamedTuple):
+    row: Row
+    source: Judged
+    stretches: Sequence[Row | None]
+    measured: Sequence[Row]
+
+
 def write_rejected(dataset: AnyPath, out: AnyPath, rows: pa.Table, by_source: bool = True) -> Iterator[Path]:
     """Write a sheet for each of these ``rows`` of the ledger, named for its source or else its id, and yield its path.
 
     Where the source cannot be read, the sheet says so in place of the pictures. Raises :class:`UserError` if ``out`` cannot
     be written, or if the models are missing.
     """
-    dataset, out = location(dataset), location(out)
+    return _write_sheets(location(dataset), location(out), rows, [[None]] * len(rows), by_source)
+
+
+def _write_sheets(
+    dataset: Path, out: Path, rows: pa.Table, wanted: Sequence[Sequence[Row | None]], by_source: bool
+) -> Iterator[Path]:
+    """The same with the ``wanted`` stretches of each row. None stands for the row itself."""
     if not len(rows):
         return
     refuse_put_back(dataset, rows)
     config = recorded_config(DatasetRecord.load(dataset).config)
     task_file = landmarker_file("faceloom inspect")
     clips = rows.to_pylist()
-    sources = Finder(dataset, config).find(clips, _find_parts(dataset, clips))
-    missing = [unreadable(source.clip.path, source.clip.path) for source in sources]
-    asked = [(row, source) for row, source, why in zip(clips, sources, missing, strict=True) if not why]
+    known, taken_down = ClipTable(dataset).find(row["clip_id"] for row in clips), kept_out(dataset)
+    parts = [known.get(row["clip_id"], {}).get("part") for row in clips]
+    missing, asked = [], []
+    for row, part, source, own in zip(clips, parts, Finder(dataset, config).find(clips, parts), wanted, strict=True):
+        is_withheld = any(own) and (
+            taken_down.may_show(row) or any(each["rule"] == TAKEN_DOWN for each in row["stretches"])
+        )
+        missing.append(WITHHELD if is_withheld else unreadable(source.clip.path, source.clip.path))
+        asked += [] if missing[-1] else [_Asked(row, source, own, read_measured(dataset, part, row["clip_id"]))]
     seen = apart(_look, asked, cores(), _DEADLINE_S, partial(_start, task_file, config))
     try:
-        for row, why in zip(clips, missing, strict=True):
-            found = Seen(why) if why else next(seen)
-            if found is None:
-                found = Seen(f"{row['path']}: its decoder crashed, or took more than {_DEADLINE_S:g} s")
-            name = sheet_name(row["source_key"], row["t0_s"], row["t1_s"]) if by_source else row["clip_id"]
-            path = free_path(out, name, row["clip_id"])
-            write_sheet(path, draw_rejected(row, found, config), row["clip_id"])
-            yield path
+        for row, own, why in zip(clips, wanted, missing, strict=True):
+            found = why or next(seen) or f"{row['path']}: its decoder crashed, or took more than {_DEADLINE_S:g} s"
+            for at, stretch in enumerate(own):
+                # The row's statistics are of another window.
+                shown = {name: row[name] for name in ("clip_id", "dataset", "source_key")} | dict(stretch or row)
+                key = row["clip_id"] + (f"-{row['stretches'].index(stretch)}" if stretch else "")
+                name = sheet_name(row["source_key"], shown["t0_s"], shown["t1_s"]) + f" {shown['rule']}" * bool(stretch)
+                path = free_path(out, name if by_source else key, key)
+                write_sheet(
+                    path, draw_rejected(shown, Seen(found) if isinstance(found, str) else found[at], config), key
+                )
+                yield path
     except OSError as error:
         raise UserError(f"{error.filename or out}: {error.strerror}; choose another folder with --out") from None
 
 
-def _is_known(row: Mapping[str, Any], config: CurationConfig | None) -> bool:
-    return any(rule.name == row["rule"] for rule in rules_under(config))
-
-
-def _find_parts(dataset: Path, rows: Sequence[Mapping[str, Any]]) -> list[int | None]:
-    """The block of each row that has no checksum. Its analysis may have one."""
-    found = ClipTable(dataset).find(row["clip_id"] for row in rows if not row.get("file_checksum"))
-    return [found.get(row["clip_id"], {}).get("part") for row in rows]
-
-
 def draw_rejected(row: Mapping[str, Any], seen: Seen, config: CurationConfig | None = None) -> Picture:
     """The sheet of a clip, RGB ``[H, W, 3]``, from its ``row`` of the ledger and what was ``seen`` again."""
-    reason = in_words(row["rule"], row["value"], row["threshold"], config) if _is_known(row, config) else ""
+    why = reason({"face": None, "lane": 0} | dict(row) | {"outcome": "rejected"}, config)
+    measured = {name: row[name] for name in STATISTICS if row.get(name) is not None}
     top = 2 * GAP + 3 * LINE
     shown = max((len(picture) for picture, _ in seen.frames), default=0)
     pictures = shown + 2 * LINE + (0 if seen.chart is None else _CHART_HEIGHT + GAP)
-    sheet: Picture = np.full((top + pictures + STATISTICS_HEIGHT + GAP, SHEET_WIDTH, 3), BACKGROUND, np.uint8)
+    sheet: Picture = np.full(
+        (top + pictures + STATISTICS_HEIGHT * bool(measured) + GAP, SHEET_WIDTH, 3), BACKGROUND, np.uint8
+    )
     source = source_text(row["source_key"], row["t0_s"], row["t1_s"])
     write_text(sheet, GAP, GAP, f"{source}   {row['dataset']}: {row['clip_id']}", size=18, bold=True)
     numbers = f"{row['value']:.4g}, threshold {row['threshold']:.4g}"
-    write_text(
-        sheet, GAP, GAP + LINE + 4, f"rejected by {row['rule']}: {reason}   ({numbers})", _BAD, size=15, bold=True
-    )
+    told = f"{name_rule(row['rule'], config)} ({row['rule']}): {why}   ({numbers})"
+    write_text(sheet, GAP, GAP + LINE + 4, told, _BAD, size=15, bold=True)
     write_text(sheet, GAP, GAP + 2 * LINE + 6, seen.note)
     y = top
     if seen.chart is not None:
@@ -139,8 +163,8 @@ def draw_rejected(row: Mapping[str, Any], seen: Seen, config: CurationConfig | N
         x = GAP + i * (THUMB_WIDTH + GAP)
         paste(sheet, x, y, picture)
         write_text(sheet, x, y + shown, caption, _BAD if caption.endswith("!") else FAINT)
-    measured = {name: row[name] for name in STATISTICS if row.get(name) is not None}
-    draw_statistics(sheet, GAP, top + pictures, measured)
+    if measured:
+        draw_statistics(sheet, GAP, top + pictures, measured)
     return sheet
 
 
@@ -156,35 +180,46 @@ def _start(task_file: Path, config: CurationConfig) -> None:
     _tools = FaceTools.load(task_file, config), config
 
 
-def _look(asked: tuple[Mapping[str, Any], Judged]) -> Seen:
-    row, source = asked
-    if row["rule"] == "damaged":
-        return Seen("its frames are damaged or missing")
+def _look(asked: _Asked) -> list[Seen] | str:
+    """What was seen of each stretch, or why nothing was."""
     try:
-        with source.open() as probed:
-            return Seen("it is a photo") if probed._photo else _decide_again(row, probed)
+        if asked.row["rule"] == "damaged":
+            return _DAMAGED
+        with asked.source.open() as probed:
+            return "it is a photo" if probed._photo else list(_decide_again(asked, probed))
     except SourceChangedError as error:
-        return Seen(str(error))
+        return str(error)
     except Exception as error:  # a decoder or a model may raise anything
-        return Seen(f"{source.clip.path} can no longer be read: {type(error).__name__}: {error}")
+        return f"{asked.source.clip.path} can no longer be read: {type(error).__name__}: {error}"
 
 
-def _decide_again(row: Mapping[str, Any], probed: Probe) -> Seen:
+def _decide_again(asked: _Asked, probed: Probe) -> Iterator[Seen]:
     assert _tools is not None
-    tools, config = _tools
-    clip = Clip(**{name: row[name] for name in _CLIP if name in row})
+    (tools, config), lanes = _tools, list[Lane]()
+    clip = Clip(**{name: asked.row[name] for name in _CLIP if name in asked.row})
     pipeline = ClipPipeline(clip, tools, config, StepClock())
+    pipeline.on_lanes = lanes.extend
     selection = pipeline.decide(probed)
-    lane = selection.lane
-    assert lane is not None
-    reader = pipeline.reader_of(lane.part.probed)
-    trace = Trace(reader, lane.sampling, lane.census, lane.followed, selection.window)
-    found = evidence(row["rule"], row["threshold"], trace, config, tools.hands) if _is_known(row, config) else None
-    if found is None:
-        return Seen("this time, it was decided before this rule: the source or the version has changed")
-    # A lane begins anywhere in its clip, so its times are those of the source, as in its stretches.
-    zero_s = lane.part.probed.pts_s[0] if row.get("stretches") else lane.sampling.times_s[0]
-    return _seen(row["rule"], found, trace, reader, float(zero_s))
+    for stretch in asked.stretches:
+        row = stretch or asked.row
+        lane, span = (locate_stretch(stretch, lanes) or (None, None)) if stretch else (selection.lane, None)
+        if lane is None or (rule := find_rule(row["rule"], config)) is None or rule.name == "damaged":
+            yield Seen(_DAMAGED if row["rule"] == "damaged" else _CHANGED)
+            continue
+        reader, window = (
+            pipeline.reader_of(lane.part.probed),
+            try_window(lane, span, config) if span else selection.window,
+        )
+        trace = Trace(reader, lane.sampling, lane.census, lane.followed, window)
+        found = evidence(rule.name, row["threshold"], trace, config, tools.hands)
+        assert found is not None  # a lane has its sampling
+        span = span or (int(found.frames[0]), int(found.frames[-1]) + 1)
+        found = narrow_evidence(found, span)
+        if not len(found.frames) or (rule.scope == "window" and not found.what):
+            found = trace_windows(rule, row, lane, span, asked.measured, config)
+        # A lane begins anywhere in its clip, so its times are those of the source, as in its stretches.
+        zero_s = lane.part.probed.pts_s[0] if asked.row.get("stretches") else lane.sampling.times_s[0]
+        yield _seen(rule.name, found, trace, reader, float(zero_s))
 
 
 def _seen(rule: str, found: Evidence, trace: Trace, reader: FrameReader, zero_s: float) -> Seen:
@@ -225,7 +260,7 @@ def _marked(picture: np.ndarray, at: int, rule: str, trace: Trace) -> Picture:
 
     if trace.followed is not None and _SCOPES.get(rule, "window") in {"track", "window"}:
         marked = np.asarray(draw_on(marked, trace.followed.track.record.points[at, :, :2] * [width, height]), np.uint8)
-    if trace.window is not None and rule in _OF_THE_CROP:
+    if trace.window is not None and _SCOPES.get(rule, "window") == "window":
         crop = trace.window.crop
         frame_of(Box(crop.x, crop.y, crop.x + crop.w, crop.y + crop.h), _CROP)
     if trace.window is not None and rule in {"overlay", "passer"}:

@@ -23,7 +23,11 @@ class Company(Measure):
     statistics = {"share": ("share", "share of the crop in which people in the background are found")}
     limits = (
         Limit(
-            "people_behind", "share", at_most="max_share", says="people in the background are found in {} of the crop"
+            "people_behind",
+            "share",
+            at_most="max_share",
+            says="people in the background are found in {} of the crop",
+            label="people in the background",
         ),
     )
     models = (DINO_FILE,)

@@ -26,7 +26,15 @@ class Cover(Measure):
 
     name = "cover"
     statistics = {"time_s": ("s", "time in which something hides mouth or eyes")}
-    limits = (Limit("on_face", "time_s", at_most="max_time_s", says="something hides mouth or eyes for {}"),)
+    limits = (
+        Limit(
+            "on_face",
+            "time_s",
+            at_most="max_time_s",
+            says="something hides mouth or eyes for {}",
+            label="mouth or eyes covered",
+        ),
+    )
     models = (DINO_FILE,)
 
     def weight_hashes(self) -> list[str]:

@@ -54,24 +54,29 @@ class Picture(Measure):
         "upscale": ("ratio", "480 px over the shorter side of an enlarged video's original"),
     }
     limits = (
-        Limit("dark", "light", at_least="min_light", says="the picture is dark: its highlights reach {}"),
+        Limit(
+            "dark", "light", at_least="min_light", says="the picture is dark: its highlights reach {}", label="too dark"
+        ),
         Limit(
             "blocky",
             "compression",
             at_most="max_compression",
             says="compression has changed {} of the face's structure",
+            label="face spoilt by compression",
         ),
         Limit(
             "enlarged",
             "upscale",
             at_most="max_upscale",
             says="the video was enlarged from a small original, which a clip would show at {} times its size",
+            label="enlarged from a low resolution",
         ),
         Limit(
             "soft",
             "blur_px",
             at_most="max_blur_px",
             says="the face is blurred or enlarged: its finest detail is {} wide",
+            label="face blurred or enlarged",
         ),
     )
 

@@ -37,8 +37,12 @@ class Speaker(Measure):
     }
     text_columns = {"role": "speaking, listening or silent; null if that cannot be judged"}
     limits = (
-        Limit("overlap", "overlap_s", at_most="max_overlap_s", says=OVERLAPS + " for {}"),
-        Limit("listens", "listening_s", at_most="max_listening_s", says=LISTENS + " for {}"),
+        Limit(
+            "overlap", "overlap_s", at_most="max_overlap_s", says=OVERLAPS + " for {}", label="two people speak at once"
+        ),
+        Limit(
+            "listens", "listening_s", at_most="max_listening_s", says=LISTENS + " for {}", label="somebody else speaks"
+        ),
     )
     models = (SPEECH_FILE,)
 

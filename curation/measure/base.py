@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, Self
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Self
 
-from pydantic import BaseModel
+from pydantic import BaseModel, Field
 
 from faceloom.config import Section
 from faceloom.weights._own import WeightsConfig
@@ -22,7 +22,7 @@ class Limit:
     """The rule called ``rule``: ``statistic`` must be ``at_least`` or ``at_most`` the setting of that name.
 
     The rule is off while the setting is None. ``says`` is the reason for a rejection, with ``{}`` for the value and its unit.
-    With ``absolute``, the limit is on the absolute value.
+    With ``absolute``, the limit is on the absolute value. ``label`` is a few words for lists and sliders.
     """
 
     rule: str
@@ -32,6 +32,7 @@ class Limit:
     at_most: str | None = None
     says: str = ""
     absolute: bool = False
+    label: Annotated[str, Field(exclude_if=lambda label: not label)] = ""
 
     def __post_init__(self) -> None:
         if (self.at_least is None) == (self.at_most is None) or not isinstance(self.at_least or self.at_most, str):

@@ -45,7 +45,11 @@ class Hands(Measure):
     statistics = {"hand_share": ("share", "share of looks, two a second, that show a hand before the face")}
     limits = (
         Limit(
-            "hand", "hand_share", at_most="max_hand_share", says="a hand is in front of the face in {} of the frames"
+            "hand",
+            "hand_share",
+            at_most="max_hand_share",
+            says="a hand is in front of the face in {} of the frames",
+            label="hand in front of the face",
         ),
     )
     models = HAND_FILES

@@ -85,16 +85,34 @@ class SoundConfig(Measure):
         ),
     }
     limits = (
-        Limit("no_speech", "speech_share", at_least="min_speech_share", says="somebody speaks in {} of the shot"),
+        Limit(
+            "no_speech",
+            "speech_share",
+            at_least="min_speech_share",
+            says="somebody speaks in {} of the shot",
+            label="too little speech",
+        ),
         Limit(
             "still_lips",
             "still_lips_share",
             at_most="max_still_lips_share",
             says="somebody speaks while the lips are still in {} of the shot",
+            label="speech with still lips",
         ),
-        Limit("voice", "sync_gain", at_least="min_sync_gain", says="lip motion matches the audio with a score of {}"),
         Limit(
-            "out_of_sync", "sync_offset_ms", at_most="max_offset_ms", says="lips and audio are {} apart", absolute=True
+            "voice",
+            "sync_gain",
+            at_least="min_sync_gain",
+            says="lip motion matches the audio with a score of {}",
+            label="voice does not match the lips",
+        ),
+        Limit(
+            "out_of_sync",
+            "sync_offset_ms",
+            at_most="max_offset_ms",
+            says="lips and audio are {} apart",
+            absolute=True,
+            label="audio out of sync",
         ),
     )
     models = (SPEECH_FILE,)

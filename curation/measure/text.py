@@ -38,8 +38,14 @@ class TextConfig(Measure):
         "face_text_share": ("share", "the same of the face's box"),
     }
     limits = (
-        Limit("text", "text_share", at_most="max_share", says="text covers {} of the crop"),
-        Limit("face_text", "face_text_share", at_most="max_face_share", says="text covers {} of the face"),
+        Limit("text", "text_share", at_most="max_share", says="text covers {} of the crop", label="text in the crop"),
+        Limit(
+            "face_text",
+            "face_text_share",
+            at_most="max_face_share",
+            says="text covers {} of the face",
+            label="text on the face",
+        ),
     )
     models = TEXT_FILES
     _effects = {"look": ("decides whether text is searched for", tuple(statistics))}

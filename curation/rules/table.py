@@ -5,7 +5,7 @@ were not measured is skipped.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache
 from math import isnan
 from typing import Any, get_args
@@ -15,6 +15,7 @@ import numpy as np
 from faceloom.curation._audio.roles import LISTENER_SPEAKS_S, LISTENING_COLUMN, SPEAKING_COLUMN
 from faceloom.curation.config import CurationConfig, built_in, declarations
 from faceloom.curation.measure.base import Limit
+from faceloom.curation.rules._telling import Curve, Told
 from faceloom.curation.rules.expressions import (
     Choice,
     Expression,
@@ -53,6 +54,8 @@ class Rule:
     value: Expression
     threshold: Expression
     at_most: bool = False
+    told: Told = field(default=Told(), compare=False)
+    """Every page, sheet, card and message takes the rule's words from here."""
 
     def __post_init__(self) -> None:
         for node in (*nodes(self.value), *nodes(self.threshold)):
@@ -79,14 +82,15 @@ def _check_setting(rule: str, node: Setting | Choice) -> None:
 
 
 @cache
-def _rule_of(limit: Limit, section: str, prefix: str = "", *, allow_silent: bool = False) -> Rule:
+def _rule_of(limit: Limit, unit: str, section: str, prefix: str = "", *, allow_silent: bool = False) -> Rule:
     value: Expression = Measured(prefix + limit.statistic)
     threshold: Expression = setting(f"{section}.{limit.setting}")
     if (section, limit.rule, limit.setting) == ("measures.picture", "enlarged", "max_upscale"):
         threshold = maximum(threshold, setting("crop.max_upscale"))  # where a small original passes, so does its copy
     if allow_silent and prefix + limit.statistic == LISTENING_COLUMN:
         value = where(Measured(SPEAKING_COLUMN) < LISTENER_SPEAKS_S, 0, value)
-    return Rule(prefix + limit.rule, "window", abs(value) if limit.absolute else value, threshold, bool(limit.at_most))
+    value = abs(value) if limit.absolute else value
+    return Rule(prefix + limit.rule, "window", value, threshold, bool(limit.at_most), Told.of(limit, unit, prefix))
 
 
 # The shortest useful stretch in seconds: ``min_frames`` at the nominal rate.
@@ -120,19 +124,110 @@ other limits later. If all limits were changed by one factor, this is that facto
 each angle also has a rule of its own."""
 
 RULES: tuple[Rule, ...] = (
-    Rule("duplicate", "probe", statistic("duplicate"), constant(0), at_most=True),
-    Rule("photo", "probe", statistic("photo"), constant(0), at_most=True),
-    Rule("audio_only", "probe", statistic("audio_only"), constant(0), at_most=True),
-    Rule("damaged", "probe", statistic("damaged"), constant(0), at_most=True),
-    Rule("stereo_3d", "probe", statistic("stereo_3d"), constant(0), at_most=True),
-    Rule("slow_motion", "probe", statistic("slowed_by"), constant(1), at_most=True),
-    Rule("time_lapse", "probe", statistic("sped_up_by"), constant(1), at_most=True),
-    Rule("too_short", "probe", statistic("duration_s"), _LEAST_S),
-    Rule("too_few_frames", "probe", statistic("repeated_share"), setting("video.max_repeated_share"), at_most=True),
-    Rule("crowd", "census", statistic("people"), setting("character.max_people"), at_most=True),
-    Rule("sideways", "census", statistic("sideways"), constant(0), at_most=True),
-    Rule("swapped_colours", "census", statistic("swapped_colours"), constant(0), at_most=True),
-    Rule("no_face", "census", statistic("face_run_s"), _LEAST_S),
+    Rule(
+        "duplicate",
+        "probe",
+        statistic("duplicate"),
+        constant(0),
+        at_most=True,
+        told=Told("copy of another file", "an earlier clip has the same bytes"),
+    ),
+    Rule(
+        "photo",
+        "probe",
+        statistic("photo"),
+        constant(0),
+        at_most=True,
+        told=Told("a photo, only for stills", "is a photo, which can give a still but no clip"),
+    ),
+    Rule(
+        "audio_only",
+        "probe",
+        statistic("audio_only"),
+        constant(0),
+        at_most=True,
+        told=Told("audio file without pictures", "is an audio file, without pictures"),
+    ),
+    Rule(
+        "damaged",
+        "probe",
+        statistic("damaged"),
+        constant(0),
+        at_most=True,
+        told=Told("damaged or missing in the file", "the file is damaged or cut off here; download or copy it again"),
+    ),
+    Rule(
+        "stereo_3d",
+        "probe",
+        statistic("stereo_3d"),
+        constant(0),
+        at_most=True,
+        told=Told("3D video", "is tagged as 3D, with two views; save one of them at its true size"),
+    ),
+    Rule(
+        "slow_motion",
+        "probe",
+        statistic("slowed_by"),
+        constant(1),
+        at_most=True,
+        told=Told("slow motion", "is tagged as slow motion, slowed down {} times"),
+    ),
+    Rule(
+        "time_lapse",
+        "probe",
+        statistic("sped_up_by"),
+        constant(1),
+        at_most=True,
+        told=Told("time-lapse", "is tagged as a time-lapse, sped up {} times"),
+    ),
+    Rule(
+        "too_short",
+        "probe",
+        statistic("duration_s"),
+        _LEAST_S,
+        told=Told("clip too short", "lasts {}", "s", at_zero="has only one frame"),
+    ),
+    Rule(
+        "too_few_frames",
+        "probe",
+        statistic("repeated_share"),
+        setting("video.max_repeated_share"),
+        at_most=True,
+        told=Told("frame rate too low", "the source is too slow: {} of the frames are repeats", "%"),
+    ),
+    Rule(
+        "crowd",
+        "census",
+        statistic("people"),
+        setting("character.max_people"),
+        at_most=True,
+        told=Told("too many people", "shows {} people at once"),
+    ),
+    Rule(
+        "sideways",
+        "census",
+        statistic("sideways"),
+        constant(0),
+        at_most=True,
+        told=Told("on its side or upside down", "the face lies on its side or is upside down; turn the video upright"),
+    ),
+    Rule(
+        "swapped_colours",
+        "census",
+        statistic("swapped_colours"),
+        constant(0),
+        at_most=True,
+        told=Told(
+            "red and blue swapped", "red and blue are swapped, so the skin is blue; convert the video from BGR to RGB"
+        ),
+    ),
+    Rule(
+        "no_face",
+        "census",
+        statistic("face_run_s"),
+        _LEAST_S,
+        told=Told("no face", "the face is gone after {}", "s", Curve.NO_FACE, at_zero="no face is found"),
+    ),
     Rule(
         "second_face",
         "census",
@@ -140,14 +235,36 @@ RULES: tuple[Rule, ...] = (
         where(statistic("clear_run_s") < _LEAST_S, statistic("contested_share"), 0),
         setting("character.max_contested_share"),
         at_most=True,
+        told=Told("a second face", "shows a second face in {} of the frames", "%", Curve.SECOND_FACE),
     ),
-    Rule("inset", "census", statistic("inset"), setting("inset.max_support"), at_most=True),
-    Rule("face_too_small", "census", statistic("face_height_px"), setting("character.min_face_px")),
+    Rule(
+        "inset",
+        "census",
+        statistic("inset"),
+        setting("inset.max_support"),
+        at_most=True,
+        told=Told(
+            "face in an inset picture", "the face is in an inset picture, with {} of its faintest edge visible", "%"
+        ),
+    ),
+    Rule(
+        "face_too_small",
+        "census",
+        statistic("face_height_px"),
+        setting("character.min_face_px"),
+        told=Told("face too small", "the face is {} high", "px", Curve.FACE_PX),
+    ),
     Rule(
         "face_too_small_in_window",
         "census",
         statistic("face_height_px") / (HEIGHT / setting("crop.max_upscale")),
         setting("character.min_face_window_share"),
+        told=Told(
+            "face too small for the crop",
+            "the face fills {} of the height of the tightest crop",
+            "%",
+            Curve.FACE_IN_CROP,
+        ),
     ),
     Rule(
         "face_too_large",
@@ -155,55 +272,327 @@ RULES: tuple[Rule, ...] = (
         statistic("face_frame_share"),
         setting("character.max_face_frame_share"),
         at_most=True,
+        told=Told("face too close", "the face fills {} of the picture's height", "%", Curve.FACE_SHARE),
     ),
-    Rule(NOT_IN_PHOTOS, "census", statistic("photo_distance"), setting("people.max_photo_distance"), at_most=True),
-    Rule("face_lost", "track", statistic("track_run_s"), _LEAST_S),
-    Rule("shot_too_short", "track", statistic("shot_run_s"), _LEAST_S),
-    Rule("second_face_in_shot", "track", statistic("single_run_s"), _LEAST_S),
-    Rule("no_window", "track", statistic("windows"), constant(1)),
-    Rule("face_outside", "window", statistic("outside_share"), setting("crop.max_outside_share"), at_most=True),
-    Rule("poster", "window", statistic("poster_in_crop"), constant(0), at_most=True),
-    Rule("mirror", "window", statistic("mirror_in_crop"), constant(0), at_most=True),
-    Rule("other_face", "window", statistic("other_in_crop"), constant(0), at_most=True),
     Rule(
-        "other_body", "window", statistic("silhouette_share"), setting("character.max_silhouette_share"), at_most=True
+        NOT_IN_PHOTOS,
+        "census",
+        statistic("photo_distance"),
+        setting("people.max_photo_distance"),
+        at_most=True,
+        told=Told(
+            "not the person in the photos", "is somebody else: the distance from the nearest photo of --person is {}"
+        ),
     ),
-    Rule("frozen", "window", statistic("frozen_share"), setting("quality.max_frozen_share"), at_most=True),
-    Rule("held", "window", statistic("held_s"), setting("quality.max_held_s"), at_most=True),
-    Rule("replayed", "window", statistic("replayed_share"), constant(0), at_most=True),
+    Rule(
+        "face_lost",
+        "track",
+        statistic("track_run_s"),
+        _LEAST_S,
+        told=Told(
+            "face turned away, hidden or gone",
+            "the face can be followed for {}",
+            "s",
+            Curve.LOST,
+            at_zero="the face cannot be followed",
+        ),
+    ),
+    Rule(
+        "shot_too_short",
+        "track",
+        statistic("shot_run_s"),
+        _LEAST_S,
+        told=Told(
+            "shot too short",
+            "the face can be followed for {} without a cut",
+            "s",
+            Curve.LOST_OR_CUT,
+            at_zero="the face cannot be followed without a cut",
+        ),
+    ),
+    Rule(
+        "second_face_in_shot",
+        "track",
+        statistic("single_run_s"),
+        _LEAST_S,
+        told=Told(
+            "not alone for long enough",
+            "the face is alone in the picture for {} without a cut",
+            "s",
+            Curve.UNUSABLE,
+            at_zero="the face is not alone in the picture",
+        ),
+    ),
+    Rule(
+        "no_window",
+        "track",
+        statistic("windows"),
+        constant(1),
+        told=Told("face lost too often", "the face is lost too often for any window", curve=Curve.UNUSABLE),
+    ),
+    Rule(
+        "face_outside",
+        "window",
+        statistic("outside_share"),
+        setting("crop.max_outside_share"),
+        at_most=True,
+        told=Told(
+            "face partly out of the picture",
+            "part of the face is outside the picture in {} of the frames",
+            "%",
+            Curve.OUTSIDE,
+        ),
+    ),
+    Rule(
+        "poster",
+        "window",
+        statistic("poster_in_crop"),
+        constant(0),
+        at_most=True,
+        told=Told(
+            "motionless face, as on a poster",
+            "the crop shows {} of a face that does not move, as on a poster or screen",
+            "%",
+        ),
+    ),
+    Rule(
+        "mirror",
+        "window",
+        statistic("mirror_in_crop"),
+        constant(0),
+        at_most=True,
+        told=Told("mirror image", "the crop shows {} of the face's mirror image", "%"),
+    ),
+    Rule(
+        "other_face",
+        "window",
+        statistic("other_in_crop"),
+        constant(0),
+        at_most=True,
+        told=Told("another person in every crop", "no crop leaves out the other people"),
+    ),
+    Rule(
+        "other_body",
+        "window",
+        statistic("silhouette_share"),
+        setting("character.max_silhouette_share"),
+        at_most=True,
+        told=Told("another person's body in the crop", "other people cover {} of the crop", "%"),
+    ),
+    Rule(
+        "frozen",
+        "window",
+        statistic("frozen_share"),
+        setting("quality.max_frozen_share"),
+        at_most=True,
+        told=Told("still picture", "the picture does not change in {} of the frames", "%", Curve.CHANGE),
+    ),
+    Rule(
+        "held",
+        "window",
+        statistic("held_s"),
+        setting("quality.max_held_s"),
+        at_most=True,
+        told=Told("picture freezes", "the picture freezes for {}", "s"),
+    ),
+    Rule(
+        "replayed",
+        "window",
+        statistic("replayed_share"),
+        constant(0),
+        at_most=True,
+        told=Told("loop or boomerang", "frames come again, as in a loop or a boomerang"),
+    ),
     # Before the sharpness, which falls with the contrast.
-    Rule("overexposed", "window", statistic("clipped_share"), setting("quality.max_clipped_share"), at_most=True),
-    Rule("washed_out", "window", statistic("contrast"), setting("quality.min_contrast")),
-    Rule("colour_jump", "window", statistic("colour_jump"), setting("quality.max_colour_jump"), at_most=True),
-    Rule("blurred", "window", statistic("sharpness"), setting("quality.min_sharpness")),
-    Rule("passer", "window", statistic("passer_share"), setting("character.max_passer_share"), at_most=True),
-    Rule("overlay", "window", statistic("overlay_share"), setting("overlays.max_share"), at_most=True),
-    Rule("head_cut_off", "window", statistic("headroom"), setting("crop.min_headroom")),
-    Rule("off_centre", "window", statistic("off_centre"), setting("crop.max_off_centre"), at_most=True),
-    Rule("identity", "window", statistic("identity_shift_cm"), setting("identity_check.max_shift_cm"), at_most=True),
+    Rule(
+        "overexposed",
+        "window",
+        statistic("clipped_share"),
+        setting("quality.max_clipped_share"),
+        at_most=True,
+        told=Told("overexposed face", "the face is overexposed: {} of its skin is clipped", "%"),
+    ),
+    Rule(
+        "washed_out",
+        "window",
+        statistic("contrast"),
+        setting("quality.min_contrast"),
+        told=Told("too little contrast", "the picture is washed out: its contrast is {}", "%"),
+    ),
+    Rule(
+        "colour_jump",
+        "window",
+        statistic("colour_jump"),
+        setting("quality.max_colour_jump"),
+        at_most=True,
+        told=Told("jump of colour", "the colour of the skin jumps by {}", "%"),
+    ),
+    Rule(
+        "blurred",
+        "window",
+        statistic("sharpness"),
+        setting("quality.min_sharpness"),
+        told=Told("blurred face", "the face has a sharpness of {}", "levels²", Curve.SHARPNESS),
+    ),
+    Rule(
+        "passer",
+        "window",
+        statistic("passer_share"),
+        setting("character.max_passer_share"),
+        at_most=True,
+        told=Told("somebody walks past", "somebody walks through {} of the crop", "%"),
+    ),
+    Rule(
+        "overlay",
+        "window",
+        statistic("overlay_share"),
+        setting("overlays.max_share"),
+        at_most=True,
+        told=Told("caption or logo in every crop", "no crop leaves out the captions or logos, which cover {}", "%"),
+    ),
+    Rule(
+        "head_cut_off",
+        "window",
+        statistic("headroom"),
+        setting("crop.min_headroom"),
+        told=Told("head cut off", "the head is cut off: the room above the forehead is {} of the face's height", "%"),
+    ),
+    Rule(
+        "off_centre",
+        "window",
+        statistic("off_centre"),
+        setting("crop.max_off_centre"),
+        at_most=True,
+        told=Told(
+            "person at the edge", "the person is at the edge of every crop, {} of its width from the middle", "%"
+        ),
+    ),
+    Rule(
+        "identity",
+        "window",
+        statistic("identity_shift_cm"),
+        setting("identity_check.max_shift_cm"),
+        at_most=True,
+        told=Told("person changes", "the shape of the head changes by {}", "cm"),
+    ),
     Rule(
         "identity_in_shot",
         "window",
         statistic("shot_identity_shift_cm"),
         setting("identity_check.max_shift_cm"),
         at_most=True,
+        told=Told("person changes within the shot", "the shape of the head changes by {} within the shot", "cm"),
     ),
-    Rule("identity_looks", "window", statistic("identity_similarity"), setting("identity_check.min_similarity")),
-    Rule("yaw", "window", statistic("yaw_p95_deg"), setting("motion.max_yaw_deg"), at_most=True),
-    Rule("profile", "window", statistic("yaw_p10_deg"), setting("motion.max_held_yaw_deg"), at_most=True),
-    Rule("pitch_median", "window", abs(statistic("pitch_median_deg")), setting("motion.max_pitch_deg"), at_most=True),
-    Rule("pitch", "window", statistic("pitch_p95_deg"), setting("motion.max_pitch_deg"), at_most=True),
-    Rule("roll", "window", statistic("roll_p95_deg"), setting("motion.max_roll_deg"), at_most=True),
-    Rule("pose", "window", statistic("pose_p95"), POSE_LIMIT, at_most=True),
-    Rule("occluded", "window", statistic("occluded_share"), setting("occlusion.max_occluded_share"), at_most=True),
-    Rule("speed", "window", statistic("speed_p95_deg_s"), setting("motion.max_speed_deg_s"), at_most=True),
-    Rule("motion", "window", MOTION_RATIO, constant(1)),
-    Rule("upscale", "window", statistic("upscale"), setting("crop.max_upscale"), at_most=True),
-    Rule("padding", "window", statistic("pad_share"), setting("crop.max_pad_share"), at_most=True),
+    Rule(
+        "identity_looks",
+        "window",
+        statistic("identity_similarity"),
+        setting("identity_check.min_similarity"),
+        told=Told("face does not look the same throughout", "the face's similarity to itself drops to {}"),
+    ),
+    Rule(
+        "yaw",
+        "window",
+        statistic("yaw_p95_deg"),
+        setting("motion.max_yaw_deg"),
+        at_most=True,
+        told=Told("head turned to the side", "the head turns {} to the side", "°", Curve.YAW),
+    ),
+    Rule(
+        "profile",
+        "window",
+        statistic("yaw_p10_deg"),
+        setting("motion.max_held_yaw_deg"),
+        at_most=True,
+        told=Told("head stays turned away", "the head stays turned {} or more to the side", "°", Curve.YAW),
+    ),
+    Rule(
+        "pitch_median",
+        "window",
+        abs(statistic("pitch_median_deg")),
+        setting("motion.max_pitch_deg"),
+        at_most=True,
+        told=Told("head held up or down", "the head is held {} up or down", "°", Curve.PITCH),
+    ),
+    Rule(
+        "pitch",
+        "window",
+        statistic("pitch_p95_deg"),
+        setting("motion.max_pitch_deg"),
+        at_most=True,
+        told=Told("head nods too far", "the head nods by {}", "°", Curve.NOD),
+    ),
+    Rule(
+        "roll",
+        "window",
+        statistic("roll_p95_deg"),
+        setting("motion.max_roll_deg"),
+        at_most=True,
+        told=Told("head tilted", "the head tilts {} to the side", "°", Curve.ROLL),
+    ),
+    Rule(
+        "pose",
+        "window",
+        statistic("pose_p95"),
+        POSE_LIMIT,
+        at_most=True,
+        told=Told("head turned and tilted", "the head's angles reach {} of their default limits", "%", Curve.POSE),
+    ),
+    Rule(
+        "occluded",
+        "window",
+        statistic("occluded_share"),
+        setting("occlusion.max_occluded_share"),
+        at_most=True,
+        told=Told("face covered", "something covers the face in {} of the frames", "%", Curve.COVERED),
+    ),
+    Rule(
+        "speed",
+        "window",
+        statistic("speed_p95_deg_s"),
+        setting("motion.max_speed_deg_s"),
+        at_most=True,
+        told=Told("head moves too fast", "the head turns at {}", "°/s", Curve.SPEED),
+    ),
+    Rule(
+        "motion",
+        "window",
+        MOTION_RATIO,
+        constant(1),
+        told=Told("too little motion", "head, mouth and expression reach {} of the required motion", "%"),
+    ),
+    Rule(
+        "upscale",
+        "window",
+        statistic("upscale"),
+        setting("crop.max_upscale"),
+        at_most=True,
+        told=Told("resolution too low", "a clean crop would be enlarged {} times"),
+    ),
+    Rule(
+        "padding",
+        "window",
+        statistic("pad_share"),
+        setting("crop.max_pad_share"),
+        at_most=True,
+        told=Told("black bars too wide", "black bars would fill {} of the width", "%"),
+    ),
     # It takes what no_speech would reject, and names the cause. So it is off when that is.
-    Rule("no_audio", "window", statistic("no_audio"), 0 * setting("sound.min_speech_share"), at_most=True),
-    *(_rule_of(limit, section) for section, measure in built_in(_DEFAULTS).items() for limit in measure.limits),
+    Rule(
+        "no_audio",
+        "window",
+        statistic("no_audio"),
+        0 * setting("sound.min_speech_share"),
+        at_most=True,
+        told=Told("video without audio", "the video has no audio"),
+    ),
+    *(
+        _rule_of(limit, measure.statistics[limit.statistic][0], section)
+        for section, measure in built_in(_DEFAULTS).items()
+        for limit in measure.limits
+    ),
 )
+_BY_NAME = {rule.name: rule for rule in RULES}
 
 
 def rules_under(config: CurationConfig | None) -> tuple[Rule, ...]:
@@ -212,10 +601,22 @@ def rules_under(config: CurationConfig | None) -> tuple[Rule, ...]:
     ordered = sorted(declarations(config), key=lambda each: each.name != "picture" or bool(each.code))
     allow_silent = config is not None and config.sound.allow_silent
     return RULES + tuple(
-        _rule_of(limit, f"measures.{declared.name}", declared.column(""), allow_silent=allow_silent)
+        _rule_of(
+            limit,
+            declared.statistics[limit.statistic][0],
+            f"measures.{declared.name}",
+            declared.column(""),
+            allow_silent=allow_silent,
+        )
         for declared in ordered
         for limit in declared.limits
     )
+
+
+def find_rule(name: str | None, config: CurationConfig | None) -> Rule | None:
+    """None for a rule of another version, or of a measure that ``config`` lacks."""
+    # Looking up the measures takes most of the time, and a page has 300 000 reasons.
+    return _BY_NAME.get(name or "") or next((rule for rule in rules_under(config) if rule.name == name), None)
 
 
 def first_failure(statistics: Mapping[str, float], config: CurationConfig) -> Rejected | None:

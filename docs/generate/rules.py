@@ -10,7 +10,6 @@ from faceloom.curation.config import CurationConfig, added_measures
 from faceloom.curation.measure._loading.code import READY
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.rules.expressions import evaluate
-from faceloom.curation.rules.reasons import _WORDS
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES, Rule
 
@@ -29,7 +28,7 @@ down, and positive roll is counter-clockwise in the image.
 Noise is how far the statistic moves on a [still face](../../bench/README.md#benchnoise_floor)."""
 _OF_MEASURES = """\
 These exist only if their [measure](../guides/measures.md) is added.
-A build adds `company`, `cover`, `picture` and `speaker`. Their rules come last."""
+A build adds `backlight`, `company`, `cover`, `picture` and `speaker`. Their rules come last."""
 
 
 def page() -> Iterator[str]:
@@ -51,7 +50,7 @@ def page() -> Iterator[str]:
 def _rule(rule: Rule, configs: Iterable[CurationConfig]) -> tuple[str, ...]:
     defaults = (float(evaluate(rule.threshold, {}, config)) for config in configs)
     condition = f"{formula(rule.value)} {'≤' if rule.at_most else '≥'} {formula(rule.threshold)}"
-    reason, unit = _WORDS[rule.name]
+    reason, unit = rule.told.says, rule.told.unit
     suffix = {"": "", "%": "", "°": "°"}.get(unit, f" {unit}")
     shown = ("off" if isnan(default) else f"{default:.4g}{suffix}" for default in defaults)
     return f"`{rule.name}`", rule.scope, text(reason.replace("{}", "…")), condition, *shown

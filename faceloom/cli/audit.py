@@ -241,8 +241,12 @@ def explain(
     dataset: DatasetFolder,
     clip: Annotated[str, typer.Argument(metavar="CLIP", help="Id of a clip or still, or a source key.")],
     as_json: AsJson = False,
+    everything: Annotated[
+        bool, typer.Option("--all", help="Show every rule and statistic, the cost, and where the sample is.")
+    ] = False,
 ) -> None:
-    """Show everything about one clip: every rule with its margin, all statistics, the cost, and where its sample is."""
+    """Say what became of each second of a video, by which rule, and which setting would keep it."""
+    from faceloom.curation.audit._answer import answer
     from faceloom.curation.audit._stills import describe_tries, find_tries
     from faceloom.curation.audit.display import story_as_json, story_tables
     from faceloom.curation.audit.explain import explain as story_of
@@ -259,7 +263,8 @@ def explain(
         print_json((story_as_json(story) if story else {}) | ({"stills": tries} if tries else {}))
         return
     if story and all(each["time_s"] is not None for each in tries):  # the rules for clips say nothing of a photo
-        for part in story_tables(story, recorded_config(DatasetRecord.load(dataset).config)):
+        recorded = recorded_config(DatasetRecord.load(dataset).config)
+        for part in story_tables(story, recorded) if everything else answer(story, recorded, dataset, clip):
             text_console().print(part, highlight=False)
     for line in describe_tries(dataset, tries):
         text_console().print(line, highlight=False, soft_wrap=True)
@@ -343,12 +348,12 @@ def audit_apply(
 def inspect(
     dataset: DatasetFolder,
     clip: Annotated[str | None, typer.Argument(help="Clip id or source key. Default: every kept clip.")] = None,
-    rejected: Annotated[bool, typer.Option("--rejected", help="Draw the rejected clips.")] = False,
+    rejected: Annotated[bool, typer.Option("--rejected", help="Draw the rejected clips and stretches.")] = False,
     rule: Annotated[
         list[str] | None,
-        typer.Option("--rule", metavar="NAME", help="Draw the clips that this rule rejected; can be repeated."),
+        typer.Option("--rule", metavar="NAME", help="Draw what this rule rejected; can be repeated."),
     ] = None,
-    limit: Annotated[int | None, typer.Option(min=1, metavar="N", help="Draw only the first N rejected clips.")] = None,
+    limit: Annotated[int | None, typer.Option(min=1, metavar="N", help="Draw only the first N rejections.")] = None,
     by_id: Annotated[bool, typer.Option("--by-id", help="Name the files by clip id instead of by source.")] = False,
     out: Annotated[
         Path, typer.Option("--out", metavar="DIR", parser=local_path, help="Folder for the PNG files.")
@@ -360,9 +365,11 @@ def inspect(
     long as it took the first time.
     """
     from faceloom.curation.audit.inspect import inspect as draw
-    from faceloom.curation.rules.table import RULES
+    from faceloom.curation.config import recorded_config
+    from faceloom.curation.rules.table import rules_under
+    from faceloom.shards.dataset import DatasetRecord
 
-    names = [each.name for each in RULES]
+    names = [each.name for each in rules_under(recorded_config(DatasetRecord.load(dataset).config))]
     for name in rule or ():
         if name not in names:
             raise UserError(f"--rule {name}: there is no such rule; choose one of {', '.join(names)}")

@@ -1,5 +1,6 @@
 """The progress of a run, and how it is shown: live on a terminal, as lines elsewhere, and as JSON in the lease."""
 
+import textwrap
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping
@@ -21,6 +22,8 @@ _PLAIN_EVERY_S = 10.0
 _RECENT_S = 300.0
 _NOTED_EVERY_S = 1.0
 _MOST_OFTEN = 3
+_COLUMNS = 100
+_SLOW_S = 300.0
 
 
 @dataclass(frozen=True)
@@ -177,7 +180,7 @@ def read_state(value: object) -> State | None:
 def describe(state: State) -> list[str]:
     """Describe a :meth:`Progress.state` in a few lines: pace, outcomes, work, and problems if there are any."""
     lines = [_footage(state), _pace(state), _outcomes(state["outcomes"]), _work(state), _trouble(state)]
-    lines += [f"no {_name(state, pool)} worker yet: {lacking}" for pool, lacking in state["waiting"].items()]
+    lines += _list_waiting(state)
     return [line for line in lines if line]
 
 
@@ -194,9 +197,8 @@ def progress_display(console: Console, doing: str) -> Iterator[Callable[[Progres
             nonlocal last
             if time.monotonic() - last >= _PLAIN_EVERY_S:
                 last = time.monotonic()
-                told = "; ".join(describe(progress.state()))
-                text = f"{doing}: {progress.decided} of {counted(progress.clips, 'clip')}; {told}"
-                console.print(text, highlight=False, markup=False, emoji=False, soft_wrap=True)
+                for text in _summarise(doing, progress.state()):
+                    console.print(text, highlight=False, markup=False, emoji=False, soft_wrap=True)
 
         yield line
         return
@@ -212,6 +214,29 @@ def progress_display(console: Console, doing: str) -> Iterator[Callable[[Progres
             live.update(Group(bar, told), refresh=True)
 
         yield show
+
+
+def _summarise(doing: str, state: State) -> list[str]:
+    """For a log: one line, and more only for trouble. ``faceloom status`` has the rest."""
+    left_s, oldest = state["left_s"], state["oldest"]
+    line = f"{doing}: {state['decided']} of {counted(state['clips'], 'clip')}"
+    is_idle = not any(state["workers"].values())
+    counts = _outcomes(state["outcomes"]).partition(";")[0]
+    for part in (left_s and f"{duration(left_s)} left", counts, is_idle and _work(state), _footage(state)):
+        if part and len(longer := f"{line}; {part}") <= _COLUMNS:
+            line = longer
+    troubles = [_trouble(state | {"recycled": {}}), *_list_waiting(state)]
+    if oldest and oldest["seconds"] >= _SLOW_S:
+        troubles.append(_tell_slowest(oldest))
+    return [line, *(f"  {part}" for each in troubles for part in textwrap.wrap(each, _COLUMNS - 2))]
+
+
+def _list_waiting(state: State) -> list[str]:
+    return [f"no {_name(state, pool)} worker yet: {lacking}" for pool, lacking in state["waiting"].items()]
+
+
+def _tell_slowest(oldest: OldestState) -> str:
+    return f"slowest: {oldest['name']}, {duration(oldest['seconds'])} so far"
 
 
 def duration(seconds: float) -> str:
@@ -269,7 +294,7 @@ def _work(state: State) -> str:
     parts = [f"{count} in the {_name(state, pool)} pool" for pool, count in state["in_work"].items() if count]
     oldest = state["oldest"]
     if oldest is not None:
-        parts.append(f"longest: {oldest['name']}, {duration(oldest['seconds'])} in {_name(state, oldest['stage'])}")
+        parts.append(_tell_slowest(oldest))
     return ", ".join(parts)
 
 

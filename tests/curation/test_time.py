@@ -16,7 +16,7 @@ from faceloom.curation._stretches import Stretch
 from faceloom.curation._time.account import account_of
 from faceloom.curation._time.reading import stretch_batches
 from faceloom.curation._time.table import stretch_table
-from faceloom.curation._time.words import LABELS, amount, clock, reason
+from faceloom.curation._time.words import amount, clock, reason
 from faceloom.curation.audit.sql import ask
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
@@ -201,7 +201,7 @@ def test_only_a_single_shot_is_told_by_its_length(length_s, value, told):
 
 
 def test_every_rule_has_plain_words_and_times_have_a_fitting_unit():
-    assert {rule.name for rule in RULES} <= LABELS.keys()
+    assert all(rule.told.label for rule in RULES)
     assert [clock(time_s) for time_s in (0, 59.97, 3725.5)] == ["0:00.0", "1:00.0", "1:02:05.5"]
     assert [amount(900, whole_s) for whole_s in (100, 1000, 20_000)] == ["900.0 s", "15.0 min", "0.25 h"]
     assert amount(4, 20_000) == "4.0 s"

@@ -73,7 +73,7 @@ def test_the_audit_needs_no_code(built, rows, run, tmp_path):
     code, out, _ = run("explain", dataset, "dark.mp4")
     assert code == 0
     assert all(text in out for text in ("brightness_dark", "the face has a brightness of"))
-    assert "<b>the worker</b> [/has]" in run("explain", dataset, "bright.mp4")[1]
+    assert "<b>the worker</b> [/has]" in run("explain", dataset, "bright.mp4", "--all")[1]
     answer = json.loads(run("what-if", dataset, "--set", "measures.brightness.min_luma=250", "--json")[1])
     assert (answer["before"]["rejected"]["brightness_dark"], answer["now"]["rejected"]["brightness_dark"]) == (1, 2)
     assert "(minimum 250 levels)" in run("what-if", dataset, "--set", "measures.brightness.min_luma=250")[1]
@@ -88,7 +88,7 @@ def test_the_audit_needs_no_code(built, rows, run, tmp_path):
 def test_text_is_stored_and_stays_text(built, rows, run, visit, tmp_path):
     dataset = built[0] / "dataset"
     assert (rows["bright.mp4"]["where_said"], rows["bright.mp4"]["where_unknown"]) == (SAID, None)
-    assert SAID in run("explain", dataset, "bright.mp4")[1]
+    assert SAID in run("explain", dataset, "bright.mp4", "--all")[1]
     assert run("shards", "repack", dataset, "--out", tmp_path / "new", "--where", "where_said LIKE '%好'")[0] == 0
     assert SAID in run("audit", "sql", tmp_path / "new", "select where_said from ledger")[1]
     visit.open(built[0] / "audit.html")

@@ -81,7 +81,7 @@ def test_all_that_matters_is_told_in_a_few_lines() -> None:
     assert describe(progress.state()) == [
         "2 clips/s (1.75 clips/s since the start), 5 min left",
         "90 kept, 191 rejected, 20 failed; main reasons: motion 150, yaw 40, EmptyFileError 20",
-        "8 in the face pool, longest: hdtf:a.mp4, 1 min 15 s in face",
+        "8 in the face pool, slowest: hdtf:a.mp4, 1 min 15 s so far",
         "3 workers lost (face: WorkerDied 2, flow: DeadlineExceeded 1), 2 retries, 4 workers recycled",
         "no flow worker yet: it needs 1 GPU, but the cluster has 0",
     ]
@@ -109,8 +109,23 @@ def test_without_a_terminal_there_is_a_line_now_and_then(monkeypatch: pytest.Mon
             show(under_way(outcomes=Counter({"kept": 2, "failed: [odd]": 1})))
     lines = written.getvalue().splitlines()
     assert len(lines) == 2
-    assert lines[0].startswith("curating: 400 of 1000 clips; 2 clips/s")
-    assert lines[0].endswith("2 kept, 1 failed; main reasons: [odd] 1")
+    assert lines[0] == "curating: 400 of 1000 clips; 5 min left; 2 kept, 1 failed"
+
+
+def test_the_lines_of_a_huge_run_in_trouble_fit_a_hundred_columns(monkeypatch) -> None:
+    written, outcomes = io.StringIO(), Counter(dict.fromkeys(["kept", "rejected: yaw", "failed: OSError"], 10**7))
+    monkeypatch.setattr("faceloom.runtime.progress._PLAIN_EVERY_S", 0)
+    with progress_display(Console(file=written), "curating") as show:
+        show(
+            under_way(
+                outcomes=outcomes,
+                _footage_s=1e9,
+                oldest=Oldest("a/" * 90, "b", "face", 900),
+                waiting={"flow": "no GPU"},
+            )
+        )
+    assert max(map(len, written.getvalue().splitlines())) <= 100
+    assert all(each in written.getvalue() for each in ("10000000 failed", "no flow worker yet", "so far"))
 
 
 def test_on_a_terminal_the_last_picture_shows_bar_and_lines() -> None:
@@ -120,4 +135,4 @@ def test_on_a_terminal_the_last_picture_shows_bar_and_lines() -> None:
         show(under_way(oldest=Oldest("[red]a.mp4", "b", "face", 3.0)))
     last = written.getvalue()
     assert "400/1000" in last
-    assert "longest: [red]a.mp4, 3 s in face" in last
+    assert "slowest: [red]a.mp4, 3 s so far" in last

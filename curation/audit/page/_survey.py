@@ -20,7 +20,7 @@ import pyarrow.compute as pc
 from faceloom.curation._time.account import Account, account_of
 from faceloom.curation._time.reading import rows_and_stretches
 from faceloom.curation._time.sources import KEYS, SourceSurvey
-from faceloom.curation._time.table import source_names
+from faceloom.curation._time.table import conformed, source_names
 from faceloom.curation.audit.page._added import AddedColumns, values_of
 from faceloom.curation.audit.page._fields import SampleFields
 from faceloom.curation.audit.page._people import PeopleSurvey
@@ -179,7 +179,10 @@ class _Decisions:
         self._charts, self._failures, self._licences = _Charts(asked.config), _Failures(), _Licences()
         self._rows, self._added = Rows(asked.config), AddedColumns(asked.dataset, asked.record, scratch)
         self._outcome: npt.NDArray[np.int8] = np.zeros(0, np.int8)
-        self.first_columns, self.measures = [*_FIRST_READ, CUT, *statistics_under(asked.config)], self._added.measures
+        self.first_columns, self.measures = (
+            [*_FIRST_READ, CUT, "stretches", *statistics_under(asked.config)],
+            self._added.measures,
+        )
 
     def survey(self, batch: pa.Table) -> None:
         asked = self._asked
@@ -188,6 +191,7 @@ class _Decisions:
         columns = statistic_columns(batch, asked.config)
         self._rows.survey(batch, columns)
         self._charts.survey(columns, len(batch))
+        self._charts.reach(conformed(batch)["stretches"])
         self._added.survey(batch, values_of(asked.dataset, self.measures, batch))
         self._failures.add(batch)
         self._licences.add(batch)

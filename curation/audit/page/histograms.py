@@ -56,6 +56,10 @@ class _Counting:
         self._ends: list[npt.NDArray[np.float64]] = []
         self._seen = self._held = 0
 
+    def show(self, marks: Iterable[float]) -> None:
+        ends = sorted(filter(np.isfinite, [*self._shown, *marks]))
+        self._shown = ends[:1] + ends[-1:]
+
     def survey(self, values: npt.NDArray[np.float64]) -> None:
         values = values[np.flatnonzero(np.isfinite(values))]  # faster than a mask with scattered gaps
         self._whole = self._whole and bool(np.all(values == np.rint(values)))

@@ -41,7 +41,7 @@ from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.commits import find_last_commit
 from faceloom.shards._format.decisions import read_decisions
-from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.finding import DATASET_FOLDER, find_dataset
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.sample_captions import SampleCaptions
@@ -119,6 +119,7 @@ def write_page(
     contents: dict[str, Any] = {
         "name": dataset.absolute().name,
         "command": str(dataset),
+        "title": dataset.absolute().parent.name if dataset.name == DATASET_FOLDER else dataset.absolute().name,
         "review": None if is_remote(dataset) else f"faceloom review {shlex.quote(str(dataset))}",
         "stamp": stamp,
         "tiled": config._every_second,

@@ -5,7 +5,7 @@ import re
 import socket
 import sys
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Annotated, Any, Self
 
 import av
@@ -210,15 +210,17 @@ class Own:
         if not all(isinstance(limit, Limit) for limit in measure.limits):
             raise UserError(f"the measure {name}: limits must be a list of faceloom.Limit")
         try:
+            code = (*file_hashes(measure), *filter(None, [script_hash(measure)]))
             declaration = Declaration(
                 name=name,
                 revision=str(measure.revision),
-                code=(*file_hashes(measure), *filter(None, [script_hash(measure)])),
+                code=code,
                 weights=tuple(measure.weight_hashes()),
                 statistics=measure.statistics,
                 text_columns=measure.text_columns,
                 vectors=measure._gives_vector,
-                limits=tuple(measure.limits),
+                # Our own labels would change the fingerprint of a run that has begun.
+                limits=tuple(each if code else replace(each, label="") for each in measure.limits),
                 thresholds={limit.setting: _threshold(measure, limit.setting) for limit in measure.limits},
             )
         except OSError as error:

@@ -105,7 +105,7 @@ def test_cost_decoder_and_origin_are_told(tmp_path: Path) -> None:
 def test_a_failure_is_told_in_full(tmp_path: Path, run: Run) -> None:
     row = replace(decided(0), outcome=Failed("probe", "EmptyFileError", "/0.mp4 has zero [bytes]; download it again"))
     write_whole_dataset(tmp_path / "dataset", [[replace(row, statistics={})]])
-    code, out, _ = run("explain", tmp_path / "dataset", "0.mp4")
+    code, out, _ = run("explain", tmp_path / "dataset", "0.mp4", "--all")
     assert code == 0
     assert "failed in probe: EmptyFileError: /0.mp4 has zero [bytes]; download it again" in out
     assert "not reached" in out
@@ -148,7 +148,7 @@ def test_an_unknown_clip_and_a_damaged_ledger_are_named(dataset: Path) -> None:
 
 
 def test_the_command_tells_a_person_or_a_program(dataset: Path, run: Run) -> None:
-    code, out, _ = run("explain", dataset, "4.mp4")
+    code, out, _ = run("explain", dataset, "4.mp4", "--all")
     assert code == 0
     assert "rejected: yaw, value 60, threshold 45" in out
     rows = [[cell.strip() for cell in line.split("│")[1:-1]] for line in out.splitlines() if "│" in line]

@@ -24,10 +24,8 @@ def test_a_reason_has_words_units_and_the_limit(rule, value, threshold, told):
     assert in_words(rule, value, threshold) == told
 
 
-def test_every_rule_has_a_reason_and_no_other():
-    from faceloom.curation.rules.reasons import _WORDS
-
-    assert list(_WORDS) == [rule.name for rule in RULES]
+def test_every_rule_has_a_reason():
+    assert all(rule.told.says for rule in RULES)
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule.name)

@@ -41,7 +41,7 @@ class Card {
     return h("p", { class: "cost" },
       first ? swatch(first) : null,
       h("span", { class: "label" }, capital(this.control.title)),
-      h("span", { class: free ? "number unit" : "number" }, lost));
+      h("span", { class: free ? "number unit" : seconds ? "number loss" : "number" }, lost));
   }
 
   #inputs(id) {

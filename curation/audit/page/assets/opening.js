@@ -27,7 +27,7 @@ function nameTag(source) {
 function heading(contents) {
   const sections = { ...(contents.people?.people ? { People: ".people" } : {}), Timelines: ".time", Thresholds: ".what-if", Examples: ".examples" };
   return h("header", { class: "top" },
-    h("h1", {}, contents.name),
+    h("h1", {}, contents.title),
     h("p", { class: "provenance" }, `Faceloom ${contents.version} audit · ledger of ${contents.written} UTC · `,
       term(`run ${contents.fingerprint.slice(0, 12) || "–"}`, "Fingerprint of the configuration that the clips were curated with.", "span")),
     h("nav", { "aria-label": "Sections" }, Object.entries(sections).map(([text, section]) => link(text, () => goTo(section)))));

@@ -5,7 +5,7 @@ async function start() {
     event.preventDefault();
     document.getElementById("main").focus();
   });
-  document.title = `${contents.name}: Faceloom audit`;
+  document.title = `${contents.title}: Faceloom audit`;
   const columns = await unpackColumns(contents.packed.columns, contents.packed.statistics.length, contents.packed.rows);
   const decider = new Decider(contents, columns);
   const state = new State(contents);
