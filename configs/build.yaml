@@ -88,6 +88,7 @@ curate:
   weights:
     covers: 2                    # default 1; also a hand on one eye, and a mouthpiece
   measures:
+    backlight: {}                # no face in the dark, as before a window
     company: {}                  # no people in the background
     cover: {}                    # no hand, microphone or other thing hides mouth or eyes
     picture: {}                  # rejects faces that are plainly dark, blocky or without detail

@@ -193,7 +193,7 @@ class StoredMeasure:
     def _seen(self, window: SourceWindow) -> list[object]:
         """All of ``window`` that the measure can see. Those that ignore the crop serve every size and framing."""
         frames = [_digest_of(window.shot), window.start, window.length]
-        if self.kind.is_ours and self.name in ("hands", "cover", "picture"):
+        if self.kind.is_ours and self.name in ("hands", "backlight", "cover", "picture"):
             return frames
         if self.kind.is_ours and self.name == "company" and isinstance(window.others, Others):
             return [*frames, bool(window.others), window.crop]  # so that nobody is followed for it

@@ -24,6 +24,7 @@ READY = {
     "transcript": "faceloom.curation.measure._transcript:Transcription",
     "speaker": "faceloom.curation.measure._speaker:Speaker",
     "picture": "faceloom.curation.measure._picture:Picture",
+    "backlight": "faceloom.curation.measure._backlight:Backlight",
     "acoustics": "faceloom.curation.measure._acoustics:Acoustics",
     "company": "faceloom.curation.measure._company:Company",
     "cover": "faceloom.curation.measure._cover:Cover",

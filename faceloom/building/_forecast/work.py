@@ -102,7 +102,7 @@ def feature_bytes(config: CurationConfig) -> int:
 
 def uncounted(config: CurationConfig) -> Iterator[str]:
     """The networks and measures of ``config`` whose costs are not known."""
-    counted = _list_packaged(config) & {"acoustics", "company", "cover", "picture", "speaker"}
+    counted = _list_packaged(config) & {"acoustics", "backlight", "company", "cover", "picture", "speaker"}
     counted |= {"transcript"} if _whisper_of(config) else set()
     yield from (f"the measure {name}" for name in config.measures if name not in counted)
     used = {
