@@ -27,6 +27,7 @@ curate:
     max_passer_share: 0.02       # default none
   bystanders:
     allow_small: true            # default false; a small picture on the wall moves the crop, and rejects nothing
+    allow_large: true            # default false; so does a large one
   overlays:
     find: true                   # default false; crops leave out captions, logos, slides and filler
     thorough: true               # default false; also brief captions, stickers and borders

@@ -1,4 +1,4 @@
-"""The demo's footage: real clips, and one truncated file, because no real clip fails."""
+"""The demo's footage: real clips, a split screen of two of them, and one truncated file, because no real clip fails."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -7,6 +7,7 @@ from typing import Literal
 
 from PIL import Image
 
+from faceloom.curation._split_screen import make_split_screen
 from faceloom.curation.footage.given_files import read_image
 from faceloom.curation.landmark_videos import render_clip, retarget
 from faceloom.curation.ledger import manifest_rows
@@ -40,6 +41,8 @@ class DemoClip:
     outcome: Literal["kept", "rejected", "failed"]
     because: str = ""
     share: float = 1.0
+    beside: str = ""
+    """The footage in the other half of a split screen."""
 
 
 DEMO = (
@@ -47,7 +50,7 @@ DEMO = (
     DemoClip("man.mp4", "demo/man.mp4", "rejected", "too_short"),
     DemoClip("man_then_cartoon.mov", "demo/man_then_cartoon.mov", "rejected", "no_face"),
     DemoClip("man_in_car.mp4", "demo/carphone_pristine.mp4", "kept"),
-    DemoClip("two_men.mp4", "demo/two_men.mp4", "kept"),
+    DemoClip("split_screen.mp4", "demo/woman.mp4", "kept", beside="demo/carphone_pristine.mp4"),
     # In a few frames, the rabbit's face is taken for a person's.
     DemoClip("rabbit.mp4", "demo/bigbuckbunny.mp4", "rejected", "no_face"),
     # Among the bicycles, someone's face shows for a moment.
@@ -60,7 +63,8 @@ DEMO = (
 def demo_clips(folder: AnyPath) -> list[Clip]:
     """Write the demo's videos into ``folder`` and return their clips in the order of :data:`DEMO`.
 
-    The files have the same bytes every time. Raises :class:`UserError` if the footage is not available or ``folder`` cannot
+    The files have the same bytes every time on one machine.
+    Raises :class:`UserError` if the footage is not available or ``folder`` cannot
     be written to.
     """
     folder = location(folder)
@@ -69,7 +73,8 @@ def demo_clips(folder: AnyPath) -> list[Clip]:
     try:
         make_folder(folder)
         for clip in DEMO:
-            whole = files[clip.footage].read_bytes()
+            own = files[clip.footage]
+            whole = make_split_screen(own, files[clip.beside]) if clip.beside else own.read_bytes()
             path, video = folder / clip.name, whole[: round(len(whole) * clip.share)]
             if not path.is_file() or path.read_bytes() != video:  # a build reads a file again if its date changes
                 write_atomic(path, video)
@@ -78,7 +83,10 @@ def demo_clips(folder: AnyPath) -> list[Clip]:
             f"cannot write the demo's videos to {folder}: {error.strerror}; choose another --root"
         ) from None
     licences = {name: row.licence for name, row in models.files().items()}
-    return [Clip("demo", clip.name, str(folder / clip.name), licence=licences[clip.footage]) for clip in DEMO]
+    of_clips = {
+        clip.name: " and ".join(licences[each] for each in (clip.footage, clip.beside) if each) for clip in DEMO
+    }
+    return [Clip("demo", name, str(folder / name), licence=licence) for name, licence in of_clips.items()]
 
 
 def landmark_videos(dataset: AnyPath, videos: AnyPath, folder: AnyPath) -> tuple[Path, Path]:

@@ -25,6 +25,7 @@ from faceloom.shards._contents.presence import take_inventory
 from faceloom.shards._contents.table import IN_META, SampleTable
 from faceloom.shards._format.captions import CAPTIONS, COLUMNS
 from faceloom.shards._format.card import update_card
+from faceloom.shards._format.card_sections import CHECKS_KEY, inherit_checks, tell_checks
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.copied_parts import KeyedLayer, copy_parts
 from faceloom.shards._format.finding import find_dataset
@@ -120,6 +121,8 @@ def repack(
     notes: tuple[str, ...] = ()
     origin: dict[str, Any] = {"base": record.checksum, "samples_per_shard": samples_per_shard}
     origin |= {"shuffle": shuffle, "where": where} | ({"scope": scope} if scope == "training" else {})
+    if checks := inherit_checks(tell_checks(dataset, record, table.left_out)):
+        origin[CHECKS_KEY] = checks
     before = {name: record.config[name] for name in ("repacked_from",) if name in record.config}
     with ExitStack() as held_open:
         unfinished = {out: held_open.enter_context(building(dataset, out))}

@@ -84,7 +84,7 @@ class Export:
 
 
 def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = False, verify: bool = False) -> Export:
-    """Write the model of ``checkpoint`` (``RUN/checkpoints/step-NNNNNNNN``) to ``out``, completely or not at all.
+    """Write the model of ``checkpoint`` (``RUN/checkpoints/step-N``, or a run's last) to ``out``, completely or not at all.
 
     ``ema`` exports the moving average of the trained parameters. ``verify`` reads everything back before the folder gets its
     name. Raises :class:`UserError` for a checkpoint that is not whole, for a folder ``out`` that is not empty, for a layout
@@ -92,6 +92,10 @@ def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = Fal
     the files differ from the model when they are read back.
     """
     checkpoint, out = location(checkpoint), location(out)
+    if (checkpoint / CHECKPOINTS).is_dir():
+        if (newest := latest_checkpoint(checkpoint / CHECKPOINTS)) is None:
+            raise UserError(f"{checkpoint} is a run that has no checkpoint yet")
+        checkpoint = newest.path
     if is_remote(checkpoint):
         checkpoint = _fetched(checkpoint)
     read = _read(checkpoint)
@@ -190,10 +194,6 @@ def _fetched(checkpoint: Path) -> Path:
 
 
 def _read(checkpoint: Path) -> Checkpoint:
-    if (checkpoint / CHECKPOINTS).is_dir():
-        newest = latest_checkpoint(checkpoint / CHECKPOINTS)
-        example = f", such as {newest.path}" if newest else "; it has none yet"
-        raise UserError(f"{checkpoint} is a run; name one of its checkpoints{example}")
     if not checkpoint.is_dir():
         raise UserError(f"{checkpoint} is not a folder; name a checkpoint of a run, RUN/checkpoints/step-…")
     return read_checkpoint(checkpoint)

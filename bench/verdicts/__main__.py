@@ -25,7 +25,7 @@ _TRAITS_ASIDE = ("conversation", "dark skin")
 
 
 def print_report(scored: Sequence[tuple[Maker, Video, Score]], *, by_video: bool) -> None:
-    """The makers that are kept aside get no details, so that nobody tunes on them by accident."""
+    """The makers that are kept aside get only totals, so that nobody tunes on them by accident."""
     aside, tuning = ([row for row in scored if row[0].is_aside == side] for side in (True, False))
     all_traits = sorted({trait for _, video, _ in tuning for trait in video.traits})
     groups: dict[str, Group] = {}
@@ -44,6 +44,8 @@ def print_report(scored: Sequence[tuple[Maker, Video, Score]], *, by_video: bool
     gains, costs, faults = (
         sum((getattr(each, name) for _, _, each in tuning), Counter()) for name in ("gains_s", "costs_s", "faults")
     )
+    lost = sum((each.costs_s for _, _, each in aside), Counter())
+    print_table(["rule", "costs those kept aside, s"], [[rule, f"{each:.0f}"] for rule, each in lost.most_common()])
     rules = sorted(gains | costs, key=lambda rule: (-costs[rule], rule))
     print_table(
         ["rule", "gains, s", "costs, s"], [[rule, f"{gains[rule]:.0f}", f"{costs[rule]:.0f}"] for rule in rules]

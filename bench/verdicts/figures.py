@@ -16,23 +16,25 @@ def pool(group: Group) -> dict[str, str]:
     clips, plain, marginal, unsure, usable_s, delivered, fit_s = (
         _gather(group, name) for name in ("clips", "plain", "marginal", "unsure", "usable_s", "delivered", "fit_s")
     )
-    delivered_s = np.nan_to_num(delivered) * usable_s
+    delivered_s, rejected_s = np.nan_to_num(delivered) * usable_s, _gather(group, "rejected_s")
     return {
         "makers": str(len({maker for maker, _ in group})),
         "clips": f"{clips.sum():.0f}",
         "plain": f"{plain.sum():.0f}",
         "marginal": f"{marginal.sum():.0f}",
+        "in the worst video": f"{(plain + marginal).max(initial=0):.0f}",
         "not counted": f"{unsure.sum():.0f}",
         "no plain fault": _estimate(group, clips - plain, clips),
         "no fault": _estimate(group, clips - plain - marginal, clips),
         "delivered s": f"{delivered_s.sum():.0f} of {usable_s.sum():.0f}",
         "delivered": _estimate(group, delivered_s, usable_s),
         "fit s": f"{fit_s.sum():.0f}",
+        "true reasons": _estimate(group, np.nan_to_num(_gather(group, "true_reasons")) * rejected_s, rejected_s),
     }
 
 
 def average(group: Group) -> dict[str, str]:
-    """Cells by heading. In the three shares, each video counts alike."""
+    """Cells by heading. In the two shares, each video counts alike."""
 
     def total(name: str) -> float:
         return _gather(group, name).sum()
@@ -45,7 +47,6 @@ def average(group: Group) -> dict[str, str]:
         "videos": str(len(group)),
         "fit": share("fit"),
         "delivered": share("delivered"),
-        "true reasons": share("true_reasons"),
         "false cuts in 2 min": f"{120 * total('false_cuts') / total('usable_s'):.1f}" if total("usable_s") else "",
         "jump cuts found": f"{total('found_jump_cuts'):.0f} of {total('jump_cuts'):.0f}",
     }

@@ -30,7 +30,7 @@ _RULES_OF = {
     "cut off": "face_outside head_cut_off off_centre face_too_large padding face_lost",
     "other people": "crowd second_face second_face_in_shot other_face other_body passer poster mirror company_people_behind",
     "overlay": "overlay inset text face_text",
-    "poor picture": "picture_dark picture_blocky picture_enlarged picture_soft blurred upscale damaged "
+    "poor picture": "backlight_dark picture_dark picture_blocky picture_enlarged picture_soft blurred upscale damaged "
     "stereo_3d swapped_colours overexposed washed_out colour_jump",
     "still": "slow_motion time_lapse frozen held replayed motion too_few_frames poster",
 }
@@ -77,6 +77,7 @@ class Score:
     fit: float
     delivered: float
     true_reasons: float
+    rejected_s: float
     faults: Counter[tuple[str, bool]]
     """The clips with each fault, by whether it is plain."""
     gains_s: Counter[str]
@@ -106,6 +107,7 @@ def score(video: Video, verdicts: Verdicts) -> Score:
     apart_s = found_s[np.diff(found_s, prepend=-np.inf) > _SLACK_S]  # a transition is many cuts
     inner = line.wanted & ~_widen(~line.wanted) & ~line.at_cuts
     jumps_s = [at for at in video.jump_cuts if line.has("usable")[line.locate(at)]]
+    rejected = line.cover(each for each in verdicts.lost if each.rejected) & counted
     return Score(
         clips=len(faults),
         plain=sum(any(found.values()) for found in faults),
@@ -114,7 +116,8 @@ def score(video: Video, verdicts: Verdicts) -> Score:
         fit_s=sum(clip.t1_s - clip.t0_s for clip, found in judged if not found),
         fit=_average([not found for found in faults]),
         delivered=_average(kept[line.wanted]),
-        true_reasons=_average(is_true[line.cover(each for each in verdicts.lost if each.rejected) & counted]),
+        true_reasons=_average(is_true[rejected]),
+        rejected_s=rejected.sum() * _STEP_S,
         faults=Counter(fault for found in faults for fault in found.items()),
         gains_s=Counter({rule: (share_s * (lost & ~line.wanted)).sum() for rule, lost in by_rule.items()}),
         costs_s=Counter({rule: (share_s * (lost & line.wanted)).sum() for rule, lost in by_rule.items()}),

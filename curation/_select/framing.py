@@ -86,6 +86,8 @@ def find_people_around(
     looks_s = census.cast.times_s
     heads = [(each.large, head) for each in neighbours if (head := each.head(looks_s, *span_s))]
     large, small = ([head for size, head in heads if size is wanted] for wanted in (True, False))
+    if config.bystanders.allow_large:
+        small, aside["poster"] = small + aside["poster"], []
     bodies = None if silhouettes is None else between(silhouettes, looks_s, *span_s)
     searched = config.crop.search and config.export.framing == "auto" and bool(config.export.sizes)
     return Surroundings(aside, large, small, bodies, searched=searched)

@@ -34,6 +34,8 @@ class BystanderConfig(Section):
     allow_small: bool = Field(False, exclude_if=lambda allowed: not allowed)
     """With ``character.each`` or ``window.tile``: whether a still image that is too small for a second character only moves
     the crop, as a living face of that size does, and rejects nothing."""
+    allow_large: bool = Field(False, exclude_if=lambda allowed: not allowed)
+    """The same for a still image of any size. It still gives no samples itself."""
     max_mirror_residual: float = Field(0.015, gt=0)
     """Largest difference between the main face, flipped, and its mirror image: mean distance of the landmarks after the best
     similarity transform, in face widths. A mirror image 56 px high has 0.006. One person at two times has 0.02 or more; two

@@ -16,22 +16,18 @@ def video_of(export: Path, clip_id: str, block: int | None = None) -> Path | Non
     Of a remote export, this is a copy in the scratch folder. So it is of a clip in a shard, which is found only by its
     ``block``. Raises :class:`UserError` if its record is damaged.
     """
-    return _file_of(export, "video", clip_id, block)
+    return file_of(export, "video", clip_id, block)
 
 
-def audio_of(export: Path, clip_id: str) -> Path | None:
-    """The same for the WAV file, if the trainer reads the clip's audio from one."""
-    return _file_of(export, "sound", clip_id)
-
-
-def _file_of(export: Path, part: Part, clip_id: str, block: int | None = None) -> Path | None:
+def file_of(export: Path, part: Part, clip_id: str, block: int | None = None) -> Path | None:
+    """The same for any ``part``."""
     try:
         target = read_record(export).target
     except (FileNotFoundError, NotADirectoryError):
         return None
     if part not in target.parts or Path(clip_id).name != clip_id:
         return None
-    if target._packed and block is not None and (data := find_video(export, block, clip_id)):
+    if target._packed and block is not None and (data := find_video(export, block, clip_id, part)):
         (copy := current().scratch.file(".mp4")).write_bytes(data)
         return copy
     name = target.file(part, clip_id)

@@ -13,9 +13,14 @@ from faceloom._review.columns import MOST_CONDITIONS
 from faceloom._review.listing import Query, column_of
 from faceloom._review.state import DROPPED, KEPT, LEFT_OUT, NEW, STATUSES, State
 from faceloom.curation._time.words import clock, label, reason
+from faceloom.curation.config import recorded_config
+from faceloom.curation.exports._record import read_record
 from faceloom.shards._format.photos import is_photo
 from faceloom.shards._format.places import Rows, place_of
 from faceloom.shards._format.verdicts import tell_doubt
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.layers import layer_names
+from faceloom.shards.schema import FLOW_LAYER
 
 Card = dict[str, Any]
 
@@ -173,3 +178,12 @@ def _stretch(state: State, number: int) -> Card:
 def _where(row: Mapping[str, Any]) -> Card:
     timed = row["t0_s"] is not None and not is_photo(row["source_key"])
     return {"source": row["source_key"], "time": f"{clock(row['t0_s'])} to {clock(row['t1_s'])}" if timed else None}
+
+
+def list_signals(state: State) -> list[str]:
+    """What can be laid over the clips. Faceloom's own trainer makes its drawing from the landmarks."""
+    has_control = state.export is None or "control" in read_record(state.export).target.parts
+    has_flow = recorded_config(
+        DatasetRecord.load(state.dataset).config
+    ).flow.model != "none" or FLOW_LAYER in layer_names(state.dataset)
+    return ["landmarks", *["control"] * has_control, *["flow"] * has_flow]

@@ -5,11 +5,11 @@ import json
 import shutil
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, get_args
 
 from faceloom._review.media_cache import Cache
 from faceloom._review.media_jobs import Item as Item
-from faceloom._review.media_jobs import Job, Kind, Made
+from faceloom._review.media_jobs import Job, Kind, Made, Signal
 from faceloom._review.media_worker import Worker
 from faceloom.errors import UserError
 from faceloom.host.machine import cores
@@ -51,12 +51,12 @@ class Media:
         for worker in self._workers:
             worker.start()
 
-    async def video(self, item: Item) -> Path:
+    async def video(self, item: Item, signal: Signal | None = None) -> Path:
         """An MP4 that browsers play and seek, with sound if there is any. Open it soon, because it may be temporary.
 
-        A stretch shows the whole frame with a box round its face; of a long one, the middle.
+        A stretch shows the whole frame with a box round its face; of a long one, the middle. A sample may have a ``signal``.
         """
-        return await self._file("video", item)
+        return await self._file(signal or "video", item)
 
     async def still(self, item: Item) -> bytes:
         """A JPEG of at most 400 px from :meth:`video`: the first frame of a sample, the middle one of a stretch."""
@@ -127,7 +127,7 @@ class Media:
 
     async def _work(self, worker: Worker, cache: Cache) -> None:
         while queue := [key for key, order in self._orders.items() if not order.started]:
-            key = min(queue, key=lambda each: each[0] not in ("video", "footage", "scene"))
+            key = min(queue, key=lambda each: each[0] not in ("video", "footage", "scene", *get_args(Signal)))
             order = self._orders[key]
             order.started = True
             try:

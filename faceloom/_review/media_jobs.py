@@ -12,7 +12,8 @@ from faceloom.storage.transfers import current
 LONGEST_S = 20.0
 """Of the video of a stretch."""
 
-Kind = Literal["video", "still", "portrait", "small", "large", "footage", "scene"]
+Signal = Literal["landmarks", "control", "flow"]
+Kind = Signal | Literal["video", "still", "portrait", "small", "large", "footage", "scene"]
 Version = tuple[object, ...] | None
 
 

@@ -18,7 +18,7 @@ from faceloom.curation._pipeline.fetch import FetchError, SourceChangedError, _S
 from faceloom.curation._time import table as time_table
 from faceloom.curation.audit.page._sources import WITHHELD, find_on_disk, unreadable
 from faceloom.curation.audit.page._timelines import lost_samples
-from faceloom.curation.exports._files import audio_of, video_of
+from faceloom.curation.exports._files import file_of
 from faceloom.curation.exports._packing.tars import find_video
 from faceloom.curation.exports._updating.recut import find_exported_twins
 from faceloom.curation.exports.plan import RECORD, read_record
@@ -40,6 +40,7 @@ from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import StorageConfig, download
 
 _COLUMNS = [*dict.fromkeys([*receipts.COLUMNS, *time_table.COLUMNS, *OF_LEDGER, *judged.COLUMNS, "combed_share"])]
+SAMPLE_FILE = "sample.mp4"
 _COPIES = 2
 _SAME_PLACE = 0.002  # of the frame; boxes are rounded
 
@@ -89,9 +90,17 @@ class Lookup:
         except KeyError:
             raise UserError(f"its sample has no {name}; see what is damaged: faceloom verify {root}") from None
 
+    def added_field(self, layer: str, name: str) -> bytes:
+        """The same from ``layer``, if ``faceloom add`` has made that."""
+        root, part = self.job.dataset, self.job.item.part
+        if (version := self._note(index := index_path(root, part, layer))) is not None:
+            with suppress(KeyError):
+                return read_field(tar_path(root, part, layer), _index(index, version).entry(self.row["clip_id"], name))
+        return self.field(name)
+
     def sample_file(self) -> Path:
         """The video of the item's sample, copied into the job's folder."""
-        path = self.job.folder / "sample.mp4"
+        path = self.job.folder / SAMPLE_FILE
         path.write_bytes(self.field("video.mp4"))
         return path
 
@@ -126,11 +135,11 @@ class Lookup:
 
     def exported_video(self) -> Path | None:
         """The sample's video in the export. Raises :class:`UserError` for a link that leads out of it."""
-        return self._find_exported("video")
+        return self.find_exported("video")
 
     def exported_audio(self) -> Path | None:
         """The same for its WAV file."""
-        return self._find_exported("sound")
+        return self.find_exported("sound")
 
     def source_to_show(self) -> Probe:
         """As :meth:`source`, unless its frames may show somebody who was taken down."""
@@ -191,7 +200,8 @@ class Lookup:
         self._note(Path(holder))
         return unreadable(path, f"its source {path}")
 
-    def _find_exported(self, part: Part) -> Path | None:
+    def find_exported(self, part: Part) -> Path | None:
+        """As :meth:`exported_video`, for any file of the clip."""
         if (export := self.job.export) is None:
             return None
         clip: str = self.row["clip_id"]
@@ -207,11 +217,11 @@ class Lookup:
     def _open_exported(self, export: Path, target: Target | None, part: Part, clip: str, block: int) -> Path | None:
         if target is not None and target._packed:
             self._note(export / RECORD)
-            if data := find_video(export, block, clip):
-                (copy := self.job.folder / "fetched.mp4").write_bytes(data)
+            if data := find_video(export, block, clip, part):
+                (copy := self.job.folder / Path(target.file(part, "fetched")).name).write_bytes(data)
                 return copy
         if not is_remote(export):
-            file = (video_of if part == "video" else audio_of)(export, clip)
+            file = file_of(export, part, clip)
             return file and self._inside(export, file)
         if target is None or Path(clip).name != clip:
             return None
@@ -222,7 +232,7 @@ class Lookup:
         """A copy in the job's folder, which the server's cache limits; None if there is no such file."""
         if self._note(file) is None:
             return None
-        download(file, copy := self.job.folder / f"fetched{file.suffix}")
+        download(file, copy := self.job.folder / f"fetched-{len(self.versions)}{file.suffix}")
         return copy
 
     def _inside(self, export: Path, file: Path) -> Path:

@@ -7,14 +7,15 @@ from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import cv2
 import numpy as np
 
 from faceloom._review import media_sound
-from faceloom._review.media_jobs import LONGEST_S, Job, Made
-from faceloom._review.media_lookup import Lookup
+from faceloom._review.media_jobs import LONGEST_S, Job, Made, Signal
+from faceloom._review.media_lookup import SAMPLE_FILE, Lookup
+from faceloom._review.signals import lay_signal
 from faceloom.curation.audit.page._sources import note_of
 from faceloom.curation.audit.page._stills import small_jpeg
 from faceloom.curation.exports._cutting.timeline import on_timeline
@@ -48,6 +49,8 @@ def make(job: Job) -> Made | str:
         with closing(Lookup(job)) as lookup:
             if job.kind == "video":
                 path = _sample_video(lookup) if lookup.is_sample else _stretch_video(lookup)
+            elif job.kind in get_args(Signal):
+                path = _signal_video(lookup)
             elif job.kind == "footage":
                 path = _stretch_video(lookup, _FOOTAGE_PX, math.inf)
             elif job.kind == "scene":
@@ -70,6 +73,18 @@ def _sample_video(lookup: Lookup) -> Path:
     if (exported := lookup.exported_video()) is not None:
         return _playable(exported, out, partial(media_sound.of_export, lookup))
     return _playable(lookup.sample_file(), out, partial(media_sound.of_sample, lookup))
+
+
+def _signal_video(lookup: Lookup) -> Path:
+    video, frames = lay_signal(lookup, lookup.job.kind)
+    probed = probe(str(video))
+    fps = probed.fps or 1.0
+    duration_s = probed.duration_s + 1 / fps
+    if probed.has_audio:
+        sound = media_sound.of_file(video, float(probed.pts_s[0]), duration_s)
+    else:
+        sound = (media_sound.of_sample if video.name == SAMPLE_FILE else media_sound.of_export)(lookup, duration_s)
+    return _written(lookup.job.folder / "video.mp4", frames, fps, sound)
 
 
 def _playable(video: Path, out: Path, missing_sound: Callable[[float], np.ndarray | None]) -> Path:

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from importlib.resources import files
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast, get_args
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
@@ -18,6 +18,7 @@ from faceloom._review.batches import Batch, decide_many, preview
 from faceloom._review.cut_routes import CUT_PATH, answer_editor
 from faceloom._review.listing import Query, count_filters, position_of, rows_for
 from faceloom._review.media import Item, Media
+from faceloom._review.media_jobs import Signal
 from faceloom._review.state import State
 from faceloom.errors import UserError
 from faceloom.page.html import assemble
@@ -31,6 +32,7 @@ _SCRIPTS = (
     "many.js",
     "replacing.js",
     "player.js",
+    "signals.js",
     "editor.js",
     "cut_span.js",
     "cut_crop.js",
@@ -84,6 +86,8 @@ class Routes:
             web.get(f"{base}/clip/{{id}}/columns", self._columns),
             web.get(f"{base}/person/{{id}}/faces/{{start:\\d{{1,9}}}}", self._faces),
             web.get(f"{base}/{{kind:clip|stretch|face}}/{{id}}/{{form:video|still}}", self._picture),
+            web.get(f"{base}/{{kind:clip}}/{{id}}/{{form:{'|'.join(get_args(Signal))}}}", self._picture),
+            web.get(f"{base}/signals", self._signals),
             web.get(f"{base}/still/{{id}}/{{size:small|large}}", self._still),
             web.get(f"{base}/{CUT_PATH}", self._cut),
             web.post(f"{base}/batch", self._decide_many),
@@ -131,6 +135,9 @@ class Routes:
     async def _choices(self, _: web.Request) -> web.Response:
         return web.json_response(await self._with_state(cards.choices))
 
+    async def _signals(self, _: web.Request) -> web.Response:
+        return web.json_response(await self._with_state(cards.list_signals))
+
     async def _reasons(self, _: web.Request) -> web.Response:
         return web.json_response(await self._with_state(lambda state: state.rejected.reasons()))
 
@@ -151,8 +158,9 @@ class Routes:
             self._shown_export, before = self._state.export, self._media
             self._media = Media(self._state.dataset, self._shown_export)
             await asyncio.shield(before.close())
-        if form == "video":
-            return web.FileResponse(await self._media.video(item), headers={"Content-Type": "video/mp4"})
+        if form != "still":
+            signal = None if form == "video" else cast(Signal, form)
+            return web.FileResponse(await self._media.video(item, signal), headers={"Content-Type": "video/mp4"})
         picture = await (self._media.portrait(item) if kind == "face" else self._media.still(item))
         return web.Response(body=picture, content_type="image/jpeg", headers={"Cache-Control": "private, max-age=600"})
 

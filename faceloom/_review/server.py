@@ -20,11 +20,13 @@ from faceloom._review.spot_check import SpotRoutes, begin_check
 from faceloom._review.state import State, writer_of
 from faceloom.building._takedown import Beside
 from faceloom.curation.audit._marks import take_marks
+from faceloom.curation.exports._packing.card import refresh_cards
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.runtime.lease_file import lease_path, read_holder
 from faceloom.shards._format.card import update_card
 from faceloom.shards._format.decisions import deciding, in_force, read_decisions
+from faceloom.shards._format.finding import find_build
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.spot_checks import list_checks
 from faceloom.shards._format.storage import remove_files, write_atomic
@@ -41,6 +43,7 @@ def open_folder(folder: Path) -> tuple[Path, Path | None]:
     """The dataset of ``folder``, a build or a dataset, and its export. Raises :class:`UserError` if it is being written."""
     if str(folder).startswith(("http://", "https://")):
         raise UserError(f"{folder} is on a web server; review needs a folder, or a storage such as s3://")
+    folder = find_build(folder)
     is_build = not (folder / RECORD_NAME).exists() and (folder / "dataset").is_dir()
     dataset = (folder / "dataset" if is_build else folder).absolute()
     writer = writer_of(dataset, None)
@@ -134,6 +137,7 @@ def _update_card(dataset: Path, say: Callable[[str], None]) -> None:
     try:
         with writing(dataset, "review", "card"):
             update_card(dataset)
+        refresh_cards(dataset, Beside.of(dataset).export)
     except UserError as error:
         say(f"note: the card was not updated: {error}")
 

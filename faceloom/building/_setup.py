@@ -51,6 +51,11 @@ from faceloom.weights.node_models import bring_to_node
 _PLANNED_FILES = 1000
 """``--plan`` reads the lengths of this many files at most, so that it stays quick."""
 
+_NOT_SMIRK = (
+    "note: these landmarks are MediaPipe's, which suit a new model. To fine-tune SkyReels-A1's released weights, build with "
+    "--set landmarks.backend=smirk; that cannot be added later"
+)
+
 
 class Setup:
     """The settings and inputs of ``request``. Writes nothing to the output. Everything here raises :class:`UserError`."""
@@ -76,6 +81,8 @@ class Setup:
             self.request = replace(self.request, overrides=["people.short_shots=true", *request.overrides])
         self.config = self.request.recipe.settings(begun=self._begun)
         self.say(tell_idle(self.config))
+        if request.target is None and self._begun is None and self.config.landmarks.backend != "smirk":
+            self.say([_NOT_SMIRK])
         self.options = request.export_options(self.config)
         refuse_stills(request, self.config)
         self.prompts = Prompts(request, self.reused, new=self._begun is None)

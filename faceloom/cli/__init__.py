@@ -75,6 +75,13 @@ class _ByTask(TyperGroup):
             given[name].rich_help_panel = task
         self.commands = {name: given[name] for name in tasks} | given
 
+    def get_command(self, ctx: Any, cmd_name: str) -> Any:
+        if cmd_name == "search" and not ctx.resilient_parsing:
+            raise UserError(
+                "to search by words, run `faceloom add DIR search` once, and press F in `faceloom review DIR`"
+            )
+        return super().get_command(ctx, cmd_name)
+
 
 app = typer.Typer(
     cls=_ByTask,

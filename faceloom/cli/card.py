@@ -11,12 +11,18 @@ commands = typer.Typer()
 @commands.command("card", epilog="Example: faceloom card talks")
 def card(dataset: DatasetFolder) -> None:
     """Write a dataset's README.md, with sources, licences, rules and counts. Hugging Face `datasets` needs it."""
+    from faceloom.building._takedown import Beside
+    from faceloom.curation.exports._packing.card import refresh_cards
     from faceloom.shards._format.card import CARD_NAME, update_card
+    from faceloom.shards._format.finding import find_build, find_dataset
     from faceloom.shards._format.leases import writing
     from faceloom.shards.dataset import DatasetRecord
 
+    dataset = find_dataset(find_build(dataset))
     DatasetRecord.load_complete(dataset)  # no lease is written into a folder that is no dataset
     with writing(dataset, "card"):
         if not update_card(dataset):
             raise UserError(f"the card of {dataset} was not written")
     typer.echo(dataset / CARD_NAME)
+    if (export := Beside.of(dataset).export) and refresh_cards(dataset, export):
+        typer.echo(export / CARD_NAME)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 commands = typer.Typer()
 
 _SMALL_FACES = ["character.min_face_px=36", "crop.max_upscale=6"]
-"""The two men are filmed at 320 × 240, and their faces are about 40 and 50 px high."""
+"""The man in the car is filmed at 176 × 144, and his face is 57 px high."""
 FOOTAGE = [*_SMALL_FACES, "run.block_clips=4"]
 """Overrides of the recipe of ``faceloom build``. Every other threshold has its default."""
 

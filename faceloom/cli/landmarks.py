@@ -90,6 +90,11 @@ def landmarks_retarget(
     portrait, driving = portrait or next(rest, None), driving or next(rest, None)
     if portrait is None or driving is None or next(rest, None):
         raise UserError("give one portrait and one driving video, such as: me.jpg talk.mp4")
+    from faceloom.curation.manifest.adapters.tree import VIDEO_SUFFIXES
+    from faceloom.shards._format.photos import is_photo
+
+    if portrait.suffix.lower() in VIDEO_SUFFIXES and is_photo(driving.name):
+        raise UserError(f"the portrait comes first, and then the video; swap them: {driving} {portrait}")
     out = out or Path(f"{portrait.stem}_{driving.stem}.mp4")
     if like is not None:
         if (style, backend) != ("a1_3d", "mediapipe"):

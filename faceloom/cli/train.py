@@ -132,12 +132,22 @@ def train(
             raise typer.Exit(128 + (Stop.received or signal.SIGTERM))
 
 
+def _refuse_trainer(trainer: str | None) -> None:
+    if trainer is not None:
+        raise UserError(
+            f"`export` writes a trained model; for clips, run: faceloom export-clips DATASET --for {trainer} --out DIR"
+        )
+
+
 @commands.command(
     "export", epilog="Example: faceloom export run/checkpoints/step-00005000 --layout release --out model --verify"
 )
 def export(
     checkpoint: Annotated[
-        Path, typer.Argument(metavar="CKPT", parser=location, help="A checkpoint of a run: RUN/checkpoints/step-N.")
+        Path,
+        typer.Argument(
+            metavar="CKPT", parser=location, help="A checkpoint, RUN/checkpoints/step-N, or a run for its last one."
+        ),
     ],
     layout: Annotated[
         Literal["release", "diffusers", "adapter"],
@@ -154,6 +164,7 @@ def export(
     verified: Annotated[
         bool, typer.Option("--verify", help="Read the files back and compare them before the folder gets its name.")
     ] = False,
+    _trainer: Annotated[str | None, typer.Option("--for", hidden=True, is_eager=True, callback=_refuse_trainer)] = None,
 ) -> None:
     """Write a run's model to a folder that other programs can load and `model.init` accepts, or write its adapter."""
     from faceloom.training.export import export as write_export

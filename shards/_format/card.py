@@ -6,7 +6,6 @@ equal cards.
 
 import hashlib
 import json
-import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -26,6 +25,17 @@ from faceloom.errors import UserError
 from faceloom.host._counting import counting
 from faceloom.host._plural import counted as in_words
 from faceloom.shards._format.aside import run_aside
+from faceloom.shards._format.card_sections import (
+    MOST_SOURCES,
+    UNCHECKED,
+    declare_licence,
+    describe_sources,
+    describe_spot_checks,
+    escape_cell,
+    format_table,
+    load_rule_names,
+    tell_checks,
+)
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue
 from faceloom.shards._format.decisions import read_decisions
 from faceloom.shards._format.inventory import find_bytes, has_file
@@ -34,7 +44,6 @@ from faceloom.shards._format.left_out import count_reasons, read_barred, read_le
 from faceloom.shards._format.people import read_people
 from faceloom.shards._format.prompts import PROMPTS_NAME
 from faceloom.shards._format.replaced import Replaced
-from faceloom.shards._format.spot_checks import describe_checks, list_checks
 from faceloom.shards._format.storage import make_folder, read_bytes, write_atomic
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, index_path, ledger_path
@@ -47,16 +56,8 @@ CARD_NAME = "README.md"
 SHARDS_CARD_NAME = ".huggingface.yaml"
 ADDRESS_LABEL = "downloaded_from"
 """The label with the address of a download."""
-UNCHECKED = """\
-## What nobody checked
-
-Faceloom does not check anybody's age, nudity, consent, or whether a face is real.
-At most, it notes which files declare that they are generated.
-It verifies no signature, and a generated file may declare nothing.
-"""
 _MARK = "Written by Faceloom, which keeps this file up to date unless you edit it:"
 _COLUMNS = ["dataset", "licence", "of_clip", "outcome", "rule", "threshold", "clip_id", "track"]
-_MOST_SOURCES = 100
 _BYTES_PER_SAMPLE = 300
 """An allowance for joining the samples to their people, and for counting the downloads."""
 _DIFFERENCE = "## The tars differ from what training gets\n"
@@ -75,7 +76,8 @@ def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Tabl
         description = run_aside(partial(_describe, record, people), root, record, _BYTES_PER_SAMPLE)
     except (DamageError, pa.ArrowException, FileNotFoundError) as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {root}") from None
-    card = f"---\n{_declaration(record, fields, f'{SHARD_FOLDER}/')}---\n\n{description}\n\n"
+    declared = declare_licence(record.licences) + _declaration(record, fields, f"{SHARD_FOLDER}/")
+    card = f"---\n{declared}---\n\n{description}\n\n"
     make_folder(root / SHARD_FOLDER)  # there is none if all clips were taken down in advance
     # Given the folder of the shards, `datasets` would otherwise load their indexes.
     beside_shards = _replace(root / SHARD_FOLDER / SHARDS_CARD_NAME, _declaration(record, fields, ""), "# {}\n")
@@ -85,7 +87,7 @@ def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Tabl
 def is_card_outdated(root: Path, record: DatasetRecord, left_out: pa.Table) -> bool:
     """Whether the card is wrong about what training gets, or how fit it is. Finding that out does not read the ledger."""
     card, section = find_bytes(root, CARD_NAME) or b"", "\n".join(_training(root, record, left_out))
-    if "\n".join(_spot_checks(root, record, left_out)).encode() not in card:
+    if "\n".join(describe_spot_checks(tell_checks(root, record, lambda: left_out))).encode() not in card:
         return True
     return section.encode() not in card if section else _DIFFERENCE.encode() in card
 
@@ -150,13 +152,15 @@ def _describe(record: DatasetRecord, people: pa.Table | None, root: Path) -> str
 
 
 def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterator[str]:
-    downloads, tracks = Counter[tuple[str, str]](), []
+    downloads, tracks, lost_s = Counter[tuple[str, str]](), [], defaultdict[tuple[str, str], float](float)
     replaced, parts = Replaced(root, record), range(record.manifest.blocks)
 
     def read_ledger() -> Iterator[pa.Table]:
         for table in map(replaced.without, _read_volumes(root, record)):
             kept = table.filter(pc.equal(table["outcome"], "kept"))
             downloads.update(_count_downloads(kept))
+            for row in () if record.repacked else _sum_rejected(table):
+                lost_s[row["rule"], f"{row['threshold']:.4g}"] += row["t1_s_sum"] - row["t0_s_sum"]
             if len(people):
                 tracks.append(track_of(kept))
             yield table.select([name for name in _COLUMNS if name in table.column_names])
@@ -166,45 +170,52 @@ def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterato
     yield "# Portrait video clips\n"
     yield f"Curated with Faceloom. Each sample shows one person in {FRAMES} frames of {HEIGHT}×{WIDTH} px.\n"
     made_by = [
-        _text(record.config.get(section, {}).get(key))
+        escape_cell(record.config.get(section, {}).get(key))
         for section, key in (("landmarks", "backend"), ("flow", "model"), ("face", "encoder"))
     ]
     size = f"{sum(shard.bytes for shard in record.shards) / 1e9:,.2f}"
-    yield from _table(
+    yield from format_table(
         ("samples", "GB", "landmarks", "optical flow", "face tokens"), [(total["samples"], size, *made_by)]
     )
     yield '```python\nfrom datasets import load_dataset\n\nload_dataset("./FOLDER", split="train", streaming=True)\n```\n'
     yield "That reads the base layer. Flow, face tokens and latents that were added later need Faceloom's own reader.\n"
     left_out = read_left_out(root, parts, read_barred(root, parts, replaced), replaced)
     yield from _training(root, record, left_out)
-    yield from _spot_checks(root, record, left_out)
-    yield "## Sources and licences\n"
-    yield "The licences are as they were given with the footage. A kept clip may have several samples.\n"
-    counted = ("clips", "kept", "rejected", "failed", "samples")
-    ordered = sorted(sources.items(), key=lambda source: (-source[1]["samples"], source[0]))
-    rows = [(*names, *(counts[name] for name in counted)) for names, counts in ordered[:_MOST_SOURCES]]
-    if len(sources) > 1:
-        rows.append((f"all {len(sources):,}", "", *(total[name] for name in counted)))
-    yield from _table(("source", "licence", *counted), rows)
+    yield from describe_spot_checks(tell_checks(root, record, lambda: left_out))
+    yield from describe_sources(sources, ("clips", "kept", "rejected", "failed", "samples"))
     if downloads:
-        shown = "" if len(downloads) <= _MOST_SOURCES else f" These are {_MOST_SOURCES} of {len(downloads):,}."
+        shown = "" if len(downloads) <= MOST_SOURCES else f" These are {MOST_SOURCES} of {len(downloads):,}."
         yield f"The ledger has the address of each download in the label `{ADDRESS_LABEL}`.{shown}\n"
-        most = nsmallest(_MOST_SOURCES, downloads.items(), key=lambda download: (-download[1], download[0]))
-        yield from _table(("address", "licence", "samples"), [(*map(_text, names), count) for names, count in most])
+        most = nsmallest(MOST_SOURCES, downloads.items(), key=lambda download: (-download[1], download[0]))
+        yield from format_table(
+            ("address", "licence", "samples"), [(*map(escape_cell, names), count) for names, count in most]
+        )
     yield from _people(tracks, people)
     yield UNCHECKED
     yield "## Rules\n"
     yield "Clips were filtered for a single, visible, moving face. A rejected clip counts for the first rule that it broke.\n"
-    if rules:
-        yield from _table(
-            ("rule", "threshold", "clips rejected"), [(*rule, clips) for rule, clips in rules.most_common()]
+    if rules or lost_s:
+        name, keys = (
+            load_rule_names(record),
+            sorted({*rules, *lost_s}, key=lambda key: (-rules[key], -lost_s[key], key)),
         )
+        rows = [
+            (
+                escape_cell(key[0]),
+                key[1],
+                rules[key],
+                f"{lost_s[key]:,.1f}" * bool(lost_s[key]),
+                escape_cell(name(key[0])),
+            )
+            for key in keys
+        ]
+        yield from format_table(("rule", "threshold", "clips rejected", "seconds, of each person", "meaning"), rows)
     yield "`dataset.json` has the thresholds of all rules, and `ledger/` the outcome and statistics of each clip."
 
 
 def _read_volumes(root: Path, record: DatasetRecord) -> Iterator[pa.Table]:
     """The ledger of ``record``, which need not be the saved one, many blocks at a time."""
-    columns, parts = [*_COLUMNS, "labels"], range(record.manifest.blocks)
+    columns, parts = [*_COLUMNS, "labels", "stretches"], range(record.manifest.blocks)
 
     def read_each(some: Sequence[int]) -> Iterator[pa.Table]:
         paths = [ledger_path(root, part) for part in some]
@@ -218,7 +229,7 @@ def _read_volumes(root: Path, record: DatasetRecord) -> Iterator[pa.Table]:
 def _counts(
     ledger: Iterable[pa.Table], record: DatasetRecord
 ) -> tuple[dict[tuple[str, str], Counter[str]], Counter[tuple[str, str]]]:
-    """Clips, outcomes and samples by source and licence; and rejected clips by rule and threshold. Names are Markdown."""
+    """Clips, outcomes and samples by source and licence; and rejected clips by rule and threshold. Sources are Markdown."""
     sources: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
     rules: Counter[tuple[str, str]] = Counter()
     seen: set[str] = set()
@@ -231,7 +242,7 @@ def _counts(
             table = table.append_column("further", table["of_clip"].is_valid()).drop_columns("of_clip")
         groups = table.append_column("row", [np.arange(len(table))]).group_by(table.column_names, use_threads=False)
         for row in groups.aggregate([([], "count_all"), ("row", "min")]).sort_by("row_min").to_pylist():
-            counts, rows = sources[_text(row.get("dataset")), _text(row.get("licence"))], row["count_all"]
+            counts, rows = sources[escape_cell(row.get("dataset")), escape_cell(row.get("licence"))], row["count_all"]
             counts["samples"] += rows * (row["outcome"] == "kept")
             if row["saved"]:
                 counts.update({"clips": rows, "kept": rows})
@@ -239,8 +250,18 @@ def _counts(
                 counts.update({"clips": rows, row["outcome"]: rows})
                 if row.get("rule"):
                     threshold = row.get("threshold")
-                    rules[_text(row["rule"]), "" if threshold is None else f"{threshold:.4g}"] += rows
+                    rules[row["rule"], "" if threshold is None else f"{threshold:.4g}"] += rows
     return sources, rules
+
+
+def _sum_rejected(ledger: pa.Table) -> list[dict[str, Any]]:
+    """The starts and ends of rejected stretches, by rule and threshold. Kept clips have some too."""
+    if "stretches" not in ledger.column_names or ledger["stretches"].null_count == len(ledger):
+        return []
+    flat = pc.list_flatten(ledger["stretches"])
+    table = pa.table({name: pc.struct_field(flat, name) for name in ("rule", "threshold", "t0_s", "t1_s")}).drop_null()
+    groups = table.group_by(["rule", "threshold"], use_threads=False)
+    return list(groups.aggregate([("t0_s", "sum"), ("t1_s", "sum")]).to_pylist())
 
 
 def _count_downloads(kept: pa.Table) -> Counter[tuple[str, str]]:
@@ -250,9 +271,16 @@ def _count_downloads(kept: pa.Table) -> Counter[tuple[str, str]]:
         found := kept.filter(pc.match_substring(kept["labels"], f'"{ADDRESS_LABEL}":'))
     ):
         for row in found.group_by(["labels", "licence"], use_threads=False).aggregate([([], "count_all")]).to_pylist():
-            with suppress(ValueError, TypeError, KeyError):  # the labels of an edited manifest may be any text
-                samples[str(json.loads(row["labels"])[ADDRESS_LABEL]), row["licence"]] += row["count_all"]
+            if address := find_address(row["labels"]):
+                samples[address, row["licence"]] += row["count_all"]
     return samples
+
+
+def find_address(labels: str | None) -> str:
+    """Of a download, from the ledger's ``labels``; empty for other footage."""
+    with suppress(ValueError, TypeError, KeyError):  # the labels of an edited manifest may be any text
+        return str(json.loads(labels or "{}")[ADDRESS_LABEL])
+    return ""
 
 
 def _people(tracks: Sequence[pa.Array], people: pa.Table) -> Iterator[str]:
@@ -289,13 +317,6 @@ def _training(root: Path, record: DatasetRecord, left_out: pa.Table) -> Iterator
         yield "Every sample is meant for training. Its `meta.json` has `caption`, `prompt` and `person`.\n"
 
 
-def _spot_checks(root: Path, record: DatasetRecord, left_out: pa.Table) -> Iterator[str]:
-    if told := describe_checks(list_checks(read_decisions(root)), record, left_out, _text):
-        yield "## Spot check\n"
-        yield from ("\n".join(sentences) + "\n" for sentences in told)
-        yield "Ranges are 95 % confidence intervals. Whoever made the check decided what is fit.\n"
-
-
 def _saved(table: pa.Table) -> pa.ChunkedArray | pa.Array:
     """Marks the own rows of clips with tracks of which a further window is kept, whatever became of the first."""
     if "track" not in table.column_names:
@@ -315,15 +336,3 @@ def _by_first_rows(table: pa.Table, seen: set[str]) -> pa.Table:
     return table.drop_columns("of_clip").append_column(
         "of_clip", pa.array([row["of_clip"] for row in rows], pa.string())
     )
-
-
-def _table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> Iterator[str]:
-    for row in (headings, ["---"] * len(headings), *rows):
-        yield "| " + " | ".join(f"{cell:,}" if isinstance(cell, int) else str(cell) for cell in row) + " |"
-    yield ""
-
-
-def _text(given: object) -> str:
-    """Text of a user as a cell of a Markdown table, in which it can be neither markup nor a link."""
-    line = "".join(character if character.isprintable() else " " for character in str(given or "unknown"))
-    return re.sub(r"[\\`*\[\]<>|&~$:]|\b_|_\b", r"\\\g<0>", line)

@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import Annotated
 
-from pydantic import StringConstraints
+from pydantic import Field, StringConstraints
 
 from faceloom.errors import UserError
 from faceloom.shards._format.record import Record, SealedRecord
@@ -15,6 +15,8 @@ CLIP_LAYER = "clips"
 """The ``layer`` in the indexes."""
 Shape = tuple[int, int, int]
 """Frames, height and width."""
+Origins = tuple[tuple[str, str, int], ...]
+"""Dataset, licence, and the number of their samples."""
 
 
 class ClipShard(Record):
@@ -44,6 +46,8 @@ class ClipShards(SealedRecord):
     """False until the export is first finished, and while tars are rewritten."""
     volumes: dict[str, str] = {}  # noqa: RUF012 - pydantic copies it
     """For the updater: a hash of what each volume of blocks was packed from."""
+    origins: dict[str, Origins] | None = Field(None, exclude_if=lambda origins: origins is None)
+    """For the card, by volume. None if a released version began the export, whose samples have no licence."""
 
 
 def find_clip_shards(export: Path) -> ClipShards | None:

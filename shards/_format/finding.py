@@ -46,3 +46,12 @@ def _lacks(folder: Any, file: str) -> bool:
         if is_transient(error.__cause__ or error):
             raise UserError(f"cannot read {name}: {getattr(error, 'strerror', error)}") from error
     return False
+
+
+def find_build(folder: Path) -> Path:
+    """The build whose export ``folder`` is; any other folder stays as it is."""
+    return (
+        folder.parent
+        if folder.name == "export" and not _lacks(folder, "export.json") and is_build(folder.parent)
+        else folder
+    )

@@ -33,7 +33,9 @@ from faceloom.shards.video import decode_video
 from faceloom.weights.models import model_path
 from tests.browser import Visit
 from tests.curation.audit.page.sliders import find_contradictions, list_sliders
+from tests.curation.audit.places import compare_places
 from tests.e2e.command import CHEAP_DEMO, faceloom, short_demo
+from tests.review.overlays import check_overlay, next_overlay
 from tests.review.serving import opened, served
 
 pytestmark = pytest.mark.e2e
@@ -85,15 +87,15 @@ def test_real_clips_have_their_outcomes_under_the_recipe_of_a_build(demo: Path) 
     assert found == {clip.name: (clip.outcome, clip.because) for clip in DEMO}
 
 
-def test_each_of_the_two_men_has_a_lane_and_samples_that_show_him_alone(demo: Path) -> None:
-    rows = [row for row in read_ledger(demo / "dataset").to_pylist() if row["source_key"] == "two_men.mp4"]
+def test_each_of_the_two_people_has_a_lane_and_samples_without_seam_or_subtitle(demo: Path) -> None:
+    rows = [row for row in read_ledger(demo / "dataset").to_pylist() if row["source_key"] == "split_screen.mp4"]
     lanes = {row["clip_id"]: row["lane"] for row in rows if row["outcome"] == "kept"}
     assert {*lanes.values()} == {0, 1}
-    faces_x = (87, 202)  # the middle of each man's face, px
     for fields in _samples(demo):
         if fields["key"] in lanes:
-            x, _, width, _ = _meta(fields)["crop_xywh"]
-            assert [lane for lane, at in enumerate(faces_x) if x < at < x + width] == [lanes.pop(fields["key"])]
+            (x, y, width, height), meta = _meta(fields)["crop_xywh"], _meta(fields)
+            left, right = x + np.array(meta["valid_x0x1"]) * width / WIDTH - 480 * lanes.pop(fields["key"])
+            assert (left >= -1, right <= 481, y + height <= 346) == (True,) * 3
     assert not lanes
 
 
@@ -168,6 +170,22 @@ def test_a_spot_check_by_keys_is_blind_and_its_figure_reaches_page_and_card(demo
     visit.open(tmp_path / "audit.html")
     for text in (visit.page.locator(".check").inner_text(), (dataset / "README.md").read_text("utf-8")):
         assert all(words in text for words in (figure, "of good footage is lost", "has changed since the draw")), text
+
+
+def test_explain_is_short_and_all_places_tell_each_rule_alike(demo, run, visit, tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    assert all(0 < len(run("explain", demo, clip.name)[1].splitlines()) <= 30 for clip in DEMO)
+    rules = compare_places(demo / "dataset", demo / "audit.html", run, visit, tmp_path)
+    assert rules >= {"cover_on_face", "no_face", "roll", "too_short"}
+
+
+def test_one_key_lays_each_signal_over_the_face(demo, browser, tmp_path) -> None:
+    shutil.copytree(demo / "dataset", tmp_path / "dataset")
+    with served(tmp_path) as server, opened(browser, server) as tab:
+        plain = check_overlay(tab)
+        for signal in ("control", "flow"):
+            assert np.abs(next_overlay(tab, signal).astype(int) - plain).mean() > 10
+        assert np.array_equal(next_overlay(tab, "video"), plain)
 
 
 def test_a_rejection_names_rule_value_and_threshold_and_a_failure_stage_and_message(demo: Path) -> None:

@@ -10,6 +10,7 @@ from ray.cluster_utils import Cluster
 from faceloom.curation.ledger import read_ledger
 from tests import videos
 from tests.clusters import add_node
+from tests.curation.audit.places import compare_places
 from tests.e2e.command import faceloom
 
 pytestmark = pytest.mark.e2e
@@ -66,6 +67,10 @@ def test_it_rejects_a_clip_with_a_reason(built, rows):
     assert dark["value"] == dark["brightness_luma"] == pytest.approx(bright["brightness_luma"] / 2, rel=0.05)
     assert bright["where_gpu"] == 1
     assert f"dark.mp4: the face has a brightness of {dark['value']:.0f} levels (minimum 80 levels)" in built[1]
+
+
+def test_all_places_tell_its_rule_alike(built, run, visit, tmp_path):
+    assert "brightness_dark" in compare_places(built[0] / "dataset", built[0] / "audit.html", run, visit, tmp_path)
 
 
 def test_the_audit_needs_no_code(built, rows, run, tmp_path):

@@ -15,6 +15,7 @@ from faceloom.runtime.lease_file import Holder, lease_path, write
 from tests import fetched, recordings, videos
 from tests.e2e.command import BARE, SMALL_FACES, faceloom, shared_cluster
 from tests.review.cutting import drag, locate, read_editor
+from tests.review.overlays import check_overlay
 from tests.review.serving import opened, served
 
 pytestmark = pytest.mark.e2e
@@ -199,6 +200,9 @@ def test_a_rescued_a_moved_and_a_cropped_clip_have_their_pixels_in_the_export(ta
         found = locate(build.export / f"video/{clip}.mp4", footage / source, start_s)
         assert found == (pytest.approx(start_s, abs=0.01), pytest.approx(crop, abs=2))
     locate(build.export / f"video/{rescued}.mp4", footage / "talk.mp4", 13)  # only there does she stand still
+
+    tab.go_to(cropped)
+    assert check_overlay(tab).shape == (832, 480, 3)
 
     tab.go_to(rescued)
     tab.press("b")

@@ -289,3 +289,16 @@ def test_a_url_where_only_a_folder_will_do_is_refused(run):
     for arguments in (("inspect", "dataset", "--out", "s3://b/x"),):
         code, _, err = run(*arguments)
         assert (code, "this machine" in err) == (2, True)
+
+
+@pytest.mark.parametrize(
+    ("typed", "hint"),
+    [
+        ("export demo --for musubi", "export-clips"),
+        ("search demo smile", "faceloom add"),
+        ("landmarks retarget talk.MOV me.jpg", "swap them"),
+    ],
+)
+def test_a_usual_slip_is_answered_with_its_fix(run, typed, hint):
+    code, _, error = run(*typed.split())
+    assert (code, hint in error) == (2, True)

@@ -42,6 +42,7 @@ def test_a_package_imports_only_those_it_may(room):
     allowed = {name.removeprefix("faceloom/") for name in table("import as `faceloom.curation`")[room] | {room}}
     for file, modules in imported(ROOT / room).items():
         rooms = {module.partition("/")[0] for module in modules} & {*ROOMS, *TASKS}
+        rooms -= {"curation"} if file == "shards/_format/card_sections.py" else set()  # the page names this exception
         assert rooms <= allowed, f"{file} imports {', '.join(sorted(rooms - allowed))}"
 
 

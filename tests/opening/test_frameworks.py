@@ -32,7 +32,7 @@ READERS = "plain", "sampler", "sampler-inline", "stream", "stream-lasting", "loa
 def folder(tmp_path_factory, show):
     """Eleven clips of three shapes, and a dataset of eleven samples."""
     folder = tmp_path_factory.mktemp("run")
-    write_cards(export := pack(folder / "export"), read_clip_shards(export))
+    write_cards(show, export := pack(folder / "export"), read_clip_shards(export))
     decide(show, "drop", "panel.mp4", 4)
     (folder / "dataset").symlink_to(show)
     return folder

@@ -119,7 +119,12 @@ class Reframer:
         )
         people = others.pop("person") + neighbours
         searched = config.crop.search and self._wanted.framing == "auto"
-        around = Surroundings(others, people, (), _bodies(looks, cast, content), overlays, signs, passers, searched)
+        pictures: list[Box] = []
+        if config.bystanders.allow_large:
+            pictures, others["poster"] = others["poster"], []
+        around = Surroundings(
+            others, people, pictures, _bodies(looks, cast, content), overlays, signs, passers, searched
+        )
         subject = around.subject(boxes, float(np.median(face_height_px(points, *size))), content)
         framed = blame_enlargement(frame_subject("", subject, around, self._wanted, config), self._wanted, config)
         crop, statistics = framed.crop, framed.statistics

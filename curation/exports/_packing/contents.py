@@ -36,6 +36,10 @@ class Slot:
     prompt: str = ""
     person: str = ""
     person_name: str = ""
+    dataset: str = ""
+    licence: str = ""
+    address: str = ""
+    """Of a download. All three are empty in an export that a released version began."""
     settled: bool = False
     """Whether the tar is known to agree, and the clip's loose files are gone."""
 
@@ -47,7 +51,11 @@ class Slot:
     @property
     def texts(self) -> tuple[str, ...] | None:
         """What can change in its sample; None if it should have none."""
-        return (self.prompt, self.person, self.person_name) if self.state == State.EXPORTED else None
+        return (
+            (self.prompt, self.person, self.person_name, self.licence, self.address)
+            if self.state == State.EXPORTED
+            else None
+        )
 
 
 def find_volume(name: str) -> int:

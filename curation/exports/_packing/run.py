@@ -32,7 +32,7 @@ from faceloom.shards._format.replaced import read_replaced
 from faceloom.shards._format.spreading import map_large
 from faceloom.shards._format.storage import file_names, file_sizes, make_folder, remove_temporaries
 from faceloom.shards._format.versions import etag_of, file_versions
-from faceloom.shards.dataset import SHARD_FOLDER
+from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 from faceloom.storage.location import is_remote
 
 _Item = TypeVar("_Item")
@@ -53,14 +53,19 @@ class Packer:
     def __init__(self, dataset: Path, out: Path, record: ExportRecord, parts: int, *, admit: bool) -> None:
         self._dataset, self._out, self._admit = dataset.absolute(), out.absolute(), admit
         self._record, target = record.model_copy(update={"shards": ()}), record.target
-        self._list = find_clip_shards(out) or ClipShards(fps=target.fps, fields=list_fields(target), complete=False)
+        self._list = find_clip_shards(out) or ClipShards(
+            fps=target.fps, fields=list_fields(target), complete=False, origins={}
+        )
         self._listed = {Path(each.file).stem: each for each in self._list.shards}
         self._parts = defaultdict[int, dict[int, str]](dict)
         for name, version in file_versions(out / OUTCOMES).items():
             if (found := _NUMBERED.fullmatch(name)) and (part := int(found[1])) < parts:
                 self._parts[part // contents.VOLUME_PARTS][part] = version
         people = _find_version(dataset / PEOPLE_NAME)
-        self._hashes = {number: digest([people, sorted(own.items())]) for number, own in self._parts.items()}
+        # A list may have corrected licences.
+        history = DatasetRecord.load(dataset).history if self._list.origins is not None else ()
+        amended = [at for at, each in enumerate(history) if each.cause == "labels"]
+        self._hashes = {number: digest([people, sorted(own.items()), *amended]) for number, own in self._parts.items()}
         self._shards, self._doubtful = defaultdict[int, set[str]](set), defaultdict[int, set[str]](set)
         self._outdated = self._find_outdated()
 
@@ -79,8 +84,10 @@ class Packer:
         make_folder(out / SHARD_FOLDER)
         plan, sizes = partial(plan_volume, self._dataset, out, self._record, self._admit), dict[str, int]()
         planned = self._map(plan, self._list_volumes(), "volume", len(outdated), len(outdated) * _VOLUME_BYTES)
-        for number, (own, is_whole) in zip(outdated, planned, strict=True):
+        origins = dict(self._list.origins or {})
+        for number, (own, is_whole, counts) in zip(outdated, planned, strict=True):
             sizes |= own
+            origins[str(number)] = counts
             if is_whole and number in self._hashes:
                 packed[str(number)] = self._hashes[number]
         lost, rewrite = defaultdict[int, set[str]](set), partial(rewrite_shard, out, self._record.target)
@@ -96,7 +103,11 @@ class Packer:
         list(self._map(partial(settle_volume, out), lost.items(), "volume", len(lost), len(lost) * _VOLUME_BYTES))
         for folder in (out, out / SHARD_FOLDER, out / CONTENTS):
             remove_temporaries(folder)
-        write_cards(out, self._list)
+        if self._list.origins is not None:
+            self._list = self._list.model_copy(
+                update={"origins": {name: each for name, each in origins.items() if each}}
+            )
+        write_cards(self._dataset, out, self._list)
         self._store(complete=self._admit or bool(listed), volumes=packed)
         return sum(map(len, lost.values()))
 
@@ -122,7 +133,9 @@ class Packer:
         for number in self._outdated:
             outcomes = {part: locate(part).read_bytes() for part in sorted(self._parts[number])}
             own = {old["clip_id"]: new for old, new in twins if old["part"] in outcomes}
-            yield Volume(number, outcomes, self._shards[number], self._doubtful[number], own)
+            yield Volume(
+                number, outcomes, self._shards[number], self._doubtful[number], own, self._list.origins is not None
+            )
 
     def _map(
         self, work: Callable[[_Item], _Result], items: Iterable[_Item], unit: str, total: int, nbytes: int

@@ -12,6 +12,8 @@ from faceloom.curation.exports._packing.contents import Slot
 from faceloom.curation.exports._references.origins import replace_origins
 from faceloom.curation.exports._states import State
 from faceloom.curation.exports.targets import Part, Target
+from faceloom.shards._format.card import ADDRESS_LABEL
+from faceloom.shards._format.public_names import hide_places
 from faceloom.shards._format.storage import make_folder, read_bytes, write_atomic
 from faceloom.shards._format.writer import Member
 from faceloom.shards.video import _opened
@@ -89,7 +91,10 @@ def list_members(target: Target, slot: Slot, sample: Sample) -> list[Member]:
 
 def _label(sample: Sample, slot: Slot) -> Sample:
     labels = {"clip_id": slot.clip_id, "person": slot.person, "person_name": slot.person_name}
-    meta = json.dumps(json.loads(sample["meta.json"]) | labels, sort_keys=True, ensure_ascii=False)
+    labels = json.loads(sample["meta.json"]) | labels
+    if slot.licence:
+        labels = hide_places(labels) | {"licence": slot.licence, ADDRESS_LABEL: slot.address}
+    meta = json.dumps(labels, sort_keys=True, ensure_ascii=False)
     return sample | {"meta.json": meta.encode(), "prompt.txt": slot.prompt.encode()}
 
 

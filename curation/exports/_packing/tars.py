@@ -118,10 +118,10 @@ def unpack_clips(out: Path, target: Target, clips: Mapping[str, int], folder: Pa
                     write_loose(folder, target, slot, _read_fields(tar, dict(entries)[slot.clip_id]))
 
 
-def find_video(out: Path, block: int, clip: str) -> bytes | None:
+def find_video(out: Path, block: int, clip: str, part: str = "video") -> bytes | None:
     """The video of a clip of ``block``; None if no shard has it whole. Raises ``OSError``."""
     slots = read_slots(out, block // contents.VOLUME_PARTS, clip_id=clip)
-    return read_part(locate_shard(out, slots[0].shard)[0], clip, "video") if slots else None
+    return read_part(locate_shard(out, slots[0].shard)[0], clip, part) if slots else None
 
 
 def read_part(tar: Path, clip: str, part: str) -> bytes | None:

@@ -17,6 +17,8 @@ from faceloom.curation.exports._states import KEPT_ASIDE, State, read_state
 from faceloom.curation.exports.outcomes import _parse, _store_fragment, read_fragment, without_files
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format import people
+from faceloom.shards._format.card import find_address
+from faceloom.shards._format.clip_shards import Origins
 from faceloom.shards._format.people_of_samples import lanes_with
 from faceloom.shards._format.storage import map_parts
 from faceloom.shards._format.tracks import track_of
@@ -40,14 +42,15 @@ class Volume:
     doubtful: Collection[str]
     twins: Mapping[str, Mapping[str, Any]]
     """For a clip whose sample has another id today, that ``clip_id`` and its ``part``."""
+    has_licences: bool
 
 
 def plan_volume(
     dataset: Path, out: Path, record: ExportRecord, admit: bool, volume: Volume
-) -> tuple[dict[str, int], bool]:
+) -> tuple[dict[str, int], bool, Origins]:
     """Store what the shards should hold. New clips get slots only if ``admit``. This may be repeated.
 
-    Returns about how many bytes each shard has that must be rewritten, and whether every clip has its slot.
+    Returns about how many bytes each shard has that must be rewritten, whether every clip has its slot, and their origins.
     """
     before = {slot.clip_id: slot for slot in read_slots(out, volume.number) or ()}
     known, slots, new = dict(before), list[Slot](), list[Slot]()
@@ -73,7 +76,9 @@ def plan_volume(
         write_slots(out, volume.number, slots)
     sizes, outdated = _sum_bytes(slots), {slot.shard for slot in slots if not slot.settled}
     outdated |= {slot.shard for slot in slots if slot.texts}.difference(volume.shards)
-    return {shard: sizes[shard] for shard in sorted(outdated)}, admit or not new
+    counts = Counter((slot.dataset, slot.licence) for slot in slots if slot.texts)
+    origins = tuple((*names, count) for names, count in sorted(counts.items()))
+    return {shard: sizes[shard] for shard in sorted(outdated)}, admit or not new, origins
 
 
 def settle_volume(out: Path, rewritten: tuple[int, set[str]]) -> None:
@@ -92,25 +97,45 @@ def settle_volume(out: Path, rewritten: tuple[int, set[str]]) -> None:
 
 def _list_wanted(dataset: Path, out: Path, record: ExportRecord, volume: Volume) -> Iterator[Slot]:
     """The clips that have or keep a slot, in the dataset's order."""
-    persons = _read_persons(dataset, {*volume.outcomes, *(twin["part"] for twin in volume.twins.values())})
+    labels = _read_labels(dataset, {*volume.outcomes, *(twin["part"] for twin in volume.twins.values())})
     for part, data in volume.outcomes.items():
         for row in _parse(out, part, io.BytesIO(data)).to_pylist():
             clip, state = row["clip_id"], read_state(row)
             if state is State.EXPORTED:
                 shape = row.get("frames") or record.frames, row["height"], row["width"]
-                person = persons.get(volume.twins.get(clip, row)["clip_id"], ("", ""))
-                yield Slot(clip, "", state, part, *shape, 0, row["caption"], *person)
+                own = labels.get(volume.twins.get(clip, row)["clip_id"], ("", "", "", "unknown", ""))
+                yield Slot(
+                    clip,
+                    "",
+                    state,
+                    part,
+                    *shape,
+                    0,
+                    row["caption"],
+                    *(own if volume.has_licences else (*own[:2], "", "", "")),
+                )
             elif state in (*KEPT_ASIDE, State.WAITING):
                 yield Slot(clip, "", state, part)
 
 
-def _read_persons(dataset: Path, parts: Collection[int]) -> dict[str, tuple[str, str]]:
-    """Id and name by clip."""
-    if not (blocks := list(ClipTable(dataset, sorted(parts)).samples(["of_clip", "track"]))):
+def _read_labels(dataset: Path, parts: Collection[int]) -> dict[str, tuple[str, str, str, str, str]]:
+    """By clip: the person's id and name, dataset, licence and address."""
+    if not (
+        blocks := list(ClipTable(dataset, sorted(parts)).samples(["of_clip", "track", "dataset", "licence", "labels"]))
+    ):
         return {}
     rows = pa.concat_tables(blocks, promote_options="default")
     rows = people.with_people(rows, lanes_with(dataset, "track", track_of(rows), ["track", *people.COLUMNS]))
-    return {row["clip_id"]: (row["person"] or "", row["person_name"] or "") for row in rows.to_pylist()}
+    return {
+        row["clip_id"]: (
+            row["person"] or "",
+            row["person_name"] or "",
+            row.get("dataset") or "",
+            row.get("licence") or "unknown",
+            find_address(row.get("labels")),
+        )
+        for row in rows.to_pylist()
+    }
 
 
 def _deal(out: Path, record: ExportRecord, volume: int, placed: Sequence[Slot], new: Sequence[Slot]) -> Iterator[Slot]:

@@ -4,7 +4,7 @@ const POLL_MS = 2000;
 const COMMON_KEYS = [
   ["← → ↑ ↓", "select; also Home, End, Page Up and Page Down"], ["Space", "play or pause"], ["R", "play from the start"], ["A", "audio on or off"],
   ["U, Ctrl+Z", "undo; with Shift, redo"], ["1 2 3 4", "clips, people, rejected stretches, stills"], ["/", "go to the filters; Enter or Esc comes back"],
-  [", .", "step back or forward in the video"], ["W", "update the export"],
+  [", .", "step back or forward in the video"], ["V", "lay landmarks, control drawing or flow mask over the clip"], ["W", "update the export"],
 ];
 
 function countsText({ new: unseen = 0, kept = 0, dropped = 0, "left out": leftOut }) {
@@ -55,8 +55,7 @@ function showSelection(card) {
   shown = { card, view, selected, total };
   byId("position").textContent = total ? `${whole.format(selected + 1)} of ${whole.format(total)}` : "";
   byId("panel").hidden = !card;
-  const next = grid.cardAt(selected + 1);
-  player.show(card && view.video(card), card && view.picture(card), next && view.video(next));
+  signals.play(card);
   if (card) view.panel(card);
   clearTimeout(showSelection.timer);
   showSelection.timer = setTimeout(() => filters.toAddress(), 100); // browsers limit how often it may change
@@ -115,6 +114,7 @@ function commandFor(event) {
   return own || {
     u: undo,
     w: updateExport,
+    v: () => signals.next().catch(complain),
     r: () => { player.video.currentTime = 0; player.play(); },
     a: () => { player.video.muted = !player.video.muted; },
     1: () => filters.switchTo("clips"),
@@ -151,7 +151,7 @@ async function start() {
   document.title = `${name}: review`;
   byId("filtering").open = !matchMedia("(max-width: 760px)").matches;
   matchMedia("(max-width: 760px)").addEventListener("change", ({ matches }) => { byId("filtering").open = !matches; });
-  const clicks = { undo: () => server.undo(), update: updateExport, "show-keys": showKeys, "select-all": () => many.all(), replace: () => replacing.open() };
+  const clicks = { overlay: () => signals.next().catch(complain), undo: () => server.undo(), update: updateExport, "show-keys": showKeys, "select-all": () => many.all(), replace: () => replacing.open() };
   for (const view of Object.keys(VIEWS)) clicks[`view-${view}`] = () => filters.switchTo(view);
   for (const [id, run] of Object.entries(clicks)) byId(id).addEventListener("click", () => { grid.box.focus(); run(); });
   filters.form.elements.person.addEventListener("focus", () => filters.suggest());

@@ -17,7 +17,7 @@ from faceloom.building._exporting import follow_beside
 from faceloom.building._update import update_export
 from faceloom.curation.captions.store import Caption, caption_texts, write_captions
 from faceloom.curation.exports._cutting.checksums import Checksums
-from faceloom.curation.exports._files import audio_of, video_of
+from faceloom.curation.exports._files import file_of, video_of
 from faceloom.curation.exports._prompts.words import Transcript, Word
 from faceloom.curation.exports.check import check
 from faceloom.curation.exports.cutting import ClipCutter
@@ -144,7 +144,7 @@ def test_every_target_follows_without_cutting(tmp_path, footage, cut, trainer):
         assert update_export(dataset, out)[0] == "1 clip set aside, 1 prompt changed"
     assert other.id not in for_trainer(out)
     assert video_of(out, other.id).read_bytes() == picture
-    assert (audio_of(out, other.id) is not None) == ("sound" in target.parts)
+    assert (file_of(out, "sound", other.id) is not None) == ("sound" in target.parts)
     words = " ".join(f"w{at}" for at in range(2, 13) if at + 0.15 < 2 + frames / target.fps)
     expected = {
         None: AWKWARD,

@@ -7,6 +7,9 @@ import pytest
 
 from faceloom.curation._analyse.looks import Looks
 from faceloom.curation._analyse.people import people_of
+from faceloom.curation._framing.neighbours import corners
+from faceloom.curation._select.framing import find_people_around
+from faceloom.curation._select.sizing import frame_subject
 from faceloom.curation._vision.bystanders import (
     Bystander,
     BystanderConfig,
@@ -18,6 +21,8 @@ from faceloom.curation._vision.bystanders import (
 from faceloom.curation._vision.character import Cast, find_cast
 from faceloom.curation._vision.faces import FaceFinder
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.exports._targets.contents import Recipe
+from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Box, Face, landmark_box
 
@@ -175,3 +180,17 @@ def test_real_faces_a_man_is_like_his_flipped_picture_and_less_like_himself_late
     assert np.median(same) < CONFIG.max_mirror_residual
     later = [flipped_residual(points(man[i]), points(man[i + 60, :, ::-1]), opposite) for i in (0, 30, 50)]
     assert np.median(later) > CONFIG.max_mirror_residual
+
+
+@pytest.mark.parametrize("allowed", [False, True])
+def test_a_large_picture_that_no_crop_leaves_out_may_reject_nothing(heads, main_faces, canonical, allowed):
+    faces = [[main, face(heads[1, 0], 560, 330, 0)] for main in main_faces]
+    looks = Looks(np.arange(LOOKS) / 2, faces, SIZE, (0, 0, *SIZE), None)
+    config = Recipe("musubi", size="1280x720", overrides=[f"bystanders.allow_large={allowed}"]).settings()
+    (person,) = (
+        each for each in people_of(looks, lambda *_: (looks.content, 0), canonical, config, None) if not each.aside
+    )
+    around = find_people_around(person.census, person.neighbours, None, (0, 3), config)
+    subject = around.subject(corners([each.box for each in main_faces]), person.face.height, looks.content)
+    broken = first_failure(frame_subject("", subject, around, config.export, config).statistics, config)
+    assert (broken and broken.rule, len(around.small) > 0) == (None if allowed else "poster", allowed)
