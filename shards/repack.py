@@ -31,6 +31,7 @@ from faceloom.shards._format.copied_parts import KeyedLayer, copy_parts
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.left_out import describe_barred
 from faceloom.shards._format.measures import MEASURES_FOLDER, read_measures
+from faceloom.shards._format.public_names import hide_places
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.sample_places import EXTRACTS
 from faceloom.shards._format.storage import make_folder
@@ -302,7 +303,9 @@ def _write(
     """
     make_folder(out)
     (base, base_parts), *others = layers
-    labels = _read_labels(table, base, base_parts, [*(IN_META if record._has_labels else COLUMNS), *table.corrected])
+    labels = _read_labels(
+        table, base, base_parts, [*((*IN_META, "source_key") if record._has_labels else COLUMNS), *table.corrected]
+    )
     in_meta = record._has_labels or bool(table.corrected)
     listed = copy_parts(base, out, base_parts, record.config_fingerprint, labels, in_meta=in_meta)
     written = record.model_copy(update=listed | {"continues": (), "grown_from": {}, "history": (), "removals": ()})
@@ -329,7 +332,7 @@ def _read_labels(
     places = np.where(pc.equal(base.rows["outcome"], base.done).to_numpy(), places, -1)
     for numbers in parts:
         # Row by row, because ``take`` would first copy all captions into one array.
-        yield [labels.slice(place, 1).to_pylist()[0] for place in places[numbers].tolist() if place >= 0]
+        yield [hide_places(labels.slice(place, 1).to_pylist()[0]) for place in places[numbers].tolist() if place >= 0]
 
 
 def _keys(base: StoredLayer, parts: Sequence[npt.NDArray[np.int64]]) -> list[pa.Table]:

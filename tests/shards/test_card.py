@@ -98,7 +98,7 @@ def test_people_read_sources_licences_rules_and_counts_and_names_stay_text(tmp_p
     update_card(root)
     page = MarkdownIt().enable("table").render((root / "README.md").read_text()).replace("</td>\n<td>", ";")
     assert "<td>a|b &lt;img src=x&gt; [c](d) _e_;CC-BY-4.0;3;1;2;0;2</td>" in page
-    assert "<td>face_too_small;64;2</td>" in page
+    assert "<td>face_too_small;64;2;;face too small</td>" in page
     assert "age, nudity, consent, or whether a face is real" in page.partition("<h2>What nobody checked</h2>")[2]
 
 

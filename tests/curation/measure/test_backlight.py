@@ -7,14 +7,14 @@ from faceloom.building._recipe import Recipe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.workers import FaceWork
 from tests import videos
-from tests.e2e.command import BARE, SMALL_FACES
+from tests.e2e.command import SMALL_FACES
 
 
 @pytest.mark.parametrize(("gain", "rule"), [(0.33, "backlight_dark"), (0.6, None)])
 def test_only_the_light_inside_the_face_counts(man, tmp_path, gain, rule):
     frames = np.uint8(man[:72] * np.interp(np.arange(176), [125, 140], [gain, 1])[:, None])
     others = "measures.company=false", "measures.cover=false", "overlays.find=false", "quality.min_sharpness=0"
-    config = Recipe(overrides=[*BARE, *SMALL_FACES, *others]).settings()
+    config = Recipe(overrides=[*SMALL_FACES, *others]).settings()
     ((decision, _),) = FaceWork(config).decide(Clip("set", "a", str(videos.write(tmp_path / "a.mp4", frames, rate=24))))
     assert decision.statistics["picture_light"] > 200
     assert getattr(decision.outcome, "rule", None) == rule

@@ -5,6 +5,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from faceloom.building._recipe import Recipe
 from faceloom.curation._analyse.looks import Looks
 from faceloom.curation._analyse.people import people_of
 from faceloom.curation._framing.neighbours import corners
@@ -21,7 +22,6 @@ from faceloom.curation._vision.bystanders import (
 from faceloom.curation._vision.character import Cast, find_cast
 from faceloom.curation._vision.faces import FaceFinder
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.exports._targets.contents import Recipe
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Box, Face, landmark_box
