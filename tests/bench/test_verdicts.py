@@ -80,7 +80,10 @@ def test_a_short_video_counts_like_a_long_one_unless_they_are_pooled():
     clips = [Delivered(2, 6), Delivered(8, 11), Delivered(19, 23), Delivered(26, 30)]
     group = [("ours", score(short, Verdicts([Delivered(0, 4)]))), ("ours", score(VIDEO, Verdicts(clips)))]
     assert [*average(group).values()][:3] == ["2", "0.667", "0.750"]
-    assert [*pool(group).values()] == ["1", "4", "1", "1", "1", "0.750", "0.500", "14 of 24", "0.583", "7"]
+    assert [*pool(group).values()] == ["1", "4", "1", "1", "2", "1", "0.750", "0.500", "14 of 24", "0.583", "7", ""]
+    empty = Video(path="c.mp4", sha256="", spans=[[0, 36, "no face"]])
+    lost = [("ours", score(each, Verdicts(lost=[Lost(0, 36, "no_face")]))) for each in (short, empty)]
+    assert pool(lost)["true reasons"] == "0.900"
 
 
 def test_more_videos_of_the_same_makers_do_not_narrow_the_interval():

@@ -123,7 +123,7 @@ def test_a_users_measure_is_not_taken_for_the_packaged_one_of_its_name():
     assert recipe_of(Path("old/dataset"), config).overrides == recipe.overrides
     assert [*uncounted(config)] == ["the measure picture"]
     tried = [each.words for each in _advice._looser(recipe, config, 1) if each.words.startswith("measures.")]
-    assert tried == ["measures.picture.min_light=27"]
+    assert tried == ["measures.backlight.min_light=47", "measures.picture.min_light=27"]
 
 
 def test_the_flow_that_an_older_build_chose_for_cpus_is_left_to_the_hardware():

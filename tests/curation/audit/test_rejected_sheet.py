@@ -100,8 +100,8 @@ def test_a_rejected_clip_is_drawn_with_its_frames_or_with_the_reason_why_not(
     path.write_bytes(encode_sample(man[:96:2], 12.0, None, SampleVideoConfig(crf=12)))
     read = rejected_sheet.write_rejected
     monkeypatch.setattr(
-        "faceloom.curation.audit.inspect.write_rejected",
-        lambda root, out, rows, _: read(root, out, rows.set_column(*_column(rows, str(path)))),
+        "faceloom.curation.audit.inspect._write_sheets",
+        lambda root, out, rows, *_: read(root, out, rows.set_column(*_column(rows, str(path)))),
     )
     (sheet,) = inspect(dataset, tmp_path / "out", rules=["yaw"])
     assert Image.open(sheet).info["clip_id"] == Image.open(gone).info["clip_id"]
@@ -126,6 +126,6 @@ def test_the_sheet_of_a_person_who_comes_late_has_the_times_of_the_source(man, t
     )
     monkeypatch.setattr(rejected_sheet, "_tools", (tools, config))
     row = vars(clip) | {"rule": "face_too_small", "threshold": 100.0, "stretches": [{}]}
-    found = rejected_sheet._look((row, Judged(clip)))
+    (found,) = rejected_sheet._look(rejected_sheet._Asked(row, Judged(clip), [None], []))
     assert found.note.startswith("height of the face")
     assert all(1.9 < float(caption.split()[0]) < 4.4 and caption.endswith("!") for _, caption in found.frames)
