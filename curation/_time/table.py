@@ -8,7 +8,7 @@ import pyarrow.compute as pc
 
 from faceloom.curation._time.spans import Flags, Floats, Ints, gaps, shares
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
-from faceloom.shards._format.ledger_columns import STRETCHES
+from faceloom.shards._format.ledger_columns import STRETCHES, tell_rules
 
 NOT_CHOSEN, REMOVED = "not_chosen", "removed"
 """More reasons for ``unused`` time: only the best windows were taken, or a repack has left it out."""
@@ -87,9 +87,7 @@ def _recorded(rows: pa.Table) -> pa.Table:
     now["outcome"] = pc.fill_null(now["outcome"], "unused")
     now["rule"] = pc.if_else(pc.is_null(at), REMOVED, now["rule"])
     found |= {name: pc.if_else(was_kept, column, found[name]) for name, column in now.items()}
-    # The rule also rejects a face that is seen too briefly, but nobody would call that no face.
-    is_seen = pc.and_kleene(pc.equal(found["rule"], "no_face"), pc.is_valid(found["face"]))
-    found["rule"] = pc.if_else(pc.fill_null(is_seen, False), "face_lost", found["rule"])
+    found["rule"] = tell_rules(found["rule"], found["face"])
     return _table(rows.select(["dataset", "source_key", "clip_id"]).take(pc.list_parent_indices(lists)), found)
 
 

@@ -44,6 +44,7 @@ from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.ledger_columns import tell_rules
 from faceloom.shards._format.people import COLUMNS, read_people, with_people
 from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._reading.motion_weight import motion_weight
@@ -103,9 +104,12 @@ def _find_rejected(
 
     rows, wanted, left = [], [], sys.maxsize if most is None else most
     for batch in batches:
+        flat = pc.list_flatten(batch["stretches"])
+        told = iter(tell_rules(flat.field("rule"), flat.field("face")).to_pylist())
         for at, row in enumerate(batch.select(["outcome", "rule", "stretches"]).to_pylist()):
             own: list[Row | None] = [None] * is_wanted(row)
-            own += [each for each in row["stretches"] or () if is_wanted(each) and each["rule"] != row["rule"]]
+            stretches = [each | {"rule": next(told), "number": n} for n, each in enumerate(row["stretches"] or ())]
+            own += [each for each in stretches if is_wanted(each) and each["rule"] != row["rule"]]
             if own := own[:left]:
                 rows.append(batch.take([at]))
                 wanted.append(own)

@@ -63,8 +63,7 @@ from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.landmarker import Box, landmarker_file
 from faceloom.runtime.subprocesses import apart
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._format.receipts import kept_out, refuse_put_back
-from faceloom.shards._format.tracks import TAKEN_DOWN
+from faceloom.shards._format.receipts import KeptOut, kept_out, read_receipts, refuse_put_back
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import AnyPath, location
 
@@ -114,11 +113,11 @@ def _write_sheets(
     clips = rows.to_pylist()
     known, taken_down = ClipTable(dataset).find(row["clip_id"] for row in clips), kept_out(dataset)
     parts = [known.get(row["clip_id"], {}).get("part") for row in clips]
+    # Receipts of early versions name no files, so any source with a sample may have lost another.
+    is_vague = not all(KeptOut.of([each]).knows("file") for each in read_receipts(dataset) if each.keys)
     missing, asked = [], []
     for row, part, source, own in zip(clips, parts, Finder(dataset, config).find(clips, parts), wanted, strict=True):
-        is_withheld = any(own) and (
-            taken_down.may_show(row) or any(each["rule"] == TAKEN_DOWN for each in row["stretches"])
-        )
+        is_withheld = any(own) and (is_vague or taken_down.may_show(row))
         missing.append(WITHHELD if is_withheld else unreadable(source.clip.path, source.clip.path))
         asked += [] if missing[-1] else [_Asked(row, source, own, read_measured(dataset, part, row["clip_id"]))]
     seen = apart(_look, asked, cores(), _DEADLINE_S, partial(_start, task_file, config))
@@ -128,7 +127,7 @@ def _write_sheets(
             for at, stretch in enumerate(own):
                 # The row's statistics are of another window.
                 shown = {name: row[name] for name in ("clip_id", "dataset", "source_key")} | dict(stretch or row)
-                key = row["clip_id"] + (f"-{row['stretches'].index(stretch)}" if stretch else "")
+                key = row["clip_id"] + (f"-{stretch['number']}" if stretch else "")
                 name = sheet_name(row["source_key"], shown["t0_s"], shown["t1_s"]) + f" {shown['rule']}" * bool(stretch)
                 path = free_path(out, name if by_source else key, key)
                 write_sheet(

@@ -39,6 +39,7 @@ from faceloom.shards._format.card_sections import (
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue
 from faceloom.shards._format.decisions import read_decisions
 from faceloom.shards._format.inventory import find_bytes, has_file
+from faceloom.shards._format.ledger_columns import tell_rules
 from faceloom.shards._format.ledger_reading import LEDGER, read_files
 from faceloom.shards._format.left_out import count_reasons, read_barred, read_left_out
 from faceloom.shards._format.people import read_people
@@ -259,7 +260,8 @@ def _sum_rejected(ledger: pa.Table) -> list[dict[str, Any]]:
     if "stretches" not in ledger.column_names or ledger["stretches"].null_count == len(ledger):
         return []
     flat = pc.list_flatten(ledger["stretches"])
-    table = pa.table({name: pc.struct_field(flat, name) for name in ("rule", "threshold", "t0_s", "t1_s")}).drop_null()
+    found = {name: pc.struct_field(flat, name) for name in ("rule", "threshold", "t0_s", "t1_s")}
+    table = pa.table(found | {"rule": tell_rules(found["rule"], pc.struct_field(flat, "face"))}).drop_null()
     groups = table.group_by(["rule", "threshold"], use_threads=False)
     return list(groups.aggregate([("t0_s", "sum"), ("t1_s", "sum")]).to_pylist())
 

@@ -1,6 +1,7 @@
 """The columns that the ledgers of older versions lack. Readers see them as null there."""
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 CUT, TRIED_CUTS = "review_cut", "review_cuts_tried"
 """The id of the decision that made a sample; and for a piece, as JSON by id, why each of its cuts was refused, or null."""
@@ -41,3 +42,12 @@ LATER_COLUMNS = pa.schema(
         **dict.fromkeys((CUT, TRIED_CUTS, "failed_with"), pa.string()),
     }
 )
+
+
+def tell_rules(rules: pa.Array, faces: pa.Array) -> pa.Array:
+    """The ``rules`` of stretches as people are told them.
+
+    ``no_face`` also rejects a face that is seen too briefly, but nobody would call that no face.
+    """
+    is_seen = pc.and_kleene(pc.equal(rules, "no_face"), pc.is_valid(faces))
+    return pc.if_else(pc.fill_null(is_seen, False), "face_lost", rules)

@@ -16,8 +16,13 @@ def test_the_footage_is_written_and_listed_with_its_licences(tmp_path: Path) -> 
     assert [clip.source_key for clip in clips] == [planned.name for planned in DEMO]
     for clip, planned in zip(clips, DEMO, strict=True):
         row = models.files()[planned.footage]
+        if planned.beside:
+            assert clip.licence == "Pexels licence (Wolfgang Langer) and BSD-3-Clause"
+            continue
         assert clip.licence == row.licence
         assert Path(clip.path).stat().st_size == round(row.size_bytes * planned.share)
+    written = {clip.path: Path(clip.path).stat().st_mtime_ns for clip in clips}
+    assert {clip.path: Path(clip.path).stat().st_mtime_ns for clip in demo_clips(tmp_path)} == written
     assert probe(clips[0].path).duration_s > 19
     with pytest.raises(TruncatedVideoError):
         probe(clips[-1].path)

@@ -7,7 +7,9 @@ import numpy as np
 
 from faceloom.landmarks.face_reader import FaceReader
 
-_GRAB = """(video) => {
+_GRAB = """async (video) => {
+  video.pause();
+  await new Promise((done) => Object.assign(video, { onseeked: () => setTimeout(done, 300), currentTime: 1.52 }));
   const canvas = Object.assign(document.createElement("canvas"), { width: video.videoWidth, height: video.videoHeight });
   canvas.getContext("2d").drawImage(video, 0, 0);
   return canvas.toDataURL();
@@ -16,10 +18,8 @@ _GRAB = """(video) => {
 
 def grab(tab, form):
     """The frame after 1.5 s, as RGB."""
-    tab.wait_for(f"player.video.currentSrc.includes(grid.current.id + '/{form}') && player.video.readyState > 2")
-    tab.page.evaluate(
-        "new Promise((done) => { player.video.onseeked = () => setTimeout(done, 300); player.stopAt(1.52); })"
-    )
+    clip = tab.page.get_attribute(".card[aria-selected=true]", "data-id")
+    tab.wait_for(f"player.currentSrc.includes('{clip}/{form}') && player.readyState > 2")
     png = base64.b64decode(tab.page.eval_on_selector("#player", _GRAB).partition(",")[2])
     return cv2.imdecode(np.frombuffer(png, np.uint8), cv2.IMREAD_COLOR_RGB)
 

@@ -59,6 +59,7 @@ class _Counting:
     def show(self, marks: Iterable[float]) -> None:
         ends = sorted(filter(np.isfinite, [*self._shown, *marks]))
         self._shown = ends[:1] + ends[-1:]
+        self._whole &= all(each == round(each) for each in ends)
 
     def survey(self, values: npt.NDArray[np.float64]) -> None:
         values = values[np.flatnonzero(np.isfinite(values))]  # faster than a mask with scattered gaps

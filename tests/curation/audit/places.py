@@ -24,7 +24,7 @@ def compare_places(dataset, page, run, visit, folder):
     for stretch in stretches:
         rule, label = stretch["rule"], labels[stretch["rule"]]
         told = " ".join(run("explain", dataset, stretch["source_key"])[1].split())
-        assert all(f"{label} ({rule}): " in text for text in (told, sheets))
+        assert all(f"{label} ({rule}): " in text for text in (told, sheets)), (rule, told, sheets)
         assert re.search(rf"^\| {rule} \|.*\| {re.escape(label)} \|$", (dataset / "README.md").read_text(), re.M)
         assert label in visit.page.locator(f"tr[data-rule={rule}]").text_content()
         if (found := re.search(rf"to pass {rule}: --set (\S+)=", told)) and found[1] != "window.min_frames":

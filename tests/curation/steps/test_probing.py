@@ -84,4 +84,4 @@ def test_a_tag_moves_the_crop_or_else_rejects_and_the_store_knows_it(man, task_f
     unprobed = {name: rows for name, rows in store.tables().items() if name != "patches"}
     assert "patches" in _selected(clip, unprobed, config).chosen[0].unseen
     stuck = decide("export.sizes=[[640,384]]", f"crop.max_upscale={2.02 * plain.upscale}")
-    assert {each.rule for each in stuck.stretches} == {"overlay"}
+    assert {each.rule for each in stuck.stretches} == {"upscale"}  # only that limit keeps the tag in the crop
