@@ -53,6 +53,8 @@ class ExportRecord(SealedRecord):
     """The words of ``--control``."""
     line_thickness: int = Field(0, exclude_if=lambda thickness: not thickness)
     """Of all control drawings, as OpenCV counts it. In released versions it is 0, and follows each clip's height."""
+    licences: bool = Field(False, exclude_if=lambda licences: not licences)
+    """Whether packed samples have their licence, and no path of their source. False in released versions."""
     silent_share: float | None = Field(None, exclude_if=lambda share: share is None)
     """The largest share of clips in which the person is silent or listens."""
     subfolder_digits: int = Field(0, exclude_if=lambda digits: not digits)
