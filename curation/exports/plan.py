@@ -270,6 +270,7 @@ def prepare(
     references = voice_references or ("reference" in target.parts and has_people(dataset))
     record = record.model_copy(update={"references": references, "voice_references": voice_references})
     record = record.model_copy(update={"silent_share": None if silent_share is None else float(silent_share)})
+    record = record.model_copy(update={"licences": target._packed})
     if "control" in target.parts:
         record = record.model_copy(update={"line_thickness": choose_thickness(crops.sizes if crops else ())})
     if drivers is not None:
@@ -475,6 +476,7 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
             "references",
             "subfolder_digits",
             "line_thickness",
+            "licences",
             "takedowns",
             "shards",
             "dataset_id",

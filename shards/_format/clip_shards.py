@@ -46,8 +46,8 @@ class ClipShards(SealedRecord):
     """False until the export is first finished, and while tars are rewritten."""
     volumes: dict[str, str] = {}  # noqa: RUF012 - pydantic copies it
     """For the updater: a hash of what each volume of blocks was packed from."""
-    origins: dict[str, Origins] | None = Field(None, exclude_if=lambda origins: origins is None)
-    """For the card, by volume. None if a released version began the export, whose samples have no licence."""
+    origins: dict[str, Origins] = Field({}, exclude_if=lambda origins: not origins)
+    """For the card, by volume. Empty if a released version began the export, whose samples have no licence."""
 
 
 def find_clip_shards(export: Path) -> ClipShards | None:

@@ -63,7 +63,7 @@ def write_cards(dataset: Path, out: Path, listed: ClipShards) -> None:
     description = f"Faceloom clips {digest([each.sha256 for each in listed.shards])}"
     at_top, beside = (declare(description, f"{folder}*.tar", features) for folder in (f"{SHARD_FOLDER}/", ""))
     text = _README.format(fps=listed.fps, fields=", ".join(f"`{name}`" for name in listed.fields))
-    licence = declare_licence(licence for each in (listed.origins or {}).values() for _, licence, _ in each)
+    licence = declare_licence(licence for each in listed.origins.values() for _, licence, _ in each)
     text += "\n".join(_describe(dataset, listed))
     _replace(out / CARD_NAME, f"---\n{licence}{at_top}---\n\n{text}\n", "<!-- {} -->\n", _REMEDY)
     # This overrules the README. With an edited one, `datasets` would go on serving dropped clips from its cache.
@@ -91,7 +91,7 @@ def _describe(dataset: Path, listed: ClipShards) -> Iterator[str]:
         inherit_checks(tell_checks(dataset, record, lambda: SampleTable(dataset, record).left_out()))
     )
     sources = defaultdict[tuple[str, str], Counter[str]](Counter)
-    for source, licence, count in chain.from_iterable((listed.origins or {}).values()):
+    for source, licence, count in chain.from_iterable(listed.origins.values()):
         sources[escape_cell(source), escape_cell(licence)]["samples"] += count
     if sources:
         yield from describe_sources(sources, ["samples"])

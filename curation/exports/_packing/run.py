@@ -53,9 +53,7 @@ class Packer:
     def __init__(self, dataset: Path, out: Path, record: ExportRecord, parts: int, *, admit: bool) -> None:
         self._dataset, self._out, self._admit = dataset.absolute(), out.absolute(), admit
         self._record, target = record.model_copy(update={"shards": ()}), record.target
-        self._list = find_clip_shards(out) or ClipShards(
-            fps=target.fps, fields=list_fields(target), complete=False, origins={}
-        )
+        self._list = find_clip_shards(out) or ClipShards(fps=target.fps, fields=list_fields(target), complete=False)
         self._listed = {Path(each.file).stem: each for each in self._list.shards}
         self._parts = defaultdict[int, dict[int, str]](dict)
         for name, version in file_versions(out / OUTCOMES).items():
@@ -63,7 +61,7 @@ class Packer:
                 self._parts[part // contents.VOLUME_PARTS][part] = version
         people = _find_version(dataset / PEOPLE_NAME)
         # A list may have corrected licences.
-        history = DatasetRecord.load(dataset).history if self._list.origins is not None else ()
+        history = DatasetRecord.load(dataset).history if record.licences else ()
         amended = [at for at, each in enumerate(history) if each.cause == "labels"]
         self._hashes = {number: digest([people, sorted(own.items()), *amended]) for number, own in self._parts.items()}
         self._shards, self._doubtful = defaultdict[int, set[str]](set), defaultdict[int, set[str]](set)
@@ -84,7 +82,7 @@ class Packer:
         make_folder(out / SHARD_FOLDER)
         plan, sizes = partial(plan_volume, self._dataset, out, self._record, self._admit), dict[str, int]()
         planned = self._map(plan, self._list_volumes(), "volume", len(outdated), len(outdated) * _VOLUME_BYTES)
-        origins = dict(self._list.origins or {})
+        origins = dict(self._list.origins)
         for number, (own, is_whole, counts) in zip(outdated, planned, strict=True):
             sizes |= own
             origins[str(number)] = counts
@@ -103,7 +101,7 @@ class Packer:
         list(self._map(partial(settle_volume, out), lost.items(), "volume", len(lost), len(lost) * _VOLUME_BYTES))
         for folder in (out, out / SHARD_FOLDER, out / CONTENTS):
             remove_temporaries(folder)
-        if self._list.origins is not None:
+        if self._record.licences:
             self._list = self._list.model_copy(
                 update={"origins": {name: each for name, each in origins.items() if each}}
             )
@@ -133,9 +131,7 @@ class Packer:
         for number in self._outdated:
             outcomes = {part: locate(part).read_bytes() for part in sorted(self._parts[number])}
             own = {old["clip_id"]: new for old, new in twins if old["part"] in outcomes}
-            yield Volume(
-                number, outcomes, self._shards[number], self._doubtful[number], own, self._list.origins is not None
-            )
+            yield Volume(number, outcomes, self._shards[number], self._doubtful[number], own)
 
     def _map(
         self, work: Callable[[_Item], _Result], items: Iterable[_Item], unit: str, total: int, nbytes: int

@@ -42,7 +42,6 @@ class Volume:
     doubtful: Collection[str]
     twins: Mapping[str, Mapping[str, Any]]
     """For a clip whose sample has another id today, that ``clip_id`` and its ``part``."""
-    has_licences: bool
 
 
 def plan_volume(
@@ -112,7 +111,7 @@ def _list_wanted(dataset: Path, out: Path, record: ExportRecord, volume: Volume)
                     *shape,
                     0,
                     row["caption"],
-                    *(own if volume.has_licences else (*own[:2], "", "", "")),
+                    *(own if record.licences else (*own[:2], "", "", "")),
                 )
             elif state in (*KEPT_ASIDE, State.WAITING):
                 yield Slot(clip, "", state, part)
