@@ -224,9 +224,9 @@ def added_measures(
         measure = configured(one, settings)
         if found.setdefault(name_of(measure), measure) is not measure:
             raise UserError(f'two measures are called {name_of(measure)}; give each class its own: name = "…"')
+    others = f" (given: {', '.join(found)})" if found else ""
     for name in sorted(settings.keys() - found.keys()):
         if name not in READY:
-            others = f" (given: {', '.join(found)})" if found else ""
             raise UserError(
                 f"the settings or the dataset name the measure {name}, which is not given{others}; add --measure "
                 "FILE.py:CLASS, or in Python measures=[…]"

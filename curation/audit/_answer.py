@@ -4,6 +4,7 @@ import math
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -21,17 +22,27 @@ from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._format.ledger_columns import CUT
 
-_MOST_ROWS = 14
+_MOST_ROWS = 10
+_SHORTEST_S, _SHORTEST_EXPORT_S = 1.0, 2.7
+"""Shorter samples are not worth suggesting, and a build for a trainer makes none."""
 _Stretch = Mapping[str, Any]
 
 
 def answer(story: Story, config: CurationConfig, dataset: Path, asked: str) -> Iterator[RenderableType]:
     """For the clip that the user has ``asked`` for in ``dataset``."""
     clip, outcome = story.clip, story.outcome
+    # `apply` decides the row again, and leaves its stretches as they were.
+    now = (
+        ({**each, "threshold": outcome["threshold"]} if each["rule"] == outcome["rule"] else each)
+        for each in story.stretches
+    )
+    story = replace(story, stretches=tuple(now)) if "redecided_from" in story.made_by else story
     kept = [each for each in story.stretches if each["outcome"] == "kept"]
     yield Text(f"{clip['source_key']}: {counted(len(kept), 'sample') if kept else 'no sample'}", style="bold")
     if outcome["outcome"] == "failed":
         yield Text(f"failed in {outcome['stage']}: {outcome['error']}: {outcome['message']}")
+    if outcome["outcome"] == "unknown":
+        yield Text("It breaks no rule under these settings, but must be curated again.")
     if outcome["outcome"] != "failed" or len(story.stretches) > 1:
         yield from _list_stretches(story, config, asked)
     if why := story.left_out.get(clip["clip_id"]) if clip["clip_id"] not in {each["sample"] for each in kept} else None:
@@ -50,8 +61,8 @@ def answer(story: Story, config: CurationConfig, dataset: Path, asked: str) -> I
 
 
 def _list_stretches(story: Story, config: CurationConfig, asked: str) -> Iterator[RenderableType]:
-    def rank(each: _Stretch) -> tuple[bool, bool, float]:
-        return each["sample"] != asked, each["outcome"] != "rejected", each["t0_s"] - each["t1_s"]
+    def rank(each: _Stretch) -> tuple[bool, float]:
+        return each["sample"] != asked, each["t0_s"] - each["t1_s"]
 
     shown, table = sorted(story.stretches, key=rank)[:_MOST_ROWS], Table.grid(padding=(0, 2))
     table.add_column(no_wrap=True)
@@ -68,7 +79,7 @@ def _list_stretches(story: Story, config: CurationConfig, asked: str) -> Iterato
         )
     yield table
     if more := len(story.stretches) - len(shown):
-        yield Text(f"  and {counted(more, 'stretch', 'stretches')} more; the longest rejections are shown")
+        yield Text(f"  and {counted(more, 'shorter stretch', 'shorter stretches')}")
 
 
 def _describe(stretch: _Stretch, story: Story, config: CurationConfig) -> str:
@@ -87,8 +98,10 @@ def _suggest(rule: Rule, values: Sequence[float], config: CurationConfig) -> str
     value = rounded(max(values), math.ceil) if rule.at_most else rounded(min(values), math.floor)
     paths = sorted(settings_in(rule.threshold) or settings_in(rule.value))
     if "window.min_frames" in paths:
+        if max(values) < (_SHORTEST_EXPORT_S if config.export.frames else _SHORTEST_S):
+            return "no setting helps"
         if config.export.frames:
-            return "a shorter --frames, or --frames auto" if max(values) > 0 else "no setting helps"
+            return "a shorter --frames, or --frames auto"
         paths, value = ["window.min_frames"], int(max(values) * config.video.fps + 1e-6) + 1
     for path in reversed(paths):
         with suppress(UserError):  # the setting cannot have that value

@@ -105,7 +105,10 @@ def _find_rejected(
     rows, wanted, left = [], [], sys.maxsize if most is None else most
     for batch in batches:
         flat = pc.list_flatten(batch["stretches"])
-        told = iter(tell_rules(flat.field("rule"), flat.field("face")).to_pylist())
+        of_stretches = tell_rules(flat.field("rule"), flat.field("face"))
+        if rules and {*of_stretches.unique().to_pylist(), *batch["rule"].unique().to_pylist()}.isdisjoint(rules):
+            continue
+        told = iter(of_stretches.to_pylist())
         for at, row in enumerate(batch.select(["outcome", "rule", "stretches"]).to_pylist()):
             own: list[Row | None] = [None] * is_wanted(row)
             stretches = [each | {"rule": next(told), "number": n} for n, each in enumerate(row["stretches"] or ())]

@@ -54,7 +54,7 @@ from faceloom.curation.audit.sheets import (
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.rules.reasons import name_rule
+from faceloom.curation.rules.reasons import in_words, name_rule
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES, find_rule
 from faceloom.errors import UserError
@@ -140,7 +140,8 @@ def _write_sheets(
 
 def draw_rejected(row: Mapping[str, Any], seen: Seen, config: CurationConfig | None = None) -> Picture:
     """The sheet of a clip, RGB ``[H, W, 3]``, from its ``row`` of the ledger and what was ``seen`` again."""
-    why = reason({"face": None, "lane": 0} | dict(row) | {"outcome": "rejected"}, config)
+    why = in_words(row["rule"], row["value"], row["threshold"], config) if find_rule(row["rule"], config) else ""
+    why = reason(row, config) if "face" in row else why  # a stretch
     measured = {name: row[name] for name in STATISTICS if row.get(name) is not None}
     top = 2 * GAP + 3 * LINE
     shown = max((len(picture) for picture, _ in seen.frames), default=0)
@@ -205,10 +206,8 @@ def _decide_again(asked: _Asked, probed: Probe) -> Iterator[Seen]:
         if lane is None or (rule := find_rule(row["rule"], config)) is None or rule.name == "damaged":
             yield Seen(_DAMAGED if row["rule"] == "damaged" else _CHANGED)
             continue
-        reader, window = (
-            pipeline.reader_of(lane.part.probed),
-            try_window(lane, span, config) if span else selection.window,
-        )
+        reader = pipeline.reader_of(lane.part.probed)
+        window = try_window(lane, span, config) if span else selection.window
         trace = Trace(reader, lane.sampling, lane.census, lane.followed, window)
         found = evidence(rule.name, row["threshold"], trace, config, tools.hands)
         assert found is not None  # a lane has its sampling

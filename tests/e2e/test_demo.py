@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 import av
 import cv2
 import numpy as np
+import pyarrow.compute as pc
 import pytest
 import webdataset
 
@@ -19,6 +20,7 @@ from faceloom.animation.demo import MAKERS, mean
 from faceloom.cli.demo import FOOTAGE, goes_on
 from faceloom.config import load
 from faceloom.curation._vision.faces import FaceFinder
+from faceloom.curation.audit.rejected_sheet import _write_sheets
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.demo import DEMO
 from faceloom.curation.demo_man import held_out_keys
@@ -177,6 +179,16 @@ def test_explain_is_short_and_all_places_tell_each_rule_alike(demo, run, visit, 
     assert all(0 < len(run("explain", demo, clip.name)[1].splitlines()) <= 30 for clip in DEMO)
     rules = compare_places(demo / "dataset", demo / "audit.html", run, visit, tmp_path)
     assert rules >= {"cover_on_face", "no_face", "roll", "too_short"}
+
+
+def test_no_stretch_is_drawn_of_a_video_that_has_lost_a_person(demo, run, tmp_path) -> None:
+    dataset = shutil.copytree(demo / "dataset", tmp_path / "dataset")
+    (first, second) = (row for row in read_ledger(dataset).to_pylist() if row["source_key"] == "split_screen.mp4")
+    assert run("takedown", dataset, "--track", second["clip_id"])[0] == 0
+    stretch = first["stretches"][0] | {"outcome": "rejected", "rule": "roll", "value": 32, "threshold": 30, "number": 0}
+    rows = read_ledger(dataset).filter(pc.field("clip_id") == first["clip_id"])
+    (sheet,) = _write_sheets(dataset, tmp_path / "sheets", rows, [[stretch]], True)
+    assert len(cv2.imread(str(sheet))) < 200  # only text
 
 
 def test_one_key_lays_each_signal_over_the_face(demo, browser, tmp_path) -> None:

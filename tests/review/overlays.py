@@ -36,6 +36,8 @@ def check_overlay(tab):
     dots = np.argwhere(2 * change[..., 1] - change[..., 0] - change[..., 2] > 100)[:, ::-1]
     with FaceReader("mediapipe", "a test") as reader:
         points = reader.still(plain).points[0, :, :2] * plain.shape[1::-1]
+    points = points[((points >= 0) & (points < plain.shape[1::-1])).all(axis=1)]  # a close crop cuts the face
+    assert np.median(np.linalg.norm(points[:, None] - dots, axis=2).min(axis=1)) < 1 + 0.008 * np.ptp(points[:, 1])
     gaps = np.percentile(dots, [0, 100], axis=0) - np.percentile(points, [0, 100], axis=0)
-    assert np.abs(gaps).max() < 2 + 0.05 * np.ptp(points[:, 1])
+    assert np.abs(gaps).max() < 2 + 0.05 * np.ptp(points[:, 1]), gaps
     return plain

@@ -119,7 +119,7 @@ def unpack_clips(out: Path, target: Target, clips: Mapping[str, int], folder: Pa
 
 
 def find_video(out: Path, block: int, clip: str, part: str = "video") -> bytes | None:
-    """The video of a clip of ``block``; None if no shard has it whole. Raises ``OSError``."""
+    """The video, or another ``part``, of a clip of ``block``; None if no shard has it whole. Raises ``OSError``."""
     slots = read_slots(out, block // contents.VOLUME_PARTS, clip_id=clip)
     return read_part(locate_shard(out, slots[0].shard)[0], clip, part) if slots else None
 

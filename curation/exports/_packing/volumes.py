@@ -102,39 +102,25 @@ def _list_wanted(dataset: Path, out: Path, record: ExportRecord, volume: Volume)
             clip, state = row["clip_id"], read_state(row)
             if state is State.EXPORTED:
                 shape = row.get("frames") or record.frames, row["height"], row["width"]
-                own = labels.get(volume.twins.get(clip, row)["clip_id"], ("", "", "", "unknown", ""))
-                yield Slot(
-                    clip,
-                    "",
-                    state,
-                    part,
-                    *shape,
-                    0,
-                    row["caption"],
-                    *(own if record.licences else (*own[:2], "", "", "")),
-                )
+                own = labels.get(volume.twins.get(clip, row)["clip_id"], {})
+                person = own.get("person") or "", own.get("person_name") or ""
+                slot = Slot(clip, "", state, part, *shape, 0, row["caption"], *person)
+                if record.licences:
+                    licence, address = own.get("licence") or "unknown", find_address(own.get("labels"))
+                    slot = replace(slot, dataset=own.get("dataset") or "", licence=licence, address=address)
+                yield slot
             elif state in (*KEPT_ASIDE, State.WAITING):
                 yield Slot(clip, "", state, part)
 
 
-def _read_labels(dataset: Path, parts: Collection[int]) -> dict[str, tuple[str, str, str, str, str]]:
-    """By clip: the person's id and name, dataset, licence and address."""
-    if not (
-        blocks := list(ClipTable(dataset, sorted(parts)).samples(["of_clip", "track", "dataset", "licence", "labels"]))
-    ):
+def _read_labels(dataset: Path, parts: Collection[int]) -> dict[str, dict[str, Any]]:
+    """The person and the origin of each sample."""
+    columns = ["of_clip", "track", "dataset", "licence", "labels"]
+    if not (blocks := list(ClipTable(dataset, sorted(parts)).samples(columns))):
         return {}
     rows = pa.concat_tables(blocks, promote_options="default")
     rows = people.with_people(rows, lanes_with(dataset, "track", track_of(rows), ["track", *people.COLUMNS]))
-    return {
-        row["clip_id"]: (
-            row["person"] or "",
-            row["person_name"] or "",
-            row.get("dataset") or "",
-            row.get("licence") or "unknown",
-            find_address(row.get("labels")),
-        )
-        for row in rows.to_pylist()
-    }
+    return {row["clip_id"]: row for row in rows.to_pylist()}
 
 
 def _deal(out: Path, record: ExportRecord, volume: int, placed: Sequence[Slot], new: Sequence[Slot]) -> Iterator[Slot]:

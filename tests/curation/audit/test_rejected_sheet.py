@@ -129,3 +129,9 @@ def test_the_sheet_of_a_person_who_comes_late_has_the_times_of_the_source(man, t
     (found,) = rejected_sheet._look(rejected_sheet._Asked(row, Judged(clip), [None], []))
     assert found.note.startswith("height of the face")
     assert all(1.9 < float(caption.split()[0]) < 4.4 and caption.endswith("!") for _, caption in found.frames)
+
+
+def test_a_whole_file_with_short_shots_gets_its_sheet():
+    row = vars(Clip("set", "a.mp4", "a.mp4")) | {"clip_id": "a", "outcome": "rejected", "lane": None}
+    row |= {"rule": "shot_too_short", "value": 1.0, "threshold": 2.7}
+    assert rejected_sheet.draw_rejected(row, rejected_sheet.Seen("gone")).min() < 100
