@@ -83,7 +83,7 @@ def test_what_settings_prints_makes_curate_a_build(printed):
 
 def test_settings_lists_added_measures_beside_that_of_the_recipe(printed):
     names = {line.split(".")[1] for line in printed("--measure", "transcript") if line.startswith("measures")}
-    assert names == {"company", "cover", "picture", "speaker", "transcript"}
+    assert names == {"backlight", "company", "cover", "picture", "speaker", "transcript"}
 
 
 @pytest.mark.parametrize(

@@ -147,6 +147,7 @@ def test_old_builds_judge_as_before_and_new_ones_reuse_no_verdict_of_other_weigh
         assert selection.chosen, selection.stretches
         return selection.chosen[0].window.statistics, store.tables()
 
+    lenient = (*lenient, "measures.backlight=false")  # it has no weights, so its results serve every version
     was = as_build(tmp_path, *lenient)
     first, stored = decide(was)
     assert len({each.measure for each in results_in(stored, MEASURES)}) == 6

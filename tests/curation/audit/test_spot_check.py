@@ -102,7 +102,7 @@ def test_rejected_seconds_are_drawn_by_length_and_look_like_clips(dataset, monke
     assert any(each.rule for each in lines[:4])
     append_decisions(dataset, [first, *lines, *answer(lines, lambda each: "fit" if each.rule == "roll" else "unfit")])
     lost_min = 4002 * rules["roll"] / 300 / 60
-    assert f"about {lost_min:.0f} min of good footage is lost, to: roll (" in read_card(dataset)
+    assert f"about {lost_min:.0f} min of good footage is lost, to: head tilted (" in read_card(dataset)
 
 
 def test_browsing_leaves_the_figure_and_a_second_check_hides_no_finished_one(dataset):
