@@ -183,7 +183,6 @@ def _where(row: Mapping[str, Any]) -> Card:
 def list_signals(state: State) -> list[str]:
     """What can be laid over the clips. Faceloom's own trainer makes its drawing from the landmarks."""
     has_control = state.export is None or "control" in read_record(state.export).target.parts
-    has_flow = recorded_config(
-        DatasetRecord.load(state.dataset).config
-    ).flow.model != "none" or FLOW_LAYER in layer_names(state.dataset)
+    config = recorded_config(DatasetRecord.load(state.dataset).config)
+    has_flow = config.flow.model != "none" or FLOW_LAYER in layer_names(state.dataset)
     return ["landmarks", *["control"] * has_control, *["flow"] * has_flow]

@@ -7,7 +7,6 @@ import json
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import cv2
 import numpy as np
@@ -34,22 +33,23 @@ def lay_signal(lookup: Lookup, signal: str) -> tuple[Path, Iterator[np.ndarray]]
 
     That is the exported clip, unless only the sample's own video fits the signal.
     """
-    meta, exported = json.loads(lookup.field("meta.json")), lookup.exported_video()
     if signal == "flow":
         flow, video = decode_field("flow.npy", lookup.added_field(FLOW_LAYER, "flow.npy")), lookup.sample_file()
         fastest = max(1.0, float(np.percentile(flow.astype(np.float32), 99.5)))
         return video, (_heat(frame, flow[-(-at // STRIDE)], fastest) for at, frame in enumerate(_decode(video)))
+    exported = lookup.exported_video()
     if exported and signal == "control" and (control := lookup.find_exported("control")):
         return exported, map(_cover, _decode(exported), _decode(control))
-    video, points = _find_points(lookup, meta, exported)
+    video, points = _find_points(lookup, exported)
     return video, map(_draw_dots if signal == "landmarks" else _draw_control, _decode(video), points)
 
 
-def _find_points(lookup: Lookup, meta: dict[str, Any], exported: Path | None) -> tuple[Path, np.ndarray]:
+def _find_points(lookup: Lookup, exported: Path | None) -> tuple[Path, np.ndarray]:
     """A video, and the landmarks ``[T, 478, 2]`` in its px. They are NaN where a clip goes on beyond its sample."""
     if exported and (own := lookup.find_exported("landmarks")):
         with np.load(own, allow_pickle=False) as arrays:
             return exported, arrays["landmarks"][..., :2]
+    meta = json.loads(lookup.field("meta.json"))
     points = dequantise(decode_field("landmarks.u16.npy", lookup.field("landmarks.u16.npy")))
     if exported and lookup.job.export:
         record, probed = read_record(lookup.job.export), probe(str(exported))
