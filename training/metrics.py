@@ -248,17 +248,19 @@ def _describe_value(name: str, values: Mapping[str, float]) -> str:
 
 
 def _summary(values: Mapping[str, float]) -> str:
-    parts = [
-        f"loss {values['loss']:.4f} (max {values['loss_max']:.4f})",
-        f"grad norm {values['grad_norm']:.3g}",
+    """The most important figure comes first, because the display leaves out what does not fit."""
+    damaged, mfu = values["data/damaged"], values.get("speed/mfu")
+    parts = (
+        f"loss {values['loss']:.4f}",
+        f"{damaged:g} damaged samples" if damaged else None,
         f"{values['speed/samples_per_s']:.3g} samples/s",
-    ]
-    if "speed/mfu" in values:
-        parts.append(f"MFU {values['speed/mfu']:.1%}")
-    parts += [f"data wait {values['speed/data_wait']:.1%}", f"{values['memory/peak_gib']:.1f} GiB"]
-    if values["data/damaged"]:
-        parts.append(f"{values['data/damaged']:g} damaged samples replaced")
-    return ", ".join(parts)
+        f"{values['memory/peak_gib']:.1f} GiB",
+        f"data wait {values['speed/data_wait']:.0%}",
+        f"grad norm {values['grad_norm']:.3g}",
+        None if mfu is None else f"MFU {mfu:.1%}",
+        f"max loss {values['loss_max']:.4f}",
+    )
+    return ", ".join(filter(None, parts))
 
 
 def _drop_later_lines(path: Path, step: int) -> int:

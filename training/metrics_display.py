@@ -14,6 +14,8 @@ from rich.progress import (
 )
 
 _PLAIN_EVERY_S = 10.0
+_PLAIN_COLUMNS = 100
+_BAR_COLUMNS = 10
 
 
 class Display:
@@ -34,7 +36,7 @@ class Display:
         if self._bar is None:
             columns = (
                 TextColumn("{task.fields[stage]}", markup=False),
-                BarColumn(bar_width=20),
+                BarColumn(bar_width=_BAR_COLUMNS),
                 MofNCompleteColumn(),
                 TimeElapsedColumn(),
                 TimeRemainingColumn(),
@@ -45,12 +47,13 @@ class Display:
         self._task = self._bar.add_task("", total=steps, stage=stage)
 
     def progress(self, done: int, details: str) -> None:
-        """Show that ``done`` steps of the stage are done."""
+        """Show that ``done`` steps of the stage are done, with as many comma-separated ``details`` as fit the line."""
         if self._bar is not None and self._task is not None:
-            self._bar.update(self._task, completed=done, description=details)
+            taken = _BAR_COLUMNS + len(f"{self._stage}  {self._steps}/{self._steps} 00:00:00 00:00:00 ")
+            self._bar.update(self._task, completed=done, description=_shorten(details, self._console.width - taken))
         elif done == self._steps or time.monotonic() - self._shown_at >= _PLAIN_EVERY_S:
             self._shown_at = time.monotonic()
-            self.line(f"{self._stage}: {done} of {self._steps} steps; {details}")
+            self.line(_shorten(f"{self._stage}: {done} of {self._steps} steps; {details}", _PLAIN_COLUMNS))
 
     def line(self, text: str) -> None:
         """Print a line, above the bar if there is one."""
@@ -61,3 +64,9 @@ class Display:
         if self._bar is not None:
             self._bar.stop()
             self._bar = self._task = None
+
+
+def _shorten(text: str, columns: int) -> str:
+    while len(text) > columns and ", " in text:
+        text = text.rpartition(", ")[0]
+    return text

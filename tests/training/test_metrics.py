@@ -2,6 +2,7 @@ import importlib.machinery
 import io
 import json
 import math
+import re
 import resource
 import sys
 import threading
@@ -146,9 +147,23 @@ def test_off_a_terminal_lines_come_every_ten_seconds_and_for_the_last_step(
             now += 4
     shown = screen.getvalue().splitlines()
     assert [line.split(";")[0] for line in shown] == [f"identity: {n} of 5 steps" for n in (1, 4, 5)]
-    assert shown[0].endswith(
-        "; loss 0.2500 (max 0.5000), grad norm 1.5, 5.12 samples/s, MFU 51.3%, data wait 0.4%, 61.5 GiB"
-    )
+    assert shown[0].endswith("; loss 0.2500, 5.12 samples/s, 61.5 GiB, data wait 0%, grad norm 1.5")
+
+
+@pytest.mark.parametrize(
+    ("terminal", "columns", "end"),
+    [(False, 100, "5.12 samples/s"), (True, 100, "12 damaged samples"), (True, 200, "MFU 51.3%, max loss 0.5000")],
+)
+def test_a_progress_line_fits_and_keeps_its_figures_whole(tmp_path, monkeypatch, terminal, columns, end):
+    monkeypatch.setattr("faceloom.training.metrics_display._PLAIN_EVERY_S", 0)
+    screen = io.StringIO()
+    with metrics(tmp_path, console=Console(file=screen, force_terminal=terminal, width=columns)) as run:
+        run.begin_stage("identity", 0, 2000, 10**15, 1)
+        run.log(1500, replace(INTERVAL, damaged=12))
+        run.advance(1500, 15, 16)
+    line = re.sub(r"\x1b\[[\d;?]*\w", "", screen.getvalue()).splitlines()[-1]
+    assert len(line) <= columns
+    assert re.fullmatch(rf"identity.* 1500(/| of )2000 .*sample 16 of 16; loss 0.2500, .*{end}", line)
 
 
 def test_a_terminal_shows_a_bar_a_stage(tmp_path: Path) -> None:
