@@ -93,7 +93,7 @@ def review(
             raise UserError(read_only)
         else:
             say(f"note: {read_only}")
-        name, before = folder.absolute().name, read_decisions(dataset)
+        name, before = find_build(folder).absolute().name, read_decisions(dataset)
         if spot_check:
             begin_check(dataset, spot_check, say)
             asyncio.run(_serve(partial(SpotRoutes, dataset, export, name), None, listener, proxy, say))

@@ -151,6 +151,7 @@ def test_a_spot_check_by_keys_is_blind_and_its_figure_reaches_page_and_card(demo
     bad = next(each for each in drawn if each.of == "clip")
     with served(tmp_path, "--spot-check", 2) as server, opened(browser, server) as tab:
         assert tab.text("#position") == "2 of 3"
+        assert "Overlay" not in tab.text("#bar")
         tab.press("u")
         assert "not saved" in server.request("POST", "check", json={"action": "fit", "turn": 0}).text
         for at, item in enumerate(drawn):

@@ -51,6 +51,7 @@ document.addEventListener("keydown", (event) => {
 document.body.replaceChildren(
   h("header", {}, h("h1", {}, JSON.parse(byId("contents").textContent).name), h("p", { id: "counts" }, "Spot check: kept and rejected footage in random order")),
   h("main", {}, grid.box), document.querySelector("footer"));
+byId("overlay").remove(); // only kept clips have one, so it would give the verdict away
 grid.box.tabIndex = -1;
 Object.assign(grid.box.style, { width: "100%", height: "100%", outline: "none" });
 byId("screen").style.height = "calc(100% - 190px)";
