@@ -1,6 +1,6 @@
 """What ``build`` costs, compared with another version and with a script that cuts the same clips and checks nothing.
 
-    python -m bench.cutting FOOTAGE [--before CHECKOUT] [--dataset] [--size WxH] [--rounds 1] [--keep DIR]
+    python -m bench.cutting FOOTAGE [--before CHECKOUT] [--dataset] [--size WxH] [--rounds 1] [--together] [--keep DIR]
     python -m bench.cutting TALK [--minutes 10] ...
 
 The folder FOOTAGE is taken as it is. Of a single video TALK, the first 16 s are played forwards and backwards at 720 lines.
@@ -10,6 +10,7 @@ Ratios are per delivered second: of exported clips, or of the dataset's samples.
 
 - *Before* is the same build with the code of another checkout, in this environment. With several ``--rounds``, the two
   take turns to go first, and a last line has the median of their ratios. Older checkouts need ``pi-heif``.
+  ``--together`` runs both at once, for a shared machine whose speed drifts by more than they differ.
 - The *script* runs PySceneDetect's command for each video, and ``ffmpeg`` for each clip that the build delivered: the same
   time, crop, size and rate. It runs with the build's settings of x264, and with x264's default preset at the same picture
   quality. It makes no landmarks, flow or tokens.
@@ -60,10 +61,10 @@ def main() -> None:
         order, ratios = [name for name in checkouts if checkouts[name]], []
         for left in reversed(range(given.rounds)):
             (out := folder / f"round_{given.rounds - left}" if left else folder).mkdir(exist_ok=True)
-            builds = {
-                name: Built.by(checkouts[name], footage, out / name, options + _keep_loops(checkouts[name]) * is_looped)
-                for name in order
-            }
+            settings = [options + _keep_loops(checkouts[name]) * is_looped for name in order]
+            jobs = [(checkouts[name], footage, out / name, own) for name, own in zip(order, settings, strict=True)]
+            with ThreadPoolExecutor(len(jobs) if given.together else 1) as pool:
+                builds = dict(zip(order, pool.map(lambda job: Built.by(*job), jobs), strict=True))
             order.reverse()
             console.print(step_table(builds))
             console.print(ratio_table(builds, {} if left else script_cpu_s(builds["build"], folder)))
@@ -87,6 +88,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--before", type=Path, metavar="CHECKOUT")
     parser.add_argument("--minutes", type=float)
     parser.add_argument("--rounds", type=int, default=1)
+    parser.add_argument("--together", action="store_true")
     either = parser.add_mutually_exclusive_group()
     either.add_argument("--dataset", action="store_true")
     either.add_argument("--size", help="as in build")

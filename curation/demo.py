@@ -64,8 +64,7 @@ def demo_clips(folder: AnyPath) -> list[Clip]:
     """Write the demo's videos into ``folder`` and return their clips in the order of :data:`DEMO`.
 
     The files have the same bytes every time on one machine.
-    Raises :class:`UserError` if the footage is not available or ``folder`` cannot
-    be written to.
+    Raises :class:`UserError` if the footage is not available or ``folder`` cannot be written to.
     """
     folder = location(folder)
     files = bring_to_node(dict.fromkeys((clip.footage for clip in DEMO), "the demo"))
