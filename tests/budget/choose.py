@@ -34,7 +34,7 @@ ALWAYS = (
     "tests/released/test_derived.py::test_it_is_read_as",
 )
 """The starts of ids."""
-_SHARE = 0.19
+_SHARE = 0.16
 """Of the whole run. On their own, the chosen tests take half as long again: no others warm their caches."""
 _CHEAP_S = 0.1
 # In new statements. A test asserts something of its own, even if it reaches nothing new.
