@@ -109,9 +109,10 @@ demo: $(VENV)/runnable
 
 # Tests wait for Ray half of the time, so there is one process more than CI has cores. More torch threads would not help.
 # Each process takes whole files, so that the fixtures of a module are made once.
+# After replacing a process that has crashed, pytest-xdist may wait for ever.
 # Without bytecode, each of the hundreds of processes would compile the project again.
 suite = PYTHONDONTWRITEBYTECODE= OMP_NUM_THREADS=1 $(1)/python -m pytest -n 3 --dist loadfile --no-loadscope-reorder --fork-server \
-	--durations 20 --deferred=$(DEFERRED)
+	--max-worker-restart 0 --durations 20 --deferred=$(DEFERRED)
 
 test-all: DEFERRED := run
 test test-all: models browser nginx
