@@ -24,6 +24,7 @@ MOST_AT_ONCE = 2048
 _AHEAD = 64
 """At least so many results may wait in the object store for a slow task before them."""
 _LOOK_S = 5.0
+_GRACE_S = 1.0
 _WORTH_A_NODE_S = 300.0
 """A new node takes minutes to start. So a step asks for as many CPUs as it could keep busy for this long."""
 _NODE_S = 900.0
@@ -69,8 +70,17 @@ class TaskQueue:
             self._pause.end()
             self._demand.withdraw()
             set_waiting(self, None)
-            # No task may write after the caller has given up its lease.
-            for call in self._running if ray.is_initialized() else ():
+            if self._running and ray.is_initialized():
+                self._cancel()
+
+    def _cancel(self) -> None:
+        """No task may write after the caller has given up its lease."""
+        calls = list(self._running)
+        try:
+            # Ray aborts this process if a task's reply arrives during its cancellation, and tasks often fail together.
+            _, calls = ray.wait(calls, num_returns=len(calls), timeout=_GRACE_S, fetch_local=False)
+        finally:
+            for call in calls:
                 ray.cancel(call, force=True)
 
     def _take_results(self) -> Iterator[Any]:

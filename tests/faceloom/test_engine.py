@@ -3,11 +3,13 @@
 import os
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
 import numpy as np
+import psutil
 import pytest
 import ray
 from ray.cluster_utils import Cluster
@@ -465,6 +467,27 @@ def test_tasks_pass_a_slow_one_and_keep_their_order_their_storage_and_their_erro
     assert (numbers, set(tries), os.getpid() in processes) == ((0, 1, 2, 3, 4), {3}, False)
     with pytest.raises(UserError, match=r"^block 5 is damaged$"):
         next(results)
+
+
+@pytest.mark.parametrize(("lasts_s", "grace_s"), [(1, 600), (600, 0.1)], ids=["ends", "hangs"])
+def test_after_a_failure_another_task_may_end_and_is_else_killed(tmp_path, monkeypatch, lasts_s, grace_s):
+    monkeypatch.setattr("faceloom.runtime._task_queue._GRACE_S", grace_s)
+
+    def work(number):
+        if number:
+            (tmp_path / f"{os.getpid()}.pid").touch()
+            time.sleep(lasts_s)
+            (tmp_path / "ended").touch()
+        while not any(tmp_path.glob("*.pid")):
+            time.sleep(0.05)
+        raise UserError("damaged")
+
+    with pytest.raises(UserError, match="damaged"):
+        list(map_tasks(work, range(2), None))
+    assert (tmp_path / "ended").exists() == (lasts_s < grace_s)
+    if lasts_s > grace_s:
+        with suppress(psutil.NoSuchProcess):
+            psutil.Process(int(next(tmp_path.glob("*.pid")).stem)).wait(120)
 
 
 def test_a_turn_may_handle_several_calls(chain, monkeypatch):
