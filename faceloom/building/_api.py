@@ -1,7 +1,6 @@
 """``faceloom.build``: the command as a function."""
 
 from collections.abc import Mapping, Sequence
-from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, overload
 
@@ -10,7 +9,7 @@ from faceloom.building._result import BuildResult
 from faceloom.building._run import Build
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
-from faceloom.runtime._calls import calling, expanded, overrides_of
+from faceloom.runtime._calls import calling, expanded, list_paths, overrides_of
 from faceloom.shards._selecting.selection import selection_of
 from faceloom.storage.location import local_path
 
@@ -110,7 +109,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
         footage=expanded(footage),
         out=expanded(out),
         target=target,
-        person=[person] if isinstance(person, str | Path) else list(person or ()),
+        person=list_paths(person),
         caption=caption,
         trigger=trigger,
         captioner=captioner,
@@ -130,7 +129,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
         retry_failed=retry_failed,
         repair=repair,
         restore=[restore] if isinstance(restore, str) else restore,
-        reuse=list(map(expanded, [reuse] if isinstance(reuse, str | PathLike) else reuse or ())),
+        reuse=list(map(expanded, list_paths(reuse))),
         pairs=None if pairs is None else local_path(expanded(pairs)),
         address=address,
         measures=[measures] if isinstance(measures, str | Measure | type) else list(measures),

@@ -200,6 +200,7 @@ def build(
     from faceloom.building._request import Request
     from faceloom.building._result import describe_failure
     from faceloom.building._run import Build
+    from faceloom.runtime._calls import list_paths
     from faceloom.shards._selecting.selection import selection_of
 
     for option, given in {"--machine": machine, "--hours": hours}.items():
@@ -228,7 +229,7 @@ def build(
         other_voices=other_voices,
         voice_references=voice_references,
         limit=limit,
-        reuse=[reuse] if isinstance(reuse, Path) else reuse or (),
+        reuse=list_paths(reuse),
         person=person or (),
         caption=caption,
         trigger=trigger,

@@ -3,15 +3,25 @@
 import json
 import os
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
+from typing import TypeVar, cast
 
 import ray
 
 from faceloom.host._system import refuse_windows
 from faceloom.host.terminal import PlainConsole
 from faceloom.storage.location import is_remote, location
+
+_Path = TypeVar("_Path", bound=str | Path)
+
+
+def list_paths(given: _Path | Iterable[_Path] | None) -> list[_Path]:
+    """Of an argument that takes one path or several. A path in a bucket is no ``os.PathLike``, so its type does not tell."""
+    if given is None:
+        return []
+    return list(given) if isinstance(given, Iterable) and not isinstance(given, str) else [cast(_Path, given)]
 
 
 def expanded(given: str | Path) -> Path:
