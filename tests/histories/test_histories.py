@@ -657,7 +657,7 @@ class PackedHistory(History):
         assert not storage.files_below(self.studio.export / "unpacked")
 
 
-@pytest.mark.parametrize("place", ["disk", pytest.param("s3", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("place", ["disk", pytest.param("s3", marks=[pytest.mark.slow, pytest.mark.timeout(3600)])])
 @pytest.mark.parametrize("history", [History, FolderHistory, PackedHistory])
 def test_training_and_the_export_hold_what_the_model_says(monkeypatch, request, task_file, place, history):
     monkeypatch.setattr(contents, "VOLUME_PARTS", 2)
