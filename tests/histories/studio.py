@@ -64,9 +64,11 @@ _decided, _workers, _exported, _takes = {}, {}, {}, {}
 @cache
 def film(*takes):
     """One clip for each of ``takes``. Odd ones run backwards, so that they go on from an even one."""
-    frames = np.stack([man()[0][::2, *CLOSE_UP][:: -1 if take % 2 else 1] for take in takes])
-    frames[:, :, 36:60, :20] = 40 + 20 * np.reshape(takes, (-1, 1, 1, 1, 1))
-    video = encode_sample(np.concatenate(frames), 14, None, SampleVideoConfig(crf=0, preset="ultrafast"))
+    frames = np.concatenate([man()[0][::2, *CLOSE_UP][:: -1 if take % 2 else 1] for take in takes])
+    for number, take in enumerate(takes):
+        # A take has 60 frames, but the next clip begins after 58, and any of its frames may become a reference.
+        frames[58 * number :, 36:60, :20] = 40 + 20 * take
+    video = encode_sample(frames, 14, None, SampleVideoConfig(crf=0, preset="ultrafast"))
     _takes[video] = takes
     return video
 
