@@ -353,6 +353,11 @@ def test_the_page_tells_what_the_trainer_gets(build):
         assert (summary["export"]["behind"], summary["counts"]["new"]) == (1, 5)
 
 
+def test_an_export_opens_its_build_under_that_name(browser, build):
+    with served(build.export) as server, opened(browser, server) as tab:
+        assert (tab.page.title(), set(tab.shown())) == ("built: review", build.all)
+
+
 def test_a_shot_is_dropped_in_a_repacked_dataset(build, tmp_path, run):
     assert run("shards", "repack", build.root / "dataset", "--out", tmp_path / "set")[0] == 0
     with served(tmp_path / "set") as server:
