@@ -1,7 +1,7 @@
 """Tracks the main face of a video with MediaPipe."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -14,6 +14,7 @@ from faceloom.evaluation.footage import Footage, Frame
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
 from faceloom.landmarks.landmarker import Box, landmark_box
+from faceloom.landmarks.mediapipe_backend import _measure_centred
 from faceloom.landmarks.mouth import lip_gap_cm
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
 from faceloom.storage.location import AnyPath, location
@@ -75,8 +76,14 @@ class FaceTracker:
         return Casting(lambda: footage, footage.fps, self._reader, place)
 
     def _follow(self, footage: Footage, casting: Casting) -> FaceTrack:
-        """Track the chosen person as ``animate`` does, but fill no gaps."""
-        return self._measure(len(footage), lambda: casting.read(max_gap=0))
+        """Track the chosen person and the head's pose as ``animate`` does, but fill no gaps."""
+
+        def read() -> LandmarkRecord:
+            record = casting.read(max_gap=0)
+            # Otherwise, the same head would be turned by up to 15° at another place in the frame.
+            return replace(record, pose=_measure_centred(record, self._reader._canonical)[0].pose)
+
+        return self._measure(len(footage), read)
 
     def _measure(self, frames: int, read: Callable[[], LandmarkRecord]) -> FaceTrack:
         try:

@@ -46,6 +46,12 @@ def test_a_bystander_does_not_replace_a_covered_driver(clip, measure):
     assert report.notes[0].endswith("driving.mp4 shows 2 people; the result is compared with the one on the left")
 
 
+@pytest.mark.parametrize("margins", [[(0, 0), (0, 176)], [(144, 0), (0, 0)]], ids=["left", "low"])
+def test_a_crop_of_the_driving_video_has_its_angles(clip, measure, margins):
+    uncropped = np.pad(clip, [(0, 0), *margins, (0, 0)], constant_values=128)
+    assert measure(clip, clip[0], uncropped).measures["pose_deg"].value < 3
+
+
 def test_the_face_of_the_portrait_is_measured_even_if_a_bystander_becomes_larger(clip, measure):
     report = measure(add_bystander(clip, clip[0], 1.3), add_bystander(clip, clip[0], 0.8)[0], clip)
     assert report.measures["roll_deg"].value < 4
