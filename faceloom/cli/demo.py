@@ -179,6 +179,7 @@ def _make_dataset(
 def goes_on(manifest: Path, dataset: Path, settings: str, curating: list[str], encoding: list[str]) -> bool:
     """Whether the commands that follow can resume with the content of ``dataset``."""
     from faceloom.building._recipe import Recipe
+    from faceloom.building._request import read_settings
     from faceloom.curation.preflight import prepare
     from faceloom.runtime.lease_file import lease_path, sighting
     from faceloom.shards.verify import verify as problems_of
@@ -189,7 +190,9 @@ def goes_on(manifest: Path, dataset: Path, settings: str, curating: list[str], e
     if driver is not None and driver.at_work:
         return True  # `build` reports which driver it is
     try:
-        plan = prepare(Recipe(config=settings, overrides=curating).settings(), manifest, dataset)
+        # The first build chose this setting by the hardware, and the next one keeps it.
+        per = (read_settings(dataset) or {}).get("face", {}).get("per", "sample")
+        plan = prepare(Recipe(config=settings, overrides=[f"face.per={per}", *curating]).settings(), manifest, dataset)
         if plan.finished:
             prepare_encoding(config.load(EncodeConfig, "demo", encoding), dataset)
     except UserError:

@@ -1,4 +1,4 @@
-"""The tokens that curation stores, against transformers alone, on the paper's SigLIP."""
+"""The paper's SigLIP with its real weights: stored tokens against transformers alone, and the demo's dataset."""
 
 import io
 import json
@@ -11,20 +11,34 @@ import torch
 from huggingface_hub import constants
 from transformers import AutoImageProcessor, SiglipVisionModel
 
+from faceloom.cli.demo import goes_on
 from faceloom.curation._cut.finish import sample_face
 from faceloom.curation.face_tokens._face_tokens import FaceConfig, describe_encoder
 from faceloom.curation.manifest.clips import write_manifest
 from faceloom.shards.video import decode_video
 from faceloom.weights import hub
-from tests.e2e.command import curate
+from tests.e2e.command import SMALL_FACES, curate, faceloom
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 
-def test_stored_tokens_are_those_of_transformers_on_the_real_weights(footage, tmp_path, monkeypatch):
+@pytest.fixture(autouse=True)
+def _users_models(monkeypatch):
     cache = os.environ["USERS_HF_HUB_CACHE"] or constants.default_cache_path
     monkeypatch.setenv("HF_HUB_CACHE", cache)
     monkeypatch.setattr(constants, "HF_HUB_CACHE", cache)
+
+
+def test_a_second_demo_keeps_a_dataset_with_siglips_tokens(footage, tmp_path):
+    write_manifest([footage["talking_man.mp4"]], manifest := tmp_path / "clips.parquet")
+    settings = [*SMALL_FACES, "face.encoder=siglip", "flow.model=none"]
+    faceloom(
+        "build", manifest, "--out", tmp_path / "demo", "--config", "quick", *(f"--set={each}" for each in settings)
+    )
+    assert goes_on(manifest, tmp_path / "demo/dataset", "quick", settings, [])
+
+
+def test_stored_tokens_are_those_of_transformers_on_the_real_weights(footage, tmp_path):
     config = FaceConfig(encoder="siglip")
     folder = hub.cached(config.siglip_model)
     assert folder, "get the weights with: faceloom models fetch siglip-so400m"
