@@ -14,6 +14,7 @@ from faceloom.curation._analyse.census import census_times
 from faceloom.curation._analyse.embeddings import LaneEmbedding, LaneViews, embed_lanes
 from faceloom.curation._analyse.looks import Borders, Looks, look_at
 from faceloom.curation._analyse.parts import Part
+from faceloom.curation._analyse.people import Person
 from faceloom.curation._analyse.pictures import Pictures
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.shots import find_shots
@@ -28,6 +29,7 @@ from faceloom.curation._analyse.tables import (
     PANELS,
     PHOTO_DISTANCES,
     SHOTS,
+    SILHOUETTES,
     STEPS,
     TRACKS,
     WATERMARKS,
@@ -53,6 +55,7 @@ from faceloom.curation._shots.steps import StepFinder, Steps
 from faceloom.curation.character._character import Cast
 from faceloom.curation.character._foreground import dark_foreground
 from faceloom.curation.character._recognition import MODEL_KEY, NETWORKS, Embedder
+from faceloom.curation.character._silhouettes import lasting
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage._shared_reader import SharedReader
 from faceloom.curation.model_files import _overlay_weights, _probes, _silhouette_weights, census_weights
@@ -195,6 +198,36 @@ class Footage:
         except NotAnalysed:
             return {}
 
+    def separate_bodies(self, person: Person, looks: Looks) -> Person:
+        """``person`` with the silhouettes of their panel alone, unless that needs footage that is not there.
+
+        In the whole frame, bodies merge across a seam.
+        """
+        if person.silhouettes is None or (panel := _unless_nearly_all(person.census._panel, looks)) is None:
+            return person
+        faces = {look: face.box for look, face in enumerate(person.census.cast.main) if face}
+        times_s = looks.times_s[list(faces)]
+
+        def find() -> Overlays:
+            assert self._tools is not None
+            assert self._tools._silhouettes is not None
+            frames, bodies = self.reader.frames(np.searchsorted(self.part.probed.pts_s, times_s)), list[TimedBox]()
+            for frame, face, at_s in zip(frames, faces.values(), times_s, strict=True):
+                bodies += (
+                    TimedBox(box, at_s, at_s) for box in self._tools._silhouettes.search_panel(frame, face, panel)
+                )
+            return Overlays(bodies, [])
+
+        weights = [*map(sha256_of, _silhouette_weights(self._config))]
+        inputs = [times_s, self._size, [*faces.values()], panel, self._config.character.min_face_window_share, weights]
+        found: dict[int, list[Box]] = {look: [] for look in faces}
+        try:
+            for each in self.store.get(SILHOUETTES, inputs, find).sure:
+                found[int(np.searchsorted(looks.times_s, each.t0_s))].append(each.box)
+        except NotAnalysed:
+            return person
+        return replace(person, silhouettes=lasting(found, panel))
+
     @property
     def embeds(self) -> bool:
         """Whether lanes get embeddings."""
@@ -241,7 +274,7 @@ class Footage:
         if not self._config.overlays.find or (changes := self.changes) is None:
             return None
         search = partial(self._search_overlays, sampling, looks, changes)
-        if panel is None or math.prod(panel[2:]) >= _NEARLY_ALL * math.prod(looks.content[2:]):
+        if (panel := _unless_nearly_all(panel, looks)) is None:
             return search(None)
         sure, doubtful = search(panel)
         return Overlays(sure + find_cut_captions(doubtful, panel, lambda: search(None).sure), doubtful)
@@ -389,3 +422,7 @@ class Footage:
 def _has_silhouettes(looks: Looks) -> bool:
     """Whether they were searched for in the last frame, too, which they are not if a crowd begins there."""
     return not looks.faces[-1] or id(looks.faces[-1][0]) in (looks.beside or {})
+
+
+def _unless_nearly_all(panel: Region | None, looks: Looks) -> Region | None:
+    return panel if panel and math.prod(panel[2:]) < _NEARLY_ALL * math.prod(looks.content[2:]) else None

@@ -220,6 +220,7 @@ class Analyst:
             mishaps = self.footage.mishaps(looks)
             known = {**known, **mishaps}
             people = people_of(looks, borders, self.canonical, config, self.clip.box)
+            people = [self.footage.separate_bodies(person, looks) for person in people]
         of_shot = {
             "people": max(count["people"], 1.0),
             "bars_share": 1 - looks.content[2] * looks.content[3] / (looks.size[0] * looks.size[1]),

@@ -263,6 +263,7 @@ OVERLAYS: Table[Overlays] = Table(
 )
 EMBLEMS = replace(OVERLAYS, name="emblems", revision=1)
 WATERMARKS = replace(OVERLAYS, name="watermarks", revision=1)
+SILHOUETTES = replace(OVERLAYS, name="silhouettes", revision=1)
 PATCHES = replace(OVERLAYS, name="patches", revision=1)
 
 

@@ -46,14 +46,19 @@ class SilhouetteFinder:
         mask_of = cache(lambda region: self._mask(frame, region))  # large faces share the whole frame
         found = {}
         for face in faces:
-            region = self._reach(face.box, frame.shape[1], frame.shape[0])
+            region = self._reach(face.box, (0, 0, frame.shape[1], frame.shape[0]))
             found[id(face)] = others_in(mask_of(region), region, face.box)
         return found
 
-    def _reach(self, face: Box, width: int, height: int) -> Region:
+    def search_panel(self, frame: np.ndarray, face: Box, panel: Region) -> list[Box]:
+        """As :meth:`beside`, for one ``face``. The network sees nothing outside the ``panel``."""
+        region = self._reach(face, panel)
+        return others_in(self._mask(frame, region), region, face)
+
+    def _reach(self, face: Box, picture: Region) -> Region:
         """The network misses people who are small in its input, so it sees no more than a crop can."""
-        size = np.minimum(np.multiply(_REACH, face.height / self._share).round(), (width, height))
-        corner = np.clip(face.centre - size * (0.5, 0.35), 0, (width, height) - size)
+        size = np.minimum(np.multiply(_REACH, face.height / self._share).round(), picture[2:])
+        corner = np.clip(face.centre - size * (0.5, 0.35), picture[:2], np.add(picture[:2], picture[2:]) - size)
         return int(corner[0]), int(corner[1]), int(size[0]), int(size[1])
 
     def _mask(self, frame: np.ndarray, region: Region) -> np.ndarray:

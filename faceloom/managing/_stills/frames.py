@@ -25,6 +25,7 @@ from faceloom.curation._analyse.tables import (
     OVERLAYS,
     PANELS,
     PARTS,
+    SILHOUETTES,
     WATERMARKS,
 )
 from faceloom.curation._clock import StepClock
@@ -45,7 +46,10 @@ Lane = Mapping[str, Any]
 _BLINKS, _SMILES = [9, 10], [44, 45]  # among the blendshapes
 _LIPS = 13, 14
 _MOST_OF_LANE = 40
-_TABLES = {each.name for each in (PARTS, CENSUS, EMBEDDINGS, PANELS, CHANGES, OVERLAYS, EMBLEMS, WATERMARKS, MISHAPS)}
+_TABLES = {
+    each.name
+    for each in (PARTS, CENSUS, EMBEDDINGS, PANELS, CHANGES, OVERLAYS, EMBLEMS, WATERMARKS, MISHAPS, SILHOUETTES)
+}
 """All that is asked of the store here."""
 
 
@@ -119,7 +123,8 @@ class FrameFinder:
         people = people or people_of(looks, borders, self.canonical, self.config, lane["face"])
         if not people or people[0].aside or any(footage.mishaps(looks, people[0].census._panel).values()):
             return
-        census, overlays = people[0].census, None
+        census, overlays, alone = people[0].census, None, footage.separate_bodies(people[0], looks)
+        in_panel = {} if alone is people[0] else alone.silhouettes or {}
         with suppress(NotAnalysed):
             overlays = footage.overlays(shot, looks, census._panel)
         times_s = (looks.times_s - part.probed.pts_s[0]).round(6).tolist()
@@ -135,7 +140,7 @@ class FrameFinder:
                 time_s=times_s[at],
                 content=census.content,
                 others=[box for box in others if is_inside(box, census._panel)],
-                bodies=[box for box in frame.bodies if is_inside(box, census._panel)],
+                bodies=[box for box in in_panel.get(at, frame.bodies) if is_inside(box, census._panel)],
                 panel=census._panel,
                 statistics={**frame.statistics, "inset": census.inset},
                 overlays=None if overlays is None else Overlays(*now),

@@ -13,8 +13,10 @@ from faceloom.curation._analyse.tables import PARTS
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._frames.changes import Changes
+from faceloom.curation._frames.regions import cut_out
 from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation._shots.repeats import measure_holds
+from faceloom.curation.character._silhouettes import SilhouetteFinder
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.footage._shared_reader import SharedReader
 from faceloom.curation.footage.video import probe
@@ -336,6 +338,23 @@ def test_people_behind_are_sought_only_for_a_face_in_the_same_panel(task_file, t
     frames = join(talk[:45], talk[60:105], 2)
     assert np.isnan(list_shares(frames)).tolist() == [True, True]
     assert np.isnan(list_shares(frames, "character.own_panel=false")).tolist() == [False, False]
+
+
+def test_a_body_in_another_panel_does_not_merge_with_the_speakers(select, tools, talk, monkeypatch):
+    people = np.zeros((2 * HEIGHT, WIDTH), np.float32)
+    people[HEIGHT:, 262:372] = people[HEIGHT + 260 :, 120:520] = 1  # the head and shoulders of the man below
+    people[150:HEIGHT, :270] = people[150:HEIGHT, 365:] = people[HEIGHT - 20 : HEIGHT] = 1  # two people above him
+    monkeypatch.setattr(SilhouetteFinder, "_mask", lambda _, frame, region: cut_out(people, region))
+    monkeypatch.setitem(vars(tools), "_silhouettes", SilhouetteFinder(settings().character))
+
+    def list_rules(*more):
+        selection = select(join(talk[:45], talk[60:105], 1), "character.silhouettes=true", *more)
+        return {each.rule for each in selection.stretches if each.lane == 1} - {"leftover"}
+
+    assert list_rules("character.own_panel=false") == {"other_body"}
+    assert list_rules() == {None}
+    people[HEIGHT + 60 :, :240] = people[HEIGHT + 60 :, 395:] = 1  # two beside him
+    assert list_rules() == {"other_body"}
 
 
 def test_somebody_who_walks_through_another_panel_costs_nothing(select, talk):
