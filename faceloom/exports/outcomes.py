@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import reduce
 from itertools import repeat
 from pathlib import Path
-from typing import BinaryIO
+from typing import TYPE_CHECKING, BinaryIO
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -22,12 +22,14 @@ from faceloom.exports._references import origins
 from faceloom.exports._states import KEPT_ASIDE, State, is_waiting
 from faceloom.exports._storage import find_bytes
 from faceloom.exports._targets.contents import Listed
-from faceloom.exports.cutting import Cut
 from faceloom.host._counting import counting
 from faceloom.shards._format.ledger_columns import CUT
 from faceloom.shards.dataset import part_name
 from faceloom.storage._whole_files import parquet_source, part_numbers, remove_files, write_table
 from faceloom.storage.location import AnyPath, is_remote, location
+
+if TYPE_CHECKING:  # it imports Ray, which `explain` must not wait for
+    from faceloom.exports.cutting import Cut
 
 SCHEMA = pa.schema(
     [
@@ -78,7 +80,7 @@ def committed_parts(out: AnyPath, parts: int) -> list[int]:
 def write_fragment(
     out: AnyPath,
     part: int,
-    cuts: Sequence[Cut],
+    cuts: Sequence["Cut"],
     sized: bool = False,
     several: bool = False,
     traced: bool = False,

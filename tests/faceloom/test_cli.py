@@ -115,6 +115,12 @@ def test_settings_are_those_of_a_config_and_a_section_may_inherit_their_meaning(
     assert "run.face.cpus=2.0  # CPUs that Ray reserves for each worker" in out
 
 
+@pytest.mark.usefixtures("_fresh_interpreters")
+def test_explain_reads_an_export_without_ray():
+    code = "import sys, faceloom.audit.explain; print('faceloom.exports.outcomes' in sys.modules, 'ray' in sys.modules)"
+    assert subprocess.check_output([sys.executable, "-c", code], text=True).split() == ["True", "False"]
+
+
 def test_help_loads_no_heavy_package():
     code = "import sys, faceloom.cli; print(*sorted({'torch', 'ray', 'mediapipe', 'cv2', 'av'} & set(sys.modules)))"
     result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)

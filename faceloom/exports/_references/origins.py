@@ -5,11 +5,12 @@ import json
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Literal, get_args
+from typing import TYPE_CHECKING, Literal, get_args
 
 import pyarrow as pa
 
-from faceloom.curation._pipeline.judged import Judged
+if TYPE_CHECKING:  # it is slow to import, and readers of an export do not need it
+    from faceloom.curation._pipeline.judged import Judged
 
 Kind = Literal["reference", "voice"]
 KINDS: tuple[Kind, ...] = get_args(Kind)
@@ -24,7 +25,7 @@ class Candidate:
 
     sample: str
     part: int
-    source: Judged
+    source: "Judged"
     place: Place
 
 

@@ -5,6 +5,8 @@ from pathlib import Path
 
 from faceloom.errors import UserError
 from faceloom.exports._record import read_record
+from faceloom.exports._updating.recut import find_exported_twins
+from faceloom.exports.outcomes import _find_fragment, fragment_path
 from faceloom.host._plural import counted
 from faceloom.shards._decisions.left_out import DROPPED, IS_COPY, REASONS
 from faceloom.shards._format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
@@ -37,10 +39,6 @@ def describe_differences(
     try:
         if not (record := read_record(export := root.with_name(EXPORT_FOLDER)))._is_of(base):
             return {}
-        # These import Ray.
-        from faceloom.exports._updating.recut import find_exported_twins
-        from faceloom.exports.outcomes import _find_fragment, fragment_path
-
         rows = {row["clip_id"]: row for row in _find_fragment(export, part).to_pylist()}
         listed = {
             *find_exported_twins(dataset, export),
