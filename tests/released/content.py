@@ -61,7 +61,8 @@ def assert_same_content(made: Path, released: Path, layer: str) -> None:
     assert found.keys() == expected.keys()
     # In a video so strongly compressed, one pixel that a processor rounds otherwise changes many, and what is made of them.
     share = 0.01 if np.array_equal(found.get("video.mp4"), expected.get("video.mp4")) else 0.1
-    flow_share = max(share, 0.05 if computes_bfloat16() else 0)
+    # With the oldest supported libraries, a release's own flow differs by just over 1 %.
+    flow_share = max(share, 0.05 if computes_bfloat16() else 0.02)
     changed = {
         name: revision
         for name, revision in REVISIONS.items()
