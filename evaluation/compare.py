@@ -82,13 +82,21 @@ def against_truth(result: Footage, result_face: FaceTrack, truth: Footage, truth
 def steadiness(result: Footage, result_face: FaceTrack, driver: Footage, driver_face: FaceTrack) -> Compared:
     """The flicker of the result, and by how much it exceeds that of the driving video over as many frames."""
     of_result, of_driver = flicker(result, result_face), flicker(driver, driver_face)[: max(0, len(result) - 1)]
-    own = mean_of(of_result, "no two neighbouring frames of the result show a face")
-    other = mean_of(of_driver, "no two neighbouring frames of the driving video show a face")
-    excess = Measure(None, 0, own.total, reason=own.reason or other.reason)
-    if own.value is not None and other.value is not None:
-        excess = Measure(own.value - other.value, min(own.frames, other.frames), own.total)
+    own = _average_flicker(of_result, "result")
+    other = _average_flicker(of_driver, "driving video")
+    difference = None if own.value is None or other.value is None else own.value - other.value
+    excess = Measure(difference, min(own.frames, other.frames), own.total, reason=own.reason or other.reason)
     curve = np.concatenate([[np.nan], of_result])[: len(result)]
     return Compared({"flicker": own, "flicker_excess": excess}, {"flicker": curve})
+
+
+def _average_flicker(pairs: NDArray[np.float64], video: str) -> Measure:
+    """The mean of ``pairs[T-1]``. It covers both frames of each pair that is not NaN."""
+    known = np.isfinite(pairs)
+    if not known.any():
+        return absent(f"no two neighbouring frames of the {video} show a face", len(pairs) + 1)
+    covered = np.append(known, False) | np.append(False, known)
+    return Measure(float(pairs[known].mean()), int(covered.sum()), len(covered))
 
 
 def _faces(result: FaceTrack, other: FaceTrack, name: str, prefix: str, offset: int | None) -> Compared:

@@ -21,7 +21,7 @@ class EvaluateConfig(Section):
     max_offset: int = Field(2, ge=0)
     """Frames by which a result may lag or lead its driving video without penalty."""
     similarity_frames: int = Field(16, ge=1)
-    """Number of evenly spaced frames whose faces are compared with the reference. SkyReels-A1's script also uses 16."""
+    """Evenly spaced frames whose faces are compared with the reference; more if under 8 of them show a face."""
     least_fid_frames: int = Field(2048, ge=2)
     """Faces that ``face_fid`` needs on either side. With fewer faces than features (2048), covariances are singular."""
     device: Device = "auto"

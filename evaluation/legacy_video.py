@@ -14,7 +14,7 @@ from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.evaluation import legacy
 from faceloom.evaluation.footage import Footage, Frame, every_frame
 from faceloom.evaluation.legacy_faces import LegacyFace, legacy_face
-from faceloom.evaluation.measure import Measure, absent
+from faceloom.evaluation.measure import LEAST_FRAMES, Measure, absent
 from faceloom.evaluation.networks import Networks
 from faceloom.evaluation.scrfd import Scrfd
 from faceloom.storage.location import AnyPath, location
@@ -66,14 +66,11 @@ def _similarities(result: Path, reference: Frame | None, detector: Scrfd, networ
     chosen = legacy.frames_of_similarity(len(probed.pts_s))
     found = [legacy_face(frame, detector) for frame in FrameReader(probed).frames(chosen)]
     seen = [face for face in found if face is not None]
-    note = "" if seen else "no frame shows a face; the script then reports this value"
+    frames = len({number for number, face in zip(chosen, found, strict=True) if face is not None})  # they may repeat
     scores = {"legacy_fid": legacy.inception_distance}
     return {
         name: Measure(
-            scores.get(name, legacy.similarity)(look(person), [look(face) for face in seen]),
-            len(seen),
-            len(chosen),
-            reason=note,
+            scores.get(name, legacy.similarity)(look(person), [look(face) for face in seen]), frames, len(set(chosen))
         )
         for name, look in looks.items()
     }
@@ -91,12 +88,13 @@ def _expression(result: Path, driving: Path, detector: Scrfd) -> Measure:
                 return Measure(None, 0, total, reason=reason)
             found.append(face.points)
         points.append(np.stack(found))
-    return Measure(legacy.expression(*points), total, total)
+    return Measure(legacy.expression(*points), total if len(found) >= LEAST_FRAMES else min(total, len(found)), total)
 
 
 def _pose(result: Path, driving: Path, network: "OpenPose") -> Measure:
     made, other = ([network.candidates(frame) for frame in _resized(every_frame(path))] for path in (result, driving))
-    return Measure(legacy.pose(made, other), sum(bool(len(peaks)) for peaks in made), len(made))
+    seen, driving = (sum(bool(len(peaks)) for peaks in video) for video in (made, other))
+    return Measure(legacy.pose(made, other), seen if driving >= LEAST_FRAMES else min(seen, driving), len(made))
 
 
 def _resized(footage: Footage) -> list[Frame]:

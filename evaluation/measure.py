@@ -5,13 +5,18 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.host._plural import counted
+
+LEAST_FRAMES = 8
+"""A score from fewer frames means nothing: the turn of a head since its only frame, for example, is always perfect."""
+
 
 @dataclass(frozen=True)
 class Measure:
     """``value`` over ``frames`` of the video's ``total`` frames, in the unit that :mod:`faceloom.evaluation.metrics` states.
 
     If there is no value, it is None, never 0, and ``reason`` says why. ``offset`` is by how many frames later the other video
-    was read, if an offset was searched for.
+    was read, if an offset was searched for. With fewer than :data:`LEAST_FRAMES` frames, it has no value and says so.
     """
 
     value: float | None
@@ -19,6 +24,12 @@ class Measure:
     total: int
     offset: int | None = None
     reason: str = ""
+
+    def __post_init__(self) -> None:
+        if self.frames < LEAST_FRAMES and (self.value is not None or not self.reason):
+            reason = f"{counted(self.frames, 'frame')} could be measured, but {LEAST_FRAMES} are needed"
+            object.__setattr__(self, "value", None)
+            object.__setattr__(self, "reason", reason)
 
     @property
     def coverage(self) -> float | None:

@@ -8,12 +8,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.curation.rules.statistics import STATISTICS
-from faceloom.evaluation.measure import Measure
+from faceloom.evaluation.measure import LEAST_FRAMES, Measure
 from faceloom.landmarks.angles import Floats, geodesic_deg, head_pose_deg
 from faceloom.landmarks.retarget import apparent_rotation
 
-LEAST_FRAMES = 8
-"""A correlation over fewer frames means nothing."""
 _STILL_CM = 0.02  # how much MediaPipe's lips move in a video of one repeated picture
 
 Values = NDArray[np.float64]
@@ -50,17 +48,17 @@ def best_offset(result: Floats, driver: Floats, most: int) -> int:
     """By how many frames later the driving video must be read for the least mean :func:`expression_distance`.
 
     ``result`` is ``[T, 51]``, ``driver`` is ``[U, 51]``. The offset is at most ``most`` frames in either direction; of
-    equally good ones, the smallest is taken. 0 if no frame can be compared.
+    equally good ones, the smallest is taken. It leaves 8 frames to compare if it can; 0 if there are none.
     """
-    best, least = 0, np.inf
+    best, least = 0, (LEAST_FRAMES, np.inf)
     for offset in sorted(range(-most, most + 1), key=abs):
         start, stop = max(0, -offset), min(len(result), len(driver) - offset)
         if start >= stop:
             continue
         distance = expression_distance(result[start:stop], driver[start + offset : stop + offset])
         known = distance[np.isfinite(distance)]
-        if len(known) and known.mean() < least:
-            best, least = offset, float(known.mean())
+        if len(known) and (cost := (max(0, LEAST_FRAMES - len(known)), float(known.mean()))) < least:
+            best, least = offset, cost
     return best
 
 
@@ -73,8 +71,7 @@ def lip_gap_correlation(result_cm: Values, other_cm: Values, other: str, offset:
     both = np.isfinite(result_cm) & np.isfinite(other_cm)
     frames, total = int(both.sum()), len(both)
     if frames < LEAST_FRAMES:
-        reason = f"{frames} frames show both faces, but {LEAST_FRAMES} are needed"
-        return Measure(None, frames, total, offset, reason)
+        return Measure(None, frames, total, offset)
     a, b = result_cm[both], other_cm[both]
     moved = float(np.subtract(*np.percentile(b, [95, 5])))
     noise = STATISTICS["lip_gap_range_cm"].noise or 0.0

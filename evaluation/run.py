@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.frechet import frechet_distance
-from faceloom.evaluation.measure import Measure, absent
+from faceloom.evaluation.measure import LEAST_FRAMES, Measure, absent
 from faceloom.evaluation.metrics import METRICS, Metric, Mode
 from faceloom.evaluation.networks import _fetch_dlib, load_networks, present, why_absent
 from faceloom.evaluation.pairs import Pair
@@ -86,8 +86,8 @@ def _pooled(
         return absent(reason)
     made, real = (_together([getattr(report, side) for report in reports]) for side in ("made", "real"))
     total = sum(report.frames for report in reports)
-    if min(len(made), len(real)) < config.least_fid_frames:
-        reason = f"{len(made)} faces in results and {len(real)} real ones; {config.least_fid_frames} of each are needed"
+    if min(len(made), len(real)) < (least := max(config.least_fid_frames, LEAST_FRAMES)):
+        reason = f"{len(made)} faces in results and {len(real)} real ones; {least} of each are needed"
         return Measure(None, len(made), total, reason=reason)
     return Measure(frechet_distance(made, real), len(made), total)
 

@@ -22,7 +22,7 @@ from faceloom.evaluation.compare import Curves, against_driver, against_truth, s
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.footage import Footage, Frame, of_file, of_frames, reference_image
 from faceloom.evaluation.legacy_video import legacy_measures
-from faceloom.evaluation.measure import Measure, absent
+from faceloom.evaluation.measure import LEAST_FRAMES, Measure, absent
 from faceloom.evaluation.metrics import Mode
 from faceloom.evaluation.networks import Networks, load_networks
 from faceloom.evaluation.pairs import Pair
@@ -133,7 +133,7 @@ class Measurer:
             there["identity_distance"] = face_chip, partial(_measure_distance, self._networks.dlib)
         if not there or reference is None:
             return dict.fromkeys(there, absent("there is no reference image"))
-        looked_at = np.unique(np.linspace(0, len(result) - 1, self._config.similarity_frames, dtype=np.int64))
+        looked_at = _sample_frames(face.found[: len(result)], self._config.similarity_frames)
         person = self._faces.track(of_frames(reference[None], 1))
         if not person.found[0]:  # only then, so that other portraits keep their scores
             person, _ = self._faces._find_portrait(reference)
@@ -161,6 +161,12 @@ class Measurer:
                 batch = []
         features.append(network.features(batch, normalised=True))
         return np.concatenate(features)
+
+
+def _sample_frames(found: NDArray[np.bool_], count: int) -> NDArray[np.int64]:
+    """``count`` evenly spaced frames, or more if too few of them show the face. ``found[T]`` says which frames do."""
+    chosen = np.unique(np.linspace(0, len(found) - 1, count, dtype=np.int64))
+    return chosen if found[chosen].sum() >= min(LEAST_FRAMES, found.sum()) else _sample_frames(found, 2 * count)
 
 
 def _compare_lengths(result: Path, other: Path) -> list[str]:

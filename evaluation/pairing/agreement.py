@@ -37,9 +37,10 @@ def compare(video: View, driving: View) -> dict[str, float | None]:
     found["motion"] = min(float(np.sqrt((each**2).mean())) for each in moves)
     found["agreement"], offset = best_agreement(*moves)
     found["offset_ms"] = 1000 * offset / FPS
-    measures = against_driver(one, other, 0).measures
-    for name in ("expression", "relative_pose_deg", "lip_gap_correlation"):
-        found[name] = measures[name].value
+    compared = against_driver(one, other, 0)
+    for name in ("expression", "relative_pose_deg"):  # even from a few frames, because None would pass every rule
+        found[name] = float(compared.curves[name][both].mean())
+    found["lip_gap_correlation"] = compared.measures["lip_gap_correlation"].value
     return found
 
 

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from faceloom.evaluation.compare import Compared, against_driver, against_truth, compare_with_truth, steadiness
-from faceloom.evaluation.footage import Footage, of_file
+from faceloom.evaluation.footage import Footage, of_file, of_frames
 from faceloom.evaluation.metrics import METRICS
 from faceloom.evaluation.track import FaceTrack, FaceTracker
 from tests.evaluation.conftest import FPS, See, noisy
@@ -86,6 +86,27 @@ def test_frames_without_a_face_are_counted(man: np.ndarray, see: See, seen: Face
     assert measure.frames == 12
     assert measure.coverage == 0.5
     assert measure.value < 0.005
+
+
+@pytest.mark.parametrize(("frames", "total"), [(1, 12), (7, 12), (7, 7), (8, 12), (8, 8)])
+def test_every_score_needs_eight_frames(man: np.ndarray, seen: FaceTrack, frames: int, total: int):
+    man = man[12:]  # where he opens his mouth
+    driver, seen = of_frames(man, FPS), seen.read(12, 12)
+    footage, face = of_frames(noisy(man[:total], 2), FPS), seen.read(0, frames).read(0, total)
+    found = against_driver(face, seen, 2).measures | steadiness(footage, face, driver, seen).measures
+    found |= against_truth(footage, face, driver, seen).measures
+    for name, measure in found.items():
+        used = total if name in ("truth_mae", "truth_psnr_db", "truth_ssim") else frames
+        assert (measure.value is None) == (used < 8), name
+        if used == 7:
+            assert measure.reason == "7 frames could be measured, but 8 are needed", name
+
+
+def test_the_excess_of_flicker_needs_eight_frames_of_the_driver_too(man: np.ndarray, seen: FaceTrack):
+    result, driver = ((of_frames(man[:frames], FPS), seen.read(0, frames)) for frames in (8, 7))
+    own, excess = steadiness(*result, *driver).measures.values()
+    assert own.value > 0
+    assert (excess.value, excess.frames) == (None, 7)
 
 
 def test_a_driver_of_another_rate_is_read_by_presentation_time(tmp_path: Path, man: np.ndarray, faces: FaceTracker):

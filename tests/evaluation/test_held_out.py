@@ -35,7 +35,7 @@ def test_results_are_measured_against_their_samples_even_without_dlib(command, r
     assert (cv2.imread(str(row.portrait))[..., ::-1] == frames[0]).all()
     assert np.array_equal(decode_video(row.driving.read_bytes()), frames[:OWN_FRAMES])  # without the padding
     assert "has no video of these samples" in run(*command, "--results", tmp_path)[2]
-    write(row.pair(tmp_path).out, list(frames[:3]), rate=12)
+    write(row.pair(tmp_path).out, list(frames[:8]), rate=12)
     written = row.driving.stat().st_mtime_ns
     monkeypatch.setattr("faceloom.evaluation.networks.bring_to_node", refuse)
     told = json.loads(

@@ -81,6 +81,13 @@ def test_a_result_that_lags_by_up_to_two_frames_is_found_out(late: int):
     assert best_offset(result, driver[4:], 2) == -late
 
 
+def test_an_offset_must_leave_enough_frames_for_a_score():
+    driver = shapes(10)
+    late = np.roll(driver, 2, axis=0)
+    assert best_offset(late, driver, 2) == -2
+    assert best_offset(late[:8], driver[:8], 2) == 0
+
+
 def test_of_offsets_that_are_equally_good_the_smallest_is_taken():
     still = np.tile(shapes(1), (10, 1))
     assert best_offset(still, still, 2) == 0

@@ -5,6 +5,7 @@ Sources: insightface's ``model_zoo/scrfd.py`` and ``utils/face_align.py``; TFace
 
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import cv2
 import numpy as np
@@ -21,10 +22,12 @@ from faceloom.evaluation.checkpoints import load_into
 from faceloom.evaluation.curricular import CurricularFace, Ir101
 from faceloom.evaluation.inception import Inception
 from faceloom.evaluation.legacy_faces import legacy_face, norm_crop
+from faceloom.evaluation.legacy_video import legacy_measures
 from faceloom.evaluation.metrics import METRICS
 from faceloom.evaluation.openpose import OpenPose, OpenPoseBody, peaks
 from faceloom.evaluation.similarity import face_similarity
 from faceloom.weights import models
+from tests.videos import write
 
 SIDE = 320
 
@@ -139,6 +142,24 @@ def test_what_is_found_only_in_a_grey_border_keeps_its_place_in_the_picture(dete
     assert bordered.points == pytest.approx(seen.points, abs=5)
     assert cv2.absdiff(bordered.aligned, seen.aligned).mean() < 8
     assert legacy_face(picture(), detector) is None
+
+
+@pytest.mark.parametrize(
+    ("faces", "empty", "driving", "scored"),
+    [(8, 0, 8, "arc expression pose"), (7, 0, 8, ""), (8, 0, 7, "arc"), (7, 2, 8, ""), (0, 8, 8, "")],
+)
+def test_legacy_scores_need_eight_different_frames(detector, tmp_path, faces, empty, driving, scored):
+    face, nobody = picture((16, 16, 32), shape=(64, 96)), picture(shape=(64, 96))
+    detector.largest = lambda frame: np.float32([[0, 0], [9, 0], [5, 5], [0, 9], [9, 9]]) if frame.max() > 200 else None
+    supplied = networks.Networks(
+        scrfd=detector,
+        arcface=SimpleNamespace(embed_aligned=lambda _: np.ones(4, np.float32)),
+        openpose=SimpleNamespace(candidates=lambda frame: np.ones((int(frame.max() > 200), 2))),
+    )
+    result = write(tmp_path / "result.mp4", [face] * faces + [nobody] * empty)
+    found = legacy_measures(result, face, write(tmp_path / "driving.mp4", [face] * driving), supplied)
+    assert [name.split("_")[-1] for name, each in found.items() if each.value is not None] == scored.split()
+    assert found["legacy_facesim_arc"].frames == faces
 
 
 def umeyama(source: np.ndarray, target: np.ndarray) -> np.ndarray:
@@ -288,12 +309,12 @@ def test_similarity_is_not_cut_off_and_counts_the_frames_without_a_face():
 
     network = without_weights(CurricularFace, model)
     light, dark = np.full((112, 112, 3), 250, np.uint8), np.full((112, 112, 3), 5, np.uint8)
-    assert face_similarity(network, light, [light, light], 4).value == pytest.approx(1)
-    assert face_similarity(network, light, [light, light], 4).coverage == 0.5
-    assert face_similarity(network, light, [dark], 4).value == pytest.approx(-1)
-    assert face_similarity(network, light, [light, dark], 4).value == pytest.approx(0, abs=1e-6)
-    assert face_similarity(network, None, [light], 4).value is None
-    assert face_similarity(network, light, [], 4).value is None
+    assert face_similarity(network, light, [light] * 8, 16).value == pytest.approx(1)
+    assert face_similarity(network, light, [light] * 8, 16).coverage == 0.5
+    assert face_similarity(network, light, [dark] * 8, 16).value == pytest.approx(-1)
+    assert face_similarity(network, light, [light, dark] * 4, 16).value == pytest.approx(0, abs=1e-6)
+    assert face_similarity(network, None, [light] * 8, 16).value is None
+    assert face_similarity(network, light, [light] * 7, 16).value is None
 
 
 def test_a_file_of_other_weights_is_refused_by_name(tmp_path: Path):

@@ -14,13 +14,13 @@ from tests.videos import write, write_image
 
 @pytest.fixture
 def clip(man):
-    return man[:18:3]
+    return man[:18:2]
 
 
 @pytest.fixture
 def measure(faces, tmp_path):
-    def run(result, portrait, driving=None, truth=None, rate=6, mode="v2"):
-        videos = ("result", result, rate), ("driving", driving, 6), ("truth", truth, 6)
+    def run(result, portrait, driving=None, truth=None, rate=9, mode="v2"):
+        videos = ("result", result, rate), ("driving", driving, 9), ("truth", truth, 9)
         made, *others = (
             None if frames is None else write(tmp_path / f"{name}.mp4", list(frames), rate=fps)
             for name, frames, fps in videos
@@ -42,7 +42,7 @@ def test_a_bystander_does_not_replace_a_covered_driver(clip, measure):
     driving[1, :, :176] = 0
     report = measure(clip, clip[0], driving)
     assert report.measures["roll_deg"].value < 4
-    assert report.measures["roll_deg"].frames == 5
+    assert report.measures["roll_deg"].frames == 8
     assert report.notes[0].endswith("driving.mp4 shows 2 people; the result is compared with the one on the left")
 
 
@@ -71,15 +71,15 @@ def test_a_face_beside_a_panel_without_one_is_doubted(clip, measure):
 
 
 def test_another_length_is_named_but_not_another_rate(clip, measure):
-    (note,) = measure(clip, clip[0], clip, rate=4).notes
+    (note,) = measure(clip, clip[0], clip, rate=6).notes
     assert "result.mp4 lasts 1.50 s" in note
     assert "driving.mp4 1.00 s" in note
-    assert not measure(clip[::2], clip[0], clip, rate=3).notes
+    assert not measure(clip[::3], clip[0], clip, rate=3).notes
 
 
 @pytest.mark.parametrize(("rows", "columns", "level"), [(0, 20, 0), (16, 0, 0), (0, 20, 255)])
 def test_pixels_are_compared_inside_bars(clip, measure, rows, columns, level):
-    plain = clip[:1] if level else clip[:1, :, :40]  # black bars need no face
+    plain = clip[:8] if level else clip[:8, :, :40]  # black bars need no face
     barred = np.pad(plain, [(0, 0), (rows, rows), (columns, columns), (0, 0)], constant_values=level)
     for result, truth in ((barred, plain), (plain, barred)):
         assert measure(result, clip[0], truth=truth).measures["truth_mae"].value < 4

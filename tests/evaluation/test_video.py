@@ -2,10 +2,14 @@
 
 import cv2
 import numpy as np
+import pytest
 
 from faceloom.curation.character._recognition import TEMPLATE, align
 from faceloom.curation.face_tokens._face_tokens import NOSE
-from faceloom.evaluation.video import shrunk
+from faceloom.evaluation.config import EvaluateConfig
+from faceloom.evaluation.footage import of_frames
+from faceloom.evaluation.networks import Networks
+from faceloom.evaluation.video import Measurer, shrunk
 from faceloom.landmarks.topology import EYES, MOUTH_CORNERS
 
 
@@ -28,6 +32,18 @@ def test_fine_stripes_of_a_large_face_become_grey_and_no_pattern():
     plain = np.repeat((coarse + 30)[..., None], 3, axis=-1).astype(np.uint8)
     assert np.abs(seen.astype(int) - align(plain, points)).max() <= 3
     assert np.abs(align(picture, points).astype(int) - align(plain, points)).max() > 20
+
+
+@pytest.mark.parametrize(
+    ("shown", "total", "setting", "used"),
+    [(24, 24, 16, 16), (8, 8, 16, 8), (8, 98, 16, 8), (24, 24, 2, 8), (7, 98, 16, 7)],
+)
+def test_identity_is_scored_whenever_eight_frames_show_the_face(man, seen, faces, shown, total, setting, used):
+    result = of_frames(man[np.arange(total) % len(man)], 10)
+    measurer = Measurer(faces, Networks(dlib=lambda _: np.ones(2)), ["v2"], EvaluateConfig(similarity_frames=setting))
+    (distance,) = measurer._similarities(result, seen.read(0, shown).read(0, total), man[0]).values()
+    assert (distance.value, distance.frames) == (0 if used >= 8 else None, used)
+    assert distance.coverage == pytest.approx(shown / total, abs=0.02)
 
 
 def test_an_ordinary_face_is_seen_as_it_is(man):

@@ -127,6 +127,13 @@ def test_a_true_video_scores_better_than_a_still_or_no_face(man, task_file):
     assert black == {"face_share": 0}
 
 
+def test_a_face_in_one_frame_gets_no_score_but_a_reason(man, task_file, caplog):
+    true = man[:80:10]
+    made = np.concatenate([true[:1], np.zeros_like(true[1:])])
+    assert score_video(made, true, true[0]) == {"face_share": 1 / 8}
+    assert "1 frame could be measured, but 8 are needed" in caplog.text
+
+
 def test_reordering_moves_video_drawings_and_weights_together(dataset):
     config = load(TrainConfig, "stand_in")
     batch = HeldOut(dataset, Recipe(config.data, config.codec, config.reference, config.weight, "rendered")).prepared(
