@@ -48,7 +48,7 @@ class TrainedOn:
     render: RenderConfig
     """How the landmarks were drawn."""
     codec: Literal["pixels", "vae"]
-    face_tokens: Literal["siglip", "patches"]
+    face_tokens: Literal["siglip", "patches", "none"]
     shrink: int
     """A cell of the model's latents is the mean of this many cells of the codec along each side."""
     fps: int
@@ -59,6 +59,8 @@ class TrainedOn:
     """Whether SMIRK's pupils were placed with :func:`faceloom.landmarks.smirk_backend.carry_robustly`."""
     ignores_bars: bool = False
     """Whether black bars had no weight in the loss, so that the model may draw anything there."""
+    is_preview: bool = False
+    """Whether it is the model of ``--config preview``."""
 
     @property
     def travels(self) -> bool:
@@ -286,6 +288,7 @@ def _read_record(path: Path) -> TrainedOn:
             inertia=RELEASE.inertia if is_like_release else 0.0,
             robust_pupils=is_like_release,
             ignores_bars=config.weight.variant == "landmarks",
+            is_preview=config.model.scratch.preview,
         )
     except (ValidationError, KeyError, TypeError, ValueError) as error:
         raise UserError(

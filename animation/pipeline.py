@@ -21,6 +21,8 @@ from faceloom.host._cpu_time import LARGE, warn_of_cpus
 from faceloom.host._old_gpus import is_old
 from faceloom.host.device import Device, repeatable_inference, torch_device
 from faceloom.shards.schema import FACE_SIZE, LATENT_FRAMES
+from faceloom.training._stand_ins.preview.animating import animate_portrait
+from faceloom.training._stand_ins.preview.model import PreviewModel
 from faceloom.training.config import Layout
 from faceloom.training.diffusion.sampling import load_scheduler, sample
 from faceloom.training.encoding.decoding import whole_frames
@@ -190,6 +192,9 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         check_steps(steps, self.scheduler.config)
         if not 0 <= overlap <= MOST_OVERLAP:
             raise UserError(f"overlap must be from 0 to {MOST_OVERLAP} frames, not {overlap}")
+        if self.trained_on.is_preview:
+            preview = PreviewModel(self.transformer, self.face_projector, self.guider)
+            return animate_portrait(preview, canvas, reference_drawing, drawings, on_step)
         plan = windows(len(drawings), self.layout, overlap, _is_sample)
         return self._frames(plan, canvas, face, drawings, reference_drawing, steps, guidance, seed, seams, on_step)
 

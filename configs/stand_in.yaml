@@ -39,3 +39,4 @@ train:
       landmarks: rendered
 animate:
   steps: 2
+  motion: relative

@@ -45,6 +45,8 @@ class ScratchConfig(Section):
     own piece of a drawn line."""
     snr_shift: float = Field(1.0, gt=0, exclude_if=lambda shift: shift == 1.0)
     """The schedule's ``snr_shift_scale``. With more noise, the model has to use its inputs sooner."""
+    preview: bool = Field(False, exclude_if=lambda preview: not preview)
+    """The model of ``--config preview``, which moves the portrait's own pixels, and learns only how lips and eyes move."""
 
 
 class ModelConfig(Section):
@@ -170,9 +172,9 @@ class DataConfig(Section):
     layout: Layout = "contiguous49"
     """The layout that the layer was encoded with. If you do not set it, it is read from the layer; if you do, any other is
     refused."""
-    face_tokens: Literal["siglip", "patches"] = "siglip"
+    face_tokens: Literal["siglip", "patches", "none"] = "siglip"
     """The encoder that the face tokens must come from. ``patches`` are pixels instead of an embedding, for trials without
-    SigLIP."""
+    SigLIP. ``none`` is for the preview."""
     shrink: Literal[1, 3, 5, 15] = 1
     """Make the latent cells this many times as wide and high, for machines without a GPU. Works only with the codec
     ``pixels``. The 60×90 cells become 20×30, 12×18 or 4×6."""
@@ -198,6 +200,10 @@ class DataConfig(Section):
     def grid(self) -> tuple[int, int]:
         """Height and width (h, w) of the latents that the model sees."""
         return LATENT_HEIGHT // self.shrink, LATENT_WIDTH // self.shrink
+
+    @property
+    def _is_for_preview(self) -> bool:
+        return self.face_tokens == "none"
 
 
 class ReferenceConfig(Section):
@@ -422,6 +428,24 @@ class TrainConfig(Section):
             raise ValueError("data.reorder works only with the codec pixels; turn it off")
         if self.optimizer.muon and any(stage.strategy == "fsdp" for stage in self.stages):
             raise ValueError("optimizer.muon needs whole matrices; turn it off, or give every stage the strategy ddp")
+        return self
+
+    @model_validator(mode="after")
+    def _check_preview(self) -> "TrainConfig":
+        needs = {
+            "model.scratch.preview=true": self.model.scratch.preview,
+            "data.face_tokens=none": self.data._is_for_preview,
+            "codec.codec=pixels": self.codec.codec == "pixels",
+            "weight.variant=landmarks": self.weight.variant == "landmarks",
+            "whole samples in their order": self.data.shrink == 1 and not (self.data.reorder or self.data.keep_shrunk),
+            "the stored reference without noise": not self.reference.of_pixels,
+            "rendered landmarks without dropout": all(
+                stage.landmarks == "rendered" and not stage.landmark_dropout for stage in self.stages
+            ),
+        }
+        if (self.model.scratch.preview or self.data._is_for_preview) and not all(needs.values()):
+            lacking = ", ".join(need for need, is_met in needs.items() if not is_met)
+            raise ValueError(f"the preview needs {lacking}, as in --config preview")
         return self
 
     @property

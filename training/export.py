@@ -46,7 +46,7 @@ from faceloom.training.checkpoint import Checkpoint, latest_checkpoint, read_che
 from faceloom.training.config import ModelConfig, TrainConfig
 from faceloom.training.encoding.vae import load_vae
 from faceloom.training.networks.convert import to_release
-from faceloom.training.networks.guider import LandmarkGuider, PixelsGuider
+from faceloom.training.networks.guider import LandmarkGuider
 from faceloom.training.networks.model import PortraitModel, build_model, guider_source, load_schedule_config
 from faceloom.training.networks.pretrained import CONFIG, WEIGHTS, find_part
 from faceloom.training.release_drawings import drawings_note
@@ -297,9 +297,9 @@ def _write_guider(folder: Path, model: PortraitModel, config: TrainConfig) -> No
         vae.encoder = guider.encoder
         vae.save_pretrained(folder)
     else:
-        assert isinstance(guider, PixelsGuider)
-        sizes = {"grid": list(guider.grid), **({"channels": guider.channels} if guider.channels else {})}
-        _write_model(folder, "PixelsGuider", sizes, guider.state_dict())
+        assert guider is not None
+        sizes = {"grid": list(config.data.grid), **({"channels": guider.channels} if guider.channels else {})}
+        _write_model(folder, type(guider).__name__, sizes, guider.state_dict())
 
 
 def _write_model(folder: Path, kind: str, sizes: Mapping[str, Any], tensors: Mapping[str, Tensor]) -> None:
@@ -351,17 +351,14 @@ def _verify(folder: Path, model: PortraitModel, config: TrainConfig) -> str:
 
 
 def _any_inputs(model: PortraitModel) -> dict[str, Tensor]:
-    frames, channels, height, width = model.latent_shape
     generator = torch.Generator().manual_seed(0)
-    noisy, reference = torch.randn(2, 1, frames, channels, height, width, generator=generator)
+    noisy, reference = torch.randn(2, 1, *model.latent_shape, generator=generator)
     return {
         "noisy": noisy,
         "timestep": torch.tensor([500]),
         "reference": reference,
         "face_tokens": torch.randn(1, 729, 1152, generator=generator),
-        "renders": torch.randint(
-            0, 256, (1, 4 * frames - 3, 8 * height, 8 * width, 3), dtype=torch.uint8, generator=generator
-        ),
+        "renders": torch.randint(0, 256, (1, *model._drawing_shape, 3), dtype=torch.uint8, generator=generator),
     }
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 import torch
 from torch import nn
 
-from faceloom.training._muon import Muon
+from faceloom.training._stand_ins.muon import Muon
 from faceloom.training.config import OptimizerConfig, StageConfig
 
 

@@ -4,7 +4,6 @@ Each stage starts from the checkpoint that ends the stage before it. An uninterr
 same path.
 """
 
-import copy
 import gc
 import itertools
 import logging
@@ -27,7 +26,6 @@ from faceloom.host.device import gpu_fault
 from faceloom.managing._lineage.recording import record_run
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.loader import resume
-from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.storage._whole_files import file_names, remove_folder
 from faceloom.training import _rehearsal
 from faceloom.training._dividing import check_batch
@@ -56,7 +54,7 @@ from faceloom.training.diffusion.schedule import NoiseSchedule
 from faceloom.training.estimates._fit import check_fit, settle_config
 from faceloom.training.estimates._keeping import Choice, choose_activations, release_memory, suggest_less
 from faceloom.training.estimates._on_cpus import warn_if_large
-from faceloom.training.estimates.flops import Flops, count_flops, forward_flops, peak_flops
+from faceloom.training.estimates.flops import _count_model_flops, peak_flops
 from faceloom.training.job import Job
 from faceloom.training.metrics import CONTINUED, Metrics
 from faceloom.training.networks.guider import PictureEncoder
@@ -316,7 +314,7 @@ class _Run:
         config, world = self._config, self._world
         at = config.stages[position.stage]
         model = self._build_model(position.stage, data.sample_grid)
-        flops = _flops(model, data.sample_grid, guided=at.landmarks == "rendered")
+        flops = _count_model_flops(model, config.data.shrink, guided=at.landmarks == "rendered")
         metrics.begin_stage(
             at.name, position.step - position.stage_step, at.steps, flops.training(at.trains), flops.tokens
         )
@@ -444,17 +442,6 @@ def _read_card(device: torch.device) -> Card | None:
         return None
     properties = torch.cuda.get_device_properties(device)
     return Card(properties.name, properties.total_memory, is_old(device))
-
-
-def _flops(model: PortraitModel, grid: tuple[int, int], guided: bool) -> Flops:
-    """Operations of the model per sample, including the guider if the stage uses it."""
-    guider = 0
-    if guided and model.guider is not None:
-        on_meta = copy.deepcopy(model.guider).to("meta")
-        guider = forward_flops(on_meta, torch.empty(1, 3, FRAMES, HEIGHT, WIDTH, device="meta"))
-    shapes = {name: tuple(parameter.shape) for name, parameter in model.named_parameters()}
-    layers, tokens = len(model.transformer.transformer_blocks), model.transformer.config.max_text_seq_length
-    return count_flops(shapes, layers, grid, model.latent_shape[0], guider, tokens)
 
 
 def _find_begun_order(job: Job) -> str | None:

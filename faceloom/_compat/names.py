@@ -77,7 +77,8 @@ _MOVED = {
     "training.train_config": "training.config",
     "training.train_plan": "training.estimates.plan",
     "training.validation_config": "training.config",
-    "training.whereabouts": "training.networks.device_dtype",
+    "training.networks.device_dtype": "training._device_dtype",
+    "training.whereabouts": "training._device_dtype",
     **{
         f"{folder.partition('.')[0]}.{name}": f"{folder}.{name}"
         for folder, names in _INTO.items()
@@ -175,7 +176,7 @@ _RENAMED = {
     "curation.workers.FlowStage": "curation.workers.FlowWork",
     "managing.relations.related": "shards._side_tables.relations.related",
     "training.demo.unexpected": "training.demo.unlearned",
-    "training.networks.device_dtype.Whereabouts": "training.networks.device_dtype.DeviceAndDtype",
+    "training._device_dtype.Whereabouts": "training._device_dtype.DeviceAndDtype",
     "training.position.Place": "training.position.Position",
 }
 """Classes and functions: module and former name → module and present name."""

@@ -31,7 +31,7 @@ building: _forecast _sources _person _overview _neighbours _prompts _stills _dec
 _opening
 _review
 evaluation
-training: encoding networks batches diffusion ranks _lora _steering _hosts _validating estimates
+training: encoding _stand_ins networks batches diffusion ranks _lora _steering _hosts _validating estimates
 animation
 cli
 _compat

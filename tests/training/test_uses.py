@@ -2,6 +2,7 @@
 
 import json
 from dataclasses import replace
+from functools import partial
 
 import numpy as np
 import pytest
@@ -11,13 +12,14 @@ from scipy.stats import bootstrap, gmean
 
 from faceloom.config import load
 from faceloom.errors import UserError
+from faceloom.training._stand_ins.reordering import reorder
 from faceloom.training._validating import cadence, redrawing
 from faceloom.training._validating.freezing import freeze_head, freeze_lips
 from faceloom.training._validating.scores import score_video
 from faceloom.training._validating.uses import compare_losses, describe_unused, list_taught, summarise_ratios
-from faceloom.training.batches._reordering import reorder
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.batches.prepared import Recipe
+from faceloom.training.batches.randomness import choose
 from faceloom.training.config import TrainConfig
 from faceloom.training.diffusion.conditioning import Inputs
 from faceloom.training.networks.guider import pixel_latents
@@ -144,7 +146,7 @@ def test_reordering_moves_video_drawings_and_weights_together(dataset):
         return pixel_latents(batch.renders.permute(0, 4, 1, 2, 3) / 127.5 - 1)
 
     batch = replace(batch, video=(video := encode(batch)), landmarks=video, weight=video.sum(1))
-    orders = [reorder(batch, 0, [position]) for position in range(6)]
+    orders = [reorder(batch, partial(choose, 0), [position]) for position in range(6)]
     assert len({each.video.numpy().tobytes() for each in orders}) > 3
     for each in orders:
         torch.testing.assert_close(

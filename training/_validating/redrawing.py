@@ -13,8 +13,8 @@ from faceloom.landmarks.backend import Backend, load_backend
 from faceloom.landmarks.stored import record_of
 from faceloom.shards._reading.motion_weight import by_latent
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
+from faceloom.training._stand_ins.shrunk import shrink_drawings
 from faceloom.training._validating.freezing import MOUTH, freeze_head, freeze_lips
-from faceloom.training.batches._shrunk import shrink_drawings
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.batches.loss_weight import _read_points_px
 from faceloom.training.encoding.codec import Codec, load_codec

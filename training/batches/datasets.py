@@ -27,12 +27,15 @@ from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.schema import FLOW_LAYER, HEIGHT, LATENT_FRAMES, TOKENS_LAYER, WIDTH
 from faceloom.shards.video import decode_video
 from faceloom.storage.location import AnyPath, location
-from faceloom.training.batches._reordering import reorder
-from faceloom.training.batches._shrunk import Prepare, keep_shrunk
+from faceloom.training._stand_ins.preview.model import SHAPE
+from faceloom.training._stand_ins.preview.samples import settle_drawings
+from faceloom.training._stand_ins.reordering import reorder
+from faceloom.training._stand_ins.shrunk import Prepare, keep_shrunk
+from faceloom.training.batches._views import ViewPreparer
 from faceloom.training.batches.loss_weight import InertWatch
 from faceloom.training.batches.opening import open_datasets
 from faceloom.training.batches.prepared import Prepared, Preparer, Recipe, needed_fields
-from faceloom.training.batches.randomness import Chances, Shapes, draw, draw_held_out
+from faceloom.training.batches.randomness import Chances, Shapes, choose, draw, draw_held_out
 from faceloom.training.config import CodecConfig, Layout, ReferenceConfig, RenderConfig
 from faceloom.training.encoding.codec import load_codec
 from faceloom.training.encoding.drawings import _get_reference_frame, _list_landmark_fields
@@ -67,7 +70,8 @@ class TrainingData:
         self.drawings = {"backend": made[0].backend, **made[0].landmarks.model_dump(mode="json")}
         """How the landmarks were drawn: the ``backend``, and the ``mode`` and ``style`` of a :class:`RenderConfig`."""
         self._preparer = _preparer(recipe, made[0])
-        self._shapes = _shapes(_list_filled(self.datasets)[0], recipe)
+        shapes_of_noise = _shapes(_list_filled(self.datasets)[0], recipe)
+        self._shapes = replace(shapes_of_noise, latents=SHAPE) if recipe.data._is_for_preview else shapes_of_noise
 
     def __len__(self) -> int:
         """The number of samples."""
@@ -103,7 +107,7 @@ class TrainingData:
         chances = Chances(recipe.face_dropout, recipe.landmark_dropout, recipe.reference.dropout)
         positions = raw["__position__"].tolist()
         batch = self._preparer(raw, draw(recipe.seed, positions, self._shapes, chances))
-        return reorder(batch, recipe.seed, positions) if recipe.data.reorder else batch
+        return reorder(batch, functools.partial(choose, recipe.seed), positions) if recipe.data.reorder else batch
 
 
 class Batches:
@@ -297,10 +301,14 @@ def _read_origin(root: Path, recipe: Recipe, *, weights: bool = True) -> _LayerO
             f"layer {layer.layer!r} of {root} has the layout {layout}, but data.layout is {recipe.data.layout}; set it to "
             f"{layout}, or encode another layer with --set layout={recipe.data.layout} and name it in data.layer"
         )
-    _check_flow_and_tokens(root, base, recipe.data.face_tokens, recipe.weight.variant != "landmarks")
+    render = RenderConfig.model_validate(layer.config["landmarks"])
+    if recipe.data._is_for_preview:
+        render = settle_drawings(root, layer.layer, render, layout)
+    else:
+        _check_flow_and_tokens(root, base, recipe.data.face_tokens, recipe.weight.variant != "landmarks")
     return _LayerOrigin(
         backend=base.config.get("landmarks", {}).get("backend", "mediapipe"),
-        landmarks=RenderConfig.model_validate(layer.config["landmarks"]),
+        landmarks=render,
         layout=layout,
         codec=layer.config["codec"],
     )
@@ -391,7 +399,8 @@ def _preparer(recipe: Recipe, origin: _LayerOrigin) -> Prepare:
     backend: Backend | None = None
     if recipe.landmarks == "rendered":
         backend = load_backend(origin.backend, "landmarks: rendered, in a stage")
-    preparer = Preparer(recipe, latent_scale(recipe.codec), origin.landmarks, backend)
+    kind = ViewPreparer if recipe.data._is_for_preview else Preparer
+    preparer = kind(recipe, latent_scale(recipe.codec), origin.landmarks, backend)
     return keep_shrunk(preparer, recipe) if recipe.data.keep_shrunk else preparer
 
 

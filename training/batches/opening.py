@@ -21,7 +21,7 @@ def open_datasets(
     """
     folders = [location(root) for root in roots]
     # A model that began on the pixels in the base goes on with them after SigLIP's tokens were added.
-    ignore = [TOKENS_LAYER] if config.face_tokens == "patches" else []
+    ignore = [TOKENS_LAYER] if config.face_tokens != "siglip" else []
     resuming = None if left_out is None else {skipped.KEY: left_out}
     opened = partial(ShardedDataset, fields=fields, ignore=ignore, leave_out=True, resuming=resuming)
     if not any(map(is_remote, folders)):

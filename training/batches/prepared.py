@@ -129,6 +129,8 @@ class Preparer:
 
 def needed_fields(recipe: Recipe, backend: str) -> tuple[str, ...]:
     """The fields to open a dataset with, if its landmarks were recorded for ``backend``."""
+    if recipe.data._is_for_preview:
+        return f"{recipe.data.layer}/video_moments.safetensors", *_list_landmark_fields(backend)
     latents = ["video_moments"]
     base = ["meta.json", "landmarks.u16.npy" if recipe.weight.variant == "landmarks" else "flow.npy", "face_tokens.npy"]
     if recipe.landmarks == "cached":

@@ -76,30 +76,36 @@ class PixelsCodec:
     def decode(self, latents: np.ndarray) -> np.ndarray:
         """``latents`` float32 [16, F, h, w] → frames uint8 [4F−3, 8h, 8w, 3], the enlarged thumbnail."""
         check_latents(latents)
-        luma, orange, green, across, down = (
-            _by_frame(latents[channels] / gain)
-            for channels, gain in (
-                (LUMA, LUMA_GAIN),
-                (ORANGE, CHROMA_GAIN),
-                (GREEN, CHROMA_GAIN),
-                (ACROSS, DETAIL_GAIN),
-                (DOWN, DETAIL_GAIN),
-            )
-        )
-        quarters = np.empty((len(luma), 2 * luma.shape[1], 2 * luma.shape[2], 3), np.float32)
-        for y, vertical in enumerate((down, -down)):
-            for x, horizontal in enumerate((across, -across)):
-                light = luma + vertical + horizontal
-                quarters[:, y::2, x::2] = np.stack([light + orange - green, light + green, light - orange - green], -1)
+        quarters = _decode_quarters(latents)
         size = (QUARTER * quarters.shape[2], QUARTER * quarters.shape[1])
         enlarged = np.stack([cv2.resize(frame, size, interpolation=cv2.INTER_CUBIC) for frame in quarters])
         frames: np.ndarray = np.clip(np.rint(128 * enlarged + 128), 0, 255).astype(np.uint8)
         return frames
 
 
-def _latents(frames: np.ndarray) -> np.ndarray:
-    """uint8 [4F−3, 8h, 8w, 3] → float32 [16, F, h, w]."""
-    quarters = _quarter_colours(frames)
+def _decode_quarters(latents: np.ndarray) -> np.ndarray:
+    """float32 [16, F, h, w] → R, G, B of the cells' quarters, float32 [4F−3, 2h, 2w, 3]."""
+    luma, orange, green, across, down = (
+        _by_frame(latents[channels] / gain)
+        for channels, gain in (
+            (LUMA, LUMA_GAIN),
+            (ORANGE, CHROMA_GAIN),
+            (GREEN, CHROMA_GAIN),
+            (ACROSS, DETAIL_GAIN),
+            (DOWN, DETAIL_GAIN),
+        )
+    )
+    quarters = np.empty((len(luma), 2 * luma.shape[1], 2 * luma.shape[2], 3), np.float32)
+    for y, vertical in enumerate((down, -down)):
+        for x, horizontal in enumerate((across, -across)):
+            light = luma + vertical + horizontal
+            quarters[:, y::2, x::2] = np.stack([light + orange - green, light + green, light - orange - green], -1)
+    return quarters
+
+
+def _latents(frames: np.ndarray, quarter_px: int = QUARTER) -> np.ndarray:
+    """uint8 [4F−3, 8h, 8w, 3] → float32 [16, F, h, w]. Frames that are shrunk already have a smaller ``quarter_px``."""
+    quarters = _quarter_colours(frames, quarter_px)
     cells = (quarters[:, 0::2] + quarters[:, 1::2]) / 2
     cells = (cells[:, :, 0::2] + cells[:, :, 1::2]) / 2
     luma = quarters[..., 0]
@@ -115,9 +121,9 @@ def _latents(frames: np.ndarray) -> np.ndarray:
     return latents
 
 
-def _quarter_colours(frames: np.ndarray) -> np.ndarray:
-    """Mean Y, Co, Cg of each 4×4 px of uint8 [T, H, W, 3]: float32 [T, H/4, W/4, 3]."""
-    size = frames.shape[2] // QUARTER, frames.shape[1] // QUARTER
+def _quarter_colours(frames: np.ndarray, quarter_px: int) -> np.ndarray:
+    """Mean Y, Co, Cg of each quarter of uint8 [T, H, W, 3]: float32 [T, 2h, 2w, 3]."""
+    size = frames.shape[2] // quarter_px, frames.shape[1] // quarter_px
     # The mean of 16 whole numbers is exact in float32.
     means = [cv2.resize(frame.astype(np.float32), size, interpolation=cv2.INTER_AREA) for frame in frames]
     red, green, blue = np.moveaxis(np.stack(means) - 128, -1, 0)

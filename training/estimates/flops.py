@@ -4,6 +4,7 @@ A multiplication and an addition count as two operations. Only matrix products a
 convolutions). Norms, activations and the rotary embedding are less than a thousandth of the total.
 """
 
+import copy
 import math
 import re
 from collections.abc import Callable, Mapping
@@ -16,6 +17,7 @@ from torch.nn.attention import SDPBackend, sdpa_kernel
 from torch.utils.flop_counter import FlopCounterMode
 
 from faceloom.shards.schema import FACE_TOKENS, LATENT_FRAMES
+from faceloom.training.networks.model import PortraitModel
 
 _PEAK_BF16 = {
     "B200": 2250e12,
@@ -133,6 +135,18 @@ def count_flops(
     width = shapes["transformer.proj_out.weight"][1]
     attention = layers * 2 * (2 * tokens * tokens * width)  # queries by keys, and the result by values
     return Flops(tokens, weights, attention, guider, guider_parameters)
+
+
+def _count_model_flops(model: PortraitModel, shrink: int, guided: bool) -> Flops:
+    """Operations of ``model`` per sample, including the guider if the stage is ``guided`` by drawings."""
+    guider = 0
+    if guided and model.guider is not None:
+        frames, height, width = model._drawing_shape
+        drawings = torch.empty(1, 3, frames, shrink * height, shrink * width, device="meta")
+        guider = forward_flops(copy.deepcopy(model.guider).to("meta"), drawings)
+    shapes = {name: tuple(parameter.shape) for name, parameter in model.named_parameters()}
+    layers, tokens = len(model.transformer.transformer_blocks), model.transformer.config.max_text_seq_length
+    return count_flops(shapes, layers, model.latent_shape[2:], model.latent_shape[0], guider, tokens)
 
 
 def forward_flops(module: nn.Module, *inputs: Tensor) -> int:

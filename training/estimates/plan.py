@@ -14,7 +14,7 @@ from faceloom.training._dividing import check_division
 from faceloom.training._lora.layers import add_adapter
 from faceloom.training._validating.cadence import count_passes, list_due_steps
 from faceloom.training.config import StageConfig, TrainConfig
-from faceloom.training.estimates.flops import count_flops, forward_flops, peak_flops
+from faceloom.training.estimates.flops import _count_model_flops, peak_flops
 from faceloom.training.estimates.memory import (
     Activations,
     _forward_peak,
@@ -159,12 +159,8 @@ def _plan_stage(
     sizes = {name: parameter.numel() for name, parameter in model.named_parameters()}
     trained = {name for name, parameter in model.named_parameters() if parameter.requires_grad}
 
-    shapes = {name: tuple(parameter.shape) for name, parameter in model.named_parameters()}
-    guider = 0
-    if model.guider is not None and stage.landmarks == "rendered":
-        guider = forward_flops(model.guider, _drawings(1, FRAMES, dtype))
-    layers, tokens = len(model.transformer.transformer_blocks), model.transformer.config.max_text_seq_length
-    flops = count_flops(shapes, layers, grid, model.latent_shape[0], guider, tokens)
+    layers = len(model.transformer.transformer_blocks)
+    flops = _count_model_flops(model, config.data.shrink, stage.landmarks == "rendered")
 
     memory = _state_bytes(config, stage, machines, model, trained, before) | {"position embedding": buffers}
     caches, guiders = (

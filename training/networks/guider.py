@@ -11,13 +11,13 @@ from torch import Tensor, nn
 from torch.nn import functional
 from torch.utils.checkpoint import checkpoint
 
+from faceloom.training._device_dtype import DeviceAndDtype
+from faceloom.training._stand_ins.drawing_encoder import DrawingEncoder
 from faceloom.training.config import CodecConfig
 from faceloom.training.encoding.latents import CELL, CHANNELS, STRIDE
 from faceloom.training.encoding.pixels import BLACK, CHROMA_GAIN, DETAIL_GAIN, DRAWING_GAIN, LUMA_GAIN, QUARTER
 from faceloom.training.encoding.shrink import shrunk
 from faceloom.training.encoding.vae import load_vae, read_config
-from faceloom.training.networks._drawing_encoder import DrawingEncoder
-from faceloom.training.networks.device_dtype import DeviceAndDtype
 
 _FRAMES_AT_A_TIME = 8
 """``num_sample_frames_batch_size`` of diffusers' AutoencoderKLCogVideoX. Another number gives other latents."""

@@ -16,8 +16,10 @@ from torch import Tensor, nn
 
 from faceloom.errors import UserError
 from faceloom.shards._reading.local_copy import local_model
+from faceloom.training._stand_ins.preview.guider import PreviewGuider
+from faceloom.training._stand_ins.preview.model import PreviewModel
 from faceloom.training.config import SCRATCH, CodecConfig, ModelConfig
-from faceloom.training.encoding.latents import CHANNELS
+from faceloom.training.encoding.latents import CELL, CHANNELS, STRIDE
 from faceloom.training.encoding.vae import fetch_vae, load_vae, read_config
 from faceloom.training.networks import cogvideox_5b
 from faceloom.training.networks.convert import check_fit, from_base, from_release, kind_of, portrait_config
@@ -56,6 +58,12 @@ class PortraitModel(nn.Module):
         config = self.transformer.config
         frames = (config.sample_frames - 1) // config.temporal_compression_ratio + 1
         return frames, CHANNELS, config.sample_height, config.sample_width
+
+    @property
+    def _drawing_shape(self) -> tuple[int, int, int]:
+        """(T, H, W) of the drawings that have one cell for each cell of the latents."""
+        frames, _, height, width = self.latent_shape
+        return STRIDE * (frames - 1) + 1, CELL * height, CELL * width
 
     def forward(
         self,
@@ -143,7 +151,9 @@ def build_model(
             transformer = CogVideoXTransformer3DModel(**sizes).float()  # its positions would be float64
         with torch.device(device):
             face = FaceProjector(sizes["text_embed_dim"], sizes["max_text_seq_length"])
-        model = PortraitModel(transformer, face, _build_guider(config, codec, grid, device) if guider else None)
+        encoder = _build_guider(config, codec, grid, device) if guider else None
+        kind: Any = PreviewModel if isinstance(encoder, PreviewGuider) else PortraitModel
+        model: PortraitModel = kind(transformer, face, encoder)
     if config.init == SCRATCH:
         # As after conversion from CogVideoX: landmarks have no effect until a stage learns to read them.
         nn.init.zeros_(transformer.patch_embed.proj.weight[:, CHANNELS : 2 * CHANNELS].data)
@@ -198,11 +208,12 @@ def _is_cogvideox_5b(model: str) -> bool:
 def _transformer_sizes(config: ModelConfig, pipeline: Path | None, grid: tuple[int, int]) -> dict[str, Any]:
     """Arguments of the transformer. Refuses those that this version of diffusers does not know, and another ``grid``."""
     if config.init == SCRATCH:
-        scratch = config.scratch.model_dump(exclude={"guider_channels", "snr_shift"})
+        scratch = config.scratch.model_dump(exclude={"guider_channels", "snr_shift", "preview"})
         scratch |= {
             "max_text_seq_length": scratch.pop("face_tokens"),
             "sample_height": grid[0],
             "sample_width": grid[1],
+            "use_learned_positional_embeddings": not config.scratch.preview,
         }
         return portrait_config(SCRATCH, cogvideox_5b.TRANSFORMER | scratch)
     read = read_json(pipeline / "transformer" / CONFIG) if pipeline else cogvideox_5b.TRANSFORMER
@@ -247,7 +258,7 @@ def _shapes(tensors: Mapping[str, Tensor]) -> dict[str, tuple[int, ...]]:
 
 def _build_guider(
     config: ModelConfig, codec: CodecConfig, grid: tuple[int, int], device: str
-) -> LandmarkGuider | PixelsGuider:
+) -> LandmarkGuider | PixelsGuider | PreviewGuider:
     source = guider_source(config, codec)
     if codec.codec == "pixels":
         return _build_stand_in(config, source, grid, device)
@@ -274,13 +285,17 @@ def _vae_sizes(source: str) -> Mapping[str, Any]:
         raise
 
 
-def _build_stand_in(config: ModelConfig, source: str, grid: tuple[int, int], device: str) -> PixelsGuider:
+def _build_stand_in(
+    config: ModelConfig, source: str, grid: tuple[int, int], device: str
+) -> PixelsGuider | PreviewGuider:
     """The guider that an earlier run with the codec ``pixels`` trained, if ``source`` holds one, or else a new one."""
     folder = Path(source)
     stored = read_json(folder / CONFIG) if (folder / CONFIG).is_file() else {}
-    is_stored = stored.get("_class_name") == PixelsGuider.__name__
+    is_stored = stored.get("_class_name") in (PixelsGuider.__name__, PreviewGuider.__name__)
+    is_preview = stored["_class_name"] == PreviewGuider.__name__ if is_stored else config.scratch.preview
+    channels = stored.get("channels", 0) if is_stored else config.scratch.guider_channels
     with torch.device(device):
-        guider = PixelsGuider(grid, stored.get("channels", 0) if is_stored else config.scratch.guider_channels)
+        guider = PreviewGuider(channels) if is_preview else PixelsGuider(grid, channels)
     if device == "cpu" and is_stored:
         weights = Weights(folder)
         check_fit(source, weights.shapes, _shapes(guider.state_dict()))

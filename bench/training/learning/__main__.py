@@ -1,4 +1,4 @@
-r"""Trains ``--config stand_in`` on drawn puppets, and animates other puppets with other motions.
+r"""Trains a small model, by default ``stand_in``, on drawn puppets, and animates other puppets with other motions.
 
 The base sees no landmarks. The paper's three stages follow. After each stage, it prints:
 
@@ -10,12 +10,22 @@ The base sees no landmarks. The paper's three stages follow. After each stage, i
 - feature_error: how far mouth and eyes are from the true clip after the codec, in levels of 255;
 - uses_head, uses_lips, uses_face: the ratios of validation.
 
-A puppet's mouth is measured by its darkness, and a real mouth by the tracker of ``faceloom evaluate``. For real people:
+A puppet's mouth is measured by its darkness. With ``--data``, it trains on real people, and animates the first sample of each
+video of ``--held-out``. The tracker of ``faceloom evaluate`` measures the results, and the true clips in place of the
+landmarks. There is no ceiling, and amplitude is a share of the true opening. It also prints:
 
-    faceloom build FOOTAGE --out talks --set face.encoder=patches --set flow.model=none
-    faceloom encode talks --config stand_in
+- eyes: as lips, for the gap between the lids;
+- lips_other: as lips, if the next person drives the portrait;
+- own_portrait: the share of these results in which dlib sees the own portrait's person rather than any other;
+- flicker_excess: as in ``faceloom evaluate``;
+- a first row for untrained weights, which shows what is not learnt.
+
+    faceloom build FOOTAGE --out talks --config preview
+    faceloom encode talks --config preview
     faceloom shards repack talks --out training --shuffle 0 --hold-out-people 0.25
-    python -m bench.learning --data training --held-out training-held-out --set data.shrink=3
+    python -m bench.learning --config preview --data training --held-out training-held-out --seeds 0 1 2 --out runs
+
+For close-ups, build with ``--set crop.mode=portrait --set crop.portrait_min_share=0.55 --set crop.max_upscale=4``.
 
 To compare loss weights, run this with ``norm`` and with ``face``. A seed gives both the same start, samples and noise:
 
@@ -29,8 +39,8 @@ import json
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, redirect_stdout
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, redirect_stdout
 from functools import partial
 from pathlib import Path
 
@@ -39,11 +49,10 @@ import torch
 from safetensors.torch import save_file
 
 from bench.training.learning.puppets import write_puppets
-from bench.training.learning.scoring import Gauge, measure_darkness, score_lips, track_lips
+from bench.training.learning.scoring import measure_darkness, score_lips
+from bench.training.learning.strangers import Strangers
 from faceloom.config import load
 from faceloom.errors import UserError
-from faceloom.evaluation.track import FaceTracker
-from faceloom.landmarks.landmarker import landmarker_file
 from faceloom.training.checkpoint import Checkpoint, latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.export import export
@@ -53,10 +62,12 @@ from faceloom.training.networks.pretrained import WEIGHTS
 from faceloom.training.run import train
 from faceloom.training.run_folder import CHECKPOINTS, METRICS
 
+Score = Callable[[TrainConfig, Checkpoint], dict[str, float]]
+
 _UNSEEN = range(1000, 1012)
 
 
-def run_stages(job: Job, gauge: Gauge) -> Iterator[tuple[str, dict[str, float]]]:
+def run_stages(job: Job, score: Score) -> Iterator[tuple[str, dict[str, float]]]:
     """Train stage after stage, and yield the name and figures of each. CPU minutes add up, and include validation."""
     minutes = 0.0
     for count, stage in enumerate(job.config.stages, start=1):
@@ -65,7 +76,7 @@ def run_stages(job: Job, gauge: Gauge) -> Iterator[tuple[str, dict[str, float]]]
         minutes += (time.process_time() - began) / 60
         validated = json.loads((job.out / METRICS).read_text().splitlines()[-1])
         ratios = {name: validated[name] for name in validated if name.startswith("uses_") and "/" not in name}
-        yield stage.name, score_lips(config, checkpoint, job.held_out, gauge) | ratios | {"cpu_minutes": minutes}
+        yield stage.name, score(config, checkpoint) | ratios | {"cpu_minutes": minutes}
 
 
 def pretrain_with_tokens(job: Job) -> Job:
@@ -90,20 +101,30 @@ def _fit(job: Job) -> Checkpoint:
     return latest_checkpoint(job.out / CHECKPOINTS)
 
 
+def _score_strangers(strangers: Strangers, config: TrainConfig, checkpoint: Checkpoint) -> dict[str, float]:
+    out = checkpoint.path.parent.parent / f"after-{checkpoint.step}"
+    model = export(checkpoint.path, "diffusers", out / "model", ema=config.ema.decay > 0).path
+    return strangers.score(model, config.validation, out)
+
+
 def _measure(args: argparse.Namespace, stack: ExitStack) -> dict[str, float]:
     out = args.out or Path(stack.enter_context(tempfile.TemporaryDirectory()))
     if args.data:
-        gauge = partial(track_lips, stack.enter_context(FaceTracker(landmarker_file("bench.learning"))))
         data, held_out = args.data, args.held_out
+        score = partial(_score_strangers, stack.enter_context(closing(Strangers(held_out))))
+        config = load(TrainConfig, args.config, args.overrides)
+        idle = config.stages[-1].model_copy(update={"steps": 1, "lr": 1e-30})
+        config = config.model_copy(update={"stages": (idle,)})
+        _print("untrained", score(config, _fit(Job(config, [data], out / "untrained"))))
     else:
-        gauge = measure_darkness
         data = write_puppets(out / "puppets", range(args.puppets), hand=args.hand)
         held_out = write_puppets(out / "unseen", _UNSEEN, hand=args.hand)
+        score = partial(score_lips, root=held_out, gauge=measure_darkness)
     last = {}
     for seed in args.seeds:
         settings = [f"seed={seed}", f"model.seed={seed}", "validation.videos=0", *args.overrides]
-        job = Job(load(TrainConfig, "stand_in", settings), [data], out / f"seed-{seed}", held_out)
-        for stage, last[seed] in run_stages(pretrain_with_tokens(job) if args.base_reads_tokens else job, gauge):
+        job = Job(load(TrainConfig, args.config, settings), [data], out / f"seed-{seed}", held_out)
+        for stage, last[seed] in run_stages(pretrain_with_tokens(job) if args.base_reads_tokens else job, score):
             _print(f"seed {seed}, {stage}", last[seed])
     return {name: float(np.mean([each[name] for each in last.values()])) for name in last[args.seeds[0]]}
 
@@ -114,13 +135,14 @@ def _print(title: str, figures: dict[str, float]) -> None:
 
 def _main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--config", default="stand_in", help="the configuration of faceloom train")
     parser.add_argument("--data", type=Path, help="a real dataset in place of the puppets")
     parser.add_argument("--held-out", type=Path, help="with --data: a dataset of other people")
     parser.add_argument("--seeds", type=int, nargs="+", default=[0], help="train once with each of these seeds")
     parser.add_argument("--puppets", type=int, default=48, help="train on so many puppets")
     parser.add_argument("--hand", action="store_true", help="a hand waves beside each puppet, and there is flow")
     parser.add_argument("--base-reads-tokens", action="store_true", help="as a real base reads text")
-    parser.add_argument("--out", type=Path, help="keep the puppets and the runs in this folder")
+    parser.add_argument("--out", type=Path, help="keep puppets, runs and videos in this folder")
     parser.add_argument("--json", type=Path, help="write the last stage's figures, as means over the seeds")
     parser.add_argument("--set", action="append", default=[], dest="overrides", help="a setting of faceloom train")
     args = parser.parse_args()

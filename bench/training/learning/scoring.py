@@ -9,9 +9,7 @@ import torch
 from torch import Tensor
 
 from faceloom.curation.samples import kept_sample
-from faceloom.evaluation.footage import of_frames
 from faceloom.evaluation.motion import LEAST_FRAMES
-from faceloom.evaluation.track import FaceTracker
 from faceloom.landmarks.mouth import mouth_aspect_ratio
 from faceloom.landmarks.stored import record_of
 from faceloom.landmarks.topology import MOUTH_CORNERS
@@ -41,11 +39,6 @@ def measure_darkness(frames: np.ndarray, points_px: np.ndarray) -> np.ndarray:
     return -np.array([cv2.getRectSubPix(frame, size, at).mean() for frame, at in zip(frames, centres, strict=True)])
 
 
-def track_lips(tracker: FaceTracker, frames: np.ndarray, _points_px: np.ndarray) -> np.ndarray:
-    """The :data:`Gauge` for real people. NaN where no face is found."""
-    return tracker.track(of_frames(frames, FPS)).lip_gap_cm
-
-
 def score_lips(config: TrainConfig, checkpoint: Checkpoint, root: Path, gauge: Gauge) -> dict[str, float]:
     """Means over the clips of the dataset at ``root``; ``python -m bench.learning --help`` defines them."""
     model = build_model(config.model, config.codec, config.data.grid, guider=True).eval()
@@ -62,13 +55,16 @@ def score_lips(config: TrainConfig, checkpoint: Checkpoint, root: Path, gauge: G
         truth = _decode(clip.video.transpose(1, 2))
         curves = [gauge(truth, points_px)]
         for delay in (0, FPS):
-            inputs = given["reference"], given["renders"].roll(delay, 1), given["face_tokens"], clip.draws.noise
+            renders = given["renders"].roll(delay, 1)
+            if config.model.scratch.preview:  # its first drawing shows the portrait
+                renders[:, 0] = given["renders"][:, 0]
+            inputs = given["reference"], renders, given["face_tokens"], clip.draws.noise
             latents = sample(model, schedule, *inputs, config.validation.video_steps, config.validation.guidance)
             frames = _decode(latents)
             curves.append(gauge(frames, np.roll(points_px, delay, axis=0)))
             if not delay:
                 errors.append(_compare_features(frames, truth, points_px))
-        rows.append([_regress(curve[: len(opening)], opening) for curve in curves])
+        rows.append([regress(curve[: len(opening)], opening) for curve in curves])
     (ceiling, true_slope, _), (lips, slope, share), (delayed, _, _) = np.mean(rows, axis=0).tolist()
     amplitude = slope / true_slope if true_slope else 0.0
     figures = {"lips": lips, "lips_delayed": delayed, "amplitude": amplitude, "ceiling": ceiling, "face_share": share}
@@ -86,9 +82,9 @@ def _decode(latents: Tensor) -> np.ndarray:
     return PixelsCodec().decode(latents[0].transpose(0, 1).float().numpy())
 
 
-def _regress(curve: np.ndarray, opening: np.ndarray) -> tuple[float, float, float]:
+def regress(curve: np.ndarray, opening: np.ndarray) -> tuple[float, float, float]:
     """Correlation, slope, and the share of measured frames. A clip without a face scores 0."""
-    known = np.isfinite(curve)
+    known = np.isfinite(curve + opening)
     if known.sum() < LEAST_FRAMES or not curve[known].std() * opening[known].std():
         return 0.0, 0.0, known.mean()
     correlation = np.corrcoef(curve[known], opening[known])[0, 1]

@@ -2,28 +2,29 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import cv2
 import numpy as np
 import torch
 from torch import Tensor
 
-from faceloom.training.batches.prepared import Prepared, Recipe
-from faceloom.training.batches.randomness import Draws
+if TYPE_CHECKING:
+    from faceloom.training.batches.prepared import Prepared, Recipe
+    from faceloom.training.batches.randomness import Draws
 
-Prepare = Callable[[Mapping[str, Any], Draws], Prepared]
+Prepare = Callable[[Mapping[str, Any], "Draws"], "Prepared"]
 
 _KEPT_BYTES = 2**30
 
 
-def keep_shrunk(prepare: Prepare, recipe: Recipe) -> Prepare:
+def keep_shrunk(prepare: Prepare, recipe: "Recipe") -> Prepare:
     """Like ``prepare``, but with shrunk drawings. The first GiB of batches is prepared only once."""
     kept: dict[str, Prepared] = {}
     # Latents that are not shrunk lie in the loader's buffers, and a reference of pixels may differ each time.
     can_keep = recipe.data.shrink > 1 and not recipe.reference.of_pixels
 
-    def prepare_once(raw: Mapping[str, Any], draws: Draws) -> Prepared:
+    def prepare_once(raw: Mapping[str, Any], draws: "Draws") -> "Prepared":
         key = repr(raw["meta.json"])  # two datasets may have different cuts of one clip
         if key in kept:
             return replace(kept[key], draws=draws, face_tokens=raw["face_tokens.npy"])

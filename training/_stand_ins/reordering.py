@@ -1,24 +1,26 @@
 """Plays samples of the codec ``pixels`` in another order, for stand-in models with few clips."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 import torch
 from torch import Tensor
 
 from faceloom.shards.schema import LATENT_FRAMES
-from faceloom.training.batches.prepared import Prepared
-from faceloom.training.batches.randomness import choose
 from faceloom.training.encoding.latents import CHANNELS, STRIDE
 from faceloom.training.encoding.pixels import ACROSS, DOWN, GREEN, LUMA, ORANGE
+
+if TYPE_CHECKING:
+    from faceloom.training.batches.prepared import Prepared
 
 _BACKWARDS = [at for part in (LUMA, ORANGE, GREEN, ACROSS, DOWN) for at in reversed(range(CHANNELS)[part])]
 """The channels of a latent whose frames are reversed."""
 
 
-def reorder(batch: Prepared, seed: int, positions: Sequence[int]) -> Prepared:
+def reorder(batch: "Prepared", choose: Callable[[int, int, str], int], positions: Sequence[int]) -> "Prepared":
     """After frame 0, each sample begins at a random latent, and goes round forwards or backwards."""
-    choices = [divmod(choose(seed, position, 2 * (LATENT_FRAMES - 1), "order"), 2) for position in positions]
+    choices = [divmod(choose(position, 2 * (LATENT_FRAMES - 1), "order"), 2) for position in positions]
 
     def play(samples: Tensor, stride: int, is_latent: bool = False) -> Tensor:
         played = []

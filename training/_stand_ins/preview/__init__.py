@@ -1,0 +1,6 @@
+"""The preview: a model that learns in minutes how lips and eyes move.
+
+The paper's model relies on a pretrained base to carry a face into every frame. The preview has none, so a rule moves the
+head, and the networks see only the aligned face. They say where each of its pixels comes from in the portrait, and where
+the inside of the mouth shows. Nothing else is generated, so the result is as sharp as the portrait.
+"""

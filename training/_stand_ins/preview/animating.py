@@ -1,0 +1,48 @@
+"""Animates a portrait with the preview, frame by frame. That needs neither noise nor windows."""
+
+from collections.abc import Callable, Iterator, Sequence
+
+import cv2
+import numpy as np
+
+from faceloom.errors import UserError
+from faceloom.host.device import repeatable_inference
+from faceloom.training._stand_ins.preview.model import PreviewModel
+from faceloom.training._stand_ins.preview.moving import move_portrait
+from faceloom.training._stand_ins.preview.views import find_face
+from faceloom.training.encoding.pixels import QUARTER
+
+_AT_A_TIME = 16
+
+
+def animate_portrait(
+    model: PreviewModel,
+    canvas: np.ndarray,
+    own_drawing: np.ndarray | None,
+    drawings: Sequence[np.ndarray] | np.ndarray,
+    on_step: Callable[[int, int], None] | None,
+) -> Iterator[np.ndarray]:
+    """Yield a frame for each of ``drawings``. All pictures are uint8 [480, 720, 3].
+
+    ``own_drawing`` shows the face of ``canvas``; without it, the first drawing does. Where a drawing lacks an eye or the
+    nose, the face holds still. Raises :class:`UserError` if the portrait's own drawing does.
+    """
+    own = last = find_face(np.asarray(drawings[:1])[0] if own_drawing is None else own_drawing)
+    if own is None or last is None:
+        raise UserError("the preview needs both eyes and the nose of the portrait; give a picture that shows them")
+    # The head must not pull black bars into the picture.
+    is_shown = canvas.any(axis=(0, 2))
+    portrait = canvas.take(
+        np.arange(len(is_shown)).clip(is_shown.argmax(), len(is_shown) - 1 - is_shown[::-1].argmax()), 1
+    )
+    quarters = cv2.resize(portrait, None, fx=1 / QUARTER, fy=1 / QUARTER, interpolation=cv2.INTER_AREA)
+    for start in range(0, len(drawings), _AT_A_TIME):
+        faces = [last := find_face(drawn) or last for drawn in drawings[start : start + _AT_A_TIME]]
+        with repeatable_inference():
+            changes = model.change_face(quarters, own, faces)
+        if not np.isfinite(changes).all():
+            raise UserError("the preview computed NaN or infinity; its weights are damaged, so export it again")
+        for face, change in zip(faces, changes, strict=True):
+            yield move_portrait(portrait, own, face, change)
+        if on_step is not None:
+            on_step(start + len(faces), len(drawings))

@@ -1,0 +1,75 @@
+"""What the preview learns from: the views of a few frames of a sample, from its stored latents and its drawn landmarks."""
+
+from pathlib import Path
+
+import cv2
+import numpy as np
+import torch
+from torch import Tensor
+
+from faceloom.errors import UserError
+from faceloom.host._commands import format_command
+from faceloom.landmarks.drawing import draw_clip
+from faceloom.landmarks.topology import EYES, LIPS
+from faceloom.shards.schema import HEIGHT, WIDTH
+from faceloom.training._stand_ins.preview.model import SHAPE, VIEWS, pack_views
+from faceloom.training._stand_ins.preview.views import SIZE, find_face, view_drawing, view_picture
+from faceloom.training.config import Layout, RenderConfig
+from faceloom.training.encoding.latents import STRIDE
+from faceloom.training.encoding.pixels import QUARTER, _decode_quarters
+
+_GAPS = np.array([(LIPS[0][0][-1], LIPS[0][1][-1]), *(eye.lids[0] for eye in EYES)])
+"""The landmarks above and below the opening of the mouth, and of each eye."""
+_FEATURE_WEIGHTS = np.where(np.arange(SHAPE[2]) < SHAPE[2] * 0.4, 40, 20)[:, None]
+"""What the eyes' rows of a view, and the mouth's, add to the loss weight near their drawn lines."""
+
+
+def settle_drawings(root: Path, layer: str, render: RenderConfig, layout: Layout) -> RenderConfig:
+    """How the preview draws the landmarks of a ``layer``. Raises :class:`UserError` if they do not lie on its frames."""
+    if not render._travels or render.style == "fye" or layout != "contiguous49":
+        encode = format_command("encode", root, "--config", "preview", "--layer", "latents-preview")
+        raise UserError(
+            f"the preview cannot read layer {layer!r} of {root} ({render.mode}, {render.style}, {layout}); run: {encode}, "
+            "and train with --set data.layer=latents-preview"
+        )
+    return render.model_copy(update={"mode": "first"})
+
+
+def view_sample(latents: Tensor, points_px: np.ndarray, random: np.random.Generator) -> tuple[Tensor, Tensor, Tensor]:
+    """Views of four frames: their latents [16, 4, h, w], drawings uint8 [4, *SIZE, 3] and loss weights [4, h, w].
+
+    The sample has ``latents`` [16, F, 60, 90] and ``points_px`` [T, 478, 2]. Size, tilt, side and light vary at random.
+    """
+    pictures, drawings = np.zeros((VIEWS, *SIZE, 3), np.float32), np.zeros((VIEWS, *SIZE, 3), np.uint8)
+    weight = np.zeros((VIEWS, *SHAPE[2:]), np.float32)
+    frames = _choose_frames(points_px, random)
+    zoom, shift = np.exp(complex(*random.normal(0, 0.05, 2))), complex(*random.normal(0, 1, 2))
+    shift += (1 - zoom) * complex(*SIZE[::-1]) / 2
+    for view, (frame, drawn) in enumerate(zip(frames, draw_clip(points_px[frames], HEIGHT, WIDTH), strict=True)):
+        if (face := find_face(drawn)) is not None:
+            face = face._replace(scale=face.scale * zoom, origin=face.origin + face.scale * shift)
+            pictures[view] = view_picture(_decode_frame(latents, frame), face.shrink(QUARTER))
+            drawings[view] = view_drawing(face)
+            lines = cv2.resize(drawings[view, ..., 1] | drawings[0, ..., 1], SHAPE[:1:-1], interpolation=cv2.INTER_AREA)
+            near = cv2.GaussianBlur((lines > 8).astype(np.float32), (0, 0), 1)
+            weight[view] = (1 + _FEATURE_WEIGHTS * near) * drawings[0].any()
+    if random.random() < 0.5:
+        pictures, drawings, weight = (each[:, :, ::-1].copy() for each in (pictures, drawings, weight))
+    light = np.exp(random.normal(-0.1, 0.2) + random.normal(0, 0.05, 3)).astype(np.float32)
+    video = pack_views(torch.from_numpy((pictures + 1) * light - 1).permute(0, 3, 1, 2))
+    return video.transpose(0, 1), torch.from_numpy(drawings), torch.from_numpy(weight)
+
+
+def _choose_frames(points_px: np.ndarray, random: np.random.Generator) -> np.ndarray:
+    """Choose any frame as the portrait, and others that differ from it in mouth or eyes, because blinks are rare."""
+    gaps = np.nan_to_num(np.linalg.norm(points_px[:, _GAPS[:, 0]] - points_px[:, _GAPS[:, 1]], axis=2))
+    portrait = random.integers(len(gaps))
+    chances = 1 + np.square((gaps - gaps[portrait]) / (gaps.std(axis=0) + 0.5)).sum(axis=1, dtype=np.float64)
+    return np.append(portrait, random.choice(len(gaps), VIEWS - 1, p=chances / chances.sum()))
+
+
+def _decode_frame(latents: Tensor, frame: int) -> np.ndarray:
+    """One frame of ``latents`` [16, F, h, w] at the codec's resolution, float32 [2h, 2w, 3]."""
+    latent, at = divmod(int(frame) + STRIDE - 1, STRIDE)
+    channels = np.repeat([at, 4 + at, 8 + at, 12 + at // 2, 14 + at // 2], [4, 4, 4, 2, 2])
+    return np.asarray(_decode_quarters(latents[:, latent, None].float().numpy()[channels])[0])

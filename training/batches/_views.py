@@ -1,0 +1,31 @@
+"""Batches for the preview (:mod:`faceloom.training._stand_ins.preview`)."""
+
+from collections.abc import Mapping
+from typing import Any
+
+import torch
+
+from faceloom.training._stand_ins.preview.samples import view_sample
+from faceloom.training.batches.prepared import Prepared, Preparer, _sample
+from faceloom.training.batches.randomness import Draws, _stream
+from faceloom.training.encoding.drawings import _place_points
+
+
+class ViewPreparer(Preparer):
+    """Gives views to training, and whole samples to validation. Frame 0 is always the portrait."""
+
+    def __call__(self, raw: Mapping[str, Any], draws: Draws) -> Prepared:
+        layer = self._recipe.data.layer
+        latents = raw[f"{layer}/video_moments.safetensors"]
+        tokens = torch.zeros(len(latents), 0)
+        if "__position__" not in raw:
+            more = {f"{layer}/reference_moments.safetensors": latents[:, :, :1], "face_tokens.npy": tokens}
+            return super().__call__({**raw, **more}, draws)
+        assert self._backend is not None
+        samples = []
+        for row, position in enumerate(raw["__position__"].tolist()):
+            points_px = _place_points(_sample(raw, row), self._backend, self._render)
+            samples.append(view_sample(latents[row], points_px, _stream("views", (self._recipe.seed, position))))
+        video, renders, weight = map(torch.stack, zip(*samples, strict=True))
+        keys, mean, above_1 = tuple(raw["__key__"]), float(weight.mean()), float((weight > 1).float().mean())
+        return Prepared(keys, video, video[:, :, :1], None, None, renders, tokens, weight, draws, 1.0, mean, above_1)
