@@ -16,6 +16,7 @@ from faceloom.landmarks.backend import BackendName
 from faceloom.shards._reading.local_copy import local_model
 from faceloom.shards.schema import FPS
 from faceloom.storage.location import AnyPath, location
+from faceloom.training._stand_ins.preview import PREVIEW_NOTE
 from faceloom.training.batches._towers import (
     Tower,
     describe_towers,
@@ -124,8 +125,14 @@ class Found:
         return self.parameters < _LEAST_PARAMETERS
 
     @property
+    def _note(self) -> str | None:
+        return self.described if self.is_toy else None
+
+    @property
     def described(self) -> str:
         """What users should know about videos of a toy model."""
+        if self.trained_on.is_preview:
+            return PREVIEW_NOTE
         return (
             f"this is a toy model with {self.parameters:,} parameters, while SkyReels-A1 has five billion; its videos "
             "show that the steps work together, not how good a trained model is"

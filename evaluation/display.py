@@ -33,7 +33,8 @@ def _list_remarks(summary: Mapping[str, Any]) -> list[str]:
     for lines in (notes, failed):
         if len(lines) > _MOST_LINES:
             lines[_MOST_LINES:] = [f"and {len(lines) - _MOST_LINES} more in summary.json"]
-    return notes + failed
+    model = [f"note: {summary['model_note']}"] if summary.get("model_note") else []
+    return notes + failed + model
 
 
 def absent_lines(summary: Mapping[str, Any]) -> list[str]:

@@ -103,6 +103,7 @@ def summary(evaluation: Evaluation, config: EvaluateConfig) -> dict[str, Any]:
     failed = [{"video": report.name, "reason": report.failure} for report in evaluation.reports if report.failure]
     return {
         "faceloom": faceloom.__version__,
+        "model_note": evaluation.model_note,
         "videos": len(evaluation.reports),
         "failed": failed,
         "notes": [{"video": report.name, "note": note} for report in evaluation.reports for note in report.notes],

@@ -28,6 +28,8 @@ class Evaluation:
     pairs: tuple[Pair, ...]
     reports: tuple[VideoReport, ...]
     pooled: Mapping[str, Measure]
+    model_note: str | None = None
+    """What readers should know about the model that made the results, if that is known."""
 
 
 def evaluate(

@@ -40,6 +40,7 @@ from faceloom.training._lora.base import check_base, find_base, stems_from_relea
 from faceloom.training._lora.files import read_adapter, write_adapter
 from faceloom.training._lora.layers import merge_adapter
 from faceloom.training._model_tensors import model_tensors
+from faceloom.training._stand_ins.preview import PREVIEW_NOTE
 from faceloom.training._steering.towers import find_run_towers
 from faceloom.training.batches._towers import Tower, describe_towers, record_towers
 from faceloom.training.checkpoint import Checkpoint, latest_checkpoint, read_checkpoint
@@ -119,9 +120,9 @@ def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = Fal
     record |= {"drawings": drawings, "fps": FPS, "config": config.model_dump(mode="json")}
     towers = find_run_towers(run)
     record |= record_towers(towers)
-    notes: tuple[str, ...] = ()
+    notes: tuple[str, ...] = (f"note: {PREVIEW_NOTE}",) if config.model.scratch.preview else ()
     if len({tower.fingerprint for tower in towers}) > 1:
-        notes = (f"warning: the run mixed the face tokens of {describe_towers(towers)}; `animate` takes any of them",)
+        notes += (f"warning: the run mixed the face tokens of {describe_towers(towers)}; `animate` takes any of them",)
     if layout == "adapter":
         with _whole_folder(out) as folder:
             write_adapter(folder, config.lora, weights)

@@ -35,6 +35,7 @@ from faceloom.training._left_out import LeftOut
 from faceloom.training._lora.base import base_digest, describe_mode, find_base, other_drawings_note
 from faceloom.training._lora.layers import add_adapter, check_trainable
 from faceloom.training._saving import _SAVING_S, Saver, check_room, count_checkpoint_bytes
+from faceloom.training._stand_ins.preview import PREVIEW_NOTE
 from faceloom.training._steering.course import keep_begun_activations, keep_begun_weight, set_course
 from faceloom.training._steering.known import find_record
 from faceloom.training._steering.split import settle_split
@@ -169,6 +170,8 @@ class _Run:
             Heartbeat(out / HEARTBEATS, world.rank, config.parallel.step_timeout_s) as heartbeat,
             Stop() as stop,
         ):
+            if config.model.scratch.preview:
+                metrics.say(f"note: {PREVIEW_NOTE}")
             for line in self._split_notes:
                 metrics.say(line)
             if world.rank == 0 and position.step < steps:

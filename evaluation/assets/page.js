@@ -21,6 +21,7 @@ function start() {
     ["frames", contents.rows.reduce((sum, { frames }) => sum + frames, 0)]];
   document.getElementById("page").replaceChildren(
     h("header", {}, h("p", { class: "kind" }, `Faceloom ${contents.faceloom}`), h("h1", {}, "Evaluation"),
+      contents.model_note ? h("p", { class: "intro model" }, `Note: ${contents.model_note}.`) : "",
       h("dl", { class: "facts" }, facts.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, whole.format(value)))))),
     h("main", {}, overview(contents), notes(contents) ?? "", new Videos(contents, open).element, contents.shown.length ? beside : "", failures(contents) ?? ""),
     tip.box);

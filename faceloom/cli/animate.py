@@ -165,7 +165,7 @@ def animate(
             console.print(told, highlight=False, soft_wrap=True)
         made = animate_pair(prepared, load_pipeline(checkpoint, settings.load), settings, report)
     if as_json:
-        answer = as_dict(made, checkpoint, checkpoint_digest(found.folder)) | {"toy_model": found.is_toy}
+        answer = as_dict(made, checkpoint, checkpoint_digest(found.folder)) | _label(found)
         if found.adapter is not None:
             answer |= {"adapter": settings.load.adapter, "adapter_digest": checkpoint_digest(found.adapter)}
         print_json(answer)
@@ -222,7 +222,7 @@ def _animate_batch(
         done = f"the pair of {table} has" if len(rows) == 1 else f"all {len(rows)} pairs of {table} have"
         console.print(f"nothing to do: {done} been animated in {out}", soft_wrap=True)
     if as_json:
-        print_json([{**row, "toy_model": found.is_toy} for row in results])
+        print_json([{**row, **_label(found)} for row in results])
     else:
         for line in outcome_lines(results, out):
             console.print(line, highlight=False, soft_wrap=True)
@@ -230,6 +230,10 @@ def _animate_batch(
             console.print(f"note: {found.described}", highlight=False, soft_wrap=True)
     if any(row["outcome"] == "failed" for row in results):
         raise typer.Exit(1)
+
+
+def _label(found: "Found") -> dict[str, object]:
+    return {"toy_model": found.is_toy, "model_note": found._note}
 
 
 def _adapter_setting(adapter: str | None) -> list[str]:

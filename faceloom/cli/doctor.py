@@ -206,7 +206,7 @@ def _expectations(found: Sequence[Gpu]) -> dict[str, str]:
         flow += ", though this processor is quick at it"
     return {
         "curate": f"{flow}; make it cheaper with: --config cpu",
-        "train": "too slow without a GPU, except for tiny models like those of `faceloom demo`",
+        "train": "too slow without a GPU, except for small models such as `--config preview`",
         "animate": "too slow without a GPU, except with such tiny models",
     }
 

@@ -3,8 +3,9 @@
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import redirect_stdout, suppress
+from dataclasses import replace
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
@@ -17,6 +18,11 @@ from faceloom.host._commands import format_command, quote_path
 from faceloom.host._launchers import address_words
 from faceloom.host._plural import counted
 from faceloom.storage.location import local_path
+
+if TYPE_CHECKING:
+    from faceloom.evaluation.config import EvaluateConfig
+    from faceloom.evaluation.metrics import Mode
+    from faceloom.evaluation.pairs import Pair
 
 commands = typer.Typer()
 
@@ -100,11 +106,9 @@ def evaluate(
     The exit code is 1 if no video could be measured.
     """
     from faceloom.evaluation.config import EvaluateConfig
-    from faceloom.evaluation.display import _list_remarks, absent_lines, summary_table
-    from faceloom.evaluation.output import check_folder, write_tables
-    from faceloom.evaluation.page import PAGE_FILE, write_page
+    from faceloom.evaluation.output import check_folder
     from faceloom.evaluation.pairs import from_folders, from_table
-    from faceloom.evaluation.run import evaluate as measure
+    from faceloom.managing._next_steps import count_gpus, suggest_animating
 
     def note(line: str) -> None:
         typer.echo(f"note: {line}", err=True)
@@ -115,9 +119,9 @@ def evaluate(
         note_idle({"--address": address}, "--held-out and --checkpoint")
     animating = [each for each in overrides or () if checkpoint and each.startswith("animate.")]
     settings = config.load(EvaluateConfig, source, [each for each in overrides or () if each not in animating])
+    model_note = None
     if held_out is not None:
         from faceloom.evaluation._held_out.inputs import FOLDER, TABLE, pair_results, write_inputs
-        from faceloom.managing._next_steps import count_gpus
         from faceloom.training._steering.known import SPLIT, find_held_out, find_run
 
         if pairs or references or driving or truth:
@@ -132,7 +136,7 @@ def evaluate(
         if checkpoint:
             results = out / "results"
             chosen = [*config.by_part(animating)["animate"], *_adapter_setting(adapter)]
-            _animate(checkpoint, out / FOLDER / TABLE, results, source, chosen, run, motion, address)
+            model_note = _animate(checkpoint, out / FOLDER / TABLE, results, source, chosen, run, motion, address)
         if results is None:
             options = [*address_words(address), *(("--config", source) if source else ())]
             options += ["--set", "batch.gpus=1"] if not as_json and any(count_gpus(address)) else []
@@ -147,12 +151,31 @@ def evaluate(
         found = from_folders(results, references, driving, truth)
     else:
         raise UserError("faceloom evaluate needs --results, --references and --driving, or --pairs, or --held-out")
+    _score(found, ("v2", "legacy") if mode == "both" else (mode,), settings, out, model_note, as_json)
+    if checkpoint and not as_json:
+        typer.echo(f"next: {suggest_animating(checkpoint, adapter)}")
+
+
+def _score(
+    pairs: Sequence["Pair"],
+    modes: Sequence["Mode"],
+    settings: "EvaluateConfig",
+    out: Path,
+    model_note: str | None,
+    as_json: bool = False,
+) -> None:
+    """Measure the ``pairs``, write tables and page to ``out``, and print the means."""
+    from faceloom.evaluation.display import _list_remarks, absent_lines, summary_table
+    from faceloom.evaluation.output import check_folder, write_tables
+    from faceloom.evaluation.page import PAGE_FILE, write_page
+    from faceloom.evaluation.run import evaluate as measure
+
     check_folder(out)
 
     def say(line: str) -> None:
         typer.echo(line, err=True)
 
-    evaluation = measure(found, ("v2", "legacy") if mode == "both" else (mode,), settings, say)
+    evaluation = replace(measure(pairs, modes, settings, say), model_note=model_note)
     told = write_tables(evaluation, settings, out)
     write_page(evaluation, told, settings, out / PAGE_FILE, say)
     measured = any(each["mean"] is not None and each["coverage"] for each in told["metrics"].values())
@@ -179,9 +202,10 @@ def _animate(
     run: Mapping[str, Any],
     motion: str,
     address: str | None = None,
-) -> None:
-    """Animate the ``table``. The record of a ``run`` gives the steps and guidance of its validation videos."""
+) -> str | None:
+    """Animate the ``table``, and return the note on the model. A ``run`` gives the steps and guidance of its validation."""
     from faceloom.animation.animate_config import AnimateConfig
+    from faceloom.animation.checkpoint import find_checkpoint
     from faceloom.managing._next_steps import count_gpus
 
     defaults = {"motion": motion, "portrait": {"stitch": "never"}, "batch": {"gpus": int(any(count_gpus(address)))}}
@@ -192,6 +216,7 @@ def _animate(
     # Standard output is for the scores, where a failed pair gets its row.
     with redirect_stdout(sys.stderr), suppress(typer.Exit):
         _animate_batch(checkpoint, table, out, settings, address=address, log_file=None, as_json=False)
+    return find_checkpoint(checkpoint, settings.load.siglip_model, settings.load.adapter)._note
 
 
 def _tell_next_steps(

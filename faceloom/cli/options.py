@@ -22,8 +22,8 @@ ConfigSource = Annotated[
     typer.Option(
         "--config",
         metavar="FILE",
-        help="YAML file, or a packaged config: build, quick, cpu, cluster, demo, stand_in, lora, skyreels_a1, "
-        "skyreels_a1_mediapipe. `faceloom settings COMMAND` lists all keys.",
+        help="YAML file, or a packaged config: build, quick, cpu, cluster, demo, preview, stand_in, lora, "
+        "skyreels_a1, skyreels_a1_mediapipe. `faceloom settings COMMAND` lists all keys.",
     ),
 ]
 Overrides = Annotated[

@@ -278,7 +278,7 @@ def _load_settings(
     tokens = config.leaves(stored).get("data.face_tokens")
     if not tokens and settings.codec.codec == "pixels":  # the real model must not get stand-in tokens unasked
         tokens = choose_face_tokens(data, settings.data.face_tokens)
-    if not tokens or "face_tokens" in settings.data.model_fields_set:
+    if not tokens or "face_tokens" in settings.data.model_fields_set or settings.model.scratch.preview:
         return settings
     return settings.model_copy(update={"data": settings.data.model_copy(update={"face_tokens": tokens})})
 
@@ -332,6 +332,7 @@ def export(
 def _suggest_use(checkpoint: Path, out: Path, is_adapter: bool) -> str:
     """Suggest how to score the export ``out`` or, if its run holds nothing out, how to try it."""
     from faceloom.host._launchers import address_words
+    from faceloom.managing._next_steps import suggest_animating
     from faceloom.training._steering.known import find_record
     from faceloom.training._steering.status import LAUNCHER
     from faceloom.training.run_folder import CHECKPOINTS
@@ -340,9 +341,10 @@ def _suggest_use(checkpoint: Path, out: Path, is_adapter: bool) -> str:
     if not (run / CHECKPOINTS).is_dir():
         run = (checkpoint if checkpoint.parent.name == CHECKPOINTS else checkpoint.absolute()).parent.parent
     record = find_record(run)
-    model = ("--checkpoint", *((record["config"]["model"]["init"], "--adapter") if is_adapter else ()), out)
+    base = record["config"]["model"]["init"] if is_adapter else None
     if record.get("held_out"):
         launcher = record.get(LAUNCHER, {})
         cluster = address_words(launcher["address"] if launcher.get("kind") == "ray" else None)
+        model = ("--checkpoint", *((base, "--adapter") if is_adapter else ()), out)
         return format_command("evaluate", "--held-out", run, *model, "--out", find_free_name("scores"), *cluster)
-    return format_command("animate", *model, "--portrait", "IMAGE", "--driving", "VIDEO", "--out", "animated.mp4")
+    return suggest_animating(base, out) if is_adapter else suggest_animating(out)

@@ -1,4 +1,4 @@
-"""The commands that lead from a dataset to a training run."""
+"""The commands that lead from a dataset to an animated portrait."""
 
 import json
 import os
@@ -36,10 +36,8 @@ def suggest_preparing(
     made = leaves(DatasetRecord.load(dataset).config)
     asked = {} if source == "demo" else _read_training(source)
     has_gpus = has_gpus or any(count_gpus(address))
-    chosen = source if asked else _choose_recipe(made) if has_gpus else "stand_in"
-    tokens = ("siglip", _read_training(chosen).get("data.face_tokens", "siglip"))
-    stored = {FLOW_LAYER: made.get("flow.model") != "none", TOKENS_LAYER: made.get("face.encoder") in tokens}
-    if lacking := [name for name, in_base in stored.items() if not in_base and not find_layer(dataset, name)]:
+    chosen = source if asked else _choose_recipe(made) if has_gpus else "preview"
+    if lacking := _list_lacking(dataset, made, _read_training(chosen)):
         # Only a folder: a dataset from elsewhere must not choose what is downloaded.
         siglip = made.get("face.siglip_model", "")
         siglip = siglip if TOKENS_LAYER in lacking and os.path.isdir(siglip) else None  # noqa: PTH112
@@ -56,10 +54,11 @@ def suggest_training(
 ) -> str:
     """Suggest the run that reads ``layer``, which was ``encoded`` with these settings and the ``--config`` ``source``."""
     made, asked = leaves(encoded), _read_training(source)
-    if not asked or asked.get("codec.codec", "vae") != made["codec.codec"]:
+    is_unfit = asked.get("model.scratch.preview") and not fits_preview(encoded)
+    if not asked or is_unfit or asked.get("codec.codec", "vae") != made["codec.codec"]:
         is_for_lora = made.get("landmarks.mode") == _read_part("lora", "encode")["landmarks.mode"]
         real = "lora" if is_for_lora else _choose_recipe(_read_curation(dataset))
-        source = "stand_in" if made["codec.codec"] == "pixels" else real
+        source = "preview" if fits_preview(encoded) else "stand_in" if made["codec.codec"] == "pixels" else real
         asked = _read_training(source)
     halves, run = find_halves(dataset), find_free_name("run")
     data = (halves[0], "--held-out", halves[1]) if halves else (dataset, *_suggest_split(dataset, run))
@@ -72,6 +71,19 @@ def suggest_training(
         "parallel.replicas": replicas,
     }
     return format_train(launcher, "--data", *data, "--out", run, "--config", source, *set_words(settings))
+
+
+def suggest_animating(checkpoint: object, adapter: object = None, driving: object = "VIDEO") -> str:
+    """Suggest how to animate the user's own photo with an export."""
+    model = ("--checkpoint", checkpoint, *(("--adapter", adapter) if adapter else ()))
+    return format_command("animate", *model, "--portrait", "IMAGE", "--driving", driving, "--out", "animated.mp4")
+
+
+def fits_preview(encoded: Mapping[str, Any]) -> bool:
+    """Whether the preview can train on a layer with these settings, as its ``settle_drawings`` decides."""
+    made = leaves(encoded)
+    is_readable = made.get("landmarks.mode") in ("self", "first") and made.get("landmarks.style") != "fye"
+    return is_readable and made["codec.codec"] == "pixels" and made.get("layout") == "contiguous49"
 
 
 def count_gpus(address: str | None) -> list[int]:
@@ -105,6 +117,17 @@ def find_layer(dataset: Path, layer: str) -> LayerRecord | None:
         if (record := LayerRecord.load(dataset, layer, DatasetRecord.load(dataset))).complete:
             return record
     return None
+
+
+def _list_lacking(dataset: Path, curated: Mapping[str, Any], training: Mapping[str, Any]) -> list[str]:
+    """List the layers that a run with the settings ``training`` reads, and that ``dataset`` does not have."""
+    if training.get("model.scratch.preview"):
+        return []
+    is_met = {
+        FLOW_LAYER: curated.get("flow.model") != "none" or training.get("weight.variant") == "landmarks",
+        TOKENS_LAYER: curated.get("face.encoder") in ("siglip", training.get("data.face_tokens", "siglip")),
+    }
+    return [name for name, met in is_met.items() if not met and not find_layer(dataset, name)]
 
 
 def _suggest_split(dataset: Path, run: Path) -> tuple[object, ...]:

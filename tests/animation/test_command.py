@@ -71,6 +71,7 @@ def test_one_command_makes_the_video_and_tells_a_program_what_it_made(checkpoint
     assert made["duration_s"] == pytest.approx(5 / 12)
     assert len(made["checkpoint_digest"]) == 64
     assert made["toy_model"] is True
+    assert made["model_note"].startswith("this is a toy model")
     assert decode_video(out.read_bytes()).shape == (5, 144, 176, 3)
     assert decode_video(beside.read_bytes()).shape[2] == 3 * 586
     # The same command gives the same bytes, another seed others; without --json a person is told.

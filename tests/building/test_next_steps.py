@@ -25,8 +25,9 @@ def test_an_empty_export_is_not_offered_for_checking(tmp_path):
 @pytest.mark.parametrize(
     ("codec", "source", "layer", "options"),
     [
-        ("pixels", None, "latents", "stand_in"),
-        ("pixels", "lora", "latents", "stand_in"),
+        ("pixels", None, "latents", "preview"),
+        ("pixels", "lora", "latents", "preview"),
+        ("pixels", "stand_in", "latents", "stand_in"),
         ("vae", "lora", "latents", "lora"),
         ("vae", "quick", "latents-vae", "skyreels_a1_mediapipe --set data.layer=latents-vae"),
     ],

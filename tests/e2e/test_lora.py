@@ -47,6 +47,20 @@ def test_the_printed_commands_lead_from_a_build_to_held_out_scores(built, tmp_pa
     assert (tmp_path / "run/validation/step-00000004" / scored.name).is_file()
 
 
+def test_the_preview_is_labelled_from_training_to_the_users_own_photo(built, tmp_path, monkeypatch, visit):
+    monkeypatch.setattr("tests.e2e.command.PROJECT", tmp_path)
+    told = faceloom("encode", shutil.copytree(built[0], tmp_path / "talks"), "--config", "preview").stdout
+    for name in ("train", "export", "evaluate"):
+        command = shlex.split(told.splitlines()[-1].removeprefix("next: faceloom "))
+        assert (command[0], "--set" in command) == (name, False)
+        short = sets("stages.joint.steps=2", "validation.videos=0") * (name == "train")
+        told = faceloom(*command, *short, environment=shared_cluster()).stdout
+        assert "note: this is a preview" in told
+    assert told.splitlines()[-1].startswith("next: faceloom animate --checkpoint model --portrait IMAGE")
+    visit.open(tmp_path / "scores/evaluation.html")
+    assert "this is a preview" in visit.page.locator("header").inner_text()
+
+
 def test_an_adapter_lowers_the_held_out_loss_and_animates_as_its_merged_export_does(
     built, tmp_path, man, run, monkeypatch
 ):

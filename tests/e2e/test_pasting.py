@@ -41,7 +41,7 @@ def test_the_commands_of_build_and_explain_can_be_pasted(run, tmp_path, monkeypa
     assert kept(Path(f"{out}-2"))
     later = {words[0]: words for words in find_commands(said)}
     assert later["review"] == ["review", f"{out}-2"]  # it would serve until Ctrl-C
-    assert (run(*later["people"])[0], later["add"][1]) == (0, f"{out}-2/dataset")
+    assert (run(*later["people"])[0], later["encode"][1]) == (0, f"{out}-2/dataset")
 
     # Only the suggested setting is given, and without the others the face is too small.
     code, _, error = run("build", footage, "--out", out, "--set", re.search(r"to pass roll: --set (\S+)", told)[1])

@@ -3,6 +3,7 @@
 import json
 import os
 import shlex
+from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 
@@ -14,10 +15,12 @@ from faceloom.errors import UserError
 from faceloom.host._launchers import Launcher
 from faceloom.managing._next_steps import _DEFAULTS, suggest_preparing, suggest_training
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.training._stand_ins.preview.samples import settle_drawings
 from faceloom.training.config import EncodeConfig, TrainConfig
 from tests.shards.conftest import build_dataset
 
 ADDRESS = "head;ls:6379"
+MODES = ("self", "first", "relative", "animate")
 ENCODED = load(EncodeConfig, "skyreels_a1").deciding
 
 
@@ -67,12 +70,42 @@ def test_the_copied_defaults_are_those_of_training():
 
 
 def test_cpus_get_one_process(dataset):
-    assert suggest_preparing(dataset) == f"faceloom encode {dataset} --config stand_in"
+    assert suggest_preparing(dataset) == f"faceloom encode {dataset} --config preview"
     told = suggest_training(dataset, "latents", ENCODED)
     assert told == f"faceloom train --data {dataset} --out run --config skyreels_a1_mediapipe"
     curated(dataset, landmarks={"backend": "smirk"})
     assert suggest_training(dataset, "latents", ENCODED).endswith("--config skyreels_a1")
     assert suggest_training(dataset, "latents", load(EncodeConfig, "lora").deciding).endswith("--config lora")
+
+
+@pytest.mark.parametrize(
+    ("source", "encoder", "expected"),
+    [
+        (None, "none", "encode --config preview"),
+        ("demo", "patches", "encode --config preview"),
+        ("preview", "none", "encode --config preview"),
+        ("stand_in", "patches", "encode --config stand_in"),
+        ("stand_in", "none", "add face-tokens --config stand_in"),
+        ("skyreels_a1_mediapipe", "patches", "add flow face-tokens --config skyreels_a1_mediapipe"),
+    ],
+)
+def test_only_what_the_run_reads_is_added(dataset, source, encoder, expected):
+    curated(dataset, flow={"model": "none"}, face={"encoder": encoder})
+    assert suggest_preparing(dataset, source).replace(f" {dataset}", "") == f"faceloom {expected}"
+
+
+@pytest.mark.parametrize("source", [None, "preview"])
+@pytest.mark.parametrize(
+    "setting",
+    [*(f"landmarks.mode={mode}" for mode in MODES), "landmarks.style=fye", "landmarks.style=a1_2d", "layout=ref1+48"],
+)
+def test_the_preview_is_suggested_only_for_layers_that_it_takes(dataset, source, setting):
+    encoding = load(EncodeConfig, "preview", [setting])
+    expected = "stand_in"
+    with suppress(UserError):
+        settle_drawings(dataset, "latents", encoding.landmarks, encoding.layout)
+        expected = "preview"
+    assert read(suggest_training(dataset, "latents", encoding.deciding, source))[0]["--config"] == expected
 
 
 @pytest.mark.usefixtures("_eight_gpus")

@@ -98,7 +98,9 @@ def summarise(
     left_out = [*updated.copies, *totals.drops, *notes.other_voices]
     captions = [*updated.file_notes, *notes.prompts]
     export = [*updated.stills.lines, *updated.exported.report]
-    is_trial = following.endswith("--config stand_in")
-    real = ["note: stand_in is a small model for CPUs; to train on GPUs, encode with --config skyreels_a1"] * is_trial
+    small = [name for name in ("preview", "stand_in") if following.endswith(f"--config {name}")]
+    real = [
+        f"note: {name} is a small model for CPUs; to train on GPUs, encode with --config skyreels_a1" for name in small
+    ]
     actions = [*totals.variety, *advice, *real, f"next: {following}"]
     return [*footage, *updated.people, *left_out, *notes.quality, *captions, *export, *actions]
