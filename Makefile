@@ -1,5 +1,5 @@
 # Every target first builds what it needs: a virtual environment in .venv, with the versions in constraints.txt.
-#   make demo          build a dataset of a few real clips and train on it, in five minutes; this downloads SigLIP
+#   make demo          build a small dataset, train, and animate a portrait, in five minutes; this downloads SigLIP
 #   make test          run the tests that add most, in a quarter of the time; tests/budget/deferred.txt lists the others
 #   make test-all      run both kinds; DEFERRED=run does that for test-lowest and test-newest
 #   make test-slow     run the tests that even test-all leaves out because they take long and quicker ones cover most of them;

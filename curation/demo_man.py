@@ -1,4 +1,4 @@
-"""The clips of the long demo, which trains a model on one man.
+"""The clips of ``faceloom ingest demo-man``: variations of one man.
 
 His face is too small for the default thresholds; the packaged config ``demo`` keeps him.
 """
@@ -85,7 +85,7 @@ def held_out_keys() -> tuple[str, ...]:
 @cache
 def man() -> tuple[np.ndarray, float]:
     """The man's frames uint8 ``[T, H, W, 3]`` and their rate. Raises :class:`UserError` if the footage is not available."""
-    source = probe(str(bring_to_node({MAN: "faceloom demo --long"})[MAN]))
+    source = probe(str(bring_to_node({MAN: "faceloom ingest demo-man"})[MAN]))
     frames = np.stack(list(FrameReader(source).frames(range(len(source.pts_s)))))
     return frames[:, :, : frames.shape[2] // 2 * 2], source.fps  # H.264 with 4:2:0 chroma needs an even width
 
@@ -95,7 +95,7 @@ def man_clips(folder: AnyPath) -> list[Clip]:
     folder = location(folder)
     folder = folder.absolute()
     make_folder(folder)
-    whole = bring_to_node({MAN: "faceloom demo --long"})[MAN].read_bytes()
+    whole = bring_to_node({MAN: "faceloom ingest demo-man"})[MAN].read_bytes()
     videos = {"talking_man.mp4": whole} | {clip.name: clip.encoded() for clip in VARIATIONS}
     for name, video in videos.items():
         write_atomic(folder / name, video)

@@ -128,6 +128,8 @@ _MOVED |= {
     f"{was}.{name}": now.replace("*", name) for (was, now), names in _RELOCATED.items() for name in names.split()
 }
 _MOVED |= {
+    "animation.demo": "_compat.retired.animation",
+    "animation.demo_display": "_compat.retired.animation",
     "curation.steps": "_compat.steps",
     "curation.steps.clock": "curation._clock",
     "former_names": "_compat.names",
@@ -175,8 +177,8 @@ _RENAMED = {
     "curation.workers.FaceStage": "curation.workers.FaceWork",
     "curation.workers.FlowStage": "curation.workers.FlowWork",
     "managing.relations.related": "shards._side_tables.relations.related",
-    "training.demo.unexpected": "training.demo.unlearned",
     "training._device_dtype.Whereabouts": "training._device_dtype.DeviceAndDtype",
+    "training.demo.unexpected": "_compat.retired.training.unlearned",
     "training.position.Place": "training.position.Position",
 }
 """Classes and functions: module and former name → module and present name."""
@@ -190,6 +192,7 @@ _RETIRED = {
     "exports.outcomes": "is_drop is_left_out_by_dataset exported_sizes write_lists_of",
     "exports.plan": "follow_takedowns",
     "managing.repack": "hold_out",
+    "training.demo": "LEAST_USE split unlearned",
 }
 _RENAMED |= {
     f"{home}.{name}": f"_compat.retired.{home.partition('.')[0]}.{name}"

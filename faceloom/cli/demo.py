@@ -3,6 +3,7 @@
 import os
 import shutil
 import sys
+from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -14,12 +15,15 @@ from faceloom import config
 from faceloom.cli.answers import text_console
 from faceloom.cli.build import build
 from faceloom.cli.dataset import verify
+from faceloom.cli.evaluate import _score
 from faceloom.cli.runs import _encode
 from faceloom.cli.train import train
-from faceloom.curation.manifest.adapters.table import DEMO, DEMO_MAN, Dataset
+from faceloom.curation.manifest.adapters.table import DEMO
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host._advice import hide_advice
 from faceloom.host._commands import format_command, quote_path
+from faceloom.storage._whole_files import write_atomic
+from faceloom.training._stand_ins.preview import PREVIEW_NOTE
 
 if TYPE_CHECKING:
     from faceloom.animation.animate_config import AnimateConfig
@@ -31,14 +35,15 @@ _SMALL_FACES = ["character.min_face_px=36", "crop.max_upscale=6"]
 FOOTAGE = [*_SMALL_FACES, "run.block_clips=4", "flow.model=raft-small", "flow.coarse=true"]
 """Overrides of the recipe of ``faceloom build``. Every other threshold has its default."""
 
-_SHORT = ["stages.base.steps=400", "stages.motion.steps=40", "stages.identity.steps=20", "stages.joint.steps=4"]
-"""Overrides of the config ``demo``, for a minute of training."""
-_LONG = [
-    *("data.shrink=3", "data.reorder=true", "validation.videos=0"),
-    *("stages.base.steps=60", "stages.motion.steps=100", "stages.identity.steps=5", "stages.joint.steps=900"),
-    "stages.joint.trainable=[guider, transformer]",
-]
-"""Overrides of the config ``stand_in``. A real face needs finer cells, which leaves little time for the base."""
+_STEPS = {"base": 60, "motion": 10, "identity": 10, "joint": 2}
+"""Steps of the config ``demo``. They only show that the paper's stages run."""
+_PREVIEW_STEPS = 400
+"""With ``--long``, it takes all steps of its config."""
+_DRIVING = "man_in_car.mp4"
+"""The demo's only video in which somebody talks."""
+_PORTRAIT = "astronaut.png"
+_ANIMATED = "astronaut.mp4"
+_BESIDE = "side-by-side.mp4"
 
 
 @commands.command("demo", epilog="Example: faceloom demo --out demo")
@@ -51,30 +56,30 @@ def demo(
         typer.Option(
             "--set",
             metavar="PART.A.B=C",
-            help="Override a setting of the command PART: curate, encode, train or, with --long, animate.",
+            help="Override a setting of PART: curate, encode, train (the paper's stages), preview (its training) or animate.",
         ),
     ] = None,
-    long: Annotated[
-        bool,
-        typer.Option(
-            "--long", help="Afterwards, train longer on one video, and animate mirrored or reversed cuts of it."
-        ),
-    ] = False,
+    long: Annotated[bool, typer.Option("--long", help="Train the preview longer, and score its video.")] = False,
 ) -> None:
-    """Build a dataset of a few real clips, and train a tiny model on it. Takes minutes, and downloads SigLIP (3.5 GB)."""
+    """Build a dataset of a few real clips, train on it, and animate a portrait. Takes minutes; downloads SigLIP (3.5 GB)."""
     from faceloom.animation.animate_config import AnimateConfig
     from faceloom.audit.inspect import inspect
     from faceloom.curation.config import CurationConfig
     from faceloom.curation.demo import landmark_videos, outcome_lines
+    from faceloom.managing._next_steps import fits_preview
     from faceloom.shards._contents.clips import ClipTable
     from faceloom.training.config import EncodeConfig, TrainConfig
     from faceloom.training.demo import loss_line
 
-    of = config.by_part(overrides or ())
+    of = config.by_part([each for each in overrides or () if not each.startswith("preview.")])
+    previewing = [] if long else [f"stages.joint.steps={_PREVIEW_STEPS}"]
+    previewing += [each.removeprefix("preview.") for each in overrides or () if each.startswith("preview.")]
     # Each command loads its own part. Loading all of them here reports misspelt keys before the first command starts.
-    for part, kind in (("curate", CurationConfig), ("encode", EncodeConfig), ("train", TrainConfig)):
-        config.load(kind, "demo", of[part])
-    animation = config.load(AnimateConfig, "stand_in", of["animate"])
+    config.load(CurationConfig, "demo", of["curate"])
+    encoding = config.load(EncodeConfig, "demo", of["encode"])
+    config.load(TrainConfig, "demo", of["train"])
+    config.load(TrainConfig, "preview", previewing)
+    animation = config.load(AnimateConfig, "preview", of["animate"])
     console = text_console()
     dataset, run = out / "dataset", out / "run"
     encoder = _face_encoder(of["curate"], console)
@@ -83,11 +88,18 @@ def demo(
     console.print("note: cut_short.mp4 is broken on purpose, so one clip will fail", highlight=False, soft_wrap=True)
     # The recipe extends the config `quick`. Naming that keeps the flow on the CPU on any machine.
     curating = [*FOOTAGE, *of["curate"], f"face.encoder={encoder}"]
-    _make_dataset(DEMO, out, "quick", curating, of["encode"], dataset, console)
+    _make_dataset(out, "quick", curating, of["encode"], console)
     page, sheets = out / "audit.html", out / "contact-sheets"
     list(inspect(dataset, sheets))
     drawn, moved = landmark_videos(dataset, out / "videos", out / "landmarks")
-    _train(dataset, run, "demo", [*_SHORT, f"data.face_tokens={encoder}", *of["train"]], None, console)
+    _train(dataset, run, "demo", [*_choose_steps(run), f"data.face_tokens={encoder}", *of["train"]], console)
+    preview = out / ("preview-long" if long else "preview") if fits_preview(encoding.deciding) else None
+    if preview:
+        console.print("training the preview", highlight=False)
+        _train(dataset, preview / "run", "preview", previewing, console)
+        _animate_astronaut(preview, out / "videos", animation, console)
+    else:
+        console.print("note: the preview cannot train on these latents, so nothing is animated", soft_wrap=True)
 
     console.print()
     for line in outcome_lines(ClipTable(dataset).read().to_pylist()):
@@ -99,22 +111,40 @@ def demo(
         drawn: "the woman's landmarks next to her frames",
         moved: "her motion, drawn in the shape of an astronaut's face",
     }
+    if preview:
+        shown[preview / _BESIDE] = "the astronaut, whom the model has never seen, talks like the man"
     width = max(len(str(path)) for path in shown)
     for path, what in shown.items():
         console.print(f"  {path!s:{width}}  {what}", highlight=False, soft_wrap=True)
-    if long:
-        _long_training(out / "long", of, animation, console)
-    _tell_next_steps(out, long)
+    if preview and long:
+        _score_astronaut(preview, out / "videos")
+    elif preview:
+        typer.echo(f"note: {PREVIEW_NOTE}")
+    _tell_next_steps(out, preview, long)
 
 
-def _tell_next_steps(out: Path, long: bool) -> None:
+def _tell_next_steps(out: Path, preview: Path | None, long: bool) -> None:
+    from faceloom.managing._next_steps import suggest_animating
+
     typer.echo()
     activate = Path(sys.prefix, "bin/activate")
     if not shutil.which("faceloom") and activate.is_file():  # as under `make demo`
         typer.echo(f"to get the command:  source {quote_path(os.path.relpath(activate))}")
     typer.echo(f"to watch the clips:  {format_command('review', out)}")
-    if not long:
-        typer.echo(f"to see an animation: {format_command('demo', '--long', '--out', out)}")
+    if preview and not long:
+        typer.echo(f"to see scores:       {format_command('demo', '--long', '--out', out)}")
+    if preview:
+        typer.echo(f"with your own photo: {suggest_animating(preview / 'model', driving=out / 'videos' / _DRIVING)}")
+
+
+def _choose_steps(run: Path) -> list[str]:
+    """Choose the steps of each stage, as overrides. A run that has begun keeps its own."""
+    from faceloom.training._steering.known import find_record
+
+    begun = {}
+    with suppress(UserError):  # training sets a damaged run aside
+        begun = {stage["name"]: stage["steps"] for stage in find_record(run).get("config", {}).get("stages", ())}
+    return [f"stages.{name}.steps={begun.get(name, steps)}" for name, steps in _STEPS.items()]
 
 
 def _face_encoder(overrides: list[str], console: Console) -> str:
@@ -134,43 +164,52 @@ def _face_encoder(overrides: list[str], console: Console) -> str:
     return face.encoder
 
 
-def _long_training(out: Path, of: dict[str, list[str]], animation: "AnimateConfig", console: Console) -> None:
-    """Train on variations of one man, and animate the clips that were held out."""
-    from faceloom.animation.demo import animate_held_out, not_reached
-    from faceloom.animation.demo_display import results_table
-    from faceloom.curation.demo_man import held_out_keys
-    from faceloom.training.demo import split, unlearned
+def _animate_astronaut(folder: Path, videos: Path, settings: "AnimateConfig", console: Console) -> None:
+    """Export the run in ``folder`` and animate the astronaut with it, unless that is done."""
+    from faceloom.animation.animate import Pair, animate, prepare
+    from faceloom.animation.checkpoint import find_checkpoint
+    from faceloom.animation.loading import load_pipeline
+    from faceloom.curation.demo import _outdated
+    from faceloom.landmarks.face_reader import FaceReader
+    from faceloom.training.export import export
+    from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS, EXPORT_RECORD
 
-    dataset, training, held_out, run = out / "dataset", out / "training", out / "held-out", out / "run"
-    curating = ["face.encoder=patches", "copies.keep=all", *of["curate"]]
-    _make_dataset(DEMO_MAN, out, "demo", curating, of["encode"], out, console)
-    split(dataset, training, held_out, held_out_keys())
-    _train(training, run, "stand_in", [*_LONG, *of["train"]], held_out, console)
-    animated = out / "animated"
-    results = animate_held_out(run, dataset, held_out_keys(), animated, animation)
-    console.print(results_table(results))
-    for line in [*unlearned(run), *not_reached(results)]:
-        console.print(f"not reached: {line}", highlight=False, soft_wrap=True)
-    console.print("open:")
-    for name, what in {
-        "sheet.jpg": "mirrored or reversed cuts of the training video, each above its animation",
-        "model": "the model, for `faceloom animate --checkpoint`",
-    }.items():
-        console.print(f"  {animated / name}  {what}", highlight=False, soft_wrap=True)
+    run = folder / "run"
+    model = folder / "model"
+    if model.exists() and _outdated(model / EXPORT_RECORD, *(run / CHECKPOINTS).glob(f"*/{CHECKPOINT_RECORD}")):
+        _set_aside(model, console)
+    if not model.exists():
+        export(run, "diffusers", model)
+    found = find_checkpoint(model)
+    pair = Pair(videos / _PORTRAIT, videos / _DRIVING, folder / _ANIMATED, folder / _BESIDE)
+    used = folder / "animate.json"  # other settings make it newer than the videos
+    if not used.is_file() or used.read_text("utf-8") != settings.model_dump_json():
+        write_atomic(used, settings.model_dump_json().encode())
+    if any(_outdated(video, model / EXPORT_RECORD, used) for video in (pair.out, folder / _BESIDE)):
+        console.print("animating the astronaut", highlight=False)
+        with FaceReader(settings.landmarks or found.trained_on.backend, "faceloom demo", found.extra_models) as reader:
+            prepared = prepare(pair, found.trained_on, reader, settings)
+            animate(prepared, load_pipeline(model, settings.load), settings)
+
+
+def _score_astronaut(folder: Path, videos: Path) -> None:
+    from faceloom.evaluation.config import EvaluateConfig
+    from faceloom.evaluation.pairs import Pair
+
+    typer.echo("\nscores of this one video; the portrait is new, but the man's motion was trained on:")
+    pair = Pair("astronaut", folder / _ANIMATED, videos / _PORTRAIT, videos / _DRIVING, None)
+    _score([pair], ["v2"], EvaluateConfig(), folder / "scores", PREVIEW_NOTE)
 
 
 @hide_advice()
-def _make_dataset(
-    source: Dataset, out: Path, settings: str, curating: list[str], encoding: list[str], aside: Path, console: Console
-) -> None:
-    """Complete ``out/dataset``, including latents. If it is damaged or from another demo, ``aside`` is renamed first."""
+def _make_dataset(out: Path, settings: str, curating: list[str], encoding: list[str], console: Console) -> None:
+    """Complete ``out/dataset``, including latents. If it is damaged or from another demo, it is renamed first."""
     from faceloom.curation.manifest.ingest import ingest
 
     manifest, dataset = out / "manifest.parquet", out / "dataset"
-    ingest(source, out / "videos", manifest)
+    ingest(DEMO, out / "videos", manifest)
     if dataset.exists() and not goes_on(manifest, dataset, settings, curating, encoding):
-        _set_aside(aside, console)
-        ingest(source, out / "videos", manifest)
+        _set_aside(dataset, console)
     build(footage=[manifest], out=out, source=settings, overrides=curating)
     verify(dataset)
     _encode(dataset=dataset, source="demo", overrides=encoding)
@@ -201,16 +240,16 @@ def goes_on(manifest: Path, dataset: Path, settings: str, curating: list[str], e
 
 
 @hide_advice()
-def _train(data: Path, run: Path, source: str, overrides: list[str], held_out: Path | None, console: Console) -> None:
+def _train(data: Path, run: Path, source: str, overrides: list[str], console: Console) -> None:
     """Start the training run ``run``, or resume it. A run that cannot be resumed is moved out of the way."""
     if run.exists():
         try:
-            train(data=[data], out=run, source=source, overrides=overrides, held_out=held_out, resume=True)
+            train(data=[data], out=run, source=source, overrides=overrides, resume=True)
         except (UserError, CheckFailed):
             _set_aside(run, console)
         else:
             return
-    train(data=[data], out=run, source=source, overrides=overrides, held_out=held_out)
+    train(data=[data], out=run, source=source, overrides=overrides)
 
 
 def _set_aside(folder: Path, console: Console) -> None:
@@ -219,5 +258,5 @@ def _set_aside(folder: Path, console: Console) -> None:
     aside = next(name for name in names if not name.exists())
     folder.rename(aside)
     console.print(
-        f"{folder} cannot be resumed, so the demo makes a new one; the old one is now {aside}", soft_wrap=True
+        f"{folder} cannot be used again, so the demo makes a new one; the old one is now {aside}", soft_wrap=True
     )

@@ -35,7 +35,7 @@ SMALL_FACES = ("character.min_face_px=36", "crop.max_upscale=6", "motion.max_rol
 _SHORT_DEMO = (
     *(f"curate.{setting}" for setting in CHEAP_DEMO),
     *("train.stages.base.steps=30", "train.stages.motion.steps=2", "train.stages.identity.steps=2"),
-    "train.stages.joint.steps=1",
+    *("train.stages.joint.steps=1", "preview.stages.joint.steps=2", "animate.fps=3"),
 )
 _ROOT = Path(package.__file__).parents[1]
 _FOLDER = TemporaryDirectory(prefix="faceloom-project-")

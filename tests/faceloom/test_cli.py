@@ -182,7 +182,9 @@ def test_a_plan_is_for_as_many_gpus_as_the_run_has_workers(run, monkeypatch):
     assert "error: 1 × A800" in told
 
 
-@pytest.mark.parametrize("key", ["curate.motion.mode", "encode.codec.kind", "train.stages.bsae.steps", "animate.stpes"])
+@pytest.mark.parametrize(
+    "key", ["curate.motion.mode", "encode.codec.kind", "train.stages.bsae.steps", "preview.sede", "animate.stpes"]
+)
 def test_a_misspelt_key_of_the_demo_is_told_before_it_begins(run, monkeypatch, tmp_path, key):
     monkeypatch.setattr(models, "fetch", lambda *_: pytest.fail("the demo has begun"))
     code, _, err = run("demo", "--out", tmp_path / "demo", "--set", f"{key}=3")

@@ -1,11 +1,12 @@
+"""The functions that scored an earlier ``demo --long``, by their former names."""
+
 import io
 from copy import deepcopy
 
 import pytest
-from rich.console import Console
-
 from faceloom.animation.demo import FACE_SHARE, MAKERS, Results, mean, not_reached
 from faceloom.animation.demo_display import results_table
+from rich.console import Console
 
 GOOD: Results = {
     clip: {

@@ -1,8 +1,4 @@
-"""The last part of the demo: animates the first frames of mirrored or reversed cuts of the training video.
-
-The results are compared with the true clips, and so are two videos that need no model: the first frame standing still, and
-the first frame with noise on it.
-"""
+"""``faceloom.animation.demo`` and ``demo_display``, with which an earlier ``demo --long`` animated and scored its clips."""
 
 import json
 import shutil
@@ -12,12 +8,14 @@ from pathlib import Path
 import cv2
 import numpy as np
 from numpy.typing import NDArray
+from rich.table import Table
 
 from faceloom.animation.animate import Pair, animate, prepare
 from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.loading import load_pipeline
 from faceloom.curation.samples import kept_sample
 from faceloom.evaluation.compare import compare_with_truth
+from faceloom.evaluation.metrics import METRICS as DESCRIBED
 from faceloom.evaluation.track import FaceTracker
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.shards.video import decode_video
@@ -30,19 +28,13 @@ from faceloom.training.validation_video import _make_caption
 from faceloom.weights.models import model_path
 
 Results = dict[str, dict[str, dict[str, float | None]]]
-"""Values by clip, then by maker of the video (:data:`MAKERS`), then by metric (:data:`METRICS`, :data:`FACE_SHARE`)."""
-
+"""Values by clip, then by maker of the video, then by metric."""
 MAKERS = ("animated", "still", "noise")
 METRICS = ("truth_mae", "truth_lip_gap_correlation", "truth_expression", "truth_pose_deg")
 FACE_SHARE = "face_share"
-"""One more metric: the share of frames with a face that could be measured."""
 LEAST_CORRELATION, LEAST_FACE_SHARE = 0.7, 0.95
-"""What the demo requires to say that the lips follow: the correlation of their gap with the true one, and the share of
-frames with a face. A few frames can correlate by chance."""
 
 _NOISE_LEVELS = 8.0
-"""Standard deviation of the noise on the repeated frame, out of 255 levels: like that of a camera in the dark."""
-
 _WANTED_BY = "faceloom demo"
 _SUMMARY, _MODEL = "summary.json", "model"
 _SHEET_FRAMES = (4, 12, 20, 28, 36, 44)
@@ -53,18 +45,9 @@ _SHEET_PX = (240, 160)
 def animate_held_out(
     run: AnyPath, dataset: AnyPath, source_keys: Collection[str], out: AnyPath, config: AnimateConfig
 ) -> Results:
-    """Animate the first frame of each clip with the motion of the whole clip, and compare the result with the clip.
+    """Animate the first frame of each clip with the clip's motion, and compare the result with the clip.
 
-    ``run`` is a finished training run. ``dataset`` holds kept clips with the given ``source_keys``. These files are written
-    to ``out``:
-
-    - ``model``: the exported checkpoint;
-    - ``CLIP.portrait.png`` and ``CLIP.driving.mp4``: the input, for each clip;
-    - ``CLIP.mp4`` and ``CLIP.side-by-side.mp4``: the result, for each clip;
-    - ``sheet.jpg``: frames of all clips, the true ones above the animated ones;
-    - ``summary.json``: the returned results.
-
-    If ``out`` already has the results of the run's last checkpoint, nothing is computed. Raises :class:`UserError`.
+    ``out`` gets the export, the videos, ``sheet.jpg`` and ``summary.json``. Raises :class:`UserError`.
     """
     run, dataset, out = location(run), location(dataset), location(out)
     newest = latest_checkpoint(run / CHECKPOINTS)
@@ -122,6 +105,22 @@ def not_reached(results: Results) -> list[str]:
             f"found in a share of {_number(share)} of the frames"
         )
     return missed
+
+
+def results_table(results: Results) -> Table:
+    """The means over all clips, with a dash if a clip has no value."""
+    table = Table(
+        "",
+        title=f"{len(results)} clips, animated from their first frame, compared with the true ones",
+        caption="They are mirrored or reversed cuts of the seconds that the model was trained on.",
+    )
+    for metric, name in zip(METRICS, ("mean error", "lip gap", "expression", "head"), strict=True):
+        table.add_column(f"{name}, {DESCRIBED[metric].unit}", justify="right")
+    table.add_column("face found, share", justify="right")
+    for maker, name in zip(MAKERS, ("animated", "still frame", "noisy frame"), strict=True):
+        values = (mean(results, maker, metric) for metric in (*METRICS, FACE_SHARE))
+        table.add_row(name, *("-" if value is None else f"{value:.3g}" for value in values))
+    return table
 
 
 def _number(value: float | None) -> str:
