@@ -22,6 +22,8 @@ VIEWS = 4
 """The frames of a sample that a step takes. The first is the portrait."""
 SHAPE = (VIEWS, CHANNELS, SIZE[0] // 2, SIZE[1] // 2)
 """Their views as latents: a cell holds 2×2 px of red, green, blue and a channel of zeros."""
+_STIFFNESS = 0.15
+"""With twice as much, the mouth opens less than half as far."""
 
 
 def _fade(top: int, bottom: int, left: int, right: int) -> Tensor:
@@ -70,7 +72,8 @@ class PreviewModel(nn.Module):
             landmarks = self.landmark_latents(renders)
         changes = self._predict(landmarks, reference[:, 0]).flatten(0, 1)
         portraits = functional.pixel_shuffle(reference[:, 0].float(), 2)[:, :3].repeat_interleave(VIEWS, dim=0)
-        return -pack_views(_change_views(portraits, changes)).view_as(noisy)
+        views = torch.cat([_change_views(portraits, changes), _measure_roughness(changes[:, :2])], dim=1)
+        return -functional.pixel_unshuffle(views, 2).view_as(noisy)
 
     def landmark_latents(self, renders: Tensor) -> Tensor:
         """Views of drawings uint8 [B, T, *SIZE, 3] → [B, T, 16, h, w]."""
@@ -126,3 +129,12 @@ def _change_views(portraits: Tensor, changes: Tensor) -> Tensor:
     return moved * (1 - cover.sum(dim=1, keepdim=True)) + torch.einsum(
         "nphw,pc->nchw", cover, cover.new_tensor(PAINTS / 128 - 1)
     )
+
+
+def _measure_roughness(flow: Tensor) -> Tensor:
+    """[N, 2, *SIZE] → [N, 1, *SIZE], whose square is the total variation of ``flow``.
+
+    It goes into the channel of zeros, so the loss keeps the flow from folding a face to fit a few clips.
+    """
+    slopes = torch.cat(torch.gradient(flow, dim=(2, 3)), dim=1)
+    return _STIFFNESS * (slopes.square().sum(dim=1, keepdim=True) + 0.01) ** 0.25
