@@ -13,7 +13,7 @@ from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
 from faceloom.training._lora.base import check_base
 from faceloom.training._lora.files import read_adapter
 from faceloom.training._lora.layers import merge_adapter
-from faceloom.training.config import CodecConfig, ModelConfig, TrainConfig
+from faceloom.training.config import CodecConfig, ModelConfig, ScratchConfig, TrainConfig
 from faceloom.training.encoding.vae import load_vae
 from faceloom.training.networks.model import PortraitModel, build_model
 from faceloom.training.networks.pretrained import CONFIG, read_json
@@ -48,7 +48,8 @@ def _load_adapted(found: Found, adapter: Path) -> PortraitModel:
 def _load_base(found: Found) -> PortraitModel:
     config = read_json(found.folder / "transformer" / CONFIG)
     grid = (config.get("sample_height", 60), config.get("sample_width", 90))
-    init = ModelConfig(init=str(found.folder), guider=str(found.guider))
+    scratch = ScratchConfig(preview=found.trained_on.is_preview)
+    init = ModelConfig(init=str(found.folder), guider=str(found.guider), scratch=scratch)
     try:
         return build_model(
             init, CodecConfig(codec=found.trained_on.codec, vae_model=str(found.folder)), grid, guider=True

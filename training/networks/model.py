@@ -292,7 +292,11 @@ def _build_stand_in(
     folder = Path(source)
     stored = read_json(folder / CONFIG) if (folder / CONFIG).is_file() else {}
     is_stored = stored.get("_class_name") in (PixelsGuider.__name__, PreviewGuider.__name__)
-    is_preview = stored["_class_name"] == PreviewGuider.__name__ if is_stored else config.scratch.preview
+    is_preview = config.scratch.preview
+    if is_stored and is_preview != (stored["_class_name"] == PreviewGuider.__name__):
+        raise UserError(
+            f"model.init: only --config preview trains a preview, and no other model; {source} does not fit"
+        )
     channels = stored.get("channels", 0) if is_stored else config.scratch.guider_channels
     with torch.device(device):
         guider = PreviewGuider(channels) if is_preview else PixelsGuider(grid, channels)

@@ -32,9 +32,8 @@ def animate_portrait(
         raise UserError("the preview needs both eyes and the nose of the portrait; give a picture that shows them")
     # The head must not pull black bars into the picture.
     is_shown = canvas.any(axis=(0, 2))
-    portrait = canvas.take(
-        np.arange(len(is_shown)).clip(is_shown.argmax(), len(is_shown) - 1 - is_shown[::-1].argmax()), 1
-    )
+    left, right = is_shown.argmax(), len(is_shown) - 1 - is_shown[::-1].argmax()
+    portrait = canvas.take(np.arange(len(is_shown)).clip(left, right), axis=1)
     quarters = cv2.resize(portrait, None, fx=1 / QUARTER, fy=1 / QUARTER, interpolation=cv2.INTER_AREA)
     for start in range(0, len(drawings), _AT_A_TIME):
         faces = [last := find_face(drawn) or last for drawn in drawings[start : start + _AT_A_TIME]]

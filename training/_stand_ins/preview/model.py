@@ -89,7 +89,7 @@ class PreviewModel(nn.Module):
         landmarks = self.landmark_latents(drawings[None].to(self.transformer.device))
         portrait = torch.from_numpy(view_picture(quarters / np.float32(128) - 1, own.shrink(QUARTER))).permute(2, 0, 1)
         changes = self._predict(landmarks, pack_views(portrait)[None].to(landmarks))
-        return changes[0, 1:].permute(0, 2, 3, 1).detach().contiguous().cpu().numpy()
+        return changes[0, 1:].permute(0, 2, 3, 1).contiguous().cpu().numpy()
 
     def _predict(self, landmarks: Tensor, portrait: Tensor) -> Tensor:
         """Encoded drawings [B, T, 16, h, w] and the picture [B, 16, h, w] of the first → changes [B, T, 4, *SIZE]."""
@@ -98,7 +98,8 @@ class PreviewModel(nn.Module):
         text = frames.new_zeros(len(frames), 1, self.transformer.config.text_embed_dim)
         patches, width = (SHAPE[2] // 2, SHAPE[3] // 2), self.transformer.config.attention_head_dim
         rotary = get_3d_rotary_pos_embed(width, ((0, 0), patches), patches, 1, device=frames.device)
-        (found,) = self.transformer(frames, text, text[:, 0, 0], image_rotary_emb=rotary, return_dict=False)
+        timestep = frames.new_zeros(len(frames))
+        (found,) = self.transformer(frames, text, timestep, image_rotary_emb=rotary, return_dict=False)
         found = functional.pixel_shuffle(landmarks + found.view_as(landmarks), 2).float()
         # The portrait's own drawing changes nothing.
         flow, cover = ((found - found[:, :1]) * _REACH.to(found.device)).split(2, dim=2)
@@ -126,9 +127,8 @@ def _change_views(portraits: Tensor, changes: Tensor) -> Tensor:
     grid = still + changes[:, :2].permute(0, 2, 3, 1) * changes.new_tensor([2 / SIZE[1], 2 / SIZE[0]])
     moved = functional.grid_sample(portraits, grid, "bilinear", "border", align_corners=False)
     cover = changes[:, 2:]
-    return moved * (1 - cover.sum(dim=1, keepdim=True)) + torch.einsum(
-        "nphw,pc->nchw", cover, cover.new_tensor(PAINTS / 128 - 1)
-    )
+    painted = torch.einsum("nphw,pc->nchw", cover, cover.new_tensor(PAINTS / 128 - 1))
+    return moved * (1 - cover.sum(dim=1, keepdim=True)) + painted
 
 
 def _measure_roughness(flow: Tensor) -> Tensor:
