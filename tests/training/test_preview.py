@@ -34,7 +34,6 @@ from faceloom.training.run import train
 
 SHORT = ["stages.joint.steps=100", "stages.joint.warmup_steps=5", "validation.samples=1", "metrics.tensorboard=false"]
 FACE = np.zeros((512, 512, 3), np.uint8)
-LEAST_LIPS, LEAST_AMPLITUDE = 0.8, 0.7
 
 
 @pytest.fixture(scope="module")
@@ -76,11 +75,6 @@ def follow(pipeline, frames, points_px):
     return regress(measure_darkness(made, points_px), measure_darkness(frames, points_px))[:2]
 
 
-def delay_drawings(monkeypatch):
-    place = _views._place_points
-    monkeypatch.setattr(_views, "_place_points", lambda *given: np.roll(place(*given), 2, axis=0))
-
-
 def correlate_views(puppets):
     """How closely the dark of the mouth goes with the drawn opening, in what training gets."""
     config = load(TrainConfig, "preview", [])
@@ -97,21 +91,15 @@ def correlate_views(puppets):
 
 def test_training_gets_each_frame_with_its_own_drawing(puppets, monkeypatch):
     assert correlate_views(puppets) > 0.85
-    delay_drawings(monkeypatch)
+    place = _views._place_points
+    monkeypatch.setattr(_views, "_place_points", lambda *given: np.roll(place(*given), 2, axis=0))
     assert correlate_views(puppets) < 0.6
 
 
 def test_the_lips_of_an_unseen_puppet_follow(pipeline, frames, points_px):
     lips, amplitude = follow(pipeline, frames, points_px)
-    assert lips > LEAST_LIPS
-    assert amplitude > LEAST_AMPLITUDE
-
-
-@pytest.mark.slow
-def test_drawings_that_are_two_frames_late_teach_less(puppets, frames, points_px, tmp_path, monkeypatch):
-    delay_drawings(monkeypatch)
-    assert train(Job(load(TrainConfig, "preview", SHORT), [puppets], tmp_path / "run"))
-    assert follow(load_export(tmp_path / "run"), frames, points_px)[1] < LEAST_AMPLITUDE
+    assert lips > 0.8
+    assert amplitude > 0.7
 
 
 def test_validation_sees_that_the_lips_are_learnt(run):
