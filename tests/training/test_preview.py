@@ -122,6 +122,7 @@ def test_what_does_not_move_keeps_every_pixel(pipeline, points_px):
 
 def test_a_head_that_moves_pulls_no_black_bar_into_an_upright_photo(pipeline, points_px):
     portrait = np.pad(np.full((HEIGHT, 270, 3), 200, np.uint8), ((0, 0), (225, 225), (0, 0)))
+    portrait[:, [225, 494]] = 30  # as after resizing
     _, moved = pipeline(portrait, FACE, draw_clip(np.stack([points_px[0], points_px[0] + [30, 0]]), HEIGHT, WIDTH))
     assert moved[:, 225:495].min() > 190
 

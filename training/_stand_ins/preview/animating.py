@@ -13,6 +13,8 @@ from faceloom.training._stand_ins.preview.views import find_face
 from faceloom.training.encoding.pixels import QUARTER
 
 _AT_A_TIME = 16
+_SMEARED_PX = 5
+"""Enlarging a picture darkens the columns next to its bars."""
 
 
 def animate_portrait(
@@ -32,8 +34,10 @@ def animate_portrait(
         raise UserError("the preview needs both eyes and the nose of the portrait; give a picture that shows them")
     # The head must not pull black bars into the picture.
     is_shown = canvas.any(axis=(0, 2))
-    left, right = is_shown.argmax(), len(is_shown) - 1 - is_shown[::-1].argmax()
-    portrait = canvas.take(np.arange(len(is_shown)).clip(left, right), axis=1)
+    left, right = (bar and bar + _SMEARED_PX for bar in (int(is_shown.argmax()), int(is_shown[::-1].argmax())))
+    portrait = canvas.take(
+        np.arange(len(is_shown)).clip(left, max(left, len(is_shown) - 1 - right)), axis=1, mode="clip"
+    )
     quarters = cv2.resize(portrait, None, fx=1 / QUARTER, fy=1 / QUARTER, interpolation=cv2.INTER_AREA)
     for start in range(0, len(drawings), _AT_A_TIME):
         faces = [last := find_face(drawn) or last for drawn in drawings[start : start + _AT_A_TIME]]
