@@ -80,7 +80,7 @@ def suggest_animating(checkpoint: object, adapter: object = None, driving: objec
 
 
 def fits_preview(encoded: Mapping[str, Any]) -> bool:
-    """Whether the preview can train on a layer with these settings, as its ``settle_drawings`` decides."""
+    """Whether the preview can train on a layer that was ``encoded`` with these settings."""
     made = leaves(encoded)
     is_readable = made.get("landmarks.mode") in ("self", "first") and made.get("landmarks.style") != "fye"
     return is_readable and made["codec.codec"] == "pixels" and made.get("layout") == "contiguous49"

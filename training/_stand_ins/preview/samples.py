@@ -11,6 +11,7 @@ from faceloom.errors import UserError
 from faceloom.host._commands import format_command
 from faceloom.landmarks.drawing import draw_clip
 from faceloom.landmarks.topology import EYES, LIPS
+from faceloom.managing._next_steps import fits_preview
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.training._stand_ins.preview.model import SHAPE, VIEWS, pack_views
 from faceloom.training._stand_ins.preview.views import SIZE, find_face, view_drawing, view_picture
@@ -26,7 +27,7 @@ _FEATURE_WEIGHTS = np.where(np.arange(SHAPE[2]) < SHAPE[2] * 0.4, 40, 20)[:, Non
 
 def settle_drawings(root: Path, layer: str, render: RenderConfig, layout: Layout) -> RenderConfig:
     """How the preview draws the landmarks of a ``layer``. Raises :class:`UserError` if they do not lie on its frames."""
-    if not render._travels or render.style == "fye" or layout != "contiguous49":
+    if not fits_preview({"codec": {"codec": "pixels"}, "landmarks": render.model_dump(), "layout": layout}):
         encode = format_command("encode", root, "--config", "preview", "--layer", "latents-preview")
         raise UserError(
             f"the preview cannot read layer {layer!r} of {root} ({render.mode}, {render.style}, {layout}); run: {encode}, "
