@@ -33,7 +33,7 @@ def _fade(top: int, bottom: int, left: int, right: int) -> Tensor:
 
 
 _FACE, _MOUTH = _fade(0, 63, 0, 47), _fade(30, 60, 8, 39)
-_REACH = torch.stack([_FACE, 2 * _FACE, _MOUTH / 2, _MOUTH / 2])
+_REACH = torch.stack([_FACE, 2 * _FACE, _MOUTH, _MOUTH])
 """What the networks' outputs are multiplied with: where each channel may act, and in which unit."""
 
 
@@ -88,8 +88,11 @@ class PreviewModel(nn.Module):
         drawings = torch.from_numpy(np.array([view_drawing(face) for face in (own, *faces)]))
         landmarks = self.landmark_latents(drawings[None].to(self.transformer.device))
         portrait = torch.from_numpy(view_picture(quarters / np.float32(128) - 1, own.shrink(QUARTER))).permute(2, 0, 1)
-        changes = self._predict(landmarks, pack_views(portrait)[None].to(landmarks))
-        return changes[0, 1:].permute(0, 2, 3, 1).contiguous().cpu().numpy()
+        changes = self._predict(landmarks, pack_views(portrait)[None].to(landmarks))[0, 1:]
+        # A regression hedges with a faint, wide cover, through which closed lips would show.
+        covered = changes[:, 2:].sum(dim=1, keepdim=True)
+        changes[:, 2:] *= (2.5 * covered - 0.15).clamp(0, 1) / covered.clamp(min=1e-3)
+        return changes.permute(0, 2, 3, 1).contiguous().cpu().numpy()
 
     def _predict(self, landmarks: Tensor, portrait: Tensor) -> Tensor:
         """Encoded drawings [B, T, 16, h, w] and the picture [B, 16, h, w] of the first → changes [B, T, 4, *SIZE]."""
@@ -105,7 +108,9 @@ class PreviewModel(nn.Module):
         flow, cover = ((found - found[:, :1]) * _REACH.to(found.device)).split(2, dim=2)
         # The transformer's patches would show as ripples.
         flow = functional.avg_pool2d(flow.flatten(0, 1), 3, stride=1, padding=1).view_as(flow)
-        cover = cover.clamp(min=0)
+        # Without some gradient below zero, a cover that has vanished would never come back.
+        leaky = functional.leaky_relu(cover, 0.1)
+        cover = leaky + (cover.clamp(min=0) - leaky).detach()
         return torch.cat([flow, cover / cover.sum(dim=2, keepdim=True).clamp(min=1)], dim=2)
 
     def _animate_sample(self, reference: Tensor, renders: Tensor) -> Tensor:

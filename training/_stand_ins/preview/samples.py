@@ -21,8 +21,8 @@ from faceloom.training.encoding.pixels import QUARTER, _decode_quarters
 
 _GAPS = np.array([(LIPS[0][0][-1], LIPS[0][1][-1]), *(eye.lids[0] for eye in EYES)])
 """The landmarks above and below the opening of the mouth, and of each eye."""
-_FEATURE_WEIGHTS = np.where(np.arange(SHAPE[2]) < SHAPE[2] * 0.4, 40, 20)[:, None]
-"""What the eyes' rows of a view, and the mouth's, add to the loss weight near their drawn lines."""
+_FEATURE_WEIGHT = 30
+"""What the loss weight gains near the drawn eyes and the inner lower lip."""
 
 
 def settle_drawings(root: Path, layer: str, render: RenderConfig, layout: Layout) -> RenderConfig:
@@ -53,7 +53,7 @@ def view_sample(latents: Tensor, points_px: np.ndarray, random: np.random.Genera
             drawings[view] = view_drawing(face)
             lines = cv2.resize(drawings[view, ..., 1] | drawings[0, ..., 1], SHAPE[:1:-1], interpolation=cv2.INTER_AREA)
             near = cv2.GaussianBlur((lines > 8).astype(np.float32), (0, 0), 1)
-            weight[view] = (1 + _FEATURE_WEIGHTS * near) * drawings[0].any()
+            weight[view] = (1 + _FEATURE_WEIGHT * near) * drawings[0].any()
     if random.random() < 0.5:
         pictures, drawings, weight = (each[:, :, ::-1].copy() for each in (pictures, drawings, weight))
     light = np.exp(random.normal(-0.1, 0.2) + random.normal(0, 0.05, 3)).astype(np.float32)
@@ -62,9 +62,10 @@ def view_sample(latents: Tensor, points_px: np.ndarray, random: np.random.Genera
 
 
 def _choose_frames(points_px: np.ndarray, random: np.random.Generator) -> np.ndarray:
-    """Choose any frame as the portrait, and others that differ from it in mouth or eyes, because blinks are rare."""
+    """Choose a portrait, and other frames that differ from it in mouth or eyes, because blinks are rare."""
     gaps = np.nan_to_num(np.linalg.norm(points_px[:, _GAPS[:, 0]] - points_px[:, _GAPS[:, 1]], axis=2))
-    portrait = random.integers(len(gaps))
+    # Most photos show closed lips, whose opening is the hardest to learn.
+    portrait = np.argsort(gaps[:, 0])[int(len(gaps) * random.random() ** 3)]
     chances = 1 + np.square((gaps - gaps[portrait]) / (gaps.std(axis=0) + 0.5)).sum(axis=1, dtype=np.float64)
     return np.append(portrait, random.choice(len(gaps), VIEWS - 1, p=chances / chances.sum()))
 
