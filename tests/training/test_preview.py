@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 import torch
 from scipy.ndimage import gaussian_filter
+from scipy.spatial.transform import Rotation
 
 from bench.training.learning.puppets import _draw_puppet, _move_face, write_puppets
 from bench.training.learning.scoring import measure_darkness, regress
@@ -134,6 +135,14 @@ def test_the_face_holds_still_where_its_drawing_is_lost_but_the_portrait_needs_o
     assert np.abs(before.astype(int) - lost).max() <= 1
     with pytest.raises(UserError, match="both eyes and the nose"):
         next(pipeline(frames[0], FACE, drawings, drawings[2]))
+
+
+@pytest.mark.parametrize(("yaw_deg", "holds"), [(50, False), (88, True), (130, True)])
+def test_a_head_that_turns_away_holds_still(pipeline, frames, task_file, yaw_deg, holds):
+    points = _move_face(read_geometry(task_file).vertices, 1000, 2.0)[0]
+    middle, turn = points.mean(axis=0), Rotation.from_euler("y", [[0], [yaw_deg]], degrees=True).as_matrix()
+    _, turned = pipeline(frames[0], FACE, draw_clip(((points - middle) @ turn + middle)[..., :2], HEIGHT, WIDTH))
+    assert (np.abs(turned.astype(int) - frames[0]).max() <= 1) == holds
 
 
 def test_neither_lips_nor_lids_place_the_view(points_px):

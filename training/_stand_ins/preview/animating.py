@@ -13,6 +13,7 @@ from faceloom.training._stand_ins.preview.views import find_face
 from faceloom.training.encoding.pixels import QUARTER
 
 _AT_A_TIME = 16
+_MOST_TILT = np.radians(60)
 _SMEARED_PX = 5
 """Enlarging a picture darkens the columns next to its bars."""
 
@@ -27,11 +28,13 @@ def animate_portrait(
     """Yield a frame for each of ``drawings``. All pictures are uint8 [480, 720, 3].
 
     ``own_drawing`` shows the face of ``canvas``; without it, the first drawing does. Where a drawing lacks an eye or the
-    nose, the face holds still. Raises :class:`UserError` if the portrait's own drawing does.
+    nose, or is turned away, the face holds still. Raises :class:`UserError` if that is so in the portrait.
     """
     own = last = find_face(np.asarray(drawings[:1])[0] if own_drawing is None else own_drawing)
     if own is None or last is None:
-        raise UserError("the preview needs both eyes and the nose of the portrait; give a picture that shows them")
+        raise UserError(
+            "the preview needs both eyes and the nose of the portrait; give a picture that shows them from the front"
+        )
     # The head must not pull black bars into the picture.
     is_shown = canvas.any(axis=(0, 2))
     left, right = (bar and bar + _SMEARED_PX for bar in (int(is_shown.argmax()), int(is_shown[::-1].argmax())))
@@ -40,7 +43,11 @@ def animate_portrait(
     )
     quarters = cv2.resize(portrait, None, fx=1 / QUARTER, fy=1 / QUARTER, interpolation=cv2.INTER_AREA)
     for start in range(0, len(drawings), _AT_A_TIME):
-        faces = [last := find_face(drawn) or last for drawn in drawings[start : start + _AT_A_TIME]]
+        found = map(find_face, drawings[start : start + _AT_A_TIME])
+        # Beyond the profile, the eyes change places, as if the head stood upside down.
+        faces = [
+            last := face if face and abs(np.angle(face.scale / own.scale)) < _MOST_TILT else last for face in found
+        ]
         with repeatable_inference():
             changes = model.change_face(quarters, own, faces)
         if not np.isfinite(changes).all():

@@ -16,6 +16,8 @@ _SPAN_PX, _ANCHOR = 30, 23.5 + 20j
 """In a view: the distance of the eyes' outer corners, and a point between the eyes and the tip of the nose."""
 _SPAN_PER_NOSE = 2.2
 """That distance over how far the tip of the nose stands out."""
+_PROFILE = 0.3
+"""The cosine of a turn of the head beyond which the eyes say little about its tilt."""
 _FINER = 4
 
 _RIGHT_EYE, _LEFT_EYE, _NOSE = 1, 2, 3
@@ -55,7 +57,7 @@ class Face(NamedTuple):
 
 
 def find_face(drawn: np.ndarray) -> Face | None:
-    """Find the face in a drawing uint8 [H, W, 3] of the style ``a1_3d`` or ``a1_2d``. None without eyes and nose.
+    """Find the face in a drawing uint8 [H, W, 3] of the style ``a1_3d`` or ``a1_2d``. None in profile, or without eyes and nose.
 
     Only the corners of the eyes and the tip of the nose place it, so that neither lips nor lids move the head.
     """
@@ -72,6 +74,8 @@ def find_face(drawn: np.ndarray) -> Face | None:
     middle, along = np.mean([first, *inner, last]), (last - first) / abs(last - first)
     # A turn of the head shortens the eyes' span, and moves the nose aside. Together, they keep their length.
     span = np.hypot(abs(last - first), _SPAN_PER_NOSE * ((nose.mean() - middle) / along).real)
+    if abs(last - first) < _PROFILE * span:
+        return None
     scale = complex(along * span / _SPAN_PX)
     return Face(scale, complex((2 * middle + nose.mean()) / 3 - scale * _ANCHOR), points, channels)
 
