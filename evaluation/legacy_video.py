@@ -93,8 +93,8 @@ def _expression(result: Path, driving: Path, detector: Scrfd) -> Measure:
 
 def _pose(result: Path, driving: Path, network: "OpenPose") -> Measure:
     made, other = ([network.candidates(frame) for frame in _resized(every_frame(path))] for path in (result, driving))
-    seen, driving = (sum(bool(len(peaks)) for peaks in video) for video in (made, other))
-    return Measure(legacy.pose(made, other), seen if driving >= LEAST_FRAMES else min(seen, driving), len(made))
+    seen, known = (sum(bool(len(peaks)) for peaks in video) for video in (made, other))
+    return Measure(legacy.pose(made, other), seen if known >= LEAST_FRAMES else min(seen, known), len(made))
 
 
 def _resized(footage: Footage) -> list[Frame]:

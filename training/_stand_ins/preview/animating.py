@@ -35,12 +35,7 @@ def animate_portrait(
         raise UserError(
             "the preview needs both eyes and the nose of the portrait; give a picture that shows them from the front"
         )
-    # The head must not pull black bars into the picture.
-    is_shown = canvas.any(axis=(0, 2))
-    left, right = (bar and bar + _SMEARED_PX for bar in (int(is_shown.argmax()), int(is_shown[::-1].argmax())))
-    portrait = canvas.take(
-        np.arange(len(is_shown)).clip(left, max(left, len(is_shown) - 1 - right)), axis=1, mode="clip"
-    )
+    portrait = _fill_bars(canvas)
     quarters = cv2.resize(portrait, None, fx=1 / QUARTER, fy=1 / QUARTER, interpolation=cv2.INTER_AREA)
     for start in range(0, len(drawings), _AT_A_TIME):
         found = map(find_face, drawings[start : start + _AT_A_TIME])
@@ -56,3 +51,11 @@ def animate_portrait(
             yield move_portrait(portrait, own, face, change)
         if on_step is not None:
             on_step(start + len(faces), len(drawings))
+
+
+def _fill_bars(canvas: np.ndarray) -> np.ndarray:
+    """Repeat the picture's outer columns over its black bars, or a head that moves would pull these in."""
+    columns = canvas.max(axis=(0, 2)) > 0
+    left, right = (bar and bar + _SMEARED_PX for bar in (int(columns.argmax()), int(columns[::-1].argmax())))
+    shown = canvas[:, left : len(columns) - right]
+    return np.pad(shown, ((0, 0), (left, right), (0, 0)), "edge") if shown.size else canvas

@@ -96,7 +96,7 @@ class PreviewModel(nn.Module):
 
     def _predict(self, landmarks: Tensor, portrait: Tensor) -> Tensor:
         """Encoded drawings [B, T, 16, h, w] and the picture [B, 16, h, w] of the first → changes [B, T, 4, *SIZE]."""
-        given = torch.broadcast_tensors(landmarks[:, :1], landmarks, portrait[:, None])
+        given = [each.expand_as(landmarks) for each in (landmarks[:, :1], landmarks, portrait[:, None])]
         frames = torch.cat(given, dim=2).flatten(0, 1)[:, None]
         text = frames.new_zeros(len(frames), 1, self.transformer.config.text_embed_dim)
         patches, width = (SHAPE[2] // 2, SHAPE[3] // 2), self.transformer.config.attention_head_dim
@@ -105,7 +105,7 @@ class PreviewModel(nn.Module):
         (found,) = self.transformer(frames, text, timestep, image_rotary_emb=rotary, return_dict=False)
         found = functional.pixel_shuffle(landmarks + found.view_as(landmarks), 2).float()
         # The portrait's own drawing changes nothing.
-        flow, cover = ((found - found[:, :1]) * _REACH.to(found.device)).split(2, dim=2)
+        flow, cover = ((found - found[:, :1]) * _REACH.to(found.device)).chunk(2, dim=2)
         # The transformer's patches would show as ripples.
         flow = functional.avg_pool2d(flow.flatten(0, 1), 3, stride=1, padding=1).view_as(flow)
         # Without some gradient below zero, a cover that has vanished would never come back.

@@ -26,7 +26,7 @@ def move_portrait(portrait: np.ndarray, own: Face, face: Face, change: np.ndarra
     left, top, across, down = cv2.boundingRect((cover[..., 0] + cover[..., 1] > 0).view(np.uint8))
     mouth, cover = (each[top : top + down, left : left + across] for each in (frame, cover))
     mouth[:] = np.rint(mouth * (1 - cover[..., :1] - cover[..., 1:]) + cover @ PAINTS).clip(0, 255)
-    return frame
+    return np.asarray(frame)
 
 
 def _move_head(own: Face, face: Face, height: int, width: int) -> np.ndarray:

@@ -55,7 +55,8 @@ def view_sample(latents: Tensor, points_px: np.ndarray, random: np.random.Genera
             near = cv2.GaussianBlur((lines > 8).astype(np.float32), (0, 0), 1)
             weight[view] = (1 + _FEATURE_WEIGHT * near) * drawings[0].any()
     if random.random() < 0.5:
-        pictures, drawings, weight = (each[:, :, ::-1].copy() for each in (pictures, drawings, weight))
+        for each in (pictures, drawings, weight):
+            each[:] = each[:, :, ::-1]
     light = np.exp(random.normal(-0.1, 0.2) + random.normal(0, 0.05, 3)).astype(np.float32)
     video = pack_views(torch.from_numpy((pictures + 1) * light - 1).permute(0, 3, 1, 2))
     return video.transpose(0, 1), torch.from_numpy(drawings), torch.from_numpy(weight)

@@ -57,7 +57,7 @@ class Face(NamedTuple):
 
 
 def find_face(drawn: np.ndarray) -> Face | None:
-    """Find the face in a drawing uint8 [H, W, 3] of the style ``a1_3d`` or ``a1_2d``. None in profile, or without eyes and nose.
+    """Find the face in a drawing uint8 [H, W, 3] of SkyReels-A1's styles. None in profile, or without eyes and nose.
 
     Only the corners of the eyes and the tip of the nose place it, so that neither lips nor lids move the head.
     """
@@ -93,7 +93,7 @@ def view_drawing(face: Face) -> np.ndarray:
 def view_picture(picture: np.ndarray, face: Face) -> np.ndarray:
     """Cut the view [*SIZE, 3] of ``face`` from ``picture`` float32 [H, W, 3]."""
     flags = cv2.INTER_CUBIC | cv2.WARP_INVERSE_MAP
-    return cv2.warpAffine(picture, face.matrix, SIZE[::-1], flags=flags, borderMode=cv2.BORDER_REPLICATE)
+    return np.asarray(cv2.warpAffine(picture, face.matrix, SIZE[::-1], flags=flags, borderMode=cv2.BORDER_REPLICATE))
 
 
 def _find_end(line: np.ndarray, direction: complex) -> complex:
