@@ -80,7 +80,7 @@ class _Task:
             if self._stopped:
                 self._child.terminate()
             code = self._child.wait()
-            if self._stopped:  # whatever the code: while a driver is connected, Ray's own handler may decide it
+            if self._stopped:  # whatever the code: the command may be any program
                 return _STOPPED
             if code not in (0, 2):  # 2 comes with a message that says what to fix
                 node.keep_logs()

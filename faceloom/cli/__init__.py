@@ -2,7 +2,7 @@
 
 Each module here holds related commands. Heavy packages (torch, ray, mediapipe) are imported inside the commands that need
 them, so that ``--help`` answers at once. Exit codes: 0 for success, 1 if a check did not pass, 2 for wrong use or bad input,
-130 after Ctrl-C.
+130 after Ctrl-C, 143 after SIGTERM.
 """
 
 import signal
@@ -48,7 +48,7 @@ from faceloom.host._system import WINDOWS, refuse_windows
 from faceloom.host.system_libraries import missing_library
 from faceloom.host.terminal import PlainConsole
 from faceloom.host.text_encoding import escape_unprintable, restart_in_utf8
-from faceloom.runtime import logs
+from faceloom.runtime import _termination, logs
 from faceloom.runtime._nodes.needs import needing
 from faceloom.storage.storage_errors import is_of_storage, reason, remedy
 
@@ -109,16 +109,17 @@ def main(arguments: Sequence[str] | None = None) -> None:
     escape_unprintable()
     logs.set_up()
     interrupting.listen()
-    try:
-        _run(arguments)
-    except BaseException as end:
-        code = end.code if isinstance(end, SystemExit) else 1
-        # Libraries turn the interruption into errors of their own.
-        if not code or not (code == _INTERRUPTED or interrupting.interrupted()):
-            raise
-        if arguments is None and (command := interrupting.resumption()):
-            _complain("stopped", f"to continue, run: {command}")
-        sys.exit(_INTERRUPTED)
+    with _termination.Termination() as termination:
+        try:
+            _run(arguments)
+        except BaseException as end:
+            code = end.code if isinstance(end, SystemExit) else 1
+            # Libraries turn the interruption into errors of their own.
+            if not code or not (code == _INTERRUPTED or interrupting.interrupted() or termination.received):
+                raise
+            if arguments is None and (command := interrupting.resumption()):
+                _complain("stopped", f"to continue, run: {command}")
+            sys.exit(_termination.EXIT_CODE if termination.received else _INTERRUPTED)
 
 
 def _run(arguments: Sequence[str] | None) -> None:

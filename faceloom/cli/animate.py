@@ -258,7 +258,6 @@ def serve_app(
     adapter: Adapter = None,
 ) -> None:
     """Serve a web page to animate uploaded portraits with uploaded driving videos, until Ctrl-C."""
-    import signal
     import time
     from contextlib import suppress
 
@@ -271,8 +270,6 @@ def serve_app(
     found = find_checkpoint(checkpoint, settings.load.siglip_model, settings.load.adapter)
     check_steps(settings.steps, found.scheduler)
     landmarker_file("faceloom app")  # a missing model is fetched or reported before the first upload
-    # Make SIGTERM delete uploads, as Ctrl-C does.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     with serving(checkpoint, settings, host, port) as address, suppress(KeyboardInterrupt):
         text_console().print(f"serving at {address} (stop with Ctrl-C)", highlight=False)
         while True:

@@ -167,9 +167,13 @@ def train(
         else:
             typer.echo("\n".join(describe_status(read_status(job.out))))
     else:
+        from faceloom.training._hosts.gpus import read_world
         from faceloom.training.ranks.stop import Stop
         from faceloom.training.run import train as train_here
 
+        if read_world()[0] > 1:
+            # Until the first step there is nothing to save, and no handler runs while a rank waits for the others.
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
         if not train_here(job):
             raise typer.Exit(128 + (Stop.received or signal.SIGTERM))
 

@@ -2,15 +2,18 @@
 
 import json
 import os
+import signal
 import socket
 import sys
 import tempfile
-from contextlib import AbstractContextManager, chdir, nullcontext
+import threading
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, chdir, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
 import ray
-from ray._private import ray_constants, services
+from ray._private import ray_constants, services, utils
 from ray.exceptions import AuthenticationError
 
 from faceloom.errors import UserError
@@ -101,7 +104,8 @@ def _start(**arguments: Any) -> None:
     """``ray.init``, several times if need be: no setting gives a new node more than 30 s to register."""
     for _ in range(_STARTS):
         try:
-            ray.init(include_dashboard=False, log_to_driver=False, logging_level="error", **arguments)
+            with _keeping_sigterm():
+                ray.init(include_dashboard=False, log_to_driver=False, logging_level="error", **arguments)
             return
         except Exception as error:
             # Ray has no exception class for this.
@@ -111,6 +115,30 @@ def _start(**arguments: Any) -> None:
         f"Ray did not start on this machine within 30 s, {_STARTS} times in a row, probably because its processors or disks "
         "are busy; try again later, or join a running cluster with --address HOST:PORT"
     )
+
+
+@contextmanager
+def _keeping_sigterm() -> Iterator[None]:
+    """If this process handles SIGTERM, keep ``ray.init`` from replacing its handler.
+
+    Ray would set two: one in Python, which exits with code 15, and its native crash handler, which aborts the process.
+    ``ray.shutdown`` would then reset the signal to its default.
+    """
+    handler = signal.getsignal(signal.SIGTERM)
+    if not callable(handler) or threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    native = "RAY_DISABLE_FAILURE_SIGNAL_HANDLER"  # not as a variable, which the workers would inherit
+    set_handler = utils.set_sigterm_handler
+    was_disabled = getattr(ray_constants, native, False)
+    utils.set_sigterm_handler = lambda *_: None
+    setattr(ray_constants, native, True)
+    try:
+        yield
+    finally:
+        utils.set_sigterm_handler = set_handler
+        setattr(ray_constants, native, was_disabled)
+        signal.signal(signal.SIGTERM, handler)  # for versions of Ray without that switch
 
 
 def _own_modules_only() -> AbstractContextManager[None]:

@@ -4,15 +4,13 @@ Progress goes to the lease file, for ``faceloom status``, to Prometheus, to the 
 """
 
 import logging
-import signal
-import threading
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
-from types import FrameType, TracebackType
-from typing import Any
+from types import TracebackType
 
 from faceloom.runtime._nodes.needs import Need, needing
+from faceloom.runtime._termination import EXIT_CODE, Termination
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.metrics import RunMetrics
@@ -37,17 +35,14 @@ class Watch:
         self._show = show
         self._needs = [Need.of("output", output)]
         self._metrics: RunMetrics | None = None
-        self._terminated = False
-        self._before: Any = None
 
     def __enter__(self) -> "Watch":
         with ExitStack() as entered:
-            self._driver = entered.enter_context(driving(current().config.wait_s))
+            entered.enter_context(driving(current().config.wait_s))
             entered.enter_context(self._lease)
             entered.enter_context(needing(*self._needs))
+            self._termination = entered.enter_context(Termination())
             self._entered = entered.pop_all()
-        if threading.current_thread() is threading.main_thread():
-            self._before = signal.signal(signal.SIGTERM, self._terminate)
         logger.info("%s of %s started", self._command, self._output)
         return self
 
@@ -56,13 +51,9 @@ class Watch:
     ) -> None:
         why = "" if error is None else f" ({type(error).__name__}: {error})"
         logger.info("%s of %s ended%s", self._command, self._output, why)
-        try:
-            self._entered.__exit__(kind, error, trace)
-        finally:
-            if self._before is not None:
-                signal.signal(signal.SIGTERM, self._before)
-        if self._terminated:
-            raise SystemExit(128 + signal.SIGTERM) from None
+        self._entered.__exit__(kind, error, trace)
+        if self._termination.received:  # never in a command, which handles the signal itself
+            raise SystemExit(EXIT_CODE) from None
 
     @property
     def metrics(self) -> RunMetrics:
@@ -99,9 +90,3 @@ class Watch:
                 "traceback": None if failure.of_item else failure.traceback,
             },
         )
-
-    def _terminate(self, _number: int, _frame: FrameType | None) -> None:
-        # Ray's own handler would abort the process, and Ray loses the exit code of a SystemExit.
-        self._terminated = True
-        self._driver.stopped.set()
-        raise KeyboardInterrupt

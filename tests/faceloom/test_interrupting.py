@@ -1,4 +1,4 @@
-"""Ctrl-C: once to stop in good order, twice to stop at once."""
+"""Ctrl-C and SIGTERM stop a command in good order. A second Ctrl-C stops it at once."""
 
 import shlex
 import signal
@@ -10,9 +10,11 @@ import pytest
 from ray.train.torch import TorchTrainer
 
 from faceloom import cli, config
+from faceloom.runtime.supervision import Watch
 from faceloom.training.job import Job
 from faceloom.training.ranks.stop import Stop
 from faceloom.training.ray_launch import _Trainer
+from tests.e2e.command import environment_with, shared_cluster
 
 _SLOW_TO_STOP = """
 import signal, time
@@ -44,6 +46,23 @@ builtins.__import__ = interrupted
 main()
 """
 
+_ON_RAY = """
+import ray, signal
+from ray._private import worker
+from faceloom.runtime.cluster import connect
+
+def connect_terminated(*arguments, before=worker.connect, **named):
+    signal.raise_signal(signal.SIGTERM)
+    return before(*arguments, **named)
+
+signal.signal(signal.SIGTERM, lambda *_: print("handled", flush=True))
+worker.connect = connect_terminated
+connect(None)
+signal.raise_signal(signal.SIGTERM)
+ray.shutdown()
+signal.raise_signal(signal.SIGTERM)
+"""
+
 
 @pytest.fixture(autouse=True)
 def _handler_is_put_back() -> Iterator[None]:
@@ -64,13 +83,17 @@ def _handler_is_put_back() -> Iterator[None]:
         ("animate --checkpoint m --portrait a.jpg --driving b.mp4 --out c.mp4", None),
     ],
 )
-def test_an_interrupted_command_tells_the_one_that_resumes_it(monkeypatch, capsys, line, resumed_by) -> None:
+@pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
+def test_an_interrupted_command_tells_the_one_that_resumes_it(
+    monkeypatch, capsys, line, resumed_by, number, code
+) -> None:
+    before = signal.getsignal(signal.SIGTERM)
     # Not config.load: the modules that the command imports would keep the patched function for later tests.
-    monkeypatch.setattr(config.Section, "model_validate", lambda *_, **__: signal.raise_signal(signal.SIGINT))
+    monkeypatch.setattr(config.Section, "model_validate", lambda *_, **__: signal.raise_signal(number))
     monkeypatch.setattr(sys, "argv", ["/opt/faceloom", *shlex.split(line)])
     with pytest.raises(SystemExit) as ended:
         cli.main()
-    assert ended.value.code == 130
+    assert (ended.value.code, signal.getsignal(signal.SIGTERM)) == (code, before)
     told = capsys.readouterr().err
     assert told == (f"stopped: to continue, run: /opt/faceloom {resumed_by}\n" if resumed_by else "")
 
@@ -88,6 +111,31 @@ def test_training_saves_first_and_its_exit_code_names_the_signal(monkeypatch, ca
         cli.main()
     assert ended.value.code == code
     assert ("--data d --out r --resume" in capsys.readouterr().err) == (code == 130)
+
+
+def test_an_echo_of_sigterm_spares_the_clean_up_and_a_librarys_error_hides_no_signal(monkeypatch, tmp_path) -> None:
+    cleaned = []
+
+    def work(*_, **__):
+        try:
+            with Watch("curate", tmp_path / "driver.json", tmp_path, print):
+                signal.raise_signal(signal.SIGTERM)
+        except KeyboardInterrupt:
+            signal.raise_signal(signal.SIGTERM)
+            cleaned.append(list(tmp_path.iterdir()))
+            raise RuntimeError("Query interrupted") from None
+
+    monkeypatch.setattr(config.Section, "model_validate", work)
+    with pytest.raises(SystemExit) as ended:
+        cli.main(["encode", "d"])
+    assert (ended.value.code, cleaned) == (143, [[]])
+
+
+def test_a_program_keeps_its_handler_while_ray_starts_runs_and_ends() -> None:
+    environment = environment_with(shared_cluster())
+    done = subprocess.run([sys.executable, "-c", _ON_RAY], env=environment, capture_output=True, text=True, timeout=300)
+    assert (done.returncode, done.stdout) == (0, "handled\n" * 3), done.stderr
+    assert "SIGTERM" not in done.stderr
 
 
 def test_ray_train_leaves_interruptions_to_the_command(monkeypatch) -> None:

@@ -1,0 +1,50 @@
+"""SIGTERM, by which a scheduler stops a job, unwinds the main thread as Ctrl-C does."""
+
+import math
+import signal
+import threading
+import time
+from types import FrameType
+from typing import Any, ClassVar
+
+from faceloom.storage._runs import find_driver
+
+EXIT_CODE = 128 + signal.SIGTERM
+_ECHO_S = 10.0
+"""Slurm signals each process of a job, and wrappers pass the signal on. Such an echo must not interrupt the clean-up."""
+
+
+class Termination:
+    """In its ``with`` block, SIGTERM raises ``KeyboardInterrupt``. Within another one, or in a thread, it does nothing."""
+
+    _is_handled: ClassVar[bool] = False
+
+    def __init__(self) -> None:
+        self._received_at = -math.inf
+        self._is_outermost = False
+        self._before: Any = None
+
+    @property
+    def received(self) -> bool:
+        """Whether it has handled the signal. Libraries may have turned the interruption into errors of their own."""
+        return self._received_at > -math.inf
+
+    def __enter__(self) -> "Termination":
+        self._is_outermost = not Termination._is_handled and threading.current_thread() is threading.main_thread()
+        if self._is_outermost:
+            self._before = signal.signal(signal.SIGTERM, self._interrupt)
+            Termination._is_handled = True
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._is_outermost:
+            Termination._is_handled = False
+            signal.signal(signal.SIGTERM, signal.SIG_DFL if self._before is None else self._before)
+
+    def _interrupt(self, _number: int, _frame: FrameType | None) -> None:
+        if time.monotonic() - self._received_at < _ECHO_S:
+            return
+        self._received_at = time.monotonic()
+        if driver := find_driver():
+            driver.stopped.set()  # other threads may be waiting for the storage
+        raise KeyboardInterrupt  # Ray would lose the code of a SystemExit
