@@ -25,6 +25,7 @@ from faceloom.training._hosts.ranks import list_sources, making_folder
 from faceloom.training._hosts.relay import post_warnings, showing_warnings
 from faceloom.training._steering.course import count_done_steps, find_pending_start
 from faceloom.training._steering.split import settle_split
+from faceloom.training._steering.state import StateWriter
 from faceloom.training.checkpoint import latest_checkpoint
 from faceloom.training.estimates._on_cpus import warn_if_large
 from faceloom.training.job import Job
@@ -54,6 +55,12 @@ def launch(job: Job, address: str | None, workers: int | None) -> bool:
     """
     if not job.resume:
         refuse_second_start(job.out)  # a restart, which resumes, would not refuse it
+    with StateWriter(job.out, leads=True).recording(job.resume):
+        _launch(job, address, workers)
+    return True
+
+
+def _launch(job: Job, address: str | None, workers: int | None) -> None:
     if (split := settle_split(job)) and split.drawn:  # rank 0 draws the same, but what it prints stays on its node
         for line in split.drawn.notes:
             logger.log(NOTE, line.removeprefix("note: "))
@@ -68,7 +75,6 @@ def launch(job: Job, address: str | None, workers: int | None) -> bool:
         sources = list_sources([*job.data, job.held_out], find_pending_start(job))
         with making_folder(job.out), needing(Need.of("output", job.out), *sources.values()), showing_warnings():
             _run_to_the_end(job, ranks, "GPU" if gpus else "CPU")
-        return True
     finally:
         ray.shutdown()
 

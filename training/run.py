@@ -39,6 +39,7 @@ from faceloom.training._stand_ins.preview import PREVIEW_NOTE
 from faceloom.training._steering.course import keep_begun_activations, keep_begun_weight, set_course
 from faceloom.training._steering.known import find_record
 from faceloom.training._steering.split import settle_split
+from faceloom.training._steering.state import StateWriter
 from faceloom.training._steering.status import LAUNCHER, suggest_export, suggest_resume
 from faceloom.training._steering.towers import check_towers
 from faceloom.training._validating.cadence import find_first_verdict, list_due_steps
@@ -96,6 +97,9 @@ def train(job: Job) -> bool:
     world = start(job.config.parallel)
     with ExitStack() as cleanup:
         cleanup.callback(finish)
+        state = StateWriter(job.out, leads=world.first)
+        if job._launcher is None:  # on Ray, the driver knows whether a failure is final
+            cleanup.enter_context(state.recording(job.resume))
         if world.device.type == "cpu" and job.config.model.init != "scratch" and (fault := gpu_fault()):
             raise UserError(f"{fault}; or, to train on CPUs anyway, set CUDA_VISIBLE_DEVICES=''")
         check_batch(job.config, world.world)  # before a rehearsal shortens it
@@ -105,13 +109,16 @@ def train(job: Job) -> bool:
             job = _rehearsal.shortened(job, world.world)
             run_on_first(world, partial(_rehearsal.clear, job.out))
         check_ranks(job, world, cleanup)
-        return _Run(_fit_to_gpus(job, world), world).go()
+        run = _Run(_fit_to_gpus(job, world), world, state.fail)
+        state.renew()  # a new run has its folder only now
+        return run.go()
 
 
 class _Run:
     """One rank of a run."""
 
-    def __init__(self, job: Job, world: World) -> None:
+    def __init__(self, job: Job, world: World, on_hang: Callable[[str], None]) -> None:
+        self._on_hang = on_hang
         self._split = split = run_on_first(world, partial(settle_split, job))
         self._job = job = replace(job, held_out=job.data[split.dataset]) if split else job
         weight = run_on_first(world, partial(keep_begun_weight, job))
@@ -167,7 +174,9 @@ class _Run:
         )
         with (
             metrics,
-            Heartbeat(out / HEARTBEATS, world.rank, config.parallel.step_timeout_s) as heartbeat,
+            Heartbeat(
+                out / HEARTBEATS, world.rank, config.parallel.step_timeout_s, _on_hang=self._on_hang
+            ) as heartbeat,
             Stop() as stop,
         ):
             if config.model.scratch.preview:

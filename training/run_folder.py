@@ -7,7 +7,7 @@
     checkpoints/          step-00000200 … (faceloom.training.checkpoint)
     metrics.jsonl         one line per report; tensorboard/ holds the same
     validation/           videos of held-out clips
-    heartbeats/           what each rank is doing (faceloom.training.ranks.heartbeat)
+    heartbeats/           what each rank is doing (faceloom.training.ranks.heartbeat), and whether the run is running
 """
 
 import json

@@ -4,6 +4,7 @@ import json
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import asdict
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ from faceloom.host._launchers import Launcher, format_train
 from faceloom.runtime.progress import duration
 from faceloom.storage._whole_files import file_names, read_bytes
 from faceloom.training._steering.known import SPLIT, find_record
+from faceloom.training._steering.state import State, read_state
 from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS, HEARTBEATS, METRICS, read_record
 
 LAUNCHER = "launcher"
@@ -21,18 +23,21 @@ LAUNCHER = "launcher"
 def read_status(run: Path) -> dict[str, Any]:
     """What ``faceloom status RUN --json`` prints. Raises :class:`UserError` if ``run`` is no run."""
     record = read_record(run)
+    total = sum(stage["steps"] for stage in record["config"]["stages"])
+    state = State("complete") if _find_saved(run)[1] >= total else read_state(run)
+    saved, saved_step = _find_saved(run)  # reading the state may have taken a while
+    if is_complete := saved_step >= total:
+        state = State("complete")
     last = {kind: report for report in _read_reports(run) for kind in ("loss", "held_out") if kind in report}
-    saved = next((each for each in _list_steps(run / CHECKPOINTS) if (each / CHECKPOINT_RECORD).is_file()), None)
-    saved_step = int(saved.name.removeprefix("step-")) if saved else 0
     report, steps, left_s = last.get("loss", {}), 0, None
     for stage in record["config"]["stages"]:
         steps += stage["steps"]
-        if stage["name"] == report.get("stage"):
+        if stage["name"] == report.get("stage") and state.name == "running":
             left_s = max(0, steps - report["step"]) * (report.get("speed/seconds_per_step") or 0)
-    is_complete = saved_step >= steps
     launcher = find_launcher(run, record)
     resume = suggest_resume(run, launcher=launcher)
     return {
+        **state.as_json(),
         "complete": is_complete,
         "step": max(saved_step, report.get("step", 0)),
         "steps": steps,
@@ -53,7 +58,10 @@ def describe_status(status: Mapping[str, Any]) -> Iterator[str]:
     """The lines for what :func:`read_status` returns."""
     loss = "" if status["loss"] is None else f", stage {status['stage']}, loss {status['loss']:.4f}"
     left = f", {duration(status['stage_left_s'])} left in this stage" if status["stage_left_s"] else ""
-    yield f"{'complete' if status['complete'] else 'unfinished'}: step {status['step']} of {status['steps']}{loss}{left}"
+    since = f" since {datetime.fromisoformat(status['since']):%Y-%m-%d %H:%M:%S} UTC" if status["since"] else ""
+    yield f"{status['state']}{since}: step {status['step']} of {status['steps']}{loss}{left}"
+    if status["error"]:
+        yield f"error: {status['error']}"
     yield f"checkpoint: {status['checkpoint'] or 'none yet'}"
     part = "{by} of ".format_map(status[SPLIT]) if status[SPLIT] else ""
     yield f"held out: {part}{status['held_out'] or 'nothing'}"
@@ -70,7 +78,7 @@ def describe_status(status: Mapping[str, Any]) -> Iterator[str]:
     if not launcher["recorded"]:
         yield "note: this run did not record its launcher, so the command below is a guess; start it as you did before"
     where = f", on each of its {launcher['nodes']} nodes" if launcher["nodes"] > 1 else ""
-    yield f"if it has stopped{where}: {status['next']}"
+    yield f"{'if it stops' if status['state'] == 'running' else 'to resume'}{where}: {status['next']}"
 
 
 def find_launcher(run: Path, record: Mapping[str, Any]) -> Launcher:
@@ -103,6 +111,12 @@ def suggest_export(checkpoint: Path, is_adapter: bool) -> str:
     """Suggest the command that makes a model of ``checkpoint``."""
     name, layout = ("adapter", ["--layout", "adapter"]) if is_adapter else ("model", [])
     return format_command("export", checkpoint, *layout, "--out", find_free_name(name))
+
+
+def _find_saved(run: Path) -> tuple[Path | None, int]:
+    """Find the newest whole checkpoint and its step."""
+    saved = next((each for each in _list_steps(run / CHECKPOINTS) if (each / CHECKPOINT_RECORD).is_file()), None)
+    return saved, int(saved.name.removeprefix("step-")) if saved else 0
 
 
 def _read_reports(run: Path) -> Iterator[dict[str, Any]]:

@@ -17,6 +17,7 @@ import socket
 import sys
 import threading
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -84,11 +85,18 @@ class Heartbeat:
     """
 
     def __init__(
-        self, folder: AnyPath, rank: int, timeout_s: float, first_step_timeout_s: float = _FIRST_STEP_TIMEOUT_S
+        self,
+        folder: AnyPath,
+        rank: int,
+        timeout_s: float,
+        first_step_timeout_s: float = _FIRST_STEP_TIMEOUT_S,
+        *,
+        _on_hang: Callable[[str], None] = lambda _: None,
     ) -> None:
         folder = location(folder)
         self._folder = folder
         self._rank = rank
+        self._on_hang = _on_hang
         self._timeout_s = timeout_s
         self._first_s = max(first_step_timeout_s, timeout_s)
         self._first_step: int | None = None
@@ -193,14 +201,15 @@ class Heartbeat:
             )
         else:
             state = "its process is alive, and its own output shows where it hangs"
-        sys.stderr.write(
-            f"rank {self._rank}: the run hangs and waits for rank {behind.rank} (host {behind.host}, pid {behind.pid}), "
-            f"which has been in step {behind.step}, {behind.phase}, for {now - behind.since:.0f} s; {state}\n"
-            f"where the ranks are: {_whereabouts(running)}\n"
+        told = (
+            f"the run hangs and waits for rank {behind.rank} (host {behind.host}, pid {behind.pid}), "
+            f"which has been in step {behind.step}, {behind.phase}, for {now - behind.since:.0f} s"
         )
+        sys.stderr.write(f"rank {self._rank}: {told}; {state}\nwhere the ranks are: {_whereabouts(running)}\n")
         if behind.rank == self._rank:
             faulthandler.dump_traceback(all_threads=True)
         sys.stderr.flush()
+        self._on_hang(told)
         # The main thread is inside a collective call or a read, where no exception can reach it.
         os._exit(HUNG_EXIT_CODE)
 

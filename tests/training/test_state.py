@@ -1,0 +1,175 @@
+"""``status`` says whether a run is running, has stopped, has failed or is complete."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from dataclasses import asdict, replace
+from datetime import datetime
+from unittest.mock import Mock
+
+import pytest
+
+from faceloom.errors import CheckFailed, UserError
+from faceloom.runtime import lease_file
+from faceloom.storage._whole_files import make_folder, write_atomic
+from faceloom.storage.location import is_remote, location
+from faceloom.training import ray_launch
+from faceloom.training._steering import state
+from faceloom.training._steering.state import StateWriter
+from faceloom.training._steering.status import describe_status, read_status
+from faceloom.training.ranks.heartbeat import Beat
+from faceloom.training.run import train
+from tests.s3 import BUCKET
+from tests.training import test_trouble
+from tests.training.processes import start_ranks
+from tests.training.test_trouble import before_steps, short_job, terminate
+
+dataset = test_trouble.dataset
+
+
+def write_run(folder):
+    make_folder(folder / "heartbeats")
+    record = {"config": {"stages": [{"name": "motion", "steps": 9}]}, "deciding": {}}
+    report = {"step": 3, "stage": "motion", "loss": 1.0, "speed/seconds_per_step": 600}
+    write_atomic(folder / "run.json", json.dumps(record).encode())
+    write_atomic(folder / "metrics.jsonl", json.dumps(report).encode())
+    return folder
+
+
+@pytest.fixture(params=["local", "remote"])
+def folder(request, tmp_path):
+    if request.param == "remote":
+        request.getfixturevalue("s3")
+    return write_run(location(f"s3://{BUCKET}/run") if request.param == "remote" else tmp_path)
+
+
+def summarise(run):
+    status = read_status(run)
+    text = "\n".join(describe_status(status))
+    assert text.startswith(status["state"])
+    assert (status["error"] or "") in text
+    assert status["complete"] == (status["state"] == "complete")
+    assert status["state"] == "running" or (status["stage_left_s"] is None and "left" not in text.splitlines()[0])
+    return status["state"], status["error"]
+
+
+def test_a_run_is_running_stopped_failed_and_complete_in_turn(dataset, tmp_path):
+    job = short_job(dataset, tmp_path / "run", steps=3)
+    seen = []
+
+    def fail():
+        seen.append(summarise(job.out))
+        raise ValueError("no such tensor")
+
+    with before_steps({0: lambda: (seen.append(summarise(job.out)), terminate())}):
+        begun = time.time()
+        assert not train(job)
+    assert summarise(job.out) == ("stopped", None)
+    assert begun - 1 <= datetime.fromisoformat(read_status(job.out)["since"]).timestamp() <= time.time()
+    with pytest.raises(UserError, match="already holds a run"):
+        train(replace(job, resume=False))
+    assert summarise(job.out) == ("stopped", None)
+    with before_steps({1: fail}), pytest.raises(ValueError, match="no such tensor"):
+        train(job)
+    assert summarise(job.out) == ("failed", "ValueError: no such tensor")
+    with before_steps({1: terminate}):
+        assert not train(job)
+    assert summarise(job.out) == ("stopped", None)
+    assert train(job)
+    assert (seen, summarise(job.out)) == ([("running", None)] * 2, ("complete", None))
+
+
+def train_to_be_killed(job):
+    with before_steps({1: lambda: os.kill(os.getpid(), signal.SIGKILL)}):
+        train(job)
+
+
+def test_a_killed_run_has_stopped(dataset, tmp_path):
+    job = short_job(dataset, tmp_path / "run")
+    assert start_ranks(tmp_path / "ranks", 1, train_to_be_killed, job).wait(300) == [-signal.SIGKILL]
+    assert summarise(job.out) == ("stopped", None)
+
+
+def train_with_failing_rank(job):
+    with before_steps({1: Mock(side_effect=OSError("bad sector"))} if os.environ["RANK"] == "1" else {}):
+        train(job)
+
+
+def test_the_failure_is_that_of_the_rank_that_failed_first(dataset, tmp_path):
+    job = short_job(dataset, tmp_path / "run")
+    assert all(start_ranks(tmp_path / "ranks", 2, train_with_failing_rank, job).wait(300))
+    assert summarise(job.out) == ("failed", "OSError: bad sector")
+
+
+@pytest.mark.parametrize(
+    ("end", "told"),
+    [(KeyboardInterrupt(), ("stopped", None)), (CheckFailed("lost 4 times"), ("failed", "lost 4 times"))],
+)
+def test_the_driver_of_ray_speaks_for_its_ranks(folder, monkeypatch, end, told):
+    def wait_for_room(*_):
+        assert summarise(folder) == ("running", None)
+        assert read_status(folder)["stage_left_s"] == 3600
+        raise end
+
+    monkeypatch.setattr(ray_launch, "_launch", wait_for_room)
+    with pytest.raises(type(end)):
+        ray_launch.launch(Mock(out=folder, resume=True), None, None)
+    assert summarise(folder) == told
+
+
+def test_a_refused_resume_leaves_no_failure_on_a_running_run(tmp_path):
+    running, refused = (StateWriter(write_run(tmp_path), leads=True).recording(resume=True) for _ in range(2))
+    with running, pytest.raises(UserError), refused:
+        raise UserError("holds another run")
+    assert summarise(tmp_path) == ("stopped", None)
+
+
+@pytest.mark.parametrize("skew_s", [-7200, 7200])
+def test_another_hosts_run_is_judged_by_its_renewals_not_by_its_clock(folder, monkeypatch, skew_s):
+    path = folder / "heartbeats/driver.json"
+    holder = replace(lease_file.Holder.this_process("train"), machine="other", renewed_at=time.time() + skew_s)
+    lease_file.write(path, holder)
+    with monkeypatch.context() as patched:
+        renew = Mock(side_effect=lambda _: lease_file.write(path, replace(holder, renewals=1)))
+        patched.setattr(lease_file, "time", Mock(wraps=time, sleep=renew))
+        assert summarise(folder) == ("running", None)
+    monkeypatch.setattr(lease_file, "RENEW_S", 0.01)
+    assert summarise(folder) == ("stopped", None)
+
+
+@pytest.mark.parametrize(
+    ("phases", "writes", "expected"),
+    [
+        (("computing", "computing"), True, "running"),
+        (("computing", "computing"), False, "stopped"),
+        (("done", "done"), False, "stopped"),
+        (("saving (ended by KeyboardInterrupt)", "saving"), False, "stopped"),
+        (("computing", "computing (ended by UserError)"), False, "failed"),
+    ],
+)
+def test_a_released_run_is_judged_by_its_ranks(folder, monkeypatch, phases, writes, expected):
+    now = [0.0]
+
+    def write_beats():
+        for rank, phase in enumerate(phases):
+            beat = Beat(rank, "gpu-0", 1, 3, phase, 0.0, 600.0, now[0])
+            write_atomic(folder / f"heartbeats/rank-{rank:05}.json", json.dumps(asdict(beat)).encode())
+
+    def sleep(seconds):
+        now[0] += seconds
+        if writes and now[0] > (60 if is_remote(folder) else 5):
+            write_beats()
+
+    write_beats()
+    monkeypatch.setattr(state, "time", Mock(wraps=time, sleep=sleep, monotonic=lambda: now[0]))
+    name, error = summarise(folder)
+    assert (name, "(rank 1), computing (ended by UserError)" in (error or "")) == (expected, expected == "failed")
+
+
+def test_status_needs_no_torch(tmp_path):
+    program = "import sys; sys.modules['torch'] = None; from faceloom.cli import main; main(sys.argv[1:])"
+    line = [sys.executable, "-c", program, "status", write_run(tmp_path), "--json"]
+    assert json.loads(subprocess.run(line, capture_output=True, check=True).stdout)["state"] == "stopped"

@@ -1,0 +1,179 @@
+"""Whether a run is running, has stopped or has failed, for any machine that sees its folder. This needs no torch.
+
+Rank 0, or the driver of ``--ray``, renews ``heartbeats/driver.json`` and marks it when it ends. The file has the form of a
+lease, but keeps nobody out. The first process that fails writes ``heartbeats/failure.json``; the others only lose that one.
+"""
+
+import json
+import logging
+import re
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, Literal, NamedTuple
+
+from faceloom.errors import CheckFailed, UserError
+from faceloom.runtime import lease_file
+from faceloom.runtime.lease_file import Holder
+from faceloom.runtime.logs import NOTE
+from faceloom.storage._guard import unguarded
+from faceloom.storage._whole_files import file_names, make_folder, read_bytes
+from faceloom.storage.location import is_remote
+from faceloom.training._steering.known import find_record
+from faceloom.training.run_folder import HEARTBEATS, RECORD
+
+logger = logging.getLogger(__name__)
+
+_DRIVER = "driver.json"
+_FAILURE = "failure.json"
+_LAST_WRITE_S = 30.0
+_WATCH_S = 10.0
+_WATCH_REMOTE_S = 90.0
+"""The ranks of earlier releases write every 5 s, or every minute behind a URL."""
+_S3_SKEW_S = 3600.0
+"""S3 refuses a machine whose clock is off by 15 minutes, so a file that seems this old is old."""
+
+
+class State(NamedTuple):
+    """``since`` is in seconds since the epoch, by the clock of the run or of its storage."""
+
+    name: Literal["running", "stopped", "failed", "complete"]
+    since: float | None = None
+    error: str | None = None
+
+    def as_json(self) -> dict[str, Any]:
+        """The keys that ``status --json`` has for every kind of job."""
+        since = None if self.since is None else datetime.fromtimestamp(self.since, UTC).isoformat(timespec="seconds")
+        return {"state": self.name, "since": since, "error": self.error}
+
+
+class StateWriter:
+    """Records the state of the run in ``out`` for one process. Trouble with the storage never ends the run.
+
+    Only the process that ``leads`` says that the run is running. Nothing is written until the folder holds a run.
+    """
+
+    def __init__(self, out: Path, leads: bool) -> None:
+        self._out = out
+        self._leads = leads
+        self._me = Holder.this_process("train")
+        self._is_active = self._has_run = False
+        self._ended = threading.Event()
+        self._writing = threading.Lock()
+
+    @contextmanager
+    def recording(self, resume: bool) -> Iterator[None]:
+        """The run is running during the block, and an error in it is its failure."""
+        with suppress(Exception):  # the run's own checks explain a folder that cannot be read
+            # A second start is refused, which says nothing about the run that is there.
+            self._is_active = resume or RECORD not in file_names(self._out)
+        if self._is_active and self._leads:
+            self.renew()
+            threading.Thread(target=self._renew_on, name="state", daemon=True).start()
+        try:
+            yield
+        except Exception as error:
+            if not _follows_signal(error):
+                is_ours = isinstance(error, UserError | CheckFailed)
+                self.fail(str(error) if is_ours else f"{type(error).__name__}: {error}")
+            raise
+        finally:
+            self._ended.set()
+            self.renew()
+
+    def renew(self) -> None:
+        """Say now whether the run is running."""
+        if not self._leads or not self._writing.acquire(timeout=_LAST_WRITE_S):
+            return
+        try:
+            with suppress(Exception), unguarded():  # every fsspec backend has exceptions of its own
+                if self._prepare():
+                    self._forget_other_failure()
+                    state = {"ended": self._ended.is_set()}
+                    self._me = replace(self._me, renewed_at=time.time(), renewals=self._me.renewals + 1, state=state)
+                    lease_file.write(self._out / HEARTBEATS / _DRIVER, self._me)
+        finally:
+            self._writing.release()
+
+    def fail(self, message: str) -> None:
+        """Record why the run fails, unless another rank has done so."""
+        with suppress(Exception), unguarded():
+            if self._prepare() and lease_file.read(path := self._out / HEARTBEATS / _FAILURE) is None:
+                lease_file.create(path, replace(self._me, renewed_at=time.time(), state={"error": message}))
+
+    def _forget_other_failure(self) -> None:
+        """Remove the failure of another command: of the one before, or of one that was refused meanwhile."""
+        folder = self._out / HEARTBEATS
+        last = lease_file.read_holder(folder / _DRIVER)
+        if last and last.token != self._me.token and lease_file.read(folder / _FAILURE) is not None:
+            lease_file.remove(folder / _FAILURE)
+
+    def _prepare(self) -> bool:
+        """Make the folder of the files. Returns whether they may be written."""
+        if self._is_active and not self._has_run and find_record(self._out):
+            make_folder(self._out / HEARTBEATS)
+            self._has_run = True
+        return self._has_run
+
+    def _renew_on(self) -> None:
+        while not self._ended.wait(lease_file.RENEW_S if self._has_run else 1.0):
+            self.renew()
+
+
+def _follows_signal(error: BaseException | None) -> bool:
+    """Libraries turn an interruption into errors of their own."""
+    return error is not None and (isinstance(error, KeyboardInterrupt) or _follows_signal(error.__context__))
+
+
+def read_state(run: Path) -> State:
+    """The state of a run that is not complete. If it was killed on another machine, this watches it for 10 s."""
+    folder = run / HEARTBEATS
+    driver = lease_file.read_holder(folder / _DRIVER)
+    if driver and not driver.state.get("ended") and (seen := lease_file.sighting(folder / _DRIVER)):
+        driver = seen.holder
+        if seen.at_work and not driver.state.get("ended"):
+            return State("running", driver.taken_at)
+    if failure := lease_file.read_holder(folder / _FAILURE):
+        return State("failed", failure.renewed_at, failure.state["error"])
+    return State("stopped", driver.renewed_at) if driver else _judge_heartbeats(folder)
+
+
+def _judge_heartbeats(folder: Path) -> State:
+    """The state of a run of an earlier release, whose ranks have recorded only their phases."""
+    paths = [folder / name for name in sorted(file_names(folder)) if re.fullmatch(r"rank-\d+\.json", name)]
+    if not paths:
+        return State("stopped")
+    first = paths[0]
+    try:
+        beat = read_bytes(first)
+        written_at = first.stat().st_mtime
+        if not re.search(rb'"phase": "(done"|[^"]*\(ended by )', beat) and _changes(first, beat, written_at):
+            return State("running")
+    except FileNotFoundError:  # only a starting run removes them
+        return State("running")
+    for path in paths:
+        with suppress(OSError, ValueError, KeyError):
+            rank = json.loads(read_bytes(path))
+            if re.search(r"\(ended by (?!KeyboardInterrupt|SystemExit)", rank["phase"]):
+                error = f"{rank['host']} (rank {rank['rank']}), {rank['phase']}; its output has the message"
+                return State("failed", written_at, error)
+    return State("stopped", written_at)
+
+
+def _changes(path: Path, content: bytes, written_at: float) -> bool:
+    """Watch whether a rank writes ``path`` again."""
+    watch_s = _WATCH_REMOTE_S if is_remote(path) else _WATCH_S
+    if str(path).startswith("s3://") and time.time() - written_at > _S3_SKEW_S:
+        return False
+    if is_remote(path):
+        logger.log(NOTE, "an earlier release started this run; watching it for up to %.0f s", watch_s)
+    end = time.monotonic() + watch_s
+    while time.monotonic() < end:
+        time.sleep(watch_s / 30)
+        if lease_file.read(path) != content:
+            return True
+    return False
