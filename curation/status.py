@@ -14,20 +14,27 @@ from faceloom.curation._time.reading import stretch_batches
 from faceloom.curation._time.sources import KEYS, Sources, SourceSurvey
 from faceloom.curation.display import outcome_counts
 from faceloom.curation.ledger import SCHEMA, committed, manifest_rows
+from faceloom.errors import UserError
 from faceloom.host._plural import counted
+from faceloom.runtime._job import JobStatus, find_jobs, summarise_jobs
 from faceloom.runtime.lease_file import Sighting, lease_path, sighting
 from faceloom.runtime.progress import describe, duration, read_state
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions.replaced import Replaced
-from faceloom.shards._format.build_folder import DATASET_FOLDER
+from faceloom.shards._format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.photos import PHOTO, READ_FOR_STILLS, are_photos
+from faceloom.shards._format.unfinished import BUILD, was_left_unfinished
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.layers import LayerRecord, layer_names, layer_record_path
+from faceloom.shards.schema import ADDED_LAYERS
+from faceloom.storage._whole_files import read_bytes
 from faceloom.storage.location import AnyPath
 
 _COUNTED = ["of_clip", "outcome", "rule", "error"]
 _LAST_CHANGES = 5
+_LONG_RUNS = ("curate", "encode", "add", "export")
 
 
 @dataclass(frozen=True)
@@ -43,6 +50,8 @@ class Status:
     drivers: tuple[Sighting, ...]
     _surveyed: tuple[ClipTable, Sources] | None = field(default=None, repr=False, compare=False)
     _is_photo: pa.ChunkedArray | None = field(default=None, repr=False, compare=False)
+    _jobs: tuple[JobStatus, ...] = ()
+    """The commands that have not finished."""
 
     @property
     def clips_decided(self) -> int:
@@ -89,7 +98,7 @@ class Status:
         counts = outcome_counts(self._of_manifest(self._videos))
         photos = [{"outcome": o, "because": b, "photos": n} for o, b, n in self._photos]
         return {
-            "complete": self.record.complete,
+            **summarise_jobs(self._jobs),
             "clips": self._clips,
             "decided": self.clips_decided,
             "outcomes": [{"outcome": o, "because": b, "clips": n} for o, b, n in counts],
@@ -108,14 +117,12 @@ class Status:
     def lines(self) -> list[str]:
         """The same as text, without the table of outcomes."""
         manifest = self.record.manifest
-        of_base = [driver for driver in self.drivers if driver.holder.doing == "curate"]
-        state = "complete" if self.record.complete else "unfinished; the same `build` or `curate` command resumes it"
-        if any(driver.at_work for driver in of_base):
-            state = "a driver is working on it"
+        state = summarise_jobs(self._jobs)["state"]
         listed = counted(self._clips, "photo", "clips and photos") if self._photos else counted(self._clips, "clip")
         lines = [
             f"{self.dataset}: {self.clips_decided} of {listed} decided, {counted(self.samples, 'sample')}; {state}"
         ]
+        lines += [job.describe() for job in self._jobs]
         if not self.record.complete:
             lines.append(f"blocks: {self.blocks} of {manifest.blocks} committed")
             if self.record.continues:
@@ -147,6 +154,7 @@ def status_of(dataset: AnyPath) -> Status:
     with suppress(OSError):  # a key may open only the dataset
         if dataset.name == DATASET_FOLDER and (exporter := sighting(lease_path(dataset.parent / "export"))):
             drivers += (exporter,)
+    jobs = _list_jobs(dataset, record, drivers)
     clip_table, survey, tables, photos = ClipTable(dataset), SourceSurvey(), [], []
     for batch in clip_table.batches([*_COUNTED, *KEYS, "path"]):
         survey.add(batch)
@@ -154,9 +162,35 @@ def status_of(dataset: AnyPath) -> Status:
         tables.append(batch.select([name for name in _COUNTED if name in batch.column_names]))
     ledger = pa.concat_tables(tables, promote_options="default") if tables else SCHEMA.empty_table().select(_COUNTED)
     blocks = len(committed(dataset, record.manifest.blocks))
-    return Status(
-        dataset, record, ledger, blocks, drivers, (clip_table, survey.finish()), pa.chunked_array(photos, pa.bool_())
-    )
+    surveyed = clip_table, survey.finish()
+    return Status(dataset, record, ledger, blocks, drivers, surveyed, pa.chunked_array(photos, pa.bool_()), jobs)
+
+
+def _list_jobs(dataset: Path, record: DatasetRecord, drivers: tuple[Sighting, ...]) -> tuple[JobStatus, ...]:
+    """Plain ``curate`` and earlier releases record no job, so their leases and records tell."""
+    jobs = {job.name: job for job in find_jobs(dataset)}
+    with suppress(OSError):  # a key may open only the dataset
+        if dataset.name == DATASET_FOLDER:
+            jobs |= {job.name: job for job in find_jobs(dataset.parent / EXPORT_FOLDER)}
+    running = {job.holder.process for job in jobs.values() if job.holder and job.state == "running"}
+    for driver in drivers:
+        if driver.at_work and driver.holder.doing in _LONG_RUNS and driver.holder.process not in running:
+            jobs[driver.holder.token] = JobStatus.of(driver.holder.doing, driver)
+    is_told = BUILD in jobs or "curate" in {job.command for job in jobs.values()}
+    if not is_told and record.complete and was_left_unfinished(dataset):
+        jobs[BUILD] = JobStatus(BUILD, BUILD, "stopped")
+    # The run may have ended since its record was read.
+    if not is_told and not record.complete and not DatasetRecord.load(dataset).in_work(dataset).complete:
+        gone = next((driver for driver in drivers if driver.holder.doing == "curate"), None)
+        jobs[BUILD] = JobStatus.of("curate", gone) if gone else JobStatus(BUILD, "build or curate", "stopped")
+    for layer in layer_names(dataset):
+        command = "add" if layer in ADDED_LAYERS else "encode"
+        if layer not in jobs and not any(job.name == command for job in jobs.values()):
+            path = layer_record_path(dataset, layer)
+            with suppress(UserError, OSError):  # `verify` reports damage
+                if not LayerRecord.from_bytes(read_bytes(path), path, "").complete:
+                    jobs[layer] = JobStatus(layer, command, "stopped")
+    return tuple(jobs.values())
 
 
 def _driver(driver: Sighting) -> list[str]:

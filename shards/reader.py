@@ -36,6 +36,7 @@ import torch
 from faceloom.errors import UserError
 from faceloom.host._files import read_into
 from faceloom.host._system import WINDOWS
+from faceloom.shards._format.unfinished import warn_of_missing_steps
 from faceloom.shards._reading import skipped
 from faceloom.shards._reading.files import UNNAMED, DatasetFiles
 from faceloom.shards._reading.gaps import Gaps, TakenDown, read_first
@@ -119,6 +120,7 @@ class ShardedDataset:
         self._watch = Watch(files.root, join.base, seen=join.latest, gaps=join.gaps, looked=looked, cache=cache)
         self._join = join.without(skipped.to_skip(join, leave_out=leave_out, begun=begun))
         self._is_named = leave_out or join.has_history
+        warn_of_missing_steps(files.root, join.latest)
         self._begin()
 
     def _begin(self) -> None:

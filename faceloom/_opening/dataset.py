@@ -20,6 +20,7 @@ from faceloom.shards._contents.columns import LEFT_OUT
 from faceloom.shards._contents.table import IN_META, SampleTable, Scope
 from faceloom.shards._decisions.left_out import count_reasons
 from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.unfinished import warn_of_missing_steps
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.storage.location import location
 
@@ -52,7 +53,7 @@ class Dataset:
     def __init__(self, path: str | os.PathLike[str]) -> None:
         with explain_missing_package("this storage"):
             self.path = find_dataset(_locate(path)).absolute()
-        SampleTable(self.path)
+        warn_of_missing_steps(self.path, SampleTable(self.path).record.checksum)
 
     def count(self, scope: Scope = "training") -> int:
         """The number of samples."""

@@ -21,6 +21,7 @@ from faceloom.exports.folders import exported_frames
 from faceloom.exports.plan import RECORD, ExportRecord, _lengths_in, read_record, refuse_unpaired
 from faceloom.exports.targets import Target, target_of
 from faceloom.host._commands import quote_path
+from faceloom.runtime._job import without_jobs
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.build_folder import (
     AUDIT_NAME,
@@ -186,7 +187,7 @@ class Request:
         else:
             options = ExportOptions(frames, spelled(crops.sizes), crops.framing, small_size=crops.small_size)
         same = before is not None and (before.lengths, before.crops) == (frames, crops if options.size else None)
-        if not same and (names := file_names(self.export)):
+        if not same and (names := without_jobs(file_names(self.export))):
             holds = "an export for another trainer, length or size" if RECORD in names else "other files"
             raise _OtherRunError(f"{self.export} holds {holds}; move it away, or choose another --out")
         if before is not None and self.selection not in (None, before.selection):

@@ -14,6 +14,7 @@ from faceloom.building._curating import curate
 from faceloom.building._decisions.cutting import resume_cuts
 from faceloom.building._exporting import export
 from faceloom.building._finishing.update import take_steps
+from faceloom.building._job import make_job
 from faceloom.building._repairing import repair
 from faceloom.building._reporting.summary import count_yield, inspect_samples, summarise
 from faceloom.building._request import Request
@@ -21,11 +22,14 @@ from faceloom.building._result import BuildResult
 from faceloom.building._setup import Setup
 from faceloom.building._steps import Step, StepDisplay
 from faceloom.curation.config import recorded_config
+from faceloom.exports._job import EXPORT
 from faceloom.host._counting import showing_counts
+from faceloom.runtime._job import job_path, settle_job
 from faceloom.runtime._nodes.needs import needing, require
 from faceloom.runtime._nodes.outside import refuse_outside
 from faceloom.shards._decisions.decisions import read_decisions
 from faceloom.shards._format.catalogue import may_have_catalogue
+from faceloom.shards._format.unfinished import BuildJob
 from faceloom.shards._side_tables.measures import find_vectors
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._runs import driving
@@ -59,19 +63,24 @@ class Build:
         with driving(storage.wait_s), attempts(storage), needing():
             require("output", request.dataset, request.export if request.target else None)
             require("folder", *self._setup.reused)
-            return self._take_steps()
+            with make_job(request.dataset, request.export) as job:
+                return self._take_steps(job)
 
-    def _take_steps(self) -> BuildResult:
+    def _take_steps(self, job: BuildJob) -> BuildResult:
         setup, request, console = self._setup, self._setup.request, self._setup.console
-        steps = StepDisplay(console, hidden=_list_unasked_steps(setup))
+        steps = StepDisplay(console, hidden=_list_unasked_steps(setup), job=job)
         check_contents(request.dataset, cuts_stills=request.stills is not None)
         repair(setup)
         setup.say(resume_cuts(request.dataset, request))
         steps.announce(Step.LIST)
         with showing_counts(steps.count), setup.listing() as manifest:
             beyond_limit = steps.run(Step.CURATE, curate, setup, manifest)
+            job.begin_last_steps()
             steps.run(Step.CATALOGUE, update_catalogue, request.dataset, setup.sources.reads_analysis)
             updated = take_steps(request.dataset, request, setup, steps, setup.say, lambda: export(setup, steps.count))
+            job.end_last_steps()
+            if request.target is not None:
+                settle_job(job_path(request.export, EXPORT))
             totals = steps.run(Step.YIELD, count_yield, request, updated.exported, updated.stills.count)
             if console.quiet:  # the other steps only serve the summary
                 return totals.result

@@ -10,6 +10,7 @@ from rich.console import Console
 from rich.status import Status
 
 from faceloom.host._counting import Throttle, format_count
+from faceloom.runtime._job import Job
 
 logger = getLogger("faceloom.build")
 
@@ -48,7 +49,8 @@ _WITH_OWN_DISPLAY = {Step.CURATE, Step.TRANSCRIPTS, Step.SEARCH, Step.PROMPTS, S
 class StepDisplay:
     """Prints a line with the place and name of each step, but for the ``hidden`` ones, which are not counted either."""
 
-    def __init__(self, console: Console, hidden: Collection[Step] = ()) -> None:
+    def __init__(self, console: Console, hidden: Collection[Step] = (), job: Job | None = None) -> None:
+        self._job = job
         self._console = console
         self._shown = [step for step in Step if step not in hidden]
         self._name, self._throttle, self._spun_s = "", Throttle(), 0.0
@@ -57,6 +59,8 @@ class StepDisplay:
     def announce(self, step: Step) -> None:
         """Say that ``step`` begins."""
         self._name, self._throttle, self._spinner = step.value, Throttle(), None
+        if self._job is not None:
+            self._job.note(step=step.value)
         if step in self._shown:
             self._print(f"step {self._shown.index(step) + 1} of {len(self._shown)}: {step.value}")
 

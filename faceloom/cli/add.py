@@ -1,6 +1,9 @@
 """``faceloom add``: optical flow, face tokens and vectors for search, for a finished dataset."""
 
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
 from functools import cache, partial
+from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -41,6 +44,33 @@ def add(
     The settings are those of `faceloom curate`. Like `faceloom build`, it fits workers and a new flow to the hardware.
     Search takes measures.search.model, run.face.* and run.measure.gpus; later builds extend it.
     """
+    from faceloom.shards._format.unfinished import making_layer
+    from faceloom.shards._side_tables.measures import MEASURES_FOLDER
+    from faceloom.shards.layers import layer_record_path
+    from faceloom.shards.schema import ADDED_LAYERS
+
+    with ExitStack() as jobs:
+        ends = {}
+        for layer in () if plan else sorted({*layers} & {*ADDED_LAYERS, "search"}):
+            record = layer_record_path(dataset, layer) if layer in ADDED_LAYERS else dataset / MEASURES_FOLDER / layer
+            job = jobs.enter_context(ExitStack())
+            job.enter_context(making_layer(dataset, "add", layer, record))
+            ends[layer] = job.close
+        _add(dataset, layers, source, overrides, plan, address, log_file, phrases, ends)
+
+
+def _add(
+    dataset: Path,
+    layers: list[str],
+    source: str | None,
+    overrides: list[str] | None,
+    plan: bool,
+    address: str | None,
+    log_file: Path | None,
+    phrases: list[str] | None,
+    ends: Mapping[str, Callable[[], None]],
+) -> None:
+    """``ends`` has what records that a layer is finished."""
     if set(layers) == {"search"}:
         from faceloom.managing.adding._search.run import add_search
 
@@ -110,6 +140,8 @@ def add(
         if not prepared.in_base:
             for line in summary_lines(dataset, layer, read_outcomes(dataset, layer, len(prepared.parts))):
                 say(line)
+        if layer in ends:
+            ends[layer]()
     if plans and not plan:
         has_gpus = any(each.config.run.flow.gpus for each in plans.values())
         typer.echo(f"next: {suggest_preparing(dataset, source, has_gpus, address)}")

@@ -1,5 +1,6 @@
 """``faceloom verify`` and ``faceloom status``: whether a dataset is intact, and how far its run has come."""
 
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -119,13 +120,15 @@ def status(
     dataset: Annotated[
         Path,
         typer.Argument(
-            metavar="DATASET", parser=locate_dataset, help="Folder or URL of a build, a dataset or a training run."
+            metavar="DATASET",
+            parser=locate_dataset,
+            help="Folder or URL of a build, a dataset, an export or a training run.",
         ),
     ],
     clips: Annotated[bool, typer.Option("--clips", help="List every clip with its outcome.")] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Show a run's progress: whether a driver is running, what it is doing, and the outcomes of the clips.
+    """Show whether a run is running, stopped, failed or complete, what it is doing, and the outcomes of the clips.
 
     For a training run, show its step, its loss and its last validation.
     """
@@ -141,6 +144,9 @@ def status(
             print_json(read_status(dataset))
         else:
             typer.echo("\n".join(describe_status(read_status(dataset))))
+        return
+    if _show_jobs(dataset, as_json):
+        note_idle({"--clips": clips or None}, "a dataset")
         return
     found = status_of(dataset)
     if as_json:
@@ -159,3 +165,34 @@ def status(
             console.print(_time_table(found.time))
     if clips:
         print_clips(ClipTable(dataset).read(), console)
+
+
+def _show_jobs(folder: Path, as_json: bool) -> bool:
+    """Show the status of an export, or of a build that has no dataset yet. Returns whether ``folder`` is one of these."""
+    from faceloom.shards._format.finding import _lacks
+    from faceloom.shards.dataset import RECORD_NAME
+
+    if not _lacks(folder, RECORD_NAME):
+        return False
+    from faceloom.exports._job import find_export_jobs
+    from faceloom.runtime._job import find_jobs, summarise_jobs
+    from faceloom.shards._format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
+
+    try:
+        jobs = find_export_jobs(folder)
+        if jobs is None:
+            jobs = find_jobs(folder / DATASET_FOLDER) or find_jobs(folder) or None
+        elif folder.name == EXPORT_FOLDER:
+            with suppress(OSError):  # a key may open only the export
+                jobs += [job for job in find_jobs(folder.parent / DATASET_FOLDER) if job.name == "build"]
+    except OSError:  # the reader of the dataset says what is wrong
+        return False
+    if jobs is None:
+        return False
+    summary = summarise_jobs(jobs)
+    if as_json:
+        print_json(summary)
+    else:
+        for line in (f"{folder}: {summary['state']}", *(job.describe() for job in jobs)):
+            text_console().print(line, highlight=False, soft_wrap=True)
+    return True

@@ -171,6 +171,24 @@ def _encode(
     log_file: Path | None = None,
 ) -> str | None:
     """Returns the next command; None for a plan."""
+    from faceloom.shards._format.unfinished import making_layer
+    from faceloom.shards.layers import layer_record_path
+    from faceloom.training.encoding.plan import _check_name
+
+    _check_name(layer)
+    with nullcontext() if plan else making_layer(dataset, "encode", layer, layer_record_path(dataset, layer)):
+        return _encode_layer(dataset, source, overrides, layer, plan, address, log_file)
+
+
+def _encode_layer(
+    dataset: Path,
+    source: str | None,
+    overrides: list[str] | None,
+    layer: str,
+    plan: bool,
+    address: str | None,
+    log_file: Path | None,
+) -> str | None:
     from faceloom.landmarks.backend import load_backend
     from faceloom.managing._next_steps import find_halves, find_layer
     from faceloom.runtime._nodes import foreseen

@@ -301,6 +301,7 @@ def shards_export(
     if out is None:
         raise UserError("--out is missing; give a folder for the export, or look for mistakes in a folder with --check")
     from faceloom.config import load
+    from faceloom.exports._job import exporting
     from faceloom.exports._storage import ExportSettings
     from faceloom.exports.display import outcome_lines
     from faceloom.exports.outcomes import read_outcomes
@@ -312,6 +313,7 @@ def shards_export(
     from faceloom.runtime.progress import progress_display
     from faceloom.shards._format.finding import find_dataset
     from faceloom.shards._format.spreading import allowing_cluster
+    from faceloom.shards._format.unfinished import warn_of_missing_steps
     from faceloom.shards._selecting.selection import selection_of
     from faceloom.storage._runs import driving
     from faceloom.storage.transfers import attempts
@@ -323,7 +325,7 @@ def shards_export(
         note_idle({"--pairs": pairs}, f"--for {paired}")
     console = text_console()
     storage = load(ExportSettings, None, overrides or ()).storage
-    with attempts(storage), driving(storage.wait_s), allowing_cluster(address):
+    with attempts(storage), driving(storage.wait_s), allowing_cluster(address), exporting(out):
         require("folder", root := find_dataset(dataset))
         require("output", out)
         plan = prepare(
@@ -343,6 +345,7 @@ def shards_export(
             control,
             silent_share,
         )
+        warn_of_missing_steps(root, plan.record.dataset)
         if not _finish_without_cutting(plan):
             resources = connect(address)
             log = logs.default_file(out, "export")

@@ -48,6 +48,7 @@ from faceloom.host._commands import quote_path
 from faceloom.landmarks._control import choose_thickness
 from faceloom.managing._music import find_music
 from faceloom.managing._other_voices import shared_audio
+from faceloom.runtime._job import without_jobs
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
@@ -438,7 +439,7 @@ def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float,
 def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord) -> ExportRecord:
     """The record of the earlier run in ``out``, or else ``record``. If the dataset has grown, the export follows it."""
     try:
-        names = file_names(out)
+        names = without_jobs(file_names(out))
     except OSError as error:
         raise UserError(f"cannot read {out}: {error.strerror}; fix that, or choose another --out") from None
     if not names and not out.is_file():

@@ -39,6 +39,7 @@ from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.public_names import hide_places
 from faceloom.shards._format.tracks import track_of
+from faceloom.shards._format.unfinished import warn_of_missing_steps
 from faceloom.shards._selecting.choosing import choose
 from faceloom.shards._selecting.composition import choice_lines
 from faceloom.shards._selecting.selection import selection_of
@@ -218,6 +219,7 @@ def open_source(dataset: AnyPath, out: AnyPath) -> tuple[DatasetRecord, list[Lay
     dataset, out = location(dataset), location(out)
     record = DatasetRecord.load_complete(dataset)
     refuse_existing(out)
+    warn_of_missing_steps(dataset, record.checksum)
     return record, [LayerRecord.load(dataset, name, record) for name in layer_names(dataset)]
 
 

@@ -50,6 +50,8 @@ EXPIRY_S = 60.0
 """How long a file must stay unchanged before its driver counts as dead."""
 _SETTLE_S = 2.0
 _held: list["Lease"] = []
+_silent: dict[tuple[str, int, int], tuple[float, float]] = {}
+"""For each process whose lease has expired: its last renewal by its own clock, and when we first saw that by ours."""
 
 
 def _check_held() -> None:
@@ -74,7 +76,7 @@ class Lease:
         self._state: Mapping[str, Any] = {}
         self._me: Holder | None = None
         self._taken_over_by: Holder | str | None = None
-        self._has_failed = self._is_released = False
+        self._has_failed = self._is_released = self._has_news = False
         self._renewed = 0.0
         self._renewing = threading.Lock()
         self._ended = threading.Event()
@@ -123,7 +125,7 @@ class Lease:
 
         In a run, this waits out an outage.
         """
-        if self._is_in_doubt():
+        if self._is_in_doubt() or self._has_news:
             try:
                 self._wait_for(self._confirm)
             except Exception as error:  # every fsspec backend has exceptions of its own
@@ -177,13 +179,17 @@ class Lease:
                 holder = parse(found)
                 is_mine = holder is not None and holder.token == me.token  # the answer to a write was lost
                 expired = found is not None and found == watched and clock() - begun >= self._expiry_s
-                free = found is None or is_mine or expired or (holder is not None and holder.alive is False)
+                free = found is None or is_mine or expired or (holder is not None and self._is_over(holder))
+                if free:
+                    me = self._succeed(me, holder)
                 if found is None:
                     create(self.path, me)
                 elif is_mine:
                     self._renewed = -math.inf
                 elif free:
-                    logger.warning("taking over %s from a dead driver: %s", self.path, holder or "unknown")
+                    self._tell_of_takeover(holder)
+                    if expired and holder is not None:
+                        _silent.setdefault(holder.process, (holder.renewed_at, begun))
                     self._write(me, version, found)
                     if holder is not None:
                         remove_leftover(self.path, holder)
@@ -197,6 +203,11 @@ class Lease:
                 self._refuse(holder)
             if watched is None:
                 watched, begun = found, clock()
+                if holder is not None and holder.process in _silent:  # one wait serves all leases of a dead driver
+                    renewed_at, seen = _silent[holder.process]
+                    if abs(holder.renewed_at - renewed_at) < 2 * self._renew_s:
+                        begun = min(begun, seen + max(0.0, holder.renewed_at - renewed_at))
+                        continue
                 logger.warning(
                     "%s belongs to %s; waiting up to %.0f s to see whether that driver is still running",
                     self.path,
@@ -204,6 +215,16 @@ class Lease:
                     self._expiry_s,
                 )
             time.sleep(self._renew_s / 10)
+
+    def _is_over(self, holder: Holder) -> bool:
+        return holder.alive is False
+
+    def _succeed(self, me: Holder, _earlier: Holder | None) -> Holder:
+        """What to write in place of the earlier holder."""
+        return me
+
+    def _tell_of_takeover(self, holder: Holder | None) -> None:
+        logger.warning("taking over %s from a dead driver: %s", self.path, holder or "unknown")
 
     def _refuse(self, holder: Holder | None) -> NoReturn:
         who = str(holder) if holder is not None else "another driver"
@@ -235,8 +256,9 @@ class Lease:
 
     def _confirm(self) -> None:
         with self._no_renewal():
-            if self._is_in_doubt() and not self._is_released:
+            if (self._is_in_doubt() or self._has_news) and not self._is_released:
                 self._renew()
+                self._has_news = False
 
     @unguarded()
     def _renew(self) -> None:

@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 from pydantic import TypeAdapter, ValidationError
 
@@ -43,6 +43,9 @@ class Holder:
     """The state of its run."""
     waiting: tuple[str, ...] = ()
     """What it waits for."""
+    ended: Literal["stopped", "failed", "complete"] | None = None
+    """How it ended, at ``renewed_at``. Only the file of a job outlasts its end."""
+    error: str | None = None
 
     @classmethod
     def this_process(cls, doing: str) -> "Holder":
@@ -54,8 +57,15 @@ class Holder:
         return cls(doing, socket.gethostname(), _processes.identify_machine(), *process, secrets.token_hex(8), now, now)
 
     @property
+    def process(self) -> tuple[str, int, int]:
+        """Identifies its process among those of all machines."""
+        return self.machine, self.pid, self.started
+
+    @property
     def alive(self) -> bool | None:
-        """Whether its process is running. None if we cannot see it, because it is on another machine or hidden from us."""
+        """Whether it is running. None if we cannot see its process, because it is on another machine or hidden from us."""
+        if self.ended:
+            return False
         if self.machine != _processes.identify_machine():
             return None
         lives = _processes.read_start(self.pid) == self.started
@@ -166,8 +176,12 @@ def read(path: Path) -> bytes | None:
 
 
 def _read_remote(path: Any) -> bytes:
+    return _read_remote_file(path.fs, path.path)
+
+
+def _read_remote_file(system: Any, key: str) -> bytes:
     """With one GET. With several connections, s3fs first asks for its size."""
-    return bytes(path.fs.cat_file(path.path, **({"max_concurrency": 1} if "s3" in path.fs.protocol else {})))
+    return bytes(system.cat_file(key, **({"max_concurrency": 1} if "s3" in system.protocol else {})))
 
 
 def _read_version(path: Any) -> str | None:

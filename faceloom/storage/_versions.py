@@ -1,12 +1,14 @@
 """Tells which files of a folder have changed, without a request for each."""
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import cache
 from pathlib import Path, PurePosixPath
 from typing import Any
 
 from faceloom.storage import transfers
+from faceloom.storage._remote_files import list_entries
 from faceloom.storage._whole_files import file_names, is_temporary, read_bytes
 from faceloom.storage.location import is_remote
 
@@ -28,6 +30,20 @@ def file_versions(folder: Path) -> dict[str, str]:
         with suppress(FileNotFoundError, IsADirectoryError):
             versions[name] = tags[name] or hashlib.md5(read_bytes(folder / name), usedforsecurity=False).hexdigest()
     return versions
+
+
+def stamp_files(paths: Iterable[Path]) -> dict[Path, object]:
+    """For each file or folder that exists, something that changes when it is written. Reads no file. Raises ``OSError``."""
+    stamps: dict[Path, object] = {}
+    list_once = cache(list_entries)
+    for path in paths:
+        with suppress(FileNotFoundError, NotADirectoryError):
+            if not is_remote(path):
+                found = path.stat()
+                stamps[path] = found.st_ino, found.st_mtime_ns, found.st_size
+            elif entry := list_once(path.parent).get(path.name):
+                stamps[path] = entry if entry["type"] == "file" else list_once(path)
+    return stamps
 
 
 def etag_of(entry: Mapping[str, Any]) -> str | None:

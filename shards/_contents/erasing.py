@@ -15,6 +15,7 @@ import pyarrow.parquet as pq
 from faceloom._arrow.changed_columns import with_columns
 from faceloom._arrow.nulls import null_where
 from faceloom.errors import UserError
+from faceloom.runtime._job import erase_error
 from faceloom.shards._decisions.decisions import Decision, write_decisions
 from faceloom.shards._decisions.places import fragments
 from faceloom.shards._decisions.replaced import read_replaced
@@ -188,6 +189,11 @@ def erase_telemetry(loss: Loss, name: str) -> None:
         if len(left) < len(lines):
             make_folder(loss.prepared / name)
             write_atomic(loss.prepared / name / path.name, "".join(left).encode())
+
+
+def erase_message(loss: Loss, name: str) -> None:
+    """The message of a command that has failed may name these clips."""
+    erase_error(loss.root / name)
 
 
 def read_suspect_table(path: Path, source: Path | BinaryIO) -> pa.Table:

@@ -197,6 +197,7 @@ KINDS = (
     Kind(TRIAL_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
     Kind(_PRECUT_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
     Kind("driver*.json", NOTHING, NOTHING, NOTHING, "left"),
+    Kind("*.unfinished", NOTHING, NOTHING, erasing.erase_message, "left"),
 )
 
 

@@ -5,13 +5,15 @@ from contextlib import suppress
 from pathlib import Path
 
 from faceloom.errors import UserError
+from faceloom.runtime._job import job_path, settle_job
 from faceloom.shards._contents.kinds import KINDS
 from faceloom.shards._decisions.places import committed_parts
 from faceloom.shards._format.inventory import forget_files
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.record import SealedRecord
+from faceloom.shards._format.unfinished import BUILD
 from faceloom.shards._side_tables.analysis import ANALYSIS_FOLDER, part_of, remove_analysis
-from faceloom.shards._side_tables.measures import MEASURES_FOLDER, measure_lease
+from faceloom.shards._side_tables.measures import MEASURES_FOLDER, SEARCH, measure_lease
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, SHARD_FOLDER, DatasetRecord
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_ledger_path, layer_names, layer_record_path
 from faceloom.shards.schema import BASE_LAYER
@@ -50,17 +52,21 @@ def discard_whole(root: Path, name: str) -> None:
     DatasetRecord.load(root)
     folder, _, which = name.partition("/")
     there = sorted({file.removesuffix(".json") for file in file_names(root / folder) if not file.startswith(".")})
-    if which not in there:
+    job = job_path(root, which)
+    if which not in there and (which == BUILD or job.name not in file_names(root)):
         raise UserError(f"{root} has no {name} (it has: {', '.join(there) or 'none'})")
     if folder == MEASURES_FOLDER:
         with measure_lease(root, which):
             _remove_whole(root / name)
+            if which == SEARCH:
+                settle_job(job)
         return
     with writing(root, "verify", which):
         remove_files([layer_record_path(root, which)])  # first, so that no reader opens half a layer
         own = re.compile(rf"part-\d+\.{re.escape(which)}\.(?:tar|parquet)")
         remove_files([root / SHARD_FOLDER / file for file in file_names(root / SHARD_FOLDER) if own.fullmatch(file)])
         _remove_whole(root / name)
+        settle_job(job)
 
 
 def _remove_whole(folder: Path) -> None:

@@ -48,8 +48,9 @@ def leave(dataset: Path, holder: Holder) -> None:
 
 
 def test_without_a_driver_it_tells_what_is_committed_and_how_to_go_on(dataset: Path) -> None:
-    first, blocks = status_of(dataset).lines()
-    assert first.endswith("2 of 6 clips decided, 1 sample; unfinished; the same `build` or `curate` command resumes it")
+    first, job, blocks = status_of(dataset).lines()
+    assert first.endswith("2 of 6 clips decided, 1 sample; stopped")
+    assert job == "build or curate: stopped; the same command resumes it"
     assert blocks == "blocks: 1 of 3 committed"
 
 
@@ -59,7 +60,7 @@ def test_a_driver_at_work_is_told_with_its_pace_its_oldest_clip_and_its_blocks(d
         wait_for(lambda: "c.mp4" in lease_path(dataset).read_text())
         status = status_of(dataset)
     lines = "\n".join(status.lines())
-    assert "a driver is working on it" in lines
+    assert "1 sample; running" in lines
     assert "running: faceloom curate on" in lines
     assert "last seen 0 s ago" in lines
     assert "4 of 6 clips decided, including those of open blocks" in lines
@@ -82,9 +83,9 @@ def test_a_killed_driver_is_gone_at_once_on_its_machine_and_was_last_seen_at(dat
     leave(dataset, replace(Holder.this_process("curate"), started=1, renewed_at=time.time() - 185, state=at()))
     status = status_of(dataset)
     lines = status.lines()
-    assert "unfinished" in lines[0]
-    assert lines[2].startswith("its driver is gone: faceloom curate on ")
-    assert lines[2].endswith("last seen 3 min 5 s ago; the same command resumes it")
+    assert lines[0].endswith("; stopped")
+    assert lines[3].startswith("its driver is gone: faceloom curate on ")
+    assert lines[3].endswith("last seen 3 min 5 s ago; the same command resumes it")
     assert "left" not in "\n".join(lines), "nothing is under way any more"
     assert status.as_json()["drivers"][0]["at_work"] is False
 
@@ -115,8 +116,8 @@ def test_a_driver_on_a_machine_whose_clock_is_an_hour_off_is_at_work_when_it_is_
 def test_of_a_driver_of_another_version_it_tells_only_that_it_is_there(dataset: Path, state: dict[str, Any]) -> None:
     leave(dataset, replace(Holder.this_process("curate"), state=state))
     lines = status_of(dataset).lines()
-    assert lines[2].startswith("running: faceloom curate on ")
-    assert len(lines) == 3
+    assert lines[3].startswith("running: faceloom curate on ")
+    assert len(lines) == 4
 
 
 @pytest.mark.parametrize("text", ['{"pid": "../../etc"}', "[]", "null", "\0", json.dumps({"pid": 10**40})])

@@ -4,6 +4,7 @@ import re
 import shlex
 import shutil
 from contextlib import chdir
+from dataclasses import replace
 from pathlib import Path
 
 import pyarrow as pa
@@ -16,6 +17,7 @@ from faceloom.errors import UserError
 from faceloom.managing._splitting.earlier import list_sides
 from faceloom.managing.captions._replaced import Replaced
 from faceloom.managing.repack import repack
+from faceloom.runtime.lease_file import Holder, write
 from faceloom.shards._contents.kinds import KINDS, NOTHING, find_kind
 from faceloom.shards._side_tables.sides import add_sides, hash_ids
 from faceloom.shards.dataset import DatasetRecord
@@ -31,7 +33,15 @@ from tests.shards.layered import add_latents
 from tests.takedown.test_takedown import texts
 
 ROOT = Path(__file__).parents[2]
-OF_KILLED_RUNS = {"dataset.next.json", "captions-in-progress", "clips-in-progress", "next", "trial", "driver*.json"}
+OF_KILLED_RUNS = {
+    "dataset.next.json",
+    "captions-in-progress",
+    "clips-in-progress",
+    "next",
+    "trial",
+    "driver*.json",
+    "*.unfinished",
+}
 # Stated here, too, so that a wrong declaration fails.
 MAY_BE_DELETED = {
     "README.md",
@@ -65,6 +75,8 @@ def files_of(root, kind):
 def leave_traces_of_kills(root, clip_id):
     Replaced(root, "a model", "a question").write(1, {clip_id})
     DatasetRecord.load(root).save(root, "dataset.next.json")
+    failed = replace(Holder.this_process("encode"), ended="failed", error=f"cannot read {clip_id}")
+    write(root / "latents.unfinished", failed)
     for name in ("next", "trial", "clips-in-progress"):
         shutil.copytree(root / "ledger", root / name / "ledger")
 

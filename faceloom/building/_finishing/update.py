@@ -13,6 +13,7 @@ from faceloom.building._exporting import Exported, finish_export
 from faceloom.building._finishing.copies import find_copies
 from faceloom.building._finishing.people import sort_people
 from faceloom.building._finishing.searching import extend_vectors
+from faceloom.building._job import updating
 from faceloom.building._neighbours.run import Neighbours
 from faceloom.building._person.choosing import choose_people
 from faceloom.building._prompts.inheriting import inherit_captions
@@ -24,9 +25,11 @@ from faceloom.building._stills.run import Stills, Wishes, update_stills
 from faceloom.building._transcripts import LateTranscripts
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
+from faceloom.exports._job import EXPORT
 from faceloom.exports._updating.edits import is_moved
 from faceloom.exports.plan import RECORD, _resumed
 from faceloom.host._commands import quote_path
+from faceloom.runtime._job import job_path, settle_job
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.spreading import allowing_cluster
 from faceloom.shards._side_tables.prompts import read_prompts
@@ -98,7 +101,6 @@ def update_export(dataset: Path, export: Path, address: str | None = None) -> li
         command = f"faceloom export-clips {quote_path(dataset)} --for TRAINER --out {quote_path(export)}"
         raise UserError(f"{export} is not an export; make one with: {command}")
     request, before = Request(dataset, dataset.parent, address=address), DatasetRecord.load(dataset).revisions
-    lines = resume_cuts(dataset, request)
 
     def follow() -> Exported:
         moved = "the export's lists now have the paths of this folder"
@@ -106,7 +108,10 @@ def update_export(dataset: Path, export: Path, address: str | None = None) -> li
         return Exported(None, finish_export(_resumed(dataset, export), address, unchanged))
 
     unseen = StepDisplay(Console(quiet=True), hidden=set(Step))
-    updated = take_steps(dataset, request, None, unseen, lines.extend, follow)
+    with updating(dataset, export):
+        lines = resume_cuts(dataset, request)
+        updated = take_steps(dataset, request, None, unseen, lines.extend, follow)
+        settle_job(job_path(export, EXPORT))
     if DatasetRecord.load(dataset).revisions != before and (prompts := read_prompts(dataset)) and prompts.captioner:
         lines.append(
             "note: the captioner was not asked about the clips that you have cut; to ask it, run `build` again"
