@@ -41,9 +41,12 @@ class Hardware:
     gpus: Sequence[machine.Gpu] = ()
 
     @classmethod
-    def of_cluster(cls, address: str | None) -> "Hardware":
-        """The cluster that a run with ``address`` has, or would have. Starts none."""
-        alive = foreseen.nodes(address)
+    def of_cluster(cls, address: str | None, *, checked: bool = False) -> "Hardware":
+        """The cluster that a run with ``address`` has, or would have. Starts none.
+
+        Barred nodes count, unless only ``checked`` ones are wanted: a passing trouble must not choose a dataset's settings.
+        """
+        alive = [*foreseen.nodes(address), *(() if checked else foreseen.list_resting())]
         local = machine.gpus() if len(alive) == 1 and alive[0].get("GPU") else ()
         return cls([node for node in alive if node.get("CPU")], local)
 

@@ -25,7 +25,7 @@ from faceloom.curation.config import recorded_config
 from faceloom.exports._job import EXPORT
 from faceloom.host._counting import showing_counts
 from faceloom.runtime._job import job_path, settle_job
-from faceloom.runtime._nodes.needs import needing, require
+from faceloom.runtime._nodes.needs import needing, require, set_wait
 from faceloom.runtime._nodes.outside import refuse_outside
 from faceloom.shards._decisions.decisions import read_decisions
 from faceloom.shards._format.catalogue import may_have_catalogue
@@ -63,6 +63,7 @@ class Build:
         with driving(storage.wait_s), attempts(storage), needing():
             require("output", request.dataset, request.export if request.target else None)
             require("folder", *self._setup.reused)
+            set_wait(self._setup.config.run.wait_s)
             with make_job(request.dataset, request.export) as job:
                 return self._take_steps(job)
 

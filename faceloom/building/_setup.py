@@ -43,6 +43,8 @@ from faceloom.errors import UserError
 from faceloom.host._advice import filter_advice
 from faceloom.runtime._keepers import keeping_sources
 from faceloom.runtime._nodes import foreseen
+from faceloom.runtime._nodes.needs import require
+from faceloom.runtime._nodes.roster import is_checking
 from faceloom.runtime._tasks import is_connected
 from faceloom.runtime.cluster import connect
 from faceloom.shards._decisions.decisions import read_decisions
@@ -238,7 +240,8 @@ class Setup:
         most_read = math.inf if earlier else _PLANNED_FILES
         plan = self.prepare_plan(config, manifest, earlier, most_read, stores=False, is_shown=earlier is None)
         sizes = pool_sizes(config.run, resources, config)
-        self.say(choice_lines(plan.config, hardware, sizes, begun=begun))
+        working = other or Hardware.of_cluster(self.request.address, checked=True)
+        self.say(choice_lines(plan.config, working, sizes, begun=begun))
         notes = [*self._notes, *plan_notes(plan, config), memory_note(config, hardware), large_block(plan.config)]
         notes += [
             whisper_note(config, hardware),
@@ -253,6 +256,8 @@ class Setup:
         later = {} if is_settled else flow_weights(plan.config)  # the hardware chooses the size of RAFT
         bring_to_node({name: key for name, key in weights(plan.config).items() if name not in later})
         connect(self.request.address)
+        if is_checking():
+            require("source", *plan._list_first_files())
         if self.request.target is not None and plan.config.storage.kept_mib and plan._listed._has_urls():
             self._until_the_end.enter_context(keeping_sources(plan.config.storage))
         plan, sizes = self.fit_plan(manifest, plan)

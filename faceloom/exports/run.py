@@ -26,7 +26,7 @@ from faceloom.exports.cutting import Cut, CutWorker, KeptClip, models_of, write_
 from faceloom.exports.outcomes import _list_clips, _store_record, committed_parts
 from faceloom.exports.plan import ExportPlan, _Asked
 from faceloom.runtime._dealing.crew import make_deputy
-from faceloom.runtime._nodes.needs import Need
+from faceloom.runtime._nodes.needs import Need, find_wait_s
 from faceloom.runtime._nodes.placing import can_grow, place
 from faceloom.runtime._nodes.roster import refuse_unchecked
 from faceloom.runtime._runner import Runner, unwritable
@@ -230,7 +230,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
             "cut",
             pool,
             size,
-            wait_s=pool.wait_s,
+            wait_s=find_wait_s(),
             workers=size(resources),
             close=lambda actor: actor._close.remote(),
             source=lambda kept: None if kept.unfit else remote_source(kept.clip),

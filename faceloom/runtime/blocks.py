@@ -91,6 +91,8 @@ class Job(Generic[ItemT, ResultT]):
     payload: ray.ObjectRef | None = None
     failed_on: list[GpuPlace | None] = field(default_factory=list)
     """The GPU of each worker that was lost, whoever was to blame."""
+    _full_disks: int = field(default=0, init=False)
+    """How often it has met a full disk."""
 
     @property
     def stale(self) -> bool:

@@ -19,7 +19,7 @@ import time
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from logging import getLogger
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 import ray
 from ray.exceptions import ActorUnavailableError, RayActorError, RayError, RayTaskError
@@ -28,10 +28,21 @@ from faceloom.errors import UserError
 from faceloom.host._gpu_errors import GpuError, is_gpu_error, summary
 from faceloom.runtime._nodes.needs import require
 from faceloom.runtime._nodes.placing import list_nodes
-from faceloom.runtime._nodes.roster import NODE_ERRORS, blame_node, check_nodes, is_checking, list_barred, was_misplaced
+from faceloom.runtime._nodes.room import FULL, Lack, RoomJudge, Ruling
+from faceloom.runtime._nodes.roster import (
+    NODE_ERRORS,
+    Resources,
+    blame_node,
+    check_nodes,
+    describe_barred,
+    is_checking,
+    list_barred,
+    note_work,
+    was_misplaced,
+)
 from faceloom.runtime._pause import Pause
 from faceloom.runtime.blocks import Block, Case, ItemT, Job, ResultT
-from faceloom.runtime.failures import Loss
+from faceloom.runtime.failures import Loss, _Misfit
 from faceloom.runtime.failures import machine_is_at_fault as machine_is_at_fault  # its former place, in commit ab3663c
 from faceloom.runtime.pool import Pool, PoolSpec, Verdict, Worker
 from faceloom.runtime.progress import Oldest, Progress
@@ -42,6 +53,9 @@ logger = getLogger("faceloom.engine")
 _LOSSES = 2
 _NODES = 3
 _GPU_FAULTS = 20
+_FULL_DISKS = 8
+"""So often an item is redone when there is room again. After that, a full disk is a loss like any other."""
+_MOST_PARKED = 20
 _WRITERS_PER_NODE = 2
 _WRITER_OPTIONS: dict[str, Any] = {"num_cpus": 0, "scheduling_strategy": "SPREAD"}
 """For the task that writes a block. The pools may reserve all CPUs, so a writer that asked for one might never start."""
@@ -100,6 +114,14 @@ class Procedure(Protocol[ItemT_contra, ResultT]):
         ...
 
 
+class _Parked(NamedTuple):
+    """A job that has met a full disk on ``node``, and waits for a :class:`Ruling`."""
+
+    job: Job[Any, Any]
+    node: str
+    since: float
+
+
 class Engine(Generic[ItemT, ResultT]):
     """Carries out a :class:`Procedure` on the Ray cluster that this process is connected to.
 
@@ -144,6 +166,8 @@ class Engine(Generic[ItemT, ResultT]):
         self._resources: dict[str, float] = {}
         self._nodes = 1
         self._barred: set[str] = set()
+        self._parked: list[_Parked] = []
+        self._judge = RoomJudge()
         self._starved: dict[str, float] = {}
         self._pause = Pause()
         self._write_began: dict[int, float] = {}
@@ -175,9 +199,12 @@ class Engine(Generic[ItemT, ResultT]):
             yield number, items
 
     def _check_nodes(self) -> set[str]:
-        unfit, self._barred = check_nodes(*(spec.needs for spec in self._specs)), set(list_barred())
+        unfit = check_nodes(*(spec.needs for spec in self._specs), wait_s=self._wait_s)
+        before, self._barred = self._barred, set(list_barred())
         for pool in self._pools:
             pool._kill_idle([worker for worker in pool.idle if worker.node in self._barred])
+            if before - self._barred:
+                pool._restart_starting()
         return unfit
 
     def _count_resources(self) -> dict[str, float]:
@@ -280,9 +307,55 @@ class Engine(Generic[ItemT, ResultT]):
     def _staff(self, now: float) -> None:
         if now - self._resized >= _RESIZE_S:
             self._resized = now
+            self._unpark(self._judge.rule(self._list_lacks()))
             self._follow_cluster()
         self._feed_starved(now)
         self._dismiss_spare()
+
+    def _park(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], told: str) -> bool:
+        """If ``told`` is of a full disk on a cluster, set the worker's job aside, and say so."""
+        job = worker.job
+        if (
+            FULL not in told
+            or job is None
+            or worker.node is None
+            or job._full_disks >= _FULL_DISKS
+            or not is_checking()
+        ):
+            return False
+        job._full_disks += 1
+        self._parked.append(_Parked(job, worker.node, time.monotonic()))
+        self._retry(job, pool, "a disk is full")
+        if worker.node in self._barred:
+            pool.replace(worker, None)
+        else:
+            pool.keep(worker)
+        return True
+
+    def _list_lacks(self) -> list[Lack]:
+        lacks = []
+        for job, node, since in self._parked:
+            spec = self._specs[job.pool]
+            files = spec._files(job.case.item) if spec._files else ()
+            lacks.append(Lack(node, spec.needs, files, time.monotonic() - since))
+        return lacks
+
+    def _unpark(self, rulings: Sequence[Ruling]) -> None:
+        """Carry out one ruling for each parked job."""
+        ruled, self._parked = list(zip(self._parked, rulings, strict=True)), []
+        for parked, ruling in ruled:
+            job, pool = parked.job, self._pools[parked.job.pool]
+            if job.stale:
+                continue
+            if ruling.action == "redo":
+                pool.queue.appendleft(job)
+            elif ruling.action == "wait":
+                self._parked.append(parked)
+                pool._free_scratch(parked.node)
+            else:
+                if pool._worked_at < parked.since:  # else other items succeed there
+                    pool.count_failure(f"{pool.spec.name} ({ruling.told})")
+                self._give_up(job, _Misfit(pool.spec.name, job._full_disks, "OSError", ruling.told))
 
     def _dismiss_spare(self) -> None:
         """Let workers go that no more work can reach, so that later pools have their memory."""
@@ -327,7 +400,7 @@ class Engine(Generic[ItemT, ResultT]):
                 self._starved.pop(name, None)
                 continue
             since = self._starved.setdefault(name, now)
-            lacking = self._lacking(pool)
+            lacking = describe_barred(pool.spec.needs) or self._lacking(pool)
             told = pool.gpus.fault or lacking or _LOADING
             if pool.gpus.fault or lacking or now - since >= _SLOW_START_S:
                 self._say_waiting(name, told, before)
@@ -373,7 +446,8 @@ class Engine(Generic[ItemT, ResultT]):
             first.queue.extend(self._jobs(*following))
 
     def _has_room(self) -> bool:
-        if self._pause.is_on and self._complete:  # blocks without payloads would pile up for hours
+        # Blocks without payloads would pile up for hours.
+        if (self._pause.is_on and self._complete) or len(self._parked) >= _MOST_PARKED:
             return False
         held = sum(block.held for block in [*self._open.values(), *self._writing.values()])
         return not self._open or held * self._item_mib < self._held_mib
@@ -429,7 +503,8 @@ class Engine(Generic[ItemT, ResultT]):
             results[0] = pool.spec.attach(results[0], payloads[-1])
         verdicts = [self._procedure.verdict(result) for result in results]
         errors = {verdict.label.removeprefix("failed: ") for verdict in verdicts}
-        if self._moves_elsewhere(pool, worker, errors):
+        suspicions = " ".join(verdict.suspicion or "" for verdict in verdicts)
+        if self._park(pool, worker, suspicions) or self._moves_elsewhere(pool, worker, errors):
             return
         pool.release(worker, next((verdict for verdict in verdicts if verdict.suspicion), verdicts[0]))
         if job.stale:
@@ -448,14 +523,14 @@ class Engine(Generic[ItemT, ResultT]):
         is_blamed = worker.node in self._barred
         if not is_blamed and (errors := errors & NODE_ERRORS) and worker.job and worker.node and is_checking():
             files = pool.spec._files(worker.job.case.item) if pool.spec._files else ()
-            is_blamed = self._blame(worker.node, min(errors), files)
+            is_blamed = self._blame(worker.node, min(errors), files, pool.spec.needs)
         if is_blamed:
             pool.replace(worker, worker.job)
             self._check_nodes()
         return is_blamed
 
-    def _blame(self, node: str, error: str, files: Sequence[str]) -> bool:
-        return blame_node(node, error, files)
+    def _blame(self, node: str, error: str, files: Sequence[str], needs: Resources) -> bool:
+        return blame_node(node, error, files, needs)
 
     def _collect(self, worker: Worker[ItemT, ResultT], ref: ray.ObjectRef) -> Any:
         return worker.returned(ref)
@@ -498,7 +573,8 @@ class Engine(Generic[ItemT, ResultT]):
             kind = type(error.cause or error).__name__
         elif isinstance(error, RayActorError):
             kind = "NodeLost" if error.preempted or worker.node not in list_nodes() else kind
-        if not self._moves_elsewhere(pool, worker, {kind}):
+        is_parked = isinstance(error, RayTaskError) and self._park(pool, worker, told)
+        if not is_parked and not self._moves_elsewhere(pool, worker, {kind}):
             self._lost(pool, worker, kind, told)
 
     def _lost(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error: str, told: str) -> None:
@@ -535,9 +611,11 @@ class Engine(Generic[ItemT, ResultT]):
         else:
             pool.count_failure(f"{name} ({told})")
             pool.replace(worker, None)
-            self._parts(job, 1)
-            loss = Loss(name, job.losses, error, told)
-            self._decide(job, self._procedure.given_up(job.case.item, job.result, loss), None)
+            self._give_up(job, Loss(name, job.losses, error, told))
+
+    def _give_up(self, job: Job[ItemT, ResultT], loss: Loss) -> None:
+        self._parts(job, 1)
+        self._decide(job, self._procedure.given_up(job.case.item, job.result, loss), None)
 
     def _retry(self, job: Job[ItemT, ResultT], pool: Pool[ItemT, ResultT], cause: str) -> None:
         name = pool.spec.name
@@ -610,6 +688,7 @@ class Engine(Generic[ItemT, ResultT]):
         self._committed(block.number, told)
 
     def _committed(self, block: int, told: Any) -> None:
+        note_work()
         self._progress.blocks_committed += 1
         self._procedure.committed(block, told)
 

@@ -67,6 +67,13 @@ class Loss:
         return f"{lost}; {remedies.get(self.error, remedies[''])}"
 
 
+class _Misfit(Loss):
+    """An item whose files are too large for every node, as ``told`` says."""
+
+    def message(self, item: str, remedies: Mapping[str, str]) -> str:  # noqa: ARG002
+        return f"{self.told}; {remedies['']}"
+
+
 def message_of(error: Exception) -> str:
     """Return the message of ``error``, or its class and arguments if it has none."""
     return str(error).strip() or repr(error)

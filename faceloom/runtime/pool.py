@@ -166,6 +166,7 @@ class Pool(Generic[ItemT, ResultT]):
         self._failed_starts = 0
         self._lost_starts = 0
         self._failures_in_row = 0
+        self._worked_at = -math.inf
         self.resize(spec.workers)
 
     @property
@@ -301,6 +302,7 @@ class Pool(Generic[ItemT, ResultT]):
             self.replace(worker, None)
             return
         self._failures_in_row = 0
+        self._worked_at = time.monotonic()
         self.gpus.worked(worker.gpu)
         if verdict.worn or worker.served >= (self.spec.recycle_after or math.inf):
             self._close([worker])
@@ -407,6 +409,16 @@ class Pool(Generic[ItemT, ResultT]):
         for worker in workers:
             self.idle.remove(worker)
             ray.kill(worker.actor)
+
+    def _free_scratch(self, node: str) -> None:
+        """Replace the idle workers of ``node``, because each holds the copy of its last source."""
+        self._close(holding := [worker for worker in self.idle if worker.node == node and worker.served])
+        self._kill_idle(holding)
+
+    def _restart_starting(self) -> None:
+        """A worker that waits for a node would go on avoiding those that were barred when it was created."""
+        for worker in [self.starting.pop(ref) for ref in list(self.starting)]:
+            self.replace(worker, worker.job)
 
     def _source_of(self, job: Job[ItemT, ResultT]) -> str | None:
         return self.spec.source(job.case.item) if self.spec.source else None

@@ -17,16 +17,23 @@ from faceloom.runtime._dealing.dealer import Dealer
 from faceloom.runtime._nodes.placing import place
 from faceloom.runtime._nodes.roster import refuse_unchecked
 from faceloom.runtime.engine import Engine
-from faceloom.runtime.failures import Loss
+from faceloom.runtime.failures import Loss, _Misfit
 from faceloom.runtime.pool import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.storage._outage import OutageError
+from faceloom.storage.location import location
+
+
+def count_free() -> int:
+    """The bytes on a node's pretended disk of 20 MiB, as the file ``free`` in its working folder says."""
+    return int(Path("free").read_text()) << 20
 
 
 @dataclass(frozen=True)
 class Item:
     """``orders`` by stage: die, die once, no memory once, fail, bad file, late, hang, hang once, on three nodes, wear,
-    lost once, outage once; with "second 1", of a part. A path is a file to read."""
+    lost once, outage once; with "second 1", of a part. A path is a file to read;
+    "copy URL" needs room for that file."""
 
     name: str
     orders: dict[str, str] = field(default_factory=dict)
@@ -80,6 +87,8 @@ class Worker:
             os.kill(os.getpid(), signal.SIGKILL)
         if order == "no memory once" and not again:
             raise MemoryError
+        if order and order.startswith("copy "):
+            self._copy(order.removeprefix("copy "))
         if order == "lost once" and not again:
             raise ObjectLostError("ab" * 28, None, "")
         if order == "outage once" and not again:
@@ -99,6 +108,10 @@ class Worker:
         if order and order.startswith("/") and not Path(order).exists():
             made = Result(item, "NotAFileError", history, part)
         return made, [*(payload or []), made.name]
+
+    def _copy(self, url: str) -> None:
+        if location(url).stat().st_size > count_free():
+            raise OSError(28, "No space left on device")
 
     def allowance_s(self, item: Item) -> float:
         """As long as it takes."""
@@ -164,6 +177,8 @@ class Chain:
 
     def given_up(self, item: Item, result: Result | None, loss: Loss) -> Result:
         known = result or Result(item)
+        if isinstance(loss, _Misfit):
+            return Result(item, loss.message("item", {"": "free it"}))
         what = "deaths" if loss.error == "WorkerDied" else loss.error
         return Result(item, f"{loss.times} {what} in {loss.pool}", known.history, known.part)
 

@@ -22,7 +22,8 @@ from ray.exceptions import ObjectLostError, RayActorError, RayTaskError
 from faceloom.host import _waiting
 from faceloom.runtime import _pause, engine, pool
 from faceloom.runtime._dealing import crew, dealer, totals
-from faceloom.runtime._nodes import placing
+from faceloom.runtime._nodes import bars, placing, roster
+from faceloom.runtime._nodes.needs import Scope
 from faceloom.storage import _outage
 
 
@@ -171,7 +172,8 @@ class VirtualRay:
 
     def nodes(self):
         return [
-            {"NodeID": node, "Alive": node not in self._dead, "Resources": has} for node, has in self.totals.items()
+            {"NodeID": node, "NodeManagerHostname": node[:8], "Alive": node not in self._dead, "Resources": has}
+            for node, has in self.totals.items()
         ]
 
     def cluster_resources(self):
@@ -179,11 +181,16 @@ class VirtualRay:
 
     @contextmanager
     def _patched(self):
-        changes = [(module, "ray", self) for module in (engine, pool, crew, dealer, placing)]
-        changes += [(module, "time", self) for module in (engine, pool, crew, dealer, totals, _pause, _outage)]
+        changes = [(module, "ray", self) for module in (engine, pool, crew, dealer, placing, roster)]
+        changes += [
+            (module, "time", self) for module in (engine, pool, crew, dealer, totals, _pause, _outage, roster, bars)
+        ]
         changes += [(dealer, "_CREW", _remote(self._start_crew)), (placing, "_EMPTY_TASK", _remote(self._ask))]
         changes += [(crew, "_collect_log", SimpleQueue), (engine, "_TICK_S", 5.0), (dealer, "_TICK_S", 5.0)]
         changes += [(_waiting, "_reasons", {}), (placing, "can_grow", lambda: True)]
+        own = roster._Roster(Scope(), "virtual")  # each node passes its check
+        changes += [(roster, "_find_roster", lambda: own if getcurrent().actor is self.driver else None)]
+        changes += [(roster, "_ask", lambda *_: Ref(is_ready=True))]
         with ExitStack() as stack:
             for change in changes:
                 stack.enter_context(patch.object(*change))

@@ -20,7 +20,8 @@ import ray
 from faceloom.errors import UserError
 from faceloom.host._waiting import list_waiting
 from faceloom.runtime._dealing.shares import Share
-from faceloom.runtime._nodes.placing import preferring
+from faceloom.runtime._nodes.placing import Resources, preferring
+from faceloom.runtime._nodes.room import Lack, Ruling
 from faceloom.runtime.engine import Engine, Procedure
 from faceloom.runtime.pool import Pool, PoolSpec, Worker
 from faceloom.runtime.progress import Pace, Progress
@@ -80,6 +81,8 @@ class Orders:
     is_redone: bool
     has_more: bool
     """Whether it is worth asking for another block."""
+    rulings: Sequence[Ruling] = ()
+    """On the ``lacks`` of the last report."""
 
 
 @dataclass(frozen=True)
@@ -95,8 +98,9 @@ class Report:
     waiting: tuple[str, ...]
     log: list[logging.LogRecord]
     error: UserError | None
-    doubts: Sequence[tuple[str, str, Sequence[str]]] = ()
-    """The node, error and files of each failed item that the driver must look at before its block is written."""
+    doubts: Sequence[tuple[str, str, Sequence[str], Resources]] = ()
+    """The node, error, files and needs of each failed item that the driver must look at before its block is written."""
+    lacks: Sequence[Lack] = ()
 
 
 class Crew(Engine[Any, Any]):
@@ -118,7 +122,7 @@ class Crew(Engine[Any, Any]):
             self._pools = [Pool(spec, on_demand=True) for spec in brief.pools]
         self._log = _collect_log()
         self._new: list[tuple[int, Any]] = []
-        self._doubts: list[tuple[str, str, Sequence[str]]] = []
+        self._doubts: list[tuple[str, str, Sequence[str], Resources]] = []
         self._has_more, self._until = False, 0.0
 
     def take_turn(self, orders: Orders) -> Report:
@@ -141,6 +145,7 @@ class Crew(Engine[Any, Any]):
             [self._log.get() for _ in range(self._log.qsize())],
             error,
             self._doubts,
+            self._list_lacks(),
         )
 
     def leave(self) -> None:
@@ -153,6 +158,7 @@ class Crew(Engine[Any, Any]):
         for pool, seats in reversed(list(zip(self._pools, orders.share, strict=True))):
             if seats != pool._seats:
                 pool._reseat(seats, insist=pool is self._pools[0])
+        self._unpark(orders.rulings)
         if orders.block is not None:
             if orders.is_redone:
                 self._deputy._reopen(orders.block[0])
@@ -169,11 +175,17 @@ class Crew(Engine[Any, Any]):
     def _may_write(self) -> bool:
         return super()._may_write() and time.monotonic() < self._until
 
-    def _blame(self, node: str, error: str, files: Sequence[str]) -> bool:
+    def _blame(self, node: str, error: str, files: Sequence[str], needs: Resources) -> bool:
         """End the turn. If the node is to blame, there is no other turn."""
-        self._doubts.append((node, error, files))
+        self._doubts.append((node, error, files, needs))
         self._until = -math.inf
         return False
+
+    def _park(self, pool: Pool[Any, Any], worker: Worker[Any, Any], told: str) -> bool:
+        """End the turn, because only the driver knows the other nodes."""
+        if is_parked := super()._park(pool, worker, told):
+            self._until = -math.inf
+        return is_parked
 
     def _committed(self, block: int, told: Any) -> None:
         self._new.append((block, told))

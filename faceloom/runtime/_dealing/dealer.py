@@ -10,7 +10,7 @@ and for a block with which several crews were lost.
 import math
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from logging import getLogger
@@ -27,8 +27,10 @@ from faceloom.runtime._dealing.crew import TURN_S, Brief, Crew, Delegable, Order
 from faceloom.runtime._dealing.deck import Dealt, Deck
 from faceloom.runtime._dealing.shares import Share, divide_seats, find_seats
 from faceloom.runtime._dealing.totals import add_counts, drop_open, sum_states
+from faceloom.runtime._nodes.bars import LONGEST_S
 from faceloom.runtime._nodes.placing import Demand, Resources, list_checked_nodes, list_nodes
-from faceloom.runtime._nodes.roster import blame_node, list_barred
+from faceloom.runtime._nodes.room import Ruling
+from faceloom.runtime._nodes.roster import bar_node, blame_node, is_able, list_barred, note_work
 from faceloom.runtime.blocks import ItemT, ResultT
 from faceloom.runtime.engine import (
     _LOADING,
@@ -51,9 +53,7 @@ _FEW_BLOCKS = 4
 _PATIENCE_S = 600.0
 """For a crew to answer, and for any crew to have its workers. The driver then works alone for as long."""
 _STRIKES = 3
-_BARRED_S = 1800.0
-"""A node is left alone this long if workers cannot start or reach the storage there, or if three crews in a row were lost."""
-_UNFIT = "a node lacked what its items need"
+"""A node is barred after so many of its crews in a row were lost."""
 _CREW: Any = ray.remote(Crew)
 
 
@@ -69,6 +69,7 @@ class _Hand:
     share: Share = ()
     blocks: dict[int, list[Any]] = field(default_factory=dict)
     last: Report | None = None
+    rulings: Sequence[Ruling] = ()
 
     @property
     def is_staffed(self) -> bool:
@@ -95,7 +96,8 @@ class Dealer(Engine[ItemT, ResultT]):
         self._cluster: dict[str, Resources] = {}
         self._seats: Share = ()
         self._strikes: Counter[str] = Counter()
-        self._barred_until: dict[str, float] = {}
+        self._is_spent = False
+        """Whether a node has failed that could not be barred."""
         self._alone_until = -math.inf
         self._shortage: str | None = None
 
@@ -130,7 +132,7 @@ class Dealer(Engine[ItemT, ResultT]):
     def _survey(self) -> None:
         """Find the sizes of the pools and their seats, for the cluster as it is now."""
         before = self._cluster or list_nodes()
-        self._cluster = list_checked_nodes(*(spec.needs for spec in self._specs))
+        self._cluster = list_checked_nodes(*(spec.needs for spec in self._specs), wait_s=self._wait_s)
         if before != self._cluster and self._sizes is not None:
             with suppress(UserError):  # too little is left; the old sizes are asked for
                 sizes = self._sizes(self._count_resources())
@@ -142,6 +144,7 @@ class Dealer(Engine[ItemT, ResultT]):
         """Deal until no block is left, or no crew gets its workers."""
         brief = ray.put(Brief(self._deputy(), self._specs, self._item_mib, self._where, current().config))
         now, unstaffed_s, self._resized = time.monotonic(), 0.0, -math.inf
+        self._is_spent = False
         try:
             while self._deck.count(1) or any(hand.blocks for hand in self._hands.values()):
                 if any(hand.is_staffed for hand in self._hands.values()):
@@ -149,8 +152,8 @@ class Dealer(Engine[ItemT, ResultT]):
                 if now - self._resized >= _RESIZE_S or not self._hands:
                     self._resized = now
                     self._drop_silent(now)
-                    self._regroup(brief, now)
-                if not self._hands or unstaffed_s >= min(_PATIENCE_S, self._wait_s):
+                    self._regroup(brief)
+                if not self._hands or self._is_spent or unstaffed_s >= min(_PATIENCE_S, self._wait_s):
                     return
                 self._give_turns()
                 if now - self._ticked >= _TICK_S:
@@ -165,14 +168,13 @@ class Dealer(Engine[ItemT, ResultT]):
         finally:
             self._disband()
 
-    def _regroup(self, brief: ray.ObjectRef, now: float) -> None:
+    def _regroup(self, brief: ray.ObjectRef) -> None:
         """Start the crews that can have blocks and workers, and divide the seats among all."""
         self._survey()
         self._ask_for_lacking()
         for home in self._hands.keys() & list_barred():
-            self._lose(self._hands[home], _UNFIT)
-        barred = {node for node, until in self._barred_until.items() if now < until}
-        usable, *later = ({node: seats[node] for node in seats if node not in barred} for seats in self._seats)
+            self._give_back(self._hands[home])
+        usable, *later = self._seats
         blocks = self._deck.count(len(usable)) + sum(bool(hand.blocks) for hand in self._hands.values())
         wanted = min([blocks, *(sum(seats.values()) for seats in later)])
         vacant = sorted(usable.keys() - self._hands.keys(), key=lambda node: (-usable[node], node))
@@ -208,7 +210,8 @@ class Dealer(Engine[ItemT, ResultT]):
                 self._leaving[hand.actor.leave.remote()] = self._remove(hand)
                 continue
             held_mib = self._held_mib * sum(hand.share[0].values()) / max(1, sum(self._seats[0].values()))
-            orders = Orders(hand.share, held_mib, block, block is not None and block[0] in self._deck.losses, has_more)
+            is_redone = block is not None and block[0] in self._deck.losses
+            orders = Orders(hand.share, held_mib, block, is_redone, has_more, hand.rulings)
             _check_held()
             hand.called_at = time.monotonic()
             self._turns[hand.actor.take_turn.remote(orders)] = hand
@@ -225,20 +228,23 @@ class Dealer(Engine[ItemT, ResultT]):
         except RayError as error:
             self._lose(hand, reason(error))
             return
-        is_unfit = any(blame_node(*doubt) for doubt in report.doubts)
+        hand.rulings = self._judge.rule(report.lacks)
+        is_unfit = any(lack.node in list_barred() for lack in report.lacks)
+        is_unfit = is_unfit or any(blame_node(*doubt) for doubt in report.doubts)
         for line in () if is_unfit else report.log:  # it would blame the items
             if (own := getLogger(line.name)).isEnabledFor(line.levelno):
                 own.handle(line)
         add_counts(self._progress, hand.last, report)
         hand.last = report
         for block, told in report.committed:
+            note_work()
             del hand.blocks[block], self._strikes[hand.home]
             self._procedure.committed(block, told)
         if is_unfit:
-            self._lose(hand, _UNFIT)
+            self._give_back(hand)
             self._resized = -math.inf
         elif isinstance(report.error, _CannotStaff):
-            self._lose(hand, str(report.error), broken=report.error.seat or hand.home)
+            self._lose(hand, f"cannot work: {report.error}", broken=report.error.seat or hand.home)
         elif report.error is not None:
             raise report.error
         else:
@@ -250,22 +256,38 @@ class Dealer(Engine[ItemT, ResultT]):
         is_stuck = hand.blocks and not hand.is_well and (is_last or any(each.is_well for each in self._hands.values()))
         hand.stuck_s = hand.stuck_s + TURN_S if is_stuck and not report.committed else 0.0
         if hand.is_waiting and hand.stuck_s >= _PATIENCE_S:
-            self._lose(hand, f"it is still {report.waiting[0]}", broken=hand.home)
+            self._lose(hand, f"is still {report.waiting[0]}", broken=hand.home)
         elif not hand.is_waiting and hand.stuck_s >= _LOADING_S:
             self._lose(hand, f"one of its pools has had no worker for {_LOADING_S:g} s")
 
     def _lose(self, hand: _Hand, told: str, broken: str | None = None) -> None:
-        ray.kill(hand.actor)  # its workers and writers end with it
+        """End a crew that has failed. With a ``broken`` node, ``told`` follows the name of that."""
         again = counted(len(hand.blocks), "block")
-        logger.warning("the work of a node was lost: %s; redoing %s", told, again, extra={"node": hand.home})
+        self._give_back(hand)
+        self._strikes[hand.home] += 1
+        if broken:
+            self._bar(broken, told)
+        elif self._strikes[hand.home] >= _STRIKES and hand.home in list_nodes():
+            self._bar(hand.home, f"has lost its work {_STRIKES} times in a row: {told}")
+        else:
+            logger.warning("the work of a node was lost: %s; redoing %s", told, again, extra={"node": hand.home})
+
+    def _bar(self, node: str, told: str) -> None:
+        """The check may not find this trouble, so the bar is long. On the last node, the driver's own engine tries."""
+        others = [has for other, has in list_checked_nodes().items() if other != node]
+        is_spare = all(any(is_able(has, spec.needs) for has in others) for spec in self._specs)
+        self._resized = -math.inf
+        if not (is_spare and bar_node(node, told, pause_s=LONGEST_S)):
+            logger.warning("the work of a node was lost: it %s", told, extra={"node": node})
+            self._is_spent = node in list_nodes() or self._is_spent
+
+    def _give_back(self, hand: _Hand) -> None:
+        ray.kill(hand.actor)  # its workers and writers end with it
         if hand.last is not None:
             for pool, busy in hand.last.progress.in_work.items():
                 self._progress.losses += Counter({f"{pool}: NodeLost": busy})
                 self._progress.retries += Counter({pool: busy})
         self._remove(hand)
-        self._strikes[hand.home] += 1
-        if broken or self._strikes[hand.home] >= _STRIKES:
-            self._barred_until[broken or hand.home] = time.monotonic() + _BARRED_S
 
     def _remove(self, hand: _Hand) -> _Hand:
         """Forget a crew, and take its blocks back."""

@@ -35,7 +35,7 @@ CACHE_S = 65.0
 _HANGS_S = 300.0
 _DISKS = frozenset({"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "overlay"})
 _HEAD_BYTES = 1 << 16
-_LEAST_ROOM = 1 << 20
+LEAST_ROOM = 1 << 20
 _SHARE = "use a shared folder or a bucket"
 _ADDRESS = "the storage's address (for S3, AWS_ENDPOINT_URL)"
 _KEYS = "the driver's variables do not reach it; set the credentials there before it starts, or in the job's env_vars"
@@ -63,6 +63,22 @@ class Fault(NamedTuple):
     sight: Sight | None = None
 
 
+class Room(NamedTuple):
+    """The bytes on the disk of a scratch folder. ``most`` is what would be free without the copies of workers."""
+
+    folder: str
+    free: int = 0
+    most: int = 0
+    total: int = 0
+    fault: str | None = None
+    """Why the folder cannot be used."""
+
+    def describe(self, purpose: str = "") -> str:
+        """Say that it is too little, after the host's name."""
+        has = f"has only {self.free / 2**20:.1f} MiB free in its scratch folder {self.folder}"
+        return self.fault or f"{has}{purpose}; free some space, or set storage.scratch"
+
+
 def describe_code() -> dict[str, str]:
     """The version and the revisions of this installation."""
     own = {f"{name.lower()} revision": value for name, value in vars(revisions).items() if name.isupper()}
@@ -74,7 +90,7 @@ def take_sight(need: Need) -> Sight:
     sight = Sight(need)
     with suppress(OSError, ValueError, UserError):
         if is_remote(path := location(need.path)) and need.kind != "folder":
-            sight = Sight(need, room=_LEAST_ROOM)
+            sight = Sight(need, room=LEAST_ROOM)
         if need.kind == "source":
             file = location(inside[0]) if (inside := split_member(need.path)) else path
             return _add_file(sight, file) if is_remote(file) or file.is_file() else sight
@@ -110,8 +126,8 @@ def find_fault(
     for sight in sights:
         if told := compare_sight(sight, until):
             return Fault(scrubbed(told), sight)
-        if sight.room and (told := _check_scratch(scratch, sight.room)):
-            return Fault(told)
+        if sight.room and (room := measure_room(scratch)).most < sight.room:
+            return Fault(room.describe())
     return None
 
 
@@ -186,17 +202,20 @@ def _compare_remote(sight: Sight, file: Path) -> str | None:
     return None
 
 
-def _check_scratch(root: str | None, nbytes: int) -> str | None:
+def measure_room(root: str | None) -> Room:
+    """The room in this node's scratch folder below ``root``. What killed workers have left there is removed first."""
     try:
         with Scratch(root) as scratch:
-            free, root = shutil.disk_usage(scratch.folder).free, root or tempfile.gettempdir()
+            disk, copies = shutil.disk_usage(scratch.folder), {}
+            for copy in scratch.folder.parent.glob("*/*"):
+                with suppress(OSError):  # its worker has let go
+                    status = copy.stat()
+                    copies[status.st_ino] = status.st_size
+        return Room(root or tempfile.gettempdir(), disk.free, disk.free + sum(copies.values()), disk.total)
     except UserError as error:
-        return str(error)
+        return Room("", fault=str(error))
     except OSError as error:  # Python has found no folder for temporary files
-        return f"has no scratch folder: {error.strerror}; free some space, or set storage.scratch"
-    if free >= nbytes:
-        return None
-    return f"has only {free / 2**20:.1f} MiB free in its scratch folder {root}; free some space, or set storage.scratch"
+        return Room("", fault=f"has no scratch folder: {error.strerror}; free some space, or set storage.scratch")
 
 
 def _explain_error(verb: str, sight: Sight, error: OSError) -> str:

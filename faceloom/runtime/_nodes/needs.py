@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
 Kind = Literal["source", "folder", "output"]
+WAIT_S = 900.0
 
 
 class Need(NamedTuple):
@@ -27,6 +28,7 @@ class Scope:
 
     needs: dict[Need, None] = field(default_factory=dict)
     roster: Any = None
+    wait_s: float = WAIT_S
     at_end: ExitStack = field(default_factory=ExitStack)
 
 
@@ -49,6 +51,17 @@ def needing(*needs: Need) -> Iterator[None]:
         _scopes.pop()
         if not _scopes:
             scope.at_end.close()
+
+
+def set_wait(seconds: float) -> None:
+    """Let the steps that have no setting of their own wait so long for a node."""
+    if scope := find_scope():
+        scope.wait_s = seconds
+
+
+def find_wait_s() -> float:
+    """What :func:`set_wait` was given, or the default of ``run.wait_s``."""
+    return scope.wait_s if (scope := find_scope()) else WAIT_S
 
 
 def require(kind: Kind, *paths: str | Path | None) -> None:

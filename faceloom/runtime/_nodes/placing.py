@@ -22,9 +22,9 @@ def list_nodes() -> dict[str, Resources]:
     return {node["NodeID"]: node["Resources"] for node in ray.nodes() if node["Alive"]}
 
 
-def list_checked_nodes(*pools: Resources) -> dict[str, Resources]:
+def list_checked_nodes(*pools: Resources, wait_s: float | None = None) -> dict[str, Resources]:
     """The nodes that may work. Arguments and errors are the same as for :func:`check_nodes`."""
-    nodes, unfit = list_nodes(), check_nodes(*pools)
+    nodes, unfit = list_nodes(), check_nodes(*pools, wait_s=wait_s)
     return {node: has for node, has in nodes.items() if node not in unfit}
 
 

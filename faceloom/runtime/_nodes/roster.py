@@ -2,16 +2,19 @@
 
 Ray is told to avoid barred nodes. But it may choose a node that has only just joined, so workers and tasks ask first. A
 cluster that the driver has started is not checked.
+
+A barred node is checked again. If only barred nodes are left, a set-up that has never worked is refused; else the run waits.
 """
 
-import math
 import os
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext, suppress
 from functools import partial
+from itertools import islice
 from logging import getLogger
+from pathlib import Path
 from typing import Any
 
 import ray
@@ -20,13 +23,14 @@ from ray.exceptions import RayError, RayTaskError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from faceloom.errors import UserError
+from faceloom.host._waiting import set_waiting
 from faceloom.runtime._nodes import check
+from faceloom.runtime._nodes.bars import Bars
 from faceloom.runtime._nodes.check import Fault, Sight
 from faceloom.runtime._nodes.needs import Need, Scope, find_scope
 from faceloom.runtime.ray_errors import reason
 from faceloom.storage import _board
 from faceloom.storage._guard import unguarded
-from faceloom.storage.location import location
 from faceloom.storage.transfers import current
 
 logger = getLogger("faceloom.engine")
@@ -37,7 +41,8 @@ _ANSWER_S = 900.0
 """Ray gives a new node ten minutes to install the packages of a job."""
 _SLOW_S = 30.0
 _LOOK_S = 1.0
-_NAMED = 3
+_UNSEEN = 20
+"""So many files that no node can read are failed items. More of them are a wrong set-up."""
 _ANY_CPU = {"CPU": 1e-4}
 _MISSING = frozenset({"NotAFileError", "FileNotFoundError"})
 NODE_ERRORS = _MISSING | {
@@ -52,20 +57,51 @@ class UncheckedNodeError(Exception):
     """Ray has put a task on a node that has not passed its check."""
 
 
-def check_nodes(*pools: Resources, wait: bool = False) -> set[str]:
-    """Check what is new, and return the living nodes that may not work. Only with ``wait`` does it wait for a late node.
+def check_nodes(*pools: Resources, wait: bool = False, wait_s: float | None = None) -> set[str]:
+    """Check what is new or due, and return the living nodes that may not work. Only ``wait`` waits for a late node.
 
-    Raises :class:`UserError` if only barred nodes have a CPU, or what a worker of one of the ``pools`` needs.
+    Before any work, raises :class:`UserError` if only barred nodes have a CPU, or what a worker of one of the ``pools``
+    needs. Later it raises only after all nodes, even the driver's, were barred for ``wait_s``.
     """
     with _lock:
-        return roster.update(pools, wait) if (roster := _find_roster()) else set()
+        return roster.update(pools, wait, wait_s) if (roster := _find_roster()) else set()
+
+
+def note_work() -> None:
+    """Work has begun, so the set-up is no longer refused."""
+    if roster := _find_roster():
+        roster.has_begun = True
+
+
+def bar_node(node: str, told: str, *, sights: Sequence[Sight] = (), pause_s: float = 0.0) -> bool:
+    """Give ``node`` no work for ``pause_s``, and until it passes its check and sees ``sights``. ``told`` follows its name.
+
+    Returns whether it is barred. It is not if it is gone, or if this process checks no nodes.
+    """
+    with _lock:
+        if (roster := _find_roster()) is None:
+            return False
+        roster.bar(node, told, sights, pause_s)
+        roster.bars.tell_new()
+        return node in roster.bars
 
 
 def list_barred() -> list[str]:
-    """The ids of the nodes that have failed their check."""
+    """The ids of the nodes that get no work."""
     if roster := _find_roster():
-        return list(roster.faults)
+        return list(roster.bars)
     return (_board.is_worker() and _board.read("barred")) or []
+
+
+def describe_barred(needs: Resources) -> str | None:
+    """Say why no node works that has what a worker ``needs``. None if one does, or if there is none."""
+    with _lock:
+        return (roster.bars.describe(roster.list_missed(needs)) or None) if (roster := _find_roster()) else None
+
+
+def is_able(has: Resources, needs: Resources) -> bool:
+    """Whether a node that ``has`` these resources could hold a worker."""
+    return all(has.get(kind, 0) >= amount for kind, amount in needs.items())
 
 
 def is_checking() -> bool:
@@ -91,13 +127,16 @@ def was_misplaced(error: BaseException, since: float) -> bool:
     """Whether a call that began at ``since`` may have met an unfit node. With other code, it fails before it can ask."""
     check_nodes(wait=True)
     is_refused = isinstance(error, RayTaskError) and isinstance(error.cause, UncheckedNodeError)
-    return is_refused or ((roster := _find_roster()) is not None and roster.barred_at >= since)
+    return is_refused or ((roster := _find_roster()) is not None and roster.bars.newest_at >= since)
 
 
-def blame_node(node: str, error: str, files: Sequence[str]) -> bool:
-    """In the driver: whether to redo an item with these ``files`` that has failed on ``node``, which may be barred now."""
+def blame_node(node: str, error: str, files: Sequence[str], needs: Resources) -> bool:
+    """In the driver: whether to redo an item with these ``files`` that has failed on ``node``, which may be barred now.
+
+    A file that no node with these ``needs`` can read is the item's trouble, if they can read others.
+    """
     with _lock:
-        return (roster := _find_roster()) is not None and roster.blame(node, error, files)
+        return (roster := _find_roster()) is not None and roster.blame(node, error, files, needs)
 
 
 def _find_roster() -> "_Roster | None":
@@ -115,75 +154,146 @@ def _find_roster() -> "_Roster | None":
 class _Roster:
     def __init__(self, scope: Scope, job: str) -> None:
         self._scope, self.job = scope, job
-        self.faults: dict[str, str] = {}
-        self.barred_at = -math.inf
+        self.bars = Bars()
+        self.has_begun = False
         self._nodes: dict[str, Any] = {}
+        self._resources: dict[str, Resources] = {}
+        """Also of the nodes that have left."""
+        self._missed: set[str] = set()
+        self._unseen: set[tuple[str, ...]] = set()
         self._needs: list[Need] | None = None
         self._sights: dict[Need, Sight] = {}
         self._passed: dict[str, set[Need]] = {}
         self._asked: dict[str, tuple[ray.ObjectRef, list[Need]]] = {}
         self._silent_since: dict[str, float] = {}
         self._met: set[object] = set()
-        self._untold: list[str] = []
-        _board.post("barred", [])
 
-    def update(self, pools: Iterable[Resources], wait: bool) -> set[str]:
-        needs = list(dict.fromkeys(map(_reduce_need, list(self._scope.needs))))
-        wait, self._needs = wait or needs != self._needs, needs
-        while self._ask_new(needs):
-            calls = [call for call, _ in self._asked.values()]
-            ended = set(ray.wait(calls, num_returns=len(calls), timeout=_LOOK_S * wait)[0])
-            for node, (call, asked) in self._asked.copy().items():
-                if call in ended:
-                    del self._asked[node]
-                    self._hear(node, call, asked)
-                else:
-                    self._count_silence(node, "no process starts there")
-            if not wait:
-                break
-        if not self._asked:
-            self._remove_markers()
-        self._report(pools)
-        return {node for node in self._nodes if node in self.faults or node not in self._passed}
+    def update(self, pools: Sequence[Resources], wait: bool, wait_s: float | None) -> set[str]:
+        wait_s, began = self._scope.wait_s if wait_s is None else wait_s, time.monotonic()
+        self._check(pools, wait)
+        try:
+            while missed := self.list_missed({}):  # not even a task could be placed
+                told = f"no node is left for the work: {self.bars.describe(missed)}"
+                if time.monotonic() - began >= wait_s:
+                    raise UserError(told)
+                set_waiting(self, told)
+                time.sleep(_LOOK_S)
+                self._check(pools, wait=True)
+        finally:
+            set_waiting(self, None)
+        return {node for node in self._nodes if node in self.bars or node not in self._passed}
 
-    def blame(self, node: str, error: str, files: Sequence[str]) -> bool:
-        if node in self.faults:
+    def list_missed(self, needs: Resources) -> list[str]:
+        """The nodes that have these ``needs``, if all of them are barred."""
+        able = self._list_able(needs) if self.bars else []
+        return able if all(node in self.bars for node in able) else []
+
+    def bar(self, node: str, told: str, sights: Sequence[Sight] = (), pause_s: float = 0.0) -> None:
+        if node in self._nodes:
+            self._asked.pop(node, None)  # that answer would be older than the trouble
+            self.bars.add(node, self._nodes[node]["NodeManagerHostname"], told, sights, pause_s)
+
+    def blame(self, node: str, error: str, files: Sequence[str], needs: Resources) -> bool:
+        if node in self.bars:
             return True
-        needs = [Need.of("source", file) for file in files]
+        if tuple(files) in self._unseen:
+            return False
         with unguarded():  # the worker has spent the tries
-            sights = [check.take_sight(need) for need in needs]
-            if not all(sight.digest for sight in sights):
-                return False
-            if error == "OSError":
-                sights = list(map(_add_room, sights))
+            sources = [check.take_sight(Need.of("source", file)) for file in files]
+        if not all(sight.digest for sight in sources):
+            return False
         folders = {need.path for need in self._needs or () if need.kind != "source" and "://" not in need.path}
-        sights += [check.take_sight(Need("folder", path)) for path in sorted(folders)]
+        sights = [*(check.take_sight(Need("folder", path)) for path in sorted(folders)), *sources]
         try:
             while (fault := ray.get(_ask(node, sights), timeout=_ANSWER_S)) and _holds(fault := Fault(*fault)):
-                if self._convict(node, fault):
-                    self._report(())
-                    return True
+                if not self._is_sure(node, fault):
+                    continue
+                if fault.sight in sources and self._is_unseen(node, sources, needs):
+                    self._met.discard(node)
+                    self._unseen.add(tuple(files))
+                    host = self._nodes.get(node, {}).get("NodeManagerHostname", node)
+                    logger.warning("a file fails on every node: %s %s", host, fault.told, extra={"node": node})
+                    return False
+                self.bar(node, fault.told, sources)
+                self.bars.tell_new()
+                return True
         except RayError:  # the node is lost
             return not self._recurs((node, *files))
         self._met.discard(node)
-        return error in _MISSING and not self._recurs(tuple(needs))  # the node's cache has lagged
+        return error in _MISSING and not self._recurs(tuple(files))  # the node's cache has lagged
 
     def close(self) -> None:
         with suppress(Exception), unguarded():  # cluster or storage may be gone
             self._remove_markers()
             if _board.find_job() == self.job:
                 _board.post("barred", None)
-                for node in self._passed:
+                for node in {*self._passed, *self.bars}:
                     _board.post(f"passed/{node}", None)
+
+    def _list_able(self, needs: Resources) -> list[str]:
+        return [node for node in self._nodes if is_able(self._resources[node], needs)]
+
+    def _is_unseen(self, node: str, sources: Sequence[Sight], needs: Resources) -> bool:
+        """Whether ``node`` still reads other files, and no other node reads ``sources``."""
+        known = [need for need in self._needs or () if need.kind == "source"]
+        known += [Need("source", file) for sight in sources for file in _find_neighbour(sight.need.path)]
+        with unguarded():
+            sights = [check.take_sight(need) for need in known if all(need != each.need for each in sources)]
+        if len(self._unseen) >= _UNSEEN or not any(sight.digest for sight in sights):
+            return False
+        if ray.get(_ask(node, sights), timeout=_ANSWER_S):
+            return False
+        sights = [each._replace(room=0) for each in sources]
+        calls = [_ask(other, sights) for other in self._list_able(needs) if other != node]
+        while calls:
+            ended, calls = ray.wait(calls, timeout=2 * check.CACHE_S)
+            with suppress(RayError):
+                if not ended or ray.get(ended[0]) is None:
+                    return not ended
+        return True
+
+    def _check(self, pools: Sequence[Resources], wait: bool) -> None:
+        needs = list(dict.fromkeys(map(_reduce_need, list(self._scope.needs))))
+        wait, self._needs = wait or needs != self._needs, needs
+        while self._ask_new(needs):
+            # Nobody waits for a barred node, whose mount may hang.
+            awaited = [call for node, (call, _) in self._asked.items() if node not in self.bars]
+            if awaited and wait:
+                ray.wait(awaited, num_returns=len(awaited), timeout=_LOOK_S)
+            calls = [call for call, _ in self._asked.values()]
+            ended = set(ray.wait(calls, num_returns=len(calls), timeout=0)[0])
+            for node, (call, asked) in self._asked.copy().items():
+                if call in ended:
+                    del self._asked[node]
+                    self._hear(node, call, asked)
+                else:
+                    self._count_silence(node, "no process starts there")
+            if not (awaited and wait):
+                break
+        if not self._asked:
+            self._remove_markers()
+        self._report(pools)
 
     def _ask_new(self, needs: Sequence[Need]) -> bool:
         """Returns whether any answer is awaited."""
         self._nodes = {node["NodeID"]: node for node in ray.nodes() if node["Alive"]}
-        for node in self._nodes.keys() - self.faults.keys() - self._asked.keys():
-            new = [need for need in needs if need not in self._passed.get(node, ())]
-            if new or node not in self._passed:
-                self._sights |= {need: check.take_sight(need) for need in new if need not in self._sights}
-                self._asked[node] = _ask(node, [self._sights[need] for need in new]), new
+        self._resources |= {node: each["Resources"] for node, each in self._nodes.items()}
+        for node in self._nodes.keys() - self._asked.keys():
+            if (bar := self.bars.get(node)) and not self.bars.is_due(node, node in self._missed):
+                continue
+            new = [need for need in needs if bar or need not in self._passed.get(node, ())]
+            if new or bar or node not in self._passed:
+                with unguarded() if bar else nullcontext():  # the work waits out an outage, and names it
+                    fresh = {need: check.take_sight(need) for need in new if need not in self._sights}
+                sights = [(self._sights | fresh)[need] for need in new]
+                if bar:
+                    bar.checked_at = time.monotonic()
+                    if not all(each.is_marked for each in sights if each.need.kind == "output"):
+                        for sight in fresh.values():  # without its marker, any folder would pass
+                            check.remove_marker(sight)
+                        continue
+                self._sights |= fresh
+                self._asked[node] = _ask(node, [*sights, *(bar.sights if bar else ())]), new
         return bool(self._asked)
 
     def _hear(self, node: str, call: ray.ObjectRef, asked: Sequence[Need]) -> None:
@@ -191,28 +301,44 @@ class _Roster:
         try:
             answer = ray.get(call)
         except RayTaskError as error:
-            self._bar(node, f"cannot run Faceloom: {reason(error)}; install the driver's version there")
+            self.bar(node, f"cannot run Faceloom: {reason(error)}; install the driver's version there")
         except RayError as error:
             time.sleep(_LOOK_S)
             self._count_silence(node, reason(error))
         else:
             self._silent_since.pop(node, None)
             if answer is None:
-                self._passed.setdefault(node, set()).update(asked)
-                self._met.discard(node)
-                _board.post(f"passed/{node}", True)
+                self._pass(node, asked)
+            elif node in self.bars:
+                self._keep_barred(node, Fault(*answer))
             elif _holds(fault := Fault(*answer)):
-                self._convict(node, fault)
+                if self._is_sure(node, fault):
+                    self.bar(node, fault.told)
             elif fault.sight and self._sights.get(need := fault.sight.need) == fault.sight:
                 check.remove_marker(self._sights.pop(need))
                 if self._recurs((node, need)):  # the driver has the same trouble, and its work will name that
                     self._sights[need] = Sight(need)
 
-    def _convict(self, node: str, fault: Fault) -> bool:
+    def _pass(self, node: str, asked: Sequence[Need]) -> None:
+        self._passed.setdefault(node, set()).update(asked)
+        self._met.discard(node)
+        if node not in self.bars:
+            _board.post(f"passed/{node}", True)
+        elif set(asked) >= set(self._needs or ()):
+            self.bars.lift(node)
+
+    def _keep_barred(self, node: str, fault: Fault) -> None:
+        bar = self.bars[node]
+        with unguarded():
+            holds = _holds(fault)
+        if holds:
+            bar.told = fault.told
+        else:  # the file has changed since
+            bar.sights = [sight for sight in bar.sights if sight != fault.sight]
+
+    def _is_sure(self, node: str, fault: Fault) -> bool:
         """A bucket must fail twice, because an outage may have ended between the node's request and the driver's."""
-        if is_sure := not (fault.sight and "://" in (fault.sight.file or "")) or self._recurs(node):
-            self._bar(node, fault.told)
-        return is_sure
+        return not (fault.sight and "://" in (fault.sight.file or "")) or self._recurs(node)
 
     def _recurs(self, subject: object) -> bool:
         """Note a trouble, and say whether it was met before."""
@@ -222,33 +348,27 @@ class _Roster:
 
     def _count_silence(self, node: str, told: str) -> None:
         silent_s = time.monotonic() - self._silent_since.setdefault(node, time.monotonic())
-        if silent_s >= _SLOW_S and not self._recurs("slow"):
+        if silent_s >= _SLOW_S and node not in self.bars and not self._recurs("slow"):
             logger.warning("waiting for the check of %s", self._nodes.get(node, {}).get("NodeManagerHostname", node))
         if silent_s >= _ANSWER_S:
             self._asked.pop(node, None)
-            self._bar(node, f"does not answer its check: {told}; restart it")
+            del self._silent_since[node]
+            self.bar(node, f"does not answer its check: {told}; restart it")
 
-    def _bar(self, node: str, told: str) -> None:
-        if node in self._nodes:
-            self.faults[node], self.barred_at = f"{self._nodes[node]['NodeManagerHostname']} {told}", time.monotonic()
-            self._untold.append(node)
-            _board.post(f"passed/{node}", False)
-            _board.post("barred", list(self.faults))
+    def _report(self, pools: Sequence[Resources]) -> None:
+        self._missed = self._missed & self.bars.keys() if not pools else set()
+        for needs in (_ANY_CPU, *pools, {}):
+            if (missed := self.list_missed(needs)) and not self._has_worked(needs):
+                raise UserError(f"no node is left for the work: {self.bars.describe(missed)}")
+            self._missed.update(missed)
+        self.bars.tell_new()
 
-    def _report(self, pools: Iterable[Resources]) -> None:
-        for needs in (_ANY_CPU, *pools, {}) if self.faults else ():
-            able = [
-                node
-                for node, has in self._nodes.items()
-                if all(has["Resources"].get(kind, 0) >= amount for kind, amount in needs.items())
-            ]
-            if able and all(node in self.faults for node in able):
-                lines = sorted({self.faults[node] for node in able})
-                more = [f"and {len(lines) - _NAMED} more"] * (len(lines) > _NAMED)
-                raise UserError("no node is left for the work: " + "\n".join(lines[:_NAMED] + more))
-        while self._untold:
-            node = self._untold.pop(0)
-            logger.warning("a node gets no work: %s", self.faults[node], extra={"node": node})
+    def _has_worked(self, needs: Resources) -> bool:
+        """Whether the set-up is known to be right: work has begun, or a node with these ``needs`` has passed for all."""
+        return self.has_begun or any(
+            passed >= set(self._needs or ()) and is_able(self._resources[node], needs)
+            for node, passed in self._passed.items()
+        )
 
     def _remove_markers(self) -> None:
         while self._sights:
@@ -265,11 +385,11 @@ def _holds(fault: Fault) -> bool:
     return fault.sight is None or check.compare_sight(fault.sight) is None
 
 
-def _add_room(sight: Sight) -> Sight:
-    with suppress(Exception):  # every fsspec backend has its own exceptions
-        if sight.room:
-            return sight._replace(room=sight.room + location(sight.need.path).stat().st_size)
-    return sight
+def _find_neighbour(file: str) -> list[str]:
+    """Another file of the same local folder, if there is one. A node that lacks both lacks the mount."""
+    with suppress(OSError, ValueError), os.scandir(Path(file).parent) as entries:
+        return list(islice((each.path for each in entries if each.path != file and each.is_file()), 1))
+    return []
 
 
 def _ask(node: str, sights: Sequence[Sight]) -> ray.ObjectRef:

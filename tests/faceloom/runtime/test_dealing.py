@@ -138,6 +138,19 @@ def test_nodes_that_are_broken_or_taken_by_another_job_hold_nothing_up():
     assert run.go().ray.now < 1.5 * Run(4, blocks=36).go().ray.now
 
 
+def test_a_node_whose_workers_cannot_start_is_named_once_and_works_again_after_half_an_hour(caplog):
+    run, workers = Run(3, "one pool", blocks=100), []
+    run.ray.broken.add(run.nodes[0])
+    run.ray.later(600, run.ray.broken.clear)
+    for moment in (1700, 2100):
+        run.ray.later(moment, lambda: workers.append(run.progress.workers["face"]))
+    run.go()
+    assert workers[0] <= 8 < workers[1]
+    assert [line for line in caplog.messages if "node" in line and "asking" not in line] == [
+        f"a node gets no work: {run.nodes[0][:8]} cannot work: face workers cannot start: no models"
+    ]
+
+
 def test_workers_that_start_nowhere_end_the_run():
     run = Run(3)
     run.ray.broken.update(run.nodes)

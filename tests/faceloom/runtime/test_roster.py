@@ -4,6 +4,8 @@ import os
 import shutil
 import socket
 import sys
+import tarfile
+import time
 from contextlib import chdir
 from pathlib import Path
 from unittest.mock import Mock, patch
@@ -13,13 +15,15 @@ import ray
 from ray.cluster_utils import Cluster
 
 from faceloom.errors import UserError
-from faceloom.runtime._nodes import roster
+from faceloom.runtime._nodes import bars, foreseen, room, roster
+from faceloom.runtime._nodes.check import Room
 from faceloom.runtime._nodes.needs import Need, needing
 from faceloom.runtime._nodes.placing import place, preferring
 from faceloom.runtime._tasks import map_tasks
 from tests.clusters import add_node
-from tests.faceloom.chain import Chain, Item, run
+from tests.faceloom.chain import Chain, Item, count_free, run
 from tests.takedown.test_takedown import decision, make
+from tests.waiting import wait_for
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
 HERE = Path("/proc/self/cwd")
@@ -58,9 +62,11 @@ def list_working():
 def test_only_the_node_that_shares_the_output_works_and_each_is_asked_once(hosts, tmp_path, caplog, monkeypatch):
     out = hosts.mount(tmp_path, "w1")
     (twin := hosts.root / "w2" / tmp_path.name).mkdir()
+    monkeypatch.setattr(bars, "_FIRST_S", 600)
     monkeypatch.setattr(roster, "_ask", asked := Mock(wraps=roster._ask))
     with needing(Need.of("output", out)):
         assert list_working() == {"w1"}
+        assert (foreseen.resources(None)["CPU"], len(foreseen.list_resting())) == (1, 1)
         assert not [*tmp_path.iterdir(), *twin.iterdir()]
         progress = run(Chain(out), *([Item(name)] for name in "abcdef"), workers=2)
     assert (progress.outcomes, asked.call_count) == ({"made": 6}, 3)
@@ -86,6 +92,125 @@ def test_a_file_that_only_a_node_lacks_is_no_failed_item(hosts, tmp_path, deals)
         assert roster.list_barred() == [hosts.ids["w2"]]
     assert +progress.outcomes == {"made": 15, "failed: NotAFileError": 1}
     assert [file.name for file in tmp_path.glob("block *") if "Error" in file.read_text()] == ["block 1"]
+
+
+def read_items(chain, files, order="{}", **options):
+    """One block for each file."""
+    blocks = [[Item(str(at), {"work": order.format(file)})] for at, file in enumerate(files)]
+    options |= {"needs": {"work": {"CPU": 1}}, "_files": lambda item: [str(files[int(item.name)])]}
+    return +run(chain, *blocks, workers=2, **options).outcomes
+
+
+def test_a_file_that_no_node_reads_is_one_failed_item(hosts, tmp_path, caplog):
+    for name in ("clip", "own"):
+        (tmp_path / name).write_text("footage")
+    (own := hosts.root / "head/own").symlink_to(tmp_path / "own")
+    files = [tmp_path / "clip", HERE / own.name, *[tmp_path / "clip"] * 2]
+    with needing():
+        assert read_items(Chain(tmp_path), files) == {"made": 3, "failed: NotAFileError": 1}
+        assert not roster.list_barred()
+    assert f"a file fails on every node: {socket.gethostname()} does not see {HERE / own.name}" in caplog.text
+
+
+def test_a_run_waits_for_a_mount_that_comes_back_and_ends_if_it_does_not(hosts, tmp_path, monkeypatch):
+    monkeypatch.setattr(bars, "_FIRST_S", 0.5)
+    for name in "ab":
+        (tmp_path / name).write_text("footage")
+    files = [tmp_path / "a", hosts.mount(tmp_path) / "b"]
+
+    def mount(progress):
+        if "does not see" in progress.waiting.get("work", "") and not (hosts.root / "w2" / tmp_path.name).exists():
+            (hosts.root / "w2" / tmp_path.name).symlink_to(tmp_path)
+
+    with needing():
+        with pytest.raises(UserError, match=f"no work worker could start within 8 s: .* does not see {files[1]}"):
+            read_items(Chain(tmp_path), files, wait_s=8)
+        assert read_items(Chain(tmp_path), files, report=mount) == {"made": 2}
+        assert roster.list_barred() == [hosts.ids["w1"]]
+
+
+def test_a_node_whose_mount_comes_late_works_then(hosts, tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(bars, "_FIRST_S", 0.2)
+    with needing(Need.of("output", hosts.mount(tmp_path, "w1"))):
+        until = time.monotonic() + 1
+        while time.monotonic() < until:
+            assert roster.check_nodes() == {hosts.ids["w2"]}
+        (hosts.root / "w2" / tmp_path.name).symlink_to(tmp_path)
+        wait_for(lambda: not roster.check_nodes())
+        assert list_working() == {"w1", "w2"}
+    assert caplog.text.count("gets no work") == 1
+    assert not [*tmp_path.iterdir()]
+
+
+@pytest.fixture
+def disks(hosts, tmp_path, monkeypatch):
+    """Sets the free MiB of w1 and w2, and returns members of an archive with so many MiB."""
+
+    def measure(_):
+        return Room("/scratch", count_free(), count_free(), 20 << 20)
+
+    def fill(w1, w2, *sizes):
+        for name, free in (("w1", w1), ("w2", w2)):
+            (hosts.root / name / "next").write_text(str(free))
+            (hosts.root / name / "next").replace(hosts.root / name / "free")
+        if sizes:
+            with tarfile.open(tmp_path / "a.tar", "w") as archive, Path("/dev/zero").open("rb") as zeros:
+                for size in set(sizes):
+                    (member := tarfile.TarInfo(f"{size}.mp4")).size = size << 20
+                    archive.addfile(member, zeros)
+        return [f"{tmp_path}/a.tar!/{size}.mp4" for size in sizes]
+
+    monkeypatch.setattr(room, "_MEASURE", ray.remote(num_cpus=0)(measure))
+    return fill
+
+
+@pytest.mark.parametrize("deals", [False, True])
+def test_a_file_that_fits_nowhere_fails_alone_with_its_size(disks, tmp_path, deals):
+    files = disks(20, 20, 2, 30, 2, 2, 2)
+    with needing():
+        outcomes = read_items(Chain(tmp_path), files, "copy {}", deals=deals)
+        assert not roster.list_barred()
+    told = f"no node has room for {files[1]} (30.0 MiB) in its scratch folder (storage.scratch); free it"
+    assert outcomes == {"made": 4, f"failed: {told}": 1}
+
+
+def test_a_node_that_is_too_small_fails_no_item_and_is_named_once(disks, tmp_path, caplog, monkeypatch):
+    monkeypatch.setattr(bars, "_FIRST_S", 600)
+    files = disks(20, 3, *[5] * 6)
+    blocks = [
+        [Item(f"{at}", {"work": f"copy {file}"}), Item(f"late {at}", {"work": "late"})] for at, file in enumerate(files)
+    ]
+    with needing():
+        progress = run(
+            Chain(tmp_path), *blocks, workers=2, deals=True, needs={"work": {"CPU": 1}}, _files=lambda _: files[:1]
+        )
+    assert +progress.outcomes == {"made": 12}
+    (line,) = (record.getMessage() for record in caplog.records if record.levelname == "WARNING")
+    assert f"has only 3.0 MiB free in its scratch folder /scratch, too little for {files[0]} (5.0 MiB)" in line
+
+
+@pytest.mark.parametrize("free", [0, 3])
+def test_disks_that_are_full_for_a_moment_fail_no_item(disks, tmp_path, monkeypatch, free):
+    monkeypatch.setattr(bars, "_FIRST_S", 0.5)
+    files, rule = disks(free, free, 5, 5), room.RoomJudge.rule
+
+    def rule_and_free(judge, lacks):
+        if rulings := rule(judge, lacks):
+            disks(20, 20)
+        return rulings
+
+    monkeypatch.setattr(room.RoomJudge, "rule", rule_and_free)
+    with needing():
+        assert read_items(Chain(tmp_path), files, "copy {}") == {"made": 2}
+        wait_for(lambda: not roster.check_nodes())
+
+
+def test_disks_that_stay_too_small_for_all_items_end_the_run(disks, tmp_path, monkeypatch):
+    monkeypatch.setattr(room, "_MOMENT_S", 0)
+    files = disks(3, 3, *[5] * 60)
+    with needing(), pytest.raises(UserError, match=r"last 20 items all failed .*5\.mp4 \(5\.0 MiB\).*storage\.scratch"):
+        read_items(Chain(tmp_path), files, "copy {}")
+    assert len([*tmp_path.glob("block *")]) < 20
 
 
 def test_with_footage_only_on_the_head_nothing_begins(hosts, tmp_path):
