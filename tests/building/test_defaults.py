@@ -78,7 +78,7 @@ def test_a_file_called_build_is_not_the_recipe(tmp_path, monkeypatch):
 
 @pytest.fixture
 def printed(run, monkeypatch):
-    monkeypatch.setattr(Hardware, "of_cluster", lambda _: CPUS)
+    monkeypatch.setattr(Hardware, "of_cluster", lambda _, **__: CPUS)
 
     def lines(*options):
         code, told, errors = run("settings", "build", *options)

@@ -75,7 +75,7 @@ class Hosts(ExitStack):
         super().__init__()
         self.folder = folder
         self.shared = folder / "shared"
-        self._pids: dict[str, int] = {}
+        self._hosts: dict[str, subprocess.Popen] = {}
         self._variables = {name: value for name, value in os.environ.items() if name.startswith(_INHERITED)}
         self._models = Path(os.environ.get("FACELOOM_MODELS") or cache_folder()).absolute()
         self._variables |= _VARIABLES | {"FACELOOM_MODELS": str(self._models)}
@@ -89,16 +89,26 @@ class Hosts(ExitStack):
         self.run("head", "ip", "link", "add", "eth0", "address", "02:00:00:00:00:01", "type", "bridge")
         self._join("head", "--head", "--include-dashboard=false", "--num-cpus=0")
 
-    def add_worker(self, name: str) -> None:
-        """Start a host that offers one CPU."""
+    def add_worker(self, name: str, prepare: str = "true") -> None:
+        """Start a host that offers one CPU. It runs the shell command ``prepare`` before it joins."""
         self._boot(name)
-        cable = f"ip link add {name} up master eth0 type veth peer eth0 netns {self._pids[name]}"
-        subprocess.run(["nsenter", f"-t{self._pids['head']}", "--net", *cable.split()], env=_VARIABLES, check=True)
+        self.run(name, "sh", "-ec", prepare)
+        cable = f"ip link add {name} up master eth0 type veth peer eth0 netns {self._hosts[name].pid}"
+        subprocess.run(["nsenter", f"-t{self._hosts['head'].pid}", "--net", *cable.split()], env=_VARIABLES, check=True)
         self._join(name, f"--address={ADDRESS}", "--num-cpus=1")
 
     def cut_off(self, name: str) -> None:
         """Drop a worker's packets in silence. Its processes go on, and still see ``SHARED``."""
         self.run("head", "ip", "link", "set", name, "nomaster")
+
+    def switch_off(self, name: str) -> None:
+        """End a host with all its processes."""
+        self._hosts[name].stdin.close()
+        self._hosts[name].wait()
+
+    def read_output(self, name: str) -> str:
+        """All that the commands on a host have printed so far."""
+        return "".join(log.read_text() for log in (self.folder / name).glob("*.log"))
 
     def faceloom(self, *arguments: str | Path, exit_code: int = 0) -> str:
         """Run the command on the head, and return all that it printed."""
@@ -106,7 +116,7 @@ class Hosts(ExitStack):
 
     def run(self, name: str, *command: str | Path, exit_code: int = 0) -> str:
         """Run ``command`` in the home of a host, and return all that it printed."""
-        pid = self._pids[name]
+        pid = self._hosts[name].pid
         enter = ("nsenter", f"-t{pid}", "--net", "--mount", "--uts", "--ipc", f"--pid=/proc/{pid}/ns/pid_for_children")
         # Ray's daemons would keep a pipe open.
         with NamedTemporaryFile(dir=self.folder / name, suffix=".log", delete=False) as log:
@@ -121,7 +131,7 @@ class Hosts(ExitStack):
         host = subprocess.Popen(line, cwd=self.folder / name, env=_VARIABLES, stdin=PIPE, stdout=PIPE)
         self.enter_context(host)
         assert host.stdout.readline() == b"up\n", f"{name} did not start"
-        self._pids[name] = host.pid
+        self._hosts[name] = host
 
     def _join(self, name: str, *options: str) -> None:
         self.run(name, "sh", "-ec", f"ip address add {_IPS[name]}/24 dev eth0; ip link set eth0 up")

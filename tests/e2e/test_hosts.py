@@ -3,9 +3,12 @@
 import json
 import math
 import re
+import shutil
+import tarfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pyarrow.parquet as pq
 import pytest
 import yaml
 
@@ -79,6 +82,54 @@ def test_two_workers_build_encode_and_train_and_a_cut_cable_changes_no_byte(host
     assert {json.loads(beat.read_text())["host"] for beat in run.rglob("rank-*.json")} == {"w1", "w3"}
     assert [line["step"] for line in metrics(run) if math.isfinite(line.get("loss", math.nan))] == [1, 2]
     assert tensors(run, step=2), "the checkpoint can be read"
+
+
+def test_a_build_survives_a_huge_video_a_late_mount_a_full_disk_and_the_loss_of_its_only_worker(hosts):
+    shutil.copy(hosts.shared / "footage/0.mp4", hosts.shared / "footage/9.mp4")
+    for video in hosts.shared.glob("footage/*"):
+        padding = (30 if video.stem == "9" else 2) << 20
+        video.write_bytes(video.read_bytes() + padding.to_bytes(4) + b"free" + bytes(padding - 8))
+    with tarfile.open(hosts.shared / "footage.tar", "w") as archive:  # its members are copied to the scratch folder
+        archive.add(hosts.shared / "footage", "footage")
+    small_disk = "mkdir /mnt/scratch; mount -t tmpfs -o size=20m scratch /mnt/scratch"
+    for name in ("head", "w1"):
+        hosts.run(name, "sh", "-ec", small_disk)
+    command = ("build", SHARED / "footage.tar", *BUILD[2:], "--set=storage.scratch=/mnt/scratch")
+    thread = ThreadPoolExecutor(1)
+    build = thread.submit(hosts.faceloom, *command, "--out", SHARED / "talks", *ON_CLUSTER)
+    thread.shutdown(wait=False)
+
+    def reach(happens):
+        wait_for(lambda: build.done() or happens(), 600)
+        assert not build.done(), build.result()
+
+    # The only worker goes in the middle of a clip. Its replacement joins before its shared folder is there.
+    reach(lambda: find_clips(hosts, "w1"))
+    hosts.switch_off("w1")
+    hosts.add_worker("w2", f"{small_disk}; fallocate -l 18500K /mnt/scratch/other; mount -t tmpfs empty {SHARED}")
+    reach(lambda: "a node gets no work: w2 does not see" in hosts.read_output("head"))
+    hosts.run("w2", "umount", SHARED)
+
+    # Another program has left too little room for a clip. It then takes the rest, and at last gives all back.
+    reach(lambda: any("a disk is full" in log.read_text() for log in hosts.shared.glob("talks/**/*.jsonl")))
+    hosts.run("w2", "sh", "-c", "for _ in 1 2 3; do cat /dev/zero >> /mnt/scratch/other; sleep 1; done")
+    reach(lambda: "a node gets no work: w2 has only" in hosts.read_output("head"))
+    hosts.run("w2", "rm", "/mnt/scratch/other")
+    (hosts.shared / "open").touch()
+
+    output = build.result()
+    assert output.count("a node gets no work") == 2, output
+    assert output.count("the work of a node was lost") <= 1, output
+    rows = [
+        row for file in hosts.shared.glob("talks/dataset/ledger/*.parquet") for row in pq.read_table(file).to_pylist()
+    ]
+    (failed,) = (row["message"] for row in rows if row["error"])
+    assert re.search(r"no node has room for \S+/9\.mp4 \(3\d\.\d MiB\)", failed), failed
+
+    hosts.faceloom(*command, "--out", SHARED / "alone", "--set", "run.face.workers=1")
+    there, here = (tree(hosts.shared / f"{name}/dataset/shards") for name in ("talks", "alone"))
+    assert len(list(hosts.shared.glob("talks/dataset/shards/*.base.tar"))) == CLIPS
+    assert there == here
 
 
 def test_an_output_that_is_not_shared_is_refused_with_the_name_of_the_worker(hosts):

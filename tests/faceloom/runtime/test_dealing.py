@@ -142,10 +142,10 @@ def test_a_node_whose_workers_cannot_start_is_named_once_and_works_again_after_h
     run, workers = Run(3, "one pool", blocks=100), []
     run.ray.broken.add(run.nodes[0])
     run.ray.later(600, run.ray.broken.clear)
-    for moment in (1700, 2100):
-        run.ray.later(moment, lambda: workers.append(run.progress.workers["face"]))
+    for moment in range(0, 2200, 50):
+        run.ray.later(moment, lambda: workers.append(run.progress.workers.get("face", 0)))
     run.go()
-    assert workers[0] <= 8 < workers[1]
+    assert max(workers[:36]) == 8 < max(workers[36:])
     assert [line for line in caplog.messages if "node" in line and "asking" not in line] == [
         f"a node gets no work: {run.nodes[0][:8]} cannot work: face workers cannot start: no models"
     ]

@@ -15,6 +15,7 @@ import ray
 from ray.cluster_utils import Cluster
 
 from faceloom.errors import UserError
+from faceloom.runtime import engine
 from faceloom.runtime._nodes import bars, foreseen, room, roster
 from faceloom.runtime._nodes.check import Room
 from faceloom.runtime._nodes.needs import Need, needing
@@ -118,13 +119,18 @@ def test_a_run_waits_for_a_mount_that_comes_back_and_ends_if_it_does_not(hosts, 
         (tmp_path / name).write_text("footage")
     files = [tmp_path / "a", hosts.mount(tmp_path) / "b"]
 
+    def pass_time(progress):
+        if "does not see" in progress.waiting.get("work", ""):
+            late.setattr(engine, "time", Mock(monotonic=lambda: time.monotonic() + 120, sleep=time.sleep))
+
     def mount(progress):
         if "does not see" in progress.waiting.get("work", "") and not (hosts.root / "w2" / tmp_path.name).exists():
             (hosts.root / "w2" / tmp_path.name).symlink_to(tmp_path)
 
     with needing():
-        with pytest.raises(UserError, match=f"no work worker could start within 8 s: .* does not see {files[1]}"):
-            read_items(Chain(tmp_path), files, wait_s=8)
+        told = f"no work worker could start within 120 s: .* does not see {files[1]}"
+        with monkeypatch.context() as late, pytest.raises(UserError, match=told):
+            read_items(Chain(tmp_path), files, report=pass_time)
         assert read_items(Chain(tmp_path), files, report=mount) == {"made": 2}
         assert roster.list_barred() == [hosts.ids["w1"]]
 
