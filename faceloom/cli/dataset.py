@@ -1,16 +1,20 @@
 """``faceloom verify`` and ``faceloom status``: whether a dataset is intact, and how far its run has come."""
 
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from faceloom.cli._spreading import spreading
 from faceloom.cli.answers import note_idle, print_json, text_console
 from faceloom.cli.options import AsJson, DatasetFolder, RayAddress, locate_dataset
-from faceloom.errors import CheckFailed
+from faceloom.errors import CheckFailed, UserError
 from faceloom.host._plural import counted
+
+if TYPE_CHECKING:
+    from faceloom.shards._format.tar_check import Problem
 
 commands = typer.Typer()
 
@@ -46,27 +50,58 @@ def verify(
     ] = None,
     address: RayAddress = None,
 ) -> None:
-    """Recompute every checksum, shape and position in a dataset. Exits with 1 and names every difference."""
+    """Recompute every checksum, shape and position in a dataset. Exits with 1 and names every difference.
+
+    It also checks an export for webdataset, alone or in a build. For other exports, it names the command that does.
+    """
+    from faceloom.shards._format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
     from faceloom.shards._side_tables.analysis import analysed_parts
     from faceloom.shards.verify import verify as problems_of
 
     if forget:
         _forget(dataset, forget)
         return
-    with spreading("verifying", address):
-        problems = problems_of(dataset)
+    if is_export := _is_export(dataset):
+        problems, unchecked = _verify_export(dataset, "")
+        if unchecked:
+            raise UserError(unchecked)
+    else:
+        with spreading("verifying", address):
+            problems = problems_of(dataset)
+    advice = "" if is_export else _advise_repair(dataset, [problem.file for problem in problems])
+    beside = dataset.parent / EXPORT_FOLDER
+    unchecked, has_export = None, dataset.name == DATASET_FOLDER and _is_export(beside)
+    if has_export:
+        of_export, unchecked = _verify_export(beside, f"../{EXPORT_FOLDER}/")
+        problems += of_export
+    if unchecked:
+        text_console(stderr=as_json).print(f"note: {unchecked}", highlight=False, soft_wrap=True)
     if as_json:
         print_json([vars(problem) for problem in problems])
     else:
         for problem in problems:
             text_console().print(str(problem), highlight=False, soft_wrap=True)
     if problems:
-        advice = _advise_repair(dataset, [problem.file for problem in problems])
         raise CheckFailed(f"{dataset}: {counted(len(problems), 'problem')}{advice}")
     if not as_json:
-        blocks = len(analysed_parts(dataset))
+        blocks = 0 if is_export else len(analysed_parts(dataset))
         also = f", including the stored analysis of {counted(blocks, 'block')}" if blocks else ""
-        text_console().print(f"{dataset}: every file is intact{also}", soft_wrap=True)
+        also += f"; so are the shards of {beside}" if has_export and not unchecked else ""
+        text_console().print(f"{dataset}: every {'shard' if is_export else 'file'} is intact{also}", soft_wrap=True)
+
+
+def _is_export(folder: Path) -> bool:
+    from faceloom.shards._format.finding import _lacks
+    from faceloom.shards.dataset import RECORD_NAME
+
+    return not _lacks(folder, "export.json") and _lacks(folder, RECORD_NAME)
+
+
+def _verify_export(out: Path, prefix: str) -> tuple[list["Problem"], str | None]:
+    from faceloom.exports._verifying import verify_export
+
+    problems, unchecked = verify_export(out)
+    return [replace(problem, file=prefix + problem.file) for problem in problems], unchecked
 
 
 def _advise_repair(dataset: Path, files: list[str]) -> str:

@@ -1,5 +1,6 @@
 """``faceloom shards``: statistics of a dataset's shards and samples, repacking, and exports for other trainers."""
 
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Annotated
 
@@ -302,6 +303,7 @@ def shards_export(
         raise UserError("--out is missing; give a folder for the export, or look for mistakes in a folder with --check")
     from faceloom.config import load
     from faceloom.exports._job import exporting
+    from faceloom.exports._refusing import undoing_refusal
     from faceloom.exports._storage import ExportSettings
     from faceloom.exports.display import outcome_lines
     from faceloom.exports.outcomes import read_outcomes
@@ -325,9 +327,10 @@ def shards_export(
         note_idle({"--pairs": pairs}, f"--for {paired}")
     console = text_console()
     storage = load(ExportSettings, None, overrides or ()).storage
-    with attempts(storage), driving(storage.wait_s), allowing_cluster(address), exporting(out):
+    with attempts(storage), driving(storage.wait_s), allowing_cluster(address), exporting(out), ExitStack() as entered:
         require("folder", root := find_dataset(dataset))
         require("output", out)
+        entered.enter_context(undoing_refusal(root, out))
         plan = prepare(
             root,
             out,

@@ -44,6 +44,6 @@ class DamageLimit:
         if self.replaced > math.ceil(self.max_share * max(self.served, FEW_SERVED)):
             raise DamageError(
                 f"{self.replaced} of {self.served} samples were damaged, more than the allowed share of "
-                f"{self.max_share:g}; `faceloom verify` lists all damage of a dataset. The first:\n"
+                f"{self.max_share:g}; `faceloom verify` lists all damage of a dataset or export. The first:\n"
                 + "\n".join(f"  {message}" for message in list(self._messages)[:_NAMED])
             )

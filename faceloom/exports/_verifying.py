@@ -1,0 +1,30 @@
+"""What ``faceloom verify`` can say of an export. Only a packed one has checksums; the others need ``--check``."""
+
+from pathlib import Path
+
+from faceloom.errors import UserError
+from faceloom.exports._packing.check import check_shards
+from faceloom.exports._record import RECORD, read_record
+from faceloom.exports._storage import as_trainer_sees
+from faceloom.host._commands import quote_path
+from faceloom.shards._format.tar_check import Problem
+from faceloom.storage.location import is_remote
+
+
+def verify_export(out: Path) -> tuple[list[Problem], str | None]:
+    """Return the problems of the export ``out``, with paths relative to it, and a message if its clips were not checked."""
+    try:
+        record = read_record(out)
+    except UserError as error:
+        return [Problem(RECORD, None, str(error))], None
+    if not record.complete:
+        return [], f"{out} was not checked, because it is unfinished; run the command that made it again"
+    if not record.target._packed:
+        how, folder = ("download it, and run", as_trainer_sees(out)) if is_remote(out) else ("run", out)
+        command = f"faceloom export-clips {quote_path(folder)} --for {record.trainer} --check"
+        return [], f"{out} was not checked; to find missing and damaged clips, {how}: {command}"
+    try:
+        faults = [(row.name, fault) for row in check_shards(out) for fault in row.faults]
+    except UserError as error:
+        return [Problem(".", None, str(error))], None
+    return [Problem(name, None, f"{fault.what}; {fault.remedy}") for name, fault in faults], None
