@@ -1,6 +1,7 @@
 """The step of a build that decides the clips and writes their samples."""
 
 import shutil
+from collections.abc import Callable
 from pathlib import Path
 
 import pyarrow as pa
@@ -24,10 +25,10 @@ from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage._whole_files import write_atomic
 
 
-def curate(setup: Setup, manifest: Path) -> int:
+def curate(setup: Setup, manifest: Path, begin: Callable[[], None] = lambda: None) -> int:
     """Decide the clips of ``manifest`` that are left. Starts no cluster if there are none.
 
-    Returns the number of listed clips that ``--limit`` leaves out.
+    ``begin`` is called once nothing can refuse the build. Returns the number of listed clips that ``--limit`` leaves out.
     """
     request = setup.request
     adopt_derivatives(request.dataset)
@@ -41,6 +42,7 @@ def curate(setup: Setup, manifest: Path) -> int:
     setup.say(relisting.lines())
     if plan.finished:
         _keep_listing(setup, plan, relisting.seen)
+        begin()
         relisting.apply()
         setup.say(f"note: {note}" for note in plan_notes(plan, setup.config))
         work = "do" if request.target is None else "curate"
@@ -56,6 +58,7 @@ def curate(setup: Setup, manifest: Path) -> int:
     # A sentence depends on the words, so it waits for transcripts that come later.
     view = View.of(request, setup.options, setup.config) if setup.transcripts is None else None
     captioning = setup.prompts.prepare(view, plan.done)
+    begin()
     log = logs.default_file(request.dataset, "curate")
     with logs.log_file(log, command="curate"), progress_display(setup.console, "curating") as report:
         earlier = Earlier.of(*setup.reused) if setup.reused else None

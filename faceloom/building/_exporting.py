@@ -1,5 +1,6 @@
 """The step of a build that exports clips for ``--for``, or updates the export of an earlier run."""
 
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -18,6 +19,8 @@ from faceloom.exports._cutting.precuts import can_precut, can_precut_videos, rem
 from faceloom.exports._cutting.precutting import Precutter
 from faceloom.exports._cutting.reframing import Shapes
 from faceloom.exports._record import RECORD
+from faceloom.exports._refusing import undoing_refusal
+from faceloom.exports._states import State
 from faceloom.exports._stills import list_stills
 from faceloom.exports._storage import find_bytes
 from faceloom.exports._targets.frames import as_option
@@ -50,6 +53,8 @@ class Exported:
 
     clips: int | None
     report: Sequence[str]
+    left_out: int = 0
+    failed: int = 0
 
 
 def make_precutter(request: Request, options: ExportOptions | None, config: CurationConfig) -> Precutter | None:
@@ -77,24 +82,31 @@ def export(setup: Setup, count: Callable[[int, int], None]) -> Exported:
         remove_leftovers(request.dataset)
         return Exported(None, [*follow_beside(request.dataset, request.address), *_describe_lag(request)])
     assert options is not None
-    plan = prepare(
-        request.dataset, request.export, request.target, caption=CAPTION, pairs=request.pairs, **options.as_arguments()
-    )
-    if not _finish_without_cutting(plan):
-        checksums = _load_checksums(setup)
-        if copied := _cut(plan, request.address, setup.console, checksums):
-            setup.say([f"took over {counted(copied, 'exported clip')} from {request.origins}"])
+    with undoing_refusal(request.dataset, request.export):
+        plan = prepare(
+            request.dataset,
+            request.export,
+            request.target,
+            caption=CAPTION,
+            pairs=request.pairs,
+            **options.as_arguments(),
+        )
+        if not _finish_without_cutting(plan):
+            checksums = _load_checksums(setup)
+            if copied := _cut(plan, request.address, setup.console, checksums):
+                setup.say([f"took over {counted(copied, 'exported clip')} from {request.origins}"])
     remove_leftovers(request.dataset)  # the clips that were left out
-    exported = []
+    outcomes = Counter[str]()
 
     def read() -> Iterator[pa.Table]:
-        for table in read_outcomes(plan.out, plan.parts):
-            exported.append(table["outcome"].to_pylist().count("exported"))
-            count(len(exported), plan.parts)
+        for done, table in enumerate(read_outcomes(plan.out, plan.parts), 1):
+            is_own = pc.not_equal(table["stage"].fill_null(""), State.TWIN)
+            outcomes.update(table["outcome"].filter(is_own).to_pylist())
+            count(done, plan.parts)
             yield table
 
     lines = list(outcome_lines(plan, read()))
-    return Exported(sum(exported), lines)
+    return Exported(outcomes["exported"], lines, outcomes["left out"], outcomes["failed"])
 
 
 def _repair(dataset: Path) -> list[str]:

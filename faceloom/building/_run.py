@@ -3,7 +3,7 @@
 What needs the audit page is imported where it is used, so that the first clip does not wait for DuckDB and pandas.
 """
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from rich.console import Console
 
@@ -12,11 +12,12 @@ from faceloom.building._cataloguing import update_catalogue
 from faceloom.building._contents import check_contents
 from faceloom.building._curating import curate
 from faceloom.building._decisions.cutting import resume_cuts
-from faceloom.building._exporting import export
+from faceloom.building._exporting import Exported, export
 from faceloom.building._finishing.update import take_steps
 from faceloom.building._job import make_job
 from faceloom.building._repairing import repair
 from faceloom.building._reporting.summary import count_yield, inspect_samples, summarise
+from faceloom.building._reporting.verdict import Limits, judge_build
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult
 from faceloom.building._setup import Setup
@@ -24,6 +25,7 @@ from faceloom.building._steps import Step, StepDisplay
 from faceloom.curation.config import recorded_config
 from faceloom.exports._job import EXPORT
 from faceloom.host._counting import showing_counts
+from faceloom.runtime import logs
 from faceloom.runtime._job import job_path, settle_job
 from faceloom.runtime._nodes.needs import needing, require, set_wait
 from faceloom.runtime._nodes.outside import refuse_outside
@@ -42,8 +44,12 @@ if TYPE_CHECKING:
 class Build:
     """One run of ``request``. Everything here raises :class:`UserError`, and the same request resumes afterwards."""
 
-    def __init__(self, request: Request, console: Console) -> None:
+    def __init__(self, request: Request, console: Console, limits: Limits | None = None) -> None:
         self._setup = Setup(request, console)
+        self._limits = limits or Limits()
+        self._log = logs._LateFile(logs.default_file(request.dataset, "build"), "build")
+        self.summary: dict[str, Any] = {}
+        """After :meth:`run`, what ``--json`` prints. Its ``error`` says why the build as a whole has failed."""
 
     def show_plan(self, machine: str | None = None, hours: float | None = None) -> None:
         """Print what :meth:`run` would do, and a forecast."""
@@ -60,7 +66,7 @@ class Build:
         """Do all that is not done yet, and print the summary."""
         storage, request = self._setup.config.storage, self._setup.request
         refuse_outside(request.address)
-        with driving(storage.wait_s), attempts(storage), needing():
+        with self._log, driving(storage.wait_s), attempts(storage), needing():
             require("output", request.dataset, request.export if request.target else None)
             require("folder", *self._setup.reused)
             set_wait(self._setup.config.run.wait_s)
@@ -75,7 +81,7 @@ class Build:
         setup.say(resume_cuts(request.dataset, request))
         steps.announce(Step.LIST)
         with showing_counts(steps.count), setup.listing() as manifest:
-            beyond_limit = steps.run(Step.CURATE, curate, setup, manifest)
+            beyond_limit = steps.run(Step.CURATE, curate, setup, manifest, self._log.open)
             job.begin_last_steps()
             steps.run(Step.CATALOGUE, update_catalogue, request.dataset, setup.sources.reads_analysis)
             updated = take_steps(request.dataset, request, setup, steps, setup.say, lambda: export(setup, steps.count))
@@ -84,12 +90,16 @@ class Build:
                 settle_job(job_path(request.export, EXPORT))
             totals = steps.run(Step.YIELD, count_yield, request, updated.exported, updated.stills.count)
             if console.quiet:  # the other steps only serve the summary
-                return totals.result
+                return self._conclude(totals.result, updated.exported)
             advice = steps.run(Step.ADVICE, _try_other_settings, setup, totals.result)
             notes = steps.run(Step.NOTES, inspect_samples, setup)
             summary = summarise(setup, beyond_limit, updated, totals, advice, notes)
         setup.say(["", *summary])
-        return totals.result
+        return self._conclude(totals.result, updated.exported)
+
+    def _conclude(self, result: BuildResult, exported: Exported) -> BuildResult:
+        self.summary = judge_build(result, exported, self._limits, self._setup.said)
+        return result
 
 
 def _list_unasked_steps(setup: Setup) -> list[Step]:

@@ -69,6 +69,7 @@ class Setup:
     def __init__(self, request: Request, console: Console) -> None:
         request, self.transcripts = LateTranscripts.split_off(with_export(request))
         self.console = console
+        self.said: list[str] = []
         self._parts: list[Part] = []
         self._begun = request.begun_with()
         found = (EarlierBuild.at(given, request.dataset) for given in request.reuse)
@@ -267,6 +268,7 @@ class Setup:
     def say(self, lines: Iterable[str]) -> None:
         """Print ``lines`` without wrapping them."""
         for line in filter_advice(lines):
+            self.said.append(line)
             self.console.print(line, highlight=False, soft_wrap=True)
 
 

@@ -63,6 +63,7 @@ class StepDisplay:
             self._job.note(step=step.value)
         if step in self._shown:
             self._print(f"step {self._shown.index(step) + 1} of {len(self._shown)}: {step.value}")
+            logger.info("step started: %s", step.value, extra={"step": step.value})
 
     def run(
         self, step: Step, work: Callable[_Arguments, _Result], *args: _Arguments.args, **kwargs: _Arguments.kwargs

@@ -5,6 +5,7 @@ them, so that ``--help`` answers at once. Exit codes: 0 for success, 1 if a chec
 130 after Ctrl-C, 143 after SIGTERM.
 """
 
+import logging
 import signal
 import sys
 from collections.abc import Sequence
@@ -53,6 +54,8 @@ from faceloom.runtime._nodes.needs import needing
 from faceloom.storage.storage_errors import is_of_storage, reason, remedy
 
 _INTERRUPTED = 128 + signal.SIGINT
+
+logger = logging.getLogger("faceloom.command")
 
 _TASKS = {
     "Start here": ("build", "ingest", "review", "demo", "doctor"),
@@ -140,6 +143,7 @@ def _run(arguments: Sequence[str] | None) -> None:
             _complain("error", "no folder for temporary files can be written; set TMPDIR to one that can")
             sys.exit(2)
         if not is_of_storage(error):
+            logger.exception("%s: %s", type(error).__name__, error, extra=logs._JSON_ONLY)
             raise
         told = reason(error)
         _complain("error", told if remedy(error) in told else f"{told}; {remedy(error)}")
@@ -184,6 +188,9 @@ def _show_plain_flags(command: Any) -> None:
 
 
 def _complain(label: str, message: str) -> None:
+    if logs._wants_json():
+        logger.log(logging.WARNING if label == "stopped" else logging.ERROR, "%s: %s", label, message)
+        return
     console = PlainConsole(stderr=True, soft_wrap=True, highlight=False, markup=False, emoji=False)
     console.print(f"{label}: ", style="bold red", end="")
     console.print(message)

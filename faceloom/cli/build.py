@@ -1,12 +1,14 @@
 """``faceloom build``: from footage to what a trainer reads."""
 
+import sys
+from contextlib import nullcontext, redirect_stdout
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 from typer.core import TyperCommand
 
-from faceloom.cli.answers import note_idle, text_console
+from faceloom.cli.answers import note_idle, print_json, text_console
 from faceloom.cli.options import (
     ConfigSource,
     Control,
@@ -34,6 +36,8 @@ from faceloom.cli.options import (
     VoiceReferences,
 )
 from faceloom.errors import CheckFailed, UserError
+from faceloom.host.terminal import PlainConsole
+from faceloom.runtime import logs
 from faceloom.storage.location import location
 
 commands = typer.Typer()
@@ -62,6 +66,7 @@ _HEADINGS = {
     "Captions": ("--caption", "--trigger", "--captioner"),
     "Settings": ("--config", "--set", "--measure"),
     "Plan and try first": ("--plan", "--sample", "--machine", "--hours", "--limit"),
+    "For schedulers": ("--json", "--min-yield", "--max-failed"),
 }
 """The panels of ``build --help``, with their options in order. The other options come first, under "Options"."""
 
@@ -192,14 +197,38 @@ def build(
     fps: Fps = None,
     control: Control = None,
     silent_share: SilentShare = None,
+    as_json: Annotated[
+        bool,
+        typer.Option(
+            "--json",
+            help="Print the summary as one JSON object, and all text on standard error. With --plan, it needs --sample, "
+            "and prints the estimate.",
+        ),
+    ] = False,
+    min_yield: Annotated[
+        float | None,
+        typer.Option(
+            "--min-yield",
+            metavar="SHARE",
+            help="At the end, exit with 1 if the samples show less than this share of the readable footage, such as 0.2.",
+        ),
+    ] = None,
+    max_failed: Annotated[
+        float | None,
+        typer.Option(
+            "--max-failed",
+            metavar="SHARE",
+            help="At the end, exit with 1 if more than this share of the clips has failed, in curation or in the export.",
+        ),
+    ] = None,
 ) -> None:
     """Turn footage into a dataset with landmarks, optical flow and face tokens, or into clips for another trainer.
 
     It fits the packaged config `build` to your hardware; `faceloom settings build` prints the result. The same command
     resumes an interrupted run, and picks up new and changed footage.
     """
+    from faceloom.building._reporting.verdict import Limits
     from faceloom.building._request import Request
-    from faceloom.building._result import describe_failure
     from faceloom.building._run import Build
     from faceloom.runtime._calls import list_paths
     from faceloom.shards._selecting.selection import selection_of
@@ -211,6 +240,9 @@ def build(
         raise UserError("--machine and --address both name the hardware; leave one out")
     if hours is not None and not _FEWEST_HOURS <= hours <= _MOST_HOURS:
         raise UserError(f"--hours {hours:g}: give a number from {_FEWEST_HOURS} to {_MOST_HOURS}")
+    if plan and as_json and not sample:
+        raise UserError("the forecast of --plan is only text; leave out --json, or add --sample N for an estimate")
+    limits = Limits(min_yield, max_failed)
     if not plan:
         note_idle({"--sample": sample}, "--plan")
     first, *more_footage = list_paths(footage)
@@ -245,10 +277,20 @@ def build(
         silent_share=silent_share,
         more_footage=more_footage,
     )
-    job = Build(request, text_console())
-    if plan and sample:
-        job.estimate(sample)
-    elif plan:
-        job.show_plan(machine, hours)
-    elif failure := describe_failure(job.run()):
-        raise CheckFailed(failure)
+    console = text_console(stderr=True) if as_json else text_console()
+    if as_json and logs._wants_json():
+        console = PlainConsole(file=logs._TextAsJson(), markup=False, emoji=False, force_terminal=False)
+    with redirect_stdout(sys.stderr) if as_json else nullcontext():  # a library or a user's measure may print
+        job = Build(request, console, limits)
+        if plan and sample:
+            answer: dict[str, Any] = {"estimate": job.estimate(sample).as_json()}
+        elif plan:
+            job.show_plan(machine, hours)
+            return
+        else:
+            job.run()
+            answer = job.summary
+    if as_json:
+        print_json(answer)
+    if error := answer.get("error"):
+        raise CheckFailed(error)

@@ -4,21 +4,26 @@ Progress goes to the lease file, for ``faceloom status``, to Prometheus, to the 
 """
 
 import logging
+import time
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 from types import TracebackType
+from typing import Any
 
 from faceloom.runtime._nodes.needs import Need, needing
 from faceloom.runtime._termination import EXIT_CODE, Termination
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.lease import Lease
+from faceloom.runtime.logs import _JSON_ONLY, _choose_level
 from faceloom.runtime.metrics import RunMetrics
 from faceloom.runtime.progress import Progress
 from faceloom.storage._runs import driving
 from faceloom.storage.transfers import current
 
 logger = logging.getLogger("faceloom.watch")
+
+_LOG_EVERY_S = 10.0
 
 
 class Watch:
@@ -33,6 +38,8 @@ class Watch:
         self._output = str(output)
         self._lease = lease if isinstance(lease, Lease) else Lease(lease, command)
         self._show = show
+        self._progress: Progress | None = None
+        self._logged_s = time.monotonic()
         self._needs = [Need.of("output", output)]
         self._metrics: RunMetrics | None = None
 
@@ -50,7 +57,8 @@ class Watch:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         why = "" if error is None else f" ({type(error).__name__}: {error})"
-        logger.info("%s of %s ended%s", self._command, self._output, why)
+        totals = self._count_progress() | _JSON_ONLY
+        logger.log(_choose_level(error), "%s of %s ended%s", self._command, self._output, why, extra=totals)
         self._entered.__exit__(kind, error, trace)
         if self._termination.received:  # never in a command, which handles the signal itself
             raise SystemExit(EXIT_CODE) from None
@@ -72,15 +80,25 @@ class Watch:
         self._lease.tell(progress.state())
         self.metrics.follow(progress)
         self._show(progress)
+        self._progress = progress
+        if time.monotonic() - self._logged_s >= _LOG_EVERY_S:
+            self._logged_s = time.monotonic()
+            counts = self._count_progress() | {"left_s": progress.state()["left_s"]}
+            logger.info("%s: %d of %d done", self._command, progress.decided, progress.clips, extra=counts)
+
+    def _count_progress(self) -> dict[str, Any]:
+        """Return the fields of a line in the log. They name no clip, so a takedown need not erase them."""
+        if (progress := self._progress) is None:
+            return {}
+        return {"done": progress.decided, "total": progress.clips, "outcomes": dict(+progress.outcomes)}
 
     def spent(self, step_s: Mapping[str, float]) -> None:
         """Record the seconds that a decided item, or a part of one, has cost in each step."""
         self.metrics.spent(step_s)
 
     def failed(self, clip_id: str, name: str, failure: Failure) -> None:
-        """Log a failed item: as a warning with the traceback or, if the item is certainly to blame, as information."""
-        logger.log(
-            logging.INFO if failure.of_item else logging.WARNING,
+        """Log a failed item: as a warning. If the item is certainly to blame, only the JSON log has it, without traceback."""
+        logger.warning(
             *("%s failed in %s: %s: %s", name, failure.stage, failure.error, failure.message),
             extra={
                 "clip_id": clip_id,
@@ -88,5 +106,6 @@ class Watch:
                 "stage": failure.stage,
                 "cause": failure.error,
                 "traceback": None if failure.of_item else failure.traceback,
+                **(_JSON_ONLY if failure.of_item else {}),
             },
         )

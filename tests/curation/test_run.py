@@ -83,7 +83,7 @@ def test_a_window_that_is_given_up_has_failed_with_cause_and_remedy_and_keeps_wh
 
 
 @pytest.mark.parametrize(
-    ("error", "level", "traced"), [("TruncatedVideoError", "INFO", False), ("ValueError", "WARNING", True)]
+    ("error", "level", "traced"), [("TruncatedVideoError", "WARNING", False), ("ValueError", "WARNING", True)]
 )
 def test_a_failure_is_a_line_with_the_clips_id_and_with_its_place_unless_the_file_is_to_blame(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, error: str, level: str, traced: bool

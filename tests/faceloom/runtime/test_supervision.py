@@ -4,12 +4,15 @@ import json
 import signal
 from dataclasses import asdict, replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from faceloom.errors import UserError
+from faceloom.runtime import supervision
+from faceloom.runtime.failures import Failure
 from faceloom.runtime.lease_file import Holder, lease_path, read_holder
-from faceloom.runtime.logs import log_file
+from faceloom.runtime.logs import log_file, set_up
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.supervision import Watch
 
@@ -40,6 +43,25 @@ def test_the_log_says_when_a_run_begins_and_how_it_ends(tmp_path: Path) -> None:
         raise UserError("no room")
     told = [json.loads(line)["message"] for line in log.read_text().splitlines()]
     assert told == [f"curate of {tmp_path} started", f"curate of {tmp_path} ended (UserError: no room)"]
+
+
+def test_the_log_has_bounded_progress_and_true_levels_which_people_do_not_see(tmp_path, monkeypatch, capsys) -> None:
+    set_up()
+    clock, log = [0], tmp_path / "log"
+    monkeypatch.setattr(supervision, "time", SimpleNamespace(monotonic=lambda: clock[0]))
+
+    def work():
+        with Watch("curate", lease_path(tmp_path), tmp_path, lambda _: None) as watch:
+            for clock[0] in range(26):
+                watch.report(Progress(clips=30, decided=clock[0]))
+            watch.failed("id", "a.mp4", Failure("probe", "EmptyFileError", "empty", of_item=True))
+            raise UserError("no room")
+
+    with log_file(log), pytest.raises(UserError):
+        work()
+    lines = [(line["level"], line.get("done")) for line in map(json.loads, log.read_text().splitlines())]
+    assert lines == [("info", None), ("info", 10), ("info", 20), ("warning", None), ("error", 25)]
+    assert capsys.readouterr().err == ""
 
 
 def test_a_run_that_another_keeps_from_its_output_begins_nothing(tmp_path: Path) -> None:
