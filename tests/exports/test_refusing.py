@@ -54,7 +54,8 @@ def test_stored_clips_and_an_earlier_export_stay(refuse, made):
         raise UserError("no node is left")
 
     def read():
-        return {name: data for name, data in tree(made[1]).items() if not name.startswith("telemetry/")}
+        of_the_command = "telemetry/", "export.unfinished"
+        return {name: data for name, data in tree(made[1]).items() if not name.startswith(of_the_command)}
 
     refuse(made[1], engine=cut_one_part)
     assert {"export.json", "outcomes/part-00000.parquet"} < (before := read()).keys()
