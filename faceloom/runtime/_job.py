@@ -26,6 +26,7 @@ from faceloom.runtime.lease_file import (
     write,
 )
 from faceloom.storage._guard import unguarded
+from faceloom.storage._runs import find_driver
 from faceloom.storage._whole_files import file_names, make_folder
 from faceloom.storage.location import is_remote
 from faceloom.storage.storage_errors import scrubbed
@@ -107,7 +108,7 @@ class Job(Lease):
         """What the file says from now on; None if it is to go."""
         if error is None or isinstance(error, CheckFailed):
             return None
-        if isinstance(error, KeyboardInterrupt | SystemExit):
+        if _is_interruption(error):
             return {"ended": "stopped"}
         if isinstance(error, UserError) and not self._is_resumed and self._read_stamp() == self._first_stamp:
             return None
@@ -164,6 +165,16 @@ class Job(Lease):
                 remove(self.path)
             except PermissionError:  # a key may be allowed to write the file, but not to delete it
                 write(self.path, replace(last, ended="complete"))
+
+
+def _is_interruption(error: BaseException) -> bool:
+    """Libraries turn Ctrl-C and SIGTERM into errors of their own."""
+    if (driver := find_driver()) and driver.stopped.is_set():
+        return driver._gave_up is None
+    cause: BaseException | None = error
+    while cause is not None and not isinstance(cause, KeyboardInterrupt):
+        cause = cause.__context__
+    return cause is not None or isinstance(error, SystemExit)
 
 
 def settle_job(path: Path) -> None:

@@ -50,8 +50,6 @@ EXPIRY_S = 60.0
 """How long a file must stay unchanged before its driver counts as dead."""
 _SETTLE_S = 2.0
 _held: list["Lease"] = []
-_silent: dict[tuple[str, int, int], tuple[float, float]] = {}
-"""For each process whose lease has expired: its last renewal by its own clock, and when we first saw that by ours."""
 
 
 def _check_held() -> None:
@@ -60,6 +58,15 @@ def _check_held() -> None:
         lease.check()
     if driver := find_driver():
         driver.check_leases()
+
+
+def _find_silence(holder: Holder, renew_s: float) -> float | None:
+    """Since when ``holder`` is silent, by our clock, if another lease of its process has just expired. One wait serves all."""
+    for dead, seen in filter(None, (lease._outlived for lease in _held.copy())):
+        later_s = holder.renewed_at - dead.renewed_at
+        if dead.process == holder.process and abs(later_s) < 2 * renew_s:
+            return seen + max(0.0, later_s)
+    return None
 
 
 class Lease:
@@ -77,6 +84,8 @@ class Lease:
         self._me: Holder | None = None
         self._taken_over_by: Holder | str | None = None
         self._has_failed = self._is_released = self._has_news = False
+        self._outlived: tuple[Holder, float] | None = None
+        """The holder whose lease expired, and when we first saw its last renewal."""
         self._renewed = 0.0
         self._renewing = threading.Lock()
         self._ended = threading.Event()
@@ -189,7 +198,7 @@ class Lease:
                 elif free:
                     self._tell_of_takeover(holder)
                     if expired and holder is not None:
-                        _silent.setdefault(holder.process, (holder.renewed_at, begun))
+                        self._outlived = holder, begun
                     self._write(me, version, found)
                     if holder is not None:
                         remove_leftover(self.path, holder)
@@ -203,11 +212,9 @@ class Lease:
                 self._refuse(holder)
             if watched is None:
                 watched, begun = found, clock()
-                if holder is not None and holder.process in _silent:  # one wait serves all leases of a dead driver
-                    renewed_at, seen = _silent[holder.process]
-                    if abs(holder.renewed_at - renewed_at) < 2 * self._renew_s:
-                        begun = min(begun, seen + max(0.0, holder.renewed_at - renewed_at))
-                        continue
+                if holder is not None and (since := _find_silence(holder, self._renew_s)) is not None:
+                    begun = min(begun, since)
+                    continue
                 logger.warning(
                     "%s belongs to %s; waiting up to %.0f s to see whether that driver is still running",
                     self.path,

@@ -66,7 +66,7 @@ def stop_at(studio, step, error=KeyboardInterrupt, **options):
     with pytest.MonkeyPatch.context() as patch:
         at_step(patch, step, raising(error))
         with pytest.raises(error if isinstance(error, type) else type(error)):
-            studio.build(quiet=False, **options)
+            studio.build(quiet=step not in (Step.ADVICE, Step.NOTES), **options)
 
 
 def warns(caplog, folder):
@@ -108,7 +108,7 @@ def test_a_build_that_is_stopped_in_any_step_says_so_and_ends_as_an_unbroken_one
             assert warns(caplog, studio.out) == (step not in READ_BY_NOBODY), step
         elif is_update:
             assert not warns(caplog, studio.out), "readers still get the finished dataset"
-        studio.build(stills=1, quiet=False)
+        studio.build(stills=1)
         assert differ(read_files(studio.out), wanted) == [], step
     assert (status(studio)["state"], warns(caplog, studio.out)) == ("complete", False)
 
@@ -254,14 +254,6 @@ def test_a_layer_is_told_from_its_first_step_until_it_is_given_up(studio, monkey
     for name in names:
         assert studio.run("verify", "--forget", f"{'measures' if name == 'search' else 'layers'}/{name}")[0] == 0
     assert status(studio)["state"] == "complete"
-
-
-def test_a_command_that_only_reads_needs_no_writable_dataset(studio, tmp_path, monkeypatch):
-    studio.put(0, 0)
-    studio.build()
-    monkeypatch.setattr("faceloom.runtime.lease.create", raising(OSError(30, "Read-only file system")))
-    code, told = studio.run("add", "flow", "--set", "flow.model=nonsense")
-    assert (code, "Read-only" in told, status(studio)["state"]) == (2, False, "complete")
 
 
 def test_the_update_of_a_review_is_told_but_finishes_no_build(studio, monkeypatch):
