@@ -30,6 +30,8 @@ _SETTINGS = (
     *("run.face.workers=1", "run.flow.workers=1"),
 )
 _DELAY_S = 0.02
+_LEASE = re.compile(r"driver\.|\.unfinished")
+"""Leases are renewed by the clock, not by the block."""
 
 
 def main() -> None:
@@ -58,7 +60,7 @@ def count_requests(
         for counts in found.values():
             s3.lines.clear()
             command("build", manifest, "--out", f"s3://{BUCKET}/{blocks}", *settings)
-            count(counts, [_classify(line) for line in s3.lines if "driver." not in line])
+            count(counts, [_classify(line) for line in s3.lines if not _LEASE.search(line)])
     further = sizes[1] - sizes[0]
     return {run: {kind: n / further for kind, n in counts.most_common() if n} for run, counts in found.items()}
 
@@ -80,7 +82,7 @@ def count_export_requests(
         assert s3.count(r"PUT .*/export/.*\.mp4") == clips
         first, *_, last = (at for at, line in enumerate(s3.lines) if re.match(r"PUT .*/export\.json", line))
         lines = [line for at, line in enumerate(s3.lines) if first <= at <= last or "clips-in-progress" in line]
-        return Counter(_classify(line) for line in lines if "driver." not in line)
+        return Counter(_classify(line) for line in lines if not _LEASE.search(line))
 
     counts = count(few, few), count(many, few), count(many, many)
     return {

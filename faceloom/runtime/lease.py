@@ -61,7 +61,7 @@ def _check_held() -> None:
 
 
 def _find_silence(holder: Holder, renew_s: float) -> float | None:
-    """Since when ``holder`` is silent, by our clock, if another lease of its process has just expired. One wait serves all."""
+    """Since when ``holder`` is silent, by our clock, if another lease of its process has expired. One wait serves all."""
     for dead, seen in filter(None, (lease._outlived for lease in _held.copy())):
         later_s = holder.renewed_at - dead.renewed_at
         if dead.process == holder.process and abs(later_s) < 2 * renew_s:

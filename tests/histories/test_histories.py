@@ -591,7 +591,7 @@ class History(RuleBasedStateMachine):
 
         def stopping(*given):
             write(*given)
-            if "driver" not in str(given[at]) and next(writes) == stop:
+            if not any(lease in str(given[at]) for lease in ("driver", ".unfinished")) and next(writes) == stop:
                 self.told.append(f"stopped after {given[at]}")
                 self.tally["stop"] += 1
                 raise Stopped
