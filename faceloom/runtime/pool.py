@@ -8,12 +8,13 @@ import math
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from logging import getLogger
 from typing import Any, Generic
 
 import ray
-from ray.exceptions import RayActorError, RayError
+from ray.exceptions import RayActorError, RayError, RayTaskError
 
 from faceloom.errors import UserError
 from faceloom.runtime._affinity import Affinity
@@ -131,11 +132,19 @@ class Worker(Generic[ItemT, ResultT]):
     def returned(self, ref: ray.ObjectRef) -> Any:
         """The result of its call ``ref``, which has ended. ``payloads`` are then known. Raises the errors of ``ray.get``."""
         stream, self.stream = self.stream, None
-        result = ray.get(ref)
-        if stream is None:
-            return result
-        *self.payloads, last = stream  # an exception in the worker takes the place of the last
-        return ray.get(last)
+        try:
+            result = ray.get(ref)
+            if stream is None:
+                return result
+            *self.payloads, last = stream  # an exception in the worker takes the place of the last
+            return ray.get(last)
+        except RayTaskError:
+            # Ray would print the traceback for each other reference that holds this error unread.
+            others = [*self.payloads, *filter(None, [self.allowance])]
+            for other in ray.wait(others, num_returns=len(others), timeout=0)[0] if others else ():
+                with suppress(RayError):
+                    ray.get(other)
+            raise
 
 
 class Pool(Generic[ItemT, ResultT]):

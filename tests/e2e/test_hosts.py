@@ -120,6 +120,7 @@ def test_a_build_survives_a_huge_video_a_late_mount_a_full_disk_and_the_loss_of_
     output = build.result()
     assert output.count("a node gets no work") == 2, output
     assert output.count("the work of a node was lost") <= 1, output
+    assert "Unhandled error" not in output
     rows = [
         row for file in hosts.shared.glob("talks/dataset/ledger/*.parquet") for row in pq.read_table(file).to_pylist()
     ]

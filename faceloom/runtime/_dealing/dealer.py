@@ -269,7 +269,7 @@ class Dealer(Engine[ItemT, ResultT]):
             self._bar(broken, told)
         elif self._strikes[hand.home] >= _STRIKES and hand.home in list_nodes():
             self._bar(hand.home, f"has lost its work {_STRIKES} times in a row: {told}")
-        else:
+        elif hand.blocks:
             logger.warning("the work of a node was lost: %s; redoing %s", told, again, extra={"node": hand.home})
 
     def _bar(self, node: str, told: str) -> None:

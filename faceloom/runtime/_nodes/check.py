@@ -206,7 +206,8 @@ def measure_room(root: str | None) -> Room:
     """The room in this node's scratch folder below ``root``. What killed workers have left there is removed first."""
     try:
         with Scratch(root) as scratch:
-            disk, copies = shutil.disk_usage(scratch.folder), {}
+            disk = shutil.disk_usage(scratch.folder)
+            copies: dict[int, int] = {}
             for copy in scratch.folder.parent.glob("*/*"):
                 with suppress(OSError):  # its worker has let go
                     status = copy.stat()

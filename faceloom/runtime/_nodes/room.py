@@ -4,7 +4,7 @@ import errno
 import math
 import os
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Any, Literal, NamedTuple
 
@@ -61,7 +61,8 @@ class RoomJudge:
     def _rule_on(self, lack: Lack) -> Ruling:
         if lack.node in list_barred() or not (rooms := self._measure([lack.node])):
             return Ruling("redo")
-        (room,), size = rooms, sum(map(self._find_size, lack.files))
+        room = rooms[0]
+        size = sum(map(self._find_size, lack.files))
         named = f"{scrubbed(' and '.join(lack.files))} ({size / 2**20:.1f} MiB)"
         if room.free >= size + LEAST_ROOM:
             return Ruling("redo")
@@ -83,13 +84,13 @@ class RoomJudge:
         bar_node(node, told, sights=[Sight(Need("folder", "its scratch folder"), room=LEAST_ROOM)])
         return Ruling("redo")
 
-    def _measure(self, nodes: Iterable[str]) -> list[Room]:
+    def _measure(self, nodes: Collection[str]) -> list[Room]:
         """Without the nodes that give no answer."""
-        nodes, root, calls = list(nodes), current().config.scratch, {}
+        calls: dict[str, ray.ObjectRef] = {}
         for node in nodes:
             if node not in self._rooms:
                 there = NodeAffinitySchedulingStrategy(node, soft=False)
-                calls[node] = _MEASURE.options(scheduling_strategy=there).remote(root)
+                calls[node] = _MEASURE.options(scheduling_strategy=there).remote(current().config.scratch)
         until = time.monotonic() + _ANSWER_S
         for node, call in calls.items():
             self._rooms[node] = None

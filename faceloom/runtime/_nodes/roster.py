@@ -169,12 +169,12 @@ class _Roster:
         self._met: set[object] = set()
 
     def update(self, pools: Sequence[Resources], wait: bool, wait_s: float | None) -> set[str]:
-        wait_s, began = self._scope.wait_s if wait_s is None else wait_s, time.monotonic()
+        until = time.monotonic() + (self._scope.wait_s if wait_s is None else wait_s)
         self._check(pools, wait)
         try:
             while missed := self.list_missed({}):  # not even a task could be placed
                 told = f"no node is left for the work: {self.bars.describe(missed)}"
-                if time.monotonic() - began >= wait_s:
+                if time.monotonic() >= until:
                     raise UserError(told)
                 set_waiting(self, told)
                 time.sleep(_LOOK_S)
