@@ -20,6 +20,7 @@ from faceloom.training import ray_launch
 from faceloom.training._steering import state
 from faceloom.training._steering.state import StateWriter
 from faceloom.training._steering.status import describe_status, read_status
+from faceloom.training.ranks import heartbeat
 from faceloom.training.ranks.heartbeat import Beat
 from faceloom.training.run import train
 from tests.s3 import BUCKET
@@ -102,6 +103,23 @@ def test_the_failure_is_that_of_the_rank_that_failed_first(dataset, tmp_path):
     job = short_job(dataset, tmp_path / "run")
     assert all(start_ranks(tmp_path / "ranks", 2, train_with_failing_rank, job).wait(300))
     assert summarise(job.out) == ("failed", "OSError: bad sector")
+
+
+def train_to_hang(job):
+    def hang():
+        heartbeat.time = Mock(monotonic=lambda: time.monotonic() + 10**6)
+        time.sleep(600)
+
+    heartbeat._SAVED_BETWEEN_S = 0.05
+    with before_steps({0: hang}):
+        train(job)
+
+
+def test_a_run_that_hangs_has_failed(dataset, tmp_path):
+    job = short_job(dataset, tmp_path / "run")
+    assert start_ranks(tmp_path / "ranks", 1, train_to_hang, job).wait(300) == [heartbeat.HUNG_EXIT_CODE]
+    name, error = summarise(job.out)
+    assert (name, error.startswith("the run hangs and waits for rank 0 ")) == ("failed", True)
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,6 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
@@ -23,6 +22,7 @@ from faceloom.runtime.logs import NOTE
 from faceloom.storage._guard import unguarded
 from faceloom.storage._whole_files import file_names, make_folder, read_bytes
 from faceloom.storage.location import is_remote
+from faceloom.storage.storage_errors import scrubbed
 from faceloom.training._steering.known import find_record
 from faceloom.training.run_folder import HEARTBEATS, RECORD
 
@@ -47,7 +47,7 @@ class State(NamedTuple):
 
     def as_json(self) -> dict[str, Any]:
         """The keys that ``status --json`` has for every kind of job."""
-        since = None if self.since is None else datetime.fromtimestamp(self.since, UTC).isoformat(timespec="seconds")
+        since = None if self.since is None else time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self.since))
         return {"state": self.name, "since": since, "error": self.error}
 
 
@@ -103,7 +103,7 @@ class StateWriter:
         """Record why the run fails, unless another rank has done so."""
         with suppress(Exception), unguarded():
             if self._prepare() and lease_file.read(path := self._out / HEARTBEATS / _FAILURE) is None:
-                lease_file.create(path, replace(self._me, renewed_at=time.time(), state={"error": message}))
+                lease_file.create(path, replace(self._me, renewed_at=time.time(), state={"error": scrubbed(message)}))
 
     def _forget_other_failure(self) -> None:
         """Remove the failure of another command: of the one before, or of one that was refused meanwhile."""
