@@ -12,11 +12,12 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
-from typing import Any, Literal, NamedTuple
 
 from faceloom.errors import CheckFailed, UserError
 from faceloom.runtime import lease_file
+from faceloom.runtime._job import JobStatus
 from faceloom.runtime.lease_file import Holder
 from faceloom.runtime.logs import NOTE
 from faceloom.storage._guard import unguarded
@@ -36,19 +37,7 @@ _WATCH_REMOTE_S = 90.0
 """The ranks of earlier releases write every 5 s, or every minute behind a URL."""
 _S3_SKEW_S = 3600.0
 """S3 refuses a machine whose clock is off by 15 minutes, so a file that seems this old is old."""
-
-
-class State(NamedTuple):
-    """``since`` is in seconds since the epoch, by the clock of the run or of its storage."""
-
-    name: Literal["running", "stopped", "failed", "complete"]
-    since: float | None = None
-    error: str | None = None
-
-    def as_json(self) -> dict[str, Any]:
-        """The keys that ``status --json`` has for every kind of job."""
-        since = None if self.since is None else time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self.since))
-        return {"state": self.name, "since": since, "error": self.error}
+_status = partial(JobStatus, "train", "train")
 
 
 class StateWriter:
@@ -93,8 +82,9 @@ class StateWriter:
             with suppress(Exception), unguarded():  # every fsspec backend has exceptions of its own
                 if self._prepare():
                     self._forget_other_failure()
-                    state = {"ended": self._ended.is_set()}
-                    self._me = replace(self._me, renewed_at=time.time(), renewals=self._me.renewals + 1, state=state)
+                    self._me = replace(self._me, renewed_at=time.time(), renewals=self._me.renewals + 1)
+                    if self._ended.is_set():
+                        self._me = replace(self._me, ended="stopped")
                     lease_file.write(self._out / HEARTBEATS / _DRIVER, self._me)
         finally:
             self._writing.release()
@@ -103,7 +93,9 @@ class StateWriter:
         """Record why the run fails, unless another rank has done so."""
         with suppress(Exception), unguarded():
             if self._prepare() and lease_file.read(path := self._out / HEARTBEATS / _FAILURE) is None:
-                lease_file.create(path, replace(self._me, renewed_at=time.time(), state={"error": scrubbed(message)}))
+                lease_file.create(
+                    path, replace(self._me, renewed_at=time.time(), ended="failed", error=scrubbed(message))
+                )
 
     def _forget_other_failure(self) -> None:
         """Remove the failure of another command: of the one before, or of one that was refused meanwhile."""
@@ -129,39 +121,37 @@ def _follows_signal(error: BaseException | None) -> bool:
     return error is not None and (isinstance(error, KeyboardInterrupt) or _follows_signal(error.__context__))
 
 
-def read_state(run: Path) -> State:
+def read_state(run: Path) -> JobStatus:
     """The state of a run that is not complete. If it was killed on another machine, this watches it for 10 s."""
     folder = run / HEARTBEATS
-    driver = lease_file.read_holder(folder / _DRIVER)
-    if driver and not driver.state.get("ended") and (seen := lease_file.sighting(folder / _DRIVER)):
-        driver = seen.holder
-        if seen.at_work and not driver.state.get("ended"):
-            return State("running", driver.taken_at)
+    driver = lease_file.sighting(folder / _DRIVER)
+    if driver and driver.at_work:
+        return _status("running", driver.holder.taken_at)
     if failure := lease_file.read_holder(folder / _FAILURE):
-        return State("failed", failure.renewed_at, failure.state["error"])
-    return State("stopped", driver.renewed_at) if driver else _judge_heartbeats(folder)
+        return _status("failed", failure.renewed_at, failure.error)
+    return _status("stopped", driver.holder.renewed_at) if driver else _judge_heartbeats(folder)
 
 
-def _judge_heartbeats(folder: Path) -> State:
+def _judge_heartbeats(folder: Path) -> JobStatus:
     """The state of a run of an earlier release, whose ranks have recorded only their phases."""
     paths = [folder / name for name in sorted(file_names(folder)) if re.fullmatch(r"rank-\d+\.json", name)]
     if not paths:
-        return State("stopped")
+        return _status("stopped")
     first = paths[0]
     try:
         beat = read_bytes(first)
         written_at = first.stat().st_mtime
         if not re.search(rb'"phase": "(done"|[^"]*\(ended by )', beat) and _changes(first, beat, written_at):
-            return State("running")
+            return _status("running")
     except FileNotFoundError:  # only a starting run removes them
-        return State("running")
+        return _status("running")
     for path in paths:
         with suppress(OSError, ValueError, KeyError):
             rank = json.loads(read_bytes(path))
             if re.search(r"\(ended by (?!KeyboardInterrupt|SystemExit)", rank["phase"]):
                 error = f"{rank['host']} (rank {rank['rank']}), {rank['phase']}; its output has the message"
-                return State("failed", written_at, error)
-    return State("stopped", written_at)
+                return _status("failed", written_at, error)
+    return _status("stopped", written_at)
 
 
 def _changes(path: Path, content: bytes, written_at: float) -> bool:

@@ -10,10 +10,11 @@ from typing import Any
 
 from faceloom.host._commands import find_free_name, format_command
 from faceloom.host._launchers import Launcher, format_train
+from faceloom.runtime._job import JobStatus
 from faceloom.runtime.progress import duration
 from faceloom.storage._whole_files import file_names, read_bytes
 from faceloom.training._steering.known import SPLIT, find_record
-from faceloom.training._steering.state import State, read_state
+from faceloom.training._steering.state import read_state
 from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS, HEARTBEATS, METRICS, read_record
 
 LAUNCHER = "launcher"
@@ -24,20 +25,21 @@ def read_status(run: Path) -> dict[str, Any]:
     """What ``faceloom status RUN --json`` prints. Raises :class:`UserError` if ``run`` is no run."""
     record = read_record(run)
     total = sum(stage["steps"] for stage in record["config"]["stages"])
-    state = State("complete") if _find_saved(run)[1] >= total else read_state(run)
+    complete = JobStatus("train", "train", "complete")
+    job = complete if _find_saved(run)[1] >= total else read_state(run)
     saved, saved_step = _find_saved(run)  # reading the state may have taken a while
     if is_complete := saved_step >= total:
-        state = State("complete")
+        job = complete
     last = {kind: report for report in _read_reports(run) for kind in ("loss", "held_out") if kind in report}
     report, steps, left_s = last.get("loss", {}), 0, None
     for stage in record["config"]["stages"]:
         steps += stage["steps"]
-        if stage["name"] == report.get("stage") and state.name == "running":
+        if stage["name"] == report.get("stage") and job.state == "running":
             left_s = max(0, steps - report["step"]) * (report.get("speed/seconds_per_step") or 0)
     launcher = find_launcher(run, record)
     resume = suggest_resume(run, launcher=launcher)
     return {
-        **state.as_json(),
+        **job.as_json(),
         "complete": is_complete,
         "step": max(saved_step, report.get("step", 0)),
         "steps": steps,
