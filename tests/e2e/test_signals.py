@@ -30,26 +30,22 @@ HELD = """
 import os, pkgutil, sys, time
 from faceloom.__main__ import main
 
-pipe, owner, name, condition = sys.argv[1:5]
-del sys.argv[1:5]
-owner = pkgutil.resolve_name(owner)
-work = getattr(owner, name)
+pipe, owner, name = sys.argv[1:4]
+del sys.argv[1:4]
 
-def hold(*arguments, **named):
-    if eval(condition):
-        os.write(int(pipe), b"held")
-        for _ in range(6000):
-            time.sleep(0.1)
-    return work(*arguments, **named)
+def hold(*_, **__):
+    os.write(int(pipe), b"held")
+    for _ in range(6000):
+        time.sleep(0.1)
 
-setattr(owner, name, hold)
+setattr(pkgutil.resolve_name(owner), name, hold)
 main()
 """
 PLACES = {
-    "curating": ("faceloom.runtime.supervision:Watch", "report", "arguments[1].decided"),
+    "curating": ("faceloom.runtime.supervision:Watch", "spent"),  # a clip is decided, but not yet committed
     # The first command that gets here has curated, so Ray is connected.
-    "looking for copies": ("faceloom.building._finishing.update", "find_copies", "True"),
-    "exporting": ("faceloom.exports.run", "write_all_lists", "True"),
+    "looking for copies": ("faceloom.building._finishing.update", "find_copies"),
+    "exporting": ("faceloom.exports.run", "write_all_lists"),  # the clips are there, but not their lists
 }
 
 
