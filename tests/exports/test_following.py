@@ -258,7 +258,7 @@ def test_a_kill_at_any_moment_is_made_up_for(tmp_path, footage, monkeypatch, cut
 
         def dying(source, place, moment=moment, steps=steps):
             rename(source, place)
-            if not Path(place).name.startswith("driver") and next(steps) == moment:
+            if not Path(place).name.startswith(("driver", "build.unfinished")) and next(steps) == moment:
                 raise KeyboardInterrupt
 
         with monkeypatch.context() as patched:

@@ -256,6 +256,17 @@ def test_a_layer_is_told_from_its_first_step_until_it_is_given_up(studio, monkey
     assert status(studio)["state"] == "complete"
 
 
+def test_a_layer_that_has_failed_is_complete_after_the_same_command(studio, monkeypatch):
+    studio.put(0, 0)
+    studio.build()
+    with monkeypatch.context() as patch:
+        patch.setattr("faceloom.managing.adding._columns.run.MeasureRunner._engine", raising(UserError("no workers")))
+        assert studio.run("add", "search")[0] == 2
+    assert (status(studio)["state"], status(studio)["error"]) == ("failed", "no workers")
+    assert studio.run("add", "search")[0] == 0
+    assert status(studio)["state"] == "complete"
+
+
 def test_the_update_of_a_review_is_told_but_finishes_no_build(studio, monkeypatch):
     studio.put(0, 0)
     studio.build()
