@@ -213,4 +213,8 @@ def _names_any(line: str, clips: set[str], sources: set[str], paths: Sequence[st
         told = {}
     if isinstance(told, dict) and (told.get("clip_id") in clips or told.get("clip") in sources):
         return True
+    # The error that ended a command may name a clip in its message alone.
+    is_error = isinstance(told, dict) and told.get("level") == "error"
+    if is_error and any(name in str(told.get("message")) for name in (*clips, *sources) if name):
+        return True
     return any(path in line for path in paths)

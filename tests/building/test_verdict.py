@@ -15,6 +15,7 @@ from faceloom.building._reporting.verdict import Limits
 from faceloom.building._result import BuildResult
 from faceloom.errors import UserError
 from faceloom.runtime import logs
+from faceloom.shards._contents.erasing import _names_any
 from tests.building import test_sources, test_steps
 from tests.building.test_defects import fail
 
@@ -113,3 +114,8 @@ def test_a_program_without_logging_gets_no_line_for_a_failed_clip(capsys):
     logging.lastResort.handle(logging.makeLogRecord({"msg": "a.mp4 failed"} | logs._JSON_ONLY))
     logging.lastResort.handle(logging.makeLogRecord({"msg": "a worker is lost"}))
     assert capsys.readouterr().err == "a worker is lost\n"
+
+
+def test_a_takedown_erases_an_error_that_names_the_source():
+    line = json.dumps({"level": "error", "message": "build ended (UserError: né.mp4 has changed)"})
+    assert [_names_any(line, {"3f2a"}, {source}, []) for source in ("né.mp4", "b.mp4")] == [True, False]
