@@ -129,7 +129,7 @@ def test_a_build_survives_a_huge_video_a_late_mount_a_full_disk_and_the_loss_of_
 
     hosts.faceloom(*command, "--out", SHARED / "alone", "--set", "run.face.workers=1")
     there, here = (tree(hosts.shared / f"{name}/dataset/shards") for name in ("talks", "alone"))
-    assert len(list(hosts.shared.glob("talks/dataset/shards/*.base.tar"))) == CLIPS
+    assert sum(row["outcome"] == "kept" for row in rows) == CLIPS
     assert there == here
 
 

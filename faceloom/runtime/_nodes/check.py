@@ -208,10 +208,11 @@ def measure_room(root: str | None) -> Room:
         with Scratch(root) as scratch:
             disk = shutil.disk_usage(scratch.folder)
             copies: dict[int, int] = {}
-            for copy in scratch.folder.parent.glob("*/*"):
-                with suppress(OSError):  # its worker has let go
-                    status = copy.stat()
-                    copies[status.st_ino] = status.st_size
+            for folder in scratch.folder.parent.iterdir():
+                with suppress(OSError):  # its worker has let go of a copy, or has ended
+                    for copy in folder.iterdir():
+                        status = copy.stat()
+                        copies[status.st_ino] = status.st_size
         return Room(root or tempfile.gettempdir(), disk.free, disk.free + sum(copies.values()), disk.total)
     except UserError as error:
         return Room("", fault=str(error))

@@ -4,6 +4,7 @@ import errno
 import os
 import tarfile
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -51,7 +52,7 @@ def test_another_user_is_named(tmp_path, monkeypatch):
 def test_only_footage_that_is_copied_needs_room(tmp_path, monkeypatch):
     with tarfile.open(tmp_path / "all.tar", "w") as tar:
         tar.add(__file__, "clip.mp4")
-    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=0))
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=0, total=1 << 30))
     assert tell(check.take_sight(Need.of("source", __file__))) is None
     told = tell(check.take_sight(Need.of("source", f"{tmp_path}/all.tar!/clip.mp4")), scratch=str(tmp_path))
     assert told == f"has only 0.0 MiB free in its scratch folder {tmp_path}; free some space, or set storage.scratch"
@@ -74,3 +75,9 @@ def test_a_mount_that_hangs_is_named(monkeypatch):
     fault = check.find_fault_in_time({}, [check.Sight(Need("folder", "/mnt/nfs"))], None)
     answers.set()
     assert fault.told.startswith("gets no answer from /mnt/nfs")
+
+
+def test_workers_that_come_and_go_are_no_fault_of_the_scratch_folder(tmp_path):
+    with ThreadPoolExecutor(4) as threads:
+        rooms = list(threads.map(check.measure_room, [str(tmp_path)] * 400))
+    assert {room.fault for room in rooms} == {None}
