@@ -128,7 +128,11 @@ def test_a_build_survives_a_huge_video_a_late_mount_a_full_disk_and_the_loss_of_
     assert re.search(r"no node has room for \S+/9\.mp4 \(3\d\.\d MiB\)", failed), failed
 
     hosts.faceloom(*command, "--out", SHARED / "alone", "--set", "run.face.workers=1")
-    there, here = (tree(hosts.shared / f"{name}/dataset/shards") for name in ("talks", "alone"))
+    # Only the failed row's message differs, and with it the dataset's id in the hub's file.
+    there, here = (
+        {file: digest for file, digest in tree(hosts.shared / f"{name}/dataset/shards").items() if "part-" in file}
+        for name in ("talks", "alone")
+    )
     assert sum(row["outcome"] == "kept" for row in rows) == CLIPS
     assert there == here
 
