@@ -2,6 +2,7 @@
 
 import re
 import shlex
+from functools import reduce
 from pathlib import Path
 
 import typer
@@ -17,6 +18,20 @@ ROOT = Path(__file__).parents[1]
 def test_the_generated_pages_are_up_to_date():
     outdated = [path.name for path, text in pages() if not path.is_file() or path.read_text("utf-8") != text]
     assert not outdated, "the code has changed; run `make docs` and commit docs/reference"
+
+
+def test_each_option_is_described_under_its_command_or_under_one_that_it_names():
+    page = (ROOT / "docs/reference/commands.md").read_text("utf-8")
+    sections = dict(re.findall(r"^#{3,4} faceloom (.+?)\n(.*?)(?=^#{2,4} |\Z)", page, re.M | re.S))
+    root = typer.main.get_command(app)
+    for name, section in sections.items():
+        command = reduce(lambda group, word: group.commands[word], name.split(), root)
+        for option in (each for each in command.params if each.opts[0].startswith("--") and not each.hidden):
+            other = re.search(rf"`{option.opts[0]}`.*\| As for \[`(.+?)`", section)
+            row = re.search(rf"^\| `{option.opts[0]}[ `].*", sections[other[1]] if other else section, re.M)
+            assert row, (name, option.name)
+            assert " ".join(option.help.split()) in row[0].replace("\\", ""), (name, option.name)
+    assert len(sections) > 40
 
 
 def test_a_formula_has_the_brackets_that_its_value_needs():

@@ -7,8 +7,13 @@ from typing import Any
 
 import typer
 
-from docs.generate.markdown import paragraphs, table, text
+from docs.generate.markdown import is_long, paragraphs, table, text
 from faceloom.cli import app
+
+_INTRODUCTION = """\
+`faceloom COMMAND --help` prints the same, with every option in full.
+[Settings](settings.md) lists the keys for `--set` and `--config`."""
+_Row = tuple[str, str]
 
 
 def page() -> Iterator[str]:
@@ -16,32 +21,46 @@ def page() -> Iterator[str]:
     root: Any = typer.main.get_command(app)
     tasks = [(task, dict(its)) for task, its in groupby(_visible(root).items(), lambda item: item[1].rich_help_panel)]
     yield "# Commands"
-    yield "`faceloom COMMAND --help` prints the same.\n[Settings](settings.md) lists the keys for `--set` and `--config`."
+    yield _INTRODUCTION
     links = ((task, ", ".join(f"[`{name}`](#faceloom-{name})" for name in commands)) for task, commands in tasks)
     yield table(("task", "commands"), links)
+    first: dict[_Row, str] = {}
     for task, commands in tasks:
         yield f"## {task}"
         for name, command in commands.items():
-            yield from _described(command, ("faceloom", name))
+            yield from _described(command, ("faceloom", name), first)
 
 
 def _visible(command: Any) -> dict[str, Any]:
     return {name: inner for name, inner in getattr(command, "commands", {}).items() if not inner.hidden}
 
 
-def _described(command: Any, words: tuple[str, ...]) -> Iterator[str]:
+def _described(command: Any, words: tuple[str, ...], first: dict[_Row, str]) -> Iterator[str]:
+    """The section of a command. ``first`` has the command that describes each option, and gains this one's."""
     yield f"{'#' * (len(words) + 1)} {' '.join(words)}"
     yield from paragraphs(command.help)
     if inner := _visible(command):
         for name, each in inner.items():
-            yield from _described(each, (*words, name))
+            yield from _described(each, (*words, name), first)
         return
     yield "```bash\n" + re.sub(r" +\((.*)\)$", r"   # \1", command.epilog.removeprefix("Example: ")) + "\n```"
-    if rows := [_row(each, typer.Context(command)) for each in command.params if not each.hidden]:
+    rows: list[_Row] = []
+    shared: dict[str, list[str]] = {}
+    name = " ".join(words[1:])
+    for parameter in (each for each in command.params if not each.hidden):
+        row = _row(parameter, typer.Context(command))
+        may_refer = parameter.opts[0].startswith("--") and not parameter.required and is_long(row[1])
+        if may_refer and first.setdefault(row, name) != name:
+            shared.setdefault(first[row], []).append(f"`{parameter.opts[0]}`")
+        else:
+            rows.append(row)
+    for other, options in shared.items():
+        rows.append((", ".join(options), f"As for [`{other}`](#faceloom-{other.replace(' ', '-')})."))
+    if rows:
         yield table(("argument", "meaning"), rows)
 
 
-def _row(parameter: Any, context: typer.Context) -> tuple[str, str]:
+def _row(parameter: Any, context: typer.Context) -> _Row:
     usage, meaning = parameter.get_help_record(context)
     # Typer adds Python's name for the type, which says little: <Path>, <int range>.
     usage = re.sub(r" <[^|]*>$", "", usage) if not usage.startswith("-") else usage.replace(" range>", ">")

@@ -15,6 +15,11 @@ def paragraphs(plain: str) -> Iterable[str]:
     return (re.sub(r"(?<=\.) (?=[A-Z`-])", "\n", text(paragraph)) for paragraph in plain.split("\n\n"))
 
 
+def is_long(meaning: str) -> bool:
+    """Whether a meaning that comes again is worth a reference to its first place. A short one is quicker to read again."""
+    return len(meaning.split()) > 8
+
+
 def table(headings: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     """A table of cells that are Markdown already."""
     head, *body = ("| " + " | ".join(cell.replace("|", r"\|") for cell in row) + " |" for row in (headings, *rows))

@@ -7,7 +7,7 @@ from itertools import groupby
 from typing import Any
 
 from docs.generate.formulas import formula
-from docs.generate.markdown import table, text
+from docs.generate.markdown import is_long, table, text
 from faceloom._history import FIXED
 from faceloom.building._hardware import Hardware
 from faceloom.building._recipe import Recipe
@@ -15,7 +15,7 @@ from faceloom.cli.settings import _CONFIGS
 from faceloom.config import Setting, leaves, load, settings_of, values
 from faceloom.curation.config import CurationConfig, added_measures
 from faceloom.curation.measure._loading.code import READY
-from faceloom.curation.rules.effects import EFFECTS, Effect
+from faceloom.curation.rules.effects import EFFECTS
 
 _NODE = {"CPU": 64.0, "memory": 512.0 * 2**30}
 """Large enough that every setting that follows the hardware leaves its default."""
@@ -47,19 +47,34 @@ They keep working, so that begun builds, repairs and plain `curate` keep their r
 _KINDS = {"threshold": "a threshold", "measurement": "a measurement", "sample": "the samples", "nothing": "nothing"}
 
 
+class _Meanings:
+    """Gives a meaning that several settings share in full only once, and then names the first of them."""
+
+    def __init__(self) -> None:
+        self._first: dict[str, tuple[str, str]] = {}
+
+    def tell(self, setting: Setting, anchor: str) -> str:
+        """The cell for a setting under the heading ``anchor``."""
+        key, first_anchor = self._first.setdefault(setting.meaning, (setting.key, anchor))
+        if (key, first_anchor) == (setting.key, anchor) or not is_long(setting.meaning):
+            return text(setting.meaning)
+        return f"See [`{first_anchor if key == setting.key else key}`](#{first_anchor})."
+
+
 def page() -> Iterator[str]:
     """The blocks of the page."""
     yield from ("# Settings", _INTRODUCTION, "## build and curate", _OF_CURATION)
-    *choices, history = _of_curation()
+    meanings = _Meanings()
+    *choices, history = _of_curation(meanings)
     yield from choices
     yield from ("## What --for sets", "The settings in which two typical targets differ from a plain build.")
     yield _of_targets()
     yield from ("## What a change affects", _OF_EFFECTS)
-    yield table(("settings", "change", "because each", "stale only if"), map(_effect, EFFECTS))
+    yield table(("settings", "change", "because each", "stale only if"), _of_effects())
     for command, model in _CONFIGS.items():
         if command != "curate":
             yield f"## {command}"
-            yield from _of_command(command, model)
+            yield from _of_command(command, model, meanings)
     yield from ("## Appendix: history", _OF_HISTORY, history)
 
 
@@ -68,18 +83,21 @@ def _value(value: Any) -> str:
     return f"`{value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)}`"
 
 
-def _of_curation() -> Iterator[str]:
+def _of_curation(meanings: _Meanings) -> Iterator[str]:
     """The blocks of a user's choices, and last the table of the appendix."""
     builds = (Recipe().settings(Hardware([node])) for node in (_NODE, _NODE | {"GPU": 1.0}))
     on_cpus, on_gpus = (FIXED | {each.key: each.value for each in settings_of(build)} for build in builds)
 
     def row(setting: Setting) -> tuple[str, ...]:
         cpu, gpu = on_cpus[setting.key], on_gpus[setting.key]
+        meaning = meanings.tell(setting, setting.key.partition(".")[0])
+        if setting.key == "measures":  # the next table has their values
+            return "`measures`", ", ".join(f"`{name}`" for name in cpu), "none", meaning
         build = _value(cpu) if cpu == gpu else f"{_value(cpu)}; with GPUs {_value(gpu)}"
         if cpu == gpu == setting.value:
-            return f"`{setting.key}`", build, "", text(setting.meaning)
+            return f"`{setting.key}`", build, "", meaning
         build = "fits the hardware" if setting.key.startswith("run.") else build
-        return f"`{setting.key}`", build, _value(setting.value), text(setting.meaning)
+        return f"`{setting.key}`", build, _value(setting.value), meaning
 
     headings = "setting", "`build`", "`curate`", "meaning"
     of_steps = list(settings_of(CurationConfig()))
@@ -89,7 +107,7 @@ def _of_curation() -> Iterator[str]:
         yield table(headings, map(row, settings))
     measures = added_measures({}, list(READY))
     of_measures = [each for name, measure in measures.items() for each in settings_of(measure, f"measures.{name}.")]
-    yield _defaults([each for each in of_measures if each.key not in FIXED])
+    yield _defaults([each for each in of_measures if each.key not in FIXED], meanings, "measures")
     yield table(headings, (row(each) for each in of_steps + of_measures if each.key in FIXED))
 
 
@@ -100,20 +118,25 @@ def _of_targets() -> str:
     return table(("setting", "plain", *(f"`--for {target}`" for target in _TARGETS)), rows)
 
 
-def _effect(effect: Effect) -> tuple[str, ...]:
+def _of_effects() -> Iterator[tuple[str, ...]]:
+    """One row for all settings that have the same effect."""
     keys = leaves(values(CurationConfig()))
-    is_section = {name for name in effect.settings if any(key.startswith(f"{name}.") for key in keys)}
-    names = ", ".join(f"`{name}.*`" if name in is_section else f"`{name}`" for name in effect.settings)
-    return names, _KINDS[effect.kind], text(effect.why), formula(effect.only) if effect.only is not None else ""
+    alike: dict[tuple[str, ...], list[str]] = {}
+    for effect in EFFECTS:
+        cells = _KINDS[effect.kind], text(effect.why), formula(effect.only) if effect.only is not None else ""
+        for name in effect.settings:
+            is_section = any(key.startswith(f"{name}.") for key in keys)
+            alike.setdefault(cells, []).append(f"`{name}.*`" if is_section else f"`{name}`")
+    return ((", ".join(names), *cells) for cells, names in alike.items())
 
 
-def _of_command(command: str, model: str) -> Iterator[str]:
+def _of_command(command: str, model: str, meanings: _Meanings) -> Iterator[str]:
     module, _, name = model.partition(":")
     config = load(getattr(import_module(module), name), "skyreels_a1" if command == "train" else None)
     settings = list(settings_of(config))
     if command == "train":
         yield "The values are those of its default config, `skyreels_a1`."
-    yield _defaults([each for each in settings if not each.key.startswith("stages.")])
+    yield _defaults([each for each in settings if not each.key.startswith("stages.")], meanings, command)
     if staged := [each for each in settings if each.key.startswith("stages.")]:
         stages = [list(its) for _, its in groupby(staged, lambda each: each.key.split(".")[1])]
         rows = (
@@ -127,6 +150,6 @@ def _of_command(command: str, model: str) -> Iterator[str]:
         yield table(("setting", *(stage[0].key.split(".")[1] for stage in stages), "meaning"), rows)
 
 
-def _defaults(settings: list[Setting]) -> str:
-    rows = ((f"`{each.key}`", _value(each.value), text(each.meaning)) for each in settings)
+def _defaults(settings: list[Setting], meanings: _Meanings, anchor: str) -> str:
+    rows = ((f"`{each.key}`", _value(each.value), meanings.tell(each, anchor)) for each in settings)
     return table(("setting", "default", "meaning"), rows)
