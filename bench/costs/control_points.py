@@ -10,6 +10,8 @@ error   median distance of all points, and of the lips', in % of the face's heig
 lag     the shift in frames at which the openings of the lips correlate best
 range   the deviation of that opening, as a share of Google's
 jitter  median second difference of all points, as a share of Google's
+
+The recorded clips have 16, 24 and 30 fps. Both videos were recropped and rotated, and one got a variable rate.
 """
 
 import argparse

@@ -19,6 +19,9 @@ Ratios are per delivered second: of exported clips, or of the dataset's samples.
 
 A second table has the steps of the telemetry, and the rest by kind of process. ``ffmpeg`` must be on the path. ``--keep``
 keeps all results in a new folder, with the last round's builds in ``build`` and ``before``.
+
+The recorded talks show one person each, on a machine whose speed drifts by up to a quarter. The recorded decodings of a
+frame were counted at FFmpeg's decoder, in all processes; the four minutes of 1080p had yields of up to 52 %.
 """
 
 import argparse

@@ -15,6 +15,9 @@ reference, because it follows lips no better than the cheap settings. The column
 
 The rows are the flow of a build on CPUs with ``raft-large`` and all refinements, with the camera, and as it is. ``--try``
 adds the last with other keys of the section ``flow``. ``bench.cost`` measures the time.
+
+The recorded table has ``--seed 1``. The recorded times are paired and in float32: of five real samples, with decoding, and
+for ``flow.quick`` of three.
 """
 
 import argparse

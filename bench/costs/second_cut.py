@@ -7,8 +7,8 @@ also built without. ``--before`` builds VIDEO with another checkout, too. ``--ki
 cut, each killed after a block and resumed. CPU time is that of the command and all of Ray's processes, and memory the peak
 that Linux reports. For ``what-if`` on an hour, the blocks of the build are repeated. Exits 1 if bytes differ.
 
-The recorded result has the framing ``wide``. Its share for another length is of a fresh build with that length; the others
-are of the first build.
+The recorded result has the framing ``wide``, and no search for edits and overlays. Its share for another length is of a fresh
+build with that length; the others are of the first build.
 """
 
 import argparse

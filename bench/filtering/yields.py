@@ -31,6 +31,10 @@ scenes of each kind show what is missed, but not how often.
 face at 30 % opacity, in a random colour, size, place and slant, and is compressed with x264 at CRF 26. The measures and
 the patch probe are off, because they take long and could only reject more. ``--clean`` adds the false alarms: the search
 alone sees the first 4 s of each video there, as it is, and compressed with x264 at CRF 23 and 32.
+
+The recorded marks lie on two talkers, in five weights of Cantarell and six fonts of DejaVu. The recorded clean clips are
+crops of mostly still heads, 12 with glasses. All false alarms of version 0.5.0 are in two of the eight that shaped the
+search.
 """
 
 import argparse

@@ -6,7 +6,8 @@
 ``--decode`` compares ``.torch()`` with PyAV alone, on the first samples of each dataset or export. PyAV has the videos in
 memory, and turns each into RGB arrays with one thread and one converter. It either stacks them, as is usual, or fills
 one array. ``.torch()`` also reads, checks, and adds landmarks, ``valid`` and the prompt; it is opened anew for each round.
-They take turns on each clip, and are timed in CPU seconds. The rest of this text is about the first command.
+They take turns on each clip, and are timed in CPU seconds; the recorded result has ``--repeats 7``, on two busy cores.
+The rest of this text is about the first command.
 
 A sample is 6.5 MB of random bits in the five arrays of a training step: video and landmark latents (bfloat16
 [16,13,60,90] each), the reference latent (bfloat16 [16,1,60,90]), face tokens (float16 [729,1152]) and flow ([13,60,90]).

@@ -9,6 +9,8 @@ cache. Memory is the peak resident set, and what the queries have added to it si
 
 The second needs a real dataset with vectors. The table has `clip_id`, and for each phrase a column of 1, 0, or nothing where
 the middle frame does not tell. Label before you see any score. AUC is the share of pairs of a 1 and a 0 in the right order.
+
+Of the 93 pictures of the recorded result, 37 are samples and the others uncropped frames.
 """
 
 import argparse

@@ -28,6 +28,7 @@ not affect them. "Driver" means the driving video.
   has the same for the driver, where lids close over it.
 
 The third table is about expressions; bench/training/expressions.py has its method. Its smiles need --photos.
+The recorded result has 5 s of each video.
 
 Last come the milliseconds to retarget, place and draw a clip of 49 frames.
 """

@@ -27,7 +27,10 @@ landmarks. There is no ceiling, and amplitude is a share of the true opening. It
 
 For close-ups, build with ``--set crop.mode=portrait --set crop.portrait_min_share=0.55 --set crop.max_upscale=4``.
 
-To compare loss weights, run this with ``norm`` and with ``face``. A seed gives both the same start, samples and noise:
+With ``--base-reads-tokens``, the base learns with face tokens, and its projector is then discarded.
+
+To compare loss weights, run this with ``norm`` and with ``face``. A seed takes 2 CPU minutes, and gives both the same start,
+samples and noise:
 
     python -m bench.learning --hand --puppets 24 --seeds 0 1 2 --set weight.variant=face --set data.reorder=true \
         --set validation.samples=2 --set 'stages=[{name: joint, steps: 500, lr: 0.008, warmup_steps: 30,
