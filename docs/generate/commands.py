@@ -44,20 +44,20 @@ def _described(command: Any, words: tuple[str, ...], first: dict[_Row, str]) -> 
             yield from _described(each, (*words, name), first)
         return
     yield "```bash\n" + re.sub(r" +\((.*)\)$", r"   # \1", command.epilog.removeprefix("Example: ")) + "\n```"
-    rows: list[_Row] = []
-    shared: dict[str, list[str]] = {}
-    name = " ".join(words[1:])
-    for parameter in (each for each in command.params if not each.hidden):
-        row = _row(parameter, typer.Context(command))
-        may_refer = parameter.opts[0].startswith("--") and not parameter.required and is_long(row[1])
-        if may_refer and first.setdefault(row, name) != name:
-            shared.setdefault(first[row], []).append(f"`{parameter.opts[0]}`")
-        else:
-            rows.append(row)
-    for other, options in shared.items():
-        rows.append((", ".join(options), f"As for [`{other}`](#faceloom-{other.replace(' ', '-')})."))
-    if rows:
+    if rows := list(_rows(command, " ".join(words[1:]), first)):
         yield table(("argument", "meaning"), rows)
+
+
+def _rows(command: Any, name: str, first: dict[_Row, str]) -> Iterator[_Row]:
+    """The command's own arguments, then a row for each earlier command that describes some of its options."""
+    rows = {each: _row(each, typer.Context(command)) for each in command.params if not each.hidden}
+    options = [each for each in rows if each.opts[0].startswith("--") and not each.required]
+    owners = {each: first.setdefault(rows[each], name) for each in options}
+    others = dict.fromkeys(owner for each, owner in owners.items() if owner != name and is_long(rows[each][1]))
+    yield from (row for each, row in rows.items() if owners.get(each) not in others)
+    for other in others:
+        shared = ", ".join(f"`{each.opts[0]}`" for each in options if owners[each] == other)
+        yield shared, f"As for [`{other}`](#faceloom-{other.replace(' ', '-')})."
 
 
 def _row(parameter: Any, context: typer.Context) -> _Row:
