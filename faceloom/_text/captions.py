@@ -10,8 +10,10 @@ import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
+from typing import Any
 
 from faceloom._text.cells import ABSENT, SPREADSHEET_ERROR, one_line, plain, strip_codes, unguarded
+from faceloom._text.placeholders import strip_placeholders
 from faceloom._text.wording import count_words, no_caption, seems_spoken
 
 HEADINGS = ("caption", "prompt", "cap", "text", "txt", "description")
@@ -27,6 +29,7 @@ _ABOUT = ("meta", "info", "annotation", "data", "video", "clip", "label", "json"
 _OTHER_PROSE = re.compile("title|licen[cs]e|error|transcript|comment|^notes?$|person|speaker|path|file")
 _PATH = re.compile(r"://|\.\w{2,4}$")
 _LEAST_WORDS = 4
+_QUOTED = r"'(?:[^'\\]|\\.)*'" + r'|"(?:[^"\\]|\\.)*"'
 
 
 def rank_headings(headings: Iterable[str]) -> list[str]:
@@ -57,9 +60,13 @@ def split_cell(cell: object, *, by_form: bool = True) -> list[str]:
     if isinstance(cell, list):
         return [next(iter(list_captions(each, by_form=by_form)), "") for each in cell]
     if isinstance(cell, dict):
-        return find_captions(cell, [*rank_headings(map(str, cell)), "content", "en"], by_form=by_form)
+        if cell.get("role", cell.get("from")) in ("system", "user", "human"):  # of a conversation, only the answer
+            return []
+        answer = ["value"] if "from" in cell else []
+        return find_captions(cell, [*rank_headings(map(str, cell)), "content", "en", *answer], by_form=by_form)
     if not isinstance(cell, str):
         return []
+    cell = strip_placeholders(cell)
     text = unguarded(" ".join(cell.split()) if cell.isprintable() else one_line(strip_codes(cell) if by_form else cell))
     return [] if text in ABSENT or SPREADSHEET_ERROR.fullmatch(text) or _FILE.fullmatch(text) else [text]
 
@@ -70,6 +77,19 @@ def find_captions(
     """The captions of a row, from the first of ``headings`` that has any; by default from its best."""
     ranked = rank_headings(cells) if headings is None else headings
     return next(filter(None, (list_captions(cells.get(heading), by_form=by_form) for heading in ranked)), [])
+
+
+def read_list(cell: object) -> list[Any] | None:
+    """The items of a list, also as JSON, pandas or NumPy spell one; None for any other cell."""
+    if isinstance(cell, str) and cell.lstrip().startswith("[") and cell.rstrip().endswith("]"):
+        # Python cannot read "nan", nor NumPy's "[1. 2.]" and "np.float64(1.0)".
+        bare = r"np\.\w+\(([^()]*)\)|\b(nan|NaN)\b|(?<=[\w.\]])(\s+)(?=[-\w\[])"
+        cell = _parse_list(re.sub(f"{_QUOTED}|{bare}", _respell, cell))
+    return cell if isinstance(cell, list) else None
+
+
+def _respell(found: re.Match[str]) -> str:
+    return found[1] or ("None" if found[2] else "," if found[3] else found[0])
 
 
 def lift_nested(cells: Mapping[str, object]) -> dict[str, object]:
@@ -133,6 +153,6 @@ def _parse_list(text: str) -> object:
     with suppress(ValueError, SyntaxError, TypeError, RecursionError, MemoryError), warnings.catch_warnings():
         warnings.simplefilter("ignore")
         # NumPy prints no commas, and Python would join such texts.
-        quoted = r"""('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")(\s+(?=['"]))?"""
+        quoted = rf"""({_QUOTED})(\s+(?=['"]))?"""
         return ast.literal_eval(re.sub(quoted, lambda item: item[1] + "," * bool(item[2]), text.strip()))
     return text

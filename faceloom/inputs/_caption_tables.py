@@ -8,13 +8,15 @@ from pathlib import Path
 
 from faceloom._text.captions import HEADINGS, choose_headings, rank_headings
 from faceloom.errors import UserError
+from faceloom.inputs._json_rows import OF_SEVERAL
+from faceloom.inputs._row_parts import find_parallel, list_videos, split_videos
 from faceloom.inputs.cell_values import unguarded
 from faceloom.inputs.tables import NoHeader, Row, Table, plain
 
 _OF_FILES = (
     *("source_key", "file_name", "video_file_name", "video", "video_path", "video_file", "video_name", "path"),
-    *("file_path", "file", "target_video", "media_path", "clip_path", "clip_name", "source", "image_path", "image"),
-    *("clip_id", "clip", "video_id", "vid", "key", "id", "name"),
+    *("file_path", "file", *OF_SEVERAL, "target_video", "media_path", "clip_path", "clip_name", "source"),
+    *("image_path", "image", "clip_id", "clip", "video_id", "vid", "key", "id", "name"),
 )
 """The surest first."""
 _JUDGED_ROWS = 100
@@ -31,7 +33,7 @@ class CaptionTable:
         table = Table(path, {"source": _OF_FILES, "caption": HEADINGS}, ["source"], "--table", by_heading=True)
         self.headings, rows = table.others, iter(table)
         first = list(islice(rows, _JUDGED_ROWS))
-        self.rows = chain(first, rows)
+        self.rows: Iterator[Row] = chain(first, rows)
         self.files = [each for name in map(plain, _OF_FILES) for each in self.headings if plain(each) == name]
         self.captions, self.passed_over = choose_headings(self.headings, [row.cells for row in first], by_form=by_form)
         if given and not self.captions:
@@ -43,6 +45,12 @@ class CaptionTable:
             )
         if twice := [each for each in (*self.files, *self.captions) if self.headings.count(each) > 1]:
             raise UserError(f"{path} has several columns {twice[0]!r}; give each its own heading")
+        for heading in (each for each in self.files if plain(each).startswith("video")):
+            if counted := [(row, len(names)) for row in first if (names := list_videos(row, heading))]:
+                parallel = find_parallel(counted, [heading])
+                listing = (row for row in self.rows if list_videos(row, heading) != [])
+                self.rows = (own for row in listing for own in split_videos(row, heading, parallel, self.captions))
+                break
 
     def list_names(self, row: Row) -> Iterator[tuple[str, str]]:
         """Each heading of ``files`` that has a value in the row, with that. Raises :class:`BadCell`."""

@@ -3,14 +3,18 @@
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any
 
+from faceloom._text.cells import plain
 from faceloom.errors import UserError
 from faceloom.inputs.delimited import is_text, read_lines
 
+OF_SEVERAL = ("videos", "video_paths", "video_files")
+"""Headings for the videos of a row. In a document, such a key may also hold the rows, or count them."""
 KEY = "key"
 """The heading for the keys of an object whose values are the rows."""
 MOST_DOCUMENT_MIB = 2048
@@ -21,12 +25,25 @@ _OF_CAPTIONS = re.compile("caption|prompt|^metadata", re.IGNORECASE)
 Rows = Iterable[tuple[int, dict[str, Any]]]
 
 
+class OutOfMemory(UserError):
+    """A document that may be readable on another machine, or at another time."""
+
+
 def json_rows(path: Path, known: Callable[[Sequence[str]], int]) -> Callable[[], Rows]:
     """A function that gives the rows with their lines or, in a document, their numbers from 1.
 
     A document is held in memory. Its rows are the objects in an array or in an object, at the top or one level down.
     ``known`` says whether keys are those of a row. Raises :class:`UserError`.
     """
+    with suppress(MemoryError):  # the message is made once the half-read document is freed
+        return _find_rows(path, known)
+    raise OutOfMemory(
+        f"{path} has {path.stat().st_size >> 20:,} MiB, and memory ran out: a JSON document is loaded whole, and takes "
+        f"several times its size; free some memory, or {_JSON_LINES}, which is read line by line"
+    )
+
+
+def _find_rows(path: Path, known: Callable[[Sequence[str]], int]) -> Callable[[], Rows]:
     first, *more = islice(filter(None, map(str.strip, read_lines(path, split_long=True))), 2)
     if more and _object(first.removesuffix(",")) is not None:
         return partial(_lines, path)
@@ -50,9 +67,11 @@ def _rows_in(document: dict[str, Any], known: Callable[[Sequence[str]], int], pa
     def is_row(row: dict[str, Any]) -> bool:
         return bool(known([*row, *(key for cell in row.values() if isinstance(cell, dict) for key in cell)]))
 
-    if known(list(document)):
+    if known([key for key in document if plain(key) not in map(plain, OF_SEVERAL)]):
         return [document]
     found = {key: rows for key, value in document.items() if any(map(is_row, rows := _members(value)))}
+    if not found and known(list(document)):
+        return _members(document) or [document]
     if not found and _OF_CAPTIONS.search(path.name) and all(isinstance(v, str | list) for v in document.values()):
         return [{"video": name, "caption": cell} for name, cell in document.items()]
     if len(found) > 1:

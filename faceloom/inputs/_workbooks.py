@@ -21,8 +21,8 @@ _DAMAGED = (BadZipFile, zlib.error, OSError, EOFError, LookupError, ValueError, 
 def workbook_rows(path: Path, known: Callable[[Sequence[str]], int]) -> Iterator[tuple[int, list[str]]]:
     """The header and the rows below it, with their numbers. Without a header, the first row stands in for it.
 
-    ``known`` rates a possible header, as in :class:`faceloom.inputs.delimited.Delimited`. Raises :class:`UserError` if the
-    file is damaged or too large, or if several visible sheets have a header.
+    ``known`` rates a possible header: 0 for none, 1 for a doubtful one, and more for better ones. Raises
+    :class:`UserError` if the file is damaged or too large, or if several visible sheets have a header.
     """
     from openpyxl import load_workbook
 
@@ -42,7 +42,8 @@ def workbook_rows(path: Path, known: Callable[[Sequence[str]], int]) -> Iterator
                 if sheet.sheet_state == "visible"
                 and (top := list(islice(_rows(sheet, formulas[sheet.title]), _HEADER_ROWS)))
             }
-            titles = [title for title, (_, cells) in headers.items() if known(cells)]
+            rated = {title: known(cells) for title, (_, cells) in headers.items()}
+            titles = [title for title in rated if rated[title] > 1] or [title for title in rated if rated[title]]
             if len(titles) > 1:
                 told = " and ".join(map(repr, titles))
                 raise UserError(f"{path} has tables in the sheets {told}; join them, or hide all but one")

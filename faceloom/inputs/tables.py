@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from faceloom._text.cells import ABSENT, SPREADSHEET_ERROR
 from faceloom._text.cells import plain as plain
 from faceloom.errors import UserError
-from faceloom.inputs._json_rows import Rows, json_rows
+from faceloom.inputs._json_rows import OF_SEVERAL, Rows, json_rows
 from faceloom.inputs._paired_lines import find_partner, pair_lines
 from faceloom.inputs._workbooks import IF_ARCHIVE, workbook_rows
 from faceloom.inputs.cell_values import is_missing
@@ -253,10 +253,13 @@ class Table:
         return rows()
 
     def _known(self, headings: Sequence[str]) -> int:
-        """How many columns ``headings`` have; 0 if one that is needed is missing."""
+        """How many known columns ``headings`` have, in halves; 0 if one that is needed is missing."""
         given = {plain(heading) for heading in headings}
         found = {name for name, also in self._names.items() if given & also}
-        return len(found) if found.issuperset(self._needed) else 0
+        if not found.issuperset(self._needed):
+            return 0
+        surer = given.difference(map(plain, OF_SEVERAL))  # "Videos" may be a title, or a line of a summary
+        return len(found) + sum(not also.isdisjoint(surer) for also in self._names.values())
 
     def _recognise(self, headings: Sequence[str]) -> list[str]:
         """The name for the cells of each column: the command's, or the heading; "" for row numbers."""

@@ -111,6 +111,8 @@ def test_all_commands_read_the_same_tables(here, run, name, how):
         (FLAT | {"l.ndjson": jsonl("video", "caption", *FLAT)}, ""),
         (FLAT | {"a.txt": A, "b.json": json.dumps({"captions": SUBTITLES, "prompt": B})}, ""),
         (BELOW | {"captions/metadata.csv": CSV("video,caption", *FLAT)}, ""),
+        (FLAT | {"dj.jsonl": json.dumps({"videos": [*FLAT], "text": f"<__dj__video> {A} <__dj__video> {B}"})}, ""),
+        (FLAT | {"a.txt": f"<video>\n{A}", "b.json": json.dumps({"text": f"<__dj__video> {B} <|__dj__eoc|>"})}, ""),
         (LINES, "videos"),
         (LINES, "prompt.txt"),
         (
@@ -151,6 +153,8 @@ def test_in_a_bucket(tmp_path):
         ({"a.json": '{"text": "Prices rose.", "chunks": []}'}, [None, None], "a.json: 'text' is not"),
         ({"a.json": json.dumps({"captions": SUBTITLES})}, [None, None], "a.json: 'captions' has times"),
         ({"l.csv": "video,text,text\na.mp4,x,y"}, [None, None], "several columns 'text'"),
+        ({"a.txt": "x", "a.mp4.json": '{"fps": 25}'}, ["x", None], "a.mp4.json: it is not searched for a caption"),
+        ({"a.json": '{"caption": "x"}', "a.mp4.json": '{"fps": 25}'}, ["x", None], "a.mp4.json: it is not searched"),
         ({"a.description": "Official trailer"}, [None, None], "(1 .description)"),
         ({"a.json": '{"caption": "x'}, [None, None], "a.json: it is not valid JSON"),
         ({"c.left.mp4": "l", "c.right.mp4": "r", "c.txt": "x"}, [None, None, "x", "x"], "c.txt: every video"),

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from faceloom._text.captions import SEVERAL, choose_headings, find_captions, split_cell
+from faceloom._text.placeholders import strip_placeholders
 from faceloom.curation.manifest._lists.columns import Layout
 from faceloom.curation.manifest._lists.headings import option
 from faceloom.curation.manifest._lists.sample import Sample
@@ -22,14 +23,16 @@ class Captions:
         self._wanted = wanted or bool(given)
         self._has_several = self._differs = False
 
-    def relabel(self, labels: dict[str, Any], row: Row, at: int, spans: int) -> dict[str, Any]:
-        """The ``labels`` of one of the row's ``spans``. Panda-70M has a caption for each."""
+    def relabel(self, labels: dict[str, Any], row: Row, whole: Row, at: int, spans: int) -> dict[str, Any]:
+        """The ``labels`` of ``row``, one of the ``spans`` of ``whole``. Even a single row may have a caption for each."""
+        own = next((name for name in labels if name.lower() == "caption"), "")
+        if isinstance(cell := labels.get(own), str) and (stripped := strip_placeholders(cell)) != cell:
+            labels = labels | {own: stripped if any(split_cell(cell)) else None}
         if not (texts := find_captions(row.cells, self._headings, by_form=self._by_form)):
             return labels
-        if spans > 1 and len(each := split_cell(row.cells.get(self._headings[0]), by_form=self._by_form)) == spans:
+        if spans > 1 and len(each := split_cell(whole.cells.get(self._headings[0]), by_form=self._by_form)) == spans:
             texts = [each[at]]
         self._has_several |= len(texts) > 1
-        own = next((name for name in labels if name.lower() == "caption"), "")
         if isinstance(labels.get(own), str) and labels[own].split() == texts[0].split():
             return labels
         self._differs = True

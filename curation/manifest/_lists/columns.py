@@ -16,9 +16,13 @@ from faceloom.curation.manifest._lists.headings import (
     unit_in,
     words,
 )
-from faceloom.curation.manifest._lists.sample import Sample, mostly
+from faceloom.curation.manifest._lists.notation import ranges, rough
+from faceloom.curation.manifest._lists.parts import VideoLists
+from faceloom.curation.manifest._lists.sample import Sample, mostly, text_of
 from faceloom.curation.manifest._lists.videos import Videos
 from faceloom.errors import UserError
+from faceloom.inputs._json_rows import OF_SEVERAL
+from faceloom.inputs._row_parts import list_videos
 from faceloom.inputs.tables import Columns, looks_like, plain
 
 _NAMES: Columns = {
@@ -33,6 +37,7 @@ _INSTEAD_OF_PATH = (
     *("youtube_id", "ytb_id", "yt_id", "youtube", "youtube_url", "youtube_link"),
     *("video_link", "video_url", "url", "link", "video_id"),
     *("video_file_name", "target_video", "media_path", "clip_path", "vid"),
+    *OF_SEVERAL,
 )
 _TIMES: Columns = {
     "start": ("start_s", "start_sec", "start_seconds", "start_time", "start_time_s", "begin", "from", "t0", "t0_s"),
@@ -79,7 +84,8 @@ class Layout:
 
     def __init__(self, path: Path, headings: Sequence[str], sample: Sample, given: Mapping[str, str]) -> None:
         self.path = path
-        self._sample = sample
+        self.sample = sample
+        """With a row for each video."""
         self.given = {self._find(heading, [*headings, *sample.nested]): meaning for heading, meaning in given.items()}
         parents = tuple(f"{heading}." for heading in self.given)
         self._top = [heading for heading in sample.top if heading not in self.given]
@@ -94,6 +100,10 @@ class Layout:
         """The headings of times that have no known name."""
         self._choose_named(headings)
         self.videos = Videos(path.absolute().parent, self.named["path"])
+        self._prefer_files()
+        self.lists = VideoLists(self.named["path"], sample, self.given)
+        if self.lists.are_used:
+            self.sample = sample = Sample(headings, self.lists.split_readable(sample.rows))
         of_manifest = self.named.keys() >= {"dataset", "source_key"}
         self.boxes = Boxes(self.given, [*self._top, *self._nested], sample, self.videos, of_manifest=of_manifest)
         of_box = self.boxes.columns.headings if self.boxes.columns else ()
@@ -110,10 +120,10 @@ class Layout:
     @property
     def complete(self) -> bool:
         """Whether both ends of the span have a column with values."""
-        filled = [part for part, column in self.times.items() if self._sample.filled(column.heading)]
+        filled = [part for part, column in self.times.items() if self.sample.filled(column.heading)]
         if "duration" in filled and (heading := self.times["duration"].heading) not in self.given:
-            late = "start" in filled and any(t0 for (t0,) in self._sample.together(self.times["start"].heading))
-            if late and self._sample.is_file_length(heading, self.videos, 0.1):  # it does not say where the clip ends
+            late = "start" in filled and any(t0 for (t0,) in self.sample.together(self.times["start"].heading))
+            if late and self.sample.is_file_length(heading, self.videos, 0.1):  # it does not say where the clip ends
                 return False
         return "span" in filled or len(filled) == 2
 
@@ -121,7 +131,7 @@ class Layout:
         """Refuse a heading that is nearly the name of a column that is missing."""
         for heading in (each for each in self.undecided if each in self._top):
             absent = {name: also for name, also in _NAMES.items() if name not in self.named}
-            if not self.complete and self._sample.has_times(heading) and not time_column(heading):
+            if not self.complete and self.sample.has_times(heading) and not time_column(heading):
                 absent |= {name: also for name, also in _TIMES.items() if name.partition("_")[0] not in self.times}
             if name := looks_like(heading, absent):
                 raise UserError(
@@ -173,6 +183,16 @@ class Layout:
                 "videos with --column HEADING=path"
             )
 
+    def _prefer_files(self) -> None:
+        """Take ``videos`` in place of a column of ids that find no file. Ids that do are the keys of begun builds."""
+        heading = self.named["path"]
+        if heading in self.given or plain(_last(heading)) not in map(plain, _INSTEAD_OF_PATH):
+            return
+        plural = (each for each in self._top if each != heading and plain(each) in map(plain, OF_SEVERAL))
+        files = next((each for each in plural if any(list_videos(row, each) for row in self.sample.filled(each))), None)
+        if files and not any(map(self.videos.is_found, self.sample.filled(heading))):
+            self.named["path"], self.videos = files, Videos(self.path.absolute().parent, files)
+
     def _choose_times(self) -> None:
         given = [_meant(heading, meaning) for heading, meaning in self.given.items() if meaning in _TIME_MEANINGS]
         known = [
@@ -180,7 +200,7 @@ class Layout:
             for name, also in _TIMES.items()
             if all(column.part != _TIME_MEANINGS[name][0] for column in given)
             and (heading := self._called(name, also, self._top))
-            and not self._sample.has_ranges(heading)
+            and not self.sample.has_ranges(heading)
         ]
         if not given and all(column.part == "duration" for column in known):
             self._origins = self._find_origins()
@@ -211,7 +231,7 @@ class Layout:
         """The columns that say where videos were cut from: their spans are as long as the files, and lie beyond them."""
         found: set[str] = set()
         for pair in product(*([h for h in self.undecided if part_in(h) == part] for part in ("start", "end"))):
-            starts, ends = (self._sample.with_lengths(heading, self.videos) for heading in pair)
+            starts, ends = (self.sample.with_lengths(heading, self.videos) for heading in pair)
             rows = [(t0, t1, length) for (t0, length), (t1, _) in zip(starts, ends, strict=False)]
             if all(abs(t1 - t0 - length) < 0.25 for t0, t1, length in rows) and any(
                 t0 > length for t0, _, length in rows
@@ -229,24 +249,37 @@ class Layout:
             # duration.start_sec is the start of the clip, but blink.start_sec need not be.
             inside = only_says_time(above) or time_column(above) or plain(above) in ("info", "meta", "metadata")
             column = time_column(heading) or (time_column(_last(heading)) if inside else None)
-            if (column or only_says_time(heading)) and self._sample.has_ranges(heading):
-                if "{" not in self._sample.texts(heading)[0]:  # objects may be the lines of a transcript
-                    found.append(TimeColumn(heading, "span", unit_in(heading)))
-            elif column and column.part != "span" and self._sample.has_times(heading):
+            if (column or only_says_time(heading)) and self.sample.has_ranges(heading):
+                if "{" not in self.sample.texts(heading)[0]:  # objects may be the lines of a transcript
+                    found.append(
+                        TimeColumn(heading, "span", "frame" if self._cuts_frames(heading) else unit_in(heading))
+                    )
+            elif column and column.part != "span" and self.sample.has_times(heading):
                 found.append(replace(column, heading=heading, unit=column.unit or unit_in(above)))
         if any("onset" in words(column.heading) for column in found):
             found = [replace(c, part="end") if c.vague and "offset" in words(c.heading) else c for c in found]
         return [c for c in found if not c.vague or any(self._are_pair(c, other) for other in (*decided, *found))]
 
+    def _cuts_frames(self, heading: str) -> bool:
+        """Whether it is Open-Sora-Plan's ``cut``: as seconds, its spans would be far longer than ``num_frames``."""
+        if heading != "cut" or "fps" not in self.named:
+            return False
+        rows = (
+            [rough(text) or 0 for text in (*span, text_of(row, self.named["fps"]), text_of(row, "num_frames"))]
+            for row in self.sample.filled(heading)
+            for span in ranges(row.cells[heading])
+        )
+        return mostly(end % 1 == 0 and (end - start) * fps > 2 * frames > 0 for start, end, fps, frames in rows)
+
     def _are_pair(self, one: TimeColumn, other: TimeColumn) -> bool:
         start, end = (one, other) if one.part == "start" else (other, one)
         if (start.part, end.part) == ("start", "end"):
-            return mostly(t0 < t1 for t0, t1 in self._sample.together(start.heading, end.heading))
+            return mostly(t0 < t1 for t0, t1 in self.sample.together(start.heading, end.heading))
         if (start.part, end.part) != ("start", "duration"):
             return False
         # An offset may be that of the sound. Then it can be negative, and the duration is that of the file.
-        negative = any(text.startswith("-") for text in self._sample.texts(start.heading))
-        return not negative and not self._sample.is_file_length(end.heading, self.videos, 0.1)
+        negative = any(text.startswith("-") for text in self.sample.texts(start.heading))
+        return not negative and not self.sample.is_file_length(end.heading, self.videos, 0.1)
 
     def _parts(self, best: Mapping[str, TimeColumn]) -> list[str]:
         """The parts that make the span. A duration is that of the clip only beside a start."""
@@ -259,18 +292,18 @@ class Layout:
         elif best.keys() >= {"start", "duration"}:
             if "end" not in best:
                 heading = best["duration"].heading
-                of_file = heading in self.inferred and self._sample.is_file_length(heading, self.videos, 0.1)
+                of_file = heading in self.inferred and self.sample.is_file_length(heading, self.videos, 0.1)
                 last = "end" if of_file else "duration"
             elif best["end"].heading in self.inferred and best["duration"].heading not in self.inferred:
                 # Where both agree, the known name wins: the id of a clip depends on the last digit of its end.
-                rows = self._sample.together(*(best[part].heading for part in ("start", "duration", "end")))
+                rows = self.sample.together(*(best[part].heading for part in ("start", "duration", "end")))
                 last = "duration" if all(abs(t0 + length - t1) < 0.05 for t0, length, t1 in rows) else "end"
         return [part for part in ("start", last) if part in best]
 
     def _refuse_split_times(self) -> None:
         for spare in self.spare:
             if spare.unit == "min" and (used := self.times.get(spare.part)):
-                rows = self._sample.together(spare.heading, used.heading)
+                rows = self.sample.together(spare.heading, used.heading)
                 if all(seconds < 60 for _, seconds in rows) and any(minutes >= 1 for minutes, _ in rows):
                     raise UserError(
                         f"{self.path}: {spare.heading!r} and {used.heading!r} seem to be parts of one time; join them as "
@@ -292,14 +325,14 @@ class Layout:
             if (
                 "mmss" in plain(heading)
                 and heading not in self.given
-                and self._sample.is_bare(heading)
-                and any(value for (value,) in self._sample.together(heading))
+                and self.sample.is_bare(heading)
+                and any(value for (value,) in self.sample.together(heading))
             ):
                 raise UserError(
                     f"{self.path}: the column {heading!r} says minutes and seconds, but holds plain numbers; write mm:ss, "
                     f"or add {option(heading, f'{part}_s')} if they are seconds"
                 )
-            if stated and not column.unit and heading in self.inferred and self._sample.is_bare(heading):
+            if stated and not column.unit and heading in self.inferred and self.sample.is_bare(heading):
                 raise UserError(
                     f"{self.path}: the column {heading!r} has no unit; give one with "
                     f"{option(heading, f'{part}_{min(stated)}')} or {option(heading, f'{part}_s')}"

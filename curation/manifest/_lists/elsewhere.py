@@ -1,5 +1,6 @@
-"""Finds the file of a row that is not where the row says: in an archive, without its suffix, or by its name alone."""
+"""Finds the file of a row that is not where the row says: one folder up, in an archive, or by its name alone."""
 
+import os
 import re
 from collections import defaultdict
 from collections.abc import Iterator
@@ -27,6 +28,8 @@ _OF_TABLES = re.compile(
 )
 _ANY_FOLDER = re.compile(r"^(?:/(?:videos?|clips?|data)(?=/|$))+", re.IGNORECASE)
 _FEW = 8
+_COMPARED = 1000
+"""So many files that are in their place are also looked for from the parent folder."""
 
 
 class _Where(NamedTuple):
@@ -57,14 +60,21 @@ class _File(NamedTuple):
 
 
 class Elsewhere:
-    """The files around a list in ``folder``. They are looked at only if a row's file is not in its place."""
+    """The files around a list in ``folder``. They are looked at only if a row's file is not in its place.
 
-    def __init__(self, folder: Path) -> None:
+    If it ``tries_parent``, paths may be written from the folder above, as Open-Sora-Plan's are.
+    """
+
+    def __init__(self, folder: Path, *, tries_parent: bool = False) -> None:
         self._survey, self._folder = current_survey(), absolute(folder)
         self._given = f"{str(folder).rstrip('/')}/"
         self._searches = self._survey.listing.all_shapes or split_member(str(folder)) is not None
         self._lacks_files = self._has_folders = False
         self._example = ""
+        parent = str(self._folder).rstrip("/").rpartition("/")[0]
+        self._parent = parent if tries_parent and not parent.endswith(":/") else ""
+        self._from_parent = self._twins = self._passed_over = ""
+        self._compared = 0
         self._by_folder: dict[str, dict[str, list[_File]]] = {}
 
     def find(self, path: Path) -> str | None:
@@ -80,14 +90,26 @@ class Elsewhere:
                 return text
         elif self._survey.stamp(text)[0] >= 0:
             if is_video(text) or not path.is_dir():
+                self._compared += 1
+                if self._compared <= _COMPARED or self._from_parent:
+                    self._note_twin(text, text)
                 return text
             self._has_folders = True
             return (self._search(text) if self._survey.listing.frames_fps else None) or text
         if split_rate(text):
             return text
+        written = text.removeprefix(self._given)
+        found = self._search(text) if self._searches else None
+        if not found and (above := self._find_above(text)):
+            # If videos lie where the row says, its own was deleted, and the one above is another.
+            if not any(map(is_video, (self._survey.list_folder(text.rpartition("/")[0]) or Folder()).names)):
+                self._from_parent = self._from_parent or f"{written} is {above}"
+                return above
+            self._passed_over = self._passed_over or f"{above} is not taken for {written}"
         self._lacks_files = self._survey.may_hold_more = True
-        if self._searches and (found := self._search(text)):
-            self._example = self._example or f"{text.removeprefix(self._given)} is {found}"
+        if found:
+            self._example = self._example or f"{written} is {found}"
+            self._note_twin(text, found)
             return found
         return text if is_remote and not self._survey.problems else None  # without archives, it fails in the ledger
 
@@ -101,12 +123,32 @@ class Elsewhere:
         """What there is to say after the last row."""
         if self._example:
             yield Notice(f"files were found by name: {self._example}")
+        if self._from_parent:
+            yield Notice(f"paths were read from the folder above the list: {self._from_parent}")
+        for doubt in filter(None, (self._twins, self._passed_over)):
+            yield Notice(f"{doubt}; if the paths begin in the folder above, move the list there")
         if self._has_folders and not self._survey.listing.frames_fps:
             yield Notice(f"some rows name folders; {ASK_FOR_FRAMES}")
         if self._lacks_files and self._searches:
             yield from self._contents.left_out
         elif self._lacks_files and any(map(is_archive, (self._survey.list_folder(self._given[:-1]) or Folder()).names)):
             yield Notice(f"not read: the archives beside the list; {ASK_FOR_SHAPES}")
+
+    def _find_above(self, path: str) -> str | None:
+        """The file that the row names if its path begins in the parent folder."""
+        written = path.removeprefix(self._given)
+        if not self._parent or written == path or written.startswith("../"):
+            return None
+        above = f"{self._parent}/{written}"
+        above = self._survey.respell(above) if self._survey.stamp(above)[0] == MISSING else above
+        return above if self._survey.stamp(above)[0] >= 0 and not os.path.isdir(above) else None  # noqa: PTH112
+
+    def _note_twin(self, path: str, found: str) -> None:
+        """Remember if the parent folder has another file than ``found``. Remote storage is not asked for that."""
+        if self._twins or "://" in path or not (above := self._find_above(path)):
+            return
+        if os.path.realpath(above) != os.path.realpath(found):
+            self._twins = f"{path.removeprefix(self._given)} fits two files: {found} is used, and not {above}"
 
     def _search(self, path: str) -> str | None:
         """The folders that a row names may be fewer or more than those of the file, but never contradict them."""

@@ -48,7 +48,7 @@ class Videos:
     def __init__(self, folder: Path, heading: str) -> None:
         self._folder = folder
         self._heading = heading
-        self.elsewhere = Elsewhere(folder)
+        self.elsewhere = Elsewhere(folder, tries_parent=True)
         self._find = lru_cache(1024)(self.elsewhere.find)
         self._packed: dict[Path, str] = {}
         self._header = lru_cache(1024)(_header_of)
@@ -90,6 +90,13 @@ class Videos:
     def has_id(self, row: Row) -> bool:
         """Whether the row names its video by a YouTube id."""
         return _youtube_id(row.text(self._heading)) is not None
+
+    def is_found(self, row: Row) -> bool:
+        """Whether the row's video, or a section of it, is there."""
+        try:
+            return bool(self.list_sections(row) or self._whole(row))
+        except BadCell:
+            return False
 
     def name_absent(self, row: Row) -> Path | None:
         """The file that the row names, if that is missing. None for a YouTube id. Raises :class:`BadCell`."""

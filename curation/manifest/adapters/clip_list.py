@@ -12,6 +12,7 @@ from typing import Any
 from faceloom.curation.manifest._lists.audio import audio_column, audio_of
 from faceloom.curation.manifest._lists.captions import Captions
 from faceloom.curation.manifest._lists.columns import Layout, header_names, read_options
+from faceloom.curation.manifest._lists.parts import find_span_lists
 from faceloom.curation.manifest._lists.sample import Sample, flat
 from faceloom.curation.manifest._lists.spans import Spans
 from faceloom.curation.manifest._lists.suspects import unread_times
@@ -19,6 +20,7 @@ from faceloom.curation.manifest._survey import current_survey
 from faceloom.curation.manifest.adapters.entries import Entry, LeftOut, Notice
 from faceloom.curation.manifest.clips import Clip, label_text, record_batches
 from faceloom.errors import UserError
+from faceloom.inputs._row_parts import split_row
 from faceloom.inputs.cell_values import is_missing, truth
 from faceloom.inputs.delimited import is_text
 from faceloom.inputs.tables import BadCell, NoHeader, Row, Table, _copy_here
@@ -41,6 +43,7 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     headings, sample, rows = _open(path, given)
     layout = Layout(path, headings, sample, given)
     layout.refuse_misspelt()
+    sample = layout.sample
     folder = path.absolute().parent
     unread = unread_times(layout, sample)
     used = _used(layout)
@@ -58,38 +61,54 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     yield Notice(f"{path.name}: {', '.join(told)}; labels: {', '.join(labels) or 'none'}")
     if layout.boxes.note:
         yield Notice(f"{path.name}: {layout.boxes.note}")
-    spans = Spans(layout)
+    spans, of_spans = Spans(layout), list[str]()
+    if span := layout.times.get("span"):
+        of_spans = find_span_lists(sample, span.heading, [layout.named["path"]])
+    for part, parallel in (("video", layout.lists.parallel), ("span", of_spans)):
+        if parallel:
+            yield Notice(f"{path.name}: each {part} of a row has its own item of {', '.join(map(repr, parallel))}")
     yield from (Notice(warning) for warning in (unread, spans.doubt(sample)) if warning)
     seen: set[int] = set()
     people: dict[str, str] = {}
     survey, absent = current_survey(), list[Clip]()
     captions = Captions(layout, sample, wanted=survey.captions, by_form=survey.by_form)
 
-    def make_clips(row: Row, footage: list[tuple[Path, float, float | None]]) -> list[Clip]:
-        cells = _stored_labels(row.cells.get(layout.named["labels"])) if "labels" in layout.named else {}
-        cells = cells | {heading: _label(row, heading) for heading in labels}
-        return [
-            _clip(row, each, layout, captions.relabel(cells, row, at, len(footage)), folder, people)
-            for at, each in enumerate(footage)
-        ]
+    def make_clips(row: Row, footage: list[tuple[Path, float, float | None]], *, is_cropped: bool) -> list[Clip]:
+        clips = []
+        stored = _stored_labels(row.cells.get(layout.named["labels"])) if "labels" in layout.named else {}
+        for at, own in enumerate(split_row(row, len(footage), of_spans)):
+            cells = stored | {heading: _label(own, heading) for heading in labels}
+            clip = _clip(own, footage[at], layout, captions.relabel(cells, own, row, at, len(footage)), folder, people)
+            clips.append(replace(clip, box=boxes.of(own)) if boxes and not is_cropped else clip)
+        return clips
 
     def note_absent(row: Row) -> None:
         """Users delete footage to make room. Its rows still count for the samples that were made of it."""
         with suppress(BadCell):
             if survey.wants_absent and (file := layout.videos.name_absent(row)):
-                own = make_clips(row, [(file, *span) for span in spans.of(row)])
-                absent.extend(replace(clip, box=boxes.of(row)) if boxes else clip for clip in own)
+                absent.extend(make_clips(row, [(file, *span) for span in spans.of(row)], is_cropped=False))
                 if len(absent) >= _ABSENT_ROWS:
                     survey.absent += record_batches(absent)
                     absent.clear()
                 return
         survey.has_unread_rows = True
 
-    for row in map(flat, rows) if sample.nested else rows:
+    def split_rows() -> Iterator[Row | BadCell]:
+        for row in map(flat, rows) if sample.nested else rows:
+            try:
+                yield from layout.lists.split(row)
+            except BadCell as error:
+                yield error
+
+    for row in split_rows():
+        if isinstance(row, BadCell):
+            survey.has_unread_rows = True
+            yield LeftOut(row.where, row.reason)
+            continue
         try:
-            clips = make_clips(row, [layout.videos.clip(row, *span) for span in spans.of(row)])
-            if boxes and clips and not layout.videos.is_cropped(row, Path(clips[0].path)):
-                clips = [replace(clip, box=boxes.of(row)) for clip in clips]
+            footage = [layout.videos.clip(row, *span) for span in spans.of(row)]
+            is_cropped = bool(boxes) and layout.videos.is_cropped(row, Path(layout.videos.locate(footage[0][0])))
+            clips = make_clips(row, footage, is_cropped=is_cropped)
             if audio is not None:
                 clips = [
                     replace(clip, audio_path=audio_of(row, audio, folder, layout.videos.elsewhere)) for clip in clips
@@ -195,7 +214,7 @@ def _label(row: Row, column: str) -> object:
         return None
     try:
         text = json.dumps(cell, ensure_ascii=False, allow_nan=False, default=str)
-    except ValueError:
+    except (ValueError, TypeError):
         raise row.bad(column, "holds a number that JSON lacks; remove it") from None
     if not is_text(text):
         raise row.bad(column, "holds half a character; remove it")

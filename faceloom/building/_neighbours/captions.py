@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 
 from faceloom._text.captions import SEVERAL, choose_headings, find_captions, lift_nested
 from faceloom._text.cells import one_line, strip_codes
+from faceloom._text.placeholders import strip_placeholders
 from faceloom._text.wording import LONG_S, MAY_BE_SPOKEN, no_caption, seems_spoken
 from faceloom.building._neighbours.folders import read_small
 from faceloom.building._neighbours.readings import Readings, parse_answer
@@ -216,7 +217,7 @@ def read_caption(path: str, video_s: float, *, by_form: bool = True) -> tuple[st
         return None, str(error)
     if text is None:
         return None, note
-    text = strip_codes(text) if by_form else text
+    text = strip_placeholders(strip_codes(text) if by_form else text)
     if reason := no_caption(text, video_s, by_form=by_form):
         return None, reason
     line = one_line(text)

@@ -18,6 +18,7 @@ from faceloom.curation.manifest._survey import Folder, _climb
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.inputs._caption_tables import CaptionTable, crosses_splits, tidy_name
+from faceloom.inputs._json_rows import OutOfMemory
 from faceloom.inputs._paired_lines import OF_CAPTIONS, OF_VIDEOS, UnequalLines, find_partner
 from faceloom.inputs.tables import NoHeader, _copy_here, plain
 from faceloom.storage._archives.names import split_member
@@ -81,7 +82,8 @@ class Metadata:
                 named = error.videos if folders.root and isinstance(error, UnequalLines) else ()
                 if any(self._find(path, name) for name in named):
                     raise UserError(str(error).replace(local, path)) from None
-                if _is_usual(path) or not (isinstance(error, NoHeader) or path.lower().endswith(".json")):
+                may_be_other = isinstance(error, NoHeader) or path.lower().endswith(".json")
+                if _is_usual(path) or not may_be_other or isinstance(error, OutOfMemory):
                     unused.refuse(path, str(error).replace(f"{local}, ", "").replace(local, "it"))
                     self.is_partial |= not isinstance(error, NoHeader)
 
