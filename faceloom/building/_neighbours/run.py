@@ -38,6 +38,7 @@ _OF_MANIFEST = "a manifest is taken as it is; fill in its column licence, or giv
 _SECOND = "its video has another such file; keep one"
 _APART = "this build reads no captions from a folder of their own; add --set listing.all_shapes=true"
 _ELSEWHERE = "its video has a caption elsewhere, which wins; keep one"
+_UNREAD = "it is not searched for a caption, because another file or your table comes first"
 _OUTRANKED = "its captions are not used where a video has a text file, which wins"
 _AUXILIARY = (
     "taken for a control, mask, pose or face video, which gets no clip's caption; move it away if it is no footage"
@@ -109,6 +110,8 @@ class Neighbours:
                         self._unused.use(path)
             more = [path for path in (*keys.find(video), *filter(is_json, apart.get(video, ()))) if path != own]
             table, text = tables.captions.get(video, (None, None))
+            if len(more) > 1 and not (off or found[CAPTION] or table or is_labelled) and all(map(is_json, more)):
+                more.sort(key=_lacks_caption)
             # Most JSON files have no caption, so they are read only if nothing else has one.
             ranked = [] if off else [*filterfalse(is_json, more), table, *([] if is_labelled else more)]
             best = next(filter(None, [*found[CAPTION], *ranked]), None)
@@ -117,7 +120,7 @@ class Neighbours:
                     self._unused.use(path)
                     self._unused.pardon(path)
                 elif path not in found[CAPTION] and (path not in found[DETAILS] or (off and not best)):
-                    self._unused.refuse(path, off or _ELSEWHERE)
+                    self._unused.refuse(path, off or (_UNREAD if is_json(path) else _ELSEWHERE))
             if table and table != best:
                 self._unused.note(table, _OUTRANKED)
             if not (best or is_labelled) and is_auxiliary(video.removeprefix(self._folders.root or "")):
@@ -211,3 +214,10 @@ class Neighbours:
         with writing(dataset, "build", "build"):
             sources = [np.unique(hash_sources(rows)) for rows in ClipTable(dataset).batches(["dataset", "source_key"])]
             self._details.store(np.isin(self._detailed, np.concatenate([self._detailed[:0], *sources])))
+
+
+def _lacks_caption(path: str) -> bool:
+    """Whether a local file is known to have none. A remote one would cost a request in every run."""
+    with suppress(OSError):
+        return "://" not in path and read_caption(path, 0)[0] is None
+    return False
