@@ -158,7 +158,11 @@ def test_the_guide_has_the_commands_of_the_exports_readme(tmp_path):
 
     target = ExportRecord(dataset="", trainer="musubi", frames=77, caption="a", control=("landmarks",)).target
     write_all_lists(tmp_path, target, (77,), [Listed("a", "a man", (480, 832), 77, False)])
-    assert list_commands(Path(__file__).parents[2] / "docs/guides/control.md") == list_commands(tmp_path / "README.md")
+    *_, latents, _, training, generating = list_commands(tmp_path / "README.md")
+    assert list_commands(Path(__file__).parents[2] / "docs/guides/control.md") == [generating]
+    assert {"--i2v", "--clip"} <= {*latents}
+    for option in ("--task", "--dit"):
+        assert training[training.index(option) + 1] == generating[generating.index(option) + 1]
 
 
 @pytest.mark.parametrize(("recorded", "is_thick"), [(1, False), (0, True)])
