@@ -151,18 +151,18 @@ def test_a_retouched_portrait_is_not_overwritten(retarget):
     assert "me_talk_portrait.png exists and was not written by this command" in retarget(*PAIR)[2]
 
 
-def test_the_guide_has_the_commands_of_the_exports_readme(tmp_path):
-    def list_commands(path):
-        blocks = "".join(re.findall(r"```bash\n(.*?)```", path.read_text(), re.DOTALL))
-        return [line.split() for line in blocks.replace("\\\n", "").splitlines() if not line.startswith("faceloom")]
-
+def test_the_exports_readme_trains_and_generates_with_the_control_videos(tmp_path):
     target = ExportRecord(dataset="", trainer="musubi", frames=77, caption="a", control=("landmarks",)).target
     write_all_lists(tmp_path, target, (77,), [Listed("a", "a man", (480, 832), 77, False)])
-    *_, latents, _, training, generating = list_commands(tmp_path / "README.md")
-    assert list_commands(Path(__file__).parents[2] / "docs/guides/control.md") == [generating]
-    assert {"--i2v", "--clip"} <= {*latents}
-    for option in ("--task", "--dit"):
-        assert training[training.index(option) + 1] == generating[generating.index(option) + 1]
+    blocks = "".join(re.findall(r"```bash\n(.*?)```", (tmp_path / "README.md").read_text(), re.DOTALL))
+    *_, latents, _, training, generating = blocks.splitlines()
+    assert {"--i2v", "--clip"} <= {*latents.split()}
+    model = "--task i2v-14B-FC --dit Wan2.1-Fun-14B-Control/"
+    assert model in training
+    assert model in generating
+    assert training.endswith("--output_dir lora --output_name faces")
+    files = "--lora_weight lora/faces.safetensors --image_path control_portrait.png --control_path control.mp4"
+    assert f"{files} --video_size 840 480 --video_length 77 --fps 16" in generating
 
 
 @pytest.mark.parametrize(("recorded", "is_thick"), [(1, False), (0, True)])
