@@ -1,6 +1,6 @@
 """Plain words for times, and for what became of them."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -8,8 +8,13 @@ from faceloom.curation._stretches import LEFTOVER, LIMIT
 from faceloom.curation._time.table import NOT_CHOSEN, REMOVED
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.reasons import in_words, name_rule
+from faceloom.host._plural import counted
 from faceloom.shards._format.photos import is_photo
 from faceloom.shards._format.tracks import TAKEN_DOWN, TO_RECOMPUTE
+
+SHORT_SHOT = "shot_too_short"
+CUTS = "cuts_s"
+"""A key that a stretch of that rule may gain from the analysis: when each of its cuts begins and ends."""
 
 _LABELS = {
     LEFTOVER: "too short for another sample",
@@ -27,6 +32,7 @@ _UNUSED = {
     TAKEN_DOWN: "this person was taken down",
     TO_RECOMPUTE: "the thresholds were changed, so its clip must be curated again",
 }
+_CUTS_NAMED = 4
 _LAST_FRAME_S = 0.25
 """A stretch is longer than the shot in it by its last frame, which is shown for less than this."""
 
@@ -48,7 +54,7 @@ def reason(stretch: Mapping[str, Any], config: CurationConfig | None) -> str:
     outcome, rule = stretch["outcome"], stretch["rule"]
     if outcome == "rejected" and stretch["value"] is not None:
         with suppress(KeyError):  # a rule of another version
-            return _of_length(stretch) or in_words(rule, stretch["value"], stretch["threshold"], config)
+            return _of_length(stretch, config) or in_words(rule, stretch["value"], stretch["threshold"], config)
     return _UNUSED.get(rule, rule) if outcome == "unused" else label(outcome, rule)
 
 
@@ -63,18 +69,41 @@ def describe_rejection(row: Mapping[str, Any], config: CurationConfig | None) ->
     return in_words(row["rule"], row["value"], row["threshold"], config)
 
 
-def _of_length(stretch: Mapping[str, Any]) -> str | None:
+def _of_length(stretch: Mapping[str, Any], config: CurationConfig | None) -> str | None:
     """The reason of a stretch that is lost in pieces too short for a sample. Its value is that of only one piece."""
     rule, value, least_s = stretch["rule"], stretch["value"], stretch["threshold"]
     has_person = stretch["face"] is not None
     if rule in ("face_lost", "no_face") and has_person:
         return f"the person turns away, is hidden or leaves; a sample needs the face for {least_s:.1f} s in a row"
-    if rule == "shot_too_short" and (has_person or stretch["lane"] is None):
+    if rule == SHORT_SHOT and stretch.get(CUTS):
+        return describe_cuts(stretch[CUTS], least_s)
+    if rule == SHORT_SHOT and (has_person or stretch["lane"] is None):
         if value == 0 or stretch["t1_s"] - stretch["t0_s"] > value + _LAST_FRAME_S:
-            return f"cuts or transitions follow each other; a sample needs a shot of {least_s:.1f} s"
+            # Without a person, the value is the length of the last shot.
+            last_s = stretch["t1_s"] - value - (1 / config.video.fps if config else 0)
+            when = "" if has_person else f", near {clock(max(stretch['t0_s'], last_s))}"
+            return f"at least one cut or transition{when}; a sample needs a shot of {least_s:.1f} s"
         if not has_person:  # nobody has looked for a face in it
             return f"the shot lasts only {stretch['t1_s'] - stretch['t0_s']:.1f} s, too short for a sample"
     return None
+
+
+def describe_cuts(cuts_s: Sequence[Sequence[float]], least_s: float) -> str:
+    """The reason of time that is lost to ``cuts_s``: start and end of each, which differ only for a transition."""
+    transitions = sum(t0_s < t1_s for t0_s, t1_s in cuts_s)
+    kinds = (counted(n, kind) for n, kind in ((len(cuts_s) - transitions, "cut"), (transitions, "transition")) if n)
+    times = [clock(t0_s) + f" to {clock(t1_s)}" * (t0_s < t1_s) for t0_s, t1_s in cuts_s]
+    *first, last = times if len(times) <= _CUTS_NAMED else [*times[: _CUTS_NAMED - 1], "later"]
+    when = f"{', '.join(first)} and {last}" if first else last
+    return f"{' and '.join(kinds)}, at {when}; a sample needs a shot of {least_s:.1f} s"
+
+
+def compare_samples(
+    samples: tuple[int, int], seconds: tuple[float, float], whole_s: float, moved: tuple[int, int] | None = None
+) -> str:
+    """The line on ``samples`` and their ``seconds`` before and after a change. ``moved`` are the new ones and those gone."""
+    before, after = (f"{count} ({amount(each, whole_s)})" for count, each in zip(samples, seconds, strict=True))
+    return f"samples: {before} before, {after} after" + (f": {moved[0]} new, {moved[1]} gone" if moved else "")
 
 
 def amount(seconds: float, whole_s: float) -> str:

@@ -12,7 +12,7 @@ from faceloom.curation._time.reading import rows_and_stretches
 from faceloom.curation._time.sources import SourceSurvey
 from faceloom.curation._time.spans import shares
 from faceloom.curation._time.table import COLUMNS, source_numbers
-from faceloom.curation._time.words import amount
+from faceloom.curation._time.words import amount, compare_samples
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.redecide import KEPT, StatisticColumns
@@ -36,8 +36,8 @@ class TimeAfter:
 
     def lines(self) -> Iterator[str]:
         """The same as text."""
-        before, now = (amount(seconds, self.seconds_before) for seconds in (self.seconds_before, self.seconds_now))
-        yield f"samples: {self.samples_before} ({before}) before, {self.samples_now} ({now}) after"
+        samples, seconds = (self.samples_before, self.samples_now), (self.seconds_before, self.seconds_now)
+        yield compare_samples(samples, seconds, self.seconds_before)
         if lost_s := self.seconds_of_looser_rules:
             yield f"rules that are now looser rejected {amount(lost_s, lost_s)}; a new run may keep some of it"
 

@@ -15,6 +15,7 @@ import pyarrow.parquet as pq
 from faceloom.curation._time.people import with_persons
 from faceloom.curation._time.reading import first_windows, unplaced, window_frames
 from faceloom.curation._time.table import COLUMNS, stretch_table
+from faceloom.curation._time.words import SHORT_SHOT
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.ledger import SCHEMA, TELEMETRY_FOLDER
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
@@ -94,7 +95,7 @@ class Story:
     texts: Mapping[str, str] = field(default_factory=dict)
     """What measures have returned as text, by column."""
     stretches: tuple[Mapping[str, Any], ...] = ()
-    """What became of each second of the clip of the manifest, person by person."""
+    """What became of each second of the clip of the manifest, person by person. ``cuts_s`` has the times of cuts."""
     left_out: Mapping[str, str] = field(default_factory=dict)
     """For those of the clip and its other windows that exports and training leave out: the reason."""
     export: Mapping[str, str] = field(default_factory=dict)
@@ -142,7 +143,7 @@ def _tell(dataset: Path, clip: str) -> Story:
             **{name: record.config[name] for name in ("repacked_from", "redecided_from") if name in record.config},
         },
         texts={name: row[name] for name in own_texts(config) if row.get(name) is not None},
-        stretches=tuple(_stretches(dataset, window_frames(record), of_clip, part)),
+        stretches=tuple(_stretches(dataset, config, window_frames(record), of_clip, part)),
         left_out=left_out | dict.fromkeys(replaced & {row["clip_id"]}, REPLACED),
         export=describe_differences(dataset, record, part, {*samples} - replaced, left_out),
     )
@@ -251,11 +252,18 @@ def _lies(dataset: Path, part: int, clip: str) -> list[Lies]:
     return places
 
 
-def _stretches(dataset: Path, frames: int, of_clip: pa.Table, part: int) -> list[dict[str, Any]]:
+def _stretches(
+    dataset: Path, config: CurationConfig, frames: int, of_clip: pa.Table, part: int
+) -> list[dict[str, Any]]:
     rows = of_clip.select(list(dict.fromkeys([*COLUMNS, "track"])))
     table = stretch_table(rows, frames, first_windows(dataset, part, rows, unplaced(rows), frames))
     table = with_persons(dataset, table, rows)
-    return list(table.drop_columns(["dataset", "source_key", "clip_id", "seconds", "person_seconds"]).to_pylist())
+    stretches = table.drop_columns(["dataset", "source_key", "seconds", "person_seconds"]).to_pylist()
+    if any(each["rule"] == SHORT_SHOT for each in stretches):
+        from faceloom.audit._cuts import add_cuts  # slow to import
+
+        stretches = add_cuts(dataset, config, stretches, of_clip.to_pylist())
+    return [{name: value for name, value in each.items() if name != "clip_id"} for each in stretches]
 
 
 def _known(value: float) -> float | None:

@@ -14,6 +14,7 @@ import cv2
 import numpy as np
 import pyarrow as pa
 
+from faceloom.audit._cuts import Cut, find_cuts
 from faceloom.audit._stretch_evidence import (
     Row,
     locate_stretch,
@@ -51,7 +52,7 @@ from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation._pipeline.fetch import SourceChangedError
 from faceloom.curation._pipeline.judged import Finder, Judged
-from faceloom.curation._time.words import reason
+from faceloom.curation._time.words import SHORT_SHOT, describe_cuts, reason
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.manifest.clips import Clip
@@ -69,6 +70,7 @@ from faceloom.shards._side_tables.receipts import KeptOut, kept_out, read_receip
 from faceloom.shards.dataset import DatasetRecord
 
 _CHART_HEIGHT = 120
+_CUTS_A_ROW, _MOST_CUTS = THUMBS // 2, 12
 _DEADLINE_S = 600.0
 _MAIN, _OTHER, _CROP, _BAD = (40, 130, 220), (225, 110, 40), (240, 240, 240), (200, 60, 30)
 _CLIP = [field.name for field in fields(Clip)]
@@ -84,6 +86,8 @@ class Seen:
     note: str
     chart: Picture | None = None
     frames: tuple[tuple[Picture, str], ...] = ()
+    _cuts_s: Sequence[tuple[float, float]] = ()
+    """If there are any, the frames are pairs, from before and after each."""
 
 
 class _Asked(NamedTuple):
@@ -134,10 +138,13 @@ def draw_rejected(row: Mapping[str, Any], seen: Seen, config: CurationConfig | N
     """The sheet of a clip, RGB ``[H, W, 3]``, from its ``row`` of the ledger and what was ``seen`` again."""
     why = in_words(row["rule"], row["value"], row["threshold"], config) if find_rule(row["rule"], config) else ""
     why = reason(row, config) if "face" in row else why  # a stretch
+    why = describe_cuts(seen._cuts_s, row["threshold"]) if seen._cuts_s else why
     measured = {name: row[name] for name in STATISTICS if row.get(name) is not None}
     top = 2 * GAP + 3 * LINE
     shown = max((len(picture) for picture, _ in seen.frames), default=0)
-    pictures = shown + 2 * LINE + (0 if seen.chart is None else _CHART_HEIGHT + GAP)
+    across = 2 * _CUTS_A_ROW if seen._cuts_s else THUMBS
+    lines = max(1, -(len(seen.frames) // -across))
+    pictures = lines * (shown + 2 * LINE) + (0 if seen.chart is None else _CHART_HEIGHT + GAP)
     sheet: Picture = np.full(
         (top + pictures + STATISTICS_HEIGHT * bool(measured) + GAP, SHEET_WIDTH, 3), BACKGROUND, np.uint8
     )
@@ -152,9 +159,10 @@ def draw_rejected(row: Mapping[str, Any], seen: Seen, config: CurationConfig | N
         paste(sheet, GAP, y, seen.chart)
         y += _CHART_HEIGHT + GAP
     for i, (picture, caption) in enumerate(seen.frames):
-        x = GAP + i * (THUMB_WIDTH + GAP)
-        paste(sheet, x, y, picture)
-        write_text(sheet, x, y + shown, caption, _BAD if caption.endswith("!") else FAINT)
+        line, at = divmod(i, across)
+        x = GAP + at * (THUMB_WIDTH + GAP) + at // 2 * (THUMB_WIDTH // 2) * bool(seen._cuts_s)
+        paste(sheet, x, own_y := y + line * (shown + 2 * LINE), picture)
+        write_text(sheet, x, own_y + shown, caption, _BAD if caption.endswith("!") else FAINT)
     if measured:
         draw_statistics(sheet, GAP, top + pictures, measured)
     return sheet
@@ -187,13 +195,17 @@ def _look(asked: _Asked) -> list[Seen] | str:
 
 def _decide_again(asked: _Asked, probed: Probe) -> Iterator[Seen]:
     assert _tools is not None
-    (tools, config), lanes = _tools, list[Lane]()
+    (tools, config), shots = _tools, list[list[Lane]]()
     clip = Clip(**{name: asked.row[name] for name in _CLIP if name in asked.row})
     pipeline = ClipPipeline(clip, tools, config, StepClock())
-    pipeline.on_lanes = lanes.extend
+    pipeline.on_shots = shots.extend
     selection = pipeline.decide(probed)
+    lanes = [lane for shot in shots for lane in shot]
     for stretch in asked.stretches:
         row = stretch or asked.row
+        if row["rule"] == SHORT_SHOT and (cuts := _find_own_cuts(shots, selection.lane, stretch, asked.row)):
+            yield _see_cuts(cuts, pipeline)
+            continue
         lane, span = (locate_stretch(stretch, lanes) or (None, None)) if stretch else (selection.lane, None)
         if lane is None or (rule := find_rule(row["rule"], config)) is None or rule.name == "damaged":
             yield Seen(_DAMAGED if row["rule"] == "damaged" else _CHANGED)
@@ -211,6 +223,26 @@ def _decide_again(asked: _Asked, probed: Probe) -> Iterator[Seen]:
         # A lane begins anywhere in its clip, so its times are those of the source, as in its stretches.
         zero_s = lane.part.probed.pts_s[0] if asked.row.get("stretches") else lane.sampling.times_s[0]
         yield _seen(rule.name, found, trace, reader, float(zero_s))
+
+
+def _find_own_cuts(shots: Sequence[Sequence[Lane]], lane: Lane | None, stretch: Row | None, row: Row) -> list[Cut]:
+    """Those of the ``stretch``, or else of all that ``row`` has lost to short shots. Plain ``curate`` has one ``lane``."""
+    if not shots and lane:
+        return find_cuts([[lane]], [{"lane": lane.number, "t0_s": 0.0, "t1_s": np.inf}])
+    lost = [each for each in row.get("stretches") or () if each["rule"] == SHORT_SHOT]
+    return find_cuts(shots, [stretch] if stretch else lost)
+
+
+def _see_cuts(cuts: Sequence[Cut], pipeline: ClipPipeline) -> Seen:
+    """A frame from each side of the first ``cuts``."""
+    frames: list[tuple[Picture, str]] = []
+    for cut in cuts[:_MOST_CUTS]:
+        sides, kind = {"before": cut.before, "after": cut.after}, "cut" if len({*cut.span_s}) == 1 else "transition"
+        pictures = pipeline.reader_of(cut.part.probed).frames(cut.part.sampling.indices[[*sides.values()]])
+        for (side, at), picture in zip(sides.items(), pictures, strict=True):
+            frames.append((_marked(picture, at, SHORT_SHOT, Trace()), f"{cut.get_time_s(at):.2f} s, {side} the {kind}"))
+    which = f" of the first {_MOST_CUTS}; `explain --json` has all times" * (len(cuts) > _MOST_CUTS)
+    return Seen(f"a frame from each side{which}", None, tuple(frames), [cut.span_s for cut in cuts])
 
 
 def _seen(rule: str, found: Evidence, trace: Trace, reader: FrameReader, zero_s: float) -> Seen:

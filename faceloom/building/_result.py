@@ -14,8 +14,8 @@ from faceloom.building._request import Request
 from faceloom.curation._blame import is_defect
 from faceloom.curation._time.account import Account, Cost, account_of
 from faceloom.curation._time.reading import stretch_batches
-from faceloom.curation._time.words import clock, reason
-from faceloom.curation.config import recorded_config
+from faceloom.curation._time.words import CUTS, SHORT_SHOT, clock, reason
+from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.notes import why_not_kept
 from faceloom.shards._contents.clips import ClipTable
@@ -140,6 +140,12 @@ def _count_outcomes(root: Path) -> dict[str, Any]:
     return {"clips": clips, "failures": failures, "photos": photos, "examples": examples}
 
 
+def _with_cuts(root: Path, config: CurationConfig, stretch: dict[str, Any]) -> dict[str, Any]:
+    from faceloom.audit._cuts import look_up_cuts  # slow to import
+
+    return stretch | {CUTS: remember(root, "cuts", lambda: look_up_cuts(root, config, stretch).get(CUTS))}
+
+
 def result_of(request: Request, exported: int | None) -> BuildResult:
     """Count the complete dataset of ``request``."""
     root = request.dataset
@@ -153,7 +159,7 @@ def result_of(request: Request, exported: int | None) -> BuildResult:
     reasons = []
     for cost in account.costs:
         if cost.outcome != "kept":
-            stretch = cost.longest
+            stretch = _with_cuts(root, config, cost.longest) if cost.rule == SHORT_SHOT else cost.longest
             when = f" at {clock(stretch['t0_s'])}" if stretch["t0_s"] else ""
             example = failures.get(cost.rule) or f"{stretch['source_key']}{when}: {reason(stretch, config)}"
             reasons.append(

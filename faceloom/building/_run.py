@@ -16,7 +16,7 @@ from faceloom.building._exporting import Exported, export
 from faceloom.building._finishing.update import take_steps
 from faceloom.building._job import make_job
 from faceloom.building._repairing import repair
-from faceloom.building._reporting.summary import count_yield, inspect_samples, summarise
+from faceloom.building._reporting.summary import Totals, count_yield, inspect_samples, summarise
 from faceloom.building._reporting.verdict import Limits, judge_build
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult
@@ -88,18 +88,20 @@ class Build:
             job.end_last_steps()
             if request.target is not None:
                 settle_job(job_path(request.export, EXPORT))
-            totals = steps.run(Step.YIELD, count_yield, request, updated.exported, updated.stills.count)
+            totals = steps.run(Step.YIELD, count_yield, request, updated.exported, updated.stills.count, setup.reused)
             if console.quiet:  # the other steps only serve the summary
-                return self._conclude(totals.result, updated.exported)
+                return self._conclude(totals, updated.exported)
             advice = steps.run(Step.ADVICE, _try_other_settings, setup, totals.result)
             notes = steps.run(Step.NOTES, inspect_samples, setup)
             summary = summarise(setup, beyond_limit, updated, totals, advice, notes)
         setup.say(["", *summary])
-        return self._conclude(totals.result, updated.exported)
+        return self._conclude(totals, updated.exported)
 
-    def _conclude(self, result: BuildResult, exported: Exported) -> BuildResult:
-        self.summary = judge_build(result, exported, self._limits, self._setup.said)
-        return result
+    def _conclude(self, totals: Totals, exported: Exported) -> BuildResult:
+        self.summary = judge_build(totals.result, exported, self._limits, self._setup.said)
+        if totals.compared:
+            self.summary["reused"] = list(totals.compared.values())
+        return totals.result
 
 
 def _list_unasked_steps(setup: Setup) -> list[Step]:

@@ -8,6 +8,7 @@ from rich.console import Console
 
 from faceloom._takedown import takedown
 from faceloom.building._hardware import Hardware
+from faceloom.building._reporting.comparing import compare_builds, describe_comparison
 from faceloom.building._request import Request
 from faceloom.building._reuse import EarlierBuild
 from faceloom.building._setup import Setup
@@ -21,6 +22,7 @@ from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from tests.building.test_hardware import node
 from tests.curation.ledgers import write_whole_dataset
+from tests.curation.shows import show
 from tests.takedown.test_takedown import files, take
 
 ANNA = takedown.Request(sources=("anna.mp4",))
@@ -124,3 +126,25 @@ def test_a_second_cut_keeps_the_flow_that_an_older_build_chose_for_cpus(footage,
     assert find_flow().model_dump(exclude={"device", "threads"}) == was
     assert find_flow(target="musubi").model == "none"
     assert find_flow(config="build", overrides=["flow.subtract_camera=true"]).subtract_camera
+
+
+def test_a_second_cut_is_compared_on_the_videos_of_both_builds(tmp_path):
+    anna, bob, cleo = (Clip("set", f"{name}.mp4", "/nowhere") for name in ("anna", "bob", "cleo"))
+    old, new = tmp_path / "old", tmp_path / "new"
+    had = show(anna, (0, 0, 4, "kept"), (0, 4, 8, "kept"), (0, 8, 20, "yaw"))
+    has = show(anna, (0, 0, 4, "kept"), (0, 4, 10, "kept"), (1, 4, 10, "kept"), (0, 10, 15, "kept"), (0, 15, 20, "yaw"))
+    write_whole_dataset(old, [had, show(bob, (0, 0, 3, "kept"))])
+    record = write_whole_dataset(new, [show(cleo, (0, 0, 5, "yaw")), has])
+    record.config["motion"]["max_yaw_deg"] = 70
+    record.save(new)
+    before = files(old)
+    assert list(describe_comparison(compare_builds(new, old), "old", [])) == [
+        "changed since old:",
+        "      motion.max_yaw_deg: 45 before, 70 after",
+        "      samples: 2 (8.0 s) before, 4 (15.0 s) after: 3 new, 1 gone, in the 1 video of both builds",
+        "      only in old: 1 video with 1 sample (3.0 s)",
+        "      only in this build: 1 video with 0 samples (0.0 s)",
+    ]
+    assert files(old) == before
+    ledger_path(old, 0).write_bytes(b"damaged")
+    assert next(describe_comparison(compare_builds(new, old), "old", [])).startswith("note: not compared with old: ")

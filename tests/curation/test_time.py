@@ -222,8 +222,8 @@ def test_a_face_that_is_seen_too_briefly_is_not_called_no_face():
     ("length_s", "value", "told"),
     [
         (3.3, 3.217, "the shot lasts only 3.3 s, too short for a sample"),
-        (6.3, 2.5, "cuts or transitions follow each other; a sample needs a shot of 5.1 s"),
-        (0.083, 0.0, "cuts or transitions follow each other; a sample needs a shot of 5.1 s"),
+        (6.3, 2.5, "at least one cut or transition, near 0:13.8; a sample needs a shot of 5.1 s"),
+        (0.083, 0.0, "at least one cut or transition, near 0:10.1; a sample needs a shot of 5.1 s"),
     ],
 )
 def test_only_a_single_shot_is_told_by_its_length(length_s, value, told):

@@ -17,6 +17,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.audit.page._added import AddedColumns, values_of
+from faceloom.audit.page._datasets import DatasetTally
 from faceloom.audit.page._fields import SampleFields
 from faceloom.audit.page._people import PeopleSurvey
 from faceloom.audit.page._rows import Rows
@@ -89,6 +90,8 @@ class Spent:
     incomplete: npt.NDArray[np.int64]
     tallies: dict[str, Tally]
     """By rule, if every second was tried."""
+    datasets: list[dict[str, Any]]
+    """Ready for the page."""
 
 
 @dataclass(frozen=True)
@@ -262,13 +265,15 @@ class _Time:
     def count(self, batches: Iterable[pa.Table]) -> Spent:
         sources, rules = self._seen.finish(), self._rules
         sample, incomplete = SourceSample(len(sources), self._asked.named), [np.zeros(0, np.int64)]
+        datasets = DatasetTally()
         narrow = (_select(batch, self.columns) for batch in batches)
         if rules:
             rules.choose()
 
         def stretches() -> Iterator[pa.Table]:
             for whole, table in rows_and_stretches(self._asked.dataset, sources, narrow):
-                sample.add(_select(whole, [*sample.COLUMNS, SOURCE]))
+                sample.add(_select(whole, [*sample.COLUMNS, SOURCE]), table)
+                datasets.add(whole, table)
                 withheld = np.zeros(len(whole), bool)
                 if (lost := lost_samples(table, whole)).any():
                     gone = source_names(table.filter(lost)).dictionary
@@ -279,7 +284,7 @@ class _Time:
                 yield table
 
         account = account_of(stretches())
-        return Spent(account, sample, np.concatenate(incomplete), rules.tallies if rules else {})
+        return Spent(account, sample, np.concatenate(incomplete), rules.tallies if rules else {}, datasets.as_json())
 
 
 def _select(table: pa.Table, columns: Iterable[str]) -> pa.Table:

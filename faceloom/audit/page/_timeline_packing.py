@@ -13,7 +13,7 @@ import pyarrow as pa
 from faceloom.audit.page._lines import lines_by_person
 from faceloom.audit.page.packing import pack_json
 from faceloom.curation._time.account import Account
-from faceloom.curation._time.words import reason
+from faceloom.curation._time.words import CUTS, reason
 from faceloom.curation.config import CurationConfig
 from faceloom.runtime._tasks import map_tasks
 
@@ -33,6 +33,8 @@ class Source:
     """Why it lacks frames, if another page would lack them too."""
     frames: dict[int, tuple[float | None, int]] = field(default_factory=dict)
     """A time and a picture's number, by the position of a stretch. The picture of a sample has no time."""
+    cuts_s: dict[int, list[tuple[float, float]]] = field(default_factory=dict)
+    """The times of cuts, by the position of a stretch."""
 
 
 @dataclass
@@ -102,7 +104,9 @@ def _pack_source(
         stretches.append(
             [
                 *(round(row["t0_s"], 3), round(row["t1_s"], 3), line, row["lane"], cause),
-                since if row["outcome"] == "kept" else reason(row, config),
+                since
+                if row["outcome"] == "kept"
+                else reason({**row, CUTS: source.cuts_s[at]} if at in source.cuts_s else row, config),
                 *(clips.setdefault(row["clip_id"], len(clips)), row["sample"], int(row["estimated"])),
                 row["face"] and [round(1000 * side) for side in row["face"]],
                 *(time_s, picture),

@@ -10,6 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.audit._cuts import add_cuts
 from faceloom.audit.page._budget import Budget, Wish
 from faceloom.audit.page._fields import SampleFields
 from faceloom.audit.page._gallery import kept_picture
@@ -24,9 +25,9 @@ from faceloom.curation._time.account import Account
 from faceloom.curation._time.people import with_persons
 from faceloom.curation._time.reading import LOOKED_UP, places, unplaced, window_frames
 from faceloom.curation._time.sources import SOURCE
-from faceloom.curation._time.spans import Flags
-from faceloom.curation._time.table import COLUMNS, REMOVED, conformed, source_numbers, stretch_table
-from faceloom.curation._time.words import label
+from faceloom.curation._time.spans import Flags, Floats, Ints
+from faceloom.curation._time.table import COLUMNS, REMOVED, conformed, source_names, source_numbers, stretch_table
+from faceloom.curation._time.words import CUTS, SHORT_SHOT, label
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
@@ -40,11 +41,17 @@ from faceloom.storage.location import is_remote
 
 MOST_SOURCES = 20_000
 MOST_STRETCHES = 300_000
-"""Beyond either, the page has the timelines of a random sample of the sources."""
+"""Beyond either, the page has the timelines of the sources that lose most."""
 MOST_FRAMES = 600
 PICTURED_SOURCES = 40
 """The frames are from so many sources at most."""
 _HELD_TABLES = 16
+_LEADERS = 8
+"""For each cause, so many sources that lose most to it get a timeline. They fill one page of ``assets/timelines.js``."""
+_AHEAD_S = 1e9
+"""More than any source loses."""
+_CUTS_S = 900.0
+"""In so much footage, from the first source on, cuts are looked up in the analysis."""
 _PATIENCE_S, _ASKED_PATIENCE_S = 30.0, 1800.0
 """How long frames are read from a source; and from one that the user has named."""
 _IN_OPENING = 5
@@ -54,44 +61,66 @@ _Wanted = Sequence[dict[int, dict[str, Any]]]
 
 
 class SourceSample:
-    """The rows of the sources that fit into the page: the ``named`` ones, then others in a seeded random order.
+    """The rows of the sources that fit into the page: the ``named`` ones, the worst by each cause, then the worst of all.
 
-    ``named`` are clip ids or source keys. Each of the ledger's ``sources`` draws a lot, and the lowest lots win.
+    ``named`` are clip ids or source keys. ``sources`` is their number in the ledger.
     """
 
-    COLUMNS = (*dict.fromkeys([*COLUMNS, *judged.COLUMNS]), "track", ROW, PART)
+    COLUMNS = (*dict.fromkeys([*COLUMNS, *judged.COLUMNS]), "track", "box", "single_shot", ROW, PART)
 
     def __init__(self, sources: int, named: Sequence[str]) -> None:
         self.named, self._missing = named, list(named)
-        self._lots = np.random.default_rng(0).random(sources)
-        self._bar = 1.0
-        """The lowest lot that is known not to fit. Those of named sources are negative, and always taken."""
-        self._winners, self._sizes = np.zeros(0), np.zeros(0)
+        self._lost_s, self._is_named, self._wins = np.zeros(sources), np.zeros(sources, bool), np.zeros(sources, bool)
+        self._leaders: dict[str | None, tuple[Ints, Floats]] = {}
+        """By rule, the sources that lose most to it, and their seconds."""
+        self._winners, self._sizes = np.zeros(0, np.int64), np.zeros(0)
         self._held: list[pa.Table] = []
 
-    def add(self, rows: pa.Table) -> None:
-        """Consider these ``rows`` of whole sources, with the :attr:`COLUMNS` and ``SOURCE``."""
-        self._lots[rows[SOURCE].to_numpy()[_named_rows(rows, self.named)]] -= 1
+    def add(self, rows: pa.Table, stretches: pa.Table) -> None:
+        """Consider these ``rows`` of whole sources, with the :attr:`COLUMNS` and ``SOURCE``, and their ``stretches``."""
+        numbers, names = rows[SOURCE].to_numpy(), source_names(rows)
+        self._is_named[numbers[_named_rows(rows, self.named)]] = True
         self._missing = [name for name in self._missing if not _named_rows(rows, [name]).any()]
-        rows = self._winning(rows)
-        sources, at = np.unique(rows[SOURCE].to_numpy(), return_inverse=True)
+        at, sources = names.indices.to_numpy(), np.zeros(len(names.dictionary), np.int64)
+        sources[at] = numbers
+        own = source_names(stretches)
+        self._count_losses(
+            sources, pc.index_in(own.dictionary, names.dictionary).take(own.indices).to_numpy(), stretches
+        )
         recorded, lane = (conformed(rows)[name] for name in ("stretches", "lane"))
         told = np.bincount(at, pc.fill_null(pc.list_value_length(recorded), 1).to_numpy())
         # Rows with a lane are among the stretches, unless a repack has dropped those.
         laned, bare = (np.bincount(at, each.to_numpy()) for each in (pc.is_valid(lane), pc.is_null(recorded)))
-        lots = np.append(self._winners, self._lots[sources])
-        sizes = np.append(self._sizes, np.maximum(told - laned, bare))
-        order = np.argsort(lots, kind="stable")
-        fitting = max(1, min(MOST_SOURCES, int(np.sum(np.cumsum(sizes[order]) <= MOST_STRETCHES))))
-        if fitting < len(order):
-            self._bar = max(0.0, lots[order[fitting]])
-        self._winners, self._sizes = lots[order[:fitting]], sizes[order[:fitting]]
-        self._held.append(rows)
+        sources, sizes = np.append(self._winners, sources), np.append(self._sizes, np.maximum(told - laned, bare))
+        leads = np.isin(sources, np.concatenate([sources[:0], *(own for own, _ in self._leaders.values())]))
+        # The winners are nearly in order already, which makes a stable sort fast.
+        order = np.argsort(-self._lost_s[sources] - _AHEAD_S * (leads + 2 * self._is_named[sources]), kind="stable")
+        fitting = min(MOST_SOURCES, int(np.sum(np.cumsum(sizes[order]) <= MOST_STRETCHES)))
+        order = order[: max(1, fitting, int(self._is_named[sources].sum()))]
+        self._winners, self._sizes = sources[order], sizes[order]
+        self._wins[sources] = False
+        self._wins[self._winners] = True
+        self._held.append(self._winning(rows))
         if len(self._held) > _HELD_TABLES:
             self._held = [joined(map(self._winning, self._held))]
 
+    def _count_losses(self, sources: Ints, at: Ints, stretches: pa.Table) -> None:
+        """``at`` has the position of each stretch's source among the ``sources``."""
+        seconds, is_kept = stretches["seconds"].to_numpy(), pc.equal(stretches["outcome"], "kept").to_numpy()
+        self._lost_s[sources] = np.bincount(at, seconds * ~is_kept, len(sources)).round(3)
+        rules = stretches["rule"].combine_chunks().dictionary_encode(null_encoding="encode")
+        cells, size = rules.indices.to_numpy() * len(sources) + at, len(rules.dictionary) * len(sources)
+        # A clip of unknown length has no seconds, and must still be found.
+        by_rule = np.bincount(cells, seconds + 1e-9, size).reshape(-1, len(sources))
+        for rule, own_s in zip(rules.dictionary.to_pylist(), by_rule, strict=True):
+            leaders, most_s = self._leaders.get(rule, (sources[:0], own_s[:0]))
+            if (is_more := own_s > (most_s[-1] if len(most_s) == _LEADERS else 0)).any():
+                leaders, most_s = np.append(leaders, sources[is_more]), np.append(most_s, own_s[is_more])
+                best = np.argsort(-most_s, kind="stable")[:_LEADERS]
+                self._leaders[rule] = leaders[best], most_s[best]
+
     def finish(self, dataset: Path) -> tuple[pa.Table, int]:
-        """The rows in the order of the ledger, but those of the named sources first; and how many sources are named.
+        """The rows of the named sources, then of the others, each with the worst first; and how many are named.
 
         Raises :class:`UserError` if the ledger of ``dataset`` lacks a name.
         """
@@ -102,11 +131,12 @@ class SourceSample:
             )
         rows = joined(map(self._winning, self._held))
         self._held.clear()
-        order = np.lexsort((rows[ROW].to_numpy(), self._lots[rows[SOURCE].to_numpy()] >= 0))
-        return rows.take(order), int(np.sum(self._lots < 0))
+        own = rows[SOURCE].to_numpy()
+        order = np.lexsort((rows[ROW].to_numpy(), -self._lost_s[own], ~self._is_named[own]))
+        return rows.take(order), int(self._is_named.sum())
 
     def _winning(self, rows: pa.Table) -> pa.Table:
-        return rows.filter(self._lots[rows[SOURCE].to_numpy()] < self._bar)
+        return rows.filter(self._wins[rows[SOURCE].to_numpy()])
 
 
 def timelines(
@@ -153,17 +183,36 @@ def timelines(
     for (number, at), picture in of_samples.items():
         pictured[number].frames[at] = None, len(encoded)
         encoded.append(picture)
-    sources = sorted(videos, key=lambda source: not source.frames)
-    packed = pack_timelines(sources, table, account, config, dropped)
+    if not is_remote(dataset):  # each block would be several requests
+        _note_cuts(dataset, config, videos, table, taken)
+    packed = pack_timelines(videos, table, account, config, dropped)
     return {
         **_totals(account, packed.examples, config),
         "listed": pack_json(packed.listed),
-        "kept": _kept(table) if len(sources) == account.sources and not config._every_second else None,
+        "kept": _kept(table) if len(videos) == account.sources and not config._every_second else None,
         "chunk": CHUNK,
         "chunks": packed.chunks,
         "pictures": encoded,
         "dataset": quote_path(dataset),
     }
+
+
+def _note_cuts(
+    dataset: Path, config: CurationConfig, sources: Sequence[Source], table: pa.Table, ledger: pa.Table
+) -> None:
+    """Give the first ``sources`` the times of their cuts."""
+    short = np.flatnonzero(pc.equal(table["rule"], SHORT_SHOT).fill_null(False).to_numpy())
+    names = table["clip_id"].take(short).unique()
+    rows = conformed(ledger).select(["clip_id", "duration_s"])
+    at = pc.index_in(names, rows["clip_id"].combine_chunks()).drop_null()[:PICTURED_SOURCES]
+    lengths_s = rows["duration_s"].take(at).fill_null(0).to_numpy()
+    chosen = ledger.take(at.filter(np.cumsum(lengths_s) - lengths_s < _CUTS_S))
+    short = short[pc.is_in(table["clip_id"].take(short), chosen["clip_id"]).to_numpy()]
+    clips = ({**row, "part": row[PART]} for row in chosen.to_pylist())
+    found = zip(short.tolist(), add_cuts(dataset, config, table.take(short).to_pylist(), clips), strict=True)
+    cuts = {at: each[CUTS] for at, each in found if CUTS in each}
+    for source in sources if cuts else ():
+        source.cuts_s = {at - source.rows.start: cuts[at] for at in source.rows if at in cuts}
 
 
 def _totals(account: Account, examples: Mapping[int, object], config: CurationConfig) -> dict[str, Any]:

@@ -125,6 +125,7 @@ def write_page(
         "title": dataset.absolute().parent.name if dataset.name == DATASET_FOLDER else dataset.absolute().name,
         "review": None if is_remote(dataset) else f"faceloom review {quote_path(dataset)}",
         "stamp": stamp,
+        "by_dataset": spent.datasets,
         "dropped": len(shown.dropped),
         "checks": _describe_checks(dataset, record, config),
         "exported": found.exported,

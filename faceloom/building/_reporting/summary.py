@@ -1,8 +1,9 @@
 """The summary at the end of a build, made from the results of its steps."""
 
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Any
 
 from faceloom.building._contents import record_contents
 from faceloom.building._decisions.steps import count_drops
@@ -11,6 +12,7 @@ from faceloom.building._exporting import Exported
 from faceloom.building._finishing.update import Updated
 from faceloom.building._remembering import remember
 from faceloom.building._reporting.audio_notes import audio_lines, describe_music
+from faceloom.building._reporting.comparing import compare_builds, describe_comparison
 from faceloom.building._reporting.looks import generated_lines, squeezed_lines, uneven_lines, ungraded_lines
 from faceloom.building._reporting.variety import describe_variety
 from faceloom.building._request import Request
@@ -33,9 +35,11 @@ class Totals:
     result: BuildResult
     drops: Sequence[str]
     variety: Sequence[str] = ()
+    compared: Mapping[Path, Mapping[str, Any]] = field(default_factory=dict)
+    """For each dataset of ``--reuse``, what has changed."""
 
 
-def count_yield(request: Request, exported: Exported, stills: int = 0) -> Totals:
+def count_yield(request: Request, exported: Exported, stills: int = 0, reused: Sequence[Path] = ()) -> Totals:
     """Count the complete dataset, and bring its inventory and its card up to date."""
     table = SampleTable(request.dataset)
     of_tars = record_contents(table, exported=request.target is not None)
@@ -45,7 +49,9 @@ def count_yield(request: Request, exported: Exported, stills: int = 0) -> Totals
     retry = ["note: to try the failed clips again, add --retry-failed"] if may_retry(result) else []
     differs = compare_counts(table.count(), exported.clips)
     of_export = [f"note: {differs}"] if differs else []
-    return Totals(result, [*retry, *of_old, *count_drops(table), *of_tars, *of_export], list(describe_variety(table)))
+    drops = [*retry, *of_old, *count_drops(table), *of_tars, *of_export]
+    compared = {earlier: compare_builds(request.dataset, earlier) for earlier in reused}
+    return Totals(result, drops, list(describe_variety(table)), compared)
 
 
 @dataclass(frozen=True)
@@ -102,5 +108,7 @@ def summarise(
     real = [
         f"note: {name} is a small model for CPUs; to train on GPUs, encode with --config skyreels_a1" for name in small
     ]
-    actions = [*totals.variety, *advice, *real, f"next: {following}"]
+    asked = setup.request.overrides
+    changed = [line for root, found in totals.compared.items() for line in describe_comparison(found, root, asked)]
+    actions = [*totals.variety, *advice, *real, *changed, f"next: {following}"]
     return [*footage, *updated.people, *left_out, *notes.quality, *captions, *export, *actions]

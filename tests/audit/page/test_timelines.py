@@ -8,7 +8,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.audit.page import _timelines
+from faceloom.audit.page import _datasets, _timelines
 from faceloom.audit.page._lines import lines_of
 from faceloom.audit.page._stills import fair_parts, moments
 from faceloom.audit.page.page import write_page
@@ -153,7 +153,7 @@ def test_of_many_sources_the_page_has_a_sample_and_those_that_were_named(visit, 
     monkeypatch.setattr(_timelines, "MOST_SOURCES", 60)
     dataset = write_ledger(tmp_path / "set", with_stretches(made_up_ledger(200), 6))
     page = opened(visit, dataset, frames_of=["talk/0000123.mp4"])
-    assert "a random 60" in page.locator(".time .note").inner_text()
+    assert "timelines 60 of them" in page.locator(".time .note").inner_text()
     assert page.locator(".timeline .source").first.inner_text() == "talk/0000123.mp4"
     for number in range(1, 8):
         page.get_by_role("button", name="Next").click()
@@ -162,6 +162,28 @@ def test_of_many_sources_the_page_has_a_sample_and_those_that_were_named(visit, 
     page.get_by_label("Find a source").fill(last.upper())
     visit.wait_for("document.querySelectorAll('.timeline').length === 1")
     assert page.locator(".viewer .source").inner_text() == last
+
+
+def test_sources_and_datasets_that_lose_most_come_first_also_if_the_page_has_few_of_them(visit, tmp_path, monkeypatch):
+    monkeypatch.setattr(_timelines, "MOST_SOURCES", 30)
+    monkeypatch.setattr(_datasets, "_SHOWN", 3)
+    monkeypatch.setattr("faceloom.shards._contents.clips.BATCH_ROWS", 16)
+    lost_s = np.random.default_rng(0).permutation(120) + 1
+    clips = [Clip(f"set{n % 4}", f"{n}.mp4", "/nowhere") for n in lost_s]
+    blocks = [
+        show(clip, (0, 0, 200 - n, "kept"), (0, 200 - n, 200, "yaw")) for clip, n in zip(clips, lost_s, strict=True)
+    ]
+    blocks.insert(0, show(Clip("set1", "rare.mp4", "/nowhere"), (0, 0, 0.5, "frozen")))
+    write_whole_dataset(tmp_path / "set", blocks)
+    page = opened(visit, tmp_path / "set")
+    assert page.locator(".timeline .source").all_inner_texts() == [f"{n}.mp4" for n in range(120, 112, -1)]
+    assert page.locator(".timeline header .unit").first.inner_text().startswith("2.0 min lost; 1.3 min of 3.3 min kept")
+    # 4 + 8 + … + 120 s, 3 + 7 + … + 119 s, and the rest
+    assert [row.split("\t")[:2] for row in page.locator(".datasets tbody tr").all_inner_texts()] == [
+        *(["set0", "0.52 h"], ["set3", "0.51 h"], ["2 other datasets", "0.99 h"])
+    ]
+    page.locator(".colours button", has_text="still picture").click()
+    visit.wait_for("document.querySelector('.timeline .source').textContent === 'rare.mp4'")
 
 
 def test_few_frames_go_to_each_cause_before_any_gets_a_second_and_lanes_share_them():

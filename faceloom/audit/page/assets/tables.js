@@ -21,24 +21,24 @@ function licencesSection(contents) {
 class Datasets {
   constructor(contents, decider) {
     this.decider = decider;
-    this.rows = contents.datasets.map((name, i) => ({ chosen: (stratum) => stratum.dataset === i && !stratum.further, name, then: h("span"), share: h("span") }));
-    const { KEPT, FAILED, OTHER_RULE } = decider.outcomes;
-    const rows = this.rows.map(({ name, chosen, then, share }) => {
-      const all = decider.countNow(() => true, chosen);
-      const [kept, rejected, failed] = [(now) => now === KEPT, (now) => now < KEPT || now === OTHER_RULE, (now) => now === FAILED].map((meets) => decider.countNow(meets, chosen));
-      return [name, whole.format(all), whole.format(rejected), whole.format(failed), whole.format(kept), percent.format(kept / all), ...(contents.by_rule ? [] : [then, share])];
+    this.rows = [];
+    const total = contents.time.seconds;
+    const rows = contents.by_dataset.map(({ name, others, seconds, lost, clips }) => {
+      const all = Object.values(clips).reduce((sum, each) => sum + each, 0), then = h("span", {}, "–");
+      // Of very many datasets, the page decides the smaller ones only together.
+      const at = contents.datasets.indexOf(name);
+      if (at >= 0) this.rows.push({ chosen: (stratum) => stratum.dataset === at && !stratum.further, then });
+      return [name ?? howMany(others, "other dataset"), ...[lost, seconds - lost, seconds].map((each) => amount(each, total)), seconds ? percent.format(1 - lost / seconds) : "–",
+        ...[all, clips.rejected, clips.failed, clips.kept].map((n) => whole.format(n ?? 0)), ...(contents.by_rule ? [] : [then])];
     });
-    this.element = h("section", {}, h("h2", {}, "Datasets"),
-      table([{ text: "dataset" }, ...["clips", "rejected", "failed", ...(contents.by_rule ? ["kept"] : ["kept before", "share", "kept after"]), "share"].map((text) => ({ text, number: true }))], rows, { label: "Datasets" }));
+    const headings = ["lost time", "kept time", "footage", "share kept", "clips", "rejected", "failed", ...(contents.by_rule ? ["kept"] : ["kept before", "kept after"])];
+    this.element = h("section", { class: "datasets" }, h("h2", {}, "Datasets"),
+      table([{ text: "dataset" }, ...headings.map((text) => ({ text, number: true }))], rows, { label: "Datasets" }));
   }
 
   update() {
     const { KEPT } = this.decider.outcomes;
-    for (const { chosen, then, share } of this.rows) {
-      const kept = this.decider.count(() => true, (outcome) => outcome === KEPT, chosen);
-      then.textContent = counted(kept);
-      share.textContent = percent.format(kept.count / this.decider.countNow(() => true, chosen));
-    }
+    for (const { chosen, then } of this.rows) then.textContent = counted(this.decider.count(() => true, (outcome) => outcome === KEPT, chosen));
   }
 }
 

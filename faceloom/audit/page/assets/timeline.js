@@ -62,7 +62,7 @@ class Timeline {
     this.element = h("li", { class: "timeline" },
       h("header", {},
         h("bdi", { class: "source", title: `${source.dataset}: ${source.key}` }, source.key),
-        h("span", { class: "unit" }, source.total ? `${amount(kept, source.total)} of ${amount(source.total)} kept, ${percent.format(kept / source.total)}` : "length unknown"),
+        h("span", { class: "unit" }, source.total ? `${amount(source.total - kept, source.total)} lost; ${amount(kept, source.total)} of ${amount(source.total)} kept, ${percent.format(kept / source.total)}` : "length unknown"),
         this.length > 30 ? h("span", { class: "zoom" }, this.buttons) : null),
       people ? h("div", { class: "lined" }, this.#names(people.slice(0, drawn.people.own), portraits), this.track) : this.track);
     this.#zoomBy(1);

@@ -22,9 +22,9 @@ class Timelines {
       type: "button", hidden: at >= COLOURS_SHOWN, onclick: () => this.choose(this.cause === cause ? null : cause),
     }, swatch(cause), cause.name));
     this.element = h("section", { class: "time" },
-      h("header", {}, h("h2", {}, "Timelines"), h("p", { class: "intro" }, "Choose a reason to see only where it applies, and again to see everything.")),
+      h("header", {}, h("h2", {}, "Timelines"), h("p", { class: "intro" }, "Sources that lose most seconds come first. Choose a reason to see only where it applies, and again to see everything.")),
       h("div", { class: "colours" }, this.entries, moreButton(this.entries)),
-      listed.length < time.sources ? h("p", { class: "note" }, `The totals cover all sources, the timelines a random ${whole.format(listed.length)} of them. For another one, add --frames-of SOURCE to faceloom audit.`) : null,
+      listed.length < time.sources ? h("p", { class: "note" }, `The totals cover all sources, the timelines ${whole.format(listed.length)} of them: the worst of all, and the worst by each reason. For another one, add --frames-of SOURCE to faceloom audit.`) : null,
       h("div", { class: "beside" },
         h("div", {},
           h("div", { class: "finder", hidden: listed.length <= SOURCES_A_PAGE }, this.search, this.count, this.pages),
@@ -45,7 +45,7 @@ class Timelines {
     return this.chunks.get(chunk).then((sources) => sources[number % this.time.chunk]);
   }
 
-  // Shows a page of the sources that match. With a cause, those that lose most to it come first.
+  // Shows a page of the sources that match. They are listed by lost seconds, and with a cause by its seconds.
   async show(page) {
     const turn = ++this.turn, { cause } = this, at = this.causes.indexOf(cause), text = this.search.value.trim().toLowerCase();
     const found = this.sources.filter(({ key, seconds }) => (!cause || seconds.has(at)) && key.toLowerCase().includes(text));

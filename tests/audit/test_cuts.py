@@ -1,0 +1,81 @@
+"""Each cut has its time and a frame from each side, in footage whose edits are known."""
+
+import shutil
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from faceloom.audit import rejected_sheet
+from faceloom.audit._cuts import look_up_cuts
+from faceloom.audit.explain import explain
+from faceloom.audit.page.page import write_page
+from faceloom.curation import run, workers
+from faceloom.curation._analyse.tools import FaceTools
+from faceloom.curation._pipeline.judged import Judged
+from faceloom.curation._time.words import reason
+from faceloom.curation.ledger import read_ledger
+from faceloom.curation.manifest.clips import Clip
+from faceloom.shards.index import read_layer_file
+from tests import videos
+from tests.curation.datasets import record_of
+from tests.curation.pipeline.test_edited_footage import FPS, settings, talk  # noqa: F401
+
+CONFIG = settings("window.frames=25", "window.min_frames=25", "flow.model=none", "people.find=false")
+
+
+@pytest.fixture(scope="module")
+def edited(talk, task_file, tmp_path_factory):  # noqa: F811
+    """A jump cut at 1.5 s, a cut to red at 3 s, and a dissolve to blue from 4 to 5 s. Returns clip and dataset."""
+    stripes = np.zeros(talk.shape[1:], np.uint8)
+    stripes[:, np.arange(talk.shape[2]) % 160 < 80, 0] = 220
+    blue = np.zeros_like(stripes)
+    blue[np.arange(talk.shape[1]) % 120 < 60, :, 1:] = 120, 220
+    mixed = [(stripes * (1 - at / FPS) + blue * (at / FPS)).astype(np.uint8) for at in range(FPS)]
+    frames = [*talk[:45], *talk[75:120], *[stripes] * FPS, *mixed, *[blue] * FPS]
+    folder = tmp_path_factory.mktemp("edited")
+    clip, root = Clip("set", "a.mp4", str(videos.write(folder / "a.mp4", frames, rate=FPS))), folder / "dataset"
+    work = workers.FaceWork(CONFIG)
+    ((decision, _),) = work.decide(clip)
+    root.mkdir()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(run.ray, "get", lambda value: value)
+        decisions = [replace(decision, _analysis=work._analysis)]
+        run.write_block._function(str(root), 0, decisions, [], "run", CONFIG.storage)
+    record_of(1, config=CONFIG.model_dump(mode="json"), shards=(read_layer_file(root, 0),)).save(root)
+    return clip, root
+
+
+def test_explain_and_the_summary_give_the_time_of_each_cut(edited, tmp_path):
+    clip, root = edited
+    person, rest = explain(root, "a.mp4").stretches
+    assert np.ravel(person["cuts_s"]) == pytest.approx([1.5, 1.5, 3, 3], abs=0.09)
+    assert np.ravel(rest["cuts_s"]) == pytest.approx([3, 3, 4, 5], abs=0.26)
+    assert reason(person, CONFIG) == "2 cuts, at 0:01.5 and 0:03.0; a sample needs a shot of 2.0 s"
+    assert reason(rest, CONFIG).startswith("1 cut and 1 transition, at 0:03.0 and 0:0")
+    bare = {name: value for name, value in person.items() if name != "cuts_s"} | {"clip_id": clip.clip_id}
+    assert look_up_cuts(root, CONFIG, bare)["cuts_s"] == person["cuts_s"]
+    shutil.copytree(root, tmp_path / "bare", ignore=shutil.ignore_patterns("analysis"))
+    assert reason(explain(tmp_path / "bare", "a.mp4").stretches[0], CONFIG).startswith(
+        "at least one cut or transition;"
+    )
+
+
+def test_the_timeline_gives_them_too(edited, tmp_path, monkeypatch):
+    monkeypatch.setattr("faceloom.audit.page._sources.apart", lambda work, items, *_: ["no frames"] * len(items))
+    write_page(edited[1], tmp_path / "audit.html")
+    assert "2 cuts, at 0:01.5 and 0:03.0" in (tmp_path / "audit.html").read_text()
+
+
+def test_the_sheet_has_a_frame_from_each_side(edited, task_file, monkeypatch):
+    clip, root = edited
+    monkeypatch.setattr(rejected_sheet, "_tools", (FaceTools.load(task_file, CONFIG), CONFIG))
+    (row,) = read_ledger(root).to_pylist()
+    (seen,) = rejected_sheet._look(rejected_sheet._Asked(row, Judged(clip), [None], []))
+    assert [caption.split(", ")[1] for _, caption in seen.frames] == [
+        f"{side} the {kind}" for kind in ("cut", "cut", "transition") for side in ("before", "after")
+    ]
+    colours = np.array([picture.mean(axis=(0, 1)) for picture, _ in seen.frames])
+    assert (colours[:3].min(axis=1) > 80).all()  # the man
+    assert colours[3:] == pytest.approx(np.array([[110, 0, 0], [110, 0, 0], [0, 60, 110]]), abs=25)
+    assert rejected_sheet.draw_rejected(row, seen, CONFIG).shape[1] == rejected_sheet.SHEET_WIDTH
