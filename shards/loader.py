@@ -101,7 +101,8 @@ class Loader:
         max_damaged_share: float = 0.001,
         pin_memory: bool | None = None,
     ) -> None:
-        _check_datasets(datasets, plan)
+        _check_plan(datasets, plan)
+        self._check_fields(datasets)
         self._arrays = _list_filled(datasets)[0].arrays
         self._datasets = tuple(datasets)
         self._left_out = {base: parts for each in datasets for base, parts in each._left_out().items()}
@@ -180,6 +181,22 @@ class Loader:
     def __exit__(self, *_: type[BaseException] | BaseException | TracebackType | None) -> None:
         self.close()
 
+    def _check_fields(self, datasets: Sequence[ShardedDataset]) -> None:
+        """Raise :class:`UserError` unless the samples of all datasets fit into one batch."""
+        first, *others = _list_filled(datasets)
+        for other in others:
+            if set(other.fields) != set(first.fields):
+                raise UserError(
+                    f"{first.root} and {other.root} are read with different fields and cannot share a batch"
+                )
+            for name in first.arrays:
+                if other.arrays[name] != first.arrays[name]:
+                    ours, theirs = first.arrays[name], other.arrays[name]
+                    raise UserError(
+                        f"field {name!r} is {ours[0]} {list(ours[1])} in {first.root} and {theirs[0]} {list(theirs[1])} in "
+                        f"{other.root}; one batch cannot hold both: make the datasets with the same configuration"
+                    )
+
     def _estimate_sample_nbytes(self) -> int:
         return max(dataset.sample_nbytes for dataset in self._datasets)
 
@@ -223,8 +240,8 @@ class Loader:
         for step in range(len(self._datasets)):  # another dataset helps out only if takedowns have emptied this one
             if (number := (own.dataset + step) % len(self._datasets)) in self._emptied:
                 continue
-            dataset = self._datasets[number]
             for draw in chain([] if step else [own], self._plan._draw_others(position, number)):
+                dataset = self._datasets[draw.dataset]
                 try:
                     dataset._read_exactly(draw.sample, partial(self._read_row, dataset, batch, rows, row))
                     return damages
@@ -298,24 +315,13 @@ def _list_filled(datasets: Sequence[ShardedDataset]) -> list[ShardedDataset]:
     return filled
 
 
-def _check_datasets(datasets: Sequence[ShardedDataset], plan: Plan) -> None:
-    """Raise :class:`UserError` unless the plan was made for these datasets, and their samples fit into one batch."""
+def _check_plan(datasets: Sequence[ShardedDataset], plan: Plan) -> None:
+    """Raise :class:`UserError` unless the plan was made for these datasets."""
     if [dataset.digest for dataset in datasets] != [shape.digest for shape in plan.datasets]:
         raise UserError(
             f"the plan was made for the datasets {[shape.digest[:12] for shape in plan.datasets]}, but these are "
             f"{[dataset.digest[:12] for dataset in datasets]} ({', '.join(dataset.root for dataset in datasets)})"
         )
-    first, *others = _list_filled(datasets)
-    for other in others:
-        if set(other.fields) != set(first.fields):
-            raise UserError(f"{first.root} and {other.root} are read with different fields and cannot share a batch")
-        for name in first.arrays:
-            if other.arrays[name] != first.arrays[name]:
-                ours, theirs = first.arrays[name], other.arrays[name]
-                raise UserError(
-                    f"field {name!r} is {ours[0]} {list(ours[1])} in {first.root} and {theirs[0]} {list(theirs[1])} in "
-                    f"{other.root}; one batch cannot hold both: make the datasets with the same configuration"
-                )
 
 
 def _prove_agreement(plan: Plan, positions: range, global_batch: int, rank: int, world: int) -> None:

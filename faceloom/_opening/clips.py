@@ -1,13 +1,14 @@
 """What ``.torch()`` returns: decoded samples by number."""
 
 import operator
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import torch.utils.data
 
 from faceloom._opening.decoding import Decoder
-from faceloom._opening.shapes import ShapeSampler
+from faceloom._opening.shapes import Groups, ShapePlan, ShapeSampler
+from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
 
 Shapes = Mapping[tuple[int, int, int], tuple[int, ...]]
@@ -18,8 +19,14 @@ class Clips(torch.utils.data.Dataset[dict[str, Any]]):
     """A map-style dataset. ``shapes`` counts its samples by frames, height and width."""
 
     def __init__(self, reader: ShardedDataset, shapes: Shapes, decoder: Decoder) -> None:
-        self._reader, self._groups, self._decoder = reader, list(shapes.values()), decoder
+        self._reader, self._sizes, self._decoder = reader, shapes, decoder
+        self._groups: Groups = list(shapes.values())
         self.shapes = {shape: sum(sizes) for shape, sizes in shapes.items()}
+
+    @property
+    def _members(self) -> Sequence["Clips"]:
+        """The clips of each dataset; a mix has several."""
+        return [self]
 
     def __len__(self) -> int:
         return len(self._reader)
@@ -44,8 +51,16 @@ class Clips(torch.utils.data.Dataset[dict[str, Any]]):
         ``rank`` and ``world`` default to the values of ``torch.distributed`` when a pass begins. If Accelerate splits the
         batches, they are ignored, and a short batch is filled with samples of its shape. Once there is an
         ``Accelerator``, the length before its ``prepare`` counts the batches of all ranks, unless the two are given.
+
+        In a mix with weights, a pass has as many samples, but in those shares. Each dataset goes on where it has stopped.
         """
         return ShapeSampler(self._groups, batch_size, seed, drop_last, rank, world)
+
+    def _make_plan(self, seed: int, batch: int) -> Plan:
+        whole = [DatasetShape(self._reader.digest, self._reader.shard_sizes)]
+        if len(self.shapes) > 1:
+            return ShapePlan(whole, self._groups, seed, batch)
+        return Plan(whole, seed, fixed_windows=False)
 
     def __repr__(self) -> str:
         shapes = (f"{count:,} of {t} frames, {h} px high and {w} wide" for (t, h, w), count in self.shapes.items())

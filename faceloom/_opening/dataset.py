@@ -21,6 +21,7 @@ from faceloom.shards._contents.table import IN_META, SampleTable, Scope
 from faceloom.shards._decisions.left_out import count_reasons
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.unfinished import warn_of_missing_steps
+from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.storage.location import location
 
@@ -32,6 +33,10 @@ if TYPE_CHECKING:
 
 _FIRST = ("clip_id", "source_key", *IN_META, LEFT_OUT)
 _USUAL = ("video", "landmarks", "valid", "prompt")
+
+
+class NothingFound(UserError):
+    """A dataset has none of the wanted samples. Another one in a mix may have some."""
 
 
 class Dataset:
@@ -49,6 +54,8 @@ class Dataset:
 
     path: Path
     """The folder of the dataset; for a build, its ``dataset``."""
+    _copies: pa.Table | None = None
+    """In a mix: the samples that training leaves out because another dataset has a better copy."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
         with explain_missing_package("this storage"):
@@ -57,7 +64,7 @@ class Dataset:
 
     def count(self, scope: Scope = "training") -> int:
         """The number of samples."""
-        return SampleTable(self.path).count(scope)
+        return self._read_table().count(scope)
 
     def samples(
         self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
@@ -73,7 +80,7 @@ class Dataset:
         self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
     ) -> pa.RecordBatchReader:
         """Like :meth:`samples`, some rows at a time, for tables that do not fit into memory."""
-        table = SampleTable(self.path)
+        table = self._read_table()
         table.left_out(scope)  # refuses an unknown scope
         if columns is None:
             columns = [name for name in (*_FIRST, *table.schema.names) if name in table.schema.names]
@@ -121,11 +128,11 @@ class Dataset:
 
         Arrays and JSON are decoded; videos and images are bytes. Raises ``IndexError`` if there is no such row.
         """
-        table = SampleTable(self.path)
+        table = self._read_table()
         if isinstance(which, str):
             selection, row = Selection(table, "stored", pa.array([which])), 0
             if not len(selection):
-                raise UserError(f"{self.path} has no sample {which!r}; samples(['clip_id']) lists them")
+                raise NothingFound(f"{self.path} has no sample {which!r}; samples(['clip_id']) lists them")
         else:
             selection, row = Selection(table, scope), which
         if not -len(selection) <= row < len(selection):
@@ -183,10 +190,7 @@ class Dataset:
         with explain_missing_package("webdataset()"):
             from faceloom._opening.streaming import SampleStream
 
-        table = SampleTable(self.path)
-        selection = Selection(table, scope, _select(table, where), [fields] if isinstance(fields, str) else fields)
-        if not len(selection):
-            raise _no_samples(table, where)
+        selection = self._select_samples([fields] if isinstance(fields, str) else fields, where, scope)
         return SampleStream(selection, shuffle, rank, world)
 
     def loader(
@@ -214,6 +218,21 @@ class Dataset:
         open_clips = partial(self._open_clips, fields, where, scope, audio_rate, cache)
         return ClipLoader(open_clips, global_batch, state, seed, options)
 
+    def _read_table(self) -> SampleTable:
+        table = SampleTable(self.path)
+        if self._copies is not None:
+            vars(table.sources)["left_out"] = pa.concat_tables([table.sources.left_out, self._copies])
+        return table
+
+    def _read_checksum(self) -> str:
+        return DatasetRecord.load(self.path).checksum
+
+    def _select_samples(self, fields: Sequence[str] | None, where: str | None, scope: Scope) -> Selection:
+        table = self._read_table()
+        if not len(selection := Selection(table, scope, _select(table, where), fields)):
+            raise _no_samples(table, where)
+        return selection
+
     def _open_clips(
         self,
         fields: Sequence[str],
@@ -226,7 +245,7 @@ class Dataset:
         with explain_missing_package("torch()"):
             from faceloom._opening.labelled import make_decoder, open_clips
 
-        table = SampleTable(self.path)
+        table = self._read_table()
         decoder = make_decoder(table, fields, audio_rate)
         if not len(clips := open_clips(table, scope, None if state else _select(table, where), decoder, cache, state)):
             raise _no_samples(table, where)
@@ -269,6 +288,8 @@ class Dataset:
 
 
 def _locate(path: str | os.PathLike[str]) -> Path:
+    if not isinstance(path, str | os.PathLike) and not hasattr(path, "iterdir"):  # a remote path may have only that
+        raise UserError(f"{path!r} is no path or URL; to mix datasets, write faceloom.open([a, b], weights=[3, 1])")
     return location(os.path.expanduser(path) if isinstance(path, str | Path) else path)  # noqa: PTH111
 
 
@@ -283,4 +304,4 @@ def _select(table: SampleTable, where: str | None) -> pa.Array | None:
 
 def _no_samples(table: SampleTable, where: str | None = None) -> UserError:
     why = f"none meets: {where}" if where else table.training_note() or "no clip was kept"
-    return UserError(f"{table.root} has no samples to read: {why}")
+    return NothingFound(f"{table.root} has no samples to read: {why}")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import pyarrow as pa
 
-from faceloom._opening.dataset import Dataset
+from faceloom._opening.dataset import Dataset, NothingFound
 from faceloom._opening.export_table import ExportTable
 from faceloom._opening.notebook import Sample, html_table
 from faceloom._opening.packages import explain_missing_package
@@ -64,11 +64,11 @@ class Export(Dataset):
         """One sample, by its row in :meth:`samples` or by its clip id."""
         row = self.samples("clip_id")[0].index(which).as_py() if isinstance(which, str) else which
         if isinstance(which, str) and row < 0:
-            raise UserError(f"{self.path} has no sample {which!r}; samples(['clip_id']) lists them")
+            raise NothingFound(f"{self.path} has no sample {which!r}; samples(['clip_id']) lists them")
         sample = self.torch(self._list(scope).fields)[row]
         return Sample({name: value.numpy() if name.endswith(".npy") else value for name, value in sample.items()})
 
-    def webdataset(self, *_: Any, **__: Any) -> NoReturn:
+    def _select_samples(self, *_: Any, **__: Any) -> NoReturn:
         """Refuses, because the tars need no filter."""
         raise UserError(f"give the tars in {self.path / 'shards'} to webdataset.WebDataset itself, or use torch()")
 
@@ -99,7 +99,7 @@ class Export(Dataset):
         if not state and where is not None:
             runs = [Run(*each) for each in table.group(where)]
         if not state and (runs == [] or not listed.shards):
-            raise UserError(f"{self.path} has no samples to read" + f": none meets: {where}" * bool(where))
+            raise NothingFound(f"{self.path} has no samples to read" + f": none meets: {where}" * bool(where))
         members = {"audio", *listed.fields, *(name.partition(".")[0] for name in listed.fields)}
         keys = {} if members.issuperset(fields) else dict.fromkeys(table.keys)
         decoder = Decoder(self.path, fields, listed.fields, keys, audio_rate)
@@ -110,6 +110,9 @@ class Export(Dataset):
                 f"{self.path} has none of the samples that this run began with; open its data, or start a new run"
             )
         return Clips(reader, reader.shapes, decoder)
+
+    def _read_checksum(self) -> str:
+        return self._list().checksum
 
     def _list(self, scope: Scope = "training") -> ClipShards:
         if scope != "training":

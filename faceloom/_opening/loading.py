@@ -2,18 +2,19 @@
 
 import math
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 import torch
 
 from faceloom._opening.clips import Clips
 from faceloom._opening.collating import collate_clips
+from faceloom._opening.mixing.clips import MixedClips
+from faceloom._opening.mixing.keys import DATASET, STATES
 from faceloom._opening.ranks import find_rank, is_asked_by_lightning, resume_in_lightning
-from faceloom._opening.shapes import ShapePlan
 from faceloom.errors import UserError
+from faceloom.shards._reading import skipped
 from faceloom.shards.loader import Loader, _Pending, resume
-from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
 
 _State = Mapping[str, Any]
@@ -42,15 +43,24 @@ class ClipLoader(Loader):
         self._open(state, open_clips(state))
 
     def _open(self, state: _State | None, clips: Clips) -> None:
-        whole, is_mixed = DatasetShape(clips._reader.digest, clips._reader.shard_sizes), len(clips.shapes) > 1
-        batch, seed = self._global_batch, self._seed
-        plan = ShapePlan(whole, clips._groups, seed, batch) if is_mixed else Plan([whole], seed, fixed_windows=False)
-        if is_mixed and state and state["digest"] != plan.digest:
-            raise UserError("with several shapes, a run resumes only with the global_batch that it began with")
-        self._clips, self._decodes = clips, is_mixed or clips._decoder.is_needed
+        batch, has_shapes = self._global_batch, len(clips.shapes) > 1
+        plan = clips._make_plan(self._seed, batch)
+        if state and state["digest"] != plan.digest:
+            if STATES in state:
+                raise UserError(
+                    f"the state is of another mix; open the {len(state[STATES])} datasets of that run in the same order, "
+                    f"with its weights{', layers and global_batch' if has_shapes else ' and layers'}, or start a new run"
+                )
+            if has_shapes:
+                raise UserError("with several shapes, a run resumes only with the global_batch that it began with")
+        self._clips, self._decoders = clips, {each._reader: each._decoder for each in clips._members}
+        self._decodes = has_shapes or any(each.is_needed for each in self._decoders.values())
+        self._places = dict(zip(self._decoders, clips._places, strict=True)) if isinstance(clips, MixedClips) else {}
+        listed = clips._listed if isinstance(clips, MixedClips) else ()
+        self._states = [None if each is None else {skipped.KEY: each._reader._left_out()} for each in listed]
         rank, world = find_rank(*self._given)
         super().__init__(
-            [clips._reader],
+            list(self._decoders),
             plan,
             batch,
             rank=rank,
@@ -71,6 +81,14 @@ class ClipLoader(Loader):
             self._open(self.state(), self._clips)
         return super().__next__()
 
+    def state(self) -> dict[str, Any]:
+        """As in every loader. A mix keeps apart what its datasets leave out, because all exports use one key for it."""
+        state = super().state()
+        if self._states:
+            state.pop(skipped.KEY, None)
+            state[STATES] = self._states
+        return state
+
     def state_dict(self) -> dict[str, Any]:
         """:meth:`state`, under the name by which Lightning and Accelerate put it into their checkpoints."""
         return self.state()
@@ -89,8 +107,12 @@ class ClipLoader(Loader):
     def __bool__(self) -> bool:
         return True
 
+    def _check_fields(self, datasets: Sequence[ShardedDataset]) -> None:
+        if not self._decodes:  # a dataset and an export decode the same fields from different ones
+            super()._check_fields(datasets)
+
     def _estimate_sample_nbytes(self) -> int:
-        per_pixel = sum(_BYTES_PER_PIXEL.get(field, 0) for field in self._clips._decoder.fields)
+        per_pixel = sum(_BYTES_PER_PIXEL.get(field, 0) for field in self._clips._members[0]._decoder.fields)
         return super()._estimate_sample_nbytes() + per_pixel * max(map(math.prod, self._clips.shapes))
 
     def _start(self, positions: range) -> _Pending:
@@ -103,10 +125,12 @@ class ClipLoader(Loader):
     def _read_row(
         self, dataset: ShardedDataset, batch: dict[str, Any], rows: Mapping[str, Any], row: int, sample: int
     ) -> None:
+        if self._places:
+            batch.setdefault(DATASET, torch.empty_like(batch["__position__"]))[row] = self._places[dataset]
         if not self._decodes:
             super()._read_row(dataset, batch, rows, row, sample)
             return
-        clip, clips = self._clips._decoder(dataset._read_sample(sample)), batch[_ROWS]
+        clip, clips = self._decoders[dataset](dataset._read_sample(sample)), batch[_ROWS]
         with self._finishing:
             clips[row] = clip
             if not all(clips):

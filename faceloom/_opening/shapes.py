@@ -6,6 +6,7 @@ from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from itertools import accumulate
+from typing import Protocol
 
 import numpy as np
 import numpy.typing as npt
@@ -16,8 +17,23 @@ from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards.plan import DatasetShape, Draw, Plan, _draw_numbers, _Order, permutation
 
-Groups = Sequence[tuple[int, ...]]
-"""For each shape, the number of its samples in each shard."""
+
+class Order(Protocol):
+    """The samples of one shape, epoch after epoch."""
+
+    def __len__(self) -> int:
+        """The positions in an epoch."""
+
+    def at(self, position: int) -> tuple[int, int]:
+        """How often the sample at ``position`` has come before, and its number."""
+
+
+class _Mixed(Protocol):
+    def make_orders(self, seed: int) -> list[Order]: ...
+
+
+Groups = Sequence[tuple[int, ...]] | _Mixed
+"""For each shape, the number of its samples in each shard. A mix makes its own orders."""
 _TOO_SHORT = (
     "before Accelerate's prepare, len(loader) gave the batches of one rank, so a schedule of that length ends early; "
     "give the sampler rank=0, world=1"
@@ -57,7 +73,7 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
             groups, seed, self._epochs = batch_size.groups, batch_size.seed, batch_size.epochs
         self.drop_last, self._batch_size = drop_last, int(batch_size)
         self._groups, self._seed, self._given = groups, seed, (rank, world)
-        self._counts = [self._divide(sum(sizes), batch_size) for sizes in groups]
+        self._counts = [self._divide(len(order), batch_size) for order in _make_orders(groups, seed)[0]]
         self._count_steps(find_caller().find_share(rank, world)[1])  # refuses early what it can
         self._has_split = False
         self._told_all: bool | None = None
@@ -124,8 +140,8 @@ class ShapePlan(Plan):
     neither left out nor, in the long run, seen more often.
     """
 
-    def __init__(self, dataset: DatasetShape, groups: Groups, seed: int, batch: int) -> None:
-        super().__init__([dataset], seed, fixed_windows=False)
+    def __init__(self, datasets: Sequence[DatasetShape], groups: Groups, seed: int, batch: int) -> None:
+        super().__init__(datasets, seed, fixed_windows=False)
         self._batch = batch
         self._shapes, self._starts = _make_orders(groups, seed)
         self._find_batch = lru_cache(64)(self._compute_batch)
@@ -138,9 +154,13 @@ class ShapePlan(Plan):
 
     def at(self, position: int) -> Draw:
         """The draw at ``position``."""
+        epoch, sample = self._draw(position)
+        return Draw(0, sample, epoch)
+
+    def _draw(self, position: int) -> tuple[int, int]:
         shape, turn = self._find_batch(position // self._batch)
         epoch, sample = self._shapes[shape].at(turn * self._batch + position % self._batch)
-        return Draw(0, self._starts[shape] + sample, epoch)
+        return epoch, self._starts[shape] + sample
 
     def _draw_others(self, position: int, dataset: int) -> Iterator[Draw]:
         own = self.at(position)
@@ -149,7 +169,7 @@ class ShapePlan(Plan):
 
     def _compute_batch(self, batch: int) -> tuple[int, int]:
         """Its shape, and how many earlier batches have that."""
-        epochs = range(batch * self._batch // self._starts[-1] + 1)
+        epochs = range(batch * self._batch // sum(map(len, self._shapes)) + 1)
         epoch = bisect_right(epochs, batch, key=lambda each: sum(self._count_before(each))) - 1
         before = self._count_before(epoch)
         shapes, turns = self._deal(tuple(np.subtract(self._count_before(epoch + 1), before)), self.seed, epoch)
@@ -168,8 +188,11 @@ def draw_alike(starts: Sequence[int], own: int, *key: int | str) -> Iterator[int
         yield from (start + each for each in _draw_numbers(stop - start, None if step else own - start, *key))
 
 
-def _make_orders(groups: Groups, seed: int) -> tuple[list[_Order], list[int]]:
-    """The order within each shape, and the sample numbers at which shapes begin and end."""
+def _make_orders(groups: Groups, seed: int) -> tuple[Sequence[Order], list[int]]:
+    """The order within each shape, and the sample numbers from which the orders count. Their end comes last."""
+    if not isinstance(groups, Sequence):
+        mixed = groups.make_orders(seed)
+        return mixed, [0] * len(mixed)
     orders = [_Order(DatasetShape(str(at), sizes), seed, fixed_windows=False) for at, sizes in enumerate(groups)]
     return orders, [0, *accumulate(map(len, orders))]
 

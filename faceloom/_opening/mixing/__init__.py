@@ -1,0 +1,1 @@
+"""``faceloom.open([a, b])``: several datasets, read as one."""
