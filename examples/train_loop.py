@@ -1,23 +1,18 @@
-"""Train on latents, in an order that can be resumed exactly: python examples/train_loop.py DATASET."""
+"""Train on latents, in an order that can be resumed exactly: python examples/train_loop.py DATASET [DATASET ...]."""
 
 import sys
 
-from faceloom.shards.loader import Loader, resume
-from faceloom.shards.plan import DatasetShape, Plan
-from faceloom.shards.reader import ShardedDataset
+import faceloom
 
-checkpoint = None  # what your last run saved
-state = checkpoint["loader"] if checkpoint else None
+state = None  # or what your last run saved
 
-fields = ["latents/video_moments.safetensors", "face_tokens.npy", "flow.npy"]
-dataset = ShardedDataset(sys.argv[1], fields, resuming=state)
-plan = Plan([DatasetShape(dataset.digest, dataset.shard_sizes)], seed=0, fixed_windows=False)
-consumed = resume(state, plan) if state else 0
+datasets = faceloom.open(sys.argv[1:])  # weights=[3, 1] would draw three quarters from the first of two
+fields = ["latents/video_moments.safetensors", "face_tokens", "flow", "prompt"]
 
-# Every rank passes its own rank, and gets its share of each global batch.
-with Loader([dataset], plan, global_batch=2, rank=0, world=1, consumed=consumed) as loader:
+# Under torchrun, every rank gets its share of each global batch.
+with datasets.loader(fields, global_batch=2, state=state) as loader:
     for step, batch in enumerate(loader):
         print(step, batch["__key__"], batch["latents/video_moments.safetensors"].shape)  # your training step
-        checkpoint = {"loader": loader.state()}
+        state = loader.state()  # save it with your checkpoint
         if step == 2:  # epochs follow each other without end
             break
