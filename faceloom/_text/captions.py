@@ -153,6 +153,6 @@ def _parse_list(text: str) -> object:
     with suppress(ValueError, SyntaxError, TypeError, RecursionError, MemoryError), warnings.catch_warnings():
         warnings.simplefilter("ignore")
         # NumPy prints no commas, and Python would join such texts.
-        quoted = rf"""({_QUOTED})(\s+(?=['"]))?"""
-        return ast.literal_eval(re.sub(quoted, lambda item: item[1] + "," * bool(item[2]), text.strip()))
+        quoted = rf"""({_QUOTED})(\s+(?=['"]))?|\s"""  # and it takes no space beyond ASCII
+        return ast.literal_eval(re.sub(quoted, lambda item: (item[1] or " ") + "," * bool(item[2]), text.strip()))
     return text

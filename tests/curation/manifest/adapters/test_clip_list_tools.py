@@ -14,6 +14,8 @@ from faceloom.curation.manifest.adapters.clip_list import entries
 from faceloom.curation.manifest.adapters.entries import LeftOut, Notice
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
+from faceloom.storage.location import location
+from tests.s3 import BUCKET
 
 V, END = "<__dj__video>", "<|__dj__eoc|>"
 FORMATS = pytest.mark.parametrize("name", ["l.jsonl", "l.json", "l.csv", "l.parquet"])
@@ -33,7 +35,8 @@ def touch(folder, *names):
 
 def read(path, rows=None, columns=()):
     """The clips, their labels, and all that is said."""
-    path.parent.mkdir(exist_ok=True)
+    if rows is not None:
+        path.parent.mkdir(exist_ok=True)
     if rows is not None and path.suffix in (".csv", ".parquet"):
         getattr(pd.DataFrame(rows), f"to_{path.suffix[1:]}")(path)
     elif rows is not None:
@@ -136,6 +139,15 @@ def test_paths_may_begin_in_the_parent_folder(folder, name):
     assert "fits two" not in said
 
 
+@pytest.mark.usefixtures("s3")
+def test_the_parent_folder_may_be_a_bucket():
+    bucket = location(f"s3://{BUCKET}")
+    (bucket / "part/d.mp4").write_bytes(b"d")
+    (bucket / "anno/l.json").write_text('[{"path": "part/d.mp4"}, {"path": "part/gone.mp4"}]')
+    clips, _, _ = read(bucket / "anno/l.json")
+    assert (clips[0].source_key, clips[0].path) == ("part/d.mp4", f"s3://{BUCKET}/part/d.mp4")
+
+
 @pytest.mark.parametrize("twin", ["part/d.mp4", "old/part/d.mp4"])
 def test_two_files_that_fit_are_named(folder, twin):
     touch(folder / "anno", twin)
@@ -177,7 +189,9 @@ def test_each_span_has_its_own_items(folder, name):
         assert str(labels[0][heading]) == str(labels[1][heading]) == str(rows[0][heading])
 
 
-@pytest.mark.parametrize("scores", [str(np.array([1.0, np.nan])), str([np.float64(1), float("nan")]), "[1.0, null]"])
+@pytest.mark.parametrize(
+    "scores", [str(np.array([1.0, np.nan])), str([np.float64(1), float("nan")]), "[1.0, null]", "[1,\xa0None]"]
+)
 def test_scores_as_numpy_and_json_spell_them(folder, scores):
     _, labels, _ = read(folder / "l.csv", [{"video": "a.mp4", "span": "0-4; 5-9", "score": scores, "size": "[9, 9]"}])
     assert labels == [{"score": 1.0, "size": "[9, 9]"}, {"size": "[9, 9]"}]
