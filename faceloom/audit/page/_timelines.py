@@ -111,7 +111,7 @@ class SourceSample:
         rules = stretches["rule"].combine_chunks().dictionary_encode(null_encoding="encode")
         cells, size = rules.indices.to_numpy() * len(sources) + at, len(rules.dictionary) * len(sources)
         # A clip of unknown length has no seconds, and must still be found.
-        by_rule = np.bincount(cells, seconds + 1e-9, size).reshape(-1, len(sources))
+        by_rule = np.bincount(cells, seconds + 1e-9, size).astype(np.float64, copy=False).reshape(-1, len(sources))
         for rule, own_s in zip(rules.dictionary.to_pylist(), by_rule, strict=True):
             leaders, most_s = self._leaders.get(rule, (sources[:0], own_s[:0]))
             if (is_more := own_s > (most_s[-1] if len(most_s) == _LEADERS else 0)).any():
