@@ -355,7 +355,7 @@ def _meeting(dataset: Path, base: DatasetRecord, where: str, out: Path) -> tuple
     from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import
 
     table, held = SampleTable(dataset, base), read_held(out, committed_parts(out, base.manifest.blocks))
-    if not (meet := frozenset(select_ids(table, where).to_pylist())) and not held:
+    if not (meet := frozenset(select_ids(table, where, "not_dropped").to_pylist())) and not held:
         raise UserError(f"no kept clip meets: {where}")
     dropped = frozenset(table.left_out("not_dropped")["clip_id"].to_pylist())
     meet = meet.union(*(clips & dropped for clips in held.values()))

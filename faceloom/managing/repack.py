@@ -134,7 +134,7 @@ def repack(
     with ExitStack() as held_open:
         unfinished = {out: held_open.enter_context(building(dataset, out))}
         loaded = _load_ledgers(dataset, record, layers)
-        order, of_review = _within_scope(table, loaded[0], _select(table, loaded[0], where), scope)
+        order, of_review = _within_scope(table, loaded[0], _select(table, loaded[0], where, scope), scope)
         if selection is not None:
             origin["selection"] = selection.model_dump(mode="json")
             traits, ids = read_traits(dataset, record), loaded[0].rows["clip_id"].take(pa.array(order))
@@ -246,13 +246,14 @@ def _load_ledgers(root: Path, record: DatasetRecord, layers: Sequence[LayerRecor
     return [base, *others]
 
 
-def _select(table: SampleTable, base: StoredLayer, where: str | None) -> npt.NDArray[np.int64]:
+def _select(table: SampleTable, base: StoredLayer, where: str | None, scope: str) -> npt.NDArray[np.int64]:
     """The numbers of the rows that meet ``where``, ascending."""
     chosen = np.ones(len(base.rows), bool)
     if where is not None:
         from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import
 
-        chosen &= pc.is_in(base.rows["clip_id"], select_ids(table, where)).to_numpy()
+        ids = select_ids(table, where, "training" if scope == "training" else "not_dropped")
+        chosen &= pc.is_in(base.rows["clip_id"], ids).to_numpy()
     # They are there only if somebody has put files back.
     chosen &= ~kept_out(base.root).rows(base.rows)
     if not chosen.any():

@@ -135,7 +135,7 @@ def samples_meeting(
         return np.ones(len(traits), bool)
     from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import
 
-    meet = traits.among(select_ids(table, where)) if len(traits) else np.zeros(0, bool)
+    meet = traits.among(select_ids(table, where, "not_dropped")) if len(traits) else np.zeros(0, bool)
     if not (meet.any() or may_be_none):
         raise UserError(f"no kept clip meets: {where}")
     return meet

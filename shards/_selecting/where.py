@@ -5,11 +5,13 @@ from logging import getLogger
 
 import duckdb
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._contents.table import SampleTable, Scope
 from faceloom.shards._format.inventory import has_file
+from faceloom.shards._selecting import footage
 from faceloom.shards._selecting.closed_sql import closed_database
 from faceloom.shards._selecting.sample_view import SampleView, people_hint, visible_columns
 from faceloom.shards._side_tables import relations
@@ -19,10 +21,11 @@ from faceloom.shards._side_tables.worse_copies import COPIES_NAME, base_of
 logger = getLogger("faceloom.shards.where")
 
 
-def select_ids(table: SampleTable, where: str) -> pa.Array:
+def select_ids(table: SampleTable, where: str, scope: Scope = "training") -> pa.Array:
     """The clip ids of the stored samples that meet the condition.
 
-    Raises :class:`UserError` if it is not valid, or reads columns that are not complete.
+    It warns if those in ``scope`` include copies of a video that the condition excludes by name. Raises :class:`UserError` if
+    the condition is not valid, or reads columns that are not complete.
     """
     if mentions(where, relations.COLUMNS):
         remedy = f"run: faceloom copies {quote_path(table.root)}"
@@ -32,13 +35,22 @@ def select_ids(table: SampleTable, where: str) -> pa.Array:
                     logger.warning("%s is null until copies are looked for; %s", name, remedy)
         elif base_of(found) != table.record.checksum:
             raise UserError(f"{table.root} has changed since copies were looked for; {remedy}")
-    view = SampleView(table, visible_columns(table, where), "stored")
+    columns, naming, expanded = visible_columns(table, where), footage.list_naming(table), footage.expand_calls(where)
+    views = {"ledger": SampleView(table, columns, "stored"), "#clips": SampleView(table, columns, None)}
+    links = footage.read_links(table) if expanded != where or mentions(where, naming) else {}
     try:
-        with closed_database({"ledger": view}) as connection:
-            clips = connection.sql(f"SELECT clip_id FROM ledger WHERE (\n{where}\n)").to_arrow_table()["clip_id"]  # noqa: S608
+        with closed_database(views | links, footage.VIEWS if links else None) as connection:
+            rows = "ledger" if expanded == where else footage.SAMPLES
+            found = connection.sql(f"SELECT clip_id FROM {rows} WHERE (\n{expanded}\n)").to_arrow_table()  # noqa: S608
+            clips = found["clip_id"].combine_chunks()
+            if links and footage.has_copies(links):
+                taken = clips.filter(pc.invert(pc.is_in(clips, table.left_out(scope)["clip_id"])))
+                if note := footage.describe_leaks(connection, where, naming, taken):
+                    logger.warning("%s", note)
     except (duckdb.Error, KeyError) as error:
-        raise view.error or UserError(f"--where {where}: {error}{people_hint(table, where)}") from None
-    return clips.combine_chunks()
+        failed = next((view.error for view in views.values() if view.error), None)
+        raise failed or UserError(f"--where {where}: {error}{people_hint(table, where)}") from None
+    return clips
 
 
 def identifier(column: str) -> str:
