@@ -20,6 +20,7 @@ from faceloom.storage.location import is_remote, location
 
 _NUMBER = re.compile(r"[+-]?\d+(\.\d*)?(e[+-]?\d+)?|[+-]?\.\d+(e[+-]?\d+)?", re.IGNORECASE)
 _GROUPED = re.compile(r"[+-]?\d{1,3}([.,])\d{3}(?:\1\d{3})*(?!\1)([.,]\d+)?")
+_SPACED = re.compile(r"[+-]?[1-9]\d{0,2}([\s'’])\d{3}(?:\1\d{3})*(?:[.,]\d+)?")
 _WHOLE = re.compile(r"\+?(\d+)([.,]0{0,2})?")
 _ROUNDED = re.compile(r"\+?(\d)(?:[.,](\d+))?e\+?(\d+)", re.IGNORECASE)
 _CLOCK = re.compile(r"(?:(\d+) days?,? )?(?:(\d+):)?(\d+):(\d\d?(?:[.,]\d+)?)")
@@ -31,9 +32,14 @@ def is_missing(value: object) -> bool:
     return value is None or (isinstance(value, float | Decimal) and math.isnan(value))
 
 
+def ungroup(text: str) -> str:
+    """``1 200,5`` or ``1'200.5`` as ``1200.5``; any other text as it is."""
+    return text.replace(found[1], "").replace(",", ".") if (found := _SPACED.fullmatch(text)) else text
+
+
 def number(text: str, *, comma_is_decimal: bool) -> float:
     """A finite number. ``comma_is_decimal`` says how to read ``1,500``, which else could be 1.5 or 1500."""
-    plain = unicodedata.normalize("NFKC", text)
+    plain = ungroup(unicodedata.normalize("NFKC", text))
     grouped = _GROUPED.fullmatch(plain)
     if grouped and (grouped[2] or plain.count(grouped[1]) > 1):  # 1,234.5 and 1.234.567 leave no doubt
         plain = plain.replace(grouped[1], "").replace(",", ".")
@@ -48,7 +54,7 @@ def number(text: str, *, comma_is_decimal: bool) -> float:
 
 def whole(text: str) -> int:
     """A whole number of 0 or more, also as pandas (``7.0``) and spreadsheets (``1.2E+01``) write it if no digit is lost."""
-    plain = unicodedata.normalize("NFKC", text)
+    plain = ungroup(unicodedata.normalize("NFKC", text))
     if found := _WHOLE.fullmatch(plain):
         return int(found[1])
     if found := _ROUNDED.fullmatch(plain):
