@@ -23,7 +23,8 @@ def captions(
         typer.Option(
             metavar="FILE",
             parser=local_path,
-            help="Table with the columns caption or prompt, and clip_id, source or file_name: CSV, JSON Lines or Parquet.",
+            help="Table with the columns caption, and video or clip_id: CSV, Excel, JSON or Parquet. "
+            "It replaces all captions but those of a --model or a reviewer.",
         ),
     ] = None,
     endpoint: Annotated[
@@ -62,6 +63,7 @@ def captions(
     Adds the columns caption and caption_from to the ledger. `faceloom export-clips` and the audit page use them, too.
     A --model without --endpoint runs on Ray: one worker per GPU or, without GPUs, per node.
     """
+    from faceloom.exports._updating.outdated import describe_old_prompts
     from faceloom.managing.captions import sources
     from faceloom.managing.captions.run import give_captions
 
@@ -79,7 +81,7 @@ def captions(
     key = None
     if key_from is not None and (key := os.environ.get(key_from)) is None:
         raise UserError(f"--key-from {key_from}: there is no such environment variable; set it to the endpoint's key")
-    console = text_console()
+    console, matched = text_console(), None
     if model is not None and endpoint is None:
         from faceloom.managing.captions._model_run import ModelRunner
         from faceloom.runtime._nodes.outside import refuse_outside
@@ -96,10 +98,8 @@ def captions(
         if table is not None:
             from faceloom.managing.captions._table import match_table
 
-            texts, notes = match_table(table, dataset)
-            source = sources._of_texts(texts)
-            for note in notes:
-                typer.echo(f"note: {table.name}: {note}", err=True)
+            matched = match_table(table, dataset)
+            source = sources._of_texts(matched.texts)
         if endpoint is not None and model is not None:
             source = sources.of_model(endpoint, model, prompt, key, at_once, max_tokens)
         with console.status("writing captions") as status:
@@ -109,13 +109,18 @@ def captions(
                 replace=replace,
                 report=lambda done, of: status.update(f"writing captions: {done} of {of} parts"),
             )
-    missing = found.pop("")
+    missing, (changed, notes) = found.pop(""), matched.judge() if matched else (0, [])
     if as_json:
-        print_json({"captions": dict(found), "missing": missing})
-        return
-    typer.echo(f"{_samples_have(found.total())} a caption: " + ", ".join(f"{n:,} {name}" for name, n in found.items()))
-    if missing:
-        typer.echo(f"{_samples_have(missing)} none", err=True)
+        print_json({"captions": dict(found), "missing": missing} | ({"changed": changed} if matched else {}))
+    else:
+        sources_of = ", ".join(f"{n:,} {name}" for name, n in found.items())
+        typer.echo(f"{_samples_have(found.total())} a caption: {sources_of}")
+        if matched:
+            typer.echo(f"{_samples_have(changed)} a new caption from the table")
+        if missing:
+            typer.echo(f"{_samples_have(missing)} none", err=True)
+    for note in (*(f"{table and table.name}: {note}" for note in notes), *describe_old_prompts(dataset)):
+        typer.echo(f"note: {note}", err=True)
 
 
 def _samples_have(number: int) -> str:

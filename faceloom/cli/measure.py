@@ -24,7 +24,8 @@ def measure(
         typer.Option(
             metavar="FILE",
             parser=local_path,
-            help="Table with clip_id and columns to add: CSV, Excel, JSON or Parquet.",
+            help="Table with video or clip_id, and columns to add: CSV, Excel, JSON or Parquet. "
+            "A bare list of names adds one column, which is true for them.",
         ),
     ] = None,
     name: Annotated[
@@ -41,7 +42,7 @@ def measure(
         typer.Option("--text", metavar="HEADING", help="Read this column as text, even if it looks like numbers."),
     ] = None,
     skip_unknown: Annotated[
-        bool, typer.Option("--skip-unknown", help="Skip rows of the table whose clip is not in the dataset.")
+        bool, typer.Option("--skip-unknown", help="Skip rows of the table whose video or clip is not in the dataset.")
     ] = False,
     replace: Annotated[
         bool, typer.Option("--replace", help="Replace the stored values of this measure or table.")
@@ -68,6 +69,7 @@ def measure(
         plans = prepare(dataset, measures or (), source, overrides or (), replace=replace)
         carry_out(plans, text_console(), address, log_file, plan_only=plan)
         return
+    from faceloom.exports._updating.outdated import describe_old_choices
     from faceloom.managing.adding._columns.table import join_table
 
     joined = join_table(
@@ -81,3 +83,6 @@ def measure(
         plan=plan,
     )
     typer.echo("\n".join(joined.lines("would add" if plan else "added")))
+    if joined.has_changed and not plan:
+        for note in describe_old_choices(dataset, [column.name for column in joined.record.columns]):
+            typer.echo(f"note: {note}", err=True)

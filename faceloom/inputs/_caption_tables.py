@@ -2,7 +2,7 @@
 
 import re
 import unicodedata
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from pathlib import Path
 
@@ -19,6 +19,8 @@ _OF_FILES = (
     *("image_path", "image", "clip_id", "clip", "video_id", "vid", "key", "id", "name"),
 )
 """The surest first."""
+NAME_HEADINGS = (*_OF_FILES, "of_clip")
+"""Those of a table that is given for a dataset."""
 _JUDGED_ROWS = 100
 _SPLIT = re.compile(r"(?<![a-z])(train|test|val|dev)(?:ing|id|idation)?(?![a-z])")
 
@@ -30,11 +32,12 @@ class CaptionTable:
     """
 
     def __init__(self, path: Path, *, given: bool, by_form: bool = True) -> None:
-        table = Table(path, {"source": _OF_FILES, "caption": HEADINGS}, ["source"], "--table", by_heading=True)
+        known = NAME_HEADINGS if given else _OF_FILES
+        table = Table(path, {"source": known, "caption": HEADINGS}, ["source"], "--table", by_heading=True)
         self.headings, rows = table.others, iter(table)
         first = list(islice(rows, _JUDGED_ROWS))
         self.rows: Iterator[Row] = chain(first, rows)
-        self.files = [each for name in map(plain, _OF_FILES) for each in self.headings if plain(each) == name]
+        self.files = choose_names(self.headings, known)
         self.captions, self.passed_over = choose_headings(self.headings, [row.cells for row in first], by_form=by_form)
         if given and not self.captions:
             self.captions = rank_headings(self.headings)
@@ -54,11 +57,21 @@ class CaptionTable:
 
     def list_names(self, row: Row) -> Iterator[tuple[str, str]]:
         """Each heading of ``files`` that has a value in the row, with that. Raises :class:`BadCell`."""
-        for heading in self.files:
-            if isinstance(cell := row.cells.get(heading), dict):  # Hugging Face's Video
-                cell = cell.get("path")
-            if not isinstance(cell, list | bytes) and (text := Row(row.table, row.line, {heading: cell}).text(heading)):
-                yield heading, unguarded(text)
+        return list_names(row, self.files)
+
+
+def choose_names(headings: Sequence[str], known: Sequence[str] = NAME_HEADINGS) -> list[str]:
+    """Those ``headings`` that may name a file or a clip, the surest first."""
+    return [each for name in map(plain, known) for each in headings if plain(each) == name]
+
+
+def list_names(row: Row, headings: Sequence[str]) -> Iterator[tuple[str, str]]:
+    """Each of ``headings`` that has a value in the row, with that. Raises :class:`BadCell`."""
+    for heading in headings:
+        if isinstance(cell := row.cells.get(heading), dict):  # Hugging Face's Video
+            cell = cell.get("path")
+        if not isinstance(cell, list | bytes) and (text := Row(row.table, row.line, {heading: cell}).text(heading)):
+            yield heading, unguarded(text)
 
 
 def crosses_splits(table: str, name: str, video: str) -> bool:

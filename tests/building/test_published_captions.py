@@ -20,6 +20,7 @@ from faceloom.exports._packing.samples import _label, list_fields
 from faceloom.exports._targets.control import CONTROLS, with_control
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.targets import TARGETS, TEXTS, write_lists
+from faceloom.managing._matching import match_rows
 from faceloom.managing.captions._table import read_table
 from faceloom.shards._decisions.sample_captions import SampleCaptions
 from faceloom.storage.location import location
@@ -226,9 +227,10 @@ def test_the_caption_of_an_absent_file_goes_to_no_namesake(here, tables):
     ],
 )
 def test_a_given_table_captions_only_the_source_that_it_means(tmp_path, name, table, meant):
-    sources = {"a.mp4", "train/a.mp4", "train/b.mp4"}
-    found, notes = read_table(write(tmp_path, {name: table}) / name, (), sources)
-    assert (found.keys() & sources, bool(notes)) == (meant, not meant)
+    sources, path = ["a.mp4", "train/a.mp4", "train/b.mp4"], write(tmp_path, {name: table}) / name
+    found = match_rows(path, read_table(path)[0], pa.table({"clip_id": sources, "source_key": sources}))
+    assert {key for key, at in zip(sources, found.entry_of, strict=True) if at == 0} == meant
+    assert bool(found.missed) == (not meant)
 
 
 @pytest.mark.parametrize("text", ["x", "x\n\n", "x\ny\nz"])

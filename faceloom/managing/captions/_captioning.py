@@ -136,7 +136,8 @@ class Captioning:
     def _outranks(self, source: str) -> bool:
         """Whether this source replaces a caption from ``source`` without ``replace``."""
         if self._name == "table":
-            return source == FROM_FILE or source.startswith(BY_BUILD)
+            # Only the answers of a model that the user has asked cannot be had again.
+            return source in ("table", "measured", FROM_LABEL, FROM_FILE) or source.startswith(BY_BUILD)
         return self._name != "measured" and is_stand_in(source)
 
     def take(self, answer: Answer) -> None:

@@ -1,73 +1,113 @@
-"""Finds the clips and sources that the rows of ``captions --table`` mean."""
+"""Reads the table of ``captions --table``, and tells which of its rows do not reach training."""
 
-import re
-from collections import defaultdict
-from collections.abc import Collection
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
 from faceloom._text.captions import SEVERAL, find_captions
+from faceloom.host._commands import format_command
 from faceloom.host._plural import counted
-from faceloom.inputs._caption_tables import CaptionTable, crosses_splits, tidy_name
-from faceloom.inputs.tables import plain
+from faceloom.inputs._caption_tables import CaptionTable
+from faceloom.managing._matching import COLUMNS, Entry, describe_missed, match_rows
 from faceloom.shards._contents.clips import ClipTable
+from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._decisions.left_out import IS_COPY
+from faceloom.shards._decisions.sample_captions import FROM_REVIEW
+from faceloom.shards._side_tables.captions import StoredCaptions
 from faceloom.shards.dataset import DatasetRecord
 
 
-def match_table(path: Path, dataset: Path) -> tuple[dict[str, str], list[str]]:
-    """:func:`read_table` for the clips and sources of the complete ``dataset``."""
-    DatasetRecord.load_complete(dataset)
-    clips, sources = set[str](), set[str]()
-    for rows in ClipTable(dataset).batches(["clip_id", "source_key"]):
-        clips.update(rows["clip_id"].to_pylist())
-        sources.update(rows["source_key"].unique().to_pylist())
-    return read_table(path, clips, sources)
+@dataclass(frozen=True)
+class Matched:
+    """The row of a table for each sample of ``dataset`` that has one, and the captions that these had ``before``."""
+
+    dataset: Path
+    entries: dict[str, Entry]
+    before: dict[str, str]
+    notes: list[str]
+
+    @property
+    def texts(self) -> dict[str, str]:
+        """The captions by clip id."""
+        return {clip: str(entry.value) for clip, entry in self.entries.items()}
+
+    def judge(self) -> tuple[int, list[str]]:
+        """After the captions are stored: how many samples have a new one, and notes on all rows without effect."""
+        changed, trained, outranked = 0, set[int](), dict[tuple[str, int], None]()
+        unseen: dict[int, str] = {}
+        columns = ["clip_id", "source_key", "caption", "caption_from", "left_out"]
+        for rows in SampleTable(self.dataset).batches(columns, "stored"):
+            for clip, key, text, source, left_out in zip(*rows.to_pydict().values(), strict=True):
+                if (entry := self.entries.get(clip)) is None:
+                    continue
+                if source != "table" and text != entry.value:
+                    outranked[source, entry.line] = None
+                    continue
+                changed += source == "table" and text != self.before.get(clip)
+                if left_out:
+                    way = "; name that video instead" * left_out.startswith(IS_COPY)
+                    unseen.setdefault(entry.line, f"{key!r} {left_out}{way}")
+                else:
+                    trained.add(entry.line)
+        notes = [*self.notes, *self._describe_outranked(Counter(source for source, _ in outranked))]
+        if whys := [why for line, why in unseen.items() if line not in trained]:
+            notes.append(f"stored, but left out of training: {_rows(len(whys))}; for example, {whys[0]}")
+        return changed, notes
+
+    def _describe_outranked(self, rows: Counter[str]) -> Iterator[str]:
+        for source, count in rows.items():
+            way = f"the caption of {source} stays; to replace it, add --replace"
+            if source == FROM_REVIEW:
+                way = f"a reviewer's caption wins; change or undo it in: {format_command('review', self.dataset)}"
+            yield f"not used: {_rows(count)} where {way}"
 
 
-def read_table(path: Path, clips: Collection[str], sources: Collection[str]) -> tuple[dict[str, str], list[str]]:
-    """The captions by clip id or source key, and notes on what is not used. Raises :class:`UserError`."""
-    table, found, unknown = CaptionTable(path, given=True), dict[str, str](), list[str]()
+def read_table(path: Path) -> tuple[list[Entry], list[str]]:
+    """The rows that have a caption, and notes on what is not used. Raises :class:`UserError`."""
+    table, entries, empty = CaptionTable(path, given=True), list[Entry](), 0
     notes = {f"not used: the column {each!r}" for each in table.passed_over if each != table.captions[0]}
-    of_ids = [each for each in table.files if plain(each) in ("clipid", "clip", "id")]
-    of_keys = [each for name in ("source", "sourcekey", "video", "file") for each in table.files if plain(each) == name]
-    folder, by_name = tidy_name(str(path.absolute().parent)), defaultdict[str, list[str]](list)
-    for key in sources:
-        for name in {(last := key.rpartition("/")[2]), last.rpartition(".")[0]}:
-            by_name[name].append(key)
-
-    def find_source(name: str) -> str | None:
-        """From the table's folder, or by an end of its key that no other has."""
-        parts = f"{folder}/{(name := tidy_name(name))}".split("/")
-        # The folders of a relative name are never dropped: test/a.mp4 is not a.mp4.
-        starts = range(len(parts) if re.match(r"/|\w+:/|videos/", name) else folder.count("/") + 2)
-        if below := [key for at in starts if (key := "/".join(parts[at:])) in sources]:
-            return below[0]
-        place = f"{folder.rpartition('/')[2]}/{path.name}"
-        keys = [key for key in by_name.get(parts[-1], ()) if not crosses_splits(place, name, key)]
-        ending = {key for key in keys for each in (key, key.rpartition(".")[0]) if f"/{each}".endswith(f"/{name}")}
-        return ending.pop() if len(ending) == 1 else None
-
-    guessed = defaultdict[str, set[str]](set)
+    said: dict[tuple[str, ...], Entry] = {}
     for row in table.rows:
         if not (names := dict(table.list_names(row))):
             raise row.bad(table.captions[0], "belongs to no clip; fill in clip_id or source")
-        ids = [text for each in of_ids if re.fullmatch("[0-9a-f]{16}", text := names.get(each, "").lower())]
-        keys = [names[each] for each in of_keys if each in names and (not sources or names[each] in sources)]
-        if any(plain(each).startswith("source") for each in names):  # a mistyped clip does not mean its whole source
-            ids += [names[each] for each in of_ids if keys and each in names and plain(each) != "id"]
-        name = (*ids, *keys, *names.values())[0]
-        if not keys and name in sources:  # a namesake may lie beside the table
-            name = find_source(name) or name
-        if texts := find_captions(row.cells, table.captions):
-            notes.update([SEVERAL] * (len(texts) > 1))
-            if found.setdefault(name, texts[0]) != texts[0]:
-                reason = "differs from that of an earlier row about the same clip; remove one of them"
-                raise row.bad(table.captions[0], reason)
-    for name in (name for name in found if name not in clips and name not in sources):
-        guessed[find_source(name) or ""].add(name)
-    for key, claims in guessed.items():
-        if key and key not in found and len(claims) == 1:
-            found[key] = found[claims.pop()]
-        unknown += claims
-    if unknown:
-        notes.add(f"not used: {counted(len(unknown), 'row')} for no single clip or source, such as {min(unknown)!r}")
-    return found, sorted(notes)
+        if not (texts := find_captions(row.cells, table.captions)):
+            empty += 1
+            continue
+        notes.update([SEVERAL] * (len(texts) > 1))
+        entries.append(Entry(row.line, names, texts[0]))
+        if (first := said.setdefault((*names, *names.values()), entries[-1])).value != texts[0]:
+            reason = (
+                f"differs from that of an earlier row about the same clip, in line {first.line}; remove one of them"
+            )
+            raise row.bad(table.captions[0], reason)
+    return entries, [*sorted(notes), *[f"{_rows(empty)} without a caption; an empty cell removes none"] * bool(empty)]
+
+
+def match_table(path: Path, dataset: Path, read: tuple[list[Entry], list[str]] | None = None) -> Matched:
+    """Match the table to the complete ``dataset``. It may be ``read`` already. Raises :class:`UserError`."""
+    parts = range(DatasetRecord.load_complete(dataset).manifest.blocks)
+    (entries, notes), ledger = read or read_table(path), ClipTable(dataset, parts).read(COLUMNS[1:])
+    matches = match_rows(path, entries, ledger, "caption")
+    has_row = matches.entry_of >= 0
+    reached = has_row & np.asarray(pc.equal(ledger["outcome"], "kept"))
+    notes = [*notes, *describe_missed(matches.missed), *matches.notes]
+    if len(idle := np.setdiff1d(matches.entry_of[has_row], matches.entry_of[reached])):
+        name = ledger["clip_id"][int(np.argmax(matches.entry_of == idle[0]))].as_py()
+        notes.append(
+            f"not used: {_rows(len(idle))} for footage without samples, such as line {entries[idle[0]].line}; see why: "
+            + format_command("explain", dataset, name)
+        )
+    ids = ledger["clip_id"].filter(pa.array(reached)).to_pylist()
+    found = {clip: entries[at] for clip, at in zip(ids, matches.entry_of[reached].tolist(), strict=True)}
+    stored = (table.to_pydict() for table in StoredCaptions(dataset).read(parts) if table is not None)
+    pairs = (pair for table in stored for pair in zip(table["clip_id"], table["caption"], strict=True))
+    return Matched(dataset, found, {clip: text for clip, text in pairs if clip in found}, notes)
+
+
+def _rows(count: int) -> str:
+    return counted(count, "row", grouped=True)

@@ -5,15 +5,18 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
+from logging import getLogger
 from threading import Event
 
 from faceloom.managing.captions._captioning import Captioning, Work, answer_of
-from faceloom.managing.captions.sources import CaptionSource
+from faceloom.managing.captions.sources import CaptionSource, _of_texts
 from faceloom.runtime.lease import Lease
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.leases import writing
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import AnyPath
+
+logger = getLogger("faceloom.curation.captions.run")
 
 
 def give_captions(
@@ -27,10 +30,15 @@ def give_captions(
     """
     root = find_dataset(root)
     DatasetRecord.load_complete(root)  # no lease is written into a folder that is not a dataset
+    if matched := source._match and source._match(root):
+        source = _of_texts(matched.texts)
     with writing(root, "captions", "captions") as lease:
         work = Captioning(root, source.name, source.question, replace=replace)
         _ask(source, work, lease, report)
-        return work.finish()
+        found = work.finish()
+    for note in matched.judge()[1] if matched else ():
+        logger.warning("%s", note)
+    return found
 
 
 def _ask(source: CaptionSource, work: Work, lease: Lease, report: Callable[[int, int], None]) -> None:

@@ -8,7 +8,8 @@ import io
 import re
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -17,9 +18,10 @@ from PIL import Image
 
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
+from faceloom.managing._matching import spell_exactly
 from faceloom.managing.captions._endpoint import Endpoint
 from faceloom.managing.captions._replies import REFUSES, is_refusal, unwrap
-from faceloom.managing.captions._table import read_table
+from faceloom.managing.captions._table import Matched, match_table, read_table
 from faceloom.managing.captions.measured import describe
 from faceloom.shards.video import decode_video
 from faceloom.storage.location import AnyPath, location
@@ -70,6 +72,8 @@ class CaptionSource:
     """What decides the captions besides ``name``, such as the prompt. A replacement resumes only with the same one."""
     _stopping: threading.Event | None = None
     """Ends the calls of ``caption`` that are waiting."""
+    _match: Callable[[Path], Matched] | None = None
+    """Finds the samples of a dataset that a table means."""
 
 
 MEASURED = CaptionSource("measured", lambda sample: describe(sample.field))
@@ -77,11 +81,15 @@ MEASURED = CaptionSource("measured", lambda sample: describe(sample.field))
 
 
 def of_table(path: AnyPath) -> CaptionSource:
-    """The captions of a table with the column ``caption``, and ``clip_id`` or ``source``, the name of the clip's source.
+    """The captions of a table with the column ``caption``, and one that names a sample, a clip or a video.
 
-    Raises :class:`UserError` that names a row without clip or source, or with another caption than an earlier one.
+    ``give_captions`` matches the names as ``faceloom captions --table`` does, and logs the rows without effect. Raises
+    :class:`UserError` that names a row without a name, or with another caption than an earlier one.
     """
-    return _of_texts(read_table(location(path), (), ())[0])
+    read = read_table(path := location(path))
+    # Whoever asks the source itself has no dataset, so only the very id or key counts.
+    texts = {spell_exactly(entry): str(entry.value) for entry in read[0]}
+    return replace(_of_texts(texts), _match=partial(match_table, path, read=read))
 
 
 def _of_texts(found: dict[str, str]) -> CaptionSource:

@@ -77,7 +77,7 @@ def test_the_columns_join_the_ledger_and_nothing_else_changes(dataset, scores, r
     assert tree(dataset) == before
     assert run("measure", dataset, "--table", scores)[1].splitlines() == [
         "measures/scores: added score_v2 (number), order (integer), sharp (boolean), scene (text)",
-        "samples with a row in the table: 4 of 5",
+        "samples with a row in the table: 4 of 5; the others get null",
         "rows about clips that were not kept: 1",
     ]
     assert ask(dataset, ASKED).rows == EXPECTED
@@ -115,20 +115,22 @@ def test_every_form_of_the_table_stores_the_same_bytes(scored, tmp_path, form):
     ("text", "message"),
     [
         ("clip_id,a\n{0},1\n{0},2", "line 3, column clip_id: '{0}' is also in line 2"),
-        ("clip_id,a\n{0},1\n0123456789abcdef,2", "line 3, .* is not a clip of .*--skip-unknown"),
+        ("clip_id,a\n{0},1\n0123456789abcdef,2", "line 3, .* is not a clip or video of .*--skip-unknown"),
         ('clip_id,a\n"1,23457E+15",1', "line 2, .* a spreadsheet has turned it into a number"),
         ("clip_id,a\n123456789012345,1", "a spreadsheet has turned it into a number"),
-        ("clip_id,a\ntalk.mp4,1", "'talk.mp4' is not a clip id"),
+        ("clip_id,a\ntalk.mp4,1", "'talk.mp4' is not a clip or video"),
         ("clip_id,a\n,1", "clip_id is empty"),
         ("clip_id,a\n{0},1\n{1},high\n{2},3", "line 3, column a: 'high' is not a number; .* --text 'a'"),
         ('clip_id,a\n{0},"1,500"', "a fraction or thousands"),
         ("clip_id;a\n{0};1.500\n{1};0,5", "a fraction or thousands"),
         ("clip_id,a\n{0},true\n{1},maybe", "'maybe' is neither true nor false"),
-        ("clip_id,Source Key,caption\n{0},a,b", "'Source Key' is a column of the ledger, 'caption' is .* --column"),
+        ("clip_id,Outcome,caption\n{0},a,b", "'Outcome' is a column of the ledger, 'caption' is .* --column"),
         ("clip_id,scene\n{0},a", "'scene' is a column of measures/scores"),
         ("clip_id,a b,A-B\n{0},1,2", "'A-B' needs a name of its own"),
         ("clip_id,a,a\n{0},1,2", "'a' needs a name of its own"),
-        ("clip_id\n{0}", "no column besides"),
+        ("video,a\n0.mp4,1\n0.mp4,2", "'0.mp4' is also in line 2"),
+        ("video,a\n0.mov,1\n0.avi,2", "'0.mov' fits '0.mp4', as the name in line 3 does"),
+        ("video,a\ntest/0.mp4,1", "it is in another folder than '0.mp4'"),
         ("clip_id,a\n", "has no rows"),
         ("{0},1", "has no column clip_id"),
         ('{{"clip_id": "{0}", "a": [1]}}', "is not a number, a text or a boolean"),
@@ -158,8 +160,34 @@ def test_columns_are_chosen_renamed_and_kept_as_text(dataset, tmp_path, run):
     path = tmp_path / "more.csv"
     path.write_text(f"clip_id,path,value,take,code\n{IDS[0]},x,1e-3,1.10,007\n0123456789abcdef,y,2,3,4")
     chosen = ("--column", "value=mine", "--column", "take", "--column", "code", "--text", "take")
-    assert "not in the dataset: 1" in run("measure", dataset, "--table", path, *chosen, "--skip-unknown")[1]
+    assert (
+        "not used: 1 row for nothing in the dataset"
+        in run("measure", dataset, "--table", path, *chosen, "--skip-unknown")[1]
+    )
     assert ask(dataset, "SELECT mine, take, code FROM ledger WHERE mine > 0").rows == ((0.001, "1.10", "007"),)
+
+
+@pytest.mark.parametrize(
+    ("cells", "values"),
+    [
+        (["1 200", "3", "-12\u202f000\u202f000"], [1200, 3, -12_000_000]),
+        (["1'200.5", "1\xa0200,250", "2"], [1200.5, 1200.25, 2]),
+        (["04.03.2025", "4.3.25", "1.2.10"], None),
+        (["12 34", "0 123", "1 2000"], None),
+        (["1.234.567", "2", "3"], [1234567, 2, 3]),
+    ],
+)
+def test_grouped_numbers_are_numbers_and_dates_are_text(dataset, tmp_path, cells, values):
+    rows = "".join(f"{n}.mp4\t{cell}\n" for n, cell in enumerate(cells))
+    (tmp_path / "t.tsv").write_text(f"video\ta\n{rows}", "utf-8")
+    join_table(dataset, tmp_path / "t.tsv")
+    found = ask(dataset, "SELECT a FROM ledger ORDER BY source_key").rows
+    assert [a for (a,) in found[:3]] == (values or cells)
+
+
+def test_a_word_in_two_spellings_is_named(dataset, tmp_path, run):
+    (tmp_path / "t.csv").write_text("video,split\n0,test\n1,Test\n3,train")
+    assert "split has both 'test' and 'Test'" in run("measure", dataset, "--table", tmp_path / "t.csv")[1]
 
 
 def test_other_values_replace_only_if_asked(scored, scores, run):

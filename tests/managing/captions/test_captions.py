@@ -126,16 +126,14 @@ def test_a_command_gives_the_samples_captions_that_the_ledger_and_exports_have(d
     assert verify(dataset) == before
 
 
-def test_a_table_names_clips_by_id_or_source_and_replaces_only_if_asked(dataset, tmp_path, run):
+def test_a_table_names_clips_by_id_or_source_and_replaces_a_label(dataset, tmp_path, run):
     table = tmp_path / "captions.csv"
     table.write_text(
         f'Clip;Video;Text\n{CLIPS[0].clip_id.upper()};;"Bo talks;\nof cars"\n;smile.mp4;Ann laughs\n;x.mp4;x\n',
         "utf-8-sig",
     )
     assert run("captions", dataset, "--table", table)[0] == 0
-    assert of_ledger(dataset)[::2] == (("talk.mp4", "Bo talks; of cars", "table"), ("smile.mp4", "Ann smiles", "label"))
-    run("captions", dataset, "--table", table, "--replace")
-    assert of_ledger(dataset)[2] == ("smile.mp4", "Ann laughs", "table")
+    assert of_ledger(dataset)[::2] == (("talk.mp4", "Bo talks; of cars", "table"), ("smile.mp4", "Ann laughs", "table"))
     table.write_text("source,caption\na.mp4,one\na.mp4,two\n")
     with pytest.raises(UserError, match=r"line 3, column caption: 'two' differs from that of an earlier row"):
         sources.of_table(table)

@@ -1,4 +1,4 @@
-"""Reads the clip ids and the values of a user's table, and finds the kind of each column."""
+"""Reads the values of a user's table, and finds the kind of each column."""
 
 import re
 import unicodedata
@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from faceloom.inputs.cell_values import number, unguarded
+from faceloom.inputs.cell_values import number, ungroup, unguarded
 from faceloom.inputs.tables import Row, Table
 from faceloom.shards._side_tables.measures import Kind
 
@@ -15,26 +15,20 @@ MANGLED = (
     "is not a clip id of 16 hex digits: a spreadsheet has turned it into a number; restore the ids from "
     "`faceloom audit sql --csv`, and import that column as text"
 )
-_ID = re.compile(r"""(?:.*[/\\]|'|=")?([0-9a-f]{16})(?:\.[a-z]\w*(?:\.\w+)*|")?""")
-"""Also the name of a clip's file, and the ways to keep a spreadsheet from changing it."""
 _LIKE_NUMBER = re.compile(r"[+-]?(inf(inity)?|[\d.,]*\d[\d.,]*(e[+-]?\d+)?)", re.IGNORECASE)
 _INTEGER = re.compile(r"[+-]?\d+")
 _THOUSANDS = re.compile(r"[+-]?[1-9]\d{0,2}\.\d{3}(,\d+)?")
+_DOTTED = re.compile(r"\d+(\.\d+){2,}")
 _CODE = re.compile(r"0\d+|\d{19,}")
 """Digits that a number would not keep."""
 _TRUTHS = {"true": True, "false": False, "yes": True, "no": False, "wahr": True, "falsch": False}
 
 
-def clip_id_of(row: Row) -> str:
-    """Raises :class:`BadCell` unless the row has a clip id."""
-    text = row.text("clip_id").lower()
-    if found := _ID.fullmatch(text):
-        return found[1]
-    if not text:
-        raise row.bad("clip_id", "is empty; fill in the clip's id, or remove the row")
-    if _LIKE_NUMBER.fullmatch(text) and (len(text) > 10 or "e" in text):
-        raise row.bad("clip_id", MANGLED)
-    raise row.bad("clip_id", "is not a clip id of 16 hex digits; `faceloom audit sql` shows those of a dataset")
+def is_mangled(name: str, *, is_id: bool) -> bool:
+    """Whether a spreadsheet has made a number of an id. Digits alone may be a video's name, unless the cell ``is_id``."""
+    return bool(_LIKE_NUMBER.fullmatch(name)) and (
+        "e+" in name.lower() or (is_id and len(name) not in (*range(11), 16))
+    )
 
 
 def text_of(row: Row, heading: str) -> str:
@@ -58,12 +52,12 @@ def typed(
     """
     if as_text:
         return "text", [text or None for text in texts]
-    given = [text for text in texts if text]
+    given = [_unspell(text) for text in texts if text]
     kind: Kind = "text"
     parse: Callable[[str], Any] = str
     if 2 * sum(text.lower() in _TRUTHS for text in given) >= max(1, len(given)):
         kind, parse = "boolean", _truth
-    elif 2 * sum(bool(_LIKE_NUMBER.fullmatch(_signed(text))) for text in given) >= len(given):
+    elif 2 * sum(bool(_LIKE_NUMBER.fullmatch(text)) and not _is_dotted(text) for text in given) >= len(given):
         # Other cells may show what the point in 1.234 is.
         doubt = table.comma_is_decimal and all(_THOUSANDS.fullmatch(text) for text in given if text.count(".") == 1)
         kind, parse = "number", partial(_number, comma_is_decimal=table.comma_is_decimal, doubt=doubt)
@@ -72,21 +66,27 @@ def typed(
     values = []
     for text, line in zip(texts, lines, strict=True):
         try:
-            values.append(parse(text) if text else None)
+            values.append(parse(text if kind == "text" else _unspell(text)) if text else None)
         except ValueError as error:
             remedy = f"{error}; fix the cell, or read the column as text with --text {heading!r}"
             raise Row(table, line, {heading: text}).bad(heading, remedy) from None
     return kind, values
 
 
-def _signed(text: str) -> str:
-    return text.replace("\N{MINUS SIGN}", "-")
+def _unspell(text: str) -> str:
+    """A number without a typographic minus, and without spaces or apostrophes between its thousands."""
+    return ungroup(text.replace("\N{MINUS SIGN}", "-"))
+
+
+def _is_dotted(text: str) -> bool:
+    """Whether it is a date or a version, such as 04.03.2025 or 1.2.10, and not 1.234.567."""
+    return bool(_DOTTED.fullmatch(text)) and not re.fullmatch(r"\d{1,3}(\.\d{3})+", text)
 
 
 def _number(text: str, *, comma_is_decimal: bool, doubt: bool) -> float:
     if doubt and "," not in text and _THOUSANDS.fullmatch(text):
         raise ValueError("can mean a fraction or thousands in a table with semicolons")
-    return number(_signed(text), comma_is_decimal=comma_is_decimal)
+    return number(text, comma_is_decimal=comma_is_decimal)
 
 
 def _truth(text: str) -> bool:

@@ -1,18 +1,25 @@
-"""Adds the columns of a user's table to the ledger of a dataset, by clip id."""
+"""Adds the columns of a user's table to the ledger of a dataset."""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any, cast
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
-from faceloom.inputs.tables import NoHeader, Row, Table
-from faceloom.managing.adding._columns.cells import MANGLED, clip_id_of, text_of, typed
+from faceloom.inputs._caption_tables import choose_names, list_names
+from faceloom.inputs.tables import BadCell, Row, Table, plain
+from faceloom.managing import _matching
+from faceloom.managing._matching import Entry, Matches, Miss, describe_missed, match_rows, parse_id
+from faceloom.managing.adding._columns.cells import MANGLED, is_mangled, text_of, typed
 from faceloom.managing.adding._columns.names import as_name, taken_names
+from faceloom.managing.adding._columns.rows import lacks_header, open_table
 from faceloom.runtime._runner import unwritable
+from faceloom.shards._contents.clips import joined
 from faceloom.shards._side_tables.measures import (
     MEASURES_FOLDER,
     Column,
@@ -26,27 +33,32 @@ from faceloom.shards._side_tables.measures import (
 from faceloom.shards._side_tables.receipts import COLUMNS, kept_out
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 
+_MOST_CATEGORIES = 100
+"""A column with more different texts holds names or sentences."""
+
 
 @dataclass(frozen=True)
 class Joined:
-    """What a table added: ``rows`` of it, of which ``samples`` are about the dataset's ``of_samples`` kept clips."""
+    """What a table added. It reaches ``samples`` of the dataset's ``of_samples`` kept clips."""
 
     record: MeasureRecord
-    rows: int
     samples: int
     of_samples: int
-    skipped: int
-    """Rows about clips that the dataset does not have."""
+    not_kept: int
+    """Rows that reach only clips without a sample."""
+    notes: tuple[str, ...]
+    has_changed: bool
+    """Whether it replaces other values."""
 
     def lines(self, verb: str) -> Iterator[str]:
         """What the command prints."""
         columns = ", ".join(f"{column.name} ({column.kind})" for column in self.record.columns)
         yield f"{MEASURES_FOLDER}/{self.record.name}: {verb} {columns}"
-        yield f"samples with a row in the table: {self.samples:,} of {self.of_samples:,}"
-        if self.rows > self.samples:
-            yield f"rows about clips that were not kept: {self.rows - self.samples:,}"
-        if self.skipped:
-            yield f"rows skipped, because their clip is not in the dataset: {self.skipped:,}"
+        others = "; the others get null" * (self.samples < self.of_samples)
+        yield f"samples with a row in the table: {self.samples:,} of {self.of_samples:,}{others}"
+        if self.not_kept:
+            yield f"rows about clips that were not kept: {self.not_kept:,}"
+        yield from self.notes
 
 
 def join_table(
@@ -62,6 +74,7 @@ def join_table(
 ) -> Joined:
     """Store the columns of the table ``path`` as ``measures/name`` of ``root``; with ``plan``, only check them.
 
+    A list of names without values gives one column, ``name``, which is true for them.
     ``columns`` chooses some, each as ``HEADING`` or ``HEADING=NAME``. ``texts`` are the headings of those that stay text,
     whatever they look like. Raises :class:`UserError` that names the cell or column at fault, and if ``name`` holds other
     values already, unless they are to be replaced.
@@ -72,37 +85,61 @@ def join_table(
     DatasetRecord.load_complete(root)  # no lease is written into a folder that is not a dataset
     with measure_lease(root, name) as lease:
         base = DatasetRecord.load_complete(root)
-        table = _open(path)
-        names = _names(table, columns, taken_names(root, base, name))
-        lines, added, values = _read(table, names, {_heading(table, "--text", text) for text in texts})
+        table, entries = _read(path)
         fragments = read_fragments(
-            [ledger_path(root, part) for part in range(base.manifest.blocks)], [*COLUMNS, "outcome"]
+            [ledger_path(root, part) for part in range(base.manifest.blocks)], sorted({*COLUMNS, *_matching.COLUMNS})
         )
         ledgers = list(map(kept_out(root).without, fragments))
-        clips = [ledger["clip_id"].combine_chunks() for ledger in ledgers]
-        known = pc.is_in(values["clip_id"], pa.concat_arrays([pa.array([], pa.string()), *clips]))
-        unknown = values["clip_id"].filter(pc.invert(known)).to_pylist()
-        values = values.filter(known)
-        _refuse_unknown(root, table, {clip: lines[clip] for clip in unknown}, clips, skip_unknown and len(values) > 0)
-        record = MeasureRecord(name=name, columns=added, base=base.checksum)
-        if not replace:
-            _refuse_other(root, record, values)
+        ledger = joined(ledgers or [pa.schema(dict.fromkeys(_matching.COLUMNS, pa.string())).empty_table()])
+        # Which columns hold names shows only by matching, and rows are compared by the others.
+        matches = match_rows(path, [each._replace(value=()) for each in entries], ledger)
+        if table is None and (matches.entry_of < 0).all() and not any(each.doubt for each in matches.missed):
+            raise lacks_header(path)
+        _refuse_missed(root, path, matches, ledger["clip_id"], skip=skip_unknown)
+        taken = taken_names(root, base, name)
+        if table and (names := _names(table, columns, taken, matches.headings)):
+            added, cells = _type(table, entries, names, {_heading(table, "--text", text) for text in texts})
+            rows = zip(entries, zip(*cells, strict=True), strict=True)
+            matches = match_rows(path, [each._replace(value=value) for each, value in rows], ledger)
+            _refuse_missed(root, path, matches, ledger["clip_id"], skip=skip_unknown)
+        elif name in taken or columns or texts:
+            cause = f"{name!r} is a column of {taken[name]}" if name in taken else "it has no columns to choose"
+            raise UserError(f"{path} has only names, and {cause}; name the one column that it adds with --name")
+        else:
+            added, cells = (Column(name=name, kind="boolean"),), [[True] * len(entries)]
+        record, has_row = MeasureRecord(name=name, columns=added, base=base.checksum), matches.entry_of >= 0
+        of_rows = pa.table(cells, schema=record.arrow_schema.remove(0)).take(matches.entry_of[has_row])
+        values = pa.table([ledger["clip_id"].filter(pa.array(has_row)), *of_rows.columns], schema=record.arrow_schema)
+        has_changed = _differs(root, record, values, replace=replace)
         if not plan:
             lease.check()
             try:
                 begin(root, record, keep=False)
-                record = write_parts(root, base, record, values, clips)
+                record = write_parts(root, base, record, values, [rows["clip_id"].combine_chunks() for rows in ledgers])
             except OSError as error:
                 raise unwritable(root, error) from None
-    kept = [clip for rows in ledgers for clip in rows["clip_id"].filter(pc.equal(rows["outcome"], "kept")).to_pylist()]
-    return Joined(record, len(values), sum(clip in lines for clip in kept), len(kept), len(unknown))
+    is_kept = np.asarray(pc.equal(ledger["outcome"], "kept"))
+    not_kept = len(np.setdiff1d(matches.entry_of[has_row], matches.entry_of[is_kept]))
+    notes = (*describe_missed(matches.missed), *matches.notes, *_describe_spellings(values))
+    return Joined(record, int((has_row & is_kept).sum()), int(is_kept.sum()), not_kept, notes, has_changed)
 
 
-def _open(path: Path) -> Table:
-    try:
-        return Table(path, {"clip_id": ("clip", "id", "key", "file", "file_name")}, ("clip_id",), "--table")
-    except NoHeader:
-        raise UserError(f"{path} has no column clip_id; name the columns in its first line: clip_id,score") from None
+def _read(path: Path) -> tuple[Table | None, list[Entry]]:
+    """The table, unless it is a bare list, and its rows. The value of each has its cells."""
+    if isinstance(table := open_table(path), list):
+        return None, table
+    if not (headings := choose_names(table.others)):
+        raise lacks_header(path)
+    entries = []
+    for row in table:
+        if not (names := dict(list_names(row, headings))):
+            raise row.bad(
+                headings[0], "is empty or a list; fill in one clip's id or one video's name, or remove the row"
+            )
+        entries.append(Entry(row.line, names, tuple(map(row.cells.get, table.others))))
+    if not entries:
+        raise UserError(f"{path} has no rows")
+    return table, entries
 
 
 def _heading(table: Table, option: str, given: str) -> str:
@@ -113,9 +150,10 @@ def _heading(table: Table, option: str, given: str) -> str:
     return found[0]
 
 
-def _names(table: Table, chosen: Sequence[str], taken: Mapping[str, str]) -> dict[str, str]:
-    """The heading of each column to add, by its name in the ledger."""
-    pairs = [(heading, heading) for heading in table.others if not chosen]
+def _names(table: Table, chosen: Sequence[str], taken: Mapping[str, str], used: Collection[str]) -> dict[str, str]:
+    """The heading of each column to add, by its name in the ledger. The headings ``used`` have named the rows."""
+    naming = {*used, *(each for each in choose_names(table.others) if taken.get(as_name(each)) == "the ledger")}
+    pairs = [(heading, heading) for heading in table.others if not chosen and heading not in naming]
     for choice in chosen:
         heading, _, name = (
             choice.rpartition("=") if "=" in choice and choice not in table.others else (choice, "", choice)
@@ -132,61 +170,77 @@ def _names(table: Table, chosen: Sequence[str], taken: Mapping[str, str]) -> dic
             f"{table.path}: {', '.join(clashes)}; choose the columns to add with --column HEADING, or rename one with "
             "--column HEADING=NAME"
         )
-    if not names:
-        raise UserError(f"{table.path} has no column besides the clip ids")
     return names
 
 
-def _read(
-    table: Table, names: Mapping[str, str], as_text: Collection[str]
-) -> tuple[dict[str, int], tuple[Column, ...], pa.Table]:
-    """The line of each clip, the columns, and their values."""
-    lines: dict[str, int] = {}
-    texts: dict[str, list[str]] = {name: [] for name in names}
-    for row in table:
-        clip = clip_id_of(row)
-        if clip in lines:
-            raise row.bad("clip_id", f"is also in line {lines[clip]}; keep one row for each clip")
-        lines[clip] = row.line
-        for name, heading in names.items():
-            texts[name].append(text_of(row, heading))
-    if not lines:
-        raise UserError(f"{table.path} has no rows")
-    columns, values = [], [list(lines)]
+def _type(
+    table: Table, entries: Sequence[Entry], names: Mapping[str, str], as_text: Collection[str]
+) -> tuple[tuple[Column, ...], list[list[Any]]]:
+    """The columns, and the values of each."""
+    columns, values, lines = [], [], [each.line for each in entries]
     for name, heading in names.items():
-        kind, cells = typed(table, heading, texts.pop(name), list(lines.values()), as_text=heading in as_text)
+        at = table.others.index(heading)
+        rows = (Row(table, each.line, {heading: cast(tuple[Any, ...], each.value)[at]}) for each in entries)
+        kind, cells = typed(table, heading, [text_of(row, heading) for row in rows], lines, as_text=heading in as_text)
         columns.append(Column(name=name, kind=kind))
         values.append(cells)
-    schema = MeasureRecord(name="table", columns=tuple(columns), base="").arrow_schema
-    return lines, tuple(columns), pa.table(values, schema=schema)
+    return tuple(columns), values
 
 
-def _refuse_unknown(
-    root: Path, table: Table, unknown: Mapping[str, int], clips: Sequence[pa.Array], skip: bool
-) -> None:
-    """``unknown`` has the line of each id that is not among ``clips``."""
-    if not unknown:
+def _describe_spellings(values: pa.Table) -> Iterator[str]:
+    """A condition on ``test`` would let ``Test`` through."""
+    for name in values.column_names[1:]:
+        if (
+            pa.types.is_string(values[name].type)
+            and len(words := values[name].drop_null().unique()) <= _MOST_CATEGORIES
+        ):
+            first: dict[str, str] = {}
+            for word in words.to_pylist():
+                if (other := first.setdefault(word.casefold().rstrip("."), word)) != word:
+                    yield f"note: {name} has both {other!r} and {word!r}, which differ in --where"
+                    break
+
+
+def _refuse_missed(root: Path, path: Path, matches: Matches, clips: pa.ChunkedArray, *, skip: bool) -> None:
+    """An ambiguous or mangled name is never skipped, because it may mean something that the dataset has."""
+
+    def refuse(miss: Miss, reason: str) -> BadCell:
+        return BadCell(path, miss.line, miss.heading, miss.name, reason)
+
+    if not (missed := matches.missed):
         return
     # Spreadsheets keep 15 digits of a number.
-    numbers = {clip for some in clips for clip in some.filter(pc.utf8_is_digit(some)).to_pylist()}
+    numbers = clips.filter(pc.utf8_is_digit(clips)).to_pylist()
     rounded = {f"{digits}0" for clip in numbers for digits in (clip[:15], int(clip[:15]) + 1)}
-    for clip in unknown.keys() & rounded:
-        raise Row(table, unknown[clip], {"clip_id": clip}).bad("clip_id", MANGLED)
-    if not skip:
-        clip, line = next(iter(unknown.items()))
-        more = f" (rows with such ids: {len(unknown):,})" if len(unknown) > 1 else ""
+    for miss in missed:
+        if miss.is_ambiguous:
+            count = sum(each.is_ambiguous for each in missed)
+            raise refuse(miss, miss.doubt + f" (rows with ambiguous names: {count:,})" * (count > 1))
+        if parse_id(miss.name) in rounded or is_mangled(miss.name, is_id=plain(miss.heading) == "clipid"):
+            raise refuse(miss, MANGLED)
+    if not skip or (matches.entry_of < 0).all():
+        miss = next((each for each in missed if each.doubt), missed[0])
+        more = f" (rows with such names: {len(missed):,})" if len(missed) > 1 else ""
         since = ", or was taken down" if kept_out(root) else ""
-        reason = f"is not a clip of {root}{since}{more}; if other rows belong to this dataset, add --skip-unknown"
-        raise Row(table, line, {"clip_id": clip}).bad("clip_id", reason)
+        way = f"it {miss.doubt}; " * bool(miss.doubt)
+        way += "no row fits this dataset" if (matches.entry_of < 0).all() else "to skip such rows, add --skip-unknown"
+        raise refuse(miss, f"is not a clip or video of {root}{since}{more}; {way}")
 
 
-def _refuse_other(root: Path, record: MeasureRecord, values: pa.Table) -> None:
-    before = find_measure(root, record.name)
-    if before is None or (before.declaration is None and not before.complete):
-        return
-    same = before.declaration is None and before.columns == record.columns
-    if not same or not read_values(root, before).sort_by("clip_id").equals(values.sort_by("clip_id")):
+def _differs(root: Path, record: MeasureRecord, values: pa.Table, *, replace: bool) -> bool:
+    """Whether other values are stored under this name. Raises :class:`UserError` if so, unless they are to ``replace``."""
+    try:
+        before = find_measure(root, record.name)
+        if before is None or (before.declaration is None and not before.complete):
+            return False
+        same = before.declaration is None and before.columns == record.columns
+        if same and read_values(root, before).sort_by("clip_id").equals(values.sort_by("clip_id")):
+            return False
         raise UserError(
             f"{root} has other values in {MEASURES_FOLDER}/{record.name} "
             f"({', '.join(column.name for column in before.columns)}); add --replace, or choose another --name"
         )
+    except UserError:
+        if replace:  # it also repairs damage
+            return True
+        raise
