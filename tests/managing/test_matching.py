@@ -17,6 +17,7 @@ from faceloom.managing.repack import repack
 from faceloom.shards._side_tables.derivatives import Derivative, register
 from tests.curation.ledgers import write_whole_dataset
 from tests.exports.test_copies import export
+from tests.exports.test_following import decide
 from tests.managing.copies.test_best_copies import OTHER, PROXY, built, ids, video
 
 CAMERA = video("camera.mp4", windows=(0.5, 6))
@@ -107,6 +108,8 @@ def test_a_table_corrects_a_table_and_counts_the_rows_without_effect(dataset, ru
     ):
         assert note in notes
     assert "1 sample has a new caption" in run("captions", dataset, "--table", path, "--replace")[1]
+    decide(dataset, "caption", *ids(OTHER), text="Checked")
+    assert "1 row where a reviewer's caption wins" in run("captions", dataset, "--table", path, "--replace")[2]
 
 
 @pytest.mark.parametrize(
