@@ -86,7 +86,7 @@ class Dataset:
             columns = [name for name in (*_FIRST, *table.schema.names) if name in table.schema.names]
         schema = table.read([columns] if isinstance(columns, str) else columns, scope, ()).schema
         tables = table.batches([*schema.names, "clip_id"], scope)
-        if (ids := _select(table, where)) is not None:
+        if (ids := _select(table, where, scope)) is not None:
             tables = (rows.filter(pc.is_in(rows["clip_id"], ids)) for rows in tables)
         batches = (batch for rows in tables for batch in rows.select(schema.names).to_batches())
         return pa.RecordBatchReader.from_batches(schema, batches)
@@ -111,7 +111,7 @@ class Dataset:
             raise UserError(f"limit must be a whole number above 0, or None for all samples, not {limit!r}")
         table = SampleTable(self.path)
         scores = score_samples(self.path, find_direction(self.path, phrase, like))
-        if (ids := _select(table, where)) is not None:
+        if (ids := _select(table, where, scope)) is not None:
             scores = scores.filter(pc.is_in(scores["clip_id"], ids))
         return read_best(table, scores, [columns] if isinstance(columns, str) else columns, scope, limit)
 
@@ -229,7 +229,7 @@ class Dataset:
 
     def _select_samples(self, fields: Sequence[str] | None, where: str | None, scope: Scope) -> Selection:
         table = self._read_table()
-        if not len(selection := Selection(table, scope, _select(table, where), fields)):
+        if not len(selection := Selection(table, scope, _select(table, where, scope), fields)):
             raise _no_samples(table, where)
         return selection
 
@@ -247,7 +247,9 @@ class Dataset:
 
         table = self._read_table()
         decoder = make_decoder(table, fields, audio_rate)
-        if not len(clips := open_clips(table, scope, None if state else _select(table, where), decoder, cache, state)):
+        if not len(
+            clips := open_clips(table, scope, None if state else _select(table, where, scope), decoder, cache, state)
+        ):
             raise _no_samples(table, where)
         return clips
 
@@ -293,13 +295,13 @@ def _locate(path: str | os.PathLike[str]) -> Path:
     return location(os.path.expanduser(path) if isinstance(path, str | Path) else path)  # noqa: PTH111
 
 
-def _select(table: SampleTable, where: str | None) -> pa.Array | None:
+def _select(table: SampleTable, where: str | None, scope: Scope) -> pa.Array | None:
     if where is None:
         return None
     with explain_missing_package("where="):
         from faceloom.shards._selecting.where import select_ids
 
-    return select_ids(table, where)
+    return select_ids(table, where, scope)
 
 
 def _no_samples(table: SampleTable, where: str | None = None) -> UserError:
