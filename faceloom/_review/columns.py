@@ -5,13 +5,16 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom._arrow.nulls import null_where
 from faceloom._review.clips import Clips
 from faceloom._review.matches import Matches
+from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import statistics_under
+from faceloom.curation.rules.table import find_rule
 from faceloom.errors import UserError
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._selecting.sample_view import visible_columns
@@ -75,6 +78,16 @@ class Columns:
             (self._read[name],) = self._clips.aligned(pa.table({"clip_id": rows["clip_id"], "value": values}))
         self._read[name] = self._read.pop(name)  # the last to be forgotten
         return self._read[name]
+
+    def apply_rule(self, name: str) -> tuple[pa.Array, float]:
+        """The value of the rule ``name`` for each sample, and its limit. Raises :class:`UserError` for an unknown rule."""
+        config = self._clips.config
+        if (rule := find_rule(name, config)) is None:
+            raise UserError(f"the dataset has no rule {name!r}")
+        read = statistics_in(rule.value) & self.kinds.keys()
+        columns = {each: self.values(each).to_numpy(zero_copy_only=False) for each in read}
+        values = np.full(len(self._clips.samples), evaluate(rule.value, columns, config), np.float64)
+        return pa.array(values, from_pandas=True), float(evaluate(rule.threshold, {}, config))
 
     def of_clip(self, row: int) -> dict[str, Any]:
         """The values that the sample ``row`` has, by column."""

@@ -15,6 +15,7 @@ from faceloom.building._overview.ranking import sort_rows
 from faceloom.errors import UserError
 from faceloom.shards._decisions.places import Rows
 
+NEAR = "near:"
 _COMPARISONS = {">=": pc.greater_equal, "<=": pc.less_equal, "=": pc.equal, "!=": pc.not_equal}
 _Comparison = Literal[">=", "<=", "=", "!=", "has"]
 
@@ -31,7 +32,7 @@ class Query(BaseModel):
     """What the page asks for. An empty text sets no condition.
 
     ``status`` is one of ``STATUSES``, or ``all``; without it, samples that are left out and people without any are hidden.
-    Only photos and frames are ``rejected``. ``sort`` is ``doubt``, ``time`` or a column.
+    Only photos and frames are ``rejected``. ``sort`` is ``doubt``, ``time``, a column, or ``near:RULE``.
     A ``doubtful`` person may be the same as another one, and such a clip may show somebody who was taken down.
     A phrase to ``search`` for, or the id of a clip to look ``like``, takes the place of ``sort``.
     """
@@ -91,7 +92,9 @@ def position_of(state: State, query: Query, rows: Rows, card_id: str) -> int | N
 
 
 def column_of(state: State, name: str) -> pa.Array:
-    """A column for each sample. Captions are those of the page."""
+    """A column for each sample. Captions are those of the page, and ``near:RULE`` has that rule's values."""
+    if name.startswith(NEAR):
+        return state.columns.apply_rule(name.removeprefix(NEAR))[0]
     return state.captions() if name == "caption" else state.columns.values(name)
 
 
@@ -135,6 +138,9 @@ def _clips(state: State, query: Query) -> Rows:
         return state.clips.order.compress(shown[state.clips.order])
     if query.sort in ("doubt", "time"):
         return _ordered(samples, pa.array(-state.clips.doubts.share) if query.sort == "doubt" else None, shown, query)
+    if query.sort.startswith(NEAR):
+        values, limit = state.columns.apply_rule(query.sort.removeprefix(NEAR))
+        return _ordered(samples, pc.abs(pc.subtract(values, limit)), shown, query)
     return _ordered(samples, column_of(state, query.sort), shown, query)
 
 

@@ -63,12 +63,18 @@ def audit_page(
     Kept clips are shown from the export of the build, if there is one.
     """
     from faceloom.audit.page.page import write_page
-    from faceloom.building._finishing.audit_page import export_beside
+    from faceloom.building._finishing.audit_page import export_beside, list_second_cuts
 
     console = text_console()
     with console.status("reading the ledger") as status:
         page = write_page(
-            dataset, out, status.update, review=review, frames_of=frames_of or (), export=export_beside(dataset)
+            dataset,
+            out,
+            status.update,
+            review=review,
+            frames_of=frames_of or (),
+            export=export_beside(dataset),
+            _second_cuts=lambda count: list_second_cuts(dataset, count),
         )
     typer.echo(
         f"{out}: {counted(page.rows, 'row', grouped=True)}, {counted(page.previews, 'preview')}, {page.bytes / 1e6:.1f} MB"

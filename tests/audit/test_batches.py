@@ -191,8 +191,9 @@ def test_the_charts_of_a_build_have_all_its_time_whatever_the_batches(tmp_path, 
     cards = {card["name"]: card for card in page["by_rule"]["cards"]}
     for cost in (each for each in page["time"]["spent"] if each["outcome"] == "rejected"):
         assert cards[cost["because"]]["lost"] == pytest.approx([cost["seconds"], cost["full_seconds"]], abs=1e-3)
-    yaws = sorted(row["yaw_p95_deg"] for row in LEDGER.to_pylist() if row["outcome"] == "kept")
-    assert [each["value"] for each in cards["yaw"]["nearest"][0]] == pytest.approx(yaws[:-3:-1], abs=1e-3)
+    yaws = sorted((row["yaw_p95_deg"], row["source_key"]) for row in LEDGER.to_pylist() if row["outcome"] == "kept")
+    nearest = [yaws[-1][0], max(yaw for yaw, source in yaws if source != yaws[-1][1])]
+    assert [each["value"] for each in cards["yaw"]["nearest"][0]] == pytest.approx(nearest, abs=1e-3)
     monkeypatch.setattr("faceloom.shards._contents.clips.BATCH_ROWS", 600)
     assert contents(root) == page
 

@@ -174,7 +174,10 @@ def test_each_chart_has_the_seconds_of_the_first_screen_and_of_sql(demo: Path, v
     assert all(found(f"[data-rule={rule}] .side.lost img").count() for rule in lost)
     assert all(found(f"[data-rule={rule}] rect.lost").count() for rule in ("cover_on_face", "roll", "too_short"))
     for command in set(found(".advice code").all_text_contents()):
-        assert run(*shlex.split(command)[1:])[0] == 0, command
+        if " --reuse " not in command:
+            code, out, _ = run(*shlex.split(command)[1:])
+            assert code == 0, command
+            assert " 0 new, 0 gone" not in out or "no sample changes" in out or "open: " in out, out
 
 
 def test_the_charts_have_what_the_build_has_tried(ended: Demo, visit: Visit) -> None:

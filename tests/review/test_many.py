@@ -6,6 +6,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from faceloom.curation.ledger import read_ledger
 from faceloom.shards._decisions.verdicts import read_verdicts
 from tests.curation.large_ledgers import add_columns, add_people, as_built, write_fragments
 from tests.review.serving import opened, served
@@ -140,3 +141,12 @@ def test_tabs_have_no_numbers_and_a_few_plain_columns_come_first(tab):
     tab.reload()
     tab.wait_for("filters.elements.sort.value === 'score'")
     assert re.match(r"score \S+$", tab.text("#card-0 .doubt"))
+
+
+def test_the_address_of_an_audit_chart_lists_the_clips_nearest_to_its_limit(tab, server, root):
+    rows = [row for row in read_ledger(root).to_pylist() if row["outcome"] == "kept"]
+    nearest = min((row["roll_p95_deg"] for row in rows), key=lambda roll: abs(roll - 30))
+    assert server.cards(1, sort="near:roll")[0]["values"] == [["near:roll", nearest]]
+    tab.page.evaluate("location.hash = '#sort=near:roll'")
+    tab.settle()
+    tab.wait_for("filters.elements.sort.selectedOptions[0].text === 'nearest to the limit of roll'")

@@ -15,7 +15,7 @@ const filters = {
   reasons: [],
   counts: null,
 
-  labelOf(column) { return this.columns.find(({ name }) => name === column)?.label ?? column; },
+  labelOf(column) { return this.columns.find(({ name }) => name === column)?.label ?? column.replace(/^near:/, ""); },
 
   fromAddress() {
     const address = new URLSearchParams(location.hash.slice(1));
@@ -116,7 +116,8 @@ const filters = {
     elements.status.replaceChildren(...Object.entries(VIEWS[query.view].statuses).map(([value, text]) => option(value, text)));
     elements.rule.replaceChildren(option("", "any"), ...this.reasons.map(({ rule, label, count }) => option(rule, `${label} (${whole.format(count)})`)));
     elements.column.replaceChildren(option("", "any"), ...this.columnOptions(query.column));
-    elements.sort.replaceChildren(option("doubt", "nearest to a limit"), option("time", "source and time"), ...this.columnOptions(query.sort));
+    elements.sort.replaceChildren(option("doubt", "nearest to a limit"), option("time", "source and time"),
+      ...(query.sort.startsWith("near:") ? [option(query.sort, `nearest to the limit of ${query.sort.slice(5)}`)] : []), ...this.columnOptions(query.sort));
     elements.sort.disabled = Boolean(query.search || query.like);
     elements.by_source.parentElement.hidden = !elements.sort.disabled;
     if (elements.sort.disabled) elements.sort.replaceChildren(option(query.sort, "best match"));
@@ -154,5 +155,6 @@ const filters = {
 
 filters.form.addEventListener("input", (event) => filters.changed(event));
 filters.form.elements.search.addEventListener("change", (event) => filters.changed(event));
+window.addEventListener("hashchange", () => filters.fromAddress());
 byId("and").addEventListener("click", () => filters.keepCondition());
 filters.form.addEventListener("submit", (event) => event.preventDefault());

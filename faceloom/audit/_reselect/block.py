@@ -1,6 +1,7 @@
 """Selects the windows of one block again, under other settings."""
 
 import json
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
 from functools import cache, partial
@@ -19,7 +20,7 @@ from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation._select.selection import Selection
 from faceloom.curation._time.spans import shares
-from faceloom.curation._time.words import reason
+from faceloom.curation._time.words import label, reason
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import analysis_fps
 from faceloom.curation.manifest._unboxed import stays_out
@@ -96,6 +97,8 @@ def reselect(
                 selection = None if same else _selected(clip, tables, question.config, cuts)
             found = list(_samples(clip, before, selection, question.config))
             outlook.add(_outlook(before, found, [] if same else _open(before, selection), question))
+            if selection and question.rules is None and all(each.fate == "same" for each in found):
+                outlook.instead.update(_count_other_reasons(before, selection, question.config))
             samples += found
     return answers
 
@@ -153,6 +156,19 @@ def _why(t0_s: float, t1_s: float, lane: int | None, selection: Selection, confi
     if lost is None:
         return ""
     return "not analysed with these settings" if lost.rule == NOT_ANALYSED.rule else reason(vars(lost), config)
+
+
+def _count_other_reasons(before: Sequence[Stretch], selection: Selection, config: CurationConfig) -> Counter[str]:
+    """The seconds that a rule had rejected and that are now lost for another reason, by that reason. Each person counts."""
+    seconds: Counter[str] = Counter()
+    rejected = [each for each in before if each["outcome"] == "rejected"]
+    for now in selection.stretches or ():
+        if now.outcome == "kept" or now.rule == NOT_ANALYSED.rule:
+            continue
+        own = (each for each in rejected if each["lane"] == now.lane and each["rule"] != now.rule)
+        if shared_s := sum(max(0.0, min(each["t1_s"], now.t1_s) - max(each["t0_s"], now.t0_s)) for each in own):
+            seconds[f"{label(now.outcome, now.rule, config)} ({now.rule})"] += shared_s
+    return seconds
 
 
 def _open(before: Sequence[Stretch], selection: Selection | None) -> list[Span]:

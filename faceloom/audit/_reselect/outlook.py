@@ -28,6 +28,7 @@ class Outlook:
 
     Of the samples after, ``unsure`` have not been seen by the measures in ``unseen``. ``open_s`` is the footage without a
     sample about which the analysis says too little. ``damage`` has a message for each block that could not be trusted.
+    ``instead`` has the lost seconds that get another reason, by its words, in the clips whose samples stay the same.
     """
 
     seconds: float = 0.0
@@ -39,6 +40,7 @@ class Outlook:
     open_s: float = 0.0
     fates: Counter[str] = field(default_factory=Counter)
     unseen: Counter[str] = field(default_factory=Counter)
+    instead: Counter[str] = field(default_factory=Counter)
     damage: list[str] = field(default_factory=list)
 
     @property

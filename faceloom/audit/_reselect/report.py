@@ -64,6 +64,11 @@ class SelectionReport:
             yield f"open: {unsure} not been measured yet ({', '.join(sorted(outlook.unseen))}), and may still be rejected"
         if round(outlook.open_s, 1):
             yield f"open: {amount(outlook.open_s, whole_s)} without a sample were not analysed far enough to tell"
+        if not (outlook.fates["new"] or outlook.fates["gone"]):
+            if others := [f"{amount(s, whole_s)} {why}" for why, s in outlook.instead.most_common(3) if round(s, 1)]:
+                yield f"no sample changes, because the time is now lost for other reasons: {'; '.join(others)}"
+            elif not round(outlook.open_s, 1):
+                yield "no sample changes, because all still pass, and what was lost still breaks the same rules"
         yield from (f"note: {message}" for message in outlook.damage[:1])
         for each in self.first:
             note = "  (open)" if each.unseen else f": {each.why}" if each.why else ""

@@ -6,7 +6,7 @@ from collections import Counter, deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain, zip_longest
-from typing import Any
+from typing import Any, NamedTuple
 
 import cv2
 import numpy as np
@@ -18,7 +18,7 @@ from faceloom.curation._pipeline.judged import Judged
 from faceloom.curation.footage._photo_file import shrink_photo
 from faceloom.curation.footage.video import FrameReader, Probe, VideoError
 
-_LONGEST_PX = 400
+_LONGEST_PX, _VIEW_PX = 400, 240
 _QUALITY = 65
 _GRACE_S = 60.0
 """A process that has not answered so long after its time is up hangs."""
@@ -32,14 +32,28 @@ class Stills:
     note: str = ""
     times_s: Sequence[float | None] = ()
     """For each time or wish that was asked for. Empty if the source could not be opened."""
+    views: Mapping[int, bytes] = field(default_factory=dict)
+    """In place of the ``pictures`` if views were asked for, by the position of their wish."""
+
+
+class View(NamedTuple):
+    """A ``box`` in shares of the frame; or a picture around it, whose width and height are ``around`` times its height."""
+
+    box: Sequence[float]
+    around: tuple[float, float] | None = None
 
 
 @dataclass(frozen=True)
 class Wishes:
-    """The pictures that are ``wanted`` of a source, and how many ``frames`` may be decoded for them."""
+    """The pictures that are ``wanted`` of a source, and how many ``frames`` may be decoded for them.
+
+    Without that limit, each shows the middle of its time.
+    """
 
     wanted: Sequence[Wish]
-    frames: int
+    frames: int | None
+    views: Sequence[View | None] = ()
+    """What each wish shows of its frame, if they are given. None is all of it."""
 
 
 Plan = Sequence[float] | Wishes
@@ -96,11 +110,16 @@ def _read(asked: tuple[Judged, Plan, float]) -> Stills:
 
 def _take(probed: Probe, plan: Plan, end: float) -> Stills:
     shown_s, ways, pictures = probed.pts_s - probed.pts_s[0], count_ways(probed), {}
-    if isinstance(plan, Wishes):
+    times_s: list[float | None]
+    if not isinstance(plan, Wishes):
+        times_s = list(plan)
+    elif plan.frames is None:
+        times_s = [(wish.t0_s + wish.t1_s) / 2 for wish in plan.wanted]
+    else:
         chosen = choose_frames(shown_s, ways, plan.wanted, plan.frames)
         times_s = [None if frame is None else float(shown_s[frame]) for frame in chosen]
-    else:
-        times_s = list(plan)
+    views = dict(enumerate(plan.views)) if isinstance(plan, Wishes) else {}
+    seen: dict[int, bytes] = {}
     distinct_s = sorted({time_s for time_s in times_s if time_s is not None})
     left_s = deque(time_s for time_s in distinct_s if time_s <= shown_s[-1] + 1 / (probed.fps or 1))
     note = "" if len(left_s) == len(distinct_s) else "the source ends before this time"
@@ -109,7 +128,10 @@ def _take(probed: Probe, plan: Plan, end: float) -> Stills:
         seeks = np.flatnonzero(np.diff(indices) > ways[indices[1:]] + 1) + 1
         try:
             for frame in chain.from_iterable(map(FrameReader(probed).frames, np.split(indices, seeks))):
-                pictures[left_s.popleft()] = small_jpeg(frame)
+                time_s = left_s.popleft()
+                seen |= {at: cut_out(frame, view) for at, view in views.items() if times_s[at] == time_s}
+                if not views:
+                    pictures[time_s] = small_jpeg(frame)
                 if not left_s or time.monotonic() > end:
                     break
         except VideoError as error:  # the frames behind the damage may be whole
@@ -117,12 +139,26 @@ def _take(probed: Probe, plan: Plan, end: float) -> Stills:
             left_s.popleft()
         if time.monotonic() > end:
             break
-    return Stills(pictures, note, times_s)
+    return Stills(pictures, note, times_s, seen)
 
 
-def small_jpeg(frame: np.ndarray) -> bytes:
+def cut_out(frame: np.ndarray, view: View | None) -> bytes:
+    """The ``view`` of a uint8 RGB ``frame[H, W, 3]`` as a small JPEG. What lies outside the frame is black."""
+    if view is None:
+        return small_jpeg(frame)
+    low, high = np.reshape(view.box, (2, 2)) * frame.shape[1::-1]
+    size = np.maximum(1, high - low if view.around is None else np.multiply(view.around, high[1] - low[1]))
+    corner, spare = (low + high - size) / 2, frame.shape[1::-1] - size
+    if view.around is not None:
+        corner = np.clip(corner, np.minimum(spare / 2, 0), np.maximum(spare, spare / 2))
+    shift = np.column_stack([np.eye(2), -corner.round()])
+    part = cv2.warpAffine(frame, shift, size.round().astype(int).tolist(), flags=cv2.INTER_NEAREST)
+    return small_jpeg(part, _VIEW_PX if size[0] == size[1] else _LONGEST_PX)
+
+
+def small_jpeg(frame: np.ndarray, longest_px: int = _LONGEST_PX) -> bytes:
     """A uint8 RGB ``frame[H, W, 3]``, scaled down for the page."""
-    scale = min(1.0, _LONGEST_PX / max(frame.shape[:2]))
+    scale = min(1.0, longest_px / max(frame.shape[:2]))
     size = [max(1, round(side * scale)) for side in frame.shape[1::-1]]
     small = cv2.cvtColor(resize(frame, size), cv2.COLOR_RGB2BGR)
     return cv2.imencode(".jpg", small, [cv2.IMWRITE_JPEG_QUALITY, _QUALITY, cv2.IMWRITE_JPEG_OPTIMIZE, 1])[1].tobytes()

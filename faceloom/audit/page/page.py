@@ -15,7 +15,7 @@ from faceloom.audit.page._budget import Budget, grant_budget
 from faceloom.audit.page._exported import exported_picture, exported_preview, prompt_of
 from faceloom.audit.page._fields import SampleFields
 from faceloom.audit.page._gallery import kept_picture
-from faceloom.audit.page._rules.charts import chart_rules
+from faceloom.audit.page._rules.charts import SecondCuts, chart_rules
 from faceloom.audit.page._rules.tried import read_tried
 from faceloom.audit.page._shown import Export, Shown
 from faceloom.audit.page._sources import WITHHELD
@@ -94,6 +94,7 @@ def write_page(
     stamp: str = "",
     _on_cluster: bool = False,
     _sparing: bool = False,
+    _second_cuts: SecondCuts | None = None,
 ) -> Written:
     """Write the page of ``dataset`` to ``out``. ``say`` receives the progress. At least ``review`` clips are shown, if there
     are as many. If ``frames_of`` names clip ids or source keys, the timelines have a frame of each of their stretches.
@@ -118,7 +119,9 @@ def write_page(
     with grant_budget(spent.account.seconds) if _sparing else nullcontext() as budget:
         time = timelines(stored, record, spent.account, spent.sources, say, makeup["people"], shown.dropped, budget)
         examples = _examples(stored, export, found.examples, withheld, [*own_texts(config)], say, budget)
-        by_rule = chart_rules(stored, config, spent.account, spent.tallies, budget) if config._every_second else None
+        by_rule = None
+        if config._every_second:
+            by_rule = chart_rules(stored, config, spent.account, spent.tallies, budget, _second_cuts)
     contents: dict[str, Any] = {
         "name": dataset.absolute().name,
         "command": quote_path(dataset),

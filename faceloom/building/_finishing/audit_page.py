@@ -15,8 +15,10 @@ from faceloom._takedown.beside import Beside
 from faceloom.audit.page._rules.tried import Tried, write_tried
 from faceloom.audit.page._shown import Export
 from faceloom.audit.page.page import render, write_page
+from faceloom.building._changes import recipe_of, second_cut
 from faceloom.building._request import Request
 from faceloom.building._result import keep_account
+from faceloom.curation.config import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports._files import video_of
 from faceloom.exports._updating.recut import find_exported_twins
@@ -40,6 +42,17 @@ def export_beside(dataset: Path) -> Export | None:
     """The export of the build that made ``dataset``, if there is one. Raises :class:`UserError` if there is no dataset."""
     folder = Beside.of(dataset).export
     return None if folder is None else _ExportFiles(dataset, folder).for_page(dataset)
+
+
+def list_second_cuts(dataset: Path, count: int) -> list[str]:
+    """``count`` commands that build ``dataset`` again, each in another folder. Empty unless it is a finished build's."""
+    if (manifest := Beside.of(dataset).manifest) is None:
+        return []
+    try:
+        recipe = recipe_of(dataset, recorded_config(DatasetRecord.load(dataset).config))
+        return [second_cut(manifest, manifest.parent, recipe, number=number) for number in range(count)]
+    except UserError:
+        return []
 
 
 @contextmanager
@@ -70,7 +83,10 @@ def update_page(dataset: Path, page: Path) -> None:
         if page.is_file() and stamp.encode() in read_bytes(page):
             return
         shown = export.for_page(dataset) if export else None
-        written = write_page(dataset, page, export=shown, stamp=stamp, _on_cluster=True, _sparing=True)
+        cuts = partial(list_second_cuts, dataset)
+        written = write_page(
+            dataset, page, export=shown, stamp=stamp, _on_cluster=True, _sparing=True, _second_cuts=cuts
+        )
     if written._account is not None:
         keep_account(dataset, ledger, written._account)
 

@@ -32,7 +32,7 @@ TOLD = [
 ]
 
 
-def written(folder, clip, told, **config):
+def written(folder, clip, told, fields=lambda *_: {}, **config):
     """The page of a dataset whose n-th sample has the brightness 50 n and a yaw of 10 n degrees."""
     rows = show(clip, *told)
     rows = [replace(row, statistics=GOOD | {"yaw_p95_deg": 10.0 * n}) for n, row in enumerate(rows, 1)]
@@ -40,6 +40,7 @@ def written(folder, clip, told, **config):
         row.clip: blank_sample(row.clip)
         | {"video.mp4": b"\0\0\0\x18ftyp", "face.jpg": b"\xff\xd8\xff"}
         | {"reference.jpg": cv2.imencode(".jpg", np.full((480, 720, 3), 50 * n, np.uint8))[1].tobytes()}
+        | fields(row.clip, n)
         for n, row in enumerate(rows, 1)
         if row.outcome == Kept()
     }

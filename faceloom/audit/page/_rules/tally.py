@@ -16,7 +16,7 @@ from faceloom.audit.page.histograms import Histogram, _Counting
 from faceloom.curation._pipeline import judged
 from faceloom.curation._time.account import count_in_full
 from faceloom.curation._time.spans import Flags, Floats, Ints
-from faceloom.curation._time.table import conformed
+from faceloom.curation._time.table import conformed, source_numbers
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules._telling import Told
 from faceloom.curation.rules.expressions import Setting, evaluate, setting, settings_in, statistic, statistics_in
@@ -31,10 +31,11 @@ LIPS = Rule(
     "window",
     statistic("lip_gap_range_cm"),
     setting("motion.min_lip_gap_range_cm"),
-    told=Told(says="the lips alone move by {}; below this minimum, other motion must make up for it", unit="cm"),
+    told=Told(says="the lips move by {}", unit="cm"),
 )
 """A part of the rule ``motion``, in whose value a moving head hides a still mouth."""
 _PICTURES = 2
+_SOURCE = ["dataset", "source_key"]
 _BRIEF_S, _FAR = 0.3, 1e6
 """A frame of so brief a stretch may show its neighbour. It counts as so much farther from the limit."""
 _WIDEST = 6
@@ -64,6 +65,8 @@ class Tally:
         self.limit, self.bins, self.at_most = limit, bins, at_most
         self.kept, self.lost = (Side(np.zeros((2, len(bins.kept) + 1 if bins else 1))) for _ in range(2))
         self.low, self.high = np.inf, -np.inf
+        self.longest_s = 0.0
+        """Of the lost stretches."""
 
     def count(self, side: Side, batch: "_Batch", at: Ints, values: Floats) -> None:
         """Add the stretches ``at[N]`` of the ``batch``, which have these ``values[N]``."""
@@ -78,6 +81,8 @@ class Tally:
             batch.find_nearest(side.nearest, at, values, away)
         elif not self.bins and side is self.lost:
             batch.find_nearest(side.nearest, at, values, -batch.lengths_s[at])
+        if side is self.lost:
+            self.longest_s = np.fmax.reduce(batch.lengths_s[at], initial=self.longest_s)
         side.sums += [np.bincount(places, each[at], size) for each in batch.seconds]
 
 
@@ -98,16 +103,24 @@ class _Batch:
         self._hidden |= pc.is_in(stretches["sample"], dropped).to_numpy()
 
     def find_nearest(self, nearest: list[Near], at: Ints, values: Floats, away: Floats) -> None:
-        """Update ``nearest`` with the stretches ``at[N]``. Rows decide a tie, so that the batches do not."""
+        """Update ``nearest`` with the stretches ``at[N]``: the nearest, and the next of another source if there is one.
+
+        Rows decide a tie, so that the batches do not.
+        """
         numbers = self._numbers[at]
-        worst, last = nearest[-1].rank if len(nearest) == _PICTURES else (np.inf, 0)
+        worst, last = nearest[-1].rank if len({*map(_get_source, nearest)}) == _PICTURES else (np.inf, 0)
         better = np.flatnonzero(~self._hidden[at] & ((away < worst) | ((away == worst) & (numbers < last))))
-        for n in better[np.lexsort((numbers[better], away[better]))[:_PICTURES]]:
+        if not len(better):
+            return
+        better = better[np.lexsort((numbers[better], away[better]))]
+        others = better[source_numbers(self._rows.select(_SOURCE).take(self.row_of[at[better]])) > 0]
+        for n in dict.fromkeys([*better[:_PICTURES], *others[:1]]):
             (stretch,) = self._stretches.slice(at[n], 1).to_pylist()
             (row,) = self._rows.slice(self.row_of[at[n]], 1).to_pylist()
             stretch["value"] = float(values[n]) if np.isfinite(values[n]) else None
             nearest.append(Near((away[n], numbers[n]), stretch, row))
-        nearest[:] = sorted(nearest, key=lambda each: each.rank)[:_PICTURES]
+        nearest.sort(key=lambda each: each.rank)
+        nearest[1:] = sorted(nearest[1:], key=lambda each: _get_source(each) == _get_source(nearest[0]))[:1]
 
 
 class RuleSurvey:
@@ -173,6 +186,10 @@ class RuleSurvey:
 def is_about_length(rule: Rule) -> bool:
     """Whether the limit of ``rule`` is the length of the shortest sample."""
     return "window.min_frames" in settings_in(rule.threshold)
+
+
+def _get_source(near: Near) -> tuple[str, str]:
+    return near.row["dataset"], near.row["source_key"]
 
 
 def _has_value(rule: Rule) -> bool:

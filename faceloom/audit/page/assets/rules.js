@@ -1,7 +1,7 @@
 // The rules of a build: a card for each that cost footage, and one table of the others.
 
 function withUnit(value, unit, digits = 3) {
-  return `${formatted(unit === "%" ? 100 * value : value, digits)}${!unit || unit.startsWith("°") ? "" : "\u00a0"}${unit}`;
+  return `${formatted(unit === "%" ? 100 * value : value, digits)}${!unit || /^[°×]/.test(unit) ? "" : "\u00a0"}${unit}`;
 }
 
 function limitText({ limit, unit, at_most: atMost }) {
@@ -33,19 +33,40 @@ function secondsChart(chart, total) {
   };
   const every = bins > 25 ? 10 : 5;
   const ticks = Array.from({ length: bins }, (_, i) => Math.round(low / step) + i).filter((n) => n % every === 0).map((n) => n * step);
-  const says = capital(chart.says.replace("{}", "…"));
+  const name = `${capital(chart.axis)}${unit ? ` (${unit})` : ""}`;
   const notes = ["kept", "lost"].filter((side) => chart[side][0][bins] >= 0.05).map((side) => ` No value for ${amount(chart[side][0][bins], total)} ${side}.`);
   return h("figure", { class: "chart seconds" },
     h("p", { class: "marks bound" }, placed(limitText(chart), "left", Math.max(8, Math.min(82, x(limit))))),
     h("div", { class: "plot" },
       up ? placed(amount(up, total), "top", 0) : null, down ? placed(amount(down, total), "bottom", 0) : null,
-      svg("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none", role: "img", "aria-label": `Seconds kept and lost. ${says}, ${limitText(chart)}` },
+      svg("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none", role: "img", "aria-label": `Seconds kept and lost. ${name}, ${limitText(chart)}` },
         svg("rect", { class: "refused", x: atMost ? x(limit) : 0, width: Math.max(0, atMost ? 100 - x(limit) : x(limit)), height: 100 }),
         bars("kept"), bars("lost"),
         svg("line", { class: "axis", x1: 0, x2: 100, y1: axis, y2: axis }),
         svg("line", { class: "limit", x1: x(limit), x2: x(limit), y1: 0, y2: 100 }))),
-    h("p", { class: "marks" }, ticks.map((value) => placed(withUnit(value, unit.length > 3 ? "" : unit, 6), "left", x(value)))),
-    h("figcaption", {}, says, /[….]$/.test(says) ? "" : ".", chart.above ? " The last bar includes all above it." : "", notes));
+    h("p", { class: "marks" }, ticks.map((value) => placed(formatted(unit === "%" ? 100 * value : value, 6), "left", x(value)))),
+    h("figcaption", {}, h("b", {}, name), chart.above ? "The last bar includes all above it." : "", notes));
+}
+
+// A stretch near a limit. Its value is the picture's label only if the picture shows it.
+function nearFigure({ source_key: source, value, own, shows, pictures, at, t0_s: start, t1_s: end }, kind, chart) {
+  const digits = chart && value !== chart.limit && formatted(value, 3) === formatted(chart.limit, 3) ? digitsFor(value, chart.limit) : 3;
+  const told = chart && value !== null ? withUnit(value, chart.unit, digits) : "", span = `${clock(start)} to ${clock(end)}`;
+  const differs = told && own !== null && Math.abs(own - value) > 0.05 * Math.abs(value);
+  const remark = {
+    value: differs ? `this frame: ${withUnit(own, chart.unit)}` : "",
+    change: `${differs ? `${withUnit(own, chart.unit)} ` : ""}from the first frame to the second`,
+    range: "the frames that differ most",
+    cut: `cut at ${clock(own ?? 0)}`,
+    edge: "the face is lost in one of them",
+    any: span,
+    unknown: told ? `${told} in ${span}; not the deciding frame` : span,
+  }[shows];
+  const times = shows === "cut" ? ["before", "after"] : at.map((time) => clock(time));
+  return h("figure", { title: `${source}, ${span}`, "data-shows": shows },
+    pictures.map((picture, n) => h("div", { class: "view" },
+      h("img", { src: `data:image/jpeg;base64,${picture}`, alt: `The frame at ${clock(at[n])}` }), h("span", {}, times[n]))),
+    h("figcaption", {}, h("b", {}, told && shows !== "unknown" ? `${told}: ` : "", kind), h("bdi", {}, source.split("/").at(-1)), remark));
 }
 
 class RuleCards {
@@ -56,7 +77,7 @@ class RuleCards {
     this.element = h("section", { class: "what-if by-rule" },
       h("h2", {}, "Rules"),
       h("p", { class: "intro" }, "The costliest come first. A lost stretch counts for the first rule that it breaks, with the value of one window in it. ",
-        h("strong", {}, "Lost seconds may fail another rule, too"), ", so a looser limit may win less. The command under a chart finds out, and changes nothing."),
+        h("strong", {}, "Lost seconds may fail another rule, too"), ", so a looser limit may win less. The command under a chart finds out, and changes nothing here."),
       h("p", { class: "legend" }, h("span", { class: "kept" }, "seconds kept"), h("span", { class: "others" }, "seconds lost to this rule"),
         causes.some((cause) => eachPerson(cause)) ? h("span", { class: "each" }, "pale: counting each person") : null, h("span", { class: "limit" }, "limit"), "Each side of the axis has its own scale."),
       h("div", { class: "cards" }, [...this.cards.values()]),
@@ -78,33 +99,38 @@ class RuleCards {
           h("small", {}, eachPerson({ seconds, full_seconds: each }, total)))),
       chart ? secondsChart(chart, total) : cause ? null : h("p", { class: "nothing" }, "No footage has this value."),
       this.#pictures(card),
-      part ? h("div", { class: "part" }, secondsChart(part, total)) : null,
+      part ? h("div", { class: "part" }, secondsChart(part, total), h("p", { class: "advice" }, "Below this minimum, other motion must make up for the lips.")) : null,
+      this.#watching(card),
       this.#advice(card, cause));
   }
 
   // They lie as in the chart, so the nearest two meet at the limit.
   #pictures({ chart, nearest: [kept, lost] }) {
     const side = (kind, stretches) => {
-      const shown = stretches.filter(({ picture }) => picture), note = stretches.find((each) => each.note)?.note;
-      return h("div", { class: `side ${kind}` }, shown.map((stretch) => {
-        const { source_key: source, value, t0_s: start } = stretch;
-        const digits = chart && value !== chart.limit && formatted(value, 3) === formatted(chart.limit, 3) ? digitsFor(value, chart.limit) : 3;
-        return h("figure", { title: `${source}, from ${clock(start)}` },
-          h("div", { class: "screen" }, frameOf({ ...stretch, picture: 0 }, [stretch.picture])),
-          h("figcaption", {}, h("b", {}, chart ? `${withUnit(value, chart.unit, digits)}: ` : "", kind), h("bdi", {}, source.split("/").at(-1))));
-      }), stretches.length && !shown.length ? h("p", { class: "nothing" }, `No picture${note ? `: ${note}` : " on this page"}.`) : null);
+      const shown = stretches.filter(({ pictures }) => pictures), note = stretches.find((each) => each.note)?.note;
+      return h("div", { class: `side ${kind}` }, shown.map((stretch) => nearFigure(stretch, kind, chart)),
+        stretches.length && !shown.length ? h("p", { class: "nothing" }, `No picture${note ? `: ${note}` : " on this page"}.`) : null);
     };
     if (!chart) return side("lost", lost);
-    const sides = [side("kept", kept.map((each) => ({ ...each, ...this.rules.samples[each.sample] }))), side("lost", lost)];
+    const sides = [side("kept", kept), side("lost", lost)];
     return h("div", { class: "sides" }, chart.at_most ? sides : sides.reverse());
   }
 
-  #advice({ name, setting, length }, cause) {
-    const command = (text, options) => h("p", { class: "advice" }, text, h("code", {}, `${this.rules.command} ${options}`));
+  #watching({ name, chart, played, nearest: [kept] }) {
+    const ends = [["kept", chart && kept.length, `#sort=near:${name}`], ["lost", played, `#view=rejected&rule=${name}`]].filter(([, has]) => has);
+    return ends.length ? h("p", { class: "watch" }, "To watch them, run ", h("code", {}, this.rules.review), " and end its address with ",
+      ends.flatMap(([kind, , end], at) => [at ? " or " : "", h("code", { class: kind }, end), ` (${kind})`]), ".") : null;
+  }
+
+  // Where the analysis is missing, only a build can tell.
+  #advice({ name, settings, length, analysed, build, chart }, cause) {
+    const command = (text, options, isKnown) => h("p", { class: "advice" }, text, isKnown || !build ? "" : " Only a build can tell, because the analysis is missing.",
+      h("code", {}, `${isKnown || !build ? this.rules.command : build} ${options}`));
     const tried = cause ? this.tried.filter(({ rules }) => rules.includes(name)) : [];
-    if (tried.length) return tried.map(({ result, options }) => command(h("strong", {}, `try: ${result}`), options));
-    if (setting) return command(`To try a ${cause ? "looser" : "stricter"} limit:`, `--set ${setting}`);
-    return length ? h("p", { class: "advice" }, "The limit is the length of the trainer's clips. To try shorter ones, give faceloom what-if a smaller --frames.") : null;
+    if (tried.length) return tried.map(({ result, options }) => command([h("strong", {}, `try: ${result}`), "."], options, analysed || result.includes(" gives about ")));
+    if (settings.length) return command(`Try a ${cause ? "looser" : "stricter"} limit.`, settings.map((each) => `--set ${each}`).join(" "), analysed);
+    if (length) return h("p", { class: "advice" }, "The limit is the length of the trainer's clips. To try shorter ones, give faceloom what-if a smaller --frames.");
+    return chart && !cause ? h("p", { class: "advice" }, "No sample is near this limit.") : null;
   }
 
   #others() {

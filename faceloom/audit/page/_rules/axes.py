@@ -1,0 +1,53 @@
+"""The names of the charts' axes."""
+
+import re
+
+from faceloom.curation.rules.expressions import statistics_in
+from faceloom.curation.rules.table import Rule
+
+_NAMES = {
+    "too_short": "length of the clip",
+    "too_few_frames": "repeated frames",
+    "slow_motion": "factor of slowing",
+    "time_lapse": "factor of speeding up",
+    "second_face": "frames with a second face",
+    "inset": "visible edge of the inset",
+    "face_too_small_in_window": "face height in the tightest crop",
+    "face_too_large": "face height in the picture",
+    "face_lost": "time in which the face is followed",
+    "shot_too_short": "length of the shot",
+    "second_face_in_shot": "time in which the face is alone",
+    "face_outside": "frames with part of the face outside",
+    "other_body": "crop covered by other people",
+    "frozen": "frames without change",
+    "held": "longest freeze",
+    "overexposed": "clipped skin",
+    "passer": "crop that somebody walks through",
+    "overlay": "crop covered by captions and logos",
+    "off_centre": "distance from the crop's middle",
+    "identity": "change of the head's shape",
+    "identity_in_shot": "change of the head's shape",
+    "yaw": "turn to the side",
+    "profile": "held turn to the side",
+    "pitch_median": "held angle up or down",
+    "pitch": "nod",
+    "roll": "tilt to the side",
+    "pose": "largest angle over its default limit",
+    "occluded": "frames with a covered face",
+    "speed": "speed of the head",
+    "motion": "motion over its minimum",
+    "motion.lips": "motion of the lips alone",
+    "upscale": "enlargement of the crop",
+    "padding": "width of black bars",
+    "cover_on_face": "time with mouth or eyes covered",
+}
+"""By rule, where the name of its statistic is not clear."""
+_FACTORS = ("slow_motion", "time_lapse", "upscale", "picture_enlarged")
+_UNIT = re.compile(r"_(px|s|cm|deg|share)$")
+
+
+def name_axis(rule: Rule) -> tuple[str, str]:
+    """What ``rule`` measures, and its unit. A user's own rule gets the name of its statistic."""
+    statistic = min(statistics_in(rule.value), default=rule.name)
+    name = _NAMES.get(rule.name) or _UNIT.sub("", statistic).replace("_", " ")
+    return name, "×" if rule.name in _FACTORS else rule.told.unit

@@ -1,0 +1,169 @@
+"""The pictures beside a rule's limit. Kept ones come from their samples, and lost ones from their sources."""
+
+import base64
+import itertools
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import av
+import numpy as np
+
+from faceloom.audit.page._budget import Budget, Wish
+from faceloom.audit.page._fields import SampleFields
+from faceloom.audit.page._rules.covers import find_covered
+from faceloom.audit.page._rules.moments import OF_POSE, Moment, MomentFinder, Placed, Shares, bound_points, guess_moment
+from faceloom.audit.page._rules.tally import Near, Tally
+from faceloom.audit.page._sources import WITHHELD, unreadable
+from faceloom.audit.page._stills import View, Wishes, cut_out, read_stills
+from faceloom.curation._pipeline.judged import Finder, Judged
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.rules._telling import Curve
+from faceloom.curation.rules.table import Rule
+from faceloom.landmarks.record import dequantise, to_crop
+from faceloom.shards._contents.clips import PART
+from faceloom.shards._side_tables.receipts import kept_out
+from faceloom.shards.dataset import index_path
+from faceloom.shards.index import DamageError
+from faceloom.shards.schema import decode_field
+from faceloom.shards.video import _decode_some
+
+_PATIENCE_S = 30.0
+_SPARE_FRAMES = 60
+"""What a build may decode of a source for pictures that are neither the nearest nor of one certain frame."""
+_CLOSE_CURVES = (*OF_POSE, Curve.FACE_PX, Curve.FACE_IN_CROP, Curve.LOST, Curve.COVERED, Curve.OUTSIDE, Curve.SHARPNESS)
+_CLOSE_RULES = (
+    "motion",
+    "weak_expression",
+    "upscale",
+    "overexposed",
+    "colour_jump",
+    "identity",
+    "other_person",
+    "hand",
+)
+_CLOSE_MEASURES = ("picture_", "cover_", "speaker_")
+"""Rules with these curves or names are about the face. For the others, a picture needs its surroundings."""
+_CLOSE, _WIDE = (1.7, 1.7), (4.2, 2.8)
+"""Width and height of a picture, in heights of the face."""
+_FIELDS = ("meta.json", "landmarks.u16.npy", "pose.npy", "video.mp4")
+
+
+class _Lost(NamedTuple):
+    rule: Rule | None
+    near: Near
+    placed: Placed
+    is_nearest: bool
+
+
+def add_pictures(
+    stored: SampleFields, config: CurationConfig, shown: Iterable[tuple[Rule | None, Tally]], budget: Budget | None
+) -> None:
+    """Give each nearest stretch its ``pictures``, their times ``at``, and what :class:`Moment` says of them; or a ``note``.
+
+    A lost one also learns whether its face ``is_followed`` in the stored analysis.
+    """
+    finder, lost = MomentFinder(stored.dataset, config), []
+    wanted = [
+        (rule, near, near is side.nearest[0])
+        for rule, tally in shown
+        for side in (tally.kept, tally.lost)
+        for near in side.nearest
+    ]
+    for rule, near, is_first in sorted(wanted, key=lambda each: each[1].stretch["clip_id"]):
+        stretch = near.stretch
+        if rule is not None and stretch["outcome"] == "kept":
+            stretch.update(_picture_sample(stored, finder, rule, near))
+            continue
+        placed = finder.search_analysis(rule, stretch, near.row) if rule and rule.scope != "probe" else None
+        placed = placed or Placed(guess_moment(rule, 0), (), (stretch["face"],))
+        stretch["is_followed"] = placed.is_followed
+        lost.append(_Lost(rule, near, placed, is_first))
+    _read_sources(stored.dataset, config, lost, budget)
+
+
+def _is_close(rule: Rule | None) -> bool:
+    return rule is not None and (
+        rule.told.curve in _CLOSE_CURVES or rule.name in _CLOSE_RULES or rule.name.startswith(_CLOSE_MEASURES)
+    )
+
+
+def _picture_sample(stored: SampleFields, finder: MomentFinder, rule: Rule, near: Near) -> dict[str, Any]:
+    stretch, part = near.stretch, near.row[PART]
+    try:
+        meta, codes, pose, video = (decode_field(name, stored.read(part, stretch["sample"], name)) for name in _FIELDS)
+        count = meta["n_valid"]
+        points, times_s = dequantise(codes)[:count], stretch["t0_s"] + np.subtract(meta["pts_s"], meta["pts_s"][0])
+        moment = finder.search_sample(rule, stretch["value"] or 0.0, meta, points, pose[:count])
+        if moment is None and (rule.scope != "window" or not stretch["value"]):
+            moment = Moment("any", (count // 2,))  # where a sample has none of a fault, every frame shows that
+        needs_analysis = moment is None and rule.told.curve is not Curve.WINDOWS
+        if needs_analysis and (placed := finder.search_analysis(rule, stretch, near.row)):
+            moment = replace(placed.moment, frames=(int(np.abs(times_s - placed.times_s[0]).argmin()),))
+        moment = moment or guess_moment(rule, count // 2)
+        frames = _decode_some(video, moment.frames)
+        faces = [
+            bound_points(to_crop(points[at], meta["source_wh"], meta["crop_xywh"], (1, 1))) for at in moment.frames
+        ]
+        views = [View(face, _CLOSE) if _is_close(rule) else None for face in faces]
+        pictures = [cut_out(frames[at], view) for at, view in zip(moment.frames, views, strict=True)]
+    except KeyError:
+        return {"note": f"{index_path(stored.dataset, part)} does not list all of this sample"}
+    except (DamageError, OSError, av.FFmpegError, ValueError) as error:
+        return {"note": str(error)}
+    at = [round(float(times_s[frame]), 3) for frame in moment.frames]
+    return {"pictures": _encode(pictures), "at": at, "shows": moment.shows, "own": moment.own}
+
+
+def _list_wishes(lost: _Lost) -> list[tuple[Wish, View | None]]:
+    rule, near, placed, is_nearest = lost
+    views = [_choose_view(rule, face, placed.crop) for face in placed.faces]
+    # Any frame will do if its view is the same.
+    if not placed.times_s or (placed.moment.shows in ("any", "unknown") and placed.faces == (None,)):
+        return [(Wish(near.stretch["t0_s"], near.stretch["t1_s"], important=is_nearest), views[0])]
+    # The times are rounded, and must not fall into the frame before.
+    return [(Wish(at - 1e-4, at + 1e-3, important=True), view) for at, view in zip(placed.times_s, views, strict=True)]
+
+
+def _choose_view(rule: Rule | None, face: Shares | None, crop: Shares | None) -> View | None:
+    """None for the whole frame."""
+    if face is not None and _is_close(rule):
+        return View(face, _CLOSE)
+    if crop is not None:
+        return View(crop)
+    return View(face, _WIDE) if face is not None and rule is not None and rule.scope == "window" else None
+
+
+def _read_sources(dataset: Path, config: CurationConfig, lost: Sequence[_Lost], budget: Budget | None) -> None:
+    """Each source is opened once for its pictures."""
+    by_source = defaultdict(list)
+    for each in lost:
+        by_source[each.near.row["dataset"], each.near.row["source_key"]].append(each)
+    rows, taken_down = [wanted[0].near.row for wanted in by_source.values()], kept_out(dataset)
+    files = Finder(dataset, config).find(rows, [row[PART] for row in rows])
+    readers = budget.readers if budget else None
+    asked: list[tuple[Judged, Wishes]] = []
+    waiting = []
+    for wanted, row, file in zip(by_source.values(), rows, files, strict=True):
+        if note := WITHHELD if taken_down.may_show(row) else unreadable(file.clip.path):
+            for each in wanted:
+                each.near.stretch["note"] = note
+            continue
+        found = [each._replace(placed=find_covered(each.placed, file, config, readers)) for each in wanted]
+        wishes, views = zip(*(pair for each in found for pair in _list_wishes(each)), strict=True)
+        asked.append((file, Wishes(wishes, _SPARE_FRAMES if budget else None, views)))
+        waiting.append(found)
+    for found, stills in zip(waiting, read_stills(asked, _PATIENCE_S, readers), strict=True):
+        places = itertools.count()
+        for _, near, placed, _ in found:
+            own = [next(places) for _ in placed.faces]
+            near.stretch.update(shows=placed.moment.shows, own=placed.moment.own, note=stills.note)
+            if all(at in stills.views for at in own):
+                pictures = _encode(stills.views[at] for at in own)
+                near.stretch.update(pictures=pictures, at=[stills.times_s[at] for at in own])
+
+
+def _encode(jpegs: Iterable[bytes]) -> list[str]:
+    return [base64.b64encode(each).decode("ascii") for each in jpegs]
