@@ -13,7 +13,6 @@ from typing import Any, Literal, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
-import pyarrow.compute as pc
 
 from faceloom.audit._cuts import _read_shots, find_cuts
 from faceloom.audit._reselect.block import _CLIP, _canonical
@@ -35,8 +34,7 @@ from faceloom.errors import UserError
 from faceloom.landmarks.angles import angular_speed_deg_s, head_pose_deg
 from faceloom.landmarks.geometry import metric_landmarks
 from faceloom.managing._stills.stored_rows import read_clips
-from faceloom.shards._contents.clips import PART
-from faceloom.shards._decisions.places import fragments
+from faceloom.shards._contents.clips import PART, ClipTable
 from faceloom.shards._side_tables.analysis import read_record
 
 Floats = npt.NDArray[np.floating[Any]]
@@ -163,8 +161,7 @@ class MomentFinder:
     def _read_shots(self, clip_id: str, part: int) -> list[Sequence[Lane]]:
         record = read_record(self._dataset, part)
         tables = read_clips(self._dataset, part, record, record.tables, [clip_id])[clip_id]
-        ((_, rows),) = fragments(self._dataset, [*_CLIP, "clip_id"], [part])
-        (row,) = rows.filter(pc.equal(rows["clip_id"], clip_id)).to_pylist()
+        row = ClipTable(self._dataset, [part]).find([clip_id], _CLIP)[clip_id]
         return list(_read_shots(row, tables, self._config))
 
     def _find_window(self, rule: Rule, stretch: Row, lane: Lane, span: Span) -> Candidate | None:
