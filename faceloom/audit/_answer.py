@@ -11,6 +11,7 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from faceloom.audit._watermarks import WITHOUT_WATERMARKS, find_watermarked
 from faceloom.audit.explain import Story
 from faceloom.audit.limits import rounded
 from faceloom.curation._time.words import clock, label, reason
@@ -22,7 +23,6 @@ from faceloom.errors import UserError
 from faceloom.host._commands import format_command, guard_name
 from faceloom.host._plural import counted
 from faceloom.shards._format.ledger_columns import CUT
-from faceloom.shards._side_tables.analysis import AnalysisError, read_record
 
 _MOST_ROWS = 10
 _SHORTEST_S, _SHORTEST_EXPORT_S = 1.0, 2.7
@@ -53,7 +53,8 @@ def answer(story: Story, config: CurationConfig, dataset: Path, asked: str) -> I
         yield Text(f"left out of exports and training: {why}")
     rejected = [each for each in story.stretches if each["outcome"] == "rejected" and each["value"] is not None]
     if rejected:
-        marked = _find_watermarked(rejected, story, dataset) if config.overlays.watermarks else []
+        whole = clip["of_clip"] or clip["clip_id"]
+        marked = find_watermarked(dataset, story.part, whole, rejected) if config.overlays.watermarks else []
         yield from map(Text, _advise([each for each in rejected if each not in marked], config, dataset, bool(marked)))
         yield Text(f"pictures: {format_command('inspect', dataset, *guard_name(asked))}")
     yield Text("every rule and statistic: add --all")
@@ -94,31 +95,13 @@ def _describe(stretch: _Stretch, story: Story, config: CurationConfig) -> str:
     return f"kept as {sample}{cut}" + f"; left out of exports and training: {why}" * bool(why)
 
 
-def _find_watermarked(rejected: Sequence[_Stretch], story: Story, dataset: Path) -> list[_Stretch]:
-    """The stretches that were lost to overlays while a face had a watermark; none if the analysis cannot be read."""
-    if not (lost := [each for each in rejected if each["rule"] == "overlay"]):
-        return []
-    from faceloom.curation._analyse.store import results_in  # these take long to import
-    from faceloom.curation._analyse.tables import PARTS, WATERMARKS
-    from faceloom.managing._stills.stored_rows import read_clips
-
-    clip, names = story.clip["of_clip"] or story.clip["clip_id"], (PARTS.name, WATERMARKS.name)
-    try:
-        tables = read_clips(dataset, story.part, read_record(dataset, story.part), names, [clip])[clip]
-    except AnalysisError:
-        return []
-    zero_s = min((float(part.probed.pts_s[0]) for _, part in results_in(tables, PARTS)), default=0.0)
-    spans = [(mark.t0_s - zero_s, mark.t1_s - zero_s) for shot in results_in(tables, WATERMARKS) for mark in shot.sure]
-    return [each for each in lost if any(each["t0_s"] < t1_s and t0_s < each["t1_s"] for t0_s, t1_s in spans)]
-
-
 def _advise(
     rejected: Sequence[_Stretch], config: CurationConfig, dataset: Path, has_watermark: bool = False
 ) -> Iterator[str]:
     """A setting for each rule, and the command that tries them all."""
     changes = []
-    words = ["--set", "overlays.watermarks=false"] if has_watermark else []
-    if has_watermark:  # overlays.max_share would also admit captions
+    words = ["--set", WITHOUT_WATERMARKS] if has_watermark else []
+    if has_watermark:
         yield f"to pass overlay: {' '.join(words)} (a watermark was found on the face)"
     for name in dict.fromkeys(each["rule"] for each in rejected):
         if rule := find_rule(name, config):

@@ -14,6 +14,7 @@ import torch
 from faceloom.curation._analyse.store import Store
 from faceloom.shards._side_tables.receipts import read_receipts
 from tests.archives import unpack
+from tests.audit.test_batches import contents
 from tests.released.content import done, files
 from tests.released.make_lineage import (
     HALFWAY,
@@ -98,6 +99,11 @@ def test_explain_names_the_search_that_found_its_watermark(run):
 
     shutil.rmtree(DATASET / "analysis")
     assert "to pass overlay: --set overlays.max_share=" in done(run("explain", DATASET, "watermark.mp4"))
+
+
+def test_the_audit_page_names_that_search_too():
+    (card,) = (card for card in contents(DATASET)["by_rule"]["cards"] if card["name"] == "overlay")
+    assert card["settings"] == ["overlays.watermarks=false"]
 
 
 def test_its_silhouettes_are_found_under_their_keys(task_file):

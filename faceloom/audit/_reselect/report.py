@@ -11,7 +11,7 @@ from typing import Any
 from faceloom.audit._reselect.block import Question
 from faceloom.audit._reselect.dataset import Reselected, reselect_dataset
 from faceloom.audit._reselect.outlook import Foreseen
-from faceloom.curation._time.words import amount, clock
+from faceloom.curation._time.words import amount, clock, compare_samples
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
@@ -48,10 +48,11 @@ class SelectionReport:
         """The same as text."""
         found = self.found
         (outlook,), whole_s = found.outlooks, found.outlooks[0].seconds
-        before, after = (amount(seconds, whole_s) for seconds in (outlook.seconds_before, outlook.seconds_after))
-        yield (
-            f"samples: {outlook.samples_before} ({before}) before, {outlook.samples_after} ({after}) after: "
-            f"{outlook.fates['new']} new, {outlook.fates['gone']} gone"
+        yield compare_samples(
+            (outlook.samples_before, outlook.samples_after),
+            (outlook.seconds_before, outlook.seconds_after),
+            whole_s,
+            (outlook.fates["new"], outlook.fates["gone"]),
         )
         if found.scale != 1:
             samples, seconds = round(outlook.samples_after * found.scale), outlook.seconds_after * found.scale

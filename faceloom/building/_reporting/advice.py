@@ -116,7 +116,8 @@ def _best(
         told = (words.format(amount(seconds, result.seconds_in)) for words, seconds in parts if seconds > least_s)
         several = lost_s(change) > least_s + sum(each.seconds for each in result.reasons if each.name in change.rules)
         gives = f"{change.words} gives {', and '.join(told)}{', with each person counted' * several}"
-        note(Tried(rules=sorted(change.rules), options="--set " * ("=" in change.words) + change.words, result=gives))
+        options, is_sure = "--set " * ("=" in change.words) + change.words, gains[change].sure_s > least_s
+        note(Tried(rules=sorted(change.rules), options=options, result=gives, is_sure=is_sure))
         yield f"try:  {gives}:"
         yield f"      {second_cut(request.footage, request.out, change.recipe, more, best.index(change))}"
 

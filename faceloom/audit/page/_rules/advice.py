@@ -3,13 +3,16 @@
 import math
 from collections.abc import Iterator
 from contextlib import suppress
+from pathlib import Path
 
+from faceloom.audit._watermarks import WITHOUT_WATERMARKS, find_watermarked
 from faceloom.audit.limits import rounded
 from faceloom.audit.page._rules.tally import Tally, is_about_length
 from faceloom.curation.config import CurationConfig, reconfigured
 from faceloom.curation.rules.expressions import evaluate, read_setting, settings_in
 from faceloom.curation.rules.table import Rule
 from faceloom.errors import UserError
+from faceloom.shards._contents.clips import PART
 
 _STEP, _STRICTEST = 1.25, 3.0
 """The usual factor of a suggested limit, and the largest of a stricter one."""
@@ -17,7 +20,7 @@ _SHORTEST_S = 1.0
 """Shorter samples are no use."""
 
 
-def choose_settings(rule: Rule, tally: Tally, config: CurationConfig) -> list[str]:
+def choose_settings(rule: Rule, tally: Tally, config: CurationConfig, dataset: Path) -> list[str]:
     """Each ``KEY=VALUE`` of a limit that admits the nearest lost stretch. If nothing was lost, it rejects the nearest sample.
 
     Empty if no setting does so, or if no sample is near the limit.
@@ -26,6 +29,9 @@ def choose_settings(rule: Rule, tally: Tally, config: CurationConfig) -> list[st
     nearest = (tally.lost if is_looser else tally.kept).nearest
     if not nearest or (value := nearest[0].stretch["value"]) is None or tally.bins is None:
         return []
+    _, stretch, row = nearest[0]
+    if is_looser and config.overlays.watermarks and find_watermarked(dataset, row[PART], stretch["clip_id"], [stretch]):
+        return [WITHOUT_WATERMARKS]
     if is_about_length(rule) and (config.export.frames or value < _SHORTEST_S):
         return []
     if not is_looser and not tally.limit / _STRICTEST <= value <= tally.limit * _STRICTEST:

@@ -51,7 +51,7 @@ def chart_rules(
                 "part": _describe_chart(LIPS, tallies[LIPS.name]) if name == "motion" else None,
                 "lost": tally.lost.sums.sum(axis=1).round(6).tolist(),
                 "nearest": [[*map(_describe_near, side.nearest)] for side in (tally.kept, tally.lost)],
-                "settings": choose_settings(rule, tally, config) if rule else [],
+                "settings": choose_settings(rule, tally, config, stored.dataset) if rule else [],
                 "length": bool(rule and is_about_length(rule) and tally.bins and config.export.frames),
                 "analysed": all(near.stretch["is_followed"] for near in tally.lost.nearest[:1]),
                 "build": next(builds, None),

@@ -4,7 +4,7 @@ import json
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 from faceloom.fingerprint import fingerprint
 from faceloom.page.html import _script_json
@@ -22,6 +22,8 @@ class Tried(TypedDict):
     rules: list[str]
     options: str
     result: str
+    is_sure: NotRequired[bool]
+    """Whether the stored analysis shows a gain. Otherwise only a build can tell."""
 
 
 def read_tried(dataset: Path, record: DatasetRecord) -> dict[str, Any]:

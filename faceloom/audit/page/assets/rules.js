@@ -127,7 +127,7 @@ class RuleCards {
     const command = (text, options, isKnown) => h("p", { class: "advice" }, text, isKnown || !build ? "" : " Only a build can tell, because the analysis is missing.",
       h("code", {}, `${isKnown || !build ? this.rules.command : build} ${options}`));
     const tried = cause ? this.tried.filter(({ rules }) => rules.includes(name)) : [];
-    if (tried.length) return tried.map(({ result, options }) => command([h("strong", {}, `try: ${result}`), "."], options, analysed || result.includes(" gives about ")));
+    if (tried.length) return tried.map(({ result, options, is_sure: isSure }) => command([h("strong", {}, `try: ${result}`), "."], options, analysed || isSure));
     if (settings.length) return command(`Try a ${cause ? "looser" : "stricter"} limit.`, settings.map((each) => `--set ${each}`).join(" "), analysed);
     if (length) return h("p", { class: "advice" }, "The limit is the length of the trainer's clips. To try shorter ones, give faceloom what-if a smaller --frames.");
     return chart && !cause ? h("p", { class: "advice" }, "No sample is near this limit.") : null;
