@@ -101,7 +101,7 @@ def describe_cuts(cuts_s: Sequence[Sequence[float]], least_s: float) -> str:
 def compare_samples(
     samples: tuple[int, int], seconds: tuple[float, float], whole_s: float, moved: tuple[int, int] | None = None
 ) -> str:
-    """The line on ``samples`` and their ``seconds`` before and after a change. ``moved`` are the new ones and those gone."""
+    """The line on ``samples`` and their ``seconds`` before and after a change. ``moved`` counts the new and the gone."""
     before, after = (f"{count} ({amount(each, whole_s)})" for count, each in zip(samples, seconds, strict=True))
     return f"samples: {before} before, {after} after" + (f": {moved[0]} new, {moved[1]} gone" if moved else "")
 

@@ -92,7 +92,7 @@ def position_of(state: State, query: Query, rows: Rows, card_id: str) -> int | N
 
 
 def column_of(state: State, name: str) -> pa.Array:
-    """A column for each sample. Captions are those of the page, and ``near:RULE`` has that rule's values."""
+    """A column for each sample. Captions are as on the page, and ``near:RULE`` has that rule's values."""
     if name.startswith(NEAR):
         return state.columns.apply_rule(name.removeprefix(NEAR))[0]
     return state.captions() if name == "caption" else state.columns.values(name)

@@ -74,7 +74,7 @@ def find_cuts(shots: _Shots, stretches: Sequence[_Row]) -> list[Cut]:
 
 
 def add_cuts(dataset: Path, config: CurationConfig, stretches: Iterable[_Row], clips: Iterable[_Row]) -> list[_Row]:
-    """The ``stretches``. Those with too short shots gain ``cuts_s`` if the stored analysis can be read.
+    """The ``stretches``. A stretch of too short shots gains ``cuts_s`` if the stored analysis can be read.
 
     ``clips`` are their rows of the ledger, each with its ``part``. Reads no video, and only the blocks that it needs.
     """

@@ -226,7 +226,7 @@ def _decide_again(asked: _Asked, probed: Probe) -> Iterator[Seen]:
 
 
 def _find_own_cuts(shots: Sequence[Sequence[Lane]], lane: Lane | None, stretch: Row | None, row: Row) -> list[Cut]:
-    """Those of the ``stretch``, or else of all that ``row`` has lost to short shots. Plain ``curate`` has one ``lane``."""
+    """The cuts of the ``stretch``, or else of all that ``row`` lost to short shots. Plain ``curate`` has one ``lane``."""
     if not shots and lane:
         return find_cuts([[lane]], [{"lane": lane.number, "t0_s": 0.0, "t1_s": np.inf}])
     lost = [each for each in row.get("stretches") or () if each["rule"] == SHORT_SHOT]

@@ -20,7 +20,7 @@ _OF_FILES = (
 )
 """The surest first."""
 NAME_HEADINGS = (*_OF_FILES, "of_clip")
-"""Those of a table that is given for a dataset."""
+"""For a table that is given for a dataset."""
 _JUDGED_ROWS = 100
 _SPLIT = re.compile(r"(?<![a-z])(train|test|val|dev)(?:ing|id|idation)?(?![a-z])")
 
@@ -61,7 +61,7 @@ class CaptionTable:
 
 
 def choose_names(headings: Sequence[str], known: Sequence[str] = NAME_HEADINGS) -> list[str]:
-    """Those ``headings`` that may name a file or a clip, the surest first."""
+    """The ``headings`` that may name a file or a clip, the surest first."""
     return [each for name in map(plain, known) for each in headings if plain(each) == name]
 
 

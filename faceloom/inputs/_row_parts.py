@@ -74,7 +74,7 @@ def split_videos(row: Row, heading: str, parallel: Collection[str], captions: Co
 
 
 def _put(cells: Mapping[str, Any], new: Mapping[str, Any], above: str = "") -> dict[str, Any]:
-    """``cells`` with the ``new`` ones, whose headings may be those of nested keys, such as ``stats.score``."""
+    """``cells`` with the ``new`` ones, whose headings may name nested keys, such as ``stats.score``."""
     return {
         key: _put(cell, new, f"{above}{key}.") if isinstance(cell, dict) else new.get(f"{above}{key}", cell)
         for key, cell in cells.items()

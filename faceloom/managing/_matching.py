@@ -21,12 +21,12 @@ from faceloom.inputs.tables import BadCell, plain
 from faceloom.storage._file_kinds import VIDEO_SUFFIXES
 
 COLUMNS = ("clip_id", "of_clip", "dataset", "source_key", "path", "duplicate_of", "outcome")
-"""Those of the ledger that :func:`match_rows` needs."""
+"""The ledger's columns that :func:`match_rows` needs."""
 _ID = re.compile(r"""(?:.*[/\\]|'|=")?([0-9a-f]{16})(?:\.[a-z]\w*(?:\.\w+)*|")?""")
 """Also the name of a clip's file, and the ways to keep a spreadsheet from changing it."""
 _OF_IDS, _OF_KEYS = ("clipid", "clip", "id"), ("source", "sourcekey", "video", "file")
 _ELSEWHERE = re.compile(r"/|\w+:/|videos/")
-"""Begins a name whose folders may be those of another machine. Others are never dropped: test/a.mp4 is not a.mp4."""
+"""Begins a name whose folders may be on another machine. Others are never dropped: test/a.mp4 is not a.mp4."""
 
 
 class Entry(NamedTuple):
@@ -71,14 +71,14 @@ class Matches:
     entry_of: NDArray[np.int64]
     missed: list[Miss]
     headings: set[str]
-    """Those whose names have decided."""
+    """The headings whose names have decided."""
     notes: list[str]
 
 
 def match_rows(path: Path, entries: Sequence[Entry], ledger: pa.Table, heading: str | None = None) -> Matches:
-    """Match the ``entries`` of the table ``path`` to the rows of a ``ledger``, which has those :data:`COLUMNS` that it knows.
+    """Match the ``entries`` of the table ``path`` to the rows of a ``ledger``, which may lack some of the :data:`COLUMNS`.
 
-    A sample's row comes before its clip's, its video's, and that of a file with the same bytes. Raises :class:`BadCell` if
+    A sample's row comes before its clip's, its video's, and the row of a file with equal bytes. Raises :class:`BadCell` if
     two rows disagree about the same thing; it blames the cell under ``heading``, or else the name.
     """
     finder, missed, headings = _Finder(path, entries, ledger), list[Miss](), set[str]()
@@ -158,7 +158,7 @@ def spell_exactly(entry: Entry) -> str:
 
 
 class _Finder:
-    """A video's number is that of its first row in the ledger."""
+    """A video's number is its first row in the ledger."""
 
     def __init__(self, path: Path, entries: Sequence[Entry], ledger: pa.Table) -> None:
         self._ledger, self._entries = ledger, entries

@@ -1,6 +1,6 @@
 """The state of a whole command, from its first step to its last: a lease whose file stays unless the command finishes.
 
-So an output without such a file is finished, as those of earlier releases are. The steps take their own leases to write.
+So an output without such a file is finished, like the outputs of earlier releases. The steps take their own leases to write.
 """
 
 import time

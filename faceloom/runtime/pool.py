@@ -425,7 +425,7 @@ class Pool(Generic[ItemT, ResultT]):
         self._kill_idle(holding)
 
     def _restart_starting(self) -> None:
-        """A worker that waits for a node would go on avoiding those that were barred when it was created."""
+        """A worker that waits for a node would go on avoiding the nodes that were barred when it was created."""
         for worker in [self.starting.pop(ref) for ref in list(self.starting)]:
             self.replace(worker, worker.job)
 

@@ -1,4 +1,4 @@
-"""The jobs that work on a dataset, and the warning for those who read a build whose last steps are missing."""
+"""The jobs that work on a dataset, and the warning for readers of a build whose last steps are missing."""
 
 from collections.abc import Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress

@@ -27,7 +27,7 @@ VIEWS = {
         LEFT JOIN (SELECT clip_id AS track, copy_of FROM "#relations") AS related ON related.track = r.track
         LEFT JOIN "#copies" AS own ON own.track = r.track
         LEFT JOIN "#copies" AS better ON better.track = related.copy_of""",
-    # A file with the bytes of an earlier one has no samples, so it stands for those of that file.
+    # A file with the bytes of an earlier one has no samples, so it stands for that file's samples.
     '"#links"': """
         SELECT clip_id, "#footage", false AS "#same_bytes" FROM "#own" UNION ALL
         SELECT DISTINCT a.clip_id, b."#footage", true FROM "#own" AS a

@@ -24,7 +24,7 @@ logger = getLogger("faceloom.shards.where")
 def select_ids(table: SampleTable, where: str, scope: Scope = "training") -> pa.Array:
     """The clip ids of the stored samples that meet the condition.
 
-    It warns if those in ``scope`` include copies of a video that the condition excludes by name. Raises :class:`UserError` if
+    It warns if the ``scope`` includes copies of a video that the condition excludes by name. Raises :class:`UserError` if
     the condition is not valid, or reads columns that are not complete.
     """
     if mentions(where, relations.COLUMNS):

@@ -57,7 +57,7 @@ class Blend:
     def draw_alike(self, own: int, dataset: int | None, *key: int | str) -> Iterator[tuple[int, int]]:
         """All samples but ``own``, or all of ``dataset``, as :meth:`locate` gives them.
 
-        Samples of its shape come first, and among them those of its dataset. So batches and weights hold while they can.
+        Samples of its shape come first, beginning with its own dataset. So batches and weights hold while they can.
         """
         mine = self._runs[bisect_right(self._runs, own, key=lambda run: run.first) - 1]
         for run in sorted(self._runs, key=lambda run: (run.shape < mine.shape, run.shape, run is not mine)):

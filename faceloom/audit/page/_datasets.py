@@ -1,4 +1,4 @@
-"""The page's table of datasets, with those first that lose most seconds."""
+"""The page's table of datasets, ranked by lost seconds."""
 
 from collections import Counter, defaultdict
 from typing import Any

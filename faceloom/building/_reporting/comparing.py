@@ -28,7 +28,7 @@ _Hashes = NDArray[np.uint64]
 
 
 class _Samples(NamedTuple):
-    """The hashes of all ``videos[V]``. For each sample, ``[N]``: that of its video, that of its place, and its seconds."""
+    """The hashes of all ``videos[V]``. For each sample, ``[N]``: its video's hash, its place's hash, and its seconds."""
 
     videos: _Hashes
     video: _Hashes
@@ -39,7 +39,7 @@ class _Samples(NamedTuple):
 def compare_builds(dataset: Path, earlier: Path) -> dict[str, Any]:
     """What ``build --json`` says of the ``earlier`` dataset, which is only read. If that fails, only its ``error``.
 
-    Samples and seconds are those of the ``videos`` that both have. The other videos are ``only_before`` or ``only_now``.
+    Samples and seconds count in the ``videos`` that both have. The other videos are ``only_before`` or ``only_now``.
     """
     named = {"dataset": str(earlier.absolute())}
     try:
@@ -88,7 +88,7 @@ def _show(value: object) -> str:
 
 
 def _list_settings(was: DatasetRecord, now: DatasetRecord) -> list[dict[str, Any]]:
-    """Those that differ and may change a sample. A setting that one build lacks is None there."""
+    """The settings that differ and may change a sample. A setting that one build lacks is None there."""
     old, new = (leaves(values(recorded_config(record.config))) for record in (was, now))
     idle = [effect for effect in EFFECTS if effect.kind == "nothing"]
     return [
