@@ -275,7 +275,9 @@ def test_a_second_demo_has_nothing_to_do_and_touches_nothing(demo: Path) -> None
     before = state()
     again = faceloom(*short_demo(demo))
     assert again.stdout.count("nothing to do") == 4  # curate, encode, and both runs
-    assert state() == before
+    after, log = state(), demo / "dataset/telemetry/build.jsonl"
+    assert after.pop(log)[1].startswith(before.pop(log)[1])  # it records every build
+    assert after == before
 
 
 def test_a_demo_begins_anew_where_another_one_was_or_one_was_damaged(demo: Path, tmp_path: Path) -> None:
