@@ -12,6 +12,8 @@ logger = getLogger("faceloom.transfers")
 
 NEVER_WORKED = "no worker has been able to use the storage: "
 """Begins the text of an :class:`OutageError` that is not worth waiting for."""
+RENEW = "; renew the credentials on the driver and on every node"
+"""Ends the text of an :class:`OutageError` that only the user can end."""
 _SHORTEST_PAUSE_S = 1.0
 _LONGEST_PAUSE_S = 30.0
 _LOG_EVERY_S = 300.0
@@ -34,7 +36,7 @@ class Outage:
     def __init__(self, wait_s: float | None = None) -> None:
         self._wait_s = current().config.wait_s if wait_s is None else wait_s
         self._begun = 0.0
-        self._logged = -math.inf
+        self._logged: dict[bool, float] = {}
         self.reason: str | None = None
         """What the run waits for, from :meth:`note` until :meth:`end`. ``faceloom status`` shows it."""
 
@@ -45,7 +47,7 @@ class Outage:
             self.end()
             raise UserError(str(told)) from None
         if self.reason is None:
-            self._begun, self._logged = now, -math.inf
+            self._begun, self._logged = now, {}
         age_s = now - self._begun
         if age_s >= self._wait_s:
             self.end()
@@ -54,8 +56,9 @@ class Outage:
             ) from None
         self.reason = f"waiting for the storage: {told}"
         set_waiting(self, self.reason)
-        if now - self._logged >= _LOG_EVERY_S:
-            self._logged = now
+        needs_user = RENEW in self.reason  # an earlier line about a busy storage must not hold this one back
+        if now - self._logged.get(needs_user, -math.inf) >= _LOG_EVERY_S:
+            self._logged[needs_user] = now
             logger.warning("%s; giving up in %.0f min (storage.wait_s)", self.reason, (self._wait_s - age_s) / 60)
         return min(max(age_s / 4, _SHORTEST_PAUSE_S), _LONGEST_PAUSE_S, self._wait_s - age_s)
 

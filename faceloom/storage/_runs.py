@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from faceloom.errors import UserError
 from faceloom.storage import _board
-from faceloom.storage._outage import NEVER_WORKED, Outage, OutageError, logger
+from faceloom.storage._outage import NEVER_WORKED, RENEW, Outage, OutageError, logger
 from faceloom.storage.storage_errors import _has_expired, _is_throttled, _lacks_credentials, is_refused, reason, remedy
 
 _SURE_S = 30.0
@@ -152,7 +152,7 @@ class Worker:
 
 
 def _as_outage(what: str, error: Exception) -> OutageError:
-    advice = "; renew the credentials on the driver and on every node" if is_refused(error) else ""
+    advice = RENEW if is_refused(error) else ""
     return OutageError(f"{what}: {reason(error).rstrip('.')}{advice}")
 
 

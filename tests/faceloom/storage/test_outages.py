@@ -320,6 +320,20 @@ def test_a_key_that_has_never_worked_for_a_worker_ends_the_run(s3, root, new_wor
         waited.end()
 
 
+def test_refused_credentials_are_told_at_once_within_another_outage(caplog):
+    outage = Outage(600)
+    for text in (
+        "a: SlowDown",
+        "b: SlowDown",
+        f"a: expired{_outage.RENEW}",
+        f"b: expired{_outage.RENEW}",
+        "c: SlowDown",
+    ):
+        outage.note(OutageError(text))
+    outage.end()
+    assert ["renew the credentials" in line for line in caplog.messages] == [False, True]
+
+
 @pytest.mark.parametrize("has_ended", [False, True])
 def test_a_worker_between_two_tries_does_not_overwrite_a_second_driver(s3, root, new_worker, monkeypatch, has_ended):
     def five_minutes_pass(_):
