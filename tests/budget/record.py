@@ -101,7 +101,8 @@ class _Recorder:
 
     def _charge(self) -> None:
         """Give the time and the hits since the last call to the innermost entry."""
-        reached, now = np.flatnonzero(self._hits), time.perf_counter()
+        # Other processes go on writing, and numpy refuses to search an array that changes.
+        reached, now = np.flatnonzero(self._hits.copy()), time.perf_counter()
         self._hits[reached] = 0
         if self._open:
             self._open[-1]["seconds"] += now - self._since
