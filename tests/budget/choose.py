@@ -59,8 +59,8 @@ ALWAYS = (
     "tests/released/test_set_aside.py::",
 )
 """The starts of ids."""
-_SHARE = 0.16
-"""Of the whole run. On their own, the chosen tests take half as long again: no others warm their caches."""
+_SHARE = 0.18
+"""Of the whole run. On their own, the chosen tests take about a fifth longer: no others warm their caches."""
 _CHEAP_S = 0.1
 # In new statements. A test asserts something of its own, even if it reaches nothing new.
 _FUNCTION_WORTH, _CASE_WORTH = 1.0, 0.1
