@@ -12,6 +12,8 @@ from faceloom.host._plural import counted
 from faceloom.shards._format.photos import is_photo
 from faceloom.shards._format.tracks import TAKEN_DOWN, TO_RECOMPUTE
 
+SHORTEST_PLAYED_S = 0.5
+"""``review`` lists no shorter stretch, so the audit page does not lead there for one."""
 SHORT_SHOT = "shot_too_short"
 CUTS = "cuts_s"
 """A key that a stretch of that rule may gain from the analysis: when each of its cuts begins and ends."""

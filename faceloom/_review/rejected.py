@@ -11,13 +11,11 @@ from faceloom.building._overview.doubt import narrowness
 from faceloom.curation._time.account import count_in_full
 from faceloom.curation._time.reading import stretch_batches
 from faceloom.curation._time.table import SCHEMA
-from faceloom.curation._time.words import label
+from faceloom.curation._time.words import SHORTEST_PLAYED_S, label
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.tracks import TAKEN_DOWN
-
-SHORTEST_S = 0.5
 
 
 class Rejected:
@@ -27,7 +25,7 @@ class Rejected:
         self._config = config
         found = [SCHEMA.empty_table()]
         for batch in stretch_batches(dataset):
-            shown = (pc.field("outcome") != "kept") & (pc.field("t1_s") - pc.field("t0_s") >= SHORTEST_S)
+            shown = (pc.field("outcome") != "kept") & (pc.field("t1_s") - pc.field("t0_s") >= SHORTEST_PLAYED_S)
             found.append(batch.filter(shown & ~pc.field("rule").isin([TAKEN_DOWN])))
         rows = pa.concat_tables(found).combine_chunks()
         clips = dict(ClipTable(dataset).blocks(["clip_id"]))

@@ -6,10 +6,9 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.audit.page._rows import _DATASETS_SHOWN
 from faceloom.curation._time.table import conformed
 from faceloom.shards._format.photos import without_photos
-
-_SHOWN = 40
 
 
 class DatasetTally:
@@ -36,7 +35,7 @@ class DatasetTally:
         Of very many, the last entry has all others, and their number as ``others``.
         """
         names = sorted({*self._clips, *self._seconds}, key=lambda name: (-self._describe([name])["lost"], name))
-        shown = names if len(names) <= _SHOWN else names[: _SHOWN - 1]
+        shown = names if len(names) <= _DATASETS_SHOWN else names[: _DATASETS_SHOWN - 1]
         others = [self._describe(rest) | {"others": len(rest)}] if (rest := names[len(shown) :]) else []
         return [*(self._describe([name]) | {"name": name} for name in shown), *others]
 

@@ -11,7 +11,7 @@ from faceloom.audit.page._rules.axes import name_axis
 from faceloom.audit.page._rules.pictures import add_pictures
 from faceloom.audit.page._rules.tally import LIPS, Near, Tally, is_about_length
 from faceloom.curation._time.account import Account
-from faceloom.curation._time.words import label
+from faceloom.curation._time.words import SHORTEST_PLAYED_S, label
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import evaluate, settings_in
 from faceloom.curation.rules.table import Rule, rules_under
@@ -19,8 +19,6 @@ from faceloom.host._commands import format_command
 
 _ALWAYS = ("yaw", "motion")
 _TOLD = ("source_key", "t0_s", "t1_s", "value", "pictures", "at", "shows", "own", "note")
-_SHORTEST_PLAYED_S = 0.5
-"""``review`` lists no shorter stretch."""
 
 SecondCuts = Callable[[int], list[str]]
 """So many commands that build the dataset again with ``--reuse``, each in another folder. Empty if it is not a build's."""
@@ -55,7 +53,7 @@ def chart_rules(
                 "length": bool(rule and is_about_length(rule) and tally.bins and config.export.frames),
                 "analysed": all(near.stretch["is_followed"] for near in tally.lost.nearest[:1]),
                 "build": next(builds, None),
-                "played": bool(tally.longest_s >= _SHORTEST_PLAYED_S),
+                "played": bool(tally.longest_s >= SHORTEST_PLAYED_S),
             }
         )
     return {
