@@ -11,7 +11,7 @@ import typer
 
 from tests.released.interface import BUILDS, REQUIRED, commands, facts_of, settings
 
-RELEASES = ("70fac04", "c807b59b", "ab7da1a0", "86f1cf37", "12616a47", "46e7f854")
+RELEASES = ("70fac04", "c807b59b", "ab7da1a0", "86f1cf37", "12616a47", "46e7f854", "01ec0c92")
 
 
 @pytest.fixture(scope="module")

@@ -21,7 +21,7 @@ def test_names_of_the_release_can_be_imported(package: str) -> None:
     assert missing == []
 
 
-@pytest.mark.parametrize("release", ["12616a47", "46e7f854"])
+@pytest.mark.parametrize("release", ["12616a47", "46e7f854", "01ec0c92"])
 def test_every_name_is_there_through_every_alias(release):
     """A new package hides the alias of the same name. ``aliases.py`` wrote the list."""
     missing = []

@@ -19,6 +19,7 @@ NOT_KEPT = {
     "86f1cf37": set(),
     "12616a47": set(),
     "46e7f854": set(),
+    "01ec0c92": set(),
 }
 """The releases contradict each other here. docs/project/upgrading.md has the upgrade steps."""
 
