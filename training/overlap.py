@@ -1,4 +1,9 @@
-"""Whether held-out data shows people whom the model is trained on."""
+"""Detect data leakage between the training data and the held-out validation data.
+
+Validation says little about new faces if the model was trained on the same people. This module looks for four kinds of
+overlap: the same person, the same source video, a copy of the same footage, and a similar face. It only returns notes
+for the user, and never stops a run.
+"""
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -25,12 +30,18 @@ from faceloom.shards._side_tables.signatures import gathered
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import AnyPath, location
 
-_SPLIT = "split one build of all the footage with --hold-out-people"
+_SPLIT_ADVICE = "split one build of all the footage with --hold-out-people"
 
 
 @dataclass(frozen=True)
-class _Side:
-    """Some :func:`kept_clips` of the dataset ``root``. The user knows them by ``name``."""
+class _ClipSet:
+    """The clips on one side of a comparison.
+
+    Attributes:
+        name: How notes refer to these clips.
+        root: The dataset from which people and signatures are read. For a repack, this is the original build if it exists.
+        clips: Rows of :func:`kept_clips`.
+    """
 
     name: str
     root: Path
@@ -38,11 +49,15 @@ class _Side:
 
     @cached_property
     def tracks(self) -> pa.Table:
+        """One row per clip, with its ``clip_id``, its ``source``, and the ``person`` id and ``name`` of who it shows."""
         return list_tracks(self.root, self.clips).append_column("clip_id", self.clips["clip_id"])
 
     @cached_property
     def states(self) -> set[str]:
-        """Of the dataset, and of all that it was copied from."""
+        """The checksum prefixes of all versions of this dataset, and of the datasets that it was copied from.
+
+        Two datasets that share one come from the same build. The set is empty if the dataset's record is unreadable.
+        """
         with suppress(UserError):
             record = DatasetRecord.load(self.root)
             return {*list_states(record), *list_bases(record.config)}
@@ -50,139 +65,213 @@ class _Side:
 
 
 def overlap_note(data: Sequence[AnyPath], held_out: AnyPath) -> str | None:
-    """A note if the kept clips of ``held_out`` share people, sources or footage with the datasets ``data``.
+    """Check whether a held-out dataset shares people, sources or footage with the training datasets.
 
-    Also if their faces cannot be compared; else None.
+    Args:
+        data: The training datasets.
+        held_out: The validation dataset. Only its kept clips are compared.
+
+    Returns:
+        A note for the user if the datasets overlap, or if their faces could not be compared. Otherwise None.
     """
-    held, *others = (_read_dataset(location(root)) for root in (held_out, *data))
-    return _compare(held, others, "the training data", _SPLIT)
+    val_set, *train_sets = (_load_dataset_clips(location(root)) for root in (held_out, *data))
+    return _describe_overlap(val_set, train_sets, "the training data", _SPLIT_ADVICE)
 
 
 def _list_lineage_notes(run: Path, data: Sequence[Path], held_out: Path | None) -> list[str]:
-    """Say which repacks of ``run`` are outdated, and whether it or a run before it trains on held-out people."""
+    """Return the warnings about a training run's datasets.
+
+    They report repacked datasets that are out of date, and held-out people who occur in the training data of this run or
+    of an earlier run that it started from.
+
+    Args:
+        run: The folder of the training run.
+        data: The training datasets.
+        held_out: The validation dataset, if there is one.
+    """
     roots = [*dict.fromkeys(filter(None, [*data, held_out]))]
     notes = [describe_outdated(root) for root in roots]
     try:
         if held_out is not None:
-            notes.extend(_compare_uses(read_uses(run, roots, rehearsed=True), roots, held_out))
+            notes.extend(_iter_overlap_notes(read_uses(run, roots, rehearsed=True), roots, held_out))
     except UNREADABLE as error:
         notes.append(f"note: the people of {held_out} may have been trained on; they could not be compared: {error}")
     return [*filter(None, notes)]
 
 
-def _compare_uses(uses: Sequence[Use], roots: Sequence[Path], held_out: Path) -> Iterator[str | None]:
-    *_, validated = (use for use in uses if not use.trains)  # a resumed run may have had others
-    known = [*roots, *validated.locate(roots)]
-    held = _read_use(validated, known) or _read_dataset(held_out)
-    own = [use for use in uses if use.trains and not use.parent]
-    # A split in place says itself what its sides share.
-    split = [use for use in own if use.states[0] == validated.states[0] and _measure_share(use, validated) == 0]
-    earlier = [use for use in uses if use.parent and all(_measure_share(use, other) != 1 for other in own)]
-    if earlier and split and (rest := _read_use(split[0], known)) and _count_shared(held, [rest])[0]:
-        # The split is within one person, so only the very samples are news.
-        earlier = [use for use in earlier if _measure_share(use, validated) != 0]
-    compared = [use for use in (*own, *earlier) if use not in split]
-    for parent in dict.fromkeys(use.parent for use in compared):
-        whose = f"the data of the earlier run {parent}" if parent else "the training data"
-        sides = [_read_use(use, known) for use in compared if use.parent == parent]
-        yield _compare(held, [*filter(None, sides)], whose, "for that, start without --from" if parent else _SPLIT)
-        if not all(sides):
-            yield f"note: the people of {held.name} may have been trained on: {whose} was not found"
+def _iter_overlap_notes(uses: Sequence[Use], roots: Sequence[Path], held_out: Path) -> Iterator[str | None]:
+    """Compare the validation samples with the training samples of this run, and then of each earlier run.
+
+    Args:
+        uses: The run's lineage. Each entry lists the samples of one dataset that were used for training or validation.
+            Its ``parent`` names the earlier run that used them, and is None for the current run.
+        roots: The datasets of the current run.
+        held_out: The validation dataset. All of it is compared if the lineage does not identify the samples.
+
+    Yields:
+        A note for each problem, and None for a comparison that found nothing.
+    """
+    # A resumed run may have changed its validation data, so take the latest entry.
+    *_, val_use = (use for use in uses if not use.trains)
+    search_paths = [*roots, *val_use.locate(roots)]
+    val_set = _load_used_clips(val_use, search_paths) or _load_dataset_clips(held_out)
+    current_uses = [use for use in uses if use.trains and not use.parent]
+
+    # If one dataset was split into training and validation samples, the split has already reported its own overlap.
+    split_uses = [
+        use for use in current_uses if use.states[0] == val_use.states[0] and _get_shared_fraction(use, val_use) == 0
+    ]
+    # Skip an earlier run's data if the current run also trains on all of it.
+    earlier_uses = [
+        use for use in uses if use.parent and all(_get_shared_fraction(use, other) != 1 for other in current_uses)
+    ]
+    if (
+        earlier_uses
+        and split_uses
+        and (train_half := _load_used_clips(split_uses[0], search_paths))
+        and _count_shared_people_and_sources(val_set, [train_half])[0]
+    ):
+        # The user already knows that both halves show the same person. Report an earlier run only if it may have
+        # trained on the validation samples themselves.
+        earlier_uses = [use for use in earlier_uses if _get_shared_fraction(use, val_use) != 0]
+
+    train_uses = [use for use in (*current_uses, *earlier_uses) if use not in split_uses]
+    for parent in dict.fromkeys(use.parent for use in train_uses):
+        train_label = f"the data of the earlier run {parent}" if parent else "the training data"
+        train_sets = [_load_used_clips(use, search_paths) for use in train_uses if use.parent == parent]
+        yield _describe_overlap(
+            val_set,
+            [*filter(None, train_sets)],
+            train_label,
+            "for that, start without --from" if parent else _SPLIT_ADVICE,
+        )
+        if not all(train_sets):
+            yield f"note: the people of {val_set.name} may have been trained on: {train_label} was not found"
 
 
-def _measure_share(use: Use, other: Use) -> float | None:
-    """The share of the samples of ``use`` that ``other`` has; None unless both are known, and from one build."""
+def _get_shared_fraction(use: Use, other: Use) -> float | None:
+    """Return the fraction of the samples of ``use`` that are also in ``other``.
+
+    Returns None if either list of samples is unknown, or if they come from different builds.
+    """
     if use.samples is None or other.samples is None or set(use.states).isdisjoint(other.states):
         return None
     return int(np.isin(use.samples, other.samples).sum()) / max(len(use.samples), 1)
 
 
-def _read_dataset(root: Path) -> _Side:
+def _load_dataset_clips(root: Path) -> _ClipSet:
+    """Load all kept clips of a dataset, and locate its original build if the dataset is a copy."""
     clips = kept_clips(root)
     with suppress(*UNREADABLE):
         if originals := [*find_originals(root, DatasetRecord.load(root))]:
-            return _Side(str(root), originals[-1], clips)
-    return _Side(str(root), root, clips)
+            return _ClipSet(str(root), originals[-1], clips)
+    return _ClipSet(str(root), root, clips)
 
 
-def _read_use(use: Use, known: Sequence[Path]) -> _Side | None:
-    """Read the clips from the build if it is there: it has the embeddings, and today's ids of people."""
-    if use.samples is None or not (roots := [*use.locate(known)]):
+def _load_used_clips(use: Use, search_paths: Sequence[Path]) -> _ClipSet | None:
+    """Load the clips that a run used, or return None if its samples are unknown or its dataset cannot be found.
+
+    The clips are read from the original build if it still exists, because that has the face embeddings and the current
+    person ids.
+    """
+    if use.samples is None or not (roots := [*use.locate(search_paths)]):
         return None
-    samples = use.samples
+    used_hashes = use.samples
 
-    def select(rows: pa.Table) -> pa.Table:
+    def select_used(rows: pa.Table) -> pa.Table:
         hashes = hash_samples(rows["clip_id"].to_pylist())
-        return rows.filter(samples.searchsorted(hashes, "right") > samples.searchsorted(hashes))
+        # `used_hashes` is sorted, so a hash occurs in it exactly when its left and right insertion points differ.
+        return rows.filter(used_hashes.searchsorted(hashes, "right") > used_hashes.searchsorted(hashes))
 
-    return _Side(str(roots[0]), roots[-1], kept_clips(roots[-1], _select=select))
+    # The first root is the dataset that the user named, and the last one is the original build.
+    return _ClipSet(str(roots[0]), roots[-1], kept_clips(roots[-1], _select=select_used))
 
 
-def _compare(held: _Side, others: Sequence[_Side], whose: str, remedy: str) -> str | None:
-    if not others:
+def _describe_overlap(val_set: _ClipSet, train_sets: Sequence[_ClipSet], train_label: str, advice: str) -> str | None:
+    """Return a note on what ``val_set`` shares with ``train_sets``, or None if there is nothing to report.
+
+    The note calls the training sets ``train_label``, and ends with ``advice`` if an overlap was found.
+    """
+    if not train_sets:
         return None
-    copies, faces, signed = _compare_signatures([held, *others])
-    unknown = []
-    for other, is_signed in zip(others, signed, strict=True):
-        if held.states.isdisjoint(other.states):
-            if (found := find_alike(held.root, held.tracks, other.root, other.tracks)) is not None:
-                faces |= found
-            elif not is_signed:
-                unknown.append(other.name)
-    people, sources = _count_shared(held, others)
+    num_copies, similar_clip_ids, signatures_compared = _find_signature_matches([val_set, *train_sets])
+
+    # Person ids are only comparable within one build. Across builds, compare the face embeddings instead.
+    uncompared_names = []
+    for train_set, was_compared in zip(train_sets, signatures_compared, strict=True):
+        if val_set.states.isdisjoint(train_set.states):
+            if (matches := find_alike(val_set.root, val_set.tracks, train_set.root, train_set.tracks)) is not None:
+                similar_clip_ids |= matches
+            elif not was_compared:
+                uncompared_names.append(train_set.name)
+
+    num_people, num_sources = _count_shared_people_and_sources(val_set, train_sets)
     counts = (
-        (people, "person", "people"),
-        (sources, "source", "sources"),
-        (copies, "copied clip", "copied clips"),
-        (len(faces), "clip of a similar face", "clips of similar faces"),
+        (num_people, "person", "people"),
+        (num_sources, "source", "sources"),
+        (num_copies, "copied clip", "copied clips"),
+        (len(similar_clip_ids), "clip of a similar face", "clips of similar faces"),
     )
-    if shared := [counted(count, one, several) for count, one, several in counts if count]:
-        listed = " and ".join([*filter(None, [", ".join(shared[:-1])]), shared[-1]])
+    if phrases := [counted(count, singular, plural) for count, singular, plural in counts if count]:
+        summary = " and ".join([*filter(None, [", ".join(phrases[:-1])]), phrases[-1]])
         return (
-            f"note: {held.name} shares {listed} with {whose}, so its losses and videos do not tell how the model does "
-            f"on new faces; {remedy}"
+            f"note: {val_set.name} shares {summary} with {train_label}, so its losses and videos do not tell how the "
+            f"model does on new faces; {advice}"
         )
-    if unknown:
+    if uncompared_names:
         return (
-            f"note: the people of {held.name} may have been trained on: their faces could not be compared with those of "
-            f"{', '.join(unknown)}; that needs both builds, with the same people.model"
+            f"note: the people of {val_set.name} may have been trained on: their faces could not be compared with those "
+            f"of {', '.join(uncompared_names)}; that needs both builds, with the same people.model"
         )
     return None
 
 
-def _compare_signatures(sides: Sequence[_Side]) -> tuple[int, set[str], list[bool]]:
-    """Count the first side's copied clips, and find those of similar faces. Also: which others had faces to compare."""
-    clips = pa.concat_tables(side.clips for side in sides)
-    ids = [side.clips["clip_id"].combine_chunks() for side in sides]
-    faces: set[str] = set()
-    signed = np.zeros(len(sides), bool)
-    with gathered([side.root for side in sides], ids) as (signatures, order):
-        owner = np.repeat(np.arange(len(sides)), [*map(len, ids)])[order]
-        ours = owner == 0
-        links = find_links(signatures, codes_of(clips["source"])[order], ours)
-        copies = {link.a if ours[link.a] else link.b for link in links}
-        for numbers, persons in signatures.persons.values():
-            is_ours = ours[numbers]
-            similar = numbers[is_ours][alike(persons[is_ours], persons[~is_ours], MIN_SIMILARITY)]
-            faces.update(ids[0].take(order[similar]).to_pylist())
-            signed[owner[numbers]] |= is_ours.any()
-    return len(copies), faces, signed[1:].tolist()
+def _find_signature_matches(clip_sets: Sequence[_ClipSet]) -> tuple[int, set[str], list[bool]]:
+    """Find copied footage and similar faces by comparing the stored signatures (fingerprints) of the clips.
 
+    Args:
+        clip_sets: The validation set, followed by the training sets.
 
-def _count_shared(side: _Side, others: Sequence[_Side]) -> tuple[int, int]:
-    """How many people and sources ``side`` shares with the others.
-
-    A source does not count if its people were told apart before the datasets were split, and none of its tracks lacks one.
+    Returns:
+        The number of validation clips that have a copy in a training set, the ids of the validation clips with a similar
+        face in a training set, and for each training set whether its faces could be compared at all.
     """
-    held = side.tracks
-    people = pa.concat_tables(other.tracks for other in others)
-    known = (pc.is_in(held[name], people[name].combine_chunks(), skip_nulls=True) for name in ("name", "person"))
-    shared = held.filter(pc.or_(*known))
-    sources: set[str] = set()
-    for other in others:
-        common = set(held["source"].to_pylist()).intersection(other.tracks["source"].to_pylist())
-        if has_people(side.root) and has_people(other.root) and side.states & other.states:
-            both = pa.concat_tables([held, other.tracks])
-            common.intersection_update(both["source"].filter(both["person"].is_null()).to_pylist())
-        sources |= common
-    return len(pc.unique(pc.coalesce(shared["name"], shared["person"]))), len(sources)
+    clips = pa.concat_tables(clip_set.clips for clip_set in clip_sets)
+    clip_ids = [clip_set.clips["clip_id"].combine_chunks() for clip_set in clip_sets]
+    similar_clip_ids: set[str] = set()
+    was_compared = np.zeros(len(clip_sets), bool)
+    # Signature i belongs to row `order[i]` of `clips`.
+    with gathered([clip_set.root for clip_set in clip_sets], clip_ids) as (signatures, order):
+        set_index = np.repeat(np.arange(len(clip_sets)), [*map(len, clip_ids)])[order]
+        is_val = set_index == 0
+        links = find_links(signatures, codes_of(clips["source"])[order], is_val)
+        copied_clips = {link.a if is_val[link.a] else link.b for link in links}
+        # Face embeddings are grouped by their size, and can only be compared within a group.
+        for indices, embeddings in signatures.persons.values():
+            is_val_face = is_val[indices]
+            similar = indices[is_val_face][alike(embeddings[is_val_face], embeddings[~is_val_face], MIN_SIMILARITY)]
+            similar_clip_ids.update(clip_ids[0].take(order[similar]).to_pylist())
+            was_compared[set_index[indices]] |= is_val_face.any()
+    return len(copied_clips), similar_clip_ids, was_compared[1:].tolist()
+
+
+def _count_shared_people_and_sources(val_set: _ClipSet, train_sets: Sequence[_ClipSet]) -> tuple[int, int]:
+    """Return how many people and how many source videos occur in both the validation set and a training set."""
+    val_tracks = val_set.tracks
+    train_tracks = pa.concat_tables(train_set.tracks for train_set in train_sets)
+    matches = (
+        pc.is_in(val_tracks[column], train_tracks[column].combine_chunks(), skip_nulls=True)
+        for column in ("name", "person")
+    )
+    shared_tracks = val_tracks.filter(pc.or_(*matches))
+
+    shared_sources: set[str] = set()
+    for train_set in train_sets:
+        sources = set(val_tracks["source"].to_pylist()).intersection(train_set.tracks["source"].to_pylist())
+        # If people were identified before the split, one video may rightly give different people to each side. It then
+        # counts as shared only if one of its tracks has no person id.
+        if has_people(val_set.root) and has_people(train_set.root) and val_set.states & train_set.states:
+            all_tracks = pa.concat_tables([val_tracks, train_set.tracks])
+            sources.intersection_update(all_tracks["source"].filter(all_tracks["person"].is_null()).to_pylist())
+        shared_sources |= sources
+    return len(pc.unique(pc.coalesce(shared_tracks["name"], shared_tracks["person"]))), len(shared_sources)

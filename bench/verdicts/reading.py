@@ -66,7 +66,7 @@ def _find_cuts_s(clip: Clip, tables: Tables, config: CurationConfig) -> Iterator
     """The starts of shots, and the places where the largest face's track begins again."""
     for source, part in results_in(tables, PARTS):
         store = Store(clip.clip_id, source, tables, footage=False)
-        shots = ClipPipeline(clip, _canonical(), config, StepClock(), store)._analyst(part).by_shot()
+        shots = ClipPipeline(clip, _canonical(), config, StepClock(), store)._create_analyst(part).by_shot()
         for number, shot in enumerate(shots):
             if number:
                 yield min(lane.time_s(0) for lane in shot.lanes)

@@ -1,4 +1,11 @@
-"""Fills the shots of one followed face with windows that do not overlap, and says what cost the frames between them."""
+"""Split the shots of one tracked face into non-overlapping windows, and record why the other frames were rejected.
+
+A window is a range of analysed frames that can become a training sample. All positions in this module are indices of
+analysed frames, and a ``Span`` is a half-open ``(start, stop)`` pair.
+
+Windows are checked in two stages. The cheap rules use only what the analysis has already computed, such as landmarks.
+The measures run neural networks, so they see only windows that have passed the cheap rules.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -16,26 +23,37 @@ from faceloom.curation._select.window import followed
 from faceloom.curation.rules.outcome import Rejected
 
 _STEP = 3
-"""Frames by which a window moves on if it breaks a rule."""
+"""How many frames the search advances after a window fails a cheap rule."""
 _MEASURED_STEP = 12
-"""The same for the rule of a measure, because each try runs networks."""
-_TIMED_RULE = "cover_on_face"
-"""Its value says how long the fault lasts, so the next try can begin where the fault ends."""
-_PAUSE_S = 2.0  # how much later a window may begin, so as not to cut a word
-_COSTLY_PAUSE_S, _MANY = 1.0, 6
-"""Where at least so many windows still fit, one may move so far although that costs time."""
-_CLEAR_S, _RISKED_S = 1.0, 0.5
-"""How much later a window may begin after a fault. Less if others follow, because a measure may yet reject the last one."""
-_WORTH_A_CLIP_S = 0.75
-"""What two shorter clips must gain to take the place of a longer one."""
+"""How many frames the search advances after a measure rejects a window. It is larger because each attempt is expensive."""
+_OCCLUSION_RULE = "cover_on_face"
+"""This rule reports how long the face is covered, so the next attempt can start as soon as the occlusion ends."""
+_MAX_PAUSE_SHIFT_S = 2.0
+"""The longest delay of a window that is accepted to avoid cutting through a spoken word."""
+_LONG_SHOT_SHIFT_S = 1.0
+"""In a long shot, a window may be delayed this much to reach a pause, even if that wastes footage."""
+_LONG_SHOT_WINDOWS = 6
+"""A shot counts as long while at least this many windows still fit into it."""
+_MAX_FAULT_SHIFT_S = 1.0
+"""The longest delay of a window that directly follows rejected frames."""
+_MAX_FAULT_SHIFT_IN_RUN_S = 0.5
+"""A lower limit for when more windows follow. They all move too, and a measure may then reject the last one."""
+_MIN_SPLIT_GAIN_S = 0.75
+"""Two short clips replace a long one only if they add more than this many seconds of footage."""
 
-_Clips = Mapping[int, float]
-"""The seconds of the exported clip that a window gives, by its number of frames."""
+_ClipDurations = Mapping[int, float]
+"""Maps a window's length in analysed frames to the duration in seconds of the clip that is exported from it."""
 
 
 @dataclass(frozen=True, eq=False)
 class Loss:
-    """The ``rule`` that cost some frames, and the ``statistics`` that break it, which may be those of a ``window``."""
+    """The reason why some frames are not part of any window.
+
+    Attributes:
+        rule: The rule that failed, with the measured value and its threshold.
+        statistics: The statistics on which the rule was evaluated.
+        window: The rejected window, if the search got far enough to build one.
+    """
 
     rule: Rejected
     statistics: Mapping[str, float]
@@ -44,234 +62,349 @@ class Loss:
 
 @dataclass
 class Tiling:
-    """The ``windows`` that passed, in order. ``losses`` has, for each frame outside them, what cost it; None if no rule."""
+    """The result of :func:`tile`.
+
+    Attributes:
+        losses: One entry per analysed frame. For a frame outside the windows, it holds the rejection reason, or None if
+            the frame was merely left over.
+        windows: The accepted windows, in chronological order.
+    """
 
     losses: list[Loss | None]
     windows: list[Candidate] = field(default_factory=list)
 
 
 def tile(judge: Judge, brief: bool = False) -> Tiling:
-    """Take the earliest window that passes, again and again, which gives as many as fit. Shorter ones then fill the gaps.
+    """Fill each shot with as many valid windows as possible.
 
-    With ``export.frames``, each window has the length of one of those clips: the longest that passes.
-    ``brief`` is faster, and gives the same windows and rules. But a loss may then lack its window and its statistics.
+    The search is greedy: it accepts the earliest window that passes, and continues after it. Full-length windows are
+    placed first, and shorter ones then fill the gaps. If ``export.frames`` is set, each window instead has the length of
+    the longest export clip that passes.
+
+    Args:
+        judge: Holds the tracked face and the configuration, and evaluates the rules.
+        brief: Skip the details of rejections. This is faster and gives the same windows and failed rules, but a
+            :class:`Loss` may lack its window and statistics.
     """
-    clip, config = judge.clip, judge.config
-    found, fps, least = clip.track.record.found, clip.sampling.fps, config.window.min_frames
-    lost = Loss(*too_short("face_lost", "track_run_s", 0, fps, least))
-    second = Loss(*too_short("second_face_in_shot", "single_run_s", 0, fps, least))
-    tiling = Tiling([lost if clear else second for clear in clip.clear])
+    clip = judge.clip
+    config = judge.config
+    face_found = clip.track.record.found
+    fps = clip.sampling.fps
+    min_frames = config.window.min_frames
+
+    # Frames outside every shot keep these initial reasons. `clip.clear` is False near a second person.
+    face_lost = Loss(*too_short("face_lost", "track_run_s", 0, fps, min_frames))
+    second_face = Loss(*too_short("second_face_in_shot", "single_run_s", 0, fps, min_frames))
+    tiling = Tiling([face_lost if is_clear else second_face for is_clear in clip.clear])
+
     for shot in clip.shots(config.character.max_gap):
         start, stop = shot
-        clips = _clips(judge, shot) if config.export.frames else None
-        if stop - start < least or clips == {}:
-            ends_at_cut = any(at < len(found) and clip.track.starts[at] for at in shot)
-            cause = ("shot_too_short", "shot_run_s") if ends_at_cut else ("face_lost", "track_run_s")
-            loss = Loss(*too_short(*cause, stop - start, fps, least))
-            tiling.losses[start:stop] = [loss if stop - start < least else _just_short(judge, shot, *cause)] * (
-                stop - start
-            )
+        durations = _get_clip_durations(judge, shot) if config.export.frames else None
+        if stop - start < min_frames or durations == {}:
+            bounded_by_cut = any(frame < len(face_found) and clip.track.starts[frame] for frame in shot)
+            cause = ("shot_too_short", "shot_run_s") if bounded_by_cut else ("face_lost", "track_run_s")
+            loss = Loss(*too_short(*cause, stop - start, fps, min_frames))
+            tiling.losses[start:stop] = [
+                loss if stop - start < min_frames else _make_short_export_loss(judge, shot, *cause)
+            ] * (stop - start)
             continue
+
         tiling.losses[start:stop] = [None] * (stop - start)
-        if clips:
-            tiling.windows += _fill(judge, shot, shot, min(clips), tiling, brief, clips)
+        if durations:
+            tiling.windows += _fill_span(judge, shot, shot, min(durations), tiling, brief, durations)
             continue
-        full = list(_fill(judge, shot, shot, config.window.frames, tiling, brief))
-        free = np.ones(stop, bool)
-        for first, end in [(0, start), *((window.start, window.stop) for window in full)]:
-            free[first:end] = False
-        gaps = runs_of(free) if least < config.window.frames else []
-        short = [window for gap in gaps for window in _fill(judge, shot, gap, least, tiling, brief)]
-        tiling.windows += sorted(full + short, key=lambda window: window.start)
+
+        full_windows = list(_fill_span(judge, shot, shot, config.window.frames, tiling, brief))
+        is_free = np.ones(stop, bool)
+        for used_start, used_stop in [(0, start), *((window.start, window.stop) for window in full_windows)]:
+            is_free[used_start:used_stop] = False
+        gaps = runs_of(is_free) if min_frames < config.window.frames else []
+        short_windows = [window for gap in gaps for window in _fill_span(judge, shot, gap, min_frames, tiling, brief)]
+        tiling.windows += sorted(full_windows + short_windows, key=lambda window: window.start)
     return tiling
 
 
-def _clips(judge: Judge, shot: Span) -> _Clips:
-    """The windows that fit into ``shot``. The whole shot is one, if it just holds a longer clip than the others."""
-    config, frames = judge.config, shot[1] - shot[0]
-    clips = {size: seconds for size, seconds in windows_of(config).items() if size <= frames}
-    whole_s = clip_s(frames, judge.clip.sampling._span_s(*shot, judge.statistics["source_fps"]), config)
-    return clips | {frames: whole_s} if whole_s > max(clips.values(), default=0.0) else clips
+def _get_clip_durations(judge: Judge, shot: Span) -> _ClipDurations:
+    """Return the window lengths that fit into ``shot``, each with the duration of its export clip.
+
+    Window lengths include a safety margin, so a shot can be too short for a window and still hold its clip. In that case
+    the length of the whole shot is added as an option.
+    """
+    config = judge.config
+    shot_length = shot[1] - shot[0]
+    durations = {length: seconds for length, seconds in windows_of(config).items() if length <= shot_length}
+    shot_clip_s = clip_s(shot_length, judge.clip.sampling._span_s(*shot, judge.statistics["source_fps"]), config)
+    return durations | {shot_length: shot_clip_s} if shot_clip_s > max(durations.values(), default=0.0) else durations
 
 
-def _just_short(judge: Judge, shot: Span, rule: str, statistic: str) -> Loss:
-    """The loss of a ``shot`` that has enough analysed frames, but ends before the last frame of the shortest clip."""
-    export, span_s = judge.config.export, judge.clip.sampling._span_s(*shot, judge.statistics["source_fps"])
+def _make_short_export_loss(judge: Judge, shot: Span, rule: str, statistic: str) -> Loss:
+    """Create the loss for a shot that has enough frames for a window, but is shorter than the shortest export clip."""
+    export = judge.config.export
+    span_s = judge.clip.sampling._span_s(*shot, judge.statistics["source_fps"])
     return Loss(Rejected(rule, span_s, (export.frames[0] - 1) / export.fps), {statistic: span_s})
 
 
-def _fill(
-    judge: Judge, shot: Span, span: Span, length: int, tiling: Tiling, brief: bool, clips: _Clips | None = None
+def _fill_span(
+    judge: Judge,
+    shot: Span,
+    span: Span,
+    min_length: int,
+    tiling: Tiling,
+    brief: bool,
+    durations: _ClipDurations | None = None,
 ) -> Iterator[Candidate]:
-    """Windows of at least ``length`` frames within ``span``. Notes in ``tiling`` what cost the other frames.
+    """Yield accepted windows from left to right, and write the reasons for rejected frames to ``tiling.losses``.
 
-    With ``clips``, each has one of their sizes.
+    Args:
+        judge: Evaluates the rules. Its ``on_taken`` callback is called for each accepted window.
+        shot: The shot that contains ``span``.
+        span: The frames to fill.
+        min_length: The minimum window length, in frames.
+        tiling: Its ``losses`` are updated in place. The caller adds the windows.
+        brief: See :func:`tile`.
+        durations: If given, only these window lengths are allowed.
     """
-    (at, stop), full = span, judge.config.window.frames
-    is_fixed = judge.config.history.fixes >= 1
-    follows_fault = at > 0 and tiling.losses[at - 1] is not None and not judge.clip.track.starts[at]
-    while at + length <= stop:
-        rest, step = (at, stop), _STEP
-        tried = _of_clips(judge, shot, rest, clips, brief) if clips else _longest(judge, shot, rest, length, brief)
-        if isinstance(tried, Candidate):
-            sizes = clips or (range(length, full, _STEP) if is_fixed else ())
-            end = tried.stop
-            tried, step = _measured(judge, tried), _MEASURED_STEP
-            if isinstance(tried, Loss) and (shorter := _shorten(judge, shot, (at, end), sizes)):
-                tiling.losses[shorter.stop : end] = [tried] * (end - shorter.stop)
-                tried = shorter
-        if isinstance(tried, Loss):
-            tiling.losses[at : at + length] = [tried] * length
-            if tried.rule.rule == _TIMED_RULE:
-                step = min(step, max(_STEP, round(tried.rule.value * judge.clip.sampling.fps)))
-            at = min(at + step, stop - length) if at + length < stop else stop
+    start, stop = span
+    full_length = judge.config.window.frames
+    # A build that an older release started must resume with that release's behaviour.
+    has_fixes = judge.config.history.fixes >= 1
+    follows_fault = start > 0 and tiling.losses[start - 1] is not None and not judge.clip.track.starts[start]
+
+    while start + min_length <= stop:
+        remaining = (start, stop)
+        step = _STEP
+        result = (
+            _find_export_window(judge, shot, remaining, durations, brief)
+            if durations
+            else _find_longest_window(judge, shot, remaining, min_length, brief)
+        )
+
+        # The cheap rules passed, so run the measures. If they reject the window, a shorter one may still pass.
+        if isinstance(result, Candidate):
+            lengths = durations or (range(min_length, full_length, _STEP) if has_fixes else ())
+            window_stop = result.stop
+            result = _run_measures(judge, result)
+            step = _MEASURED_STEP
+            if isinstance(result, Loss) and (shorter := _shorten_window(judge, shot, (start, window_stop), lengths)):
+                tiling.losses[shorter.stop : window_stop] = [result] * (window_stop - shorter.stop)
+                result = shorter
+
+        if isinstance(result, Loss):
+            tiling.losses[start : start + min_length] = [result] * min_length
+            if result.rule.rule == _OCCLUSION_RULE:
+                step = min(step, max(_STEP, round(result.rule.value * judge.clip.sampling.fps)))
+            # Never step over the last position at which a window fits.
+            start = min(start + step, stop - min_length) if start + min_length < stop else stop
             follows_fault = True
             continue
-        fitting, spare = divmod(stop - at, tried.stop - at if clips else length)
-        if clips and len(clips) > 1 and stop - tried.stop >= length:
-            spare = 0  # a shorter clip takes that time
-        if fitting >= _MANY:
-            spare = max(spare, round(_COSTLY_PAUSE_S * judge.clip.sampling.fps))
-        if clips or tried.stop - at == full:
-            tried = _in_pause(judge, shot, tried, spare)
-        if is_fixed and follows_fault and tried.start == at:
-            tried = _move_past_fault(judge, shot, tried, stop, clips)
-        if clips or length == full:  # what made earlier tries fail lies in front of this window
-            tiling.losses[at:stop] = [None] * (stop - at)
-        judge.on_taken(tried)
-        yield tried
-        at = tried.stop
+
+        # The window is accepted. Frames that would be left over at the end of the span can be spent on delaying it.
+        num_windows, spare_frames = divmod(stop - start, result.stop - start if durations else min_length)
+        if durations and len(durations) > 1 and stop - result.stop >= min_length:
+            spare_frames = 0  # A shorter clip can use these frames.
+        if num_windows >= _LONG_SHOT_WINDOWS:
+            spare_frames = max(spare_frames, round(_LONG_SHOT_SHIFT_S * judge.clip.sampling.fps))
+        if durations or result.stop - start == full_length:
+            result = _shift_to_pause(judge, shot, result, spare_frames)
+        if has_fixes and follows_fault and result.start == start:
+            result = _shift_past_fault(judge, shot, result, stop, durations)
+
+        # Failed attempts also marked frames from here on, but what made them fail lies before this window.
+        if durations or min_length == full_length:
+            tiling.losses[start:stop] = [None] * (stop - start)
+        judge.on_taken(result)
+        yield result
+        start = result.stop
         follows_fault = False
 
 
-def _longest(judge: Judge, shot: Span, span: Span, length: int, brief: bool) -> Candidate | Loss:
-    """The window of ``length`` frames with which ``span`` begins, made as long as passes."""
-    at, stop = span
-    tried = _cheaply(judge, shot, (at, at + length), brief)
-    ends = range(min(stop, at + judge.config.window.frames), at + length, -_STEP)
-    return tried if isinstance(tried, Loss) else _first_passing(judge, shot, at, ends) or tried
+def _find_longest_window(judge: Judge, shot: Span, span: Span, min_length: int, brief: bool) -> Candidate | Loss:
+    """Return the longest window at the start of ``span`` that passes the cheap rules.
 
-
-def _of_clips(judge: Judge, shot: Span, span: Span, clips: _Clips, brief: bool) -> Candidate | Loss:
-    """The longest window that passes at the start of ``span``, or the first of two that use the time better.
-
-    Where both the longest and the shortest fail, those between are not tried.
+    If the window of ``min_length`` frames fails, its loss is returned and no longer window is tried.
     """
-    at, stop = span
-    *longer, shortest = sorted((at + size for size in clips if at + size <= stop), reverse=True)
-    window = _first_passing(judge, shot, at, longer[:1])
+    start, stop = span
+    shortest = _check_cheap_rules(judge, shot, (start, start + min_length), brief)
+    stops = range(min(stop, start + judge.config.window.frames), start + min_length, -_STEP)
+    return shortest if isinstance(shortest, Loss) else _find_first_passing(judge, shot, start, stops) or shortest
+
+
+def _find_export_window(
+    judge: Judge, shot: Span, span: Span, durations: _ClipDurations, brief: bool
+) -> Candidate | Loss:
+    """Return the best window at the start of ``span`` that has an export length and passes the cheap rules.
+
+    This is normally the longest one, but a shorter window wins if it leaves room for a second clip and the two cover
+    more footage. If both the longest and the shortest length fail, the lengths between them are not tried.
+    """
+    start, stop = span
+    *longer_stops, shortest_stop = sorted(
+        (start + length for length in durations if start + length <= stop), reverse=True
+    )
+    window = _find_first_passing(judge, shot, start, longer_stops[:1])
     if window is None:
-        tried = _cheaply(judge, shot, (at, shortest), brief)
-        if isinstance(tried, Loss):
-            return tried
-        window = _first_passing(judge, shot, at, longer[1:]) or tried
-    if len(clips) == 1:
+        shortest = _check_cheap_rules(judge, shot, (start, shortest_stop), brief)
+        if isinstance(shortest, Loss):
+            return shortest
+        window = _find_first_passing(judge, shot, start, longer_stops[1:]) or shortest
+    if len(durations) == 1:
         return window
-    least = shortest - at
-    # A rest that is too short for a clip, because the shot ends or a rule is broken, is shared between two.
-    for end in range(min(stop, window.stop + least), window.stop, -_STEP):
-        if (first := _first_of_two(clips, end - at, window.stop - at)) is None:
+
+    # Find how far the usable footage extends beyond the window. If that remainder is too short for a clip of its own,
+    # split the whole stretch into two shorter clips.
+    min_length = shortest_stop - start
+    for usable_stop in range(min(stop, window.stop + min_length), window.stop, -_STEP):
+        if (first_length := _choose_split(durations, usable_stop - start, window.stop - start)) is None:
             break
-        if _first_passing(judge, shot, end - least, [end]):
-            return window if end - least == window.stop else _first_passing(judge, shot, at, [at + first]) or window
+        if _find_first_passing(judge, shot, usable_stop - min_length, [usable_stop]):
+            return (
+                window
+                if usable_stop - min_length == window.stop
+                else _find_first_passing(judge, shot, start, [start + first_length]) or window
+            )
     return window
 
 
-def _first_of_two(clips: _Clips, frames: int, alone: int) -> int | None:
-    """The longer of the two windows that make most of ``frames``; None unless they give more than one of ``alone`` frames."""
-    pairs = [(round(clips[a] + clips[b], 3), a) for a in clips for b in clips if b <= a <= alone and a + b <= frames]
-    seconds, first = max(pairs, default=(0.0, None))
-    return first if seconds > clips[alone] + _WORTH_A_CLIP_S else None
+def _choose_split(durations: _ClipDurations, num_frames: int, single_length: int) -> int | None:
+    """Choose the two window lengths that export the most footage from ``num_frames`` frames.
 
-
-def _first_passing(judge: Judge, shot: Span, start: int, ends: Iterable[int]) -> Candidate | None:
-    """The first of the windows from ``start`` to each of the ``ends`` that passes the rules that need no measure."""
-    tried = (_cheaply(judge, shot, (start, end), brief=True) for end in ends)
-    return next((each for each in tried if isinstance(each, Candidate)), None)
-
-
-def _shorten(judge: Judge, shot: Span, rejected: Span, sizes: Iterable[int]) -> Candidate | None:
-    """Cut the end off a window that a measure has ``rejected``. Returns the longest of these ``sizes`` that passes.
-
-    Each try runs networks. So the shortest decides whether any passes, and the others are searched by halves.
+    Returns:
+        The longer of the two lengths, or None if they are not clearly better than one window of ``single_length``.
     """
-    start, stop = rejected
-    shorter = sorted(size for size in sizes if start + size < stop)
-    best, middle = None, 0
-    while shorter:
-        tried = _first_passing(judge, shot, start, [start + shorter[middle]])
-        if tried and isinstance(measured := _measured(judge, tried), Candidate):
-            best, shorter = measured, shorter[middle + 1 :]
+    pairs = [
+        (round(durations[first] + durations[second], 3), first)
+        for first in durations
+        for second in durations
+        if second <= first <= single_length and first + second <= num_frames
+    ]
+    total_s, first_length = max(pairs, default=(0.0, None))
+    return first_length if total_s > durations[single_length] + _MIN_SPLIT_GAIN_S else None
+
+
+def _find_first_passing(judge: Judge, shot: Span, start: int, stops: Iterable[int]) -> Candidate | None:
+    """Try the window ``(start, stop)`` for each of ``stops``, and return the first that passes the cheap rules."""
+    results = (_check_cheap_rules(judge, shot, (start, stop), brief=True) for stop in stops)
+    return next((result for result in results if isinstance(result, Candidate)), None)
+
+
+def _shorten_window(judge: Judge, shot: Span, rejected_span: Span, lengths: Iterable[int]) -> Candidate | None:
+    """Return the longest prefix of a rejected window that passes all rules and has one of ``lengths``, or None.
+
+    Every attempt runs the measures, so this is a binary search. It starts with the shortest length, and gives up at once
+    if that fails.
+    """
+    start, stop = rejected_span
+    untried = sorted(length for length in lengths if start + length < stop)
+    best = None
+    index = 0
+    while untried:
+        window = _find_first_passing(judge, shot, start, [start + untried[index]])
+        if window and isinstance(result := _run_measures(judge, window), Candidate):
+            best = result
+            untried = untried[index + 1 :]
         else:
-            shorter = shorter[:middle]
-        middle = len(shorter) // 2
+            untried = untried[:index]
+        index = len(untried) // 2
     return best
 
 
-def _measured(judge: Judge, window: Candidate) -> Candidate | Loss:
-    """``window`` with what the measures find, if it passes their rules."""
+def _run_measures(judge: Judge, window: Candidate) -> Candidate | Loss:
+    """Run the measures on ``window``. Return it with their statistics added, or the loss if a rule fails."""
     window = judge.complete(window)
-    broken = judge.broken(window)
-    return window if broken is None else _loss(judge, broken, window)
+    failed_rule = judge.broken(window)
+    return window if failed_rule is None else _make_window_loss(judge, failed_rule, window)
 
 
-def _cheaply(judge: Judge, shot: Span, span: Span, brief: bool) -> Candidate | Loss:
-    """The window ``span``, if it passes the rules that need no measure. If ``brief``, a loss has only its rule."""
-    clip, config = judge.clip, judge.config
+def _check_cheap_rules(judge: Judge, shot: Span, span: Span, brief: bool) -> Candidate | Loss:
+    """Build the window for ``span``, and return it if it passes the cheap rules. Otherwise return the loss.
+
+    With ``brief``, the loss may hold only the failed rule.
+    """
+    clip = judge.clip
+    config = judge.config
+    # The face must be found in enough frames, and no second person may be in view.
     if not followed(clip.track.record.found[slice(*span)], config.character):
         return Loss(Rejected("no_window", 0.0, 1.0), {"windows": 0.0})
     if not _alone(clip, span, config):
         return Loss(*too_short("second_face_in_shot", "single_run_s", 0, clip.sampling.fps, config.window.min_frames))
+
+    # A trial computes statistics lazily, so a brief check can stop at the first rule that fails.
     trial = Trial(clip, shot, span, config)
-    if brief and (broken := trial.broken(judge.statistics)):
-        return Loss(broken, {})
+    if brief and (failed_rule := trial.broken(judge.statistics)):
+        return Loss(failed_rule, {})
     window = _candidate(clip, trial, config)
-    broken = judge.broken(window)
-    return window if broken is None else _loss(judge, broken, window)
+    failed_rule = judge.broken(window)
+    return window if failed_rule is None else _make_window_loss(judge, failed_rule, window)
 
 
-def _loss(judge: Judge, rule: Rejected, window: Candidate) -> Loss:
-    """Hundreds of windows may fail, so none keeps its own copy of the landmarks."""
-    shared = judge.clip.track.record.frames(slice(window.start, window.stop))
-    return Loss(rule, window.statistics, replace(window, record=shared))
+def _make_window_loss(judge: Judge, rule: Rejected, window: Candidate) -> Loss:
+    """Create the loss for a window that failed ``rule``."""
+    # Hundreds of windows may fail. To save memory, they share the track's landmarks instead of keeping their own copies.
+    shared_landmarks = judge.clip.track.record.frames(slice(window.start, window.stop))
+    return Loss(rule, window.statistics, replace(window, record=shared_landmarks))
 
 
-def _in_pause(judge: Judge, shot: Span, window: Candidate, spare: int) -> Candidate:
-    """``window``, or one up to ``spare`` frames later whose exported clip cuts fewer words."""
-    sampling = judge.clip.sampling
-    spare = min(spare, round(_PAUSE_S * sampling.fps), shot[1] - window.stop)
-    if not (judge.config.export.seconds and spare) or (words := judge.spoken(window)) is None:
-        return window
-    starts_s = sampling.times_s[window.start : window.start + spare + 1]
-    later = int(words_cut(starts_s, judge.clip_s(window), words).argmin())
-    moved = _cheaply(judge, shot, (window.start + later, window.stop + later), brief=True) if later else None
-    return (judge.passed(moved) if isinstance(moved, Candidate) else None) or window
+def _shift_to_pause(judge: Judge, shot: Span, window: Candidate, max_shift: int) -> Candidate:
+    """Delay ``window`` by up to ``max_shift`` frames, so that its export clip cuts through as few words as possible.
 
-
-def _move_past_fault(judge: Judge, shot: Span, window: Candidate, stop: int, clips: _Clips | None) -> Candidate:
-    """Put frames that are spare up to ``stop`` before ``window``. Rules forgive a few frames, so it begins with the fault.
-
-    Where none are spare, a padded sample gives up a few frames, but a trainer's clip does not.
+    The window is returned unchanged if the word timings are unknown, or if the delayed window fails a rule.
     """
-    size = window.stop - window.start
-    least = min(clips) if clips else judge.config.window.min_frames
+    sampling = judge.clip.sampling
+    max_shift = min(max_shift, round(_MAX_PAUSE_SHIFT_S * sampling.fps), shot[1] - window.stop)
+    if not (judge.config.export.seconds and max_shift) or (word_times := judge.spoken(window)) is None:
+        return window
+    start_times_s = sampling.times_s[window.start : window.start + max_shift + 1]
+    shift = int(words_cut(start_times_s, judge.clip_s(window), word_times).argmin())
+    shifted = (
+        _check_cheap_rules(judge, shot, (window.start + shift, window.stop + shift), brief=True) if shift else None
+    )
+    return (judge.passed(shifted) if isinstance(shifted, Candidate) else None) or window
 
-    def passes(start: int, frames: int) -> bool:
-        return start + frames <= stop and _first_passing(judge, shot, start, [start + frames]) is not None
 
-    if not clips and size < judge.config.window.frames:
-        moved = _first_passing(judge, shot, window.start + _STEP, [window.stop] if size - _STEP >= least else [])
-        return (moved and judge.passed(moved)) or window
-    end = window.stop
-    while passes(end, size):
-        end += size
-    if passes(end, least) or (end > window.stop and len(clips or ()) > 1):  # shorter windows take the rest
-        moves = [_STEP] if not clips and passes(end + _STEP, least) else []
+def _shift_past_fault(
+    judge: Judge, shot: Span, window: Candidate, stop: int, durations: _ClipDurations | None
+) -> Candidate:
+    """Delay a window that directly follows rejected frames, using frames before ``stop`` that no other window needs.
+
+    The rules tolerate a few bad frames, so the first window that passes after a fault usually still shows the end of it.
+    The window is returned unchanged if there are no frames to spare, or if the delayed window fails a rule.
+    """
+    length = window.stop - window.start
+    min_length = min(durations) if durations else judge.config.window.min_frames
+
+    def passes(start: int, num_frames: int) -> bool:
+        return start + num_frames <= stop and _find_first_passing(judge, shot, start, [start + num_frames]) is not None
+
+    # A short sample is padded anyway, so it can simply drop its first frames. An export clip must keep its length.
+    if not durations and length < judge.config.window.frames:
+        shifted = _find_first_passing(
+            judge, shot, window.start + _STEP, [window.stop] if length - _STEP >= min_length else []
+        )
+        return (shifted and judge.passed(shifted)) or window
+
+    # Delaying this window also delays the run of equally long windows after it, so find where that run ends.
+    run_stop = window.stop
+    while passes(run_stop, length):
+        run_stop += length
+    if passes(run_stop, min_length) or (run_stop > window.stop and len(durations or ()) > 1):
+        # Shorter windows can use the frames after the run, so at most one step can be spared.
+        shifts = [_STEP] if not durations and passes(run_stop + _STEP, min_length) else []
     else:
-        most = round((_CLEAR_S if end == window.stop else _RISKED_S) * judge.clip.sampling.fps)
-        moves = [move for move in range(min(most, stop - end), 0, -_STEP) if passes(end - size + move, size)]
-    if moves and judge.config.export.seconds and (words := judge.spoken(window)) is not None:
-        cut = words_cut(judge.clip.sampling.times_s[window.start :][: moves[0] + 1], judge.clip_s(window), words)
-        moves = [move for move in moves if cut[move] <= cut[0]]
-    moved = _first_passing(judge, shot, window.start + moves[0], [window.stop + moves[0]]) if moves else None
-    return (moved and judge.passed(moved)) or window
+        # List the shifts, largest first, after which the last window of the run still passes.
+        max_shift = round(
+            (_MAX_FAULT_SHIFT_S if run_stop == window.stop else _MAX_FAULT_SHIFT_IN_RUN_S) * judge.clip.sampling.fps
+        )
+        shifts = [
+            shift
+            for shift in range(min(max_shift, stop - run_stop), 0, -_STEP)
+            if passes(run_stop - length + shift, length)
+        ]
+
+    # Discard shifts that would cut through more words than the window does now.
+    if shifts and judge.config.export.seconds and (word_times := judge.spoken(window)) is not None:
+        num_words_cut = words_cut(
+            judge.clip.sampling.times_s[window.start :][: shifts[0] + 1], judge.clip_s(window), word_times
+        )
+        shifts = [shift for shift in shifts if num_words_cut[shift] <= num_words_cut[0]]
+    shifted = _find_first_passing(judge, shot, window.start + shifts[0], [window.stop + shifts[0]]) if shifts else None
+    return (shifted and judge.passed(shifted)) or window

@@ -156,7 +156,7 @@ def filled(monkeypatch):
         fill.tiling = tile(made)
         return [(window.start, window.stop) for window in fill.tiling.windows]
 
-    monkeypatch.setattr(tiles, "_cheaply", cheaply)
+    monkeypatch.setattr(tiles, "_check_cheap_rules", cheaply)
     return fill
 
 
