@@ -37,7 +37,8 @@ def load_model(found: Found, dtype: torch.dtype) -> PortraitModel:
 
 
 def _load_adapted(found: Found, adapter: Path) -> PortraitModel:
-    record, weights = read_json(adapter / EXPORT_RECORD), read_adapter(adapter)
+    record = read_json(adapter / EXPORT_RECORD)
+    weights = read_adapter(adapter)
     config = TrainConfig.model_validate(record["config"])
     check_base(found.folder, record[BASE], config.model.init, adapter)
     model = _load_base(found)

@@ -28,7 +28,8 @@ from faceloom.storage.overwriting import refuse_foreign
 Report = Callable[[str, int, int], None]
 """Called with progress: the name of the task, how much of it is done, and how much there is."""
 
-FINDING, ANIMATING = "finding the face", "animating"
+FINDING = "finding the face"
+ANIMATING = "animating"
 
 
 class InputFormat(Protocol):
@@ -180,7 +181,9 @@ def animate(prepared: Prepared, model: Animator, config: AnimateConfig, report: 
 
 def _animate(prepared: Prepared, model: Animator, config: AnimateConfig, report: Report) -> Animation:
     began = time.monotonic()
-    pair, portrait, driving = prepared.pair, prepared.portrait, prepared.driving
+    pair = prepared.pair
+    portrait = prepared.portrait
+    driving = prepared.driving
     timing: dict[str, Any] = {"_is_sample": True} if prepared._is_sample else {}  # a user's own model may not know it
     frames = model(
         portrait.canvas,

@@ -25,8 +25,10 @@ from faceloom.landmarks.landmarker import Box, landmark_box
 from faceloom.landmarks.record import LandmarkRecord
 
 _PREVIEW_PX = 640
-_GREEN, _YELLOW = (60, 220, 110), (255, 200, 40)
-_LOOK_FPS, _LOOK_FRAMES = 4, 20
+_GREEN = (60, 220, 110)
+_YELLOW = (255, 200, 40)
+_LOOK_FPS = 4
+_LOOK_FRAMES = 20
 
 
 @dataclass(frozen=True)
@@ -133,7 +135,8 @@ def check_limits(kind: Literal["portrait", "driving"], path: Path, config: Anima
     else:
         with naming(path, "driving"):
             probed = probe(str(path))
-        width, height = probed.width, probed.height
+        width = probed.width
+        height = probed.height
         if probed.duration_s > limits.max_seconds:
             raise UserError(
                 f"{path} lasts {probed.duration_s:.0f} s, more than the limit of {limits.max_seconds:g} s; trim it"

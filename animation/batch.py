@@ -67,7 +67,8 @@ def plan_batch(checkpoint: AnyPath, config: AnimateConfig, rows: list[Row], fold
     Raises :class:`UserError` if the folder cannot be created, if its videos were made differently, or if a file in the way
     was not made by Faceloom.
     """
-    checkpoint, folder = location(checkpoint), location(folder)
+    checkpoint = location(checkpoint)
+    folder = location(folder)
     refuse_unreserved_gpu(config.load.device, config.batch.gpus, device_key="load.device", gpus_key="batch.gpus")
     folder = folder.absolute()
     try:
@@ -172,7 +173,8 @@ class BatchRunner(Runner[Row, Outcome]):
         return [self._cells[row.name] for row in self._plan.rows if row.name in self._cells]
 
     def _engine(self) -> Engine[Row, Outcome]:
-        plan, batch = self._plan, self._plan.config.batch
+        plan = self._plan
+        batch = self._plan.config.batch
         arguments = plan.checkpoint, ray.put(plan.config), str(plan.folder)
         blocks = ((number, [row]) for number, row in enumerate(plan.left))
         size = partial(batch_pool_size, plan.config)

@@ -229,7 +229,8 @@ def _with_adapter(found: Found, adapter: str | Path) -> Found:
         raise UserError(
             f"{adapter} is not an adapter of Faceloom; give a folder that `faceloom export --layout adapter` wrote"
         )
-    base, adapted = found.trained_on, _read_record(folder / EXPORT_RECORD)
+    base = found.trained_on
+    adapted = _read_record(folder / EXPORT_RECORD)
     trained_on = replace(base, layout=adapted.layout, backend=adapted.backend, render=adapted.render, fps=adapted.fps)
     if adapted.render.mode == "first":  # it has learned drawings without the release's corrections
         trained_on = replace(trained_on, inertia=0.0, robust_pupils=False)

@@ -54,7 +54,8 @@ class _Lines:
     def report(self, doing: str, done: int, of: int) -> None:
         now = time.monotonic()
         if doing != self._doing:
-            self._doing, self._began = doing, now
+            self._doing = doing
+            self._began = now
         elif now - self._told < _PLAIN_EVERY_S:
             return
         self._told = now

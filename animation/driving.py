@@ -155,14 +155,16 @@ def _place_pupils(points_px: NDArray[np.float32], record: LandmarkRecord, shown:
     for own, frame in zip(points_px, shown, strict=True):
         seen = record.points[frame, :, :2] * size
         for eye in EYES:
-            pupil, contour = eye.iris[0], list(eye.contour)
+            pupil = eye.iris[0]
+            contour = list(eye.contour)
             placed = carry_robustly(seen[pupil], seen[contour], own[contour])
             if np.isfinite(placed).all():
                 own[pupil] = placed
 
 
 def _check_same_shape(portrait: Portrait, driving: DrivingVideo) -> None:
-    own, other = portrait.record, driving.record
+    own = portrait.record
+    other = driving.record
     if abs(own.width / own.height * other.height / other.width - 1) > _ASPECT_TOLERANCE:
         raise UserError(
             f"{driving.path} has frames of {other.width}x{other.height} px, but the portrait has "

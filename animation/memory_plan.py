@@ -69,7 +69,8 @@ class MemoryPlan:
             return weights + 2 * max(STEP, encode, decode)
         others = sizes.vae + sizes.guider + sizes.image_encoder
         width = 2 if self.dtype == "fp32" else 1
-        transformer, step = width * sizes.transformer, width * STEP
+        transformer = width * sizes.transformer
+        step = width * STEP
         if self.offload is True:
             # A network leaves the GPU when the next one of `model_cpu_offload_seq` comes. The VAE is the last of them, but
             # encodes the portrait before the others begin, so it stays.

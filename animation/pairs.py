@@ -12,7 +12,8 @@ from faceloom.inputs import tables
 from faceloom.inputs.cell_values import local_file, whole
 from faceloom.storage.location import AnyPath, location
 
-COLUMNS, OPTIONAL = ("portrait", "driving"), ("name", "seed")
+COLUMNS = ("portrait", "driving")
+OPTIONAL = ("name", "seed")
 _KNOWN: tables.Columns = {
     "portrait": ("image", "source_image", "reference"),
     "driving": ("driving_video", "driver"),

@@ -219,7 +219,8 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         with repeatable_inference():
             tokens = self._face_tokens(face).to(device, self.transformer.dtype)
         ties = Ties(seams, steps)
-        done, total = 0, steps * len(plan)
+        done = 0
+        total = steps * len(plan)
         if device.type == "cpu":
             _warn_if_large(self.transformer, total * (2 if guidance > 1 else 1))
         with self.progress_bar(total=total) as bar:

@@ -23,7 +23,8 @@ from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.location import AnyPath, location
 from faceloom.training.encoding.drawings import REFERENCE_STYLE
 
-FOREHEAD, CHIN = 10, 152
+FOREHEAD = 10
+CHIN = 152
 _MAX_SIDE, _MAX_PIXELS = 4096, 36_864 * 256
 """Limits for a video that players can be expected to decode: H.264 level 5.2."""
 _FEATHER = 0.08
@@ -94,7 +95,8 @@ class Portrait:
     @property
     def _seams(self) -> tuple[bool, bool, bool, bool]:
         """Whether the picture goes on beyond the window's left, top, right and bottom."""
-        window, (height, width) = self.window, self.picture.shape[:2]
+        window = self.window
+        (height, width) = self.picture.shape[:2]
         return window.x > 0, window.y > 0, window.x + window.w < width, window.y + window.h < height
 
     @property

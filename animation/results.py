@@ -51,7 +51,8 @@ class Outcome:
 
     def cells(self) -> dict[str, Any]:
         """The pair's row of the table."""
-        made, failure = self.made, self.failure
+        made = self.made
+        failure = self.failure
         cells: dict[str, Any] = {
             "name": self.row.name,
             "portrait": str(self.row.portrait),

@@ -18,10 +18,12 @@ class Ties:
     def begin(self, window: Window, noise: Tensor) -> Tensor:
         """The noise of ``window``. Latents shared with the window before keep theirs, but not with seams of the release."""
         self._window = window
-        self._before, self._path = self._path, []
+        self._before = self._path
+        self._path = []
         if self._before and window.shared_latents and self._seams == "faded":
             noise = noise.clone()
-            first, shared = window.first_shared, window.shared_latents
+            first = window.first_shared
+            shared = window.shared_latents
             noise[:, first : first + shared] = self._before[0][:, -shared:]
         self._path.append(noise[:, -MOST_LATENTS:])
         return noise
@@ -32,14 +34,17 @@ class Ties:
         Latent 0 is left alone, because it stands for one picture, and its counterpart for four.
         """
         self._path.append(latents[:, -MOST_LATENTS:])
-        step, end = len(self._path) - 1, self._window.first_shared + self._window.shared_latents
+        step = len(self._path) - 1
+        end = self._window.first_shared + self._window.shared_latents
         if not self._before or end < 2:
             return latents
         if self._seams == "faded":
-            earlier, weight = self._before[step], torch.linspace(0, 1, end + 1)[1:-1]
+            earlier = self._before[step]
+            weight = torch.linspace(0, 1, end + 1)[1:-1]
         elif 3 * self._steps < 10 * step < 8 * self._steps:
             # The release fades from latents that are one step ahead, and the first of them is taken over as it is.
-            earlier, weight = self._before[step + 1], torch.linspace(0, 1, end)[:-1]
+            earlier = self._before[step + 1]
+            weight = torch.linspace(0, 1, end)[:-1]
         else:
             return latents
         tied = latents.clone()

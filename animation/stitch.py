@@ -24,7 +24,8 @@ def stitch(frames: Iterable[NDArray[np.uint8]], portrait: Portrait) -> Iterator[
     """
     window = portrait.window
     x0, x1 = window.shown
-    y0, y1 = window.y, window.y + window.h
+    y0 = window.y
+    y1 = window.y + window.h
     left, top, right, bottom = portrait._seams
     ramp = max(1, round(_FEATHER * window.h))
     weight = np.outer(edge_weight(y1 - y0, ramp, top, bottom), edge_weight(x1 - x0, ramp, left, right))[..., None]

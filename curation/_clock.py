@@ -21,9 +21,11 @@ class StepClock:
     @contextmanager
     def step(self, name: str) -> Iterator[None]:
         """Add the time that the block takes to step ``name``, except that of steps within it."""
-        outer, self.current = self._open, name
+        outer = self._open
+        self.current = name
         self._open = name
-        wall, cpu = time.perf_counter(), time.process_time()
+        wall = time.perf_counter()
+        cpu = time.process_time()
         try:
             yield
         finally:

@@ -9,14 +9,17 @@ from PIL import Image, ImageDraw, ImageFont
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.footage.video import FrameReader, probe
 
-_FPS, _FRAMES = 24, 68
-_WIDTH, _HEIGHT = 960, 320
+_FPS = 24
+_FRAMES = 68
+_WIDTH = 960
+_HEIGHT = 320
 _SUBTITLE = "Two people and a subtitle: a crop for each, without these words"
 
 
 def make_split_screen(woman: Path, man: Path) -> bytes:
     """An MP4 of these two files of ``models.toml``."""
-    frames, font = [], ImageFont.load_default(24)
+    frames = []
+    font = ImageFont.load_default(24)
     for panels in zip(
         _read_panel(woman, 15.6, (100, 0, 640, 360)), _read_panel(man, 0.0, (0, 2, 176, 119)), strict=True
     ):

@@ -7,7 +7,11 @@ from faceloom.curation.face_tokens._face_tokens import _is_mapped
 from faceloom.curation.footage.video import KEPT_MIB
 
 # A worker in GiB, and what each network adds. That of CUDA is a guess.
-_WORKER, _TORCH, _RAFT, _SIGLIP, _CUDA = 1.0, 0.5, 0.5, 2.0, 1.0
+_WORKER = 1.0
+_TORCH = 0.5
+_RAFT = 0.5
+_SIGLIP = 2.0
+_CUDA = 1.0
 _MAPPED = 1.75  # the part of _SIGLIP that is weights
 _CHECKS = 0.25  # the small networks of a build
 
@@ -16,7 +20,8 @@ def worker_gib(config: CurationConfig, on_gpus: bool) -> tuple[float, float]:
     """The host memory of a face worker and of a flow worker, without :func:`shared_gib`."""
     face_torch = config.landmarks.backend == "smirk" or config.census.detector != "blazeface" or config.sound.syncnet
     checks = config.overlays.thorough or not {"company", "cover"}.isdisjoint(config.measures)
-    raft, siglip = config.flow.model != "none", config.face.encoder == "siglip"
+    raft = config.flow.model != "none"
+    siglip = config.face.encoder == "siglip"
     shared = shared_gib(config, on_gpus)
     # A worker runs one network at a time, so they use the same memory for their activations.
     networks = max(_RAFT * raft, _SIGLIP - shared) if shared else _RAFT * raft + _SIGLIP * siglip
@@ -52,7 +57,8 @@ def measure_gib(config: CurationConfig) -> float:
 
 def face_pool(config: CurationConfig) -> FacePoolConfig:
     """``run.face``, with room for added measures and frames in those memory limits that the user has not set."""
-    pool, mib = config.run.face, round(_added_gib(config) * 1024)
+    pool = config.run.face
+    mib = round(_added_gib(config) * 1024)
     names = {"memory_mib", "recycle_mib"} - pool.model_fields_set
     return pool.model_copy(update={name: getattr(pool, name) + mib for name in names})
 

@@ -57,7 +57,8 @@ class Additions:
         if is_new is None:
             _, is_new = _sort_clips(self.manifest, self.limit, self.known, self.taken_down)
         if wanted is not None:
-            rows, is_new = np.flatnonzero(is_new)[: len(wanted)], np.zeros(len(is_new), bool)
+            rows = np.flatnonzero(is_new)[: len(wanted)]
+            is_new = np.zeros(len(is_new), bool)
             is_new[rows] = wanted[: len(rows)]
         for clip in self.manifest._chosen(is_new):
             # The manifest calls the first of two equal files the original. Here it is the one that was decided first.
@@ -119,7 +120,9 @@ def _blocks(out: Path) -> int:
 def _find(
     manifest: Manifest, limit: int | None, out: Path, blocks: int, taken_down: KeptOut, continues: bool
 ) -> Additions:
-    done, rows, ids = sorted(committed(out, blocks)), [0] * blocks, []
+    done = sorted(committed(out, blocks))
+    rows = [0] * blocks
+    ids = []
     paths = [ledger_path(out, block) for block in done]
     fragments = read_fragments(paths, ["clip_id", "of_clip", "dataset", "duplicate_of"])
     duplicates: dict[str, tuple[str, str]] = {}

@@ -287,7 +287,8 @@ def reconfigured(was: CurationConfig, source: str | None, overrides: Sequence[st
     Needs only the declarations of the measures. Raises :class:`UserError` for a setting that is unknown or not valid.
     """
     now = load(CurationConfig, source, overrides, base=was, defaults=[{"measures": was.measures}])
-    known, given = leaves(was.measures, "measures."), leaves(now.measures, "measures.")
+    known = leaves(was.measures, "measures.")
+    given = leaves(now.measures, "measures.")
     for key in given.keys() - known.keys():
         nearest = difflib.get_close_matches(key, known, n=1, cutoff=0.0)
         hint = f"the nearest is {nearest[0]}" if nearest else "to measure a dataset afterwards, see: faceloom measure"
@@ -318,8 +319,10 @@ def _read_weights(tree: Mapping[str, Any]) -> WeightsConfig:
 def _check_threshold(key: str, value: Any, kind: Mapping[str, Any]) -> None:
     if value is None and kind.get("optional"):
         return
-    low, high = kind.get("least", -math.inf), kind.get("most", math.inf)
-    above, below = kind.get("above", -math.inf), kind.get("below", math.inf)
+    low = kind.get("least", -math.inf)
+    high = kind.get("most", math.inf)
+    above = kind.get("above", -math.inf)
+    below = kind.get("below", math.inf)
     if type(value) not in (int, float) or not (low <= value <= high and above < value < below):
         words = {"least": "at least", "above": "above", "most": "at most", "below": "below"}
         bounds = "".join(f", {word} {kind[name]:g}" for name, word in words.items() if name in kind)
@@ -365,9 +368,11 @@ def as_begun(config: CurationConfig, tree: Mapping[str, Any]) -> CurationConfig:
 
 def _restore_recipe(config: CurationConfig, begun: CurationConfig) -> CurationConfig:
     """``config`` without the changes to the packaged config ``build`` since a dataset was ``begun`` with it."""
-    recipe, sections = _packaged_settings("build", CurationConfig.part), {}
+    recipe = _packaged_settings("build", CurationConfig.part)
+    sections = {}
     for name in recipe.keys() - {"run", "measures", "weights"}:
-        now, was = getattr(config, name), getattr(begun, name)
+        now = getattr(config, name)
+        was = getattr(begun, name)
         unset = [key for key in recipe[name].keys() - now.model_fields_set if getattr(now, key) == recipe[name][key]]
         if kept := {key: getattr(was, key) for key in unset if getattr(was, key) != getattr(now, key)}:
             sections[name] = now.model_copy(update=kept)

@@ -92,13 +92,16 @@ def landmark_videos(dataset: AnyPath, videos: AnyPath, folder: AnyPath) -> tuple
     ``videos`` is the folder that :func:`demo_clips` wrote to; the portrait is written there too. A file that is newer than
     its inputs is left as it is. Raises :class:`UserError`.
     """
-    dataset, videos, folder = location(dataset), location(videos), location(folder)
+    dataset = location(dataset)
+    videos = location(videos)
+    folder = location(folder)
     make_folder(folder.absolute())
     whole, woman = bring_to_node(dict.fromkeys((PORTRAIT, DEMO[0].footage), "the demo")).values()
     portrait = videos / whole.name
     if _outdated(portrait, whole):
         Image.fromarray(read_image(whole)[_HEAD]).save(portrait)
-    drawn, moved = folder / DEMO[0].name, folder / f"{portrait.stem}.mp4"
+    drawn = folder / DEMO[0].name
+    moved = folder / f"{portrait.stem}.mp4"
     if _outdated(drawn, dataset / RECORD_NAME):
         clips = manifest_rows(ClipTable(dataset).read(["source_key", "of_clip"])).to_pylist()
         render_clip(dataset, next(clip["clip_id"] for clip in clips if clip["source_key"] == DEMO[0].name), drawn)

@@ -95,7 +95,8 @@ def outcome_counts(ledger: pa.Table) -> list[tuple[str, str, int]]:
 
 def outcome_table(ledger: pa.Table) -> Table:
     """The number of clips by outcome and by rule or error, and of their further windows."""
-    clips, rows = outcome_counts(manifest_rows(ledger)), outcome_counts(ledger)
+    clips = outcome_counts(manifest_rows(ledger))
+    rows = outcome_counts(ledger)
     of_manifest = {(outcome, because): count for outcome, because, count in clips}
     table = Table(title="outcomes", title_justify="left")
     for column in ("outcome", "rule or error"):
@@ -111,7 +112,8 @@ def outcome_table(ledger: pa.Table) -> Table:
 
 def _time_table(account: Account) -> Table:
     """The footage by outcome and rule. The time of all people has a column if it differs."""
-    total_s, notes = account.seconds, []
+    total_s = account.seconds
+    notes = []
     if account.unmeasured:
         notes.append(f"without {counted(account.unmeasured, 'clip')} of unknown length")
     if account.estimated:

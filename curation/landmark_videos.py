@@ -47,7 +47,8 @@ def render_clip(
     frame is used. The reference is shown between the frames and the landmarks. Frames that only repeat the clip's last one
     are left out. Raises :class:`UserError`.
     """
-    dataset, out = find_dataset(dataset), location(out)
+    dataset = find_dataset(dataset)
+    out = location(out)
     _check_style(style)
     check_writable(out)
     refuse_foreign(out, is_video)
@@ -97,7 +98,9 @@ def retarget(
     kept, so that memory does not grow with the length of the video. Raises
     :class:`UserError` that names the file if one cannot be read or shows no face.
     """
-    portrait, driving, out = location(portrait), location(driving), location(out)
+    portrait = location(portrait)
+    driving = location(driving)
+    out = location(out)
     _check_style(style)
     check_writable(out)
     refuse_foreign(out, is_video, inputs=(portrait, driving))

@@ -124,7 +124,8 @@ class Decision:
 
 def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
     """The ledger row of a decision. ``shard_sample`` is the position of a kept clip in its shard."""
-    clip, outcome = decision.clip, decision.outcome
+    clip = decision.clip
+    outcome = decision.outcome
     name = {Kept: "kept", Rejected: "rejected", Failed: "failed"}[type(outcome)]
     return {
         "clip_id": clip.clip_id,

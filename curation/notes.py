@@ -68,13 +68,16 @@ def why_not_kept(row: Mapping[str, Any], config: CurationConfig | None = None) -
 
 def _small_faces_note(dataset: Path, config: CurationConfig) -> str | None:
     """How many samples show a smaller face than the rule on its size suggests, and what to set; None if none does."""
-    least, samples, small = config.character.min_face_window_share, 0, 0
+    least = config.character.min_face_window_share
+    samples = 0
+    small = 0
     for batch in ClipTable(dataset).batches(["outcome", "face_crop_share", "face_height_px", "upscale"]):
         kept = StatisticColumns(batch.filter(pc.equal(batch["outcome"], "kept")))
         share = kept["face_height_px"] * kept["upscale"] / HEIGHT  # all that earlier releases stored
         if "face_crop_share" in kept:
             share = np.where(np.isnan(kept["face_crop_share"]), share, kept["face_crop_share"])
-        samples, small = samples + len(share), small + int((share < least - 1e-6).sum())
+        samples = samples + len(share)
+        small = small + int((share < least - 1e-6).sum())
     if not small:
         return None
     setting = "window.tile=true" if config.crop.mode == "portrait" else "crop.mode=portrait"

@@ -158,7 +158,8 @@ def prepare(
     Raises :class:`UserError` that names the problem and the remedy: an unusable manifest, a wrong model file, a model that
     the user must supply, or an output folder that cannot be written to or belongs to another run.
     """
-    manifest_path, out = location(manifest_path), location(out)
+    manifest_path = location(manifest_path)
+    out = location(out)
     return _prepare(config, manifest_path, out, limit, all_statistics)
 
 
@@ -205,11 +206,14 @@ def _prepare(
     taken_down = KeptOut(kept_out(out).keys.union(inherited.keys if inherited else ()))
     _check_writable(out)
     revised = (*(before.revisions if before else recover_revisions(out)), *filter(None, [revision]))
-    listed, pieces, asked_limit = manifest, None, limit
+    listed = manifest
+    pieces = None
+    asked_limit = limit
     if config.video.piece_s:
         lengths = _recall_lengths(out, before, is_revised=revision is not None)
         pieces = cut(manifest, limit, config, lengths, taken_down, reading or Reading(), cut_before, revised)
-        manifest, limit = pieces.manifest, limit and len(pieces.seconds)
+        manifest = pieces.manifest
+        limit = limit and len(pieces.seconds)
     else:
         manifest = revise(manifest, revised)
     clips = manifest.count(limit)
@@ -330,8 +334,10 @@ def _sized(
     out: Path,
 ) -> ManifestSummary:
     """``summary`` with blocks that fit the length of their clips and the size of the dataset."""
-    seconds, all_s = _new_seconds(pieces, added), float(pieces.seconds.sum())
-    step_s, tokens = piece_s(config), config.face.encoder != "none"
+    seconds = _new_seconds(pieces, added)
+    all_s = float(pieces.seconds.sum())
+    step_s = piece_s(config)
+    tokens = config.face.encoder != "none"
     if is_large(all_s, step_s):
         # The number of clips that was chosen for a small beginning does not bind a dataset that has grown large.
         most = asked_block or max(summary.block_clips, _LARGEST_BLOCK)
@@ -410,12 +416,14 @@ def pool_sizes(run: RunConfig, resources: Mapping[str, float], config: CurationC
 
 def _measure_workers(config: CurationConfig, resources: Mapping[str, float]) -> int:
     """The size of the measure pool; 0 if there is none. Raises :class:`UserError` if the GPUs have no room for it."""
-    run, pool = config.run, config.run.measure
+    run = config.run
+    pool = config.run.measure
     if not _served(config):
         return 0
     if pool.workers:
         return pool.workers
-    gpus, of_others = resources.get("GPU", 0.0), run.face.gpus + run.flow.gpus
+    gpus = resources.get("GPU", 0.0)
+    of_others = run.face.gpus + run.flow.gpus
     if not fits(gpus - of_others, pool.gpus):
         raise UserError(
             f"one worker of each pool needs {pool.gpus + of_others:g} GPU in all, but the cluster has {gpus:g}; lower "
@@ -515,7 +523,8 @@ def large_block(config: CurationConfig) -> str | None:
 
     The limit would not help: one block may always run.
     """
-    run, most = config.run, config.window.most
+    run = config.run
+    most = config.window.most
     if config.video.piece_s:  # a block has an hour of footage at most
         return None
     if most >= _NO_LIMIT:
@@ -755,7 +764,8 @@ def _refuse_other_run(before: DatasetRecord, now: DatasetRecord, out: Path) -> N
                 "choose another --out"
             )
     changes = differences(_without_listing(before.config), _without_listing(now.config))
-    old, new = _unsized(before.manifest), now.manifest
+    old = _unsized(before.manifest)
+    new = now.manifest
     if new.sha256 == old.sha256 and new.clips <= old.clips and not old.earlier and not kept_out(out):
         changes += differences(old.model_dump(), new.model_dump(), "manifest")
     if not changes:

@@ -164,11 +164,14 @@ class Runner:
 
     def engine(self) -> Engine[Clip, Decision]:
         """The engine with its pools. Nothing is started yet."""
-        config, run = self._plan.config, self._plan.config.run
-        settings, earlier = ray.put(config), ray.put(self._earlier)
+        config = self._plan.config
+        run = self._plan.config.run
+        settings = ray.put(config)
+        earlier = ray.put(self._earlier)
         mailbox = None if self._measuring is None else self._measuring.mailbox
         finishing = self._plan.record.fingerprints.get("face_tokens"), self._earlier is not None
-        pools, all_statistics = 1 + has_networks(config), self._plan.all_statistics
+        pools = 1 + has_networks(config)
+        all_statistics = self._plan.all_statistics
         more = [mailbox, self._precutter and ray.put(self._precutter)]
         more += [ray.put(partial(FlowWork, config, *finishing))] if pools == 1 else []
         while more and more[-1] is None:  # a subclass of the worker may not know them
@@ -314,7 +317,8 @@ class Runner:
 
     def decided(self, _clip: Clip, decision: Decision) -> None:
         """Update metrics and log. The footage of a clip counts once, not again for its further windows."""
-        clip, failure = decision.clip, _failure(decision)
+        clip = decision.clip
+        failure = _failure(decision)
         self._watch.spent(decision.wall_s)
         if decision._reuse is not None and decision._reuse.cannot_load:
             raise UserError(f"flow workers cannot start: {decision._reuse.cannot_load}")

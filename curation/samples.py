@@ -62,7 +62,9 @@ def kept_clips(dataset: AnyPath, clip: str | None) -> Iterator[tuple[int, str]]:
     """
     dataset = location(dataset)
     DatasetRecord.load(dataset)
-    table, refused, kept = ClipTable(dataset), [], 0
+    table = ClipTable(dataset)
+    refused = []
+    kept = 0
     named = pc.scalar(True) if clip is None else pc.field("source_key") == clip
     current = (
         row | {"part": part} for part, rows in table.blocks(_LEDGER_COLUMNS) for row in rows.filter(named).to_pylist()
@@ -86,7 +88,8 @@ def kept_clips(dataset: AnyPath, clip: str | None) -> Iterator[tuple[int, str]]:
 
 def _fields(dataset: Path, part: int, layer: str, clip_id: str) -> dict[str, Any]:
     """The decoded fields that one layer has of a sample."""
-    tar, index = tar_path(dataset, part, layer), read_index(index_path(dataset, part, layer))
+    tar = tar_path(dataset, part, layer)
+    index = read_index(index_path(dataset, part, layer))
     entries = [entry for entry in index.entries if entry.key == clip_id]
     return {entry.field: decode_field(entry.field, read_field(tar, entry)) for entry in entries}
 

@@ -155,7 +155,10 @@ def status_of(dataset: AnyPath) -> Status:
         if dataset.name == DATASET_FOLDER and (exporter := sighting(lease_path(dataset.parent / "export"))):
             drivers += (exporter,)
     jobs = _list_jobs(dataset, record, drivers)
-    clip_table, survey, tables, photos = ClipTable(dataset), SourceSurvey(), [], []
+    clip_table = ClipTable(dataset)
+    survey = SourceSurvey()
+    tables = []
+    photos = []
     for batch in clip_table.batches([*_COUNTED, *KEYS, "path"]):
         survey.add(batch)
         photos += pc.and_(are_photos(batch["path"]), pc.not_equal(batch["outcome"], "kept")).chunks

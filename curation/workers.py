@@ -89,7 +89,9 @@ class FaceWork:
 
             torch.set_num_threads(1)  # also because the last bits of a network's output may depend on it
         self._config = config
-        self._all_statistics, self._earlier, self._precutter = all_statistics, earlier, _precutter
+        self._all_statistics = all_statistics
+        self._earlier = earlier
+        self._precutter = _precutter
         bring_to_node(face_weights(config))
         asking = None if _mailbox is None else lambda *request: ask(_mailbox, self._clip, *request)
         self._tools = FaceTools.load(model_path("face_landmarker", "census"), config, asking)
@@ -106,7 +108,8 @@ class FaceWork:
         """
         clock = StepClock()
         source = self._sources.open(clip)
-        self._opened, self._outage = (source, clock), None
+        self._opened = (source, clock)
+        self._outage = None
         try:
             path = source.path(clock)
             with clock.step("probe"):
@@ -123,7 +126,8 @@ class FaceWork:
         return list(self._decisions(clip))
 
     def _decisions(self, clip: Clip) -> Generator[tuple[Decision, Draft | None], None, None]:
-        opened, self._opened = self._opened, None
+        opened = self._opened
+        self._opened = None
         if opened is None or opened[0].clip != clip:
             opened = self._sources.open(clip), StepClock()
         elif self._outage is not None:
@@ -153,9 +157,11 @@ class FaceWork:
         yield [replace(decision, worn=worn) for decision in decisions]
 
     def _decide(self, source: LocalSource, clock: StepClock) -> Iterator[tuple[Decision, Draft | None]]:
-        clip, config = source.clip, self._config
+        clip = source.clip
+        config = self._config
         pipeline = store = reuse = unused = checksum = None
-        self._clip, self._analysis = clip, None
+        self._clip = clip
+        self._analysis = None
         try:
             path = source.path(clock)
             with clock.step("probe"):
@@ -184,7 +190,10 @@ class FaceWork:
             # With --all-statistics, measuring continues after a rule has failed. An error there changes no decision.
             outcome = selection.rejected or _failure(clip, clock, error, source.told)
         if changed := self._fail_if_changed(clip, clock):
-            outcome, selection, pipeline, checksum = changed, Selection(), None, None
+            outcome = changed
+            selection = Selection()
+            pipeline = None
+            checksum = None
         if reuse is not None and store is not None:
             reuse = replace(reuse, reused=store.reused, computed=store.computed)
         row = Decision(clip, Kept(), decoder=pipeline.decoder if pipeline else None, leap_marks=selection.leap_marks)
@@ -199,7 +208,8 @@ class FaceWork:
             own = replace(row, of_clip=clip.clip_id, window=number, _reuse=reuse and Reuse()) if number else first
             decision, draft = _cut(pipeline, chosen, own, StepClock() if number else clock, source.told)
             if changed := self._fail_if_changed(clip, clock):
-                decision, draft = replace(decision, outcome=changed, _file_checksum=None), None
+                decision = replace(decision, outcome=changed, _file_checksum=None)
+                draft = None
             if draft is not None and self._precutter is not None:
                 draft = self._precutter.store(draft, checksum)
             yield decision, draft
@@ -236,7 +246,8 @@ class FaceWork:
 
     def _to_store(self) -> list[Tables | None]:
         """The last clip's analysis as the only element, if the run stores that."""
-        analysis, self._analysis = self._analysis, None
+        analysis = self._analysis
+        self._analysis = None
         return [analysis] if self._config.run.store_analysis else []
 
     def decide_as_objects(self, clip: Clip) -> list[Any]:
@@ -284,7 +295,8 @@ class FlowWork:
             outcome = _failure(decision.clip, clock, error)
             if isinstance(error, CannotLoad):
                 decision = replace(decision, _reuse=Reuse(cannot_load=str(error)))
-        wall_s, cpu_s = decision.wall_s | clock.wall_s, decision.cpu_s | clock.cpu_s
+        wall_s = decision.wall_s | clock.wall_s
+        cpu_s = decision.cpu_s | clock.cpu_s
         worn = resident_mib() > self._config.run.flow.recycle_mib
         decided = replace(decision, outcome=outcome, statistics=statistics, wall_s=wall_s, cpu_s=cpu_s)
         return replace(decided, worn=worn, traceback=clock.traceback), fields

@@ -22,11 +22,13 @@ def cut_alike(
     """
     cuts = (_cut(result, truth), truth), (result, _cut(truth, result))
     for made, true in cuts if result_face.found[0] and truth_face.found[0] else ():
-        one, other = _locate(result_face, result, made), _locate(truth_face, truth, true)
+        one = _locate(result_face, result, made)
+        other = _locate(truth_face, truth, true)
         if (np.abs(one - other) <= _SAME_PLACE * (other[1] - other[0])).all():
             return made, true
     for side, whole in enumerate((result, truth)):
-        frame, inside = next(iter(whole)), next(iter(cuts[side][side]))
+        frame = next(iter(whole))
+        inside = next(iter(cuts[side][side]))
         if frame.sum() - inside.sum() <= _BAR_LEVELS * (frame.size - inside.size):
             return cuts[side]
     return result, truth
@@ -34,8 +36,10 @@ def cut_alike(
 
 def _cut(footage: Footage, like: Footage) -> Footage:
     scale = min(footage.width / like.width, footage.height / like.height)
-    width, height = max(1, round(scale * like.width)), max(1, round(scale * like.height))
-    x, y = (footage.width - width) // 2, (footage.height - height) // 2
+    width = max(1, round(scale * like.width))
+    height = max(1, round(scale * like.height))
+    x = (footage.width - width) // 2
+    y = (footage.height - height) // 2
     inside = np.s_[y : y + height, x : x + width]
     return replace(footage, width=width, height=height, _read=lambda: (frame[inside] for frame in footage))
 

@@ -22,7 +22,8 @@ class Subject:
     """The face that ``animate`` moves in a ``portrait`` (uint8 RGB), which may be missing."""
 
     def __init__(self, portrait: Frame | None, faces: FaceTracker) -> None:
-        self._portrait, self._faces = portrait, faces
+        self._portrait = portrait
+        self._faces = faces
         self._box: Box | None = None
         self._people = 0
         if portrait is not None:
@@ -63,7 +64,8 @@ class Subject:
         height, width = self._portrait.shape[:2]
         if result.width / result.height > _ROUNDING * max(width / height, WIDTH / HEIGHT):
             return False  # wider than the portrait and the model's canvas
-        place, picture = self._move(self._box, result), self._move(Box(0, 0, width, height), result)
+        place = self._move(self._box, result)
+        picture = self._move(Box(0, 0, width, height), result)
         boxes = [face.box for faces in casting.looks.values() for face in faces]
         return any(map(place.continues, boxes)) and all(picture.holds(box.centre) for box in boxes)
 

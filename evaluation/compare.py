@@ -81,7 +81,8 @@ def against_truth(result: Footage, result_face: FaceTrack, truth: Footage, truth
 
 def steadiness(result: Footage, result_face: FaceTrack, driver: Footage, driver_face: FaceTrack) -> Compared:
     """The flicker of the result, and by how much it exceeds that of the driving video over as many frames."""
-    of_result, of_driver = flicker(result, result_face), flicker(driver, driver_face)[: max(0, len(result) - 1)]
+    of_result = flicker(result, result_face)
+    of_driver = flicker(driver, driver_face)[: max(0, len(result) - 1)]
     own = _average_flicker(of_result, "result")
     other = _average_flicker(of_driver, "driving video")
     difference = None if own.value is None or other.value is None else own.value - other.value
@@ -129,7 +130,8 @@ def _pixels(result: Footage, truth: Footage) -> tuple[dict[str, Measure], NDArra
     names = ("truth_mae", "truth_psnr_db", "truth_ssim")
     if reason := _not_comparable(result, truth):
         return dict.fromkeys(names, absent(reason, len(result))), error
-    squares, similar = np.full(len(result), np.nan), np.full(len(result), np.nan)
+    squares = np.full(len(result), np.nan)
+    similar = np.full(len(result), np.nan)
     for number, (made, true) in enumerate(zip(result, truth, strict=False)):
         fitted = _fitted(true, made)
         error[number], squares[number] = absolute_error(made, fitted), squared_error(made, fitted)

@@ -67,9 +67,11 @@ def _cut(frame: Frame, face: Box) -> NDArray[np.uint8]:
 
 
 def _warping_error(now: NDArray[np.uint8], then: NDArray[np.uint8], flow: cv2.DISOpticalFlow) -> float:
-    there, back = flow.calc(now, then, None), flow.calc(then, now, None)
+    there = flow.calc(now, then, None)
+    back = flow.calc(then, now, None)
     y, x = np.mgrid[:_SIDE_PX, :_SIDE_PX].astype(np.float32)
-    to_x, to_y = x + there[..., 0], y + there[..., 1]
+    to_x = x + there[..., 0]
+    to_y = y + there[..., 1]
     returned = cv2.remap(back, to_x, to_y, cv2.INTER_LINEAR, borderMode=cv2.BORDER_REPLICATE)
     missed = ((there + returned) ** 2).sum(axis=2)
     seen = missed <= 0.01 * ((there**2).sum(axis=2) + (returned**2).sum(axis=2)) + 0.5

@@ -14,8 +14,10 @@ def frechet_distance(a: NDArray[np.floating[Any]], b: NDArray[np.floating[Any]])
 
     With fewer rows than features, the covariances are singular and the distance is biased. The caller must check for that.
     """
-    a, b = a.astype(np.float64), b.astype(np.float64)
-    first, second = np.cov(a, rowvar=False), np.cov(b, rowvar=False)
+    a = a.astype(np.float64)
+    b = b.astype(np.float64)
+    first = np.cov(a, rowvar=False)
+    second = np.cov(b, rowvar=False)
     # Σ₁Σ₂ has the same eigenvalues as the symmetric Σ₁^½ Σ₂ Σ₁^½, whose root needs no complex arithmetic.
     root = _root(np.atleast_2d(first))
     product = root @ np.atleast_2d(second) @ root

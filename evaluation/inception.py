@@ -18,7 +18,8 @@ from faceloom.host.device import repeatable_inference
 from faceloom.storage.location import AnyPath, location
 
 _SIDE_PX = 299
-_MEAN, _STD = torch.tensor([0.485, 0.456, 0.406]), torch.tensor([0.229, 0.224, 0.225])
+_MEAN = torch.tensor([0.485, 0.456, 0.406])
+_STD = torch.tensor([0.229, 0.224, 0.225])
 _BATCH = 16
 
 

@@ -33,7 +33,8 @@ def legacy_face(frame: Frame, detector: Scrfd) -> LegacyFace | None:
     if points is not None:
         return LegacyFace(points, norm_crop(frame, points, SIDE), norm_crop(frame, points, 2 * SIDE))
     height, width = frame.shape[:2]
-    top, left = int(height * _PAD), int(width * _PAD)
+    top = int(height * _PAD)
+    left = int(width * _PAD)
     bordered = np.asarray(cv2.copyMakeBorder(frame, top, top, left, left, cv2.BORDER_CONSTANT, value=_GREY), np.uint8)
     points = detector.largest(bordered)
     if points is None:
@@ -50,7 +51,8 @@ def norm_crop(frame: Frame, points: NDArray[np.float32], side: int) -> Frame:
     """
     target = TEMPLATE * side / SIDE
     x, y = points.astype(np.float64).T
-    one, none = np.ones(5), np.zeros(5)
+    one = np.ones(5)
+    none = np.zeros(5)
     rows = np.concatenate([np.stack([x, -y, one, none], axis=1), np.stack([y, x, none, one], axis=1)])
     a, b, dx, dy = np.linalg.lstsq(rows, np.concatenate([target[:, 0], target[:, 1]]), rcond=None)[0]
     matrix = np.array([[a, -b, dx], [b, a, dy]])

@@ -50,15 +50,18 @@ def best_offset(result: Floats, driver: Floats, most: int) -> int:
     ``result`` is ``[T, 51]``, ``driver`` is ``[U, 51]``. The offset is at most ``most`` frames in either direction; of
     equally good ones, the smallest is taken. It leaves 8 frames to compare if it can; 0 if there are none.
     """
-    best, least = 0, (LEAST_FRAMES, np.inf)
+    best = 0
+    least = (LEAST_FRAMES, np.inf)
     for offset in sorted(range(-most, most + 1), key=abs):
-        start, stop = max(0, -offset), min(len(result), len(driver) - offset)
+        start = max(0, -offset)
+        stop = min(len(result), len(driver) - offset)
         if start >= stop:
             continue
         distance = expression_distance(result[start:stop], driver[start + offset : stop + offset])
         known = distance[np.isfinite(distance)]
         if len(known) and (cost := (max(0, LEAST_FRAMES - len(known)), float(known.mean()))) < least:
-            best, least = offset, cost
+            best = offset
+            least = cost
     return best
 
 
@@ -69,10 +72,12 @@ def lip_gap_correlation(result_cm: Values, other_cm: Values, other: str, offset:
     result do not move although the other's do.
     """
     both = np.isfinite(result_cm) & np.isfinite(other_cm)
-    frames, total = int(both.sum()), len(both)
+    frames = int(both.sum())
+    total = len(both)
     if frames < LEAST_FRAMES:
         return Measure(None, frames, total, offset)
-    a, b = result_cm[both], other_cm[both]
+    a = result_cm[both]
+    b = other_cm[both]
     moved = float(np.subtract(*np.percentile(b, [95, 5])))
     noise = STATISTICS["lip_gap_range_cm"].noise or 0.0
     if moved <= noise:

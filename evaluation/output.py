@@ -25,7 +25,9 @@ from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import begins_with, has_columns, refuse_foreign
 from faceloom.weights.models import file_sha256, sha256_of
 
-METRICS_FILE, CURVES_FILE, SUMMARY_FILE = "metrics.parquet", "curves.parquet", "summary.json"
+METRICS_FILE = "metrics.parquet"
+CURVES_FILE = "curves.parquet"
+SUMMARY_FILE = "summary.json"
 
 _METRICS = pa.schema(
     [

@@ -20,7 +20,8 @@ from faceloom.runtime.subprocesses import apart
 from faceloom.storage._whole_files import write_atomic
 from faceloom.storage.location import AnyPath, location
 
-PAGE_FILE, TITLE = "evaluation.html", "Faceloom evaluation"
+PAGE_FILE = "evaluation.html"
+TITLE = "Faceloom evaluation"
 
 _SCRIPTS = ("charts.js", "player.js", "tables.js", "page.js")
 _DEADLINE_S = 300.0

@@ -39,7 +39,9 @@ def from_folders(results: AnyPath, references: AnyPath, driving: AnyPath, truth:
     Raises :class:`UserError` if a folder cannot be listed or has two files of the same name, if ``results`` has no video, or
     if no video has any matching file.
     """
-    results, references, driving = location(results), location(references), location(driving)
+    results = location(results)
+    references = location(references)
+    driving = location(driving)
     truth = None if truth is None else location(truth)
     made = {results.stem: results} if results.is_file() else _by_stem(results, "--results", VIDEOS)
     if not made:

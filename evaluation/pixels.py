@@ -6,8 +6,10 @@ from numpy.typing import NDArray
 
 from faceloom.evaluation.footage import Frame
 
-_SIGMA_PX, _SIDE_PX = 1.5, 11
-_C1, _C2 = (0.01 * 255) ** 2, (0.03 * 255) ** 2
+_SIGMA_PX = 1.5
+_SIDE_PX = 11
+_C1 = (0.01 * 255) ** 2
+_C2 = (0.03 * 255) ** 2
 
 
 def absolute_error(a: Frame, b: Frame) -> float:
@@ -32,7 +34,8 @@ def structural_similarity(a: Frame, b: Frame) -> float:
     σ = 1.5, K = (0.01, 0.03). Only windows that lie inside the frame count, so its sides must be at least 11 px.
     """
     x, y = (cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY).astype(np.float64) for frame in (a, b))
-    mean_x, mean_y = _window(x), _window(y)
+    mean_x = _window(x)
+    mean_y = _window(y)
     variances = _window(x * x) - mean_x**2 + _window(y * y) - mean_y**2
     covariance = _window(x * y) - mean_x * mean_y
     similar = (2 * mean_x * mean_y + _C1) * (2 * covariance + _C2)

@@ -17,7 +17,8 @@ from faceloom.weights.onnx import read_network
 _SIDE_PX = 320  # `det_size` of the scripts
 _STRIDES = (8, 16, 32)
 _ANCHORS = 2
-_LEAST_SCORE, _MOST_OVERLAP = 0.5, 0.4
+_LEAST_SCORE = 0.5
+_MOST_OVERLAP = 0.4
 _SCORE, _BOX, _POINTS = 1, 4, 10  # values per anchor
 
 Floats = NDArray[np.float32]
@@ -58,7 +59,9 @@ def decode(outputs: Sequence[Floats], side_px: int) -> tuple[Floats, Floats]:
             if output.shape[-1] == kind:
                 rows = output.reshape(-1, kind)
                 found[kind, len(rows)] = rows
-    scores, boxes, points = [], [], []
+    scores = []
+    boxes = []
+    points = []
     for stride in _STRIDES:
         cells = side_px // stride
         anchors = _ANCHORS * cells**2
@@ -71,7 +74,8 @@ def decode(outputs: Sequence[Floats], side_px: int) -> tuple[Floats, Floats]:
         boxes.append(np.concatenate([at - away[:, :2], at + away[:, 2:]], axis=1))
         points.append(at[:, None] + found[_POINTS, anchors][good].reshape(-1, 5, 2) * stride)
     order = np.argsort(-np.concatenate(scores), kind="stable")
-    box, point = np.concatenate(boxes)[order], np.concatenate(points)[order]
+    box = np.concatenate(boxes)[order]
+    point = np.concatenate(points)[order]
     kept = _apart(box)
     return box[kept], point[kept]
 
@@ -82,7 +86,8 @@ def _apart(boxes: Floats) -> list[int]:
     areas = (boxes[:, 2] - boxes[:, 0] + 1) * (boxes[:, 3] - boxes[:, 1] + 1)
     left = np.arange(len(boxes))
     while len(left):
-        best, rest = left[0], left[1:]
+        best = left[0]
+        rest = left[1:]
         kept.append(int(best))
         w = np.minimum(boxes[best, 2], boxes[rest, 2]) - np.maximum(boxes[best, 0], boxes[rest, 0]) + 1
         h = np.minimum(boxes[best, 3], boxes[rest, 3]) - np.maximum(boxes[best, 1], boxes[rest, 1]) + 1

@@ -304,7 +304,8 @@ def _merged(defaults: dict[str, Any], own: dict[str, Any]) -> dict[str, Any]:
 def _count_as_set(section: Section, chosen: Mapping[str, Any]) -> None:
     """Let only the settings in the tree ``chosen`` count as set (``model_fields_set``)."""
     for name in section.model_fields_set:
-        value, inside = getattr(section, name), chosen.get(name)
+        value = getattr(section, name)
+        inside = chosen.get(name)
         if isinstance(value, Section):
             _count_as_set(value, inside if isinstance(inside, Mapping) else {})
     section.model_fields_set.intersection_update(chosen)

@@ -9,9 +9,12 @@ import scipy
 
 from faceloom.landmarks.litert import Detector, load, warp
 
-_BODY_PX, _HAND_PX, _PALMS_PX = 256, 224, 192
+_BODY_PX = 256
+_HAND_PX = 224
+_PALMS_PX = 192
 _BODY_POINTS = 33  # two more follow: the centre of the hips, and a point on the circle around the whole body
-_HEAT_CELLS, _HEAT_REACH = 64, 3
+_HEAT_CELLS = 64
+_HEAT_REACH = 3
 
 
 class Pyramid:
@@ -26,7 +29,8 @@ class Pyramid:
         level = int(np.log2(max(min(most, self.size.min()), 1)))
         while len(self._levels) <= level:
             last = self._levels[-1]
-            height, width = last.shape[0] // 2, last.shape[1] // 2
+            height = last.shape[0] // 2
+            width = last.shape[1] // 2
             self._levels.append(
                 cv2.resize(last[: 2 * height, : 2 * width], (width, height), interpolation=cv2.INTER_AREA)
             )
@@ -124,17 +128,20 @@ class BodyNetworks:
         squares = []
         for _, found in self._palms.detect(picture, (centre - side / 2) / factor, side / factor, 0.3, 0.5):
             low, high, wrist, _, knuckle = found[:5] * factor
-            up, size = _unit(knuckle - wrist), max(*(high - low), 1)
+            up = _unit(knuckle - wrist)
+            size = max(*(high - low), 1)
             squares.append(Square((low + high) / 2 + size / 2 * up, 1.3 * size * up))
         return squares
 
 
 def _refined(points: np.ndarray, heat: np.ndarray) -> np.ndarray:
     """Move ``points[N, 2]`` to the centre of the heat near each, where that is clear. ``heat[64, 64, N+]`` has logits."""
-    refined, cell_px = points.copy(), _BODY_PX / _HEAT_CELLS
+    refined = points.copy()
+    cell_px = _BODY_PX / _HEAT_CELLS
     for index, (column, row) in enumerate(np.floor(points / cell_px).astype(int)):
         if 0 <= column < _HEAT_CELLS and 0 <= row < _HEAT_CELLS:
-            left, top = max(column - _HEAT_REACH, 0), max(row - _HEAT_REACH, 0)
+            left = max(column - _HEAT_REACH, 0)
+            top = max(row - _HEAT_REACH, 0)
             near = scipy.special.expit(heat[top : row + _HEAT_REACH + 1, left : column + _HEAT_REACH + 1, index])
             if near.max() >= 0.5:
                 rows, columns = np.indices(near.shape)

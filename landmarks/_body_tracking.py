@@ -48,14 +48,16 @@ class Tracker:
     """Follows one person. It keeps where their face, body and hands were, but no frame."""
 
     def __init__(self, networks: BodyNetworks, faces: Landmarker) -> None:
-        self._networks, self._faces = networks, faces
+        self._networks = networks
+        self._faces = faces
         self._face: Box | None = None
         self._square: Square | None = None
         self._looks: list[Look] = []
 
     def look(self, pixels: np.ndarray, expected: Box) -> None:
         """Find the person whose face is near ``expected`` in the next frame, uint8 RGB ``[H, W, 3]``."""
-        frame, points = Pyramid(pixels), np.zeros((BODY.stop, 3))
+        frame = Pyramid(pixels)
+        points = np.zeros((BODY.stop, 3))
         head = self._head(frame, expected)
         face = self._face or expected
         body = self._body(frame, face)
@@ -72,7 +74,8 @@ class Tracker:
     def _head(self, frame: Pyramid, expected: Box) -> np.ndarray | None:
         """Nose, eyes and ears ``[5, 3]`` from the face mesh, which places them far better than the body's network."""
         picture, factor = frame.shrunk(_size(expected) / _FACE_PX)
-        boxes, self._face = [expected, self._face], None
+        boxes = [expected, self._face]
+        self._face = None
         for box in filter(None, boxes):
             if face := self._faces.follow(picture, _scaled(box, 1 / factor)):
                 self._face = _scaled(face.box, factor)
@@ -94,7 +97,8 @@ class Tracker:
             square = Square(np.add(face.centre, (0, _HIPS_BELOW * size)), np.array([0, -_BODY_RADIUS * size]))
             body = self._body_in(frame, square, face)
             if body and (better := self._body_in(frame, body.square, face)):
-                square, body = body.square, better
+                square = body.square
+                body = better
         self._square = _dragged(square, body.square, _BODY_SLACK) if square and body else None
         return body
 
@@ -128,7 +132,8 @@ class Tracker:
         return hands
 
     def _hand_at_wrist(self, frame: Pyramid, side: int, body: Body, face: Box) -> Hand | None:
-        centre, size = body.points[_BODY_HANDS[side][1:]].mean(axis=0), _size(face)
+        centre = body.points[_BODY_HANDS[side][1:]].mean(axis=0)
+        size = _size(face)
         inside = (centre > -0.2 * size).all() and (centre < frame.size + 0.2 * size).all()
         if body.seen[_BODY_HANDS[side]].max() < _MIN_WRIST or not inside:
             return None

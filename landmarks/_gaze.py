@@ -38,6 +38,7 @@ def find_pupil_shifts(faces: Floats, first_pose: Floats, portrait: MetricFace, m
     by_pose = np.array([_RADIUS_CM * (first_pose[0, 2] - portrait.pose[0, 0, 2]), 0])
     shows_pupils = measure_opening(portrait.points, (1, 1))[0] >= SHUT
     otherness = measure_otherness(matched, portrait.points[0]) if shows_pupils else 0.0
-    shared, slack = wanted.mean(axis=0), otherness * _SLACK_CM
+    shared = wanted.mean(axis=0)
+    slack = otherness * _SLACK_CM
     allowed = shared.clip(by_pose.clip(max=0) - slack, by_pose.clip(min=0) + slack)
     return np.asarray(allowed + otherness * (wanted - shared))

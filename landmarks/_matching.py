@@ -37,8 +37,10 @@ def match_expression(
     face = _average(driving, usable, np.maximum(distance, 1e-6) ** -4.0)
     if not distance.all():
         return face
-    smiles, smile = blendshapes[usable][:, _SMILE].mean(axis=1).clip(0), float(wanted[_SMILE].mean().clip(0))
-    excess, gaps = smiles.min() - smile, np.zeros(len(usable))
+    smiles = blendshapes[usable][:, _SMILE].mean(axis=1).clip(0)
+    smile = float(wanted[_SMILE].mean().clip(0))
+    excess = smiles.min() - smile
+    gaps = np.zeros(len(usable))
     if reference is not None:
         gap_cm = lip_gap_cm(reference[None])[0]
         gaps = lip_gap_cm(driving)[usable] - gap_cm
@@ -78,7 +80,8 @@ def _weigh_nearest(apart: NDArray[np.float64]) -> NDArray[np.float64]:
 
 
 def _average(faces: Floats, frames: NDArray[np.intp], weights: NDArray[np.float64]) -> NDArray[np.float64]:
-    mean, shares = np.zeros(faces.shape[1:]), weights / weights.sum()
+    mean = np.zeros(faces.shape[1:])
+    shares = weights / weights.sum()
     for piece in pieces(len(frames)):
         mean += np.tensordot(shares[piece], faces[frames[piece]].astype(np.float64), axes=1)
     return mean

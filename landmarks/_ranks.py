@@ -31,7 +31,9 @@ def of_sorted(values: Any, percent: float) -> Any:
     """As ``np.percentile(values, percent, axis=0)`` of finite ``values[N, ...]`` that ascend along that axis."""
     position = (len(values) - 1) * (percent / 100)
     below = int(position)
-    low, high, share = values[below], values[min(below + 1, len(values) - 1)], position - below
+    low = values[below]
+    high = values[min(below + 1, len(values) - 1)]
+    share = position - below
     return low + (high - low) * share if share < 0.5 else high - (high - low) * (1 - share)
 
 

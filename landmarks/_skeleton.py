@@ -10,9 +10,13 @@ import cv2
 import numpy as np
 
 POINTS = 62
-NOSE, NECK = 0, 1
+NOSE = 0
+NECK = 1
 SHOULDERS, ELBOWS, WRISTS = (5, 2), (6, 3), (7, 4)  # left, right
-HIPS, KNEES, ANKLES, TOES = (11, 8), (12, 9), (13, 10), (18, 19)
+HIPS = (11, 8)
+KNEES = (12, 9)
+ANKLES = (13, 10)
+TOES = (18, 19)
 HEAD = [NOSE, 14, 15, 16, 17]  # nose, right and left eye, right and left ear
 BODY = slice(0, 20)
 HANDS = (slice(20, 41), slice(41, 62))

@@ -6,12 +6,15 @@ import scipy
 from faceloom.landmarks._skeleton import HANDS, HEAD, MIN_CONFIDENCE, NECK, POINTS, SHOULDERS, WRISTS
 
 _SURE, _POSSIBLE = 0.7, 0.4  # a point is shown while it is possible, if it is sure at some time in between
-_MAX_GAP_S, _MIN_SHOWN_S = 0.25, 0.25
+_MAX_GAP_S = 0.25
+_MIN_SHOWN_S = 0.25
 _EDGE = 0.02  # of the picture's shorter side: how far a point may stray outside before it is hidden
 
 # The filter passes slower motion than this at rest, and more for each face per second of speed.
-_HEAD_HZ, _HEAD_HZ_PER_SPEED = 1.5, 20.0
-_BODY_HZ, _BODY_HZ_PER_SPEED = 0.7, 4.0
+_HEAD_HZ = 1.5
+_HEAD_HZ_PER_SPEED = 20.0
+_BODY_HZ = 0.7
+_BODY_HZ_PER_SPEED = 4.0
 _SPEED_HZ = 3.0
 
 
@@ -29,7 +32,8 @@ def steady(looks: np.ndarray, every: int, frames: int, fps: float, face_px: floa
         for first, end in runs(shown[:, index]):
             span = slice(first * every, frames if end == len(looks) else (end - 1) * every + 1)
             known = first + np.flatnonzero(found[first:end, index])
-            at, values = (known - first) * every, looks[known, index]
+            at = (known - first) * every
+            values = looks[known, index]
             length = span.stop - span.start
             points[span, index, :2] = _smooth(at, values[:, :2] / face_px, length, every, fps, *hz) * face_px
             points[span, index, 2] = np.interp(np.arange(length), at, values[:, 2].clip(MIN_CONFIDENCE, 1))
@@ -49,7 +53,8 @@ def inside(points: np.ndarray, size: tuple[int, int]) -> np.ndarray:
 
 
 def _finished(points: np.ndarray, shown: np.ndarray, size: tuple[int, int]) -> np.ndarray:
-    points, shown = points.astype(np.float32), shown.copy()
+    points = points.astype(np.float32)
+    shown = shown.copy()
     points[..., :2] = points[..., :2].clip(0, np.subtract(size, 1))
     points[:, NECK], shown[:, NECK] = points[:, SHOULDERS].mean(axis=1), shown[:, SHOULDERS].all(axis=1)
     points[~shown] = 0
@@ -94,8 +99,10 @@ def _smooth(
     """A path ``[frames, 2]`` near ``places[N, 2]``, in faces, at the frames ``at[N]``. The slower it is, the stiffer."""
     if len(at) < 3:
         return np.column_stack([np.interp(np.arange(frames), at, axis) for axis in places.T])
-    weights, values = np.zeros(frames), np.zeros((frames, 2))
-    weights[at], values[at] = every, places
+    weights = np.zeros(frames)
+    values = np.zeros((frames, 2))
+    weights[at] = every
+    values[at] = places
     rough = _whittaker(values, weights, np.full(frames - 2, _SPEED_HZ / fps))
     speed = np.linalg.norm(rough[2:] - rough[:-2], axis=1) * fps / 2
     speed = scipy.ndimage.maximum_filter1d(speed, 2 * round(0.1 * fps) + 1)  # a turning point is part of the motion

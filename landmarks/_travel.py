@@ -23,12 +23,14 @@ def add_travel(
     The travel is what the driving face loses when it is put on its own first frame. It is measured in sizes of the face, and
     stops at the edges of the ``picture``.
     """
-    size, first = (record.width, record.height), record.frames(slice(shown[0], shown[0] + 1))
+    size = (record.width, record.height)
+    first = record.frames(slice(shown[0], shown[0] + 1))
     true_centre, true_radius = _locate(backend.own(record), shown, size)
     held_centre, held_radius = _locate(backend.onto(record, first), shown, size)
     centre, radius = _locate(points_px, np.arange(len(shown)), (1, 1))
     moved = centre + (true_centre - held_centre) * radius[0] / held_radius[0]
-    low, high = np.array([picture.x0, picture.y0]) + radius[0], np.array([picture.x1, picture.y1]) - radius[0]
+    low = np.array([picture.x0, picture.y0]) + radius[0]
+    high = np.array([picture.x1, picture.y1]) - radius[0]
     points_px -= centre[:, None]
     points_px *= (true_radius / held_radius)[:, None]
     points_px += moved.clip(np.minimum(low, centre), np.maximum(high, centre))[:, None]
@@ -38,7 +40,8 @@ def _locate(
     points: NDArray[np.float32], shown: NDArray[np.intp], size: tuple[int, int]
 ) -> tuple[np.ndarray, np.ndarray]:
     """Centre [T, 2] and root mean square radius [T, 1] of the known ``points[shown] * size``."""
-    centre, radius = np.empty((len(shown), 2)), np.empty((len(shown), 1))
+    centre = np.empty((len(shown), 2))
+    radius = np.empty((len(shown), 1))
     for piece in pieces(len(shown)):
         px = points[shown[piece]] * size
         centre[piece], radius[piece, 0] = np.nanmean(px, axis=1), np.sqrt(np.nanvar(px, axis=1).sum(axis=1))

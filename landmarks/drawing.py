@@ -36,9 +36,16 @@ class Style:
 
 
 # "Right" and "left" are the person's own. In the picture they are swapped.
-_RIGHT_EYE, _RIGHT_BROW, _RIGHT_PUPIL = (10, 200, 180), (10, 220, 180), (10, 200, 250)
-_LEFT_EYE, _LEFT_BROW, _LEFT_PUPIL = (180, 200, 10), (180, 220, 10), (250, 200, 10)
-_BLACK, _GREY, _WHITE, _RED = (0, 0, 0), (200, 200, 200), (255, 255, 255), (255, 0, 0)
+_RIGHT_EYE = (10, 200, 180)
+_RIGHT_BROW = (10, 220, 180)
+_RIGHT_PUPIL = (10, 200, 250)
+_LEFT_EYE = (180, 200, 10)
+_LEFT_BROW = (180, 220, 10)
+_LEFT_PUPIL = (250, 200, 10)
+_BLACK = (0, 0, 0)
+_GREY = (200, 200, 200)
+_WHITE = (255, 255, 255)
+_RED = (255, 0, 0)
 
 # Each pair of rows is the right half, then the left half.
 _OUTER_LOWER_LIP: tuple[Line, ...] = (
@@ -157,7 +164,8 @@ def _draw_over(canvas: NDArray[np.uint8], points_px: Floats, style: str, thickne
     pixels = np.minimum(np.where(inside[..., None], points_px, 0), size - 1).astype(np.int32)
 
     for colour, line in STYLES[style].lines:
-        ends, known = np.take(pixels, line, axis=1), np.take(inside, line, axis=1)
+        ends = np.take(pixels, line, axis=1)
+        known = np.take(inside, line, axis=1)
         drawn = known[:, :-1] & known[:, 1:]
         whole = np.asarray(drawn.all(axis=1))
         for t in range(frames):
@@ -168,5 +176,6 @@ def _draw_over(canvas: NDArray[np.uint8], points_px: Floats, style: str, thickne
         side = released_side * thickness
         for t in np.flatnonzero(inside[:, landmark]).tolist():
             x, y = pixels[t, landmark].tolist()
-            top, left = y - side // 2, x - side // 2
+            top = y - side // 2
+            left = x - side // 2
             canvas[t, max(top, 0) : top + side, max(left, 0) : left + side] = colour

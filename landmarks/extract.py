@@ -32,7 +32,8 @@ def extract(
     With ``_in_place``, the last frame's landmarks stand in for the detector, as they do in exported clips.
     ``_correct`` replaces the search everywhere. It gets number, frame and followed face, and returns the face to take.
     """
-    points, blendshapes = [], []
+    points = []
+    blendshapes = []
     width = height = 0
     last: Box | None = None
     face: Face | None = None

@@ -82,7 +82,8 @@ class FaceMesh:
 
     def __init__(self, task_file: AnyPath, _blendshapes: bool = True) -> None:
         task_file = location(task_file)
-        mesh, files = _read(task_file, "face_landmarks_detector"), (task_file, _wide_slopes.__file__)
+        mesh = _read(task_file, "face_landmarks_detector")
+        files = (task_file, _wide_slopes.__file__)
         self._mesh = load_packed(lambda: _wide_slopes.with_wide_slopes(mesh), files)
         self._blendshapes = load(_read(task_file, "face_blendshapes")) if _blendshapes else None
 

@@ -27,7 +27,8 @@ TRIANGLES = 9976
 LANDMARKS = 105
 EXPRESSIONS = 50  # those that SMIRK uses, out of FLAME's 100
 JOINTS = 5  # root, neck, jaw, left eye, right eye
-_ROOT, _JAW = 0, 2
+_ROOT = 0
+_JAW = 2
 
 _MODEL_SHAPES = {
     "f": (TRIANGLES, 3),
@@ -92,7 +93,8 @@ class FlameModel:
 
         ``turns[T, 5, 3, 3]`` are rotations relative to the parent, ``joints[T, 5, 3]`` the joints at rest.
         """
-        R, t = turns.copy(), np.empty_like(joints)
+        R = turns.copy()
+        t = np.empty_like(joints)
         t[:, _ROOT] = joints[:, _ROOT] - _apply(R[:, _ROOT], joints[:, _ROOT])
         for joint, parent in enumerate(self.parents, start=1):
             R[:, joint] = R[:, parent] @ turns[:, joint]
@@ -110,7 +112,8 @@ def rotation_matrices(axis_angle: Floats) -> NDArray[np.float64]:
     cross = np.stack([zero, -z, y, z, zero, -x, -y, x, zero], axis=-1).reshape(*x.shape, 3, 3)
     angle = np.linalg.norm(vector, axis=-1)[..., None, None]
     # np.sinc(x) is sin(πx) / (πx), finite at zero; (1 − cos θ) / θ² = ½ (sin(θ/2) / (θ/2))².
-    first, second = np.sinc(angle / np.pi), np.sinc(angle / (2 * np.pi)) ** 2 / 2
+    first = np.sinc(angle / np.pi)
+    second = np.sinc(angle / (2 * np.pi)) ** 2 / 2
     return np.asarray(np.eye(3) + first * cross + second * (cross @ cross))
 
 
@@ -122,7 +125,9 @@ def read_flame(model: AnyPath, embedding: AnyPath, left_eyelid: AnyPath, right_e
     SMIRK's ``l_eyelid.npy`` and ``r_eyelid.npy``, [5023, 3]. Raises :class:`UserError` that names the file and the key
     that is missing or has wrong content, or the object in a pickle that a head model does not need.
     """
-    model, embedding, left_eyelid = location(model), location(embedding), location(left_eyelid)
+    model = location(model)
+    embedding = location(embedding)
+    left_eyelid = location(left_eyelid)
     right_eyelid = location(right_eyelid)
     read_model = _read_npz if zipfile.is_zipfile(model) else _read_pickle
     arrays = _checked(model, read_model(model, _MODEL_SHAPES), _MODEL_SHAPES)

@@ -84,10 +84,12 @@ def _fitted(points: Floats, depth: Floats, width: int, height: int, canonical: C
 
     ``depth[T]`` comes from :func:`_mean_depth`, and is NaN without a face.
     """
-    found, basis = np.isfinite(depth), len(canonical.basis)
+    found = np.isfinite(depth)
+    basis = len(canonical.basis)
     pose = np.full((len(points), 4, 4), np.nan, dtype=np.float32)
     metric = np.full((len(points), points.shape[1] - basis, 3), np.nan, dtype=np.float32)
-    screen, depth = _on_near_plane(points[found], width, height), depth[found]
+    screen = _on_near_plane(points[found], width, height)
+    depth = depth[found]
     # Unprojecting needs the size of the face. The first fit estimates it from the points on the screen. An error in that
     # estimate scales the whole unprojected cloud. Dividing by the scale of the second fit removes it exactly, so no third
     # fit is needed.
@@ -95,7 +97,9 @@ def _fitted(points: Floats, depth: Floats, width: int, height: int, canonical: C
     cloud = _unproject(screen, depth, guess)
     scale, R, t = _fit(canonical, cloud[:, :basis])
     t = t / scale[:, None]
-    pose[found, :3, :3], pose[found, :3, 3], pose[found, 3] = R, t, (0, 0, 0, 1)
+    pose[found, :3, :3] = R
+    pose[found, :3, 3] = t
+    pose[found, 3] = (0, 0, 0, 1)
     metric[found] = (cloud[:, basis:] / scale[:, None, None] - t[:, None]) @ R
     return MetricFace(pose, metric)
 
@@ -105,7 +109,8 @@ def reproject(metric: Floats, pose: Floats, width: int, height: int) -> NDArray[
 
     This is the inverse of :func:`metric_landmarks`: from its results, it returns x·width, y·height.
     """
-    metric, pose = np.asarray(metric, dtype=np.float64), np.asarray(pose, dtype=np.float64)
+    metric = np.asarray(metric, dtype=np.float64)
+    pose = np.asarray(pose, dtype=np.float64)
     cloud = metric @ pose[:, :3, :3].transpose(0, 2, 1) + pose[:, None, :3, 3]
     half = np.array([_HALF_HEIGHT * width / height, _HALF_HEIGHT])
     ndc = cloud[..., :2] / -cloud[..., 2:] / half
@@ -216,7 +221,8 @@ def _varint(message: bytes, at: int) -> tuple[int, int]:
     while True:
         byte = message[at]
         value |= (byte & 0x7F) << shift
-        at, shift = at + 1, shift + 7
+        at = at + 1
+        shift = shift + 7
         if byte < 0x80:
             return value, at
 

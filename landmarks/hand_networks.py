@@ -19,7 +19,8 @@ class HandFinder:
     """Finds hands in a part of a picture."""
 
     def __init__(self, palm_file: AnyPath, landmark_file: AnyPath) -> None:
-        palm_file, landmark_file = location(palm_file), location(landmark_file)
+        palm_file = location(palm_file)
+        landmark_file = location(landmark_file)
         self._palms = Detector(palm_file.read_bytes(), side=192, grids=[(24, 2), (12, 6)], lowest=0)
         self._landmarks = load(landmark_file.read_bytes())
 

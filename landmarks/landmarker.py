@@ -24,7 +24,8 @@ _MOST = 2  # faces per region
 _MAX_OVERLAP = 0.5  # between the boxes of two faces, as in MediaPipe's landmarker
 # How far the sides of a face's box may have moved since it was detected, as shares of its size: in the frame before, and in
 # this one.
-_DRIFT_BEFORE, _DRIFT = 0.06, 0.1
+_DRIFT_BEFORE = 0.06
+_DRIFT = 0.1
 
 
 @dataclass(frozen=True)
@@ -75,7 +76,8 @@ class Box:
         """
         if self.iou(other) >= 0.3:
             return True
-        size, others = max(self.width, self.height), max(other.width, other.height)
+        size = max(self.width, self.height)
+        others = max(other.width, other.height)
         distance = float(np.hypot(*np.subtract(self.centre, other.centre)))
         return distance <= 0.5 * max(size, others) and 0.7 <= size / others <= 1.43
 
@@ -198,14 +200,16 @@ def landmarker_file(wanted_by: str) -> Path:
 
 def landmark_box(points: np.ndarray, width: int, height: int) -> Box:
     """Bounding box, in px of the source frame, of ``points[..., 3]`` normalised to that frame."""
-    x, y = points[..., 0] * width, points[..., 1] * height
+    x = points[..., 0] * width
+    y = points[..., 1] * height
     return Box(float(x.min()), float(y.min()), float(x.max()), float(y.max()))
 
 
 def tile_regions(width: int, height: int, tiles: int, overlap: float) -> list[Region]:
     """Split a frame of ``width`` × ``height`` px into ``tiles`` × ``tiles`` regions that share ``overlap`` of their sides."""
     span = tiles - (tiles - 1) * overlap
-    w, h = int(np.ceil(width / span)), int(np.ceil(height / span))
+    w = int(np.ceil(width / span))
+    h = int(np.ceil(height / span))
     xs = np.linspace(0, width - w, tiles).round().astype(int)
     ys = np.linspace(0, height - h, tiles).round().astype(int)
     return [(int(x), int(y), w, h) for y in ys for x in xs]

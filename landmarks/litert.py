@@ -58,7 +58,8 @@ class Detector:
     """
 
     def __init__(self, model: bytes, side: int, grids: Sequence[tuple[int, int]], lowest: int) -> None:
-        self._network, self._side = load(model), side
+        self._network = load(model)
+        self._side = side
         self._anchors = np.concatenate([_anchors(cells, each) for cells, each in grids])
         self._white, self._lowest = np.float32(255 / (1 - lowest)), np.float32(lowest)
 
@@ -81,7 +82,8 @@ class Detector:
         likely = likely[np.argsort(-scores[likely], kind="stable")]
         # Centre, size and points; all but the size are relative to the anchor.
         values = values[0, likely].reshape(len(likely), -1, 2) / self._side
-        anchors, half = self._anchors[likely, None], values[:, 1:2] / 2
+        anchors = self._anchors[likely, None]
+        half = values[:, 1:2] / 2
         centre = values[:, :1] + anchors
         points = np.concatenate([centre - half, centre + half, values[:, 2:] + anchors], axis=1) * size + corner
         return _merged(scores[likely], points, max_overlap)
@@ -104,5 +106,6 @@ def _merged(scores: np.ndarray, points: np.ndarray, max_overlap: float) -> list[
         same = shared > max_overlap * (areas + areas[0] - shared)
         same[0] = True
         found.append((float(scores[0]), np.average(points[same], axis=0, weights=scores[same])))
-        scores, points = scores[~same], points[~same]
+        scores = scores[~same]
+        points = points[~same]
     return found

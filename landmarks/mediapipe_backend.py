@@ -67,7 +67,8 @@ def _measure_centred(record: LandmarkRecord, canonical: CanonicalFace) -> tuple[
     """
     size = record.width, record.height
     pose = metric_landmarks(record.points, *size, canonical, only=()).pose
-    places, distances = reproject(np.zeros((len(record), 1, 3)), pose, *size) / size, pose[:, 2:3, 3:]
+    places = reproject(np.zeros((len(record), 1, 3)), pose, *size) / size
+    distances = pose[:, 2:3, 3:]
     zooms = distances / distances[np.isfinite(distances).argmax()]
     face = MetricFace(np.empty_like(pose), np.empty_like(record.points))
     for piece in pieces(len(record)):

@@ -17,7 +17,8 @@ from faceloom.landmarks.smirk_motion import SmirkMotion
 POINTS = 478
 BLENDSHAPES = 52
 # Stored coordinates span this range, so a face may extend beyond the frame by half the frame's size.
-_LOW, _HIGH = -0.5, 1.5
+_LOW = -0.5
+_HIGH = 1.5
 
 
 @dataclass(frozen=True, eq=False)
@@ -136,6 +137,7 @@ def to_crop(
     The window may reach beyond the frame. ``points[..., 478, 3]`` are normalised to the source frame of ``source_wh``
     px; returns ``[..., 478, 2]``.
     """
-    source, output = np.asarray(source_wh, dtype=np.float64), np.asarray(output_wh, dtype=np.float64)
+    source = np.asarray(source_wh, dtype=np.float64)
+    output = np.asarray(output_wh, dtype=np.float64)
     crop = np.asarray(crop_xywh, dtype=np.float64)
     return ((points[..., :2] * source - crop[:2]) * (output / crop[2:])).astype(np.float32)

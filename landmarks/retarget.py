@@ -43,7 +43,8 @@ def worn(
     ``matched[478, 3]`` is :func:`matching_face` of all driving frames; ``driving[T, 478, 3]`` are any of them. ``_is_own``
     says that the reference is one of these frames.
     """
-    driving, reference = np.asarray(driving, np.float64), np.asarray(reference, np.float64)
+    driving = np.asarray(driving, np.float64)
+    reference = np.asarray(reference, np.float64)
     points = reference + (driving - matched)
 
     lip_scale = _width(reference, MOUTH_CORNERS) / _width(matched, MOUTH_CORNERS)
@@ -154,7 +155,8 @@ def _eye_scale(eye: Eye, matched: Floats, reference: Floats, shut: bool) -> tupl
     if shut:
         size = _width(reference, eye.corners) / _width(matched, eye.corners)
         return size, size * np.eye(2)
-    source, target = matched[list(eye.contour), :2], reference[list(eye.contour), :2]
+    source = matched[list(eye.contour), :2]
+    target = reference[list(eye.contour), :2]
     affine = np.linalg.lstsq(source - source.mean(axis=0), target - target.mean(axis=0), rcond=None)[0]
     U, gains, Vt = np.linalg.svd(affine)
     size = _openings(reference, eye.lids) / _openings(matched, eye.lids)

@@ -57,10 +57,12 @@ class SmirkBackend:
 
         Raises ``ValueError`` if either record was not made by SMIRK, or if ``reference`` is not one frame with a face.
         """
-        motion, still = _motion_of(driving), _motion_of(reference)
+        motion = _motion_of(driving)
+        still = _motion_of(reference)
         if len(reference) != 1 or not np.isfinite(reference.points).all():
             raise ValueError(f"the reference must be one frame with a face; it has {len(reference)} frames")
-        R, R_ref = rotation_matrices(motion.parameters[:, POSE]), rotation_matrices(still.parameters[0, POSE])
+        R = rotation_matrices(motion.parameters[:, POSE])
+        R_ref = rotation_matrices(still.parameters[0, POSE])
         return self._place(driving, R_ref @ R[0].T @ R, still, reference.width, reference.height)
 
     def _place(
@@ -80,7 +82,8 @@ class SmirkBackend:
 
         has_face = np.isfinite(driving.points).all(axis=(1, 2))
         points[~has_face] = np.nan
-        seen, drawn = driving.points[has_face, :, :2], points[has_face]
+        seen = driving.points[has_face, :, :2]
+        drawn = points[has_face]
         for eye in EYES:
             pupil = eye.iris[0]
             points[has_face, pupil] = carry(seen[:, pupil], seen[:, eye.contour], drawn[:, eye.contour])
@@ -137,7 +140,8 @@ def project(head: Floats, camera: Floats) -> Floats:
 
     x' = s·(x + tx), y' = s·(y + ty); the crop spans −1 to 1, and its y axis points down.
     """
-    scale, shift = camera[:, None, :1].astype(np.float64), camera[:, None, 1:]
+    scale = camera[:, None, :1].astype(np.float64)
+    shift = camera[:, None, 1:]
     return np.asarray((scale * (head[..., :2] + shift) * [1, -1] + 1) / 2 * SIDE)
 
 

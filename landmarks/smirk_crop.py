@@ -16,7 +16,8 @@ def face_crop(points_px: Floats) -> NDArray[np.float64]:
 
     The square's corners are at the *centres* of the crop's corner pixels, 0 and 223, as in SMIRK's training.
     """
-    low, high = points_px.min(axis=0).astype(np.float64), points_px.max(axis=0).astype(np.float64)
+    low = points_px.min(axis=0).astype(np.float64)
+    high = points_px.max(axis=0).astype(np.float64)
     size = int(_MARGIN * (high - low).mean())
     corner = (low + high) / 2 - size / 2
     return np.hstack([np.eye(2) * size / (SIDE - 1), corner[:, None]])

@@ -57,7 +57,8 @@ class SmirkEncoder:
             raise ValueError("no frame has a face; SMIRK needs at least one")
         crops: list[NDArray[np.float64]] = []
         pictures: list[NDArray[np.uint8]] = []
-        parameters, shapes = [], []
+        parameters = []
+        shapes = []
 
         def regress() -> None:
             batch = torch.from_numpy(np.stack(pictures)).to(self._device)
@@ -103,7 +104,8 @@ class _Network(nn.Module):
 
     def __init__(self) -> None:
         super().__init__()
-        small, large = "tf_mobilenetv3_small_minimal_100", "tf_mobilenetv3_large_minimal_100"
+        small = "tf_mobilenetv3_small_minimal_100"
+        large = "tf_mobilenetv3_large_minimal_100"
         self.pose_encoder = _Regressor(small, "pose_cam_layers", _POSE_AND_CAMERA)
         self.shape_encoder = _Regressor(large, "shape_layers", SHAPE)
         self.expression_encoder = _Regressor(large, "expression_layers", PARAMETERS - _POSE_AND_CAMERA)
@@ -111,7 +113,8 @@ class _Network(nn.Module):
     def forward(self, pictures: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
         """Parameters ``[B, 61]`` and shapes ``[B, 300]`` of ``pictures[B, 3, 224, 224]``, RGB in 0..1."""
         parameters = torch.cat([self.pose_encoder(pictures), self.expression_encoder(pictures)], dim=1)
-        eyelids, jaw = parameters[:, EYELIDS], parameters[:, JAW]
+        eyelids = parameters[:, EYELIDS]
+        jaw = parameters[:, JAW]
         eyelids.clamp_(0, 1)
         jaw[:, 0].clamp_(min=0)  # the jaw cannot close further than shut
         jaw[:, 1:].clamp_(-_JAW_LIMIT, _JAW_LIMIT)
@@ -136,6 +139,7 @@ def _load(network: nn.Module, checkpoint: Path) -> None:
 
 def _spread(values: NDArray[np.floating], found: NDArray[np.bool_]) -> NDArray[np.float32]:
     """Spread ``values[F, K]``, which belong to the found frames, over all T frames."""
-    frames, known = np.arange(len(found)), np.flatnonzero(found)
+    frames = np.arange(len(found))
+    known = np.flatnonzero(found)
     columns = [np.interp(frames, known, column) for column in values.T]
     return np.stack(columns, axis=1).astype(np.float32)

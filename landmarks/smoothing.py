@@ -23,7 +23,9 @@ def smooth(record: LandmarkRecord) -> LandmarkRecord:
     # This takes a second to import, and all that animates or draws imports this module.
     from scipy.signal import savgol_filter
 
-    points, blendshapes, pose = record.points.copy(), record.blendshapes.copy(), record.pose.copy()
+    points = record.points.copy()
+    blendshapes = record.blendshapes.copy()
+    pose = record.pose.copy()
     smirk = record.smirk
     parameters, crop = (None, None) if smirk is None else (smirk.parameters.copy(), smirk.crop.copy())
     for run in _runs(np.asarray(np.isfinite(record.points).all(axis=(1, 2)))):

@@ -37,7 +37,8 @@ logger = logging.getLogger(__name__)
 _CHUNK = 8 << 20
 _ATTEMPTS = 2
 _COPY = re.compile(r"[0-9a-f]{64}(\.part|\.ranges)?")
-_PART, _RANGES = ".part", ".ranges"
+_PART = ".part"
+_RANGES = ".ranges"
 _NO_ROOM = (errno.ENOSPC, errno.EDQUOT)
 _KEPT_FREE = 10 << 30
 """So much of the disk stays free for others (of a small disk, a tenth), as far as evicting copies can achieve that."""

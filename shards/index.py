@@ -182,7 +182,8 @@ def read_field(tar: AnyPath, entry: Entry) -> bytes:
 
 def _read_fields(tar: Path, entries: Sequence[Entry]) -> dict[str, bytes]:
     """Like :func:`read_field`, for fields of one sample."""
-    start, stop = min(each.offset for each in entries), max(each.offset + each.nbytes for each in entries)
+    start = min(each.offset for each in entries)
+    stop = max(each.offset + each.nbytes for each in entries)
     try:
         data = read_range(tar, start, stop - start)
     except FileNotFoundError:

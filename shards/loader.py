@@ -108,7 +108,8 @@ class Loader:
         self._left_out = {base: parts for each in datasets for base, parts in each._left_out().items()}
         self._plan = plan
         self._global_batch = global_batch
-        self._rank, self._world = rank, world
+        self._rank = rank
+        self._world = world
         self._positions = rank_positions(consumed, global_batch, rank, world)
         self._gaps = self._look()
         """What was taken down when the pending batches were begun."""
@@ -191,7 +192,8 @@ class Loader:
                 )
             for name in first.arrays:
                 if other.arrays[name] != first.arrays[name]:
-                    ours, theirs = first.arrays[name], other.arrays[name]
+                    ours = first.arrays[name]
+                    theirs = other.arrays[name]
                     raise UserError(
                         f"field {name!r} is {ours[0]} {list(ours[1])} in {first.root} and {theirs[0]} {list(theirs[1])} in "
                         f"{other.root}; one batch cannot hold both: make the datasets with the same configuration"
@@ -208,7 +210,8 @@ class Loader:
         while self._pending:
             for row in self._pending.pop().rows:
                 row.cancel()
-        self._gaps, self._consumed = self._look(), consumed
+        self._gaps = self._look()
+        self._consumed = consumed
         self._positions = rank_positions(consumed, self._global_batch, self._rank, self._world)
 
     def _start(self, positions: range) -> "_Pending":

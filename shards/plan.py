@@ -160,7 +160,8 @@ def rank_positions(consumed: int, global_batch: int, rank: int, world: int) -> I
     equally.
     """
     if global_batch < 1 or global_batch % world:
-        lower, upper = global_batch // world * world, (global_batch // world + 1) * world
+        lower = global_batch // world * world
+        upper = (global_batch // world + 1) * world
         choice = f"{lower} or {upper}" if lower > 0 else str(upper)
         raise UserError(
             f"a global batch of {global_batch} cannot be divided equally among {world} ranks; make it {choice}, or use "
@@ -250,7 +251,8 @@ def permutation(count: int, *key: int | str) -> npt.NDArray[np.intp]:
 
 def _draw_numbers(count: int, but: int | None, *key: int | str) -> Iterator[int]:
     """The numbers below ``count`` other than ``but``, in the order that belongs to ``key``. The first few cost little."""
-    stream, tried = _stream(*key), {but} - {None}
+    stream = _stream(*key)
+    tried = {but} - {None}
     while len(tried) < count:
         if (number := int(stream.random_raw() % count)) not in tried:
             tried.add(number)

@@ -322,7 +322,8 @@ class ShardedDataset:
             raise IndexError(f"sample {i} of {len(self)}")
         i %= len(self)
         number = bisect.bisect_right(self._ends, i)
-        shard, row = self._shard(number), i - self._ends[number] + self.shard_sizes[number]
+        shard = self._shard(number)
+        row = i - self._ends[number] + self.shard_sizes[number]
         if int(row) in shard.gaps:
             raise TakenDown
         return shard, row
@@ -341,7 +342,10 @@ class ShardedDataset:
                 if number in self._shards:
                     return self._shards[number]
                 # If a takedown is noticed meanwhile, these are dropped with what is added to them.
-                join, shards, damaged, open_tar = self._join, self._shards, self._damaged, self._open_tar
+                join = self._join
+                shards = self._shards
+                damaged = self._damaged
+                open_tar = self._open_tar
             try:
                 shard = self._open_shard(join, number, open_tar)
             except DamageError as error:
@@ -482,7 +486,8 @@ class _OpenField:
     ) -> npt.NDArray[np.uint8]:
         """Read a member with ``fill``. Of an array, only the numbers are returned, in ``target``; other files whole."""
         place = self.places[sample]
-        nbytes, member = int(self.rows.nbytes[place]), f"{self.keys[sample]}.{self.rows.name}"
+        nbytes = int(self.rows.nbytes[place])
+        member = f"{self.keys[sample]}.{self.rows.name}"
         if target is None:
             target = np.empty(nbytes, np.uint8)
         elif target.nbytes != self.rows.array_bytes(place):

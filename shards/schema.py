@@ -147,7 +147,8 @@ def layer_fields(layer: str, present: Collection[str]) -> tuple[Field, ...]:
 
 def stored_fields(layer: str, present: Collection[str]) -> tuple[Field, ...]:
     """The fields that a tar with the fields ``present`` must have: :func:`layer_fields`, but the base may lack all flow."""
-    fields, flow = layer_fields(layer, present), ADDED_LAYERS[FLOW_LAYER]
+    fields = layer_fields(layer, present)
+    flow = ADDED_LAYERS[FLOW_LAYER]
     if layer != BASE_LAYER or any(name in present for name in flow):
         return fields
     return tuple(field for field in fields if field.name not in flow)

@@ -71,7 +71,8 @@ def verify(dataset_dir: AnyPath) -> list[Problem]:
         problems.append(Problem(RECORD_NAME, None, message))
     for layer in (base, *layers):
         problems += layer.check_record(manifest.blocks)
-    parts, nbytes = range(manifest.blocks), sum(file.bytes for layer in (base, *layers) for file in layer.record.shards)
+    parts = range(manifest.blocks)
+    nbytes = sum(file.bytes for layer in (base, *layers) for file in layer.record.shards)
     for found in map_large([dataset_dir], partial(_check_part, record, base, layers), parts, len(parts), nbytes):
         problems += found
     # A run that adds clips may have written some of their blocks.
@@ -210,7 +211,8 @@ class _Layer:
         return fragment, problems
 
     def _read_fragment(self, part: int) -> tuple[_Fragment | None, list[Problem]]:
-        path, file = self.fragment(part), self.fragment_file(part)
+        path = self.fragment(part)
+        file = self.fragment_file(part)
         if not _exists(path):
             return None, [Problem(file, None, f"the ledger fragment of block {part} is missing; {self.remedy}")]
         problems = []
@@ -242,7 +244,8 @@ class _Layer:
 
 
 def _load_layers(root: Path, base: DatasetRecord) -> tuple[list[_Layer], list[Problem]]:
-    layers, problems = [], []
+    layers = []
+    problems = []
     for name in layer_names(root):
         file = str(layer_record_path(root, name).relative_to(root))
         command = layer_command(root, name) if name in ADDED_LAYERS else f"faceloom encode --layer {name}"
@@ -314,7 +317,8 @@ def _layer_of(path: Path) -> str:
 
 
 def _difference(keys: Sequence[str], expected: Sequence[str], what: str) -> str:
-    missing, extra = sorted(set(expected) - set(keys)), sorted(set(keys) - set(expected))
+    missing = sorted(set(expected) - set(keys))
+    extra = sorted(set(keys) - set(expected))
     if not missing and not extra:
         return "its samples are not in the order of the ledger"
     parts = [f"lacks {', '.join(missing)}" if missing else "", f"also has {', '.join(extra)}" if extra else ""]

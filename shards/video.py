@@ -46,7 +46,8 @@ def _decode_frames(video: bytes, pixels: str) -> np.ndarray:
         if (first := next(frames, None)) is None:
             raise av.InvalidDataError(0, "it has no frames")
         # Each frame goes to its place at once: stacking would fill twice as much fresh memory. The header may be wrong.
-        out, count = np.empty((min(stream.frames, _MAX_RESERVED // first.nbytes), *first.shape), np.uint8), 0
+        out = np.empty((min(stream.frames, _MAX_RESERVED // first.nbytes), *first.shape), np.uint8)
+        count = 0
         rest = itertools.chain([first], frames)
         for frame in itertools.islice(rest, len(out)):
             out[count] = frame
@@ -60,7 +61,8 @@ def _decode_audio(video: bytes, rate: int) -> np.ndarray:
         container = cast(av.container.InputContainer, stream.container)
         audio = np.zeros(round(min(stream.frames, _MAX_FRAMES) * rate / float(stream.average_rate or 1)), np.float32)
         if container.streams.audio:
-            resampler, at = av.AudioResampler("fltp", rate=rate), 0
+            resampler = av.AudioResampler("fltp", rate=rate)
+            at = 0
             for frame in itertools.chain(container.decode(audio=0), [None]):
                 for block in resampler.resample(frame):
                     mono = block.to_ndarray().mean(0)[: len(audio) - at]

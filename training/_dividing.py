@@ -10,7 +10,8 @@ from faceloom.training.config import TrainConfig
 
 def check_batch(config: TrainConfig, ranks: int) -> None:
     """Raise :class:`UserError` unless all ``ranks`` get the same number of micro-batches."""
-    size, at_once = config.batch.size, config.batch.micro * ranks
+    size = config.batch.size
+    at_once = config.batch.micro * ranks
     if size % at_once:
         below = size // at_once * at_once
         sizes = " or ".join(str(each) for each in (below, below + at_once) if each)

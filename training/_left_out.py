@@ -32,7 +32,8 @@ class LeftOut:
         if not job.resume or RECORD not in file_names(job.out):
             return cls(_now(job, job.data), _now(job, held_out))
         stored = read_record(job.out).get(KEY, {})
-        data, held = stored.get("data", {}), stored.get("held_out", {})
+        data = stored.get("data", {})
+        held = stored.get("held_out", {})
         # A run may go on with another held-out dataset.
         records = (load_records(str(root))[0] for root in held_out)
         is_same = all(each.checksum in held or find_earlier(each, held) for each in records)
@@ -54,7 +55,9 @@ def _now(job: Job, roots: Sequence[Path]) -> Stored:
 
 def _note(job: Job, begun: Stored) -> str | None:
     try:
-        now, since, has_grown = _now(job, job.data) if begun else {}, 0, False
+        now = _now(job, job.data) if begun else {}
+        since = 0
+        has_grown = False
         for record in map(DatasetRecord.load, job.data if begun else ()):
             then = find_earlier(record, begun) or record.checksum
             blocks = record.grown_from.get(then, record.manifest.blocks)

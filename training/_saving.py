@@ -55,11 +55,14 @@ def check_room(
         return
     hosts = checkpoints._agree(socket.gethostname)
     if checkpoints._scratch is None:
-        folder, remedy = checkpoints._folder, "make room"
+        folder = checkpoints._folder
+        remedy = "make room"
         is_asked = world.first
-        first, most = ahead[0], _count_peak_bytes(config, sizes) - (_count_saved_bytes(folder) if is_asked else 0)
+        first = ahead[0]
+        most = _count_peak_bytes(config, sizes) - (_count_saved_bytes(folder) if is_asked else 0)
     else:  # a machine holds its ranks' part of one checkpoint, until that is uploaded
-        folder, remedy = checkpoints._scratch.folder, "make room or set TMPDIR"
+        folder = checkpoints._scratch.folder
+        remedy = "make room or set TMPDIR"
         is_asked = hosts.index(hosts[world.rank]) == world.rank
         first, most = (size * hosts.count(hosts[world.rank]) // world.world for size in (ahead[0], max(ahead)))
     fault = None
@@ -95,7 +98,8 @@ class Saver:
         if not is_last and checkpoints._failed is None:
             checkpoints.save(step, tensors, facts)
             return False
-        pause_s, deadline = 0, math.inf
+        pause_s = 0
+        deadline = math.inf
         while failure := checkpoints._save_now(step, tensors, facts):
             if not self._waits:
                 raise UserError(failure)
@@ -132,7 +136,8 @@ class Saver:
 
 def _count_peak_bytes(config: TrainConfig, sizes: Sequence[int]) -> int:
     """The last checkpoint of each stage stays, and an old one is deleted only when the new one is whole."""
-    every, keep = config.checkpoint.every, config.checkpoint.keep
+    every = config.checkpoint.every
+    keep = config.checkpoint.keep
     return max(
         sum(sizes[:number]) + sizes[number] * min(math.ceil(stage.steps / every), keep + 1)
         for number, stage in enumerate(config.stages)

@@ -355,7 +355,8 @@ class Checkpoints:
 
     def _purge(self) -> None:
         """Delete all checkpoints but the newest ones, the loaded one, and the last of each stage."""
-        kept, replaced = 0, False
+        kept = 0
+        replaced = False
         stages = set()
         for path in _steps(self._folder):
             whole = None if path in self._damaged else _whole(path)

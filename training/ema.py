@@ -58,7 +58,8 @@ class Ema:
     def _exchange(self, model: nn.Module) -> None:
         # In place and one by one, because FSDP keeps views of a parameter's storage, and a second copy of all may not fit.
         for name, parameter in self._parameters.items():
-            mine, theirs = _local(self.average[name]), _local(parameter)
+            mine = _local(self.average[name])
+            theirs = _local(parameter)
             kept = theirs.clone()
             theirs.copy_(mine)
             mine.copy_(kept)

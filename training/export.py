@@ -94,7 +94,8 @@ def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = Fal
     that cannot hold the model, and if an adapter is to be merged into a base that has changed. Raises :class:`CheckFailed` if
     the files differ from the model when they are read back.
     """
-    checkpoint, out = location(checkpoint), location(out)
+    checkpoint = location(checkpoint)
+    out = location(out)
     if (checkpoint / CHECKPOINTS).is_dir():
         if (newest := latest_checkpoint(checkpoint / CHECKPOINTS)) is None:
             raise UserError(f"{checkpoint} is a run that has no checkpoint yet")

@@ -103,8 +103,11 @@ class Metrics:
                 f"metrics.wandb is {config.wandb!r}, but the package wandb is not installed; "
                 "pip install wandb, or leave metrics.wandb out"
             )
-        self._world, self._peak = world, peak
-        self._stage, self._before, self._steps = "", 0, 0
+        self._world = world
+        self._peak = peak
+        self._stage = ""
+        self._before = 0
+        self._steps = 0
         self._flops = self._tokens = 0
         self._summary = ""
         self._file: BinaryIO | None = None
@@ -145,8 +148,11 @@ class Metrics:
         ``flops`` are the training operations per sample (:meth:`faceloom.training.estimates.flops.Flops.training`), and
         ``tokens`` the tokens per sample.
         """
-        self._stage, self._before, self._steps = name, before, steps
-        self._flops, self._tokens = flops, tokens
+        self._stage = name
+        self._before = before
+        self._steps = steps
+        self._flops = flops
+        self._tokens = tokens
         self._summary = ""
         if self._file:
             self._display.begin(name, steps)
@@ -254,13 +260,15 @@ class Metrics:
 
 
 def _describe_value(name: str, values: Mapping[str, float]) -> str:
-    low, high = values.get(f"{name}/low"), values.get(f"{name}/high")
+    low = values.get(f"{name}/low")
+    high = values.get(f"{name}/high")
     return f"{name} {values[name]:.4g}" + ("" if low is None else f" ({low:.3g} to {high:.3g})")
 
 
 def _summary(values: Mapping[str, float], left_s: float) -> str:
     """The most important figure comes first, because the display leaves out what does not fit."""
-    damaged, mfu = values["data/damaged"], values.get("speed/mfu")
+    damaged = values["data/damaged"]
+    mfu = values.get("speed/mfu")
     parts = (
         f"loss {values['loss']:.4f}",
         f"{damaged:g} damaged samples" if damaged else None,

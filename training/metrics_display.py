@@ -25,14 +25,16 @@ class Display:
     def __init__(self, console: Console) -> None:
         self._console = console
         self._has_bar = console.is_terminal
-        self._stage, self._steps = "", 0
+        self._stage = ""
+        self._steps = 0
         self._shown_at = -_PLAIN_EVERY_S
         self._bar: Progress | None = None
         self._task: TaskID | None = None
 
     def begin(self, stage: str, steps: int) -> None:
         """Begin the next stage, which has ``steps`` steps."""
-        self._stage, self._steps = stage, steps
+        self._stage = stage
+        self._steps = steps
         if not self._has_bar:
             return
         if self._bar is None:

@@ -81,7 +81,8 @@ def _launch(job: Job, address: str | None, workers: int | None) -> None:
 
 def _run_to_the_end(job: Job, ranks: int, device: Literal["CPU", "GPU"]) -> None:
     """Start the ranks until they have finished, or have failed too often."""
-    losses, saved = 0, _saved_step(job)
+    losses = 0
+    saved = _saved_step(job)
     while True:
         least = 0 if losses else ranks  # a lost node may be replaced
         nodes = select_nodes(job.config, device, least)

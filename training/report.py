@@ -92,5 +92,8 @@ class Reporter:
         self._metrics.log(
             position.step, interval, {"weight/mean": weight / samples, "weight/above_1": above_1 / samples}
         )
-        self._began, self._waited_s, self._steps, self._loss_max = time.monotonic(), 0.0, 0, 0.0
+        self._began = time.monotonic()
+        self._waited_s = 0.0
+        self._steps = 0
+        self._loss_max = 0.0
         self._sums.zero_()

@@ -42,7 +42,8 @@ def wait_for_room(needs: Mapping[str, float], ranks: int, wait_s: float, _nodes:
 
 def _lacking(needs: Mapping[str, float], ranks: int) -> str:
     """Say how much the ranks need of each resource, how much there is, and how much of that is taken."""
-    there, free = ray.cluster_resources(), ray.available_resources()
+    there = ray.cluster_resources()
+    free = ray.available_resources()
     told = []
     for kind, amount in needs.items():
         total = there.get(kind, 0.0)

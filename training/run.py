@@ -158,7 +158,9 @@ class _Run:
             return self._train(folder)
 
     def _train(self, folder: Path) -> bool:
-        config, world, out = self._config, self._world, self._job.out
+        config = self._config
+        world = self._world
+        out = self._job.out
         steps = sum(stage.steps for stage in config.stages)
         checkpoint = self._checkpoints.find_resumable() or self._course.start
         position = Position() if checkpoint is None else Position.of(checkpoint.facts)
@@ -235,7 +237,8 @@ class _Run:
         self, position: Position, checkpoint: Checkpoint | None, metrics: Metrics, heartbeat: Heartbeat, stop: Stop
     ) -> tuple[Position, bool]:
         """Train to the end of the stage of ``position``, or until a signal. Returns the new position and whether one came."""
-        config, world = self._config, self._world
+        config = self._config
+        world = self._world
         at = config.stages[position.stage]
         heartbeat.begin(position.step, f"building stage {at.name}")
         data = self._stage_data(position.stage)
@@ -323,7 +326,8 @@ class _Run:
         metrics: Metrics,
         choice: Choice | None,
     ) -> Stage:
-        config, world = self._config, self._world
+        config = self._config
+        world = self._world
         at = config.stages[position.stage]
         model = self._build_model(position.stage, data.sample_grid)
         flops = _count_model_flops(model, config.data.shrink, guided=at.landmarks == "rendered")
@@ -403,7 +407,8 @@ class _Run:
         return add_adapter(model, config.lora, config.model.seed)
 
     def _stage_data(self, number: int) -> TrainingData:
-        config, stage = self._config, self._config.stages[number]
+        config = self._config
+        stage = self._config.stages[number]
         recipe = Recipe(
             data=config.data,
             codec=config.codec,
@@ -420,7 +425,8 @@ class _Run:
 
     def _record(self) -> dict[str, Any]:
         """The record that :func:`faceloom.training.run_folder.claim` takes."""
-        job, config = self._job, self._config
+        job = self._job
+        config = self._config
         base = {} if self._base is None else {BASE: base_digest(self._base)}
         return {
             "config": config.model_dump(mode="json"),

@@ -54,7 +54,8 @@ def claim(out: AnyPath, record: Mapping[str, Any], resume: bool, position: Posit
     differ in what comes after it.
     """
     out = location(out)
-    path, there = out / RECORD, file_names(out)
+    path = out / RECORD
+    there = file_names(out)
     if RECORD not in there:
         # A run deletes lines of the former and folders of the latter, so both must be its own.
         taken = [out / name for name in there if name == METRICS]

@@ -126,7 +126,8 @@ class Validation:
 
     def _measure_uses(self, model: nn.Module, strangers: Mapping[int, int]) -> dict[str, float]:
         """The ratios of :mod:`faceloom.training._validating.uses`. ``strangers`` pairs clips with clips of other people."""
-        count, redrawer = min(self._config.samples, len(self._held_out)), Redrawer(self._held_out)
+        count = min(self._config.samples, len(self._held_out))
+        redrawer = Redrawer(self._held_out)
         found = torch.zeros(count, len(INPUTS), 2, dtype=torch.float64, device=self._world.device)
         with _evaluating(model):
             for number, own in self._turns(count):
@@ -177,7 +178,8 @@ class Validation:
         """Make this rank's videos, and yield their paths, driving clips and panels. A ``stranger`` also drives clip 0."""
         pairs = [(number, number) for number in range(min(self._config.videos, len(self._held_out)))]
         pairs += [] if stranger is None else [(0, stranger)]
-        folder, codec = self._out / "validation" / f"step-{step:08d}", None
+        folder = self._out / "validation" / f"step-{step:08d}"
+        codec = None
         with _evaluating(model):
             for turn, own in self._turns(len(pairs)):
                 number, driver = pairs[turn]

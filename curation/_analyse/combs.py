@@ -111,7 +111,8 @@ class _Lookout:
 
     def decombed_part(self) -> Part:
         """The part with its combing. Frames that were not watched yet are decoded for this."""
-        probed, sampling = self._part.probed, self._part.sampling
+        probed = self._part.probed
+        sampling = self._part.sampling
         unseen = range(max(self._span.start, self._seen + 1), sampling.indices[-1] + 1)
         with suppress(_Combed):
             for index, frame in FrameReader(probed)._thoroughly([*unseen], {*unseen}) if unseen else ():
@@ -148,7 +149,8 @@ class _Lookout:
             self._conclude(find_letters(_stored_frames(self._part.probed, self._span), self._span))
 
     def _look_at_stored(self, index: int, frame: av.VideoFrame, rest: Iterator[av.VideoFrame]) -> None:
-        probed, columns = self._part.probed, take_columns(frame)
+        probed = self._part.probed
+        columns = take_columns(frame)
         self._recent.append((index, columns))
         if self._finder is None and self._suspects(index, columns):
             self._finder = LetterFinder(self._span)
@@ -176,6 +178,7 @@ class _Lookout:
         return False
 
     def _conclude(self, letters: str) -> None:
-        self._seen, self._letters = self._span.stop, letters
+        self._seen = self._span.stop
+        self._letters = letters
         if letters.strip("."):
             raise _Combed

@@ -70,14 +70,16 @@ def decide_salvaged(
 def _clamp(spans: Sequence[Span], clip: Clip, probed: Probe) -> list[Span]:
     """What ``clip`` has of the ``spans``. As for whole parts, a frame belongs to the clip in which it begins."""
     assert probed._packets is not None
-    pts_s, step_s = probed.pts_s, probed._packets.step_s
+    pts_s = probed.pts_s
+    step_s = probed._packets.step_s
 
     def snap(since_s: float) -> float:
         time_s = float(pts_s[0]) + since_s
         next_s = pts_s[np.searchsorted(pts_s, time_s - 1e-6) :][:1]
         return float(next_s[0]) if len(next_s) and next_s[0] < time_s + 1.5 * step_s else time_s
 
-    first_s, end_s = snap(clip.t0_s), snap(np.inf if clip.t1_s is None else clip.t1_s)
+    first_s = snap(clip.t0_s)
+    end_s = snap(np.inf if clip.t1_s is None else clip.t1_s)
     within = ((max(start_s, first_s), min(stop_s, end_s)) for start_s, stop_s in spans)
     return [(start_s, stop_s) for start_s, stop_s in within if stop_s - start_s > SAME_INSTANT_S]
 

@@ -46,7 +46,10 @@ class Casting:
     def __init__(
         self, frames: Callable[[], Iterable[np.ndarray]], fps: float, reader: FaceReader, place: Box | None = None
     ) -> None:
-        self._frames, self._fps, self._reader, self._place = frames, fps, reader, place
+        self._frames = frames
+        self._fps = fps
+        self._reader = reader
+        self._place = place
         self._views: list[np.ndarray] = []
         self._changes: list[float] = []
         self.looks: dict[int, list[Face]] = {}
@@ -64,7 +67,8 @@ class Casting:
 
     def _correct(self, number: int, frame: np.ndarray, followed: Face | None) -> Face | None:
         """The driver's face in frame ``number``, given the face that was ``followed`` from the frames before."""
-        cast, landmarker = self._casts[bisect_right(self._starts, number) - 1], self._reader.landmarker
+        cast = self._casts[bisect_right(self._starts, number) - 1]
+        landmarker = self._reader.landmarker
         expected = cast.expected(time_s := number / self._fps)
         if expected is None or not cast.tracks:
             face = followed or next(iter(faces_of(frame, landmarker)), None)
@@ -100,7 +104,8 @@ class Casting:
 
     def describe_cuts(self, path: Path, record: LandmarkRecord) -> list[str]:
         """A note on where the picture is cut, or the face of ``record`` does not continue."""
-        canonical, config = self._reader._canonical, ContinuityConfig()
+        canonical = self._reader._canonical
+        config = ContinuityConfig()
         rigid = metric_landmarks(record.points, record.width, record.height, canonical, only=canonical.basis).points
         leapt = leaps(record, rigid, np.arange(rigid.shape[1]), config)
         breaks = np.flatnonzero(at_breaks(leapt, np.array(self._changes), np.stack(self._views), self._cuts, config))
@@ -134,7 +139,8 @@ class Casting:
 
     def _lasting(self, cuts: Sequence[int]) -> list[int]:
         """The first of each group of close ``cuts``, unless the picture then comes back, as after a flash or cover."""
-        ordered, lasting = np.unique(cuts), []
+        ordered = np.unique(cuts)
+        lasting = []
         for group in np.split(ordered, np.flatnonzero(np.diff(ordered) > _SAME_CUT_S * self._fps) + 1) if cuts else ():
             changes = [cv2.norm(self._views[group[0] - 1], self._views[at], cv2.NORM_L1) for at in group]
             peak = cv2.norm(self._views[group[0] - 1], self._views[group[-1]], cv2.NORM_INF)

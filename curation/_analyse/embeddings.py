@@ -74,7 +74,8 @@ def good_views(census: Census, canonical: CanonicalFace, most: int = FRAMES) -> 
 def turns_deg(points: np.ndarray, size: tuple[int, int], canonical: CanonicalFace) -> np.ndarray:
     """How far the faces with ``points[N, 478, 3]`` in a picture of ``size`` are turned from the camera: ``[N]``."""
     pose = metric_landmarks(points, *size, canonical, only=[0]).pose.astype(np.float64)
-    ahead, place = pose[:, :3, 2], pose[:, :3, 3]
+    ahead = pose[:, :3, 2]
+    place = pose[:, :3, 3]
     cosines = -(ahead * place).sum(axis=1) / np.linalg.norm(ahead, axis=1) / np.linalg.norm(place, axis=1)
     return np.asarray(np.degrees(np.arccos(cosines.clip(-1, 1))))
 
@@ -86,7 +87,8 @@ def embed_lanes(
 
     ``zero_s`` is the time of the source's first frame.
     """
-    views, size = [view for lane in lanes for view in lane.views], (0, 0)
+    views = [view for lane in lanes for view in lane.views]
+    size = (0, 0)
     found: dict[View, np.ndarray] = {}
     for time_s, frame in frames:
         found |= {view: embedder.embed(frame, view.face) for view in views if view.time_s == time_s}

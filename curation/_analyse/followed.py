@@ -97,7 +97,9 @@ def split_at_edits(clip: FollowedClip, config: CurationConfig, steps: Steps | No
     """``clip`` with a new shot after each jump cut, and in each frame of a flash or transition, if they are searched for."""
     if clip.changes is None or not config.edits.find:
         return clip
-    track, times_s, faces = clip.track, clip.sampling.times_s, clip._per_frame.boxes
+    track = clip.track
+    times_s = clip.sampling.times_s
+    faces = clip._per_frame.boxes
     paced = config.history.fixes >= 1
     if steps is None:
         found = find_edits(clip.changes, times_s, faces, clip.census.content, config.edits, paced)
@@ -110,7 +112,8 @@ def split_at_edits(clip: FollowedClip, config: CurationConfig, steps: Steps | No
 
 def track_statistics(clip: FollowedClip, windows: int, config: CurationConfig) -> dict[str, float]:
     """The statistics of the track. ``windows`` is the number of its candidate windows."""
-    track, gap = clip.track, config.character.max_gap
+    track = clip.track
+    gap = config.character.max_gap
     found = track.record.found
 
     def longest_s(spans: list[Span]) -> float:

@@ -81,8 +81,11 @@ class Footage:
         clock: StepClock,
         export_fps: float | None = None,
     ) -> None:
-        self.part, self.store = part, store
-        self._tools, self._config, self._clock = tools, config, clock
+        self.part = part
+        self.store = store
+        self._tools = tools
+        self._config = config
+        self._clock = clock
         track_mib = len(part.sampling.indices) * TRACK_BYTES / 2**20
         self.reader = SharedReader(part.probed, track_mib, config.run.face.kept_mib, export_fps)
         self._shot = part.sampling  # whose census was asked for last
@@ -97,7 +100,8 @@ class Footage:
 
     def shots(self) -> list[tuple[int, int]]:
         """The spans of the sampled frames between cuts."""
-        sampling, config = self.part.sampling, self._config.shots
+        sampling = self.part.sampling
+        config = self._config.shots
 
         def find() -> list[tuple[int, int]]:
             self._plan_census(sampling)
@@ -130,11 +134,13 @@ class Footage:
 
         It ends at a crowd, unless it is ``of_crowd``.
         """
-        config, character = self._config, self._config.character
+        config = self._config
+        character = self._config.character
         times_s = census_times(sampling.times_s, sampling.fps, config)
         most = character.max_people if of_everybody and not of_crowd else math.inf
         silhouettes = of_everybody and character.silhouettes
-        edges, self._shot = InsetFinder(), sampling
+        edges = InsetFinder()
+        self._shot = sampling
 
         def frames() -> Iterator[np.ndarray]:
             self._plan_census(sampling)
@@ -185,7 +191,8 @@ class Footage:
         if panel and any(self.mishaps(looks).values()):
             looks = replace(looks, faces=[[one for one in each if is_inside(one.box, panel)] for each in looks.faces])
         chosen = choose_looks(looks.faces)
-        times_s, faces = looks.times_s[chosen], [looks.faces[at] for at in chosen]
+        times_s = looks.times_s[chosen]
+        faces = [looks.faces[at] for at in chosen]
 
         def find() -> dict[str, float]:
             assert self._tools is not None
@@ -211,7 +218,8 @@ class Footage:
         def find() -> Overlays:
             assert self._tools is not None
             assert self._tools._silhouettes is not None
-            frames, bodies = self.reader.frames(np.searchsorted(self.part.probed.pts_s, times_s)), list[TimedBox]()
+            frames = self.reader.frames(np.searchsorted(self.part.probed.pts_s, times_s))
+            bodies = list[TimedBox]()
             for frame, face, at_s in zip(frames, faces.values(), times_s, strict=True):
                 bodies += (
                     TimedBox(box, at_s, at_s) for box in self._tools._silhouettes.search_panel(frame, face, panel)
@@ -235,7 +243,8 @@ class Footage:
 
     def embeddings(self, lanes: Sequence[LaneViews]) -> list[LaneEmbedding | None]:
         """Those of the ``lanes`` of a shot. None for one that is not stored, without footage: selecting does not need it."""
-        model, pts_s = self._config.people.model, self.part.probed.pts_s
+        model = self._config.people.model
+        pts_s = self.part.probed.pts_s
 
         @cache
         def embedded() -> list[LaneEmbedding]:
@@ -307,7 +316,8 @@ class Footage:
 
         def find() -> Overlays:
             assert self._tools is not None
-            times_s, search = sampling.times_s, self._tools._overlays if thorough else None
+            times_s = sampling.times_s
+            search = self._tools._overlays if thorough else None
             cells, of_cells = changes._cut_out(panel)
             seen_in = panel if search else of_cells  # the quick search compares its lines with the cells
             everybody = move_into((box for present in faces for box in present), of_cells)
@@ -358,7 +368,8 @@ class Footage:
             self.reader.plan_span(
                 shot.indices, shot.indices[choose_views(shot.times_s)] if config.overlays.thorough else ()
             )
-            tools, frames = self._tools, self.reader.frames(sampling.indices)
+            tools = self._tools
+            frames = self.reader.frames(sampling.indices)
             assert tools is not None
             given = frames, sampling.times_s, sampling.fps, cast, tools.finder, tools.canonical, self._size, config
             whole = self._pictures.take(self.part.sampling.indices, sampling.indices)

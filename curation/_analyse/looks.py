@@ -60,7 +60,8 @@ def look_at(
 
     ``skim`` is ``census.skim``.
     """
-    bars, size = BarFinder(), (0, 0)
+    bars = BarFinder()
+    size = (0, 0)
     faces: list[list[Face]] = []
     beside: dict[int, list[Box]] = {}
 
@@ -71,7 +72,8 @@ def look_at(
         if silhouettes is not None:
             beside.update(silhouettes.beside(frame, _characters(present, size, config)))
 
-    alone, skipped = skim, None
+    alone = skim
+    skipped = None
     for look, frame in enumerate(frames):
         bars.add(frame)
         if edges is not None:
@@ -79,7 +81,8 @@ def look_at(
         size, trusted = (frame.shape[1], frame.shape[0]), _find_steady(faces)
         faces.append(finder._glance(frame, trusted) if skim else finder.census(frame))
         if alone and look % 2 and look < len(times_s) - 1 and len(faces[-1]) == 1:
-            skipped, beside[id(faces[-1][0])] = frame, []
+            skipped = frame
+            beside[id(faces[-1][0])] = []
             continue
         if skim:
             faces[-1] = finder._complete(frame, faces[-1], trusted)

@@ -71,7 +71,8 @@ def pack(values: np.ndarray, axes: Sequence[int]) -> dict[str, Any]:
 
 def unpack(cell: Mapping[str, Any]) -> np.ndarray:
     """The array that :func:`pack` was given."""
-    size, width = int(np.prod(cell["shape"])), len(cell["planes"])
+    size = int(np.prod(cell["shape"]))
+    width = len(cell["planes"])
     planes = np.zeros((size, width), np.uint8)
     for at, plane in enumerate(cell["planes"]):
         if plane:
@@ -94,7 +95,8 @@ def _count_steps(values: np.ndarray) -> tuple[np.ndarray, float | None]:
     if values.dtype.kind != "f":
         return bits, None
     with np.errstate(invalid="ignore", over="ignore"):
-        missing, numbers = np.isnan(values), (values / np.float32(_FINEST)).astype(np.int32)
+        missing = np.isnan(values)
+        numbers = (values / np.float32(_FINEST)).astype(np.int32)
         numbers[missing] = 0
         used = int(np.bitwise_or.reduce(numbers, axis=None)) or 1
         zeros = (used & -used).bit_length() - 1

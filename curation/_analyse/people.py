@@ -73,7 +73,8 @@ def _person(
     """If the person must be ``alone`` in the picture, second characters cost their frames. Otherwise they are avoided."""
     main = [own.get(look) for look in range(len(looks.faces))]
     others = [[face for face in present if face is not mine] for mine, present in zip(main, looks.faces, strict=True)]
-    cast, face = Cast(looks.times_s, main, others, rest), _usual(own)
+    cast = Cast(looks.times_s, main, others, rest)
+    face = _usual(own)
     aside = bystanders(cast, looks.size, canonical, config.bystanders)
     least = least_area(face, looks.size, config.character)
     if config.bystanders.allow_small:

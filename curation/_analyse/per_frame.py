@@ -44,7 +44,8 @@ class PerFrame:
         record = self._record
         boxes = np.empty((len(record), 4))
         for piece in pieces(len(record)):
-            x, y = record.points[piece, :, 0] * record.width, record.points[piece, :, 1] * record.height
+            x = record.points[piece, :, 0] * record.width
+            y = record.points[piece, :, 1] * record.height
             boxes[piece] = np.stack([x.min(axis=1), y.min(axis=1), x.max(axis=1), y.max(axis=1)], axis=1)
         return boxes
 
@@ -68,7 +69,8 @@ class PerFrame:
     @cached_property
     def light(self) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
         """The clipped share of the skin and the contrast, both ``[T]``, and the jumps of colour, ``[T - 4]``."""
-        colours, views = np.hstack([self._track.skin, self._track.forehead], dtype=np.float32), self._track._views
+        colours = np.hstack([self._track.skin, self._track.forehead], dtype=np.float32)
+        views = self._track._views
         contrast = np.full(len(colours), np.nan) if views is None else measure_contrast(colours, views)
         return measure_clipping(colours), contrast, measure_colour_jumps(colours)
 
@@ -82,7 +84,8 @@ class PerFrame:
         if fit is None or fit.centre != centre or not 0 <= start - fit.start < len(fit.pose):
             fit = self._fit_to(centre, start, stop)
         elif (end := fit.start + len(fit.pose)) < stop:
-            more, kept = self._fit_to(centre, end, stop + _AHEAD), slice(start - fit.start, None)
+            more = self._fit_to(centre, end, stop + _AHEAD)
+            kept = slice(start - fit.start, None)
             pose = np.concatenate([fit.pose[kept], more.pose])
             fit = _Fit(centre, start, pose, np.concatenate([fit.lip_gaps_cm[kept], more.lip_gaps_cm]))
         self._fit, part = fit, slice(start - fit.start, stop - fit.start)
@@ -101,7 +104,9 @@ class PerFrame:
         }
 
     def _fit_to(self, centre: tuple[float, float], start: int, stop: int) -> _Fit:
-        width, height, (_, _, w, h) = self._record.width, self._record.height, self._content
+        width = self._record.width
+        height = self._record.height
+        (_, _, w, h) = self._content
         points, depth = (values[start:stop] for values in self._to_fit)
         middle = np.array([centre[0] / width, centre[1] / height, 0])
         centred = (points - middle) * [width / w, height / h, width / w] + [0.5, 0.5, 0]
@@ -119,7 +124,8 @@ class PerFrame:
     @cached_property
     def _to_fit(self) -> tuple[np.ndarray, np.ndarray]:
         """The points that poses are fitted to and the lips; and the mean depth of the mesh, which no crop changes."""
-        record, (_, _, w, h) = self._record, self._content
+        record = self._record
+        (_, _, w, h) = self._content
         depth = np.empty(len(record))
         for piece in pieces(len(record)):
             z = record.points[piece, :MESH_POINTS, 2].astype(np.float64) * (record.width / w)

@@ -44,7 +44,8 @@ def analyse_photo(
         return []
     size = probed.width, probed.height
     small = shrink_photo(probed)
-    scale, read = small.width / probed.width, cache(partial(read_photo, probed.path, (small.width, small.height)))
+    scale = small.width / probed.width
+    read = cache(partial(read_photo, probed.path, (small.width, small.height)))
 
     def look() -> Looks:
         refuse_concealed(probed.path)
@@ -110,7 +111,8 @@ def _find_faces(picture: np.ndarray, finder: FaceFinder) -> list[Face]:
     faces = finder.census(picture)
     if not faces:  # the detector misses a face that fills the picture
         height, width = picture.shape[:2]
-        margin, sides = min(width, height) // 2, np.array([width, height, width])
+        margin = min(width, height) // 2
+        sides = np.array([width, height, width])
         for face in finder.census(np.pad(picture, ((margin, margin), (margin, margin), (0, 0)))):
             points = (face.points * (sides + 2 * margin) - (margin, margin, 0)) / sides
             box = Box(*(side - margin for side in astuple(face.box)))

@@ -18,7 +18,8 @@ def find_shots(
 
     ``_pictures`` sees them, too.
     """
-    cuts, dissolves = CutFinder(fps, config), DissolveFinder(config)
+    cuts = CutFinder(fps, config)
+    dissolves = DissolveFinder(config)
     for frame in frames:
         small = thumbnail(frame)
         cuts.add(small)

@@ -65,7 +65,8 @@ class Store:
     def __init__(
         self, clip_id: str, source: str | None = None, earlier: Tables | None = None, *, footage: bool = True
     ) -> None:
-        self.source, self.footage = source, footage
+        self.source = source
+        self.footage = footage
         self.reused = self.computed = 0
         self._clip_id, self._earlier = clip_id, earlier or {}
         self.compact = any(map(_is_packed, self._earlier.values()))
@@ -118,7 +119,10 @@ class Store:
 
     def forget(self) -> None:
         """Drop all results, also the earlier build's: they came from other pixels than the source gives now."""
-        self._earlier, self._places, self._noted, self._decoded = {}, {}, {}, {}
+        self._earlier = {}
+        self._places = {}
+        self._noted = {}
+        self._decoded = {}
         self.reused = self.computed = 0
 
     def tables(self) -> dict[str, pa.Table]:
@@ -142,7 +146,8 @@ class Store:
         return table.round(result) if self.compact and table.round else result
 
     def _encode(self, table: Table[T], key: str, result: T) -> pa.Table:
-        cells, schema = {"clip_id": self._clip_id, "key": key, **table.encode(result)}, table.schema
+        cells = {"clip_id": self._clip_id, "key": key, **table.encode(result)}
+        schema = table.schema
         if self.compact:
             cells |= {name: pack(cells[name], axes) for name, axes in table.packed.items()}
             schema = table.compact_schema

@@ -25,11 +25,17 @@ from faceloom.landmarks.landmarker import Box, Face, Region, _Sighting
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
 from faceloom.shards._side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
 
-_FLAGS, _BYTES, _INTS = pa.list_(pa.bool_()), pa.list_(pa.uint8()), pa.list_(pa.int64())
-_FLOATS, _DOUBLES = pa.list_(pa.float32()), pa.list_(pa.float64())
+_FLAGS = pa.list_(pa.bool_())
+_BYTES = pa.list_(pa.uint8())
+_INTS = pa.list_(pa.int64())
+_FLOATS = pa.list_(pa.float32())
+_DOUBLES = pa.list_(pa.float64())
 _SIZE = {"width": pa.int32(), "height": pa.int32()}
 _STEPS_IN_FACE = 1024  # at least; the mesh is fitted to a picture of 256 px
-_BLENDSHAPE_STEP, _RIGID_STEP_CM, _FLOW_STEP, _LEVEL_STEP = 2.0**-12, 2.0**-10, 2.0**-10, 2.0**-5
+_BLENDSHAPE_STEP = 2.0**-12
+_RIGID_STEP_CM = 2.0**-10
+_FLOW_STEP = 2.0**-10
+_LEVEL_STEP = 2.0**-5
 
 
 def _encode_part(of_source: tuple[str, Part]) -> Row:
@@ -156,7 +162,8 @@ _FACE = pa.struct(
 
 def _encode_looks(looks: Looks) -> Row:
     def about(face: Face) -> Row:
-        seen, beside = face._sighting, (looks.beside or {}).get(id(face))
+        seen = face._sighting
+        beside = (looks.beside or {}).get(id(face))
         found = seen and seen.detection
         return {
             "box": astuple(face.box),
@@ -182,10 +189,12 @@ def _encode_looks(looks: Looks) -> Row:
 
 
 def _decode_looks(row: Row) -> Looks:
-    faces, beside = [], {}
+    faces = []
+    beside = {}
     meshes = row["points"].reshape(-1, POINTS, 3), row["blendshapes"].reshape(-1, BLENDSHAPES)
     for about, points, blendshapes in zip(row["faces"], *meshes, strict=True):
-        box, seen = Box(*about["box"]), None
+        box = Box(*about["box"])
+        seen = None
         if about["region"] is not None:
             score, *places = about["detection"]
             seen = _Sighting(tuple(about["region"]), Detection(score, *np.reshape(places, (2, 2, 2))), box)
@@ -194,7 +203,8 @@ def _decode_looks(row: Row) -> Looks:
             beside[id(faces[-1])] = [Box(*each) for each in about["beside"]]
     remaining = iter(faces)
     by_look = [[next(remaining) for _ in range(count)] for count in row["counts"]]
-    size, content = (row["width"], row["height"]), tuple(row["content"].tolist())
+    size = (row["width"], row["height"])
+    content = tuple(row["content"].tolist())
     return Looks(row["times_s"], by_look, size, content, beside if row["silhouettes"] else None)
 
 
@@ -283,7 +293,8 @@ def _encode_sightings(seen: Sightings) -> Row:
 
 def _decode_sightings(row: Row) -> Sightings:
     count = len(row["times_s"])
-    points, pose = row["points"].reshape(count, POINTS, 3), row["pose"].reshape(count, 4, 4)
+    points = row["points"].reshape(count, POINTS, 3)
+    pose = row["pose"].reshape(count, 4, 4)
     found = np.asarray(np.isfinite(pose).all(axis=(1, 2)))
     record = LandmarkRecord(points, row["blendshapes"].reshape(count, -1), pose, found, row["width"], row["height"])
     colours = row["colours"].reshape(count, -1, 3).astype(np.float16)

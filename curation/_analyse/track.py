@@ -141,7 +141,8 @@ def sight(
     embeddings: dict[int, np.ndarray] = {}
     hashes: dict[int, int] = {}
     every = max(1, round(fps / _RECOGNITIONS_S))
-    cuts, dissolves = CutFinder(fps, config.shots), DissolveFinder(config.shots)
+    cuts = CutFinder(fps, config.shots)
+    dissolves = DissolveFinder(config.shots)
     previous: Box | None = None
     face: Face | None = None
     last: np.ndarray | None = None

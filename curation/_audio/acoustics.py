@@ -7,7 +7,8 @@ from faceloom.curation._audio.speech import SOUND_RATE
 
 _FRAME = 512
 _BANDS = [3, 16, 32, 64, 128]  # first bins; rumble below 90 Hz is hardly heard
-_PAUSE_FRAMES, _PAUSE_SHARE = 5, 0.05
+_PAUSE_FRAMES = 5
+_PAUSE_SHARE = 0.05
 _EMPTY_DB = 55  # below the strongest frequency
 
 

@@ -55,7 +55,8 @@ class Channels:
     @classmethod
     def of(cls, blocks: Iterable[np.ndarray], finder: SpeechFinder) -> "Channels":
         """Of audio in blocks float32 ``[1 or 2, n]`` at 16 kHz."""
-        spoken, power = [np.zeros((2, 0), bool)], [np.zeros((2, 0))]
+        spoken = [np.zeros((2, 0), bool)]
+        power = [np.zeros((2, 0))]
         for piece in _pieces(blocks):
             power.append(np.square(piece).reshape(2, -1, _FRAME).mean(axis=2))
             if peak(piece) <= SILENCE:
@@ -105,7 +106,8 @@ def find_voice(probed: Probe, start_s: float, duration_s: float, config: VoiceCo
     def blocks(hearing: Hearing, rate: int = SOUND_RATE) -> Iterator[np.ndarray]:
         return heard_blocks(probed, hearing, start_s, duration_s, rate)
 
-    tracks, found = plain_hearings(probed), {}
+    tracks = plain_hearings(probed)
+    found = {}
     for hearing in tracks:
         with suppress(av.FFmpegError, ValueError):  # as when the sample's own audio is read
             if (speech := Channels.of(blocks(hearing), finder)).seconds:
@@ -131,9 +133,11 @@ def _pieces(blocks: Iterable[np.ndarray]) -> Iterator[np.ndarray]:
         held.append(block[[0, -1]])
         count += block.shape[1]
         if count >= _PIECE:
-            sound, whole = np.concatenate(held, axis=1), count - count % _FRAME
+            sound = np.concatenate(held, axis=1)
+            whole = count - count % _FRAME
             yield sound[:, :whole]
-            held, count = [sound[:, whole:]], count - whole
+            held = [sound[:, whole:]]
+            count = count - whole
     if count >= _FRAME:
         yield np.concatenate(held, axis=1)[:, : count - count % _FRAME]
 

@@ -31,7 +31,9 @@ _GAP, _WIDTH, _CHIN = (13, 14), (78, 308), (1, 152)  # landmarks: inner lips, th
 _LEAST_MOVE_CM = np.array([0.147, 0.122, 0.099])  # a smaller standard deviation is not scaled up
 _WINDOW = SOUND_RATE // 40
 _SPECTRUM = 512
-_BANDS, _LOWEST_HZ, _HIGHEST_HZ = 12, 80, 7600
+_BANDS = 12
+_LOWEST_HZ = 80
+_HIGHEST_HZ = 7600
 _RANGE = 4 * np.log(10)  # 40 dB; softer sound counts as silence
 _LEAST_LOUDNESS_CHANGE = 0.5
 _LIPS_AROUND = range(-6, 7, 2)  # steps that are seen together
@@ -96,7 +98,8 @@ class LipSync:
         r = self.correlations
         steps = min(len(u), len(v))
         # The logarithm of the ratio of two densities: Gaussian pairs with the correlation r, and independent ones.
-        together, apart = r / (1 - r**2), r**2 / (2 * (1 - r**2))
+        together = r / (1 - r**2)
+        apart = r**2 / (2 * (1 - r**2))
         constant = np.log(1 - r**2).sum() / 2
         found = []
         for delay in range(-MOST_STEPS, MOST_STEPS + 1):

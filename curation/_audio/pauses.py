@@ -19,9 +19,12 @@ _STILL_SPEECH = 0.35  # the probability down to which speech goes on, as in Sile
 _LEAST_SPEECH_S = 0.2
 _LATE_S = 0.1  # Silero notices speech a little after it begins
 _LEAST_PAUSE_S = 0.12  # the silence before a p, t or k is shorter
-_QUIET_DB, _NOISY_DB, _ABOVE_NOISE_DB = 32.0, 18.0, 5.0
+_QUIET_DB = 32.0
+_NOISY_DB = 18.0
+_ABOVE_NOISE_DB = 5.0
 _AROUND_S = 2.0  # in which the levels of speech and noise are taken
-_PIECE_S, _MARGIN_S = 28.0, 0.3
+_PIECE_S = 28.0
+_MARGIN_S = 0.3
 _LONG_PAUSE_S = 4.0  # Whisper may invent words in it, or stop there
 _REACH_S = 0.6  # how far a word is moved or stretched to meet speech
 
@@ -55,7 +58,8 @@ class Speech:
             if probabilities[first:end].max() < SPEECH or (end - first) * FRAME_S < _LEAST_SPEECH_S:
                 continue
             # Silero bridges short pauses, so the level decides within its spans.
-            start, stop = max(0, first * _TICKS - round(_LATE_S / _TICK_S)), min(end * _TICKS, len(level_db))
+            start = max(0, first * _TICKS - round(_LATE_S / _TICK_S))
+            stop = min(end * _TICKS, len(level_db))
             for at in range(start, stop, around):
                 part = slice(at, min(at + around, stop))
                 noise = np.percentile(level_db[max(0, at - around) : part.stop + around], 5)
@@ -102,7 +106,8 @@ def fitted(words: np.ndarray, runs: np.ndarray) -> np.ndarray:
     homes = np.maximum.accumulate(shared.argmax(axis=1))
     near = shared.max(axis=1) > -_REACH_S
     for home in np.unique(homes[near]):
-        own, (start, end) = near & (homes == home), runs[home]
+        own = near & (homes == home)
+        (start, end) = runs[home]
         spans = words[own].clip(start, end)
         for earlier, later in pairwise(spans):
             if later[0] - earlier[1] < _REACH_S:

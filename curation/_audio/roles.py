@@ -6,13 +6,16 @@ from typing import Any
 MEASURE = "speaker"
 REVISION = 2
 """Raise it if the same footage gives other turns. ``sound.own_turns`` depends on them too."""
-LISTENING_COLUMN, OVERLAP_COLUMN = "speaker_listening_s", "speaker_overlap_s"
+LISTENING_COLUMN = "speaker_listening_s"
+OVERLAP_COLUMN = "speaker_overlap_s"
 MOST_LISTENING_S = MOST_OVERLAP_S = 0.7
 """A window may have so much of another voice, such as a short "yes"."""
-ROLE_COLUMN, SPEAKING_COLUMN = "speaker_role", "speaker_speaking_s"
+ROLE_COLUMN = "speaker_role"
+SPEAKING_COLUMN = "speaker_speaking_s"
 LISTENER_SPEAKS_S = 0.3
 """Somebody who only listens speaks for less time than this."""
-LISTENS, OVERLAPS = "the person listens to another voice", "two people speak at once"
+LISTENS = "the person listens to another voice"
+OVERLAPS = "two people speak at once"
 
 
 def other_voice(columns: Mapping[str, Any]) -> str | None:

@@ -10,7 +10,8 @@ from typing import NamedTuple
 
 TRANSCRIPT = "transcript"
 """The name of the measure that finds the words."""
-LANGUAGE_COLUMN, WORDS_COLUMN = "transcript_language", "transcript_words"
+LANGUAGE_COLUMN = "transcript_language"
+WORDS_COLUMN = "transcript_words"
 CONFIDENCE_COLUMN = "transcript_confidence"
 LEAST_CONFIDENCE = 0.85
 """Words are quoted from this confidence on. ``bench.quotations`` measures how wrong they are below and above it."""

@@ -87,7 +87,8 @@ class SpeechFinder:
 def _frames(sound: Iterable[np.ndarray]) -> Iterator[np.ndarray]:
     """The ``sound`` in arrays of up to :data:`_AT_ONCE` whole frames."""
     waiting: list[np.ndarray] = []
-    count, most = 0, _AT_ONCE * _FRAME
+    count = 0
+    most = _AT_ONCE * _FRAME
     for block in sound:
         waiting.append(block[0])
         count += block.shape[1]
@@ -95,7 +96,8 @@ def _frames(sound: Iterable[np.ndarray]) -> Iterator[np.ndarray]:
             samples = np.concatenate(waiting)
             whole = count // most * most
             yield from np.split(samples[:whole], count // most)
-            waiting, count = [samples[whole:]], count - whole
+            waiting = [samples[whole:]]
+            count = count - whole
     if count:
         yield np.concatenate([*waiting, np.zeros(-count % _FRAME, np.float32)])
 

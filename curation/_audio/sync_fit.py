@@ -31,7 +31,8 @@ class Talk:
     def delayed(self, steps: int) -> "Talk":
         """The same talk, with lips that come later by so many ``steps``."""
         last = len(self.speech) - abs(steps)
-        early, late = max(0, -steps), max(0, steps)
+        early = max(0, -steps)
+        late = max(0, steps)
         return Talk(self.lips[early : early + last], self.sound[late : late + last], self.speech[late : late + last])
 
 
@@ -62,8 +63,10 @@ def speech_in_steps(probabilities: np.ndarray, steps: int) -> np.ndarray:
 
 
 def _fitted(talks: list[tuple[Talk, int]]) -> LipSync:
-    lips_size, sound_size = talks[0][0].lips.shape[1], talks[0][0].sound.shape[1]
-    both, weight = np.zeros((lips_size + sound_size,) * 2), 0.0
+    lips_size = talks[0][0].lips.shape[1]
+    sound_size = talks[0][0].sound.shape[1]
+    both = np.zeros((lips_size + sound_size,) * 2)
+    weight = 0.0
     for talk, delay in talks:
         steps = len(talk.speech)
         seen = slice(max(0, delay), steps + min(0, delay))
@@ -73,8 +76,10 @@ def _fitted(talks: list[tuple[Talk, int]]) -> LipSync:
         both += values.T @ values * counted / max(1, len(values))
         weight += counted
     both /= weight
-    lips, sound = slice(None, lips_size), slice(lips_size, None)
-    from_lips, from_sound = _whitening(both[lips, lips]), _whitening(both[sound, sound])
+    lips = slice(None, lips_size)
+    sound = slice(lips_size, None)
+    from_lips = _whitening(both[lips, lips])
+    from_sound = _whitening(both[sound, sound])
     left, correlations, right = np.linalg.svd(from_lips @ both[lips, sound] @ from_sound)
     return LipSync(from_lips @ left[:, :_PAIRS], from_sound @ right[:_PAIRS].T, correlations[:_PAIRS])
 

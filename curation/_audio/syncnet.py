@@ -125,7 +125,8 @@ def _merged(stored: dict[str, Tensor]) -> Iterator[tuple[str, tuple[Tensor, Tens
     for part, layers in _LAYERS.items():
         shapes = {f"netcnn{part}.{place}": shape for place, shape, *_ in layers}
         for name, shape in {**shapes, f"netfc{part}.0": (512, 512), f"netfc{part}.3": (1024, 512)}.items():
-            weights, bias = tensor(f"{name}.weight", *shape), tensor(f"{name}.bias", shape[0])
+            weights = tensor(f"{name}.weight", *shape)
+            bias = tensor(f"{name}.bias", shape[0])
             if shape[0] != 1024:
                 before, place = name.rsplit(".", 1)
                 normalisation = (
@@ -134,6 +135,7 @@ def _merged(stored: dict[str, Tensor]) -> Iterator[tuple[str, tuple[Tensor, Tens
                 )
                 scale, shift, mean, variance = normalisation
                 scale = scale / (variance + 1e-5).sqrt()
-                weights, bias = weights * scale.view(-1, *[1] * (len(shape) - 1)), (bias - mean) * scale + shift
+                weights = weights * scale.view(-1, *[1] * (len(shape) - 1))
+                bias = (bias - mean) * scale + shift
             # Five pictures at a time are the same as 15 colours of one.
             yield name, (weights.flatten(1, 2) if len(shape) == 5 else weights, bias)

@@ -26,7 +26,8 @@ def face_places(boxes: np.ndarray) -> np.ndarray:
 
     ``boxes[T, 4]`` have the left, upper, right and lower end of each face's landmarks.
     """
-    low, high = boxes[:, :2], boxes[:, 2:]
+    low = boxes[:, :2]
+    high = boxes[:, 2:]
     longer = (high - low).max(axis=1, keepdims=True)
     places = np.concatenate([(low + high) / 2 + longer * [0, _CROP_BELOW], _CROP * longer], axis=1)
     return np.asarray(median_filter(places, (_SMOOTHED, 1), mode="nearest"))

@@ -42,7 +42,10 @@ class Recording:
     def __init__(
         self, read: Callable[[float, float], Iterable[np.ndarray]], start_s: float, end_s: float, tools: Tools
     ) -> None:
-        self._read, self._tools, self.start_s, self.end_s = read, tools, start_s, end_s
+        self._read = read
+        self._tools = tools
+        self.start_s = start_s
+        self.end_s = end_s
         self._speech = Speech.of(read(start_s, end_s - start_s), tools.finder)
         self._spans = self._speech.pieces()
         self._pieces: dict[int, _Piece] = {}

@@ -30,8 +30,13 @@ class Turns:
         finder: SpeechFinder,
         fit: LipSync,
     ) -> None:
-        self._own, self._others, self._read, self._finder = own, others, read, finder
-        self._start_s, self._stop_s, self._fit = start_s, stop_s, fit
+        self._own = own
+        self._others = others
+        self._read = read
+        self._finder = finder
+        self._start_s = start_s
+        self._stop_s = stop_s
+        self._fit = fit
         self._moments = max(1, round((stop_s - start_s) / MOMENT_S))
         self._pieces: dict[int, np.ndarray | None] = {}
 
@@ -74,7 +79,8 @@ class Turns:
 
     def _decide(self, first: int) -> np.ndarray | None:
         """The fields of :class:`Voices` for the piece that begins at the moment ``first``."""
-        begin, end = max(0, first - _CONTEXT), min(self._moments, first + _PIECE + _CONTEXT)
+        begin = max(0, first - _CONTEXT)
+        end = min(self._moments, first + _PIECE + _CONTEXT)
         start_s = self._start_s + begin * MOMENT_S
         sound = self._read(start_s, (end - begin) * MOMENT_S)
         if sound is None:

@@ -34,7 +34,8 @@ _ALIKE = 0.6  # the correlation from which on two mouths are pictures of one
 _GAP_S = 0.3  # further from a frame with the face, nothing is known of the lips
 
 # The match is a local correlation of lips and audio. It averages 0 for another person's voice.
-_MAIN_MATCH, _SECOND_MATCH = 1.0, 0.55
+_MAIN_MATCH = 1.0
+_SECOND_MATCH = 0.55
 _MATCH_VARIANCE = 0.25  # assumed for its mean over a second
 _SLOW_STEPS = 45  # on each side, for the mean that is taken away first
 _LEAST_POWER = 0.1  # keeps noise from being scaled up
@@ -90,8 +91,10 @@ def voices(
 
     states, likely = _posterior(motion, match, speech)
     voiced = states >= _SECOND
-    mine, theirs = voiced[:, 0], voiced[:, 1:].any(axis=1)
-    moving, spoken = states != _REST, speech > 0.5
+    mine = voiced[:, 0]
+    theirs = voiced[:, 1:].any(axis=1)
+    moving = states != _REST
+    spoken = speech > 0.5
     # The softer of two voices hardly matches its lips. So if two mouths move, a doubt is enough.
     overlap = (likely @ (moving[:, 0] & moving[:, 1:].any(axis=1)) > 0.5) & (likely @ (mine & theirs) > _DOUBT)
     listening = (likely @ (~mine & (theirs | ~moving[:, 0])) > 0.5) & ~overlap
@@ -121,7 +124,8 @@ def _evidence(lips: Lips, heard: np.ndarray, start_s: float, fit: LipSync) -> tu
     at_s = start_s + np.arange(steps) / STEPS_PER_S
     near = (at_s[0] - _GAP_S <= lips.times_s) & (lips.times_s <= at_s[-1] + _GAP_S)
     near &= np.isfinite(lips.shape).all(axis=1)
-    times_s, shape = lips.times_s[near], lips.shape[near]
+    times_s = lips.times_s[near]
+    shape = lips.shape[near]
     if not len(times_s):
         rests = _moments(np.full(steps, _MOST_MOTION[0]))
         return rests, np.zeros((2 * MOST_STEPS + 1, len(rests)))

@@ -28,7 +28,8 @@ SCRIPTS = {"zh-Hans": "以下是普通话的句子。", "zh-Hant": "以下是普
 _STEP_S = 0.02  # of the encoder's output
 _TOKENS_PER_S = 25  # more than any language needs; Indian scripts take several tokens per letter
 _LEAST_LOG_PROBABILITY, _NO_SPEECH = -1.0, 0.6  # Whisper's own thresholds
-_LOOP_TOKENS, _LOOP_TIMES = 24, 3
+_LOOP_TOKENS = 24
+_LOOP_TIMES = 3
 _SMOOTHED = 7  # steps
 _CLOSING = re.compile(r"\s*[?!:;.,…%‰°»›”)\]؟،।]")
 _CURRENCY = re.compile(r"\s*[$£¥\u20a0-\u20bf]")
@@ -74,7 +75,8 @@ class Whisper:
         self._keep_signs = keep_signs
         self._end = self._token("endoftext")
         self._suppressed = [token for token in settings.get("suppress_tokens") or () if token < self._end]
-        layers, heads = model.config.decoder_layers, model.config.decoder_attention_heads
+        layers = model.config.decoder_layers
+        heads = model.config.decoder_attention_heads
         upper_half = [(layer, head) for layer in range(layers // 2, layers) for head in range(heads)]
         # A distilled model may still list the heads of its teacher.
         listed = [(layer, head) for layer, head in settings.get("alignment_heads") or ()]
@@ -106,7 +108,8 @@ class Whisper:
                 return Heard(language, no_speech=no_speech)
             attention = decoding.attention(len(scores), max(1, int(seconds / _STEP_S)))
         starts_s = align(attention) * _STEP_S
-        words, probabilities = [], []
+        words = []
+        probabilities = []
         for text, start, spoken in self._words(tokens, language):
             words.append(Word(text, float(starts_s[start]), float(starts_s[spoken])))
             probabilities.append(math.exp(np.mean(scores[start:spoken])))
@@ -137,7 +140,10 @@ class Whisper:
     def _words(self, tokens: Sequence[int], language: str) -> list[tuple[str, int, int]]:
         """Each word with its punctuation, its first token, and the token after its last letter."""
         words: list[tuple[str, int, int]] = []
-        text, start, spoken, done = "", 0, 0, 0
+        text = ""
+        start = 0
+        spoken = 0
+        done = 0
         for stop in range(1, len(tokens) + 1):
             piece = self._tokenizer.decode(tokens[done:stop])
             if piece.endswith("\ufffd") and stop < len(tokens):  # the first bytes of a character
@@ -146,8 +152,11 @@ class Whisper:
             letters = any(map(str.isalnum, piece))
             apart = language in _WITHOUT_SPACES and letters and not (text[-1:] + piece[:1]).isascii()
             if (piece[:1].isspace() or apart) and self._add_word(words, text, start, spoken):
-                text, start = "", done
-            text, done, spoken = text + piece, stop, stop if letters else spoken
+                text = ""
+                start = done
+            text = text + piece
+            done = stop
+            spoken = stop if letters else spoken
         self._add_word(words, text, start, spoken)
         return words
 
@@ -168,7 +177,9 @@ class _Decoding:
     """The decoder at work on one piece of audio. It records what the ``heads`` (layer, head) need for their attention."""
 
     def __init__(self, model: Any, features: Any, heads: Sequence[tuple[int, int]], hooks: ExitStack) -> None:
-        self._model, self._heads, self._cache = model, heads, None
+        self._model = model
+        self._heads = heads
+        self._cache = None
         self.length = 0
         # transformers has renamed this argument, and its decoder ignores those that it does not know.
         renamed = "cache" in inspect.signature(model.model.decoder.forward).parameters
@@ -225,15 +236,19 @@ def align(attention: np.ndarray) -> np.ndarray:
         gain += np.median(np.lib.stride_tricks.sliding_window_view(padded, _SMOOTHED, axis=1), axis=2)
     # A path comes into a token's row from above or diagonally, and then runs along it. ``entered`` says where, for each end.
     steps = np.arange(attention.shape[2])
-    best, entered, diagonal = np.cumsum(gain[0]), [], []
+    best = np.cumsum(gain[0])
+    entered = []
+    diagonal = []
     for row in gain[1:]:
-        before, run = np.concatenate([[-np.inf], best[:-1]]), np.cumsum(row)
+        before = np.concatenate([[-np.inf], best[:-1]])
+        run = np.cumsum(row)
         coming = np.maximum(best, before) - (run - row)
         peak = np.maximum.accumulate(coming)
         entered.append(np.maximum.accumulate(np.where(coming == peak, steps, 0)))
         diagonal.append(before > best)
         best = peak + run
-    starts, at = np.zeros(len(gain), int), steps[-1]
+    starts = np.zeros(len(gain), int)
+    at = steps[-1]
     for token in range(len(gain) - 1, 0, -1):
         starts[token] = at = entered[token - 1][at]
         at -= diagonal[token - 1][at]

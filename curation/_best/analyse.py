@@ -17,7 +17,8 @@ def analyse_whole(analyst: Analyst, all_statistics: bool = False) -> Iterator[Sh
 
     Cuts are found while the face is followed. With ``all_statistics``, a broken rule does not end the analysis.
     """
-    config, part = analyst.config, analyst.footage.part
+    config = analyst.config
+    part = analyst.footage.part
     sampling = part.sampling
 
     def judged(lane: Lane) -> Lane:

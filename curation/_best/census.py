@@ -29,7 +29,8 @@ def take_census(
 
 def whole_census(looks: Looks, borders: Borders, canonical: CanonicalFace, config: CurationConfig) -> Census:
     """The census of the whole picture, with the face that fills most of it over time as the main character."""
-    cast, content = find_cast(looks.times_s, looks.faces), looks.content
+    cast = find_cast(looks.times_s, looks.faces)
+    content = looks.content
     aside = bystanders(cast, looks.size, canonical, config.bystanders)
     contest = contested(without(cast, aside), content[2] * content[3], config.character)
     main = [face for face in cast.main if face is not None]

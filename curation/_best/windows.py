@@ -24,7 +24,8 @@ def candidates_between_extremes(clip: FollowedClip, config: CurationConfig) -> l
 
     In those frames, the head is turned too far or moves too fast, or the face is partly outside the picture or covered.
     """
-    track, clear = clip.track, clip.clear.copy()
+    track = clip.track
+    clear = clip.clear.copy()
     for start, stop in clip.shots(config.character.max_gap):
         record = track.record.frames(slice(start, stop))
         extreme = beyond_limits(record.pose, clip.sampling.fps, config.motion)

@@ -87,7 +87,8 @@ def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Tabl
 
 def is_card_outdated(root: Path, record: DatasetRecord, left_out: pa.Table) -> bool:
     """Whether the card is wrong about what training gets, or how fit it is. Finding that out does not read the ledger."""
-    card, section = find_bytes(root, CARD_NAME) or b"", "\n".join(_training(root, record, left_out))
+    card = find_bytes(root, CARD_NAME) or b""
+    section = "\n".join(_training(root, record, left_out))
     if "\n".join(describe_spot_checks(tell_checks(root, record, lambda: left_out))).encode() not in card:
         return True
     return section.encode() not in card if section else _DIFFERENCE.encode() in card
@@ -100,7 +101,8 @@ def _replace(path: Path, text: str, comment: str, remedy: str = "move it away, t
         return body + comment.format(f"{_MARK} {hashlib.sha256(body).hexdigest()[:16]}").encode()
 
     try:
-        before, now = read_bytes(path) if path.exists() else b"", signed(text.encode())
+        before = read_bytes(path) if path.exists() else b""
+        now = signed(text.encode())
         if before and before != signed(before[: -len(signed(b""))]):
             logger.warning("%s has your own text and was not updated; %s", path, remedy)
             return False
@@ -153,8 +155,11 @@ def _describe(record: DatasetRecord, people: pa.Table | None, root: Path) -> str
 
 
 def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterator[str]:
-    downloads, tracks, lost_s = Counter[tuple[str, str]](), [], defaultdict[tuple[str, str], float](float)
-    replaced, parts = Replaced(root, record), range(record.manifest.blocks)
+    downloads = Counter[tuple[str, str]]()
+    tracks = []
+    lost_s = defaultdict[tuple[str, str], float](float)
+    replaced = Replaced(root, record)
+    parts = range(record.manifest.blocks)
 
     def read_ledger() -> Iterator[pa.Table]:
         for table in map(replaced.without, _read_volumes(root, record)):
@@ -196,10 +201,8 @@ def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterato
     yield "## Rules\n"
     yield "Clips were filtered for a single, visible, moving face. A rejected clip counts for the first rule that it broke.\n"
     if rules or lost_s:
-        name, keys = (
-            load_rule_names(record),
-            sorted({*rules, *lost_s}, key=lambda key: (-rules[key], -lost_s[key], key)),
-        )
+        name = load_rule_names(record)
+        keys = sorted({*rules, *lost_s}, key=lambda key: (-rules[key], -lost_s[key], key))
         rows = [
             (
                 escape_cell(key[0]),
@@ -216,7 +219,8 @@ def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterato
 
 def _read_volumes(root: Path, record: DatasetRecord) -> Iterator[pa.Table]:
     """The ledger of ``record``, which need not be the saved one, many blocks at a time."""
-    columns, parts = [*_COLUMNS, "labels", "stretches"], range(record.manifest.blocks)
+    columns = [*_COLUMNS, "labels", "stretches"]
+    parts = range(record.manifest.blocks)
 
     def read_each(some: Sequence[int]) -> Iterator[pa.Table]:
         paths = [ledger_path(root, part) for part in some]
@@ -243,7 +247,8 @@ def _counts(
             table = table.append_column("further", table["of_clip"].is_valid()).drop_columns("of_clip")
         groups = table.append_column("row", [np.arange(len(table))]).group_by(table.column_names, use_threads=False)
         for row in groups.aggregate([([], "count_all"), ("row", "min")]).sort_by("row_min").to_pylist():
-            counts, rows = sources[escape_cell(row.get("dataset")), escape_cell(row.get("licence"))], row["count_all"]
+            counts = sources[escape_cell(row.get("dataset")), escape_cell(row.get("licence"))]
+            rows = row["count_all"]
             counts["samples"] += rows * (row["outcome"] == "kept")
             if row["saved"]:
                 counts.update({"clips": rows, "kept": rows})

@@ -49,7 +49,8 @@ def _measure_difference(probed: Probe, meta: dict[str, Any], stored: dict[int, n
         for each in ((render_window(frame, window) for frame in frames), stored.values())
     )
     # Earlier versions converted colours in other ways, HDR above all. So whatever a smooth curve explains does not count.
-    colours, grey = now.reshape(-1, 3) / 255, then @ [0.299, 0.587, 0.114]
+    colours = now.reshape(-1, 3) / 255
+    grey = then @ [0.299, 0.587, 0.114]
     terms = np.polynomial.polynomial.polyvander3d(colours[:, 0], colours[:, 1], colours[:, 2], [2, 2, 2])
     explained = terms @ np.linalg.lstsq(terms, grey.ravel(), rcond=None)[0]
     return max(float(cv2.blur(each, (_PATCH, _PATCH)).max()) for each in np.abs(grey - explained.reshape(grey.shape)))

@@ -72,8 +72,10 @@ def cut_draft(
         inputs = video_inputs(window, probed, sampling, config)
         earlier = None if videos is None else videos.earlier(inputs)
         window, shown = _sample_part(window), sample_frames(window)
-        at, crop = shown - window.start, _sample_crop(window)
-        indices, quick = sampling.indices[shown], config.sample_video.quick
+        at = shown - window.start
+        crop = _sample_crop(window)
+        indices = sampling.indices[shown]
+        quick = config.sample_video.quick
         frames: Iterable[Picture]
         if smirk is not None or (earlier is None and not config.crop.yuv):
             frames, record = shown_frames(reader.frames(indices), window.record, at, crop, smirk, quick)
@@ -189,7 +191,9 @@ def _with_video(
     config: CurationConfig,
 ) -> Draft:
     """As :func:`draft_of`, with the encoded ``video`` and what became of its ``audio``."""
-    n_valid, moved_ms, crop = best.stop - best.start, late_ms(best, config), _sample_crop(best)
+    n_valid = best.stop - best.start
+    moved_ms = late_ms(best, config)
+    crop = _sample_crop(best)
     fields = {
         "video.mp4": video,
         "landmarks.u16.npy": encode_field("landmarks.u16.npy", quantise(record.points)),

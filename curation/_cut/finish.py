@@ -83,7 +83,8 @@ class LateFlowTools:
         cv2.setNumThreads(1)
         bring_to_node(flow_weights(config))
         fetch_encoder(config.face)
-        self._config, self._planned = config, planned
+        self._config = config
+        self._planned = planned
 
     @cached_property
     def estimator(self) -> FlowEstimator | None:
@@ -189,7 +190,8 @@ def finish(
 
 
 def _draw_frame(draft: Draft, purpose: str, config: CurationConfig) -> int:
-    meta, own = draft.meta, slice(draft.meta["n_valid"])
+    meta = draft.meta
+    own = slice(draft.meta["n_valid"])
     yaw = head_pose_deg(decode_field("pose.npy", draft.fields["pose.npy"]))[own, 0]
     found = np.array(meta["found"])[own]
     if not config.face.open_eyes:
@@ -205,7 +207,8 @@ def sample_flow(
 
     ``landmarks`` are uint16 [49, 478, 3]; ``flow.subtract_camera`` finds the background with them.
     """
-    n_valid, config = meta["n_valid"], estimator.config
+    n_valid = meta["n_valid"]
+    config = estimator.config
     points_px = None
     if landmarks is not None and config.subtract_camera:
         points_px = to_crop(dequantise(landmarks), meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))

@@ -49,7 +49,8 @@ class Changes:
     def between(self, start_s: float, stop_s: float) -> "Changes":
         """The frames from ``start_s`` to ``stop_s``, with both. What happens before the first of them is left out."""
         part = slice(self.times_s.searchsorted(start_s), self.times_s.searchsorted(stop_s, "right"))
-        change, surprise = self.change[part].copy(), self.surprise[part].copy()
+        change = self.change[part].copy()
+        surprise = self.surprise[part].copy()
         change[:1] = surprise[:1] = 0
         return replace(self, times_s=self.times_s[part], change=change, surprise=surprise)
 
@@ -64,7 +65,8 @@ class Changes:
             return self, None
         (x, y, width, height), (wide, tall) = panel, self.cell_px
         rows, columns = self.cells(Box(x + wide - 1, y + tall - 1, x + width - wide + 1, y + height - tall + 1))
-        change, surprise = self.change[:, rows, columns], self.surprise[:, rows, columns]
+        change = self.change[:, rows, columns]
+        surprise = self.surprise[:, rows, columns]
         size = round(change.shape[2] * wide), round(change.shape[1] * tall)
         corner = round(columns.start * wide), round(rows.start * tall)
         return Changes(self.times_s, size, change, surprise), (*corner, *size)
@@ -102,7 +104,8 @@ class ChangeFinder:
         if self._last is not None:
             after = smooth - self._last
             self._cells.append(self._measure(after))
-            self._before, self._now = self._now, after
+            self._before = self._now
+            self._now = after
         self._last = smooth
         self._times_s.append(time_s)
 
@@ -114,7 +117,8 @@ class ChangeFinder:
 
     def _measure(self, after: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
         """Change and surprise: the current difference is fitted with its two neighbours, in each cell by least squares."""
-        before, now = self._before, self._now
+        before = self._before
+        now = self._now
         products = np.vstack([now * now, now * before, now * after, before * before, before * after, after * after])
         columns, rows = self._grid
         means = np.asarray(cv2.resize(products, (columns, 6 * rows), interpolation=cv2.INTER_AREA))

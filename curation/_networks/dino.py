@@ -14,7 +14,9 @@ from faceloom.curation._networks import litert_graph
 from faceloom.curation._networks.litert_graph import Graph, Value
 from faceloom.landmarks._packed import load_packed
 
-_PATCH_PX, _WIDTH, _HEADS = 14, 384, 6
+_PATCH_PX = 14
+_WIDTH = 384
+_HEADS = 6
 _TRAINED_PATCHES = 37  # along a side
 _MEAN, _DEVIATION = np.array([(0.485, 0.456, 0.406), (0.229, 0.224, 0.225)], np.float32)
 
@@ -74,8 +76,11 @@ class _Layers:
         return self._map("DIV", centred, self._map("SQRT", variance))
 
     def _attend(self, tokens: Value, layer: str) -> Value:
-        count, depth, swap = tokens.shape[1], _WIDTH // _HEADS, [0, 2, 1, 3]
-        by_token, by_head = (1, count, _HEADS, depth), (1, _HEADS, count, depth)
+        count = tokens.shape[1]
+        depth = _WIDTH // _HEADS
+        swap = [0, 2, 1, 3]
+        by_token = (1, count, _HEADS, depth)
+        by_head = (1, _HEADS, count, depth)
 
         def split(name: str) -> Value:
             heads = self._apply("RESHAPE", [self._project(tokens, f"{layer}attention.{name}"), by_token], by_token)
@@ -92,7 +97,8 @@ class _Layers:
         return self._map("ADD", scaled, self._get(f"{layer}.bias"))
 
     def _project(self, tokens: Value, layer: str) -> Value:
-        weight, bias = self._get(f"{layer}.weight"), self._get(f"{layer}.bias")
+        weight = self._get(f"{layer}.weight")
+        bias = self._get(f"{layer}.bias")
         inputs = tokens, weight.reshape(len(bias), -1), bias
         return self._apply("FULLY_CONNECTED", inputs, (*tokens.shape[:2], len(bias)), keepNumDims=True)
 

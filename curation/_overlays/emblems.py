@@ -15,7 +15,8 @@ from faceloom.curation._frames.timed_boxes import TimedBox
 from faceloom.curation._overlays.overlays import Overlays
 from faceloom.landmarks.landmarker import Box
 
-_STEP_S, _MOST_FRAMES = 0.5, 128
+_STEP_S = 0.5
+_MOST_FRAMES = 128
 _CORNER = (0.5, 0.3)  # width and height of what is searched, in short sides of the frame
 _CHANGED = 12  # levels
 _EDGE = 7.0  # levels per px, which a translucent logo has
@@ -32,7 +33,8 @@ class EmblemFinder:
     """Looks for logos in frames with ``size`` (width, height). They are added one by one, shrunk to about 256 × 144 px."""
 
     def __init__(self, size: tuple[int, int]) -> None:
-        self._size, self._step_s = size, _STEP_S
+        self._size = size
+        self._step_s = _STEP_S
         self._times_s: list[float] = []
         self._frames: list[np.ndarray] = []
 
@@ -47,7 +49,9 @@ class EmblemFinder:
 
     def emblems(self) -> Overlays:
         """Those of all frames that were added, of which there must be one."""
-        frames, times_s, found = np.stack(self._frames), np.array(self._times_s), Overlays([], [])
+        frames = np.stack(self._frames)
+        times_s = np.array(self._times_s)
+        found = Overlays([], [])
         (height, width), short = frames.shape[1:], min(frames.shape[1:])
         wide, tall = (round(share * short) for share in _CORNER)
         for down, across in itertools.product((1, -1), repeat=2):
@@ -69,7 +73,8 @@ def _in_corner(patches: np.ndarray, short: int) -> Iterator[tuple[Box, np.ndarra
         return
     gradients = np.stack(np.gradient(patches, axis=(1, 2)), axis=1)
     views = _views(patches)
-    firsts, commonest = np.unique(views), np.flatnonzero(views == np.bincount(views).argmax())
+    firsts = np.unique(views)
+    commonest = np.flatnonzero(views == np.bincount(views).argmax())
     # Across views, each counts once, however long its shot lasts.
     for box, shown in _shapes(gradients, firsts, [_EDGE], short) if len(firsts) > 1 else ():
         inside = np.zeros(patches.shape[1:], np.uint8)
@@ -102,7 +107,8 @@ def _shapes(
     """
     ranked = np.sort(gradients[among], axis=0)  # quicker than np.median
     usual = (ranked[(len(among) - 1) // 2] + ranked[len(among) // 2]) / 2
-    strengths, strength = np.linalg.norm(gradients, axis=1), np.linalg.norm(usual, axis=0)
+    strengths = np.linalg.norm(gradients, axis=1)
+    strength = np.linalg.norm(usual, axis=0)
     same = (strengths >= _EDGE) & ((gradients * usual).sum(axis=1) >= _AGREE * strengths * strength)
     standing = same[among].sum(axis=0) >= max(_MOSTLY * len(among), min(len(among), 3))
     standing[:2] = standing[:, :2] = False  # many videos have a dark line there

@@ -59,7 +59,9 @@ class _Span:
     """The edges among ``gradients[N, h, w]`` that change by less than ``tolerance`` in a ``part`` of the ``views``."""
 
     def __init__(self, views: Views, gradients: np.ndarray, part: slice, tolerance: float) -> None:
-        self._views, self._gradients, self._part = views, gradients, part
+        self._views = views
+        self._gradients = gradients
+        self._part = part
         self._usual = gradients[part].sum(axis=0) * np.float32(1 / (part.stop - part.start))
         self._strength, self._first = np.abs(self._usual), np.abs(gradients[part.start])
         self._change = np.abs(gradients[part] - self._usual).mean(axis=0) / np.maximum(self._strength, _EDGE)
@@ -85,7 +87,8 @@ class _Span:
 
     def find_passing(self) -> Iterator[Mark]:
         """What is missing in the first or the last view, although nobody hides it there."""
-        views, at = self._views, self._part.start
+        views = self._views
+        at = self._part.start
         for other in sorted({0, len(views.small) - 1} - {at, self._part.stop - 1}):
             visible = self._standing & ~(self._room & views.near_people[other])
             lost = np.abs(self._gradients[other] - self._usual) > _OTHER * self._strength

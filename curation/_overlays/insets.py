@@ -44,9 +44,11 @@ class InsetFinder:
     def add(self, frame: np.ndarray) -> None:
         """Add the next census frame, uint8 RGB ``[H, W, 3]``."""
         grey = shrunk(np.asarray(cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY)), _WIDTH)
-        self._scale, self._grey = grey.shape[1] / frame.shape[1], grey
+        self._scale = grey.shape[1] / frame.shape[1]
+        self._grey = grey
         self._first = grey if self._first is None else self._first
-        across, along = _edges(grey, 1), _edges(grey, 0)
+        across = _edges(grey, 1)
+        along = _edges(grey, 0)
         self._across = across if self._across is None else self._across + across
         self._along = along if self._along is None else self._along + along
         self._looks += 1
@@ -61,13 +63,16 @@ class InsetFinder:
             return 0.0
         x0, y0, x1, y1 = (round(v * self._scale) for v in (face.x0, face.y0, face.x1, face.y1))
         cx, cy, cw, ch = (round(v * self._scale) for v in content)
-        columns, rows = self._standing(self._across, 1), self._standing(self._along, 0).T
-        margin_x, margin_y = max(2, round(_MARGIN * cw)), max(2, round(_MARGIN * ch))
+        columns = self._standing(self._across, 1)
+        rows = self._standing(self._along, 0).T
+        margin_x = max(2, round(_MARGIN * cw))
+        margin_y = max(2, round(_MARGIN * ch))
         left = _candidates(columns, range(cx + margin_x, min(x0, columns.shape[1])), y0, y1)
         right = _candidates(columns, range(max(x1, 0), min(cx + cw - margin_x, columns.shape[1])), y0, y1)
         top = _candidates(rows, range(cy + margin_y, min(y0, rows.shape[1])), x0, x1)
         bottom = _candidates(rows, range(max(y1, 0), min(cy + ch - margin_y, rows.shape[1])), x0, x1)
-        seen_x, seen_y = np.cumsum(columns, axis=0), np.cumsum(rows, axis=0)
+        seen_x = np.cumsum(columns, axis=0)
+        seen_y = np.cumsum(rows, axis=0)
         best = 0.0
         for a, b, c, d in itertools.product(left, right, top, bottom):
             sides = [(seen_x[d, x] - seen_x[c, x]) / (d - c) for x in (a, b)]
@@ -92,7 +97,8 @@ def _edges(grey: np.ndarray, axis: int) -> NDArray[np.int32]:
 
 def _candidates(lines: NDArray[np.int64], at: range, start: int, stop: int) -> list[int]:
     """Those of the lines ``at`` (columns of ``lines``) that are most visible from ``start`` to ``stop``, by half at least."""
-    start, stop = max(0, start), min(len(lines), stop)
+    start = max(0, start)
+    stop = min(len(lines), stop)
     if not at or stop <= start:
         return []
     seen = lines[start:stop, at.start : at.stop].mean(axis=0)

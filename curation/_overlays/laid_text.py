@@ -69,7 +69,8 @@ def find_laid_text(views: Views, lines: Sequence[Sequence[Line]], fitted: Mappin
 
 def measure_cues(views: Views, at: int, line: Line) -> Cues:
     """The cues of a ``line`` in view ``at``."""
-    box, shape = bound_line(line), views.greys[at].shape
+    box = bound_line(line)
+    shape = views.greys[at].shape
     others = sorted({min(max(at + step, 0), len(views.greys) - 1) for step in _STEPS} - {at})
     pinned, moved, found = np.transpose([*_compare(views, box, at, others)])
     rows, columns = _place(box, views.scale, views.small.shape[1:])
@@ -121,6 +122,7 @@ def _compare(views: Views, box: Box, at: int, others: Sequence[int]) -> Iterator
         there = views.greys[other][place]
         kept = np.mean((np.abs(take_gradient(there) - edges) < 0.25 * strength)[strong])
         matches = correlate(views.small[other][nearby], views.small[at][own])
-        best, in_place = float(matches.max()), matches[own[0].start - nearby[0].start, own[1].start - nearby[1].start]
+        best = float(matches.max())
+        in_place = matches[own[0].start - nearby[0].start, own[1].start - nearby[1].start]
         moved = best >= _FOUND and kept < 0.6 and (best > in_place + 0.02 or _shift_px(patch, there) > 0.2)
         yield float(np.interp(kept, (0.3, 0.8), (0, 1))), bool(moved), best

@@ -90,7 +90,8 @@ def _is_level(line: Line) -> bool:
 def _stays(line: Lettering, own: np.ndarray, other: np.ndarray, scale: float) -> bool:
     """Whether ``line`` of the grey picture ``own`` is in the same place of ``other``. Notes in it how it behaves."""
     place = _place(line.box, scale, own.shape)
-    patch, there = own[place], other[place]
+    patch = own[place]
+    there = other[place]
     if min(patch.shape) < 4:
         return False
     if float(cv2.matchTemplate(there, patch, cv2.TM_CCOEFF_NORMED)[0, 0]) < _SAME:
@@ -101,10 +102,8 @@ def _stays(line: Lettering, own: np.ndarray, other: np.ndarray, scale: float) ->
     changed = cv2.absdiff(own, other) > _CHANGED
     around = _place(line.ground, scale, own.shape, len(patch))
     inside = _place(line.ground, scale, own.shape)
-    above, below = (
-        changed[around[0].start : inside[0].start, inside[1]],
-        changed[inside[0].stop : around[0].stop, inside[1]],
-    )
+    above = changed[around[0].start : inside[0].start, inside[1]]
+    below = changed[inside[0].stop : around[0].stop, inside[1]]
     # On both sides, because hands move above a sign on a desk.
     line.behind.append(all(side.size and side.mean() >= _BEHIND for side in (above, below)))
     return True

@@ -10,10 +10,12 @@ from faceloom.landmarks.landmarker import Box
 
 _WATCHED_S, _FPS = 4.0, 30
 """Enough for a loop of 2.4 s."""
-_PIXELS, _CELL_PX = 256 * 144, 4
+_PIXELS = 256 * 144
+_CELL_PX = 4
 _CHANGE = 12.0  # grey levels
 _BACK, _NEAR = 0.4, 5  # the change after one loop, as a share of the change so many frames sooner and later
-_FEWEST_FRAMES, _FEWEST_CELLS = 30, 8
+_FEWEST_FRAMES = 30
+_FEWEST_CELLS = 8
 _JOINING = np.ones((5, 5), np.uint8)
 
 
@@ -45,6 +47,7 @@ def find_loops(frames: Iterable[np.ndarray], face: Box) -> list[Box]:
 
 def _measure_change(greys: np.ndarray, lag: int) -> np.ndarray:
     """The mean difference between frames that are ``lag`` apart, in each cell."""
-    rows, (height, width) = greys.reshape(len(greys), -1), greys.shape[1:]
+    rows = greys.reshape(len(greys), -1)
+    (height, width) = greys.shape[1:]
     change = cv2.absdiff(rows[lag:], rows[:-lag]).mean(axis=0, dtype=np.float32).reshape(height, width)
     return np.asarray(cv2.resize(change, (width // _CELL_PX, height // _CELL_PX), interpolation=cv2.INTER_AREA))

@@ -42,7 +42,8 @@ _SETTLING_S = 0.25  # a caption may grow into its place
 _POP, _POP_LEVELS = 0.7, 6.0  # excess and change of a cell in which something appears
 _CUT = 0.3  # if this share of all cells does so, the whole picture has changed
 _PICTURE_CELLS, _PICTURE_LEVELS = 6, 16.0  # the least of a pop that is no text
-_RESTING_S, _REST_LEVELS = 0.4, 1.0
+_RESTING_S = 0.4
+_REST_LEVELS = 1.0
 _PERSON = np.array([-1.2, -0.6, 1.2, 1000.0])  # where clothes are, beyond a face's box, in its widths and heights
 _HANDS = np.array([-2.5, 0.8, 2.5, 1000.0])  # and where hands are
 _STILL_LEVELS = 1.0  # the change of half of all cells, if the camera stands still
@@ -133,12 +134,15 @@ class _Events:
     """When something appears or vanishes in a shot while the people and the room stay."""
 
     def __init__(self, changes: Changes, looks_s: np.ndarray, faces: Sequence[Sequence[Box]]) -> None:
-        self._changes, self._looks_s, self._faces = changes, looks_s, faces
+        self._changes = changes
+        self._looks_s = looks_s
+        self._faces = faces
         self._popped, self._still = _popped(changes), _is_still(changes)
 
     def span(self, line: Lettering) -> tuple[float, float, bool]:
         """From when to when ``line`` may be shown, and whether it comes or goes in one frame."""
-        times_s, looks_s = self._changes.times_s, self._looks_s
+        times_s = self._changes.times_s
+        looks_s = self._looks_s
         t0_s = looks_s[line.first - 1] if line.first else times_s[0]
         t1_s = looks_s[line.last + 1] if line.last + 1 < len(looks_s) else times_s[-1]
         comes = [*self._pops(line, t0_s, looks_s[line.first])] if line.first else []
@@ -150,7 +154,8 @@ class _Events:
 
     def flies(self, line: Lettering) -> bool:
         """Whether ``line`` comes or goes between two looks, and is neither worn by somebody nor hidden by them."""
-        before, after = max(line.first - 1, 0), min(line.last + 1, len(self._looks_s) - 1)
+        before = max(line.first - 1, 0)
+        after = min(line.last + 1, len(self._looks_s) - 1)
         faces = [face for present in self._faces[before : after + 1] for face in present]
         fixed = line.level and (_is_pinned(line) or (line.certain and line.ground != line.box and not line.moved))
         if not fixed and (not line.certain or any(_grown(face, _PERSON).holds(line.box.centre) for face in faces)):
@@ -164,7 +169,8 @@ class _Events:
 
     def pictures(self) -> Overlays:
         """What pops up, with letters or without. It is there until the same place pops again, or else on one side."""
-        times_s, pops = self._changes.times_s, []
+        times_s = self._changes.times_s
+        pops = []
         for at in filter(self._is_local, np.flatnonzero(self._popped.sum(axis=(1, 2)) >= _PICTURE_CELLS).tolist()):
             strong = self._popped[at] & (levels(self._changes.surprise[at]) >= _PICTURE_LEVELS)
             count, labels = cv2.connectedComponents(strong.astype(np.uint8))
@@ -186,7 +192,8 @@ class _Events:
 
     def _rests(self, cells: np.ndarray, at: int) -> bool:
         """Whether ``cells`` stand still just before or after frame ``at``. A hand that jerks in choppy video does not."""
-        change, frames = self._changes.change, max(1, round(_RESTING_S * self._changes.fps))
+        change = self._changes.change
+        frames = max(1, round(_RESTING_S * self._changes.fps))
         sides = change[max(0, at - frames) : at], change[at + 1 : at + 1 + frames]
         return any(
             len(side) == frames and np.median(levels(side[:, cells].max(axis=0))) <= _REST_LEVELS for side in sides

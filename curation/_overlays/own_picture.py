@@ -28,7 +28,8 @@ def own_picture(edges: InsetFinder, face: Box, panel: Region, content: Region) -
     most = np.repeat(edges._grey.shape[::-1], 2)
     start, outer = (np.minimum(np.round(each * edges._scale), most).astype(int) for each in (whole, frame))
     own = np.round(np.array([face.x0, face.x1, face.y0, face.y1]) * edges._scale).astype(int)
-    columns, rows = edges._standing(edges._across, 1), edges._standing(edges._along, 0).T
+    columns = edges._standing(edges._across, 1)
+    rows = edges._standing(edges._along, 0).T
     detail = (edges._across + edges._along) / edges._looks
     left, right, top, bottom = outer.tolist()  # the panel may end at some of the seams
     left, right = _between_filler(columns[top:bottom], detail[top:bottom], left, right, own[:2])
@@ -51,14 +52,18 @@ def _clipped(bounds: Bounds, within: np.ndarray) -> Bounds:
 
 def _between_filler(lines: np.ndarray, detail: np.ndarray, low: int, high: int, face: np.ndarray) -> tuple[int, int]:
     """The columns between two seams that are equally far from ``low`` and ``high``, and have only blur outside."""
-    seen, sharp = lines.mean(axis=0), detail.mean(axis=0)
-    best, found = 0.0, (low, high)
+    seen = lines.mean(axis=0)
+    sharp = detail.mean(axis=0)
+    best = 0.0
+    found = (low, high)
     for depth in range(max(2 * _RIM, round(_MARGIN * (high - low))), min(face[0] - low, high - face[1]) - _RIM):
-        first, end = low + depth, high - depth
+        first = low + depth
+        end = high - depth
         outside = max(sharp[low : first - _RIM].mean(), sharp[end + _RIM : high].mean())
         support = min(seen[first], seen[end])
         if support >= max(best, _SEAM) and outside <= _BLURRED * sharp[first + _RIM : end - _RIM].mean():
-            best, found = support, (first + _RIM, end - _RIM)
+            best = support
+            found = (first + _RIM, end - _RIM)
     return found
 
 
@@ -87,7 +92,8 @@ def _inset(columns: np.ndarray, rows: np.ndarray, grey: np.ndarray | None, withi
     seen_x, seen_y = (np.cumsum(np.pad(lines, ((1, 0), (0, 0))), axis=0) for lines in (columns, rows))
     found = [within]
     for a, b, c, d in itertools.product(*sides):
-        upright, level = [x for x in (a, b) if x not in (left, right)], [y for y in (c, d) if y not in (top, bottom)]
+        upright = [x for x in (a, b) if x not in (left, right)]
+        level = [y for y in (c, d) if y not in (top, bottom)]
         if not (upright and level):
             continue
         shares = [(seen_x[d, x] - seen_x[c, x]) / (d - c) for x in upright]

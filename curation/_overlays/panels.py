@@ -9,7 +9,8 @@ from faceloom.landmarks.landmarker import Box, Region
 
 # Shares of a line's length along which it must be visible to be a seam. Between two faces one is likely.
 # Elsewhere, a door frame or a shelf must not cut the picture.
-_BETWEEN, _ELSEWHERE = 0.45, 0.85
+_BETWEEN = 0.45
+_ELSEWHERE = 0.85
 _NEAR = 12
 """Between faces that are more than so many of their sizes apart, as on a stage, a seam is likely only in the middle half."""
 _GUTTER = 0.03
@@ -33,7 +34,8 @@ def panel_of(edges: InsetFinder, face: Box, others: Sequence[Box], content: Regi
     centres = np.array([box.centre for box in others]).reshape(-1, 2) * scale
     whole = np.array([[content[0], content[0] + content[2]], [content[1], content[1] + content[3]]])
     start = np.round(whole * scale).astype(int)
-    bounds, first = start.copy(), np.full((2, 2), np.nan)
+    bounds = start.copy()
+    first = np.full((2, 2), np.nan)
     while seam := _clearest(lines, bounds, first, own, centres):
         axis, at = seam
         side = int(at > own[axis].mean())
@@ -53,14 +55,16 @@ def _clearest(
 ) -> tuple[int, int] | None:
     """Axis and position of the clearest seam within ``bounds[2, 2]``. ``first`` has the first cut on each side, or NaN."""
     inside = centres[((bounds[:, 0] < centres) & (centres < bounds[:, 1])).all(axis=1)]
-    gutter, found = _GUTTER * len(lines[0]), []
+    gutter = _GUTTER * len(lines[0])
+    found = []
     for axis in (0, 1):
         at = np.arange(bounds[axis, 0] + _RIM, min(bounds[axis, 1] - _RIM, len(lines[axis])))
         at = at[(at < own[axis, 0] - _RIM) | (at > own[axis, 1] + _RIM + 1)]
         if not len(at):
             continue
         support = lines[axis][at, slice(*bounds[1 - axis])].mean(axis=1)
-        ahead, apart = at[:, None] - own[axis].mean(), inside[:, axis] - own[axis].mean()
+        ahead = at[:, None] - own[axis].mean()
+        apart = inside[:, axis] - own[axis].mean()
         reach = np.where(np.abs(apart) > _NEAR * np.ptp(own[axis]), 0.25, 0.5) * np.abs(apart)
         likely = (np.abs(ahead - apart / 2) < reach).any(axis=1)
         for cut in first[axis]:

@@ -18,7 +18,8 @@ from faceloom.weights._own import WeightsConfig
 from faceloom.weights.models import model_path
 
 GRID = 12
-_SIZE, _BLOCKS = (168, 168), 9
+_SIZE = (168, 168)
+_BLOCKS = 9
 _SURE, _DOUBTFUL = 4.0, (1.5, 2.0)  # scores; the pair is for an overlay and for a surround
 _CORE = (0.5, 0.25)  # of that score
 _SCENE = -1.0  # logit
@@ -38,7 +39,8 @@ def load_describer() -> Callable[[np.ndarray], np.ndarray]:
 def _load_network(file: Path) -> Callable[[bytes], np.ndarray]:
     from faceloom.curation._networks.dino import Dino  # imports LiteRT
 
-    network, lock = Dino(file, _SIZE, _BLOCKS), Lock()
+    network = Dino(file, _SIZE, _BLOCKS)
+    lock = Lock()
 
     @lru_cache(maxsize=4)
     def describe(pixels: bytes) -> np.ndarray:
@@ -68,7 +70,8 @@ class PatchProbe:
         It looks at the middle frame, or at two if the window ``is_edited``, and at all three if a find is sure.
         With ``is_strict``, a doubtful surround is sure: the rest of one is less plain than the whole.
         """
-        found, thirds_s = Overlays([], []), np.linspace(times_s[0], times_s[-1], 4).tolist()
+        found = Overlays([], [])
+        thirds_s = np.linspace(times_s[0], times_s[-1], 4).tolist()
         for thirds in ([0, 2], [1]) if is_edited else ([1], [0, 2]):
             for third, frame in zip(thirds, show((2 * np.array(thirds) + 1) * len(times_s) // 6), strict=True):
                 for is_sure, corners in _locate(weigh_patches(self._describe(frame), self._fitted), is_strict):

@@ -66,7 +66,8 @@ class _Writer:
 
     def write(self) -> bytes:
         """The ``.tflite`` file."""
-        blob, stages = self._graph.input, []
+        blob = self._graph.input
+        stages = []
         x = self._convolve(self._graph.apply("TRANSPOSE", [blob, [0, 2, 3, 1]], (1, *blob.shape[2:], 3)))
         for blocks in _STAGES:
             for block in blocks:
@@ -85,11 +86,13 @@ class _Writer:
         (outputs, side, _, inputs), (_, height, width, channels), stride = layer.weight.shape, x.shape, layer.stride
         scale, shift = self._owed.get(x, (1, 0))
         if side > 1 and shift:  # the padding must stay 0
-            x, shift = self._map("ADD", x, shift / scale), 0
+            x = self._map("ADD", x, shift / scale)
+            shift = 0
         if stride > 1:  # LiteRT would pad one side more than the other
             rims = np.outer([0, 1, 1, 0], [side // 2] * 2)
             x = self._graph.apply("PAD", [x, rims], (1, height + side - 1, width + side - 1, channels))
-        weight, bias = layer.weight * scale, layer.bias + shift * layer.weight.sum(axis=(1, 2, 3))
+        weight = layer.weight * scale
+        bias = layer.bias + shift * layer.weight.sum(axis=(1, 2, 3))
         shape = 1, height // stride, width // stride, outputs
         options = {"padding": Padding.VALID if stride > 1 else Padding.SAME, "strideW": stride, "strideH": stride}
         if inputs == channels:
@@ -165,9 +168,11 @@ def _read_layers(file: Path) -> list[_Layer]:
     """The convolutions in the order of the file. The numbers of the fields are from onnx.proto."""
     layers: list[_Layer] = []
     constants: dict[bytes, np.ndarray] = {}
-    one, zero = np.ones(1), np.zeros(1)
+    one = np.ones(1)
+    zero = np.zeros(1)
     for node in map(_parse, _parse(_parse(file.read_bytes())[7][0])[1]):
-        kind, attributes = node[4][0], {each[1][0]: each for each in map(_parse, node[5])}
+        kind = node[4][0]
+        attributes = {each[1][0]: each for each in map(_parse, node[5])}
         match kind, [constants[name] for name in node[1] if name in constants]:
             case b"Constant", _:
                 tensor = _parse(attributes[b"value"][5][0])

@@ -27,9 +27,11 @@ def _find_level(first: np.ndarray, last: np.ndarray, faces: Sequence[tuple[float
     long = cv2.morphologyEx(edges.view(np.uint8), cv2.MORPH_OPEN, line, borderValue=(0,))
     for x, y, wide, tall, _ in cv2.connectedComponentsWithStats(long)[2][1:].tolist():
         if all(y + tall < top for top, _ in faces):
-            row, box = max(y + 1 - _SMEAR_PX, 0), Box(x, 0, x + wide, y + tall + 1)
+            row = max(y + 1 - _SMEAR_PX, 0)
+            box = Box(x, 0, x + wide, y + tall + 1)
         elif all(y > bottom for _, bottom in faces):
-            row, box = min(y + tall + _SMEAR_PX, len(first) - 1), Box(x, y + 1, x + wide, len(first))
+            row = min(y + tall + _SMEAR_PX, len(first) - 1)
+            box = Box(x, y + 1, x + wide, len(first))
         else:
             continue
         beyond = first[row, x : x + wide]

@@ -21,7 +21,8 @@ _GROWTH = 1.6  # the detector marks the core of a line. The line itself is large
 _LEAST_CORE_PX = 3.0
 
 _LINE_PX = 48  # height of a line as the reader sees it
-_NARROWEST, _WIDEST = 320, 2400
+_NARROWEST = 320
+_WIDEST = 2400
 _UPRIGHT = 1.5  # a line that is this many times as high as wide is read from top to bottom
 _BLANK = 0  # what the reader says between characters
 

@@ -72,7 +72,8 @@ class WatermarkFinder:
     ) -> None:
         self.found: list[TimedBox] = []
         self.seen = 0
-        self._finder, self._times_s = finder, times_s
+        self._finder = finder
+        self._times_s = times_s
         self._former = former
         ends = np.linspace(0, len(faces), 1 + max(1, round(len(faces) / _VIEWS)), dtype=int).tolist()
         self._coming = [(stop, [*_plan_looks(range(start, stop), faces)]) for start, stop in pairwise(ends)]
@@ -94,7 +95,8 @@ class WatermarkFinder:
     def _advance(self, after: list[_Look]) -> None:
         for look in self._waiting:
             self.found += self._search(look, self._before + after)
-        self._before, self._waiting = self._waiting, after
+        self._before = self._waiting
+        self._waiting = after
 
     def _search(self, look: _Look, neighbours: Sequence[_Look]) -> Iterator[TimedBox]:
         steady = _draw_steady_edges(look.pictures)
@@ -130,7 +132,8 @@ def _plan_looks(views: range, faces: Sequence[Sequence[Box]]) -> Iterator[_Look]
 
 def _draw_steady_edges(pictures: Sequence[np.ndarray]) -> np.ndarray:
     """Draw on grey the edges that all ``pictures`` have, or all but one. Each picture is uint8 RGB ``[H, W, 3]``."""
-    stack, zero = np.array(pictures, np.int16), np.int16(0)
+    stack = np.array(pictures, np.int16)
+    zero = np.int16(0)
     down, across = (
         np.diff(_keep_steady(np.diff(stack, axis=axis + 1)), axis=axis, prepend=zero, append=zero) for axis in (0, 1)
     )
@@ -147,8 +150,10 @@ def _keep_steady(steps: np.ndarray) -> np.ndarray:
     lowest = high = np.minimum(steps[0], steps[1])
     highest = low = np.maximum(steps[0], steps[1])
     for step in steps[2:]:
-        low, lowest = np.minimum(low, np.maximum(lowest, step)), np.minimum(lowest, step)
-        high, highest = np.maximum(high, np.minimum(highest, step)), np.maximum(highest, step)
+        low = np.minimum(low, np.maximum(lowest, step))
+        lowest = np.minimum(lowest, step)
+        high = np.maximum(high, np.minimum(highest, step))
+        highest = np.maximum(highest, step)
     return np.asarray(np.maximum(low, 0) + np.minimum(high, 0))
 
 

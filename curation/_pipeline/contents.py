@@ -16,7 +16,8 @@ from faceloom.storage.location import _is_url
 from faceloom.storage.transfers import current
 
 _Files = tuple[str, str | None]
-_TASK_FILES, _CLUSTER_FILES = 16, 256
+_TASK_FILES = 16
+_CLUSTER_FILES = 256
 
 
 class Contents:

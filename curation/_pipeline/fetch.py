@@ -197,9 +197,11 @@ class _Sources:
 
     def open(self, clip: Clip) -> LocalSource:
         """The source of ``clip``. It is valid until the next call."""
-        last, self.judged_audio = self._last, None
+        last = self._last
+        self.judged_audio = None
         if last is not None and last.clip.path == clip.path and last._copy is not None and last._copy.exists():
-            last.clip, last._attempts.retries = clip, 0
+            last.clip = clip
+            last._attempts.retries = 0
             if self._audio is not None and self._audio._copy is None:
                 self._close_audio()
             return last
@@ -308,7 +310,8 @@ def _look_at(path: str) -> tuple[_Version, str]:
 def _sum_up(version: _Version) -> str:
     if of_inputs := read_identity(version.path):
         return of_inputs
-    checksum, size = google_crc32c.Checksum(), 0
+    checksum = google_crc32c.Checksum()
+    size = 0
     with Path(version.path).open("rb") as file:
         while block := file.read(_BLOCK_BYTES):
             checksum.update(block)

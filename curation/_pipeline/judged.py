@@ -47,7 +47,8 @@ class _Traces:
         if self.sample is None:
             return True
         try:
-            index, tar = read_index(index_path(self.root, self.part)), tar_path(self.root, self.part)
+            index = read_index(index_path(self.root, self.part))
+            tar = tar_path(self.root, self.part)
             meta, video = (read_field(tar, index.entry(self.sample, name)) for name in ("meta.json", "video.mp4"))
         except (DamageError, KeyError):
             return True
@@ -76,7 +77,8 @@ class Judged:
         path = source.path(clock)
         with clock.step("probe"):
             then = self.find_checksum()
-            now, refusal = source.read_checksum(clock), f"{self.clip.path} is not the file that was curated"
+            now = source.read_checksum(clock)
+            refusal = f"{self.clip.path} is not the file that was curated"
             if then:
                 of_video, _, sources.judged_audio = then.partition("+")
                 if now != of_video:
@@ -107,7 +109,8 @@ class Finder:
 
     def describe(self, row: Mapping[str, Any], part: int | None) -> Judged:
         """The same for one row that has followed the ``moves`` already."""
-        clip, traces = Clip(row["dataset"], row["source_key"], row["path"], audio_path=row["audio_path"]), None
+        clip = Clip(row["dataset"], row["source_key"], row["path"], audio_path=row["audio_path"])
+        traces = None
         if not row["file_checksum"] and part is not None:
             sample = row["clip_id"] if row["outcome"] == "kept" else None
             traces = _Traces(self._root, part, row["of_clip"] or row["clip_id"], sample, self._config.sample_video.crf)
@@ -132,7 +135,8 @@ class Duplicates:
 
     @cached_property
     def _paths(self) -> dict[tuple[str, str], set[str]]:
-        paths, moves = defaultdict(set), Moves(self._root)
+        paths = defaultdict(set)
+        moves = Moves(self._root)
         for _, rows in ClipTable(self._root).blocks(["dataset", "source_key", "path", "duplicate_of"]):
             if "duplicate_of" in rows.column_names:
                 for row in moves.follow(rows.filter(rows["duplicate_of"].is_valid())).to_pylist():
@@ -144,7 +148,8 @@ class Opener:
     """Opens sources in turn. It keeps the last ``copies`` that were fetched, and the probes of more local files."""
 
     def __init__(self, storage: StorageConfig, copies: int) -> None:
-        self._storage, self._copies = storage, copies
+        self._storage = storage
+        self._copies = copies
         self._open: dict[str, _Sources] = {}  # the one that was used last comes last
 
     @contextmanager

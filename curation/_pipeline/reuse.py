@@ -64,7 +64,9 @@ class Earlier:
     def of(cls, dataset: Path, *others: Path) -> "Earlier":
         """Reads the ids in its ledger. Raises :class:`UserError` if a fragment cannot be read."""
         parts = sorted(set(analysed_parts(dataset)).intersection(committed_parts(dataset)))
-        record, by_part, revised = DatasetRecord.load(dataset), [], {}
+        record = DatasetRecord.load(dataset)
+        by_part = []
+        revised = {}
         columns = ["clip_id", "of_clip", *(_IDENTITY if record.revisions else ())]
         for rows in map(manifest_rows, read_fragments([ledger_path(dataset, part) for part in parts], columns)):
             by_part.append(_ids(rows["clip_id"].to_pylist()))
@@ -127,7 +129,8 @@ class Earlier:
 
     def fields_of(self, clip_id: str, storage: StorageConfig, sample: str) -> dict[str, bytes]:
         """The fields of a ``sample`` of that clip which the new build can use. What cannot be read is left out."""
-        part, fields = self.part_of(clip_id), {}
+        part = self.part_of(clip_id)
+        fields = {}
         with attempts(storage):
             if part is None or (index := _index(self, part)) is None:
                 return {}

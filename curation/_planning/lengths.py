@@ -38,7 +38,9 @@ LENGTH = np.dtype([("clip", "<u8"), ("seconds", "<f8")])
 """A clip's id and its seconds; NaN if they are unknown. Tables of these are in the order of the ids."""
 _READERS = 16
 _LOCAL_FILES, _REMOTE_FILES = 64, 8  # for which it pays to start another reader
-_BATCH_CLIPS, _TASK_CLIPS, _TASKS = 1024, 256, 8192
+_BATCH_CLIPS = 1024
+_TASK_CLIPS = 256
+_TASKS = 8192
 _CLUSTER_CLIPS = 4096
 """From so many clips on, a cluster reads their lengths."""
 _WAKING_CLIPS = 65_536
@@ -89,7 +91,9 @@ class LengthReader:
     def __init__(
         self, storage: StorageConfig, trusted_below_s: float, deadline_s: float, processes: int = _READERS
     ) -> None:
-        self._storage, self._deadline_s, self._processes = storage, deadline_s, processes
+        self._storage = storage
+        self._deadline_s = deadline_s
+        self._processes = processes
         self.make_single = partial(LengthReader, storage, trusted_below_s, deadline_s, 1)
         self._local = _Pool(partial(local_length_s, trusted_below_s=trusted_below_s))
         self._remote = _Pool(partial(remote_length_s, storage=storage, trusted_below_s=trusted_below_s))
@@ -137,9 +141,11 @@ class LengthReader:
         self, paths: Sequence[str], shelf: Shelf | None
     ) -> tuple[dict[str, float | NoRanges | None], list[str]]:
         """The answers, and the paths whose reader may have failed or timed out in an outage, which is over by now."""
-        asked, began_s = [(_make_absolute(path), shelf) for path in paths], time.monotonic()
+        asked = [(_make_absolute(path), shelf) for path in paths]
+        began_s = time.monotonic()
         answers: Any = self._remote.map(asked, self._count_readers(len(paths), _REMOTE_FILES), self._deadline_s)
-        found, doubted = {}, []
+        found = {}
+        doubted = []
         with closing(answers):
             for path, answer in zip(paths, answers, strict=True):
                 found[path] = answer
@@ -189,7 +195,8 @@ def read_lengths(
         batches = _read_on_cluster(clips, len(ids), reader)
     else:
         batches = map(reader.lengths, _batched(clips, _BATCH_CLIPS))
-    positions, stored_s = counting(range(len(ids)), len(ids), "length"), time.monotonic()
+    positions = counting(range(len(ids)), len(ids), "length")
+    stored_s = time.monotonic()
     every_s = _STORED_EVERY_S * max(1.0, len(ids) / _STORED_CLIPS)
     for seconds in batches:
         table["seconds"][list(islice(positions, len(seconds)))] = seconds

@@ -60,7 +60,8 @@ def piece_s(config: CurationConfig) -> float:
 
 
 def _piece_frames(config: CurationConfig) -> int:
-    video, frames = config.video, config.window.frames
+    video = config.video
+    frames = config.window.frames
     return video.piece_frames or max(1, round(video.piece_s / (frames / video.fps))) * frames
 
 
@@ -120,7 +121,8 @@ def _look_up(
 ) -> tuple[NDArray[Any], NDArray[np.bool_], NDArray[np.bool_]]:
     """The lengths of the clips as far as no file need be read, which clips lack one, and which are copies."""
     table = np.zeros(manifest.count(limit), LENGTH)
-    copies, spans_s = np.zeros(len(table), bool), np.zeros(len(table))
+    copies = np.zeros(len(table), bool)
+    spans_s = np.zeros(len(table))
     for place, rows in manifest._rows(limit, ["clip_id", "t0_s", "t1_s", "duplicate_of"]):
         table["clip"][place] = _parse_ids(rows["clip_id"])
         copies[place] = np.asarray(rows["duplicate_of"].is_valid())
@@ -143,7 +145,8 @@ def _split(manifest: Manifest, seconds: NDArray[np.float64], step_s: float) -> t
         return manifest, seconds
     lasts = np.full(counts.sum(), step_s)
     lasts[counts.cumsum() - 1] = seconds - (counts - 1) * step_s
-    file, ids = current().scratch.file(".parquet"), []
+    file = current().scratch.file(".parquet")
+    ids = []
     with pq.ParquetWriter(file, SCHEMA) as writer:
         for place, rows in manifest._rows(len(seconds)):
             is_long = counts[place] > 1
@@ -206,7 +209,8 @@ def block_sizes(
 ) -> Iterator[int]:
     """The number of clips in each block, up to ``most_clips``, for clips of ``seconds[N]`` in a dataset of ``all_s``."""
     pieces = count_block_pieces(float(seconds.sum()), all_s, step_s, tokens=tokens)
-    ends_s, at = np.concatenate([[0.0], seconds.cumsum()]), 0
+    ends_s = np.concatenate([[0.0], seconds.cumsum()])
+    at = 0
     while at < len(seconds):
         fitting = int(np.searchsorted(ends_s, ends_s[at] + (pieces + 0.5) * step_s, "right")) - 1 - at
         yield (size := min(max(fitting, 1), most_clips))

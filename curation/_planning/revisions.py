@@ -57,7 +57,8 @@ def recover_revisions(out: Path) -> tuple[_Revision, ...]:
 
 def read_rows(out: Path, revisions: Sequence[_Revision], columns: Sequence[str]) -> Iterator[pa.Table]:
     """The rows that count, block by block, with their ``part``, ids, source and ``columns``. What is not recorded is null."""
-    parts, names = committed_parts(out) if out.exists() else [], list(dict.fromkeys([*_NAMES, *columns]))
+    parts = committed_parts(out) if out.exists() else []
+    names = list(dict.fromkeys([*_NAMES, *columns]))
     replaced = IdIndex(list_replaced(revisions))
     affected = {part for each in revisions for part in each.parts}
     schema = pa.schema([LEDGER_SCHEMA.field(name).with_nullable(True) for name in names])
@@ -80,7 +81,9 @@ def plan_revision(out: Path, sources: Collection[int] = (), clips: Collection[Cl
 def _make_revision(
     out: Path, before: Sequence[_Revision], number: int, sources: set[int], clips: Collection[Clip]
 ) -> _Revision:
-    ids, replaced, parts = {clip.clip_id for clip in clips}, [], set()
+    ids = {clip.clip_id for clip in clips}
+    replaced = []
+    parts = set()
     for rows in read_rows(out, before, ["revision"]):
         older = rows.filter(pc.less(rows["revision"].fill_null(0), number))
         owners = zip(hash_sources(older).tolist(), _owners(older).to_pylist(), strict=True)
@@ -109,7 +112,8 @@ def find_failed(out: Path, manifest: Manifest, limit: int | None, only: pa.Chunk
 
     ``only`` has the ids of the rows that count; by default all do.
     """
-    failed, taken_down = defaultdict[int, set[Clip]](set), kept_out(out)
+    failed = defaultdict[int, set[Clip]](set)
+    taken_down = kept_out(out)
     wanted = None if only is None else IdIndex(only)
     for rows in read_rows(out, read_revisions(out), [*_IDENTITY, "path", "outcome"]):
         lost = rows.filter(pc.equal(rows["outcome"], "failed"))
@@ -121,7 +125,8 @@ def find_failed(out: Path, manifest: Manifest, limit: int | None, only: pa.Chunk
     sources = hash_listed(manifest, limit)
     has_failed = np.isin(sources, np.fromiter(failed, np.uint64))
     listed = list(manifest._chosen(has_failed))
-    sizes, found = read_stamps(clip.path for clip in listed)["size"], set[Clip]()
+    sizes = read_stamps(clip.path for clip in listed)["size"]
+    found = set[Clip]()
     for whole, source, size in zip(listed, sources[has_failed].tolist(), sizes, strict=True):
         if size != MISSING and not stays_out(whole, taken_down):
             found.update(clip for clip in failed[source] if _is_within(clip, whole))
@@ -133,7 +138,8 @@ def find_spoilt(out: Path, manifest: Manifest, limit: int | None) -> list[Clip]:
 
     That is so under another installation, and as long as no clip is kept. Otherwise each run would fail at them again.
     """
-    defects, has_worked = [], False
+    defects = []
+    has_worked = False
     for rows in read_rows(out, read_revisions(out), ["outcome", "error", "failed_with"]):
         has_worked = has_worked or "kept" in rows["outcome"].unique().to_pylist()
         defects.append(rows.filter(are_defects(rows["error"])))
@@ -175,7 +181,8 @@ def revise(manifest: Manifest, revisions: Sequence[_Revision]) -> Manifest:
     """``manifest`` with the revisions of its clips. It counts as another manifest after each revision."""
     if not revisions:
         return manifest
-    file, numbers = current().scratch.file(".parquet"), Numbers(revisions)
+    file = current().scratch.file(".parquet")
+    numbers = Numbers(revisions)
     with pq.ParquetWriter(file, SCHEMA) as writer:
         for _, rows in manifest._rows():
             found, columns = numbers.of_rows(rows), {name: rows[name] for name in SCHEMA.names}

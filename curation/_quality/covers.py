@@ -16,7 +16,8 @@ PARTS = {"mouth": [61, 291, 0, 17, 13, 14, 40, 270, 91, 321], "eyes": [33, 133, 
 """The landmarks that are judged."""
 
 _TURNED = 0.3  # the tip of the nose is so far from the middle, as a share of the span of the eyes
-_SIDE_PX, _BLOCKS = 98, 6
+_SIDE_PX = 98
+_BLOCKS = 6
 _SHOWN, _CENTRE = 0.95, (0.5, 0.44)  # of the face's box: less of the forehead, and all of the chin
 
 

@@ -40,7 +40,8 @@ def measure_colour_jumps(colours: np.ndarray) -> np.ndarray:
     """
     logs = np.log(colours + _DARK)
     ratios = logs - np.roll(logs, 1, axis=2)
-    changes, quarter = np.sort(ratios[JUMP_FRAMES:] - ratios[:-JUMP_FRAMES], axis=1), colours.shape[1] // 4
+    changes = np.sort(ratios[JUMP_FRAMES:] - ratios[:-JUMP_FRAMES], axis=1)
+    quarter = colours.shape[1] // 4
     jumps = np.nan_to_num(np.maximum(changes[:, quarter], -changes[:, -1 - quarter]).max(axis=1, initial=0))
     padded = np.pad(jumps, _BESIDE[-1])
     beside = np.max([padded[_BESIDE[-1] + by :][: len(jumps)] for by in _BESIDE], axis=0)
@@ -49,5 +50,6 @@ def measure_colour_jumps(colours: np.ndarray) -> np.ndarray:
 
 def _contrast(levels: np.ndarray, tail: float) -> np.ndarray:
     """By which share the darkest of ``levels[T, N]`` are below the brightest, without a ``tail`` at each end."""
-    ordered, rank = np.sort(levels, axis=1, kind="stable"), round(tail * levels.shape[1])
+    ordered = np.sort(levels, axis=1, kind="stable")
+    rank = round(tail * levels.shape[1])
     return np.asarray(1 - ordered[:, rank] / np.maximum(ordered[:, -1 - rank], 1))

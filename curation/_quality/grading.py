@@ -18,7 +18,8 @@ def looks_ungraded(views: np.ndarray, skin: np.ndarray) -> bool:
     Both are needed: dark or plain footage also lacks white, but its skin has colour. Black and white is a look of its own.
     """
     step = max(1, len(views) // _FRAMES)
-    views, skin = views[::step], skin[::step]
+    views = views[::step]
+    skin = skin[::step]
     colours = skin[np.isfinite(skin).all(axis=2)]
     if not len(colours):
         return False

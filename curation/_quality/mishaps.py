@@ -11,12 +11,15 @@ from faceloom.landmarks.landmarker import Face
 
 NAMES = ("sideways", "swapped_colours")
 _LOOKS = 5
-_SIDE_PX, _AROUND = 192, 2.2
+_SIDE_PX = 192
+_AROUND = 2.2
 _SURELY_UPRIGHT, _MARGIN = 0.88, 0.04  # scores of the detector
 # Outlines in the face mesh.
 _SKIN = (117, 101, 205, 187), (346, 330, 425, 411), (109, 338, 336, 107)
 _EYES = (33, 160, 158, 133, 153, 144), (263, 387, 385, 362, 380, 373)
-_MOUTH, _NOSTRILS, _MIDDLE = (61, 37, 267, 291, 314, 84), (98, 327, 1, 2), (117, 346, 425, 205, 2)
+_MOUTH = (61, 37, 267, 291, 314, 84)
+_NOSTRILS = (98, 327, 1, 2)
+_MIDDLE = (117, 346, 425, 205, 2)
 _BLUE, _BLUER = 0.12, 0.04  # logarithms of blue over red
 _DARK = np.log(40)
 
@@ -43,7 +46,8 @@ def find_mishaps(looks: Iterable[tuple[np.ndarray, Sequence[Face]]], finder: Fac
 
 def _is_turned(frame: np.ndarray, faces: Sequence[Face], finder: FaceFinder) -> bool:
     """Whether the detector is surer of the faces after a turn. Landmarks cannot tell: they fit an inverted face upright."""
-    turned, shown = 0, frame
+    turned = 0
+    shown = frame
     while not faces:
         if (turned := turned + 1) == 4:
             return False
@@ -74,7 +78,10 @@ def is_swapped(frame: np.ndarray, face: Face) -> bool:
     red, green, blue = np.median(read(*_SKIN), axis=0)
     if (skin := blue - red) < _BLUE or blue < max(green + _BLUER, _DARK):
         return False
-    eyes, mouth, nostrils, middle = read(*_EYES), read(_MOUTH), read(_NOSTRILS), read(_MIDDLE)
+    eyes = read(*_EYES)
+    mouth = read(_MOUTH)
+    nostrils = read(_NOSTRILS)
+    middle = read(_MIDDLE)
     blood = mouth @ [1, -2, 1]  # the same after a swap
     lips = _blueness(mouth, blood) - _blueness(mouth, -blood)
     cues = (

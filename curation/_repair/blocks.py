@@ -66,7 +66,8 @@ class Block:
     def name_lacking(self, made: pa.Table, seen: pa.Table) -> set[str]:
         """The sources for whose sake the rows ``made`` lack samples. ``seen`` is the dataset's ``sources.parquet``."""
         sizes = seen["size"].take(pc.index_in(pa.array(hash_sources(made)), seen["source"])).to_pylist()
-        rows, had = made.to_pylist(), self.remains.samples
+        rows = made.to_pylist()
+        had = self.remains.samples
         sampled = [(row, size) for row, size in zip(rows, sizes, strict=True) if had is None or row["clip_id"] in had]
         lacking = {row["source_key"] for row, size in sampled if self._is_other_file(row, size)}
         kept = {row["clip_id"] for row in rows if row["outcome"] == "kept"}
@@ -94,9 +95,13 @@ def find_blocks(
 
     Replaced clips stay out. So do the sources of a takedown, which would show the person again.
     """
-    record, moves, taken_down = DatasetRecord.load(root), Moves(root), kept_out(root)
-    elsewhere, old = IdIndex(list_other_ids(root, parts)), list_replaced(record.in_work(root).revisions)
-    replaced, blocks = frozenset(old.filter(elsewhere.find(old).is_null()).to_pylist()) - {*record.restored}, {}
+    record = DatasetRecord.load(root)
+    moves = Moves(root)
+    taken_down = kept_out(root)
+    elsewhere = IdIndex(list_other_ids(root, parts))
+    old = list_replaced(record.in_work(root).revisions)
+    replaced = frozenset(old.filter(elsewhere.find(old).is_null()).to_pylist()) - {*record.restored}
+    blocks = {}
     for part in parts:
         remains = read_remains(root, record, part)
         rows = [] if remains.rows is None else moves.follow(manifest_rows(remains.rows)).to_pylist()
@@ -128,7 +133,8 @@ def _assign(blocks: Iterable[Block], listed: dict[str, Clip], is_recorded: bool)
 
     The manifest that ``is_recorded`` has no new clips, so its other clips fill the blocks up, in order.
     """
-    order, wanting = {clip: at for at, clip in enumerate(listed)}, []
+    order = {clip: at for at, clip in enumerate(listed)}
+    wanting = []
     for block in blocks:
         own = {clip.clip_id: clip for clip in block.clips}
         named = {clip: listed.pop(clip) for clip in (*own, *block.remains.ids) if clip in listed}

@@ -60,10 +60,8 @@ def repair_blocks(
         write_manifest(
             chain.from_iterable(each.clips for each in blocks.values()), file := current().scratch.file(".parquet")
         )
-        done, all_statistics = (
-            frozenset(range(record.manifest.blocks)) - {*parts},
-            record.config["run"]["all_statistics"],
-        )
+        done = frozenset(range(record.manifest.blocks)) - {*parts}
+        all_statistics = record.config["run"]["all_statistics"]
         plan = CurationPlan(config, open_manifest(file), root, None, all_statistics, record, done, ())
         _Replayer(plan, pool_sizes(config.run, connect(address), config), report, blocks).run()
     else:
@@ -126,7 +124,8 @@ def _replace(root: Path, record: DatasetRecord, blocks: Mapping[int, Block], dec
 
 def _prepare_empty(root: Path, record: DatasetRecord, parts: Sequence[int]) -> None:
     discard_prepared(root)
-    prepared, config = root / NEXT_FOLDER, recorded_config(record.config)
+    prepared = root / NEXT_FOLDER
+    config = recorded_config(record.config)
     for part in parts:
         write_layer(prepared, part, BASE_LAYER, [])
         write_telemetry(prepared, part, [])

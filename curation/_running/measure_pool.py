@@ -45,7 +45,8 @@ _MeasureWorker = gpu_actor(MeasureWork)
 
 def measure_pool(config: CurationConfig, workers: int) -> PoolSpec[Call, Answer]:
     """Its workers reserve no CPU: while one of them works, a face worker waits."""
-    pool, settings = config.run.measure, ray.put(config)
+    pool = config.run.measure
+    settings = ray.put(config)
     return PoolSpec(
         "measure",
         workers,

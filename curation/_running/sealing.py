@@ -21,7 +21,8 @@ from faceloom.storage._whole_files import map_parts, read_bytes
 def seal(plan: CurationPlan, written: Mapping[int, Written]) -> None:
     """Seal the dataset of ``plan``. A block is read only if it was neither just ``written`` nor sealed before."""
     before = DatasetRecord.load(plan.out)
-    blocks, known = range(plan.record.manifest.blocks), {**_list_sealed(plan.out, before), **written}
+    blocks = range(plan.record.manifest.blocks)
+    known = {**_list_sealed(plan.out, before), **written}
     unknown = [part for part in blocks if part not in known]
     groups = [unknown[at : at + VOLUME_BLOCKS] for at in range(0, len(unknown), VOLUME_BLOCKS)]
     read = map_tasks(partial(_read_blocks, plan.out.absolute()), groups, "volume")

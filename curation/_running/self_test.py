@@ -18,8 +18,11 @@ from faceloom.host.installation import version
 from faceloom.landmarks.landmarker import Landmarker
 from faceloom.shards.video import decode_video
 
-_SIDE_PX, _FRAMES, _FPS = 192, 3, 12
-_EYES_PX, _IRISES = [(77, 89), (115, 89)], [468, 473]
+_SIDE_PX = 192
+_FRAMES = 3
+_FPS = 12
+_EYES_PX = [(77, 89), (115, 89)]
+_IRISES = [468, 473]
 _DARK = (50, 35, 25)
 _ELLIPSES = [
     ((96, 84), (52, 60), _DARK),  # hair
@@ -30,13 +33,15 @@ _ELLIPSES = [
     ((96, 113), (8, 3), (160, 110, 90)),  # nose
     ((96, 131), (16, 5), (160, 70, 70)),  # lips
 ]
-_MOST_LEVELS, _MOST_PX = 5, 5
+_MOST_LEVELS = 5
+_MOST_PX = 5
 
 
 @cache
 def check_video() -> None:
     """Encode a short video with audio, and read it as footage and as a sample. Raises :class:`UserError`."""
-    frames, seconds = np.stack([_draw_face()] * _FRAMES), _FRAMES / _FPS
+    frames = np.stack([_draw_face()] * _FRAMES)
+    seconds = _FRAMES / _FPS
     tone = np.sin(np.arange(round(seconds * AUDIO_RATE), dtype=np.float32) / 10)[None] / 2
     with _blaming("av", "write a video"):
         video = encode_sample(frames, _FPS, tone, SampleVideoConfig(preset="ultrafast"))

@@ -68,7 +68,9 @@ def write_files(
     refuse_unchecked()
     kept = {each.clip.clip_id: each for each in decisions if isinstance(each.outcome, Kept)}
     analyses = {each.clip.clip_id: each._analysis for each in decisions if each._analysis is not None}
-    folder, refs, captions = location(root), dict(zip(kept, samples, strict=True)), dict[str, Caption]()
+    folder = location(root)
+    refs = dict(zip(kept, samples, strict=True))
+    captions = dict[str, Caption]()
 
     @lru_cache(maxsize=1)
     def fetch_analysis(clip_id: str) -> Tables:

@@ -94,6 +94,7 @@ def _candidate(clip: FollowedClip, trial: Trial, config: CurationConfig) -> Cand
 
 def _alone(clip: FollowedClip, window: Span, config: CurationConfig) -> bool:
     """Whether few enough census frames within ``window`` show a second character."""
-    times_s, contested_s = clip.sampling.times_s, clip.census.contested_s
+    times_s = clip.sampling.times_s
+    contested_s = clip.census.contested_s
     contested = (contested_s >= times_s[window[0]]) & (contested_s <= times_s[window[1] - 1])
     return bool(np.count_nonzero(contested) <= config.character.max_contested_run)

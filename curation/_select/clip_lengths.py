@@ -22,7 +22,8 @@ def own_frames(frames: int, fps: int, analysed_fps: float) -> int:
 
 def windows_of(config: CurationConfig) -> dict[int, float]:
     """The seconds of the clip that a window gives, by its number of frames. Empty without ``export.frames``."""
-    export, window = config.export, config.window
+    export = config.export
+    window = config.window
     windows = {}
     for frames in export.frames:
         needed = max(window_frames(frames, export.fps, config.video.fps), window.min_frames)

@@ -42,12 +42,14 @@ class Cutter:
     """Makes the ``cuts`` of one clip, which have one place each. ``refusals`` says why each was not made; None if it was."""
 
     def __init__(self, cuts: Sequence[Decision], config: CurationConfig) -> None:
-        self._cuts, self._config = cuts, config
+        self._cuts = cuts
+        self._config = config
         self.refusals: dict[str, str | None] = {cut.id: NOBODY for cut in cuts}
 
     def touches(self, lane: Lane) -> bool:
         """Whether a cut lies in the time of ``lane``."""
-        first_s, end_s = lane.time_s(0), lane.time_s(len(lane.sampling.indices))
+        first_s = lane.time_s(0)
+        end_s = lane.time_s(len(lane.sampling.indices))
         return any(first_s <= sum(cut.places[0].span_s) / 2 < end_s for cut in self._cuts)
 
     def apply(self, shot: ShotAnalysis, lanes: list[Tiled], analyst: Analyst, judge_of: _JudgeOf) -> list[Tiled]:
@@ -68,16 +70,19 @@ class Cutter:
             except (ArithmeticError, IndexError, ValueError) as error:  # it must not cost the other clips of the piece
                 self.refusals[cut.id] = f"it could not be measured ({error})"
             else:
-                lanes[at], self.refusals[cut.id] = _with_window(lanes[at], window, cut), None
+                lanes[at] = _with_window(lanes[at], window, cut)
+                self.refusals[cut.id] = None
         return lanes
 
 
 def _find_lane(lanes: Sequence[Tiled], cut: Decision) -> int | None:
     """If the cut names no face, it means the largest in its crop that is there throughout."""
-    place, (left, top, right, bottom) = cut.places[0], cut.crop or (0, 0, 1, 1)
+    place = cut.places[0]
+    (left, top, right, bottom) = cut.crop or (0, 0, 1, 1)
     ranks = {}
     for at, lane in enumerate(each.lane for each in lanes):
-        first_s, end_s = lane.time_s(0), lane.time_s(len(lane.sampling.indices))
+        first_s = lane.time_s(0)
+        end_s = lane.time_s(len(lane.sampling.indices))
         if first_s <= sum(place.span_s) / 2 < end_s and is_same_face(lane.face, place.face):
             x0, y0, x1, y1 = lane.face or (0, 0, 0, 0)
             stays = first_s - SLACK_S <= place.span_s[0] and place.span_s[1] <= end_s + SLACK_S
@@ -117,7 +122,8 @@ def _make_window(
 def _find_frames(lane: Lane, room: Room, place: Place, config: CurationConfig) -> Span:
     """The fewest analysed frames that hold the clip."""
     (t0_s, frames), sampling = room.fit(place), lane.sampling
-    count, least_s = len(sampling.indices), (frames - 1) / room.fps - _ROUNDED_S
+    count = len(sampling.indices)
+    least_s = (frames - 1) / room.fps - _ROUNDED_S
 
     def holds(start: int, stop: int) -> bool:
         if not config.export.frames:
@@ -135,11 +141,13 @@ def _with_window(tiled: Tiled, window: Candidate, cut: Decision) -> Tiled:
     lane = tiled.lane
     assert lane.followed is not None
     # A window is a little longer than its clip, which must not cost a neighbour.
-    start_s, (t0_s, t1_s) = lane.time_s(window.start), cut.places[0].span_s
+    start_s = lane.time_s(window.start)
+    (t0_s, t1_s) = cut.places[0].span_s
     own_s = start_s, min(lane.time_s(window.stop), max(start_s + t1_s - t0_s, lane.time_s(window.stop - 2)))
 
     def is_in_way(other: Candidate) -> bool:
-        first_s, end_s = lane.time_s(other.start), lane.time_s(other.stop)
+        first_s = lane.time_s(other.start)
+        end_s = lane.time_s(other.stop)
         own, *replaced = (min(end_s, b) - max(first_s, a) for a, b in (own_s, *(each.span_s for each in cut.others)))
         return own > SLACK_S or max(replaced, default=0.0) > (end_s - first_s) / 2
 

@@ -51,7 +51,8 @@ def tile_shot(
         with judge.clock.step("motion"):
             tiling = tile(judge, brief)
             tiling.windows = [judge.with_longer(window) for window in tiling.windows]
-        track, likeness = judge.clip.track, None
+        track = judge.clip.track
+        likeness = None
         if tiling.windows and not brief:
             likeness = signature(track.hashes, track.record, lane.sampling.times_s, track.embeddings)
         yield Tiled(lane, tiling, likeness, judge.unseen)
@@ -133,7 +134,8 @@ def _stretches(lanes: Sequence[Tiled], samples: Mapping[tuple[Lane, int], str]) 
         at = 0
         for _, run in itertools.groupby(causes, lambda each: each.rule.rule if isinstance(each, Loss) else id(each)):
             frames = list(run)
-            cause, when = frames[len(frames) // 2], (lane.number, lane.time_s(at), lane.time_s(at + len(frames)))
+            cause = frames[len(frames) // 2]
+            when = (lane.number, lane.time_s(at), lane.time_s(at + len(frames)))
             at += len(frames)
             if isinstance(cause, Candidate):
                 stretch = Stretch(*when, "kept", sample=samples[lane, cause.start], face=lane.face)

@@ -44,7 +44,8 @@ def _shape_of(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[i
     length = min(config.window.min_frames, stop - start)
     firsts = np.linspace(start, stop - length, min(_MOST_TRIED, 2 * (stop - start) // length)).round().astype(int)
     windows = [(first, first + length) for first in firsts.tolist() if clip.track.record.found[first:][:length].any()]
-    own, small = config.export.with_sizes(*config.export.sizes), config.export.small_size
+    own = config.export.with_sizes(*config.export.sizes)
+    small = config.export.small_size
     chosen = [_framed(clip, window, own, config).crop.size for window in windows]
 
     @cache
@@ -63,7 +64,8 @@ def _shape_of(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[i
 
 
 def _framed(clip: FollowedClip, window: Span, export: ExportConfig, config: CurationConfig) -> Framed:
-    part, frames = slice(*window), clip._per_frame
+    part = slice(*window)
+    frames = clip._per_frame
     around = _surroundings(
         clip, (float(clip.sampling.times_s[part][0]), float(clip.sampling.times_s[part][-1])), config
     )
@@ -87,7 +89,8 @@ def find_people_around(
     heads = [(each.large, head) for each in neighbours if (head := each.head(looks_s, *span_s))]
     large, small = ([head for size, head in heads if size is wanted] for wanted in (True, False))
     if config.bystanders.allow_large:
-        small, aside["poster"] = small + aside["poster"], []
+        small = small + aside["poster"]
+        aside["poster"] = []
     bodies = None if silhouettes is None else between(silhouettes, looks_s, *span_s)
     searched = config.crop.search and config.export.framing == "auto" and bool(config.export.sizes)
     return Surroundings(aside, large, small, bodies, searched=searched)

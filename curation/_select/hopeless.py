@@ -40,7 +40,8 @@ def foresee_faults(lane: Lane, person: Person, canonical: CanonicalFace, config:
 
     Even the shortest window holds a run of so many census frames, so each such run is judged in its place.
     """
-    cast, sampling = person.census.cast, lane.sampling
+    cast = person.census.cast
+    sampling = lane.sampling
     seen = np.flatnonzero(is_seen := np.array([face is not None for face in cast.main]))
     length = min(config.window.min_frames // max(1, round(sampling.fps / config.census.fps)), len(seen))
     if length < _LEAST_LOOKS:
@@ -83,9 +84,11 @@ def _estimate(
     name: str, person: Person, looks: np.ndarray, canonical: CanonicalFace, config: CurationConfig
 ) -> Iterator[Mapping[str, float]]:
     """The statistics of the crop that would be chosen, and then of the other sizes."""
-    census, export = person.census, config.export
+    census = person.census
+    export = config.export
     faces = [face for look in looks if (face := census.cast.main[look])]
-    points, (first_s, last_s) = np.array([face.points for face in faces]), census.cast.times_s[looks[[0, -1]]]
+    points = np.array([face.points for face in faces])
+    (first_s, last_s) = census.cast.times_s[looks[[0, -1]]]
     around = find_people_around(census, person.neighbours, person.silhouettes, (first_s, last_s), config)
     face_px = float(np.median(face_height_px(points, *census.size)))
     subject = around.subject(corners([face.box for face in faces]), face_px, census.content)

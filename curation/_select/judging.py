@@ -65,9 +65,13 @@ class Judge:
     ) -> None:
         self.on_taken = on_taken
         """Is told of a window as soon as it is taken, while its frames are still in memory."""
-        self.clip, self.statistics, self.config = clip, statistics, config
+        self.clip = clip
+        self.statistics = statistics
+        self.config = config
         self._shots = Shots(clip, probed, config.character.max_gap, hear)
-        self._reader, self.clock, self._prober = reader, clock, prober
+        self._reader = reader
+        self.clock = clock
+        self._prober = prober
         defers = config.analysis.defer_others
         costly = {*_COSTLY, MEASURE} if defers else _COSTLY
         first, self._costly = (_list_packaged(config) & names for names in (_FIRST, costly))
@@ -96,7 +100,8 @@ class Judge:
     def measured(self, window: Candidate) -> dict[str, float]:
         """The statistics of the window that take long."""
         with self.clock.step("sound") if self.config.voice.find else nullcontext():
-            config, view = self.config, self._shots.view(window, self._reader)
+            config = self.config
+            view = self._shots.view(window, self._reader)
         view.clip_s, view.longer_s, view.others = self.clip_s(window), config.window.longer_s, self._others()
         late: dict[str, float] = {}
         if config.voice.find and config.sound.required:

@@ -44,7 +44,8 @@ def _decode_result(row: Row) -> Result:
 
 
 def _encode_heard(heard: Heard) -> Row:
-    texts, times_s = [word.text for word in heard.words], np.array([word[1:] for word in heard.words], np.float64)
+    texts = [word.text for word in heard.words]
+    times_s = np.array([word[1:] for word in heard.words], np.float64)
     return {**vars(heard), "words": texts, "times_s": times_s}
 
 

@@ -34,8 +34,10 @@ def in_pauses(
     its statistics, or None if it breaks a rule. ``clip_s`` gives the seconds of its clip. Windows overlap no more than they
     may.
     """
-    result, found = list(windows), clip.track.record.found & clip.clear
-    shots, reach = clip.shots(config.character.max_gap), round(_REACH_S * clip.sampling.fps)
+    result = list(windows)
+    found = clip.track.record.found & clip.clear
+    shots = clip.shots(config.character.max_gap)
+    reach = round(_REACH_S * clip.sampling.fps)
     for number, window in enumerate(windows):
         if (words := spoken(window)) is None:
             continue

@@ -36,7 +36,9 @@ class Prober:
 
     def reframe(self, window: Candidate) -> Candidate:
         """``window`` itself if its crop is clean. Else a new one, not yet measured, which may break the rule ``overlay``."""
-        clip, config, span = self.clip, self.config, (window.start, window.stop)
+        clip = self.clip
+        config = self.config
+        span = (window.start, window.stop)
         shot = next(each for each in clip.shots(config.character.max_gap) if each[0] <= window.start < each[1])
         for moves in range(_MOST_MOVES + 1):
             if not any(found := self._find(window)):
@@ -46,7 +48,8 @@ class Prober:
             if found.sure and shot in clip._shapes and shot not in self._settled:
                 clip._shapes[shot] = _shape_of(clip, span, config)
             kept = window.crop if moves == _MOST_MOVES else None  # no crop passes unchecked
-            before, window = window, _candidate(clip, Trial(clip, shot, span, config, kept), config)
+            before = window
+            window = _candidate(clip, Trial(clip, shot, span, config, kept), config)
             if first_failure(window.statistics, config):
                 return window
             if window.crop == before.crop:
@@ -55,8 +58,11 @@ class Prober:
         return window
 
     def _find(self, window: Candidate) -> Overlays:
-        sampling, part, crop = self.clip.sampling, slice(window.start, window.stop), window.crop
-        times_s, indices = sampling.times_s[part], sampling.indices[part]
+        sampling = self.clip.sampling
+        part = slice(window.start, window.stop)
+        crop = window.crop
+        times_s = sampling.times_s[part]
+        indices = sampling.indices[part]
         how = {"is_edited": bool(window._overlays), "is_strict": bool(self.clip._probed.sure)}
         bare = replace(crop, x=crop._region[0], w=crop._region[2])  # our own bars are no surround
 

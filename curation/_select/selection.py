@@ -54,5 +54,6 @@ class Selection:
 def with_span(clip: Clip, window: Candidate, sampling: Sampling, zero_s: float) -> Clip:
     """``clip`` with the span of a ``window`` of ``sampling``. The source's first frame is shown at ``zero_s``."""
     times_s = sampling.times_s - zero_s
-    t0_s, last_s = round(float(times_s[window.start]), 6), float(times_s[window.stop - 1])
+    t0_s = round(float(times_s[window.start]), 6)
+    last_s = float(times_s[window.stop - 1])
     return replace(clip, t0_s=t0_s, t1_s=round(last_s + 1 / sampling.fps, 6))

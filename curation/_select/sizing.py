@@ -61,13 +61,15 @@ def blame_enlargement(framed: Framed, export: ExportConfig, config: CurationConf
     """
     if not framed.around.searched or first_failure(framed.statistics, config) is None:
         return framed
-    subject, most = framed.subject, config.crop.max_upscale
+    subject = framed.subject
+    most = config.crop.max_upscale
     # The head itself may keep every crop of a size within the limit.
     sizes = [(w, h) for w, h in export.all_sizes if w > most * subject._core.width and h > most * subject._core.height]
 
     @cache
     def search(factor: float) -> Framed | None:
-        limits, smallest = config.crop.model_copy(update={"max_upscale": most * factor}), min(sizes, key=math.prod)
+        limits = config.crop.model_copy(update={"max_upscale": most * factor})
+        smallest = min(sizes, key=math.prod)
         crop = search_crop(
             subject, framed.around, export.with_sizes(smallest), limits, config.character.min_face_window_share
         )

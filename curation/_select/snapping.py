@@ -38,7 +38,8 @@ class Room:
     @classmethod
     def of(cls, t0_s: float, t1_s: float, config: CurationConfig, *, whole: bool = True) -> "Room":
         """Raises :class:`UserError` if no clip fits. Unless it is the ``whole`` piece, it ends with an analysed frame."""
-        export, window = config.export, config._fit_to_take(t1_s - t0_s).window
+        export = config.export
+        window = config._fit_to_take(t1_s - t0_s).window
         fps = export.fps if export.frames else config.video.fps
         lengths = export.frames or range(window.min_frames, window.frames + 1)
         last_s = 1 / config.video.fps - _ROUNDED_S if export.frames and not whole else 0.5 / fps
@@ -62,7 +63,8 @@ def find_room(root: Path, place: Place, config: CurationConfig, part: int | None
     Raises :class:`UserError` with the reason why nothing can be cut there.
     """
     row, at = Pieces(root, [place], None if part is None else [part]).find(place)
-    stretches, own = row["stretches"], row["stretches"][at]
+    stretches = row["stretches"]
+    own = row["stretches"][at]
     if own["lane"] is None:
         if own["rule"] in HOPELESS:
             raise UserError(HOPELESS[own["rule"]])

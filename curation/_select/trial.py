@@ -54,7 +54,10 @@ class Trial:
     def __init__(
         self, clip: FollowedClip, shot: Span, window: Span, config: CurationConfig, crop: CropWindow | None = None
     ) -> None:
-        self._clip, self._shot, self.window, self._config = clip, shot, window, config
+        self._clip = clip
+        self._shot = shot
+        self.window = window
+        self._config = config
         self._part, self._framed = slice(*window), frame_window(clip, shot, window, config)
         if crop is not None:
             self._framed = replace(self._framed, crop=crop)
@@ -81,7 +84,8 @@ class Trial:
     @property
     def change(self) -> np.ndarray:
         """How much that picture changes with each frame, ``[T]``."""
-        track, part = self._clip.track, self._part
+        track = self._clip.track
+        part = self._part
         if self._judged_in_crop and track._face_change is not None:
             return np.asarray(np.minimum(track.change[part], track._face_change[part]))
         return track.change[part]
@@ -99,7 +103,9 @@ class Trial:
 
     @cached_property
     def _timing(self) -> dict[str, float]:
-        clip, part, found = self._clip, self._part, {}
+        clip = self._clip
+        part = self._part
+        found = {}
         if self._config.quality.max_held_s is not None and clip._held_s is not None:
             found["held_s"] = float(clip._held_s[part].max())
         if self._config.edits.replays and clip._shown_before_s is not None:
@@ -108,7 +114,8 @@ class Trial:
 
     @cached_property
     def _light(self) -> dict[str, float]:
-        limits, part = self._config.quality, self._part
+        limits = self._config.quality
+        part = self._part
         if {limits.max_clipped_share, limits.min_contrast, limits.max_colour_jump} == {None}:
             return {}
         clipped, contrast, jumps = self._clip._per_frame.light
@@ -123,7 +130,8 @@ class Trial:
         """The rate of new pictures in the source; infinite if that is not known."""
         if (changes := self._clip.changes) is None:
             return inf
-        times_s, head = self._clip.sampling.times_s, self._framed.subject.place.head
+        times_s = self._clip.sampling.times_s
+        head = self._framed.subject.place.head
         # The rate is the source's. Judged alone, one of many calm windows would pass by chance.
         first_s = max(times_s[self._shot[0]], times_s[self.window[0]] - _RATE_AROUND_S)
         last_s = min(times_s[self._shot[1] - 1], times_s[self.window[1] - 1] + _RATE_AROUND_S)
@@ -150,8 +158,11 @@ class Trial:
 
     @cached_property
     def _motion(self) -> dict[str, float]:
-        clip, part, (pose, lip_gaps_cm) = self._clip, self._part, self._head
-        aspects, blendshapes = clip._per_frame.mouth_aspects[part], clip.track.record.blendshapes[part]
+        clip = self._clip
+        part = self._part
+        (pose, lip_gaps_cm) = self._head
+        aspects = clip._per_frame.mouth_aspects[part]
+        blendshapes = clip.track.record.blendshapes[part]
         moved = statistics_of_motion(pose, aspects, lip_gaps_cm, blendshapes, clip.sampling.fps)
         if self._config.motion.max_held_yaw_deg is not None:
             moved["yaw_p10_deg"] = measure_held_yaw_deg(pose)
@@ -165,7 +176,9 @@ class Trial:
 
     @cached_property
     def _occlusion(self) -> dict[str, float]:
-        track, part, (pose, _) = self._clip.track, self._part, self._head
+        track = self._clip.track
+        part = self._part
+        (pose, _) = self._head
         hidden = occluded(track.skin[part], track.forehead[part], self._config.occlusion, pose)
         return {"occluded_share": float(hidden.mean())}
 
@@ -174,7 +187,8 @@ class _OnDemand(Mapping[str, float]):
     """The statistics of ``trial``, and those ``of_clip`` where it has none of its own."""
 
     def __init__(self, trial: Trial, of_clip: Mapping[str, float]) -> None:
-        self._trial, self._of_clip = trial, of_clip
+        self._trial = trial
+        self._of_clip = of_clip
 
     def __getitem__(self, name: str) -> float:
         own: dict[str, float] = getattr(self._trial, _GROUPS[name]) if name in _GROUPS else {}

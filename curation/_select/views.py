@@ -15,7 +15,9 @@ class Shots:
     """The shots of ``clip``, which is of the file ``probed``."""
 
     def __init__(self, clip: FollowedClip, probed: Probe, max_gap: int, hear: Hear | None = None) -> None:
-        self._clip, self._probed, self._hear = clip, probed, hear
+        self._clip = clip
+        self._probed = probed
+        self._hear = hear
         self._spans = clip.shots(max_gap)
         self._made: dict[int, Shot] = {}
 
@@ -23,8 +25,10 @@ class Shots:
         """The shot of ``window``, the same object for all its windows, and the frame of it at which the window begins."""
         first, end = next((a, b) for a, b in self._spans if a <= window.start and window.stop <= b)
         if first not in self._made:
-            clip, part = self._clip, slice(first, end)
-            times_s, record = clip.sampling.times_s[part], clip.track.record.frames(part)
+            clip = self._clip
+            part = slice(first, end)
+            times_s = clip.sampling.times_s[part]
+            record = clip.track.record.frames(part)
             span = float(times_s[0]), float(times_s[-1] - times_s[0]) + 1 / clip.sampling.fps
             hearing = Hearing() if self._hear is None else self._hear(self._probed, *span)
             panel = clip.census._panel if clip.census else None  # programs that only measure audio give none

@@ -72,7 +72,8 @@ def jump_scores(changes: Changes, faces: np.ndarray, span_s: float = 0.0) -> np.
     With ``span_s``, the cells may jump at any time within that, one after the other.
     """
     heads, bodies = (faces + np.tile(faces[:, 2:] - faces[:, :2], 2) * reach for reach in (_HEAD, _BODY))
-    scores, near = np.zeros(len(faces)), _near(changes)
+    scores = np.zeros(len(faces))
+    near = _near(changes)
     span = np.ones((round(span_s * changes.fps) | 1, 1), np.uint8)
     for part, sudden in excess(changes):
         found = np.asarray(cv2.dilate(sudden.reshape(len(sudden), -1), span)).reshape(sudden.shape)
@@ -140,8 +141,10 @@ def _wipes(changes: Changes, faces: np.ndarray, config: EditConfig) -> np.ndarra
 
 def _bursts(changes: Changes, picture: Region, config: EditConfig, pace: Pace) -> np.ndarray:
     """The frames in which most of the ``picture`` changes far more than usual, with those that lead in and out; ``[N]``."""
-    middle, fps = wide_change(changes, picture, pace), changes.fps or 30.0
-    reach, found = round(_USUAL_S * fps), np.zeros(len(middle), bool)
+    middle = wide_change(changes, picture, pace)
+    fps = changes.fps or 30.0
+    reach = round(_USUAL_S * fps)
+    found = np.zeros(len(middle), bool)
     for start, stop in runs_of(middle >= _TAIL * config.min_burst):
         for at in start + np.flatnonzero(middle[start:stop] >= config.min_burst):
             usual = float(np.median(middle[max(0, at - reach) : at + reach + 1]))

@@ -54,7 +54,8 @@ def describe_suspects(changes: Changes, steps: Steps, faces: np.ndarray) -> dict
 def fit_camera(step: np.ndarray) -> tuple[np.ndarray, float]:
     """The shift, turn and zoom that most cells of a ``step[6, R, C]`` have: as a flow ``[2, R, C]``, and the zoom alone."""
     y, x = np.indices(step.shape[1:])
-    place, flow = x + 1j * y, step[0] + 1j * step[1]
+    place = x + 1j * y
+    flow = step[0] + 1j * step[1]
     weights = trust = (step[DETAIL] > _LEAST_DETAIL) + 1e-3
     for _ in range(6):
         total = weights.sum()

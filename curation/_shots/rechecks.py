@@ -107,8 +107,10 @@ class Recheck:
 
     def _find_effects(self, changes: Changes, pace: Pace) -> np.ndarray:
         """The frames ``[N]`` of flashes and zooms. Before a plain wall, or with a shaky camera, they are no bursts."""
-        mean, near = changes.change.mean(axis=(1, 2))[pace.first], _near(changes)
-        found, is_new = np.zeros(len(mean), bool), pace.is_new
+        mean = changes.change.mean(axis=(1, 2))[pace.first]
+        near = _near(changes)
+        found = np.zeros(len(mean), bool)
+        is_new = pace.is_new
         for at in 1 + np.flatnonzero(np.isin(changes.times_s[1:], self.steps.times_s)):
             (step,) = self.steps.between(changes.times_s[at], changes.times_s[at])
             if self._compare_with_camera(step, pace.new_share[at])[:2].max() > _PLAINLY:

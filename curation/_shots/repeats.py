@@ -82,7 +82,8 @@ def picture_rate(changes: Changes, part: Box | None = None, span_s: tuple[float,
     Only the frames in ``span_s``, with both ends, and only a ``part`` of the picture (source px) are looked at, if these are
     given. It is judged where it moves, so a still has no repeats.
     """
-    first, stop = changes.times_s.searchsorted(span_s[0]), changes.times_s.searchsorted(span_s[1], "right")
+    first = changes.times_s.searchsorted(span_s[0])
+    stop = changes.times_s.searchsorted(span_s[1], "right")
     times_s = changes.times_s[first:stop]
     if times_s[-1] <= times_s[0]:
         return inf
@@ -106,7 +107,8 @@ def measure_holds(changes: Changes, times_s: np.ndarray, faces: np.ndarray) -> n
     shown_s = np.append(changes.times_s, times_s[-1])
     held_s = np.diff(shown_s)  # a file with a variable rate has no frames meanwhile
     for start, stop in runs:
-        seconds, ends = shown_s[stop] - shown_s[max(start - 1, 0)], motion[max(start - 1, 0) : stop + 1][[0, -1]]
+        seconds = shown_s[stop] - shown_s[max(start - 1, 0)]
+        ends = motion[max(start - 1, 0) : stop + 1][[0, -1]]
         is_sudden = ends.max() >= _SUDDEN or motion[stop : stop + _LEAKED].max(initial=0) >= _LEAP
         if seconds >= _LEAST_HOLD_S and np.median(motion[start:stop]) <= _HELD and is_sudden:
             held_s[start:stop] = np.maximum(held_s[start:stop], seconds)

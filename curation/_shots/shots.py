@@ -32,7 +32,8 @@ class ShotConfig(Section):
 
 
 _EDGE = 2  # the detector needs this many frames on either side of a cut
-_NO_CHANGE, _MOST_RATIO = 1e-5, 255.0
+_NO_CHANGE = 1e-5
+_MOST_RATIO = 255.0
 
 
 class CutFinder:
@@ -55,7 +56,8 @@ class CutFinder:
 
     def cuts(self) -> list[int]:
         """Positions of the frames that begin a new shot, counted from the first frame added."""
-        padded, found = [0.0] * _EDGE + self._changes + [0.0] * _EDGE, []
+        padded = [0.0] * _EDGE + self._changes + [0.0] * _EDGE
+        found = []
         for at, change in enumerate(self._changes):
             usual = sum(padded[at : at + _EDGE] + padded[at + _EDGE + 1 : at + 2 * _EDGE + 1]) / (2 * _EDGE)
             ratio = min(change / usual, _MOST_RATIO) if usual >= _NO_CHANGE else _MOST_RATIO
@@ -109,7 +111,8 @@ class DissolveFinder:
     def _is_faded(self) -> bool:
         """Whether the same picture has another contrast after the one in the middle than before it."""
         least = self._config.min_light_ratio
-        before, after = self._recent[-1 - 2 * _FADE_SPAN], self._recent[-1]
+        before = self._recent[-1 - 2 * _FADE_SPAN]
+        after = self._recent[-1]
         darker, brighter = sorted([float(np.linalg.norm(before)), float(np.linalg.norm(after))])
         return (
             0 < least * darker < brighter
@@ -118,7 +121,9 @@ class DissolveFinder:
         )
 
     def _is_mixture(self, span: int) -> bool:
-        before, middle, after = self._recent[-1 - 2 * span], self._recent[-1 - span], self._recent[-1]
+        before = self._recent[-1 - 2 * span]
+        middle = self._recent[-1 - span]
+        after = self._recent[-1]
         change = _measure_change(before, after)
         if change < self._config.min_blend_change:
             return False

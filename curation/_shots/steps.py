@@ -68,7 +68,8 @@ class StepFinder:
     def steps(self) -> Steps:
         """The steps of all frames that were added, of which there must be one. Ends the search."""
         self._search(len(self._greys))
-        times_s, grid = np.array(sorted(self._maps)), self._watcher.changes(last=1).change.shape[1:]
+        times_s = np.array(sorted(self._maps))
+        grid = self._watcher.changes(last=1).change.shape[1:]
         maps = np.array([self._maps[time_s] for time_s in times_s], np.float16).reshape(-1, MAPS, *grid)
         suspects = times_s.searchsorted(np.reshape(self._suspects_s, (-1, 3)))
         return Steps(times_s, maps, suspects, np.isin(times_s, self._keys_s))
@@ -76,7 +77,8 @@ class StepFinder:
     def _search(self, stop: int) -> None:
         changes = self._watcher.changes(last=len(self._greys))
         sudden = np.concatenate([found for _, found in excess(changes)])
-        wide, near = wide_change(changes, (0, 0, *changes.size)), _near(changes)
+        wide = wide_change(changes, (0, 0, *changes.size))
+        near = _near(changes)
         stir = np.maximum(wide / _LEAST_WIDE, levels(changes.change.mean(axis=(1, 2))) / _LEAST_MEAN)
         for at in range(max(1, self._searched), stop):
             if cv2.blur(sudden[at], _PATCH).max() >= _LEAST_EXCESS:
@@ -97,7 +99,8 @@ class StepFinder:
 
 def _find_liveliest(changes: Changes, at: int, weights: np.ndarray) -> list[int]:
     """The frames just before and after ``at`` that change most in cells with these ``weights[R, C]``."""
-    before, after = range(max(1, at - _BESIDE), at), range(at + 1, min(at + 1 + _BESIDE, len(changes.times_s)))
+    before = range(max(1, at - _BESIDE), at)
+    after = range(at + 1, min(at + 1 + _BESIDE, len(changes.times_s)))
     sides = before or after, after or before
     return [max(side, key=lambda i: float((levels(changes.change[i]) * weights).sum()), default=at) for side in sides]
 
@@ -111,7 +114,8 @@ def _measure_step(before: np.ndarray, now: np.ndarray, grid: tuple[int, int]) ->
     def measure_detail(values: np.ndarray) -> np.ndarray:
         return np.asarray(np.sqrt(average((values - cv2.blur(values, _SHADING)) ** 2)))
 
-    before, now = cv2.pyrDown(before), cv2.pyrDown(now)
+    before = cv2.pyrDown(before)
+    now = cv2.pyrDown(now)
     flow = np.zeros((*now.shape, 2), np.float32)
     if min(now.shape) >= _LEAST_PX:
         finder = cv2.DISOpticalFlow.create(cv2.DISOPTICAL_FLOW_PRESET_ULTRAFAST)
@@ -119,7 +123,8 @@ def _measure_step(before: np.ndarray, now: np.ndarray, grid: tuple[int, int]) ->
         finder.setPatchStride(5)
         finder.setGradientDescentIterations(8)
         flow = np.asarray(finder.calc(now, before, None))
-    before, now = before.astype(np.float32), now.astype(np.float32)
+    before = before.astype(np.float32)
+    now = now.astype(np.float32)
     y, x = np.indices(now.shape, np.float32)
     moved = np.asarray(
         cv2.remap(before, x + flow[..., 0], y + flow[..., 1], cv2.INTER_LINEAR, borderMode=cv2.BORDER_REPLICATE)

@@ -88,7 +88,8 @@ def account_of(batches: Iterable[pa.Table]) -> Account:
     for whole in batches:
         if len(batch := without_photos(whole)) < len(whole):
             photos += len(whole["clip_id"].unique()) - len(batch["clip_id"].unique())
-        numbers, lengths = source_numbers(batch), pc.subtract(batch["t1_s"], batch["t0_s"])
+        numbers = source_numbers(batch)
+        lengths = pc.subtract(batch["t1_s"], batch["t0_s"])
         sources += int(numbers.max(initial=-1)) + 1
         unmeasured += pc.sum(pc.and_(pc.equal(lengths, 0), pc.not_equal(batch["outcome"], "kept"))).as_py() or 0
         estimated += pc.sum(batch["estimated"]).as_py() or 0
@@ -101,7 +102,8 @@ def account_of(batches: Iterable[pa.Table]) -> Account:
         sums = [("seconds", "sum"), ("person_seconds", "sum"), ("full", "sum"), ("clip_id", "count_distinct")]
         sums += [("source", "count_distinct"), ("row", "first")]
         for row in table.group_by(["outcome", "rule"], use_threads=False).aggregate(sums).to_pylist():
-            key, (longest,) = (row["outcome"], row["rule"]), batch.slice(row["row_first"], 1).to_pylist()
+            key = (row["outcome"], row["rule"])
+            (longest,) = batch.slice(row["row_first"], 1).to_pylist()
             was = costs.get(key) or Cost(*key, 0.0, 0.0, 0.0, 0, 0, longest)
             costs[key] = replace(
                 was,

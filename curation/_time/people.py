@@ -33,7 +33,8 @@ def with_persons(dataset: Path, stretches: pa.Table, ledger: pa.Table) -> pa.Tab
 def _find_lanes(stretches: pa.Table, lanes: pa.Table) -> pa.Array:
     """For each stretch, the position of the first lane that has its key and its middle; else null."""
     pairs = _keys(stretches, "stretch").join(_keys(lanes, "lane"), "key", join_type="inner", use_threads=False)
-    stretch, lane = pairs["stretch"].to_numpy(), pairs["lane"].to_numpy()
+    stretch = pairs["stretch"].to_numpy()
+    lane = pairs["lane"].to_numpy()
     middle_s = (stretches["t0_s"].to_numpy() + stretches["t1_s"].to_numpy())[stretch] / 2
     inside = (lanes["t0_s"].to_numpy()[lane] <= middle_s) & (middle_s <= lanes["t1_s"].to_numpy()[lane])
     first = np.full(len(stretches), len(lanes), np.int32)

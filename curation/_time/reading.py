@@ -26,7 +26,8 @@ def stretch_batches(dataset: Path, surveyed: tuple[ClipTable, Sources] | None = 
     per source. Raises :class:`UserError` if the ledger cannot be read.
     """
     if surveyed is None:
-        clip_table, survey = ClipTable(dataset), SourceSurvey()
+        clip_table = ClipTable(dataset)
+        survey = SourceSurvey()
         for batch in clip_table.batches(KEYS):
             survey.add(batch)
         surveyed = clip_table, survey.finish()

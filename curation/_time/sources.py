@@ -43,7 +43,8 @@ class SourceSurvey:
         numbers = np.split(found, np.cumsum([len(rows) for rows in self._rows], dtype=int))[:-1]
         first, due, sizes = (np.zeros(int(found.max(initial=-1)) + 1, np.int32) for _ in range(3))
         for at, (own, rows) in enumerate(zip(numbers, self._rows, strict=True)):
-            first[own[sizes[own] == 0]], due[own] = at, at
+            first[own[sizes[own] == 0]] = at
+            due[own] = at
             sizes[own] += rows
         self._rows.clear()
         spread = due - first > 1
@@ -58,7 +59,8 @@ class Sources:
     """
 
     def __init__(self, numbers: list[_Numbers], due: _Numbers) -> None:
-        self._numbers, self._due = numbers, due
+        self._numbers = numbers
+        self._due = due
 
     def __len__(self) -> int:
         return len(self._due)
@@ -87,7 +89,8 @@ class Sources:
 def _grouped(rows: pa.Table, keys: _Numbers) -> Iterator[tuple[int, pa.Table]]:
     if np.any(keys[1:] < keys[:-1]):
         order = np.argsort(keys, kind="stable")
-        rows, keys = rows.take(order), keys[order]
+        rows = rows.take(order)
+        keys = keys[order]
     for start, stop in pairwise([*np.flatnonzero(np.diff(keys, prepend=-1)).tolist(), len(keys)]):
         yield int(keys[start]), rows.slice(start, stop - start)
 

@@ -18,9 +18,11 @@ def shares(group: Ints, t0_s: Floats, t1_s: Floats, first: Flags, last: Flags | 
     Those of the others that are ``last`` get only what is left.
     """
     ticks, at = np.unique(np.concatenate([_on_axis(group, t0_s), _on_axis(group, t1_s)]), return_inverse=True)
-    start, stop = at[: len(group)], at[len(group) :]
+    start = at[: len(group)]
+    stop = at[len(group) :]
     lengths = np.diff(ticks)
-    result, free = np.zeros(len(group)), np.ones(len(lengths), bool)
+    result = np.zeros(len(group))
+    free = np.ones(len(lengths), bool)
     for these in (first, ~first) if last is None else (first, ~first & ~last, last):
         steps = np.bincount(start[these], minlength=len(ticks)) - np.bincount(stop[these], minlength=len(ticks))
         covering = np.cumsum(steps)[:-1]

@@ -36,7 +36,8 @@ Spans = Mapping[str, tuple[float, float]]
 
 def conformed(ledger: pa.Table) -> pa.Table:
     """The :data:`COLUMNS` of ``ledger``, with null where it lacks one."""
-    schema, names = pa.schema([LEDGER_SCHEMA.field(name) for name in COLUMNS]), set(ledger.column_names)
+    schema = pa.schema([LEDGER_SCHEMA.field(name) for name in COLUMNS])
+    names = set(ledger.column_names)
     columns = [ledger[each.name] if each.name in names else pa.nulls(len(ledger), each.type) for each in schema]
     return pa.table(columns, names=COLUMNS)
 
@@ -54,8 +55,11 @@ def stretch_table(ledger: pa.Table, window_frames: int, first_windows: Spans) ->
     others = rows.filter(pc.and_(pc.is_null(rows["stretches"]), pc.invert(named)))
     table = pa.concat_tables([recorded, *_derived(others, window_frames, first_windows)])
     names = source_names(table)
-    source, t0_s, t1_s = _ints(names.indices), _floats(table["t0_s"]), _floats(table["t1_s"])
-    kept, lane = _flags(pc.equal(table["outcome"], "kept")), _ints(table["lane"])
+    source = _ints(names.indices)
+    t0_s = _floats(table["t0_s"])
+    t1_s = _floats(table["t1_s"])
+    kept = _flags(pc.equal(table["outcome"], "kept"))
+    lane = _ints(table["lane"])
     person = np.unique(_numbers(table["clip_id"]) * (lane.max(initial=0) + 2) + lane + 1, return_inverse=True)[1]
     # A shot in which nobody stays is one such stretch, also where a face is seen briefly.
     faceless = (lane < 0) & _flags(pc.equal(table["rule"], "no_face"))
@@ -85,7 +89,8 @@ def _recorded(rows: pa.Table) -> pa.Table:
     flat = pc.list_flatten(lists)
     found = {each.name: flat.field(each.name) for each in STRETCHES.value_type}
     at = pc.index_in(found["sample"], rows["clip_id"].combine_chunks(), skip_nulls=True)
-    now, was_kept = _verdicts(rows.select(_VERDICT).take(at)), pc.equal(found["outcome"], "kept")
+    now = _verdicts(rows.select(_VERDICT).take(at))
+    was_kept = pc.equal(found["outcome"], "kept")
     now["outcome"] = pc.fill_null(now["outcome"], "unused")
     now["rule"] = pc.if_else(pc.is_null(at), REMOVED, now["rule"])
     found |= {name: pc.if_else(was_kept, column, found[name]) for name, column in now.items()}
@@ -95,8 +100,10 @@ def _recorded(rows: pa.Table) -> pa.Table:
 
 def _derived(rows: pa.Table, window_frames: int, first_windows: Spans) -> list[pa.Table]:
     """Stretches of rows that have none: further windows, first windows, and the rest of each clip."""
-    clips, further = rows.filter(pc.is_null(rows["of_clip"])), rows.filter(pc.is_valid(rows["of_clip"]))
-    t0_s, t1_s = _floats(clips["t0_s"]), _ends(clips)
+    clips = rows.filter(pc.is_null(rows["of_clip"]))
+    further = rows.filter(pc.is_valid(rows["of_clip"]))
+    t0_s = _floats(clips["t0_s"])
+    t1_s = _ends(clips)
     of = _ints(pc.index_in(further["of_clip"], clips["clip_id"].combine_chunks()))
     starts_s = _floats(further["t0_s"])
     ends_s = np.fmax(starts_s, _floats(further["t1_s"]))
@@ -109,9 +116,11 @@ def _derived(rows: pa.Table, window_frames: int, first_windows: Spans) -> list[p
     of, start_s, end_s = gaps(t0_s, t1_s, *taken)
     unmeasured = np.flatnonzero(~kept & (t1_s <= t0_s))
     of = np.append(of, unmeasured)
-    start_s, end_s = np.append(start_s, t0_s[unmeasured]), np.append(end_s, t0_s[unmeasured])
+    start_s = np.append(start_s, t0_s[unmeasured])
+    end_s = np.append(end_s, t0_s[unmeasured])
 
-    rest, firsts = clips.take(of), clips.take(first)
+    rest = clips.take(of)
+    firsts = clips.take(first)
     lost = _verdicts(rest)
     lost |= {
         "outcome": pc.if_else(kept[of], "unused", lost["outcome"]),
@@ -148,7 +157,8 @@ def _first_windows(
     from_s = t0_s.copy()
     from_s[of[longest]] = start_s[longest]
     from_s = np.minimum(from_s, t1_s - length_s)
-    to_s, guessed = from_s + length_s, t1_s - t0_s - length_s > frame_s
+    to_s = from_s + length_s
+    guessed = t1_s - t0_s - length_s > frame_s
     at = _ints(pc.index_in(clips["clip_id"], pa.array(list(known), pa.string())))
     starts_s, ends_s = np.array([*known.values(), (np.nan, np.nan)])[at].T
     # A span that is not in its clip has the times of a container that does not begin at 0.

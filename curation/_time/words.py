@@ -53,7 +53,8 @@ def label(outcome: str, rule: str | None, config: CurationConfig | None = None) 
 
 def reason(stretch: Mapping[str, Any], config: CurationConfig | None) -> str:
     """What became of a ``stretch``, with the value that was measured."""
-    outcome, rule = stretch["outcome"], stretch["rule"]
+    outcome = stretch["outcome"]
+    rule = stretch["rule"]
     if outcome == "rejected" and stretch["value"] is not None:
         with suppress(KeyError):  # a rule of another version
             return _of_length(stretch, config) or in_words(rule, stretch["value"], stretch["threshold"], config)
@@ -62,7 +63,8 @@ def reason(stretch: Mapping[str, Any], config: CurationConfig | None) -> str:
 
 def describe_rejection(row: Mapping[str, Any], config: CurationConfig | None) -> str:
     """The reason of a rejected ``row`` of the ledger: that of its rule's longest stretch, as a summary gives it."""
-    stretches, rules = row.get("stretches") or (), {row["rule"], *["face_lost"] * (row["rule"] == "no_face")}
+    stretches = row.get("stretches") or ()
+    rules = {row["rule"], *["face_lost"] * (row["rule"] == "no_face")}
     own = [each for each in stretches if each["rule"] in rules and each["value"] is not None]
     if own and all(each["sample"] != row["clip_id"] for each in stretches):
         longest = max(own, key=lambda each: each["t1_s"] - each["t0_s"])
@@ -73,7 +75,9 @@ def describe_rejection(row: Mapping[str, Any], config: CurationConfig | None) ->
 
 def _of_length(stretch: Mapping[str, Any], config: CurationConfig | None) -> str | None:
     """The reason of a stretch that is lost in pieces too short for a sample. Its value is that of only one piece."""
-    rule, value, least_s = stretch["rule"], stretch["value"], stretch["threshold"]
+    rule = stretch["rule"]
+    value = stretch["value"]
+    least_s = stretch["threshold"]
     has_person = stretch["face"] is not None
     if rule in ("face_lost", "no_face") and has_person:
         return f"the person turns away, is hidden or leaves; a sample needs the face for {least_s:.1f} s in a row"

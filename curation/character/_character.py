@@ -80,8 +80,10 @@ class Cast:
         if not len(times_s):
             return None
         at = int(np.searchsorted(times_s, time_s))
-        before, after = max(0, at - 1), min(at, len(times_s) - 1)
-        start, end = times_s[before], times_s[after]
+        before = max(0, at - 1)
+        after = min(at, len(times_s) - 1)
+        start = times_s[before]
+        end = times_s[after]
         share = float(np.clip((time_s - start) / (end - start), 0, 1)) if end > start else 0.0
         return Box(*((1 - share) * boxes[before] + share * boxes[after]).tolist())
 

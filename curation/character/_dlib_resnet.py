@@ -49,7 +49,8 @@ class _Stream:
     """Reads what dlib has serialised. Each layer begins with its name, and they come in the order of computing."""
 
     def __init__(self, data: bytes) -> None:
-        self._data, self._at = data, 0
+        self._data = data
+        self._at = 0
 
     def go_to(self, name: str) -> None:
         """Skip to the fields of the next layer with this ``name``."""
@@ -60,7 +61,8 @@ class _Stream:
         """Each has a byte with its sign and its number of bytes, and then those, the lowest first."""
         found = []
         for _ in range(count):
-            control, start = self._data[self._at], self._at + 1
+            control = self._data[self._at]
+            start = self._at + 1
             self._at = start + (control & 0x0F)
             size = int.from_bytes(self._data[start : self._at], "little")
             found.append(-size if control & 0x80 else size)

@@ -22,27 +22,35 @@ def face_chip(picture: np.ndarray, points_px: np.ndarray) -> np.ndarray | None:
 
     What lies outside the picture is black. None if the five points coincide, or if next to nothing is inside.
     """
-    seen, template = points_px[CHIP_POINTS].astype(np.float64) @ [1, 1j], _TEMPLATE - _TEMPLATE.mean()
+    seen = points_px[CHIP_POINTS].astype(np.float64) @ [1, 1j]
+    template = _TEMPLATE - _TEMPLATE.mean()
     factor = np.vdot(template, seen) / np.vdot(template, template)
     if not abs(factor) * CHIP_SIDE > _LEAST_PX:
         return None
     centre = seen.mean() + factor * (CHIP_SIDE / 2 * (1 + 1j) - _TEMPLATE.mean())
     reach = abs(factor) * CHIP_SIDE - 1  # from the first pixel to the last
-    turn, halvings, margin = factor / abs(factor), 0, 2
+    turn = factor / abs(factor)
+    halvings = 0
+    margin = 2
     while reach / 2 ** (halvings + 1) + 1 > CHIP_SIDE:
-        halvings, margin = halvings + 1, 2 * margin + 2
+        halvings = halvings + 1
+        margin = 2 * margin + 2
     corners = centre + turn * reach * _CORNERS
     (x0, x1), (y0, y1) = (
         np.rint([along.min() - margin, along.max() + margin + 1]).clip(0).astype(int)
         for along in (corners.real, corners.imag)
     )
-    part, centre = picture[y0:y1, x0:x1], centre - complex(x0, y0)
+    part = picture[y0:y1, x0:x1]
+    centre = centre - complex(x0, y0)
     if min(part.shape[:2]) <= _LEAST_PX << halvings:
         return None
     for _ in range(halvings):
         # dlib's pyramid drops the border that its filter cannot fill, and this is where it expects a point after that.
-        part, centre, reach = cv2.pyrDown(part)[1:-1, 1:-1], centre / 2 - (1.25 + 0.75j), reach / 2
-    step, first = turn * reach / (CHIP_SIDE - 1), centre + turn * reach * _CORNERS[0]
+        part = cv2.pyrDown(part)[1:-1, 1:-1]
+        centre = centre / 2 - (1.25 + 0.75j)
+        reach = reach / 2
+    step = turn * reach / (CHIP_SIDE - 1)
+    first = centre + turn * reach * _CORNERS[0]
     to_part = np.array([[step.real, -step.imag, first.real], [step.imag, step.real, first.imag]])
     flags = cv2.INTER_LINEAR | cv2.WARP_INVERSE_MAP
     chip = np.asarray(cv2.warpAffine(part, to_part, (CHIP_SIDE, CHIP_SIDE), flags=flags), np.uint8)

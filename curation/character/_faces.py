@@ -138,7 +138,8 @@ class FaceFinder:
 
     def _add_small(self, photo: np.ndarray, known: list[Face]) -> list[Face]:
         """The ``known`` faces and much smaller ones, largest first. In a photo, these may still have many pixels."""
-        faces, regions = [*known], tile_regions(photo.shape[1], photo.shape[0], _PHOTO_TILES, TILE_OVERLAP)
+        faces = [*known]
+        regions = tile_regions(photo.shape[1], photo.shape[0], _PHOTO_TILES, TILE_OVERLAP)
         candidates = _detected(self._landmarker.detector, photo, regions, self._config.min_confidence)
         self._confirm(photo, candidates, faces, unsure=True)
         return sorted(faces, key=lambda face: -face.box.area)
@@ -238,7 +239,8 @@ def _detected(
 
 def _squares(width: int, height: int) -> list[Region]:
     """Squares of the shorter side that cover a picture along its longer one and overlap."""
-    side, longer = min(width, height), max(width, height)
+    side = min(width, height)
+    longer = max(width, height)
     count = max(1, ceil((longer / side - _SQUARE_OVERLAP) / (1 - _SQUARE_OVERLAP)))
     starts = np.linspace(0, longer - side, count).round().astype(int).tolist()
     return [(start, 0, side, side) if width >= height else (0, start, side, side) for start in starts]

@@ -21,7 +21,8 @@ def dark_foreground(frame: np.ndarray, faces: Sequence[Box]) -> Box | None:
     """The box around what is black and rises from the lower edge of ``frame`` (uint8 RGB), but not up to the ``faces``."""
     if not faces:
         return None
-    small, face = np.max(cv2.split(shrunk(frame, _WIDTH)), axis=0), max(faces, key=lambda face: face.area)
+    small = np.max(cv2.split(shrunk(frame, _WIDTH)), axis=0)
+    face = max(faces, key=lambda face: face.area)
     scale = frame.shape[1] / small.shape[1]
     lit = np.flatnonzero((small > _BLACK).any(axis=1))
     bottom = int(lit.max(initial=0)) + 1  # above a black bar

@@ -53,7 +53,8 @@ def shift_between_halves_cm(rigid: np.ndarray, manner: np.ndarray, found: np.nda
     """As :func:`identity_shift_cm`, of the points ``rigid[T, B, 3]`` and ``manner[T, 54]`` from :func:`manners`."""
     frames = np.flatnonzero(found)
     half = (len(frames) + 1) // 2
-    before, after = _spread(frames[:half]), _spread(frames[half:])
+    before = _spread(frames[:half])
+    after = _spread(frames[half:])
     if min(len(before), len(after)) < _LEAST:
         return float("nan")
     apart = np.sqrt(np.square(manner[before, None] - manner[after]).sum(axis=2))

@@ -27,7 +27,8 @@ _WINDOW = np.outer(_FADE, _FADE)
 """How much each pixel counts: little at the edge, where hair and background are."""
 _EXPRESSIONS = ((25, 25), (38, 38), (44, 45), (34, 35), (9, 10), (3, 3))
 """Blendshapes, left and right: jaw open, pucker, smile, lower lip down, blink, brows up."""
-_STEPS_PER_DEG, _STEPS_PER_EXPRESSION = 2, 100
+_STEPS_PER_DEG = 2
+_STEPS_PER_EXPRESSION = 100
 
 
 def face_hash(frame: np.ndarray, face: Face) -> int:
@@ -58,7 +59,8 @@ def upright_face(frame: np.ndarray, points_px: np.ndarray, box: Box) -> np.ndarr
     in_small = (points_px - [x, y]) * np.divide(small.shape[::-1], (w, h))
     # The rotation, scale and shift that bring the points nearest to their places, as complex numbers. Positions of pixels are
     # those of their centres, so that nothing is shifted in a mirror.
-    points, places = (five_points(in_small) - 0.5) @ [1, 1j], _PLACES @ [1, 1j]
+    points = (five_points(in_small) - 0.5) @ [1, 1j]
+    places = _PLACES @ [1, 1j]
     spread = points - points.mean()
     size = float(np.abs(spread) @ np.abs(spread))
     if size < 1e-6:

@@ -110,7 +110,8 @@ def _crop(frame: np.ndarray, box: list[float], size: int) -> Tensor:
     """The part of the frame inside ``box``, without anything outside the frame, resized to a square of ``size`` px."""
     height, width = frame.shape[:2]
     x0, y0, x1, y1 = (int(v) for v in box[:4])
-    x0, y0 = min(max(x0 - 1, 0), width - 1), min(max(y0 - 1, 0), height - 1)
+    x0 = min(max(x0 - 1, 0), width - 1)
+    y0 = min(max(y0 - 1, 0), height - 1)
     part = frame[y0 : max(y0 + 1, min(y1, height)), x0 : max(x0 + 1, min(x1, width))]
     return _tensor(cv2.resize(part, (size, size), interpolation=cv2.INTER_AREA))
 
@@ -122,7 +123,8 @@ def _shifted(boxes: Tensor, shifts: Tensor, scores: Tensor) -> Tensor:
 
 
 def _squared(boxes: Tensor) -> Tensor:
-    centre, side = (boxes[:, :2] + boxes[:, 2:4]) / 2, (boxes[:, 2:4] - boxes[:, :2]).amax(1, keepdim=True)
+    centre = (boxes[:, :2] + boxes[:, 2:4]) / 2
+    side = (boxes[:, 2:4] - boxes[:, :2]).amax(1, keepdim=True)
     return torch.cat([centre - side / 2, centre + side / 2, boxes[:, 4:]], 1)
 
 

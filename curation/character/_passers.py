@@ -19,7 +19,8 @@ _STEADY, _BRIEF = (
     0.9,
     0.6,
 )  # correlation of place and time, since neighbours sway back and forth; and within a few frames
-_LEAST_S, _MOST_S = 0.2, 6.0
+_LEAST_S = 0.2
+_MOST_S = 6.0
 _LEAST_FRAMES = 2  # on one side of a close-up
 _STEP_S = 0.25
 _BEHIND_S = 0.75  # for so long, somebody is hidden by the person, or cannot be told from them
@@ -27,7 +28,8 @@ _BEHIND_S = 0.75  # for so long, somebody is hidden by the person, or cannot be 
 
 def find_passers(changes: Changes, times_s: np.ndarray, faces: np.ndarray) -> list[TimedBox]:
     """Where others pass a person, whose face is at ``faces[T, 4]`` (source px; NaN without it) at ``times_s[T]``."""
-    changes, seen = changes.between(times_s[0], times_s[-1]), np.isfinite(faces[:, 0])
+    changes = changes.between(times_s[0], times_s[-1])
+    seen = np.isfinite(faces[:, 0])
     if not (seen.any() and changes.fps):
         return []
     faces = np.column_stack([np.interp(changes.times_s, times_s[seen], side) for side in faces[seen].T])
@@ -85,13 +87,15 @@ def _sweep(cells: np.ndarray, times_s: np.ndarray, face: Box, own: Box, changes:
     is_brief = large.sum() < _LEAST_S * changes.fps
     if abs(steady) < (_BRIEF if is_brief else _STEADY) or np.median([box.y0 for box in boxes]) > face.y1:
         return None
-    whole, middle = around(boxes), face.centre[0]
+    whole = around(boxes)
+    middle = face.centre[0]
     is_long = (
         not is_brief
         and abs(boxes[-1].centre[0] - boxes[0].centre[0]) >= _LEAST_WAY * face.width
         and max(middle - whole.x0, whole.x1 - middle) >= _ARM * face.width
     )
-    way, (start_s, stop_s) = _way(cells, large, times_s, face, own, changes), times_s[large][[0, -1]].tolist()
+    way = _way(cells, large, times_s, face, own, changes)
+    (start_s, stop_s) = times_s[large][[0, -1]].tolist()
     return _Sweep(way, np.sign(whole.centre[0] - middle), np.sign(steady), start_s, stop_s, bool(is_long))
 
 
@@ -99,9 +103,11 @@ def _way(
     cells: np.ndarray, large: np.ndarray, times_s: np.ndarray, face: Box, own: Box, changes: Changes
 ) -> list[TimedBox]:
     """Where ``cells[n, R, C]`` are when, and the face for as long as they may be behind it."""
-    found, step = [], max(1, round(_STEP_S * changes.fps))
+    found = []
+    step = max(1, round(_STEP_S * changes.fps))
     for first in range(0, len(cells), step):
-        box, (t0_s, t1_s) = changes.box_of(cells[first : first + step].max(axis=0)), times_s[first:][:step][[0, -1]]
+        box = changes.box_of(cells[first : first + step].max(axis=0))
+        (t0_s, t1_s) = times_s[first:][:step][[0, -1]]
         found.append(TimedBox(box, float(t0_s) - _STEP_S, float(t1_s) + _STEP_S))
         gap = max(box.x0 - own.x1, own.x0 - box.x1)
         if large[first : first + step].any() and gap <= 2 * changes.cell_px[0]:  # the own place was rounded to cells

@@ -57,5 +57,6 @@ def _pan(before: np.ndarray, after: np.ndarray) -> tuple[np.ndarray, int]:
 def _compared(before: np.ndarray, after: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
     """For each pair of faces, their distance and whether they have about the same size; both ``[K, M]``."""
     heights = before[:, None, 2], after[None, :, 2]
-    larger, smaller = np.maximum(*heights), np.minimum(*heights)
+    larger = np.maximum(*heights)
+    smaller = np.minimum(*heights)
     return np.linalg.norm(before[:, None, :2] - after[None, :, :2], axis=2) / larger, larger <= _ALIKE * smaller

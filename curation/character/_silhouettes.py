@@ -65,7 +65,8 @@ class SilhouetteFinder:
         x, y, w, h = region
         part = frame[y : y + h : max(1, h // (2 * _INPUT_PX)), x : x + w]
         if (step := w // (2 * _INPUT_PX)) > 1:  # as part[:, ::step], which NumPy is slow to copy
-            to_part, flags = np.array([[step, 0.0, 0], [0, 1, 0]]), cv2.INTER_NEAREST | cv2.WARP_INVERSE_MAP
+            to_part = np.array([[step, 0.0, 0], [0, 1, 0]])
+            flags = cv2.INTER_NEAREST | cv2.WARP_INVERSE_MAP
             part = cv2.warpAffine(part, to_part, (-(-w // step), len(part)), flags=flags)
         # As in MediaPipe's graph: stretched to a square, from 0 to 1. The output is a probability.
         square = average_areas(part, (_INPUT_PX, _INPUT_PX))
@@ -112,7 +113,8 @@ def _beyond_dips(blob: np.ndarray, thick: np.ndarray, column: int, least_area: f
 def lasting(silhouettes: Silhouettes, content: Region) -> dict[int, list[Box]]:
     """Those that are in ``content``, and also in the census frame before or after. Others are mostly hands or errors."""
     x, y, w, h = content
-    picture, looks = Box(x, y, x + w, y + h), sorted(silhouettes)
+    picture = Box(x, y, x + w, y + h)
+    looks = sorted(silhouettes)
     found = {}
     for at, look in enumerate(looks):
         near = [box for other in looks[max(0, at - 1) : at + 2] if other != look for box in silhouettes[other]]

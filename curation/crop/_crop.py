@@ -151,10 +151,14 @@ def _window_around(
         mode = "wide"
     if mode == "mix":
         mode = "wide" if _draw(clip_id, "mode") < 0.5 else "portrait"
-    left, top, right, bottom = head.x0, head.y0, head.x1, head.y1
+    left = head.x0
+    top = head.y0
+    right = head.x1
+    bottom = head.y1
     least = max(_tightest_px(head, face_height_px), barred_below)
     fit = min(height, width / _ASPECT)
-    low, high = config.portrait_min_share, config.portrait_max_share
+    low = config.portrait_min_share
+    high = config.portrait_max_share
     wanted = face_height_px / (low + (high - low) * _draw(clip_id, "share")) if mode == "portrait" else fit
     # If bars cannot be avoided, the crop is as small as possible, because a larger one would only have more of them.
     tall = least if least > fit else max(wanted, least)
@@ -235,7 +239,8 @@ def render_window(frame: np.ndarray, window: CropWindow, quick: bool = False) ->
     """
     x0, x1 = window.shown
     inside = frame[window.y : window.y + window.h, x0:x1]
-    left, right = x0 - window.x, window.x + window.w - x1
+    left = x0 - window.x
+    right = window.x + window.w - x1
     if left or right:
         inside = cv2.copyMakeBorder(inside, 0, 0, left, right, cv2.BORDER_CONSTANT, value=(0, 0, 0))
     if window.mode == "release":
@@ -278,9 +283,12 @@ def _release_window(content: Region) -> CropWindow:
 def _sides_of(avoid: Box, content: Region, keep: Box) -> list[Region]:
     """The parts of ``content`` left, right, above and below ``avoid`` that contain all of ``keep``, the largest first."""
     x0, y0, w, h = content
-    x1, y1 = x0 + w, y0 + h
-    left, right = floor(_clipped(avoid.x0, x0, x1)), ceil(_clipped(avoid.x1, x0, x1))
-    above, below = floor(_clipped(avoid.y0, y0, y1)), ceil(_clipped(avoid.y1, y0, y1))
+    x1 = x0 + w
+    y1 = y0 + h
+    left = floor(_clipped(avoid.x0, x0, x1))
+    right = ceil(_clipped(avoid.x1, x0, x1))
+    above = floor(_clipped(avoid.y0, y0, y1))
+    below = ceil(_clipped(avoid.y1, y0, y1))
     sides = []
     if keep.x1 <= left:
         sides.append((x0, y0, left - x0, h))

@@ -128,12 +128,14 @@ def choose_frame(subject: Subject, config: ExportConfig, max_upscale: float, min
     own head, has the shape of the usable picture, and has most pixels. The caller's rules judge what it lacks. With the
     framing ``auto``, the usable picture is what a medium shot with the face near the middle can show.
     """
-    face, head = subject.place.face, subject.place.head
+    face = subject.place.face
+    head = subject.place.head
     ranked = []
     for region in dict.fromkeys([*free_regions(subject.content, subject.avoid, face), subject.content]):
         for size in config.sizes:
             least = max(size[1] / max_upscale, 1.05 * head.height, 1.05 * head.width * size[1] / size[0])
-            aspect, auto = size[0] / size[1], config.framing == "auto"
+            aspect = size[0] / size[1]
+            auto = config.framing == "auto"
             fit = min(region[3], region[2] * size[1] / size[0])
             if auto:
                 wanted = max(least + 1, min(medium_shot_px(subject.face_px, aspect), balanced_px(head, region, aspect)))
@@ -194,7 +196,8 @@ def _placed(tall: int, size: tuple[int, int], region: Region, face: Box, head: B
             y = _clipped(y, box.y1 - tall, box.y0)
         if wide >= box.width:
             x = _clipped(x, box.x1 - wide, box.x0)
-    left, top = _inside(x, wide, region[0], region[2]), _inside(y, tall, region[1], region[3])
+    left = _inside(x, wide, region[0], region[2])
+    top = _inside(y, tall, region[1], region[3])
     return CropWindow(left, top, wide, tall, mode, (left, left + wide), size)
 
 
@@ -206,7 +209,8 @@ def _imbalance(crop: CropWindow, head: Box) -> int:
 
 def _within(box: Box, content: Region) -> Box:
     x, y, width, height = content
-    x0, x1 = _clipped(box.x0, x, x + width), _clipped(box.x1, x, x + width)
+    x0 = _clipped(box.x0, x, x + width)
+    x1 = _clipped(box.x1, x, x + width)
     return Box(x0, _clipped(box.y0, y, y + height), x1, _clipped(box.y1, y, y + height))
 
 

@@ -26,7 +26,8 @@ class Framed:
     @cached_property
     def statistics(self) -> dict[str, float]:
         """Those of the face's size and place, and of what else the crop shows."""
-        crop, subject = self.crop, self.subject
+        crop = self.crop
+        subject = self.subject
         face = (
             face_in(crop, subject) if self.in_crop else {"outside_share": outside_share(subject.boxes, subject.content)}
         )

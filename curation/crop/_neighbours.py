@@ -62,7 +62,8 @@ def crop_apart(
     """
     avoid = [*subject.avoid, *large]
     best = plain = choose(subject.avoiding(avoid))
-    face, head = subject.place.face, subject.place.head
+    face = subject.place.face
+    head = subject.place.head
     halves = [_beyond_middle(face, other) for other in large]
     wishes = [(halves, False), *(([body], not any(body.holds(other.centre) for other in large)) for body in bodies)]
     for wished, faceless in (*wishes, (small, False)):
@@ -93,7 +94,8 @@ def sample_crop(
 
     A ``balanced`` one is smaller if that brings the head near the middle and the top.
     """
-    place, head = subject.place, subject.place.whole_head
+    place = subject.place
+    head = subject.place.whole_head
     widest = subject.face_px / min_face_share if min_face_share > 0 else np.inf
     least = max(HEIGHT / config.max_upscale, _tightest_px(head, subject.face_px))
 
@@ -116,7 +118,8 @@ def sample_crop(
 def _beyond_middle(own: Box, other: Box) -> Box:
     """The half of the plane, beside or above or below ``own``, that is nearer to ``other``."""
     (x, y), (other_x, other_y) = own.centre, other.centre
-    middle_x, middle_y = (x + other_x) / 2, (y + other_y) / 2
+    middle_x = (x + other_x) / 2
+    middle_y = (y + other_y) / 2
     if abs(other_x - x) >= abs(other_y - y):
         return Box(middle_x, -_FAR, _FAR, _FAR) if other_x > x else Box(-_FAR, -_FAR, middle_x, _FAR)
     return Box(-_FAR, middle_y, _FAR, _FAR) if other_y > y else Box(-_FAR, -_FAR, _FAR, middle_y)

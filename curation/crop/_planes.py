@@ -21,7 +21,8 @@ _BT601 = 0.299, 0.114
 _WEIGHTS = {1: (0.2126, 0.0722), 2: _BT601, 5: _BT601, 6: _BT601}
 """The shares of red and blue in luma, by the number of the matrix in ITU-T H.273."""
 _FULL_RANGE = 2
-_BLACK, _GREY = 16, 128
+_BLACK = 16
+_GREY = 128
 _CENTRED = ("mjpeg", "mpeg1video")
 """In other codecs, chroma belongs to the left one of two pixels. A file may say otherwise, but PyAV does not tell."""
 _LEFT = {0: (-0.5, 0.0), 90: (0.0, 0.5), 180: (0.5, 0.0), 270: (0.0, -0.5)}
@@ -58,7 +59,8 @@ class Cropper:
             _WEIGHTS[_matrix_of(frame)],
             full=frame.color_range == _FULL_RANGE or "j" in frame.format.name,
         )
-        crop, (x0, x1) = av.VideoFrame(*window.size, "yuv420p"), window.valid_x0x1
+        crop = av.VideoFrame(*window.size, "yuv420p")
+        (x0, x1) = window.valid_x0x1
         y, u, v = map(_as_array, crop.planes)
         y[:], u[:], v[:] = converted
         y[:, :x0] = y[:, x1:] = _BLACK
@@ -68,7 +70,8 @@ class Cropper:
 
     def _is_plain(self, frame: av.VideoFrame) -> bool:
         """Whether the frame has three planes of bytes, the colours of SDR, and its displayed size with even sides."""
-        probed, size = self._probed, (frame.width, frame.height)
+        probed = self._probed
+        size = (frame.width, frame.height)
         return (
             frame.format.name in _FORMATS
             and _matrix_of(frame) in _WEIGHTS
@@ -103,7 +106,8 @@ def _render_chroma(
     if (box := np.maximum(1, (stride + 0.25).astype(int))).max() > 1:  # against aliasing
         inside = cv2.blur(inside, box.tolist(), borderType=cv2.BORDER_REPLICATE)
         start += (1 - box % 2) / 2
-    warp, size = np.column_stack([np.diag(stride), start]), (window.size[0] // 2, window.size[1] // 2)
+    warp = np.column_stack([np.diag(stride), start])
+    size = (window.size[0] // 2, window.size[1] // 2)
     flags = cv2.INTER_LINEAR | cv2.WARP_INVERSE_MAP
     return np.asarray(cv2.warpAffine(inside, warp, size, flags=flags, borderMode=cv2.BORDER_REPLICATE))
 
@@ -133,6 +137,7 @@ def _from_rgb(weights: tuple[float, float], full: bool) -> np.ndarray:
     """The affine matrix ``[4, 4]`` from red, green and blue in [0, 1] to the stored Y, U and V."""
     red, blue = weights
     y = np.array([red, 1 - red - blue, blue])
-    u, v = (np.eye(3)[2] - y) / (2 - 2 * blue), (np.eye(3)[0] - y) / (2 - 2 * red)
+    u = (np.eye(3)[2] - y) / (2 - 2 * blue)
+    v = (np.eye(3)[0] - y) / (2 - 2 * red)
     black, of_luma, of_chroma = (0, 255, 255) if full else (_BLACK, 219, 224)
     return np.array([[*of_luma * y, black], [*of_chroma * u, _GREY], [*of_chroma * v, _GREY], [0, 0, 0, 1]])

@@ -18,7 +18,11 @@ _SHOULDERS = 0.5  # in faces, below the box of the head
 _ARMS, _TRUNK = 0.7, 2.0  # in heads, beside and below the head
 # Costs, where 1 is the cost of showing the likeliest sign. The first five break a limit, or cut the head. What is forbidden
 # costs least of them, so that a window is rejected for the caption itself, not for a crop that flees from it.
-_ENLARGED, _CUT, _AT_EDGE, _LOW, _FORBIDDEN = 1e8, 1e6, 1e4, 1e3, 1e2
+_ENLARGED = 1e8
+_CUT = 1e6
+_AT_EDGE = 1e4
+_LOW = 1e3
+_FORBIDDEN = 1e2
 _FILLED = 10.0  # for a crop that is full of other people or overlays
 _UNLIKE = 0.5  # for sharing nothing with the ideal crop
 _ASIDE, _SUNK, _TIGHT = 0.1, 0.2, 0.3
@@ -56,7 +60,8 @@ def _guess_body(head: Box, subject: Subject) -> list[Box]:
     """Where the neighbour with ``head`` may reach: their half of the picture, and their trunk and arms."""
     if not _meets(head, subject.content):  # in another panel
         return []
-    beside, below = _ARMS * head.width, _TRUNK * head.height
+    beside = _ARMS * head.width
+    below = _TRUNK * head.height
     return [_beyond_middle(subject.place.face, head), Box(head.x0 - beside, head.y1, head.x1 + beside, head.y1 + below)]
 
 
@@ -95,7 +100,8 @@ class _Search:
     def _place(self, axis: int, lengths: np.ndarray, wanted: np.ndarray) -> np.ndarray:
         """Where crops of ``lengths[S, 1, 1]`` may begin along ``axis``, ``[S, N, 1]``: as ``wanted``, or against a box."""
         (low, high), (edge, extent) = corners([self.subject._core])[0, axis::2], self.subject.content[axis::2]
-        starts, stops = np.unique(np.floor(self.boxes[:, axis])), np.unique(np.ceil(self.boxes[:, axis + 2]))
+        starts = np.unique(np.floor(self.boxes[:, axis]))
+        stops = np.unique(np.ceil(self.boxes[:, axis + 2]))
         edges = starts[starts >= high], stops[stops <= low][::-1]  # the nearest to the head first
         after, before = (each[:: 1 + len(each) // _MOST_EDGES, None] for each in edges)
         places = np.hstack([wanted, after - lengths, before[::-1] + 0 * lengths])
@@ -105,14 +111,17 @@ class _Search:
     def _weigh_boxes(self, x: np.ndarray, y: np.ndarray, w: np.ndarray, h: np.ndarray) -> np.ndarray:
         """The cost ``[S, X, Y]`` of what the crops at ``x[S, X, 1]`` and ``y[S, Y, 1]`` show."""
         x0, y0, x1, y1 = self.boxes.T
-        across, down = _overlap(x, w, x0, x1) / w, (_overlap(y, h, y0, y1) / h).swapaxes(1, 2)
+        across = _overlap(x, w, x0, x1) / w
+        down = (_overlap(y, h, y0, y1) / h).swapaxes(1, 2)
         breaks_rule = across[..., : self.forbidden] @ down[:, : self.forbidden] > 0
         shown = (np.sign(across) * self.costs[:, 0]) @ np.sign(down) + (across * self.costs[:, 1]) @ down
         return np.asarray(_FORBIDDEN * breaks_rule + shown)
 
     def _weigh_looks(self, x: np.ndarray, y: np.ndarray, w: np.ndarray, h: np.ndarray) -> np.ndarray:
         """The cost ``[S, X, Y]`` of how the crops at ``x[S, X, 1]`` and ``y[S, 1, Y]`` frame the person."""
-        subject, ideal, head = self.subject, self.ideal, self.subject.place.head
+        subject = self.subject
+        ideal = self.ideal
+        head = self.subject.place.head
 
         def share_inside(box: Box) -> np.ndarray:
             return np.asarray(_overlap(x, w, box.x0, box.x1) * _overlap(y, h, box.y0, box.y1) / max(box.area, 1))

@@ -50,7 +50,8 @@ class Surroundings:
         It leaves out overlays and passers if a crop can that has the head and is valid, and each sign if that costs nothing.
         """
         best = plain = self._apart(subject, choose, limits)
-        head, avoid = subject.place.head, list(subject.avoid)
+        head = subject.place.head
+        avoid = list(subject.avoid)
         wishes = [(self.overlays or (), True), (self.passers or (), True)]
         signs = sorted(filter(best.part_inside, self.signs), key=lambda sign: -_outwardness(sign, subject.content))
         wishes += [([sign], False) for sign in signs[:_MOST_SIGNS]]
@@ -100,8 +101,10 @@ def _cover_once(crop: CropWindow, boxes: Sequence[Box]) -> float:
     if not (shown := [*filter(crop.part_inside, boxes)]):
         return 0.0
     x0, y0, x1, y1 = np.clip((corners(shown) - (crop.x, crop.y) * 2) / ((crop.w, crop.h) * 2), 0, 1).T
-    xs, ys = np.unique([x0, x1]), np.unique([y0, y1])
-    across, down = (x0 <= xs[:-1, None]) & (xs[1:, None] <= x1), (y0 <= ys[:-1, None]) & (ys[1:, None] <= y1)
+    xs = np.unique([x0, x1])
+    ys = np.unique([y0, y1])
+    across = (x0 <= xs[:-1, None]) & (xs[1:, None] <= x1)
+    down = (y0 <= ys[:-1, None]) & (ys[1:, None] <= y1)
     return min(1.0, float(np.diff(xs) @ (across @ down.T) @ np.diff(ys)))
 
 

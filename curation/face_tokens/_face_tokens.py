@@ -135,7 +135,9 @@ def describe_encoder(config: FaceConfig) -> EncoderDescription | None:
         return EncoderDescription(PatchTokens.name, PatchTokens.shape, PatchTokens.fingerprint)
     model = config.siglip_model
     if _is_papers(model):
-        size, shape, weights = _PAPERS_SIZE, (FACE_TOKENS, FACE_DIM), _PAPERS_WEIGHTS
+        size = _PAPERS_SIZE
+        shape = (FACE_TOKENS, FACE_DIM)
+        weights = _PAPERS_WEIGHTS
     else:
         folder = _folder(model)
         with _loading(model):

@@ -18,7 +18,8 @@ class PoolingHead:
         with safe_open(folder / _WEIGHTS, "np") as stored:
             names = [name for name in stored.keys() if name.startswith(_HEAD)]  # noqa: SIM118
             self._weights = weights = {name.removeprefix(_HEAD): stored.get_tensor(name) for name in names}
-        heads, probe = vision_settings(folder)["num_attention_heads"], weights["probe"].ravel()
+        heads = vision_settings(folder)["num_attention_heads"]
+        probe = weights["probe"].ravel()
         to_query, to_key, self._to_value = weights["attention.in_proj_weight"].reshape(3, heads, -1, len(probe))
         query_bias, _, self._value_bias = weights["attention.in_proj_bias"].reshape(3, heads, -1)
         query = to_query @ probe + query_bias

@@ -75,10 +75,12 @@ def has_float32(folder: Path) -> bool:
 
 def _locate_tensors(folder: Path) -> dict[str, tuple[Path, str]]:
     """The file of each tensor, and its name there."""
-    index, files = folder / f"{_WEIGHTS}.index.json", {_WEIGHTS}
+    index = folder / f"{_WEIGHTS}.index.json"
+    files = {_WEIGHTS}
     if index.is_file() and not (folder / _WEIGHTS).is_file():
         files = set(json.loads(index.read_bytes())["weight_map"].values())
-    wanted, places = dict(sorted(_list_shapes(vision_settings(folder)))), {}
+    wanted = dict(sorted(_list_shapes(vision_settings(folder))))
+    places = {}
     for file in files:
         with safe_open(folder / file, "np") as stored:
             for key in stored.keys():  # noqa: SIM118
@@ -92,7 +94,9 @@ def _locate_tensors(folder: Path) -> dict[str, tuple[Path, str]]:
 
 
 def _list_shapes(settings: Mapping[str, Any]) -> Iterator[tuple[str, list[int]]]:
-    width, wide, patch = settings["hidden_size"], settings["intermediate_size"], settings["patch_size"]
+    width = settings["hidden_size"]
+    wide = settings["intermediate_size"]
+    patch = settings["patch_size"]
     mlp = {"mlp.fc1.": [wide, width], "mlp.fc2.": [width, wide]}
     of_layer = {"layer_norm1.": [width], "layer_norm2.": [width], **mlp}
     of_layer |= {f"self_attn.{kind}_proj.": [width, width] for kind in ("q", "k", "v", "out")}

@@ -8,7 +8,10 @@ import numpy as np
 
 _LINES = 144
 """Corners are followed in frames of this height. The lengths below are px of those."""
-_CORNERS, _APART_PX, _WINDOW_PX, _RIM_PX = 80, 6, 11, 2
+_CORNERS = 80
+_APART_PX = 6
+_WINDOW_PX = 11
+_RIM_PX = 2
 _LEAST_TEXTURE = 2e-5  # of cornerMinEigenVal; noise on a plain wall stays below it
 _LEAST_CORNERS, _LEAST_SHARE = 6, 0.5  # that agree
 _LEAST_SPREAD_PX = 20.0  # corners that are closer together may be one hand

@@ -179,7 +179,8 @@ class FlowEstimator:
         greys = [cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY) for frame in frames]
         flows = self._of_raft(np.stack([_pad(frames[at]) for at in seen]))
         for (start, stop), flow in zip(pairwise(seen), flows, strict=True):
-            own, steadied = flow, greys[start + 1 : stop + 1]
+            own = flow
+            steadied = greys[start + 1 : stop + 1]
             # Subtracted afterwards, shake would leave its opposite on plain areas, where it cannot be seen.
             for at, camera in enumerate(cameras[start:stop]):
                 if camera is not None:
@@ -233,7 +234,8 @@ def raft_flow(
     context = raft.context_encoder(images)
     size = raft.update_block.hidden_state_size
     hidden, context = torch.split(context, [size, context.shape[1] - size], dim=1)
-    hidden, context = torch.tanh(hidden), torch.relu(context)
+    hidden = torch.tanh(hidden)
+    context = torch.relu(context)
     origin = make_coords_grid(len(images), *first.shape[-2:], device=images.device)
     target = origin
     # Only where cuDNN must be avoided, because torch's own sampler may round differently.
@@ -331,11 +333,13 @@ def _measure_speeds(frames: np.ndarray, faces: np.ndarray | None, estimator: Flo
     if is_ours and (estimator.config.subtract_camera or estimator.config.coarse):
         for own, _ in estimator._split_pairs(frames, faces):
             flow = own if estimator.config.coarse else _to_full_size(own, height, width)
-            dx, dy = flow[..., 0] * (width / flow.shape[1]), flow[..., 1] * (height / len(flow))
+            dx = flow[..., 0] * (width / flow.shape[1])
+            dy = flow[..., 1] * (height / len(flow))
             yield np.sqrt(dx * dx + dy * dy)
         return
     for flow in estimator.pairs(frames):
-        dx, dy = flow[..., 0], flow[..., 1]
+        dx = flow[..., 0]
+        dy = flow[..., 1]
         # Older datasets keep their last bits.
         yield np.sqrt(dx * dx + dy * dy) if is_ours and estimator._quick else np.hypot(dx, dy)
 

@@ -10,7 +10,8 @@ from collections.abc import Iterator, Sequence
 import cv2
 import numpy as np
 
-_SMOOTHNESS, _REFINEMENTS = 10.0, 6
+_SMOOTHNESS = 10.0
+_REFINEMENTS = 6
 _COARSE_SMOOTHNESS, _COARSE_REFINEMENTS = 5.0, 2  # bench.flow_quality shows what they cost
 _MOVES, _NEAR_PX = 1.0, 2.0  # grey levels that RAFT's flow must explain in one of the pairs, around a pixel
 _BETTER, _AROUND_PX, _EDGE_PX = 0.5, 4.0, 3.0  # in grey levels, on average around a pixel; and how soft the change is

@@ -45,7 +45,8 @@ class _Gru:
     """torchvision's ``ConvGRU``, whose input channels are the hidden state, the context and the motion, in this order."""
 
     def __init__(self, unit: Any, motion_channels: int) -> None:
-        parts, size = (unit.convz, unit.convr, unit.convq), unit.convq.out_channels
+        parts = (unit.convz, unit.convr, unit.convq)
+        size = unit.convq.out_channels
         weight = torch.cat([part.weight for part in parts])
         self.of_context = Winograd(weight[:, size:-motion_channels], torch.cat([part.bias for part in parts]))
         others = torch.cat([weight[:, :size], weight[:, -motion_channels:]], dim=1)

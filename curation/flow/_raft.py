@@ -116,7 +116,8 @@ def _streamline(raft: Any, bfloat16: bool) -> None:
     from torch import nn
 
     for block in [module for module in raft.modules() if isinstance(module, nn.Sequential) and len(module) > 1]:
-        convolution, norm = block[0], block[1]
+        convolution = block[0]
+        norm = block[1]
         if isinstance(convolution, nn.Conv2d) and isinstance(norm, nn.BatchNorm2d):
             block[0], block[1] = nn.utils.fuse_conv_bn_eval(convolution, norm), nn.Identity()
         elif isinstance(norm, nn.InstanceNorm2d):  # it would copy its input to channels first

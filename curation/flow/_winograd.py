@@ -29,11 +29,14 @@ class Winograd(nn.Module):
         """The convolved ``images``."""
         count, channels, height, width = images.shape
         (high, seen_high), (wide, seen_wide) = (back.shape for back in self._back)
-        rows, columns = math.ceil(height / high), math.ceil(width / wide)
-        top, left = (seen_high - high) // 2, (seen_wide - wide) // 2
+        rows = math.ceil(height / high)
+        columns = math.ceil(width / wide)
+        top = (seen_high - high) // 2
+        left = (seen_wide - wide) // 2
         padding = 0, 0, left, left + -width % wide, top, top + -height % high
         result = images.new_empty(count, rows, high, columns, wide, len(self._bias))
-        parts, bands = math.ceil(count * rows * columns / _TILES), math.ceil(rows * columns / _TILES)
+        parts = math.ceil(count * rows * columns / _TILES)
+        bands = math.ceil(rows * columns / _TILES)
         for some, results in zip(images.permute(0, 2, 3, 1).chunk(parts), result.chunk(parts), strict=True):
             tiles = nn.functional.pad(some, padding).unfold(1, seen_high, high).unfold(2, seen_wide, wide)
             for band, out in zip(tiles.chunk(bands, dim=1), results.chunk(bands, dim=1), strict=True):

@@ -15,7 +15,8 @@ def shown_size(path: str) -> tuple[float, float] | None:
         with open_footage(path) as container:
             stream = container.streams.video[0]
             frame = next(container.decode(stream))  # only a frame tells its rotation
-            width, height = frame.width * float(stream.sample_aspect_ratio or 1), frame.height
+            width = frame.width * float(stream.sample_aspect_ratio or 1)
+            height = frame.height
             return (height, width) if round(frame.rotation / 90) % 2 else (width, height)
     except (av.FFmpegError, OSError, ValueError, IndexError, StopIteration):
         return None

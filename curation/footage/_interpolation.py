@@ -16,11 +16,15 @@ def interpolated(frames: Iterable[Frame], at: Iterable[float]) -> Iterator[Frame
     Between two frames, both are moved along the optical flow (DIS) to where they meet, then mixed.
     """
     source = iter(frames)
-    number, before, after = 0, next(source), None
+    number = 0
+    before = next(source)
+    after = None
     flows: tuple[_Flow, _Flow] | None = None
     for place in at:
         while place >= number + 1:
-            before, after, flows = next(source) if after is None else after, None, None
+            before = next(source) if after is None else after
+            after = None
+            flows = None
             number += 1
         if place == number:
             yield before
@@ -54,6 +58,7 @@ def _between(before: Frame, after: Frame, forth: _Flow, back: _Flow, part: float
 def _moved(frame: Frame, flow: NDArray[np.floating]) -> Frame:
     """For each pixel, what ``frame`` shows at the other end of ``flow``."""
     height, width = flow.shape[:2]
-    x, y = (np.arange(width) + flow[..., 0], np.arange(height)[:, None] + flow[..., 1])
+    x = np.arange(width) + flow[..., 0]
+    y = np.arange(height)[:, None] + flow[..., 1]
     maps = x.astype(np.float32), y.astype(np.float32)
     return np.asarray(cv2.remap(frame, *maps, cv2.INTER_CUBIC, borderMode=cv2.BORDER_REPLICATE), np.uint8)

@@ -51,7 +51,8 @@ def _length_s(container: av.container.InputContainer, trusted_below_s: float) ->
     stream = _pictures(container)
     if stream is None or not stream.time_base:
         return None
-    tick_s, start = float(stream.time_base), stream.start_time or 0
+    tick_s = float(stream.time_base)
+    start = stream.start_time or 0
     stated_s = stream.duration * tick_s if stream.duration else (container.duration or 0) / av.time_base
     cut_short_s = stated_s if stated_s > trusted_below_s else None  # what is left of a long file is decided in pieces
     if "mp4" in container.format.name and len(entries := stream.index_entries):
@@ -74,7 +75,8 @@ def _length_s(container: av.container.InputContainer, trusted_below_s: float) ->
 
 def _end_s(container: av.container.InputContainer, stream: av.VideoStream, start: int) -> float | None:
     """When the last of the packets that follow ends. A raw stream has no times, so its frames are counted."""
-    end, frames = None, 0
+    end = None
+    frames = 0
     packets = _demuxed(container, stream)
     for packet in drop_strays(packets) if container.format.name == "mpegts" else packets:
         if packet.size and not packet.is_discard:

@@ -21,13 +21,15 @@ from faceloom.curation.footage._tags import GENERATED
 from faceloom.curation.footage.colours import HDR, RgbConverter, _from_adobe_rgb, _is_wide
 from faceloom.curation.footage.video import Probe, VideoError
 
-MOST_PIXELS, _MOST_MIB = 128_000_000, 512
+MOST_PIXELS = 128_000_000
+_MOST_MIB = 512
 # No format that needs another program (EPS), and none that is a list of other files.
 _FORMATS = ("JPEG", "HEIF", "PNG", "WEBP", "AVIF", "TIFF", "BMP", "GIF", "PPM")
 pillow_heif.register_heif_opener(thumbnails=False, depth_images=False, aux_images=False)
 # What Pillow raises for damaged files. Some formats raise Python's own exceptions.
 _DAMAGED = (OSError, ValueError, SyntaxError, EOFError, IndexError, RuntimeError, struct.error)
-_STRIP_PIXELS, _ENOUGH_PX = 4_000_000, 2048
+_STRIP_PIXELS = 4_000_000
+_ENOUGH_PX = 2048
 _HEAD_BYTES = 1 << 20
 _SRGB, _ADOBE_RGB = 1, 2  # Exif's ColorSpace
 # By Exif orientation: whether the upright picture was reversed, and then its quarter turns counter-clockwise.
@@ -140,7 +142,8 @@ def _upright_size(image: Image.Image) -> tuple[int, int]:
 
 def _note_codes(image: Image.Image, data: bytes) -> None:
     """Add the primaries and the curve of H.273 to ``image.info``, as the reader of HEIF does. Pillow ignores them."""
-    profile, head = image.info.get("icc_profile"), data[:_HEAD_BYTES]
+    profile = image.info.get("icc_profile")
+    head = data[:_HEAD_BYTES]
     found = re.search(rb"(?s)\0\0\0\x04cICP(.)(.)", head) if image.format == "PNG" else None
     if isinstance(profile, bytes):
         found = found or re.search(rb"(?s)cicp\0{4}(.)(.)", profile)
@@ -161,7 +164,8 @@ def _is_adobe_rgb(image: Image.Image) -> bool:
 
 
 def _in_srgb(image: Image.Image) -> np.ndarray:
-    profile, codes = image.info.get("icc_profile"), image.info.get("nclx_profile")
+    profile = image.info.get("icc_profile")
+    codes = image.info.get("nclx_profile")
     if image.mode.startswith("I"):
         image = Image.fromarray((np.asarray(image).clip(0, 0xFFFF) >> 8).astype(np.uint8))
     mode = image.mode if image.mode in ("L", "CMYK") else "L" if image.mode == "LA" else "RGB"

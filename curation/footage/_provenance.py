@@ -10,7 +10,8 @@ from itertools import islice
 from pathlib import Path
 from typing import BinaryIO
 
-_MOST_BYTES, _MOST_BOXES = 16 << 20, 20_000
+_MOST_BYTES = 16 << 20
+_MOST_BOXES = 20_000
 _SOURCE_TYPE = re.compile(
     rb"igitalSourceType(?:\x78.|[\x60-\x77]|(?:[\s=:\"'<>]|rdf:\w{1,8}+){1,200}+)"  # a key in CBOR, JSON or XML
     rb"(?:http[\w:/\\.]{1,60}/|digsrctype:)?"
@@ -41,8 +42,11 @@ def _declares(data: bytes) -> bool:
 
 def _read_boxes(file: BinaryIO) -> Iterator[bytes]:
     """The boxes of metadata, each behind its type, of MP4, QuickTime, HEIF, AVIF, PNG, WebP or AVI."""
-    head, end, left = file.read(8), file.seek(0, 2), _MOST_BYTES
-    is_png, is_riff = head.startswith(b"\x89PNG"), head.startswith(b"RIFF")
+    head = file.read(8)
+    end = file.seek(0, 2)
+    left = _MOST_BYTES
+    is_png = head.startswith(b"\x89PNG")
+    is_riff = head.startswith(b"RIFF")
     if not (is_png or is_riff or head[4:].isalpha()):
         return
     at = 8 if is_png else 12 if is_riff else 0
@@ -51,9 +55,11 @@ def _read_boxes(file: BinaryIO) -> Iterator[bytes]:
             return
         file.seek(at)
         head = file.read(8)
-        size, kind = int.from_bytes(head[:4]), head[4:]
+        size = int.from_bytes(head[:4])
+        kind = head[4:]
         if is_riff:
-            size, kind = (int.from_bytes(kind, "little") + 1) // 2 * 2, head[:4]
+            size = (int.from_bytes(kind, "little") + 1) // 2 * 2
+            kind = head[:4]
         elif is_png:
             size += 4  # its checksum
         elif size == 1:

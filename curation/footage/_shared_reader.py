@@ -28,7 +28,8 @@ class SharedReader(FrameReader):
         frame_mib = probed.width * probed.height * self._bytes_per_px / 2**20
         spare_mib = max(_SPARE_MIB, kept_mib - _LEFT_MIB)
         self._memory = KeptFrames(*(max(0, int((mib - taken_mib) / frame_mib)) for mib in (kept_mib, spare_mib)))
-        self._kept, self._export_fps = self._memory.frames, export_fps
+        self._kept = self._memory.frames
+        self._export_fps = export_fps
         self._cursor: Cursor | None = None
         self._keys: list[int] = []
         self._watched_to = -1
@@ -63,13 +64,16 @@ class SharedReader(FrameReader):
 
     def _read(self, wanted: list[int]) -> Iterator[av.VideoFrame]:
         """The frames at ``wanted``, which are ascending and without repeats."""
-        cursor, needed = None, list[int]()
+        cursor = None
+        needed = list[int]()
         for at, index in enumerate(wanted):
             if (frame := self._kept.get(index)) is None:
                 needed = needed or sorted({*wanted[at:], *self._memory.planned} - self._kept.keys())
                 if bisect_left(needed, index) == bisect_right(needed, index):  # it had to make room
-                    needed, cursor = sorted({*needed, *wanted[at:]}), None
-                before, cursor = cursor, self._find_cursor(index, needed)
+                    needed = sorted({*needed, *wanted[at:]})
+                    cursor = None
+                before = cursor
+                cursor = self._find_cursor(index, needed)
                 if cursor is not before:
                     cursor.spare_others(needed)
                 for own, passing in cursor.advance(index):
@@ -83,7 +87,8 @@ class SharedReader(FrameReader):
 
     def _find_cursor(self, index: int, needed: list[int]) -> Cursor:
         """One that comes to frame ``index``, and on its way to the other ``needed`` ones (ascending)."""
-        cursor, start = self._cursor, 0
+        cursor = self._cursor
+        start = 0
         if cursor is not None and cursor.can_reach(index):
             start = bisect_left(needed, cursor.position)
             if not self._is_worth_seeking(cursor.position, needed[start]):

@@ -67,7 +67,8 @@ class SizeWatch:
         if renewed:
             self._extradata = bytes(packet.get_sidedata("new_extradata"))
         if self._first is None:
-            self._first, self._header = (packet, self._extradata), header
+            self._first = (packet, self._extradata)
+            self._header = header
         elif renewed or header not in (None, self._header):
             self._header = header
             if size := self._decoded(packet, self._extradata):
@@ -114,5 +115,6 @@ def fitted(pixels: np.ndarray, shown: tuple[int, int], size: tuple[int, int]) ->
         width, height = (max(1, round(side * scale)) for side in shown)
     if pixels.shape[:2] != (height, width):
         pixels = cv2.resize(pixels, (width, height), interpolation=cv2.INTER_AREA if scale < 1 else cv2.INTER_LINEAR)
-    x, y = size[0] - width, size[1] - height
+    x = size[0] - width
+    y = size[1] - height
     return np.pad(pixels, ((y // 2, y - y // 2), (x // 2, x - x // 2), (0, 0))) if x or y else pixels

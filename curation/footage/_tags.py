@@ -20,7 +20,8 @@ def read_tags(stream: av.VideoStream, first: av.VideoFrame, pts_s: np.ndarray) -
     """The statistics of a local file's ``stream``, whose frames begin with ``first`` and are shown at ``pts_s[N]``."""
     container = stream.container
     named = [*container.metadata.items(), *stream.metadata.items()]
-    tags, speed = {name.lower(): value for name, value in named}, 1.0
+    tags = {name.lower(): value for name, value in named}
+    speed = 1.0
     with suppress(KeyError, ValueError):
         speed = _find_speed(float(tags[_CAPTURE_FPS]), np.diff(pts_s), bool(container.streams.audio))
     return {

@@ -42,7 +42,8 @@ class Jumps:
             return 0
         if packet.pts is not None and packet.pts - packet.dts > _LONGEST_GAP and (packet.is_keyframe or not self._last):
             # Where no decoding times are stored, FFmpeg takes them from earlier frames. Then they jump some frames late.
-            last, self._last = self._last, None
+            last = self._last
+            self._last = None
             return packet.pts - last[1] if last else 0
         start, stop = self._last or (packet.dts - 1, packet.dts)
         self._last = packet.dts, packet.dts + (packet.duration or 0)
@@ -80,7 +81,8 @@ class _Track:
         Sound may be stored ahead of its pictures or behind them, so a jump of its own is the better sign.
         """
         near = self._between(since, after.last_byte)
-        at, jumps = self._bytes[near][1:], self._jumps[near][1:]
+        at = self._bytes[near][1:]
+        jumps = self._jumps[near][1:]
         alike = np.abs(jumps - after.jump) < abs(after.jump) / 2
         between = (before.last_byte < at) & (at < after.first_byte)
         signs = at[(np.abs(jumps) > _SOUND_JUMP) & (alike | between)]
@@ -93,7 +95,8 @@ class _Track:
 def find_recordings(packets: Iterable["av.Packet[Any]"], leading: int) -> dict[int, list[Recording]]:
     """The recordings in all ``packets`` of a file, by stream. ``leading`` is the index of the pictures; the rest is sound."""
     runs, tracks = _read(packets, leading)
-    shifts, edges = [0], [-math.inf]
+    shifts = [0]
+    edges = [-math.inf]
     positions: dict[int, list[int]] = {index: [-1] for index in (leading, *tracks)}
     for before, after in pairwise(runs):
         brief = after.jump <= _LONGEST_GAP and len(shifts) == 1

@@ -19,7 +19,9 @@ HDR: dict[int, str] = {ColorTrc.ARIB_STD_B67: "hlg", ColorTrc.SMPTE2084: "pq"}
 
 # A white sheet of paper has 203 cd/m² in HDR (BT.2408), and is white in SDR. Up to three quarters of that, SDR shows the same
 # light as HDR. What is brighter, up to the 1000 cd/m² that phones record, shares the rest.
-_WHITE_NITS, _PEAK_NITS, _KNEE = 203.0, 1000.0, 0.75
+_WHITE_NITS = 203.0
+_PEAK_NITS = 1000.0
+_KNEE = 0.75
 _SDR_GAMMA = 2.4  # BT.1886
 _ADOBE, _ADOBE_GAMMA = -1, 563 / 256  # H.273 has no number for it
 
@@ -73,7 +75,8 @@ class RgbConverter:
     def _in_sdr(self, frame: av.VideoFrame) -> av.VideoFrame:
         wanted = (frame.color_trc, frame.color_primaries, frame.width, frame.height)
         if self._table is None or self._table_is_for != wanted:
-            self._table, self._table_is_for = _filter(*wanted), wanted
+            self._table = _filter(*wanted)
+            self._table_is_for = wanted
         self._table.push(self._to_deep.reformat(frame, format=_DEEP, threads=1))
         converted = self._table.pull()
         assert isinstance(converted, av.VideoFrame)
@@ -167,7 +170,9 @@ def _pq_nits(signal: NDArray[np.float64]) -> NDArray[np.float64]:
 
 def _hlg_nits(signal: NDArray[np.float64], luminance: NDArray[np.float64]) -> NDArray[np.float64]:
     """Light of an HLG ``signal`` on a display with 1000 cd/m² (BT.2100, table 5)."""
-    a, b, c = 0.17883277, 0.28466892, 0.55991073
+    a = 0.17883277
+    b = 0.28466892
+    c = 0.55991073
     scene = np.where(signal <= 0.5, signal**2 / 3, (np.exp((signal - c) / a) + b) / 12)
     return np.asarray(_PEAK_NITS * (scene @ luminance)[:, None] ** 0.2 * scene)
 

@@ -209,7 +209,9 @@ def _recorded(
 
     Finding the recordings takes a pass over the file. That waits for a jump, unless the file is known to be ``joined``.
     """
-    recording, jumps, broadcast = Recording(), Jumps(), _is_broadcast(container)
+    recording = Recording()
+    jumps = Jumps()
+    broadcast = _is_broadcast(container)
     recordings: list[Recording] = []
     for packet in _demuxed(container, stream):
         if broadcast and not recordings and (joined or jumps(packet)):

@@ -68,12 +68,14 @@ class _Bwdif:
 
     def __call__(self, frame: av.VideoFrame | None) -> Iterator[av.VideoFrame]:
         """The frames that are finished now that ``frame`` has come; None is the end."""
-        given, surplus = [frame], 0
+        given = [frame]
+        surplus = 0
         if self._first is not None and frame is None:
             given = [self._first, None]
         elif self._first is not None:
             # Alone, the filter would suppose that nothing moved before the first frame, and leave its moments mixed.
-            given, surplus = [frame, self._first, frame], 1
+            given = [frame, self._first, frame]
+            surplus = 1
         self._first = None
         for each in given:
             self._graph.push(each)

@@ -34,7 +34,9 @@ def _decode_chosen(
     """As :func:`chosen_pictures`, each with its key in ``ticks``. Those that are ``needless`` may be left out."""
     if seek and settling_s(container):
         return
-    coming, exact, spared = deque(ticks.items()), not seek, set[int]()
+    coming = deque(ticks.items())
+    exact = not seek
+    spared = set[int]()
     keys = {tick: key for key, tick in coming}
     try:
         for packet in _packets_for(container, stream, coming[0][1]) if seek else packets_of(container, stream):

@@ -37,7 +37,8 @@ def is_video(path: AnyPath) -> bool:
     try:
         with open_footage(str(path)) as container:
             (video,) = container.streams.video
-            context, packet = video.codec_context, next(packets_of(container, video))
+            context = video.codec_context
+            packet = next(packets_of(container, video))
             colours = context.colorspace, context.color_primaries, context.color_trc
             named = container.metadata.keys() - {"major_brand", "minor_version", "compatible_brands"}
             ours = (
@@ -120,7 +121,8 @@ class Mp4Writer:
         self._video.codec_context.flags |= av.codec.context.Flags.bitexact
         self._converter = VideoReformatter()  # the encoder's own starts a thread for each core
         self._frames = 0
-        self._sound, self._sound_rate = sound, sound_rate
+        self._sound = sound
+        self._sound_rate = sound_rate
         self._pending = next(sound, np.zeros((0, 0), np.float32))
         self._samples = 0
         self._audio = None
@@ -161,7 +163,8 @@ class Mp4Writer:
         while until is None or self._samples < until:
             while self._pending.shape[1] < _BLOCK and (more := next(self._sound, None)) is not None:
                 self._pending = np.concatenate([self._pending, more], axis=1)
-            samples, self._pending = self._pending[:, :_BLOCK], self._pending[:, _BLOCK:]
+            samples = self._pending[:, :_BLOCK]
+            self._pending = self._pending[:, _BLOCK:]
             if not samples.shape[1]:
                 break
             block = av.AudioFrame.from_ndarray(

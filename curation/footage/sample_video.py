@@ -98,7 +98,8 @@ def sound_blocks(
 
 def _audible(path: str, tracks: int, start_s: float, duration_s: float, joined: bool, salvage: bool) -> int:
     """The number of the first of the ``tracks`` that is more than faint in this time, or else of the loudest."""
-    count, peaks = round(duration_s * AUDIO_RATE), [SILENCE] * tracks
+    count = round(duration_s * AUDIO_RATE)
+    peaks = [SILENCE] * tracks
     for number in range(tracks):
         with open_footage(path, salvage=salvage) as container, suppress(av.FFmpegError):
             for _, block in track_blocks(

@@ -276,7 +276,9 @@ def _probe(container: av.container.InputContainer, path: str, log: Lines | None 
     packets: list[_Packet] = []
     first: av.VideoFrame | None = None
     reason = "there is none"
-    watch, decoder, joined = SizeWatch(stream), _decoder(stream), False
+    watch = SizeWatch(stream)
+    decoder = _decoder(stream)
+    joined = False
     for recording, packet in _recorded(container, stream):
         joined = joined or recording.shift != 0
         # If a file is cut off inside a packet, that packet is still there, but short.
@@ -475,7 +477,8 @@ class FrameReader:
 
     def __init__(self, probed: Probe, taken_mib: float = 0.0, kept_mib: float | None = None) -> None:
         self._probe = probed
-        self._taken_mib, self._kept_mib = taken_mib, kept_mib
+        self._taken_mib = taken_mib
+        self._kept_mib = kept_mib
         self._half_s = 0.5 / probed.fps if probed.fps else 0.5
         self._kept: dict[int, av.VideoFrame] = {}
         self._watches_key = False  # whether the frame that is being watched is a key frame
@@ -503,7 +506,8 @@ class FrameReader:
         last = None
         for index, frame in self._stored(wanted, keep):
             if index != last:
-                last, pixels = index, self._pixels(frame, index)
+                last = index
+                pixels = self._pixels(frame, index)
             yield pixels
 
     def _stored(
@@ -527,10 +531,12 @@ class FrameReader:
 
         It takes the frame's time, and its luma as uint8 ``[h, w]`` in ``size`` (width, height).
         """
-        repeats, shrinker = Counter(indices.tolist()), VideoReformatter()
+        repeats = Counter(indices.tolist())
+        shrinker = VideoReformatter()
         every = [*range(int(indices[0]), int(indices[-1]) + 1)]
         width, height = size[::-1] if self._probe.rotation_deg % 180 else size
-        optional, lend = {*every} - repeats.keys(), self._probe._lend
+        optional = {*every} - repeats.keys()
+        lend = self._probe._lend
         lent = lend() if lend and not (self._probe._combing or self._probe.interlaced) else None
         for index, frame in (
             self._chosen(deinterlaced(lent), every, optional) if lent else self._decoded(every, optional)
@@ -647,7 +653,8 @@ class FrameReader:
     ) -> Iterator[tuple[int, av.VideoFrame]]:
         """As :meth:`_decoded`, taken from the frames ``decoded`` in order of presentation."""
         times = self._probe.pts_s[wanted]
-        pending, reason = 0, ""
+        pending = 0
+        reason = ""
         try:
             for ordinal, frame in enumerate(decoded):
                 stated = self._probe.timed and frame.time is not None
@@ -665,7 +672,8 @@ class FrameReader:
         missing = next((at for at in range(pending, len(wanted)) if wanted[at] not in optional), None)
         if missing is None:
             return
-        path, time_s = self._probe.path, times[missing]
+        path = self._probe.path
+        time_s = times[missing]
         if reason:
             raise UnreadableVideoError(f"{path}: decoding stops at {time_s:.2f} s ({reason}); re-encode or remove it")
         raise UnreadableVideoError(f"{path}: no frame at {time_s:.2f} s can be decoded; re-encode or remove it")

@@ -41,7 +41,8 @@ class _Name:
     def of(cls, path: str) -> "_Name":
         folder, _, name = unicodedata.normalize("NFC", path).rpartition("/")
         stem = base = (name.rpartition(".")[0] if "." in name else name).casefold()
-        format_, role = UNMERGED.search(stem), None
+        format_ = UNMERGED.search(stem)
+        role = None
         if format_:
             base = stem[: format_.start()]
         elif roles := [*_ROLE.finditer(stem)]:

@@ -37,7 +37,8 @@ if TYPE_CHECKING:
 
 Stamp = tuple[int, int]
 """A file's size in bytes, or one of the two numbers below; and its version, or 0."""
-MISSING, UNKNOWN = -1, -2
+MISSING = -1
+UNKNOWN = -2
 _TIMES = ("LastModified", "last_modified", "updated", "mtime", "created")
 _WIDER = {16: 16_000, 256: 256_000, 4096: 4_096_000}
 """After so many folders below one, up to so many files are listed at once. On S3 that takes as many requests again."""
@@ -77,7 +78,8 @@ class Survey:
     """
 
     def __init__(self, dataset: Path | None = None, join: Callable[[], object] = lambda: None) -> None:
-        self.answers, self._join = Answers(dataset, join), join
+        self.answers = Answers(dataset, join)
+        self._join = join
         self.listing = PLAIN
         """What the adapters list."""
         self.photos = False
@@ -128,7 +130,8 @@ class Survey:
         above, slash, name = path.rpartition("/")
         if not slash or normalize("NFC", path) == normalize("NFD", path):
             return path
-        above, stem = self.respell(above), name.removesuffix("!")
+        above = self.respell(above)
+        stem = name.removesuffix("!")
         if not name.isascii() and above not in self._composed:
             folder = self.list_folder(above or "/") or Folder()
             names = {each: each for each in (*folder.names, *folder.folders) if not each.isascii()}
@@ -198,7 +201,8 @@ class Survey:
             return len(new) >= _CLUSTER_ARCHIVES or sum(sizes[each] for each in new) >= _CLUSTER_BYTES
 
         sizes = {each: (measure(each) or 0) + sum(follow_parts(each, measure)) for each in versions}
-        large, others = max(_CLUSTER_BYTES, _LARGE_SHARE * sum(sizes.values())), dict(versions)
+        large = max(_CLUSTER_BYTES, _LARGE_SHARE * sum(sizes.values()))
+        others = dict(versions)
         for each, size in sizes.items():
             if size > large and _is_url(each) and not _COMPRESSED.search(each):
                 read = partial(_list_members, spread=self._spread_scouts)
@@ -336,7 +340,8 @@ def _list_folder(path: str, join: Callable[[], object]) -> Folder | None:
 
 def _list_members(archive: str, spread: Spread = map_threads) -> list[Any]:
     """The files with their stamps, the problems by name, and then each name that has a former one, with that."""
-    index, files = read_index(archive, spread=spread), []
+    index = read_index(archive, spread=spread)
+    files = []
     problems = {"": index.problem} if index.problem else {}
     for name, size, version, problem in index.list_members():
         if problem:

@@ -192,7 +192,8 @@ class Manifest:
         self, limit: int | None = None, columns: Sequence[str] = SCHEMA.names
     ) -> Iterator[tuple[slice, pa.RecordBatch]]:
         """The first ``limit`` rows in batches, each with its place among them."""
-        at, stop = 0, self.count(limit)
+        at = 0
+        stop = self.count(limit)
         with pq.ParquetFile(self.file) as file:
             for batch in file.iter_batches(_CHECKED_ROWS, columns=list(columns), use_threads=False):
                 if at >= stop:
@@ -279,7 +280,8 @@ def _check_rows(path: Path, rows: int) -> bool:
     Needs eight bytes of memory per row.
     """
     ids = np.empty(rows, np.uint64)
-    at, as_written = 0, True
+    at = 0
+    as_written = True
     for stored, meant in _batches(path):
         marked = (pc.match_substring_regex(meant[name], "[@=]") for name in ("path", "audio_path"))
         suspects = meant.select(["path", "audio_path", "source_key"]).filter(pc.or_kleene(*marked))

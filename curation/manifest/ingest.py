@@ -254,7 +254,8 @@ class _Spool:
 
     def write(self, batches: Iterable[pa.RecordBatch]) -> None:
         """Store the rows. Raises :class:`UserError` if the disk is full."""
-        last, size = "", 0
+        last = ""
+        size = 0
         options = pa.ipc.IpcWriteOptions(compression="lz4")
         with pa.OSFile(str(self._path), "wb") as sink, pa.ipc.new_file(sink, SCHEMA, options=options) as writer:
             for batch in batches:

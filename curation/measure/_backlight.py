@@ -41,7 +41,8 @@ class Backlight(Measure):
 
 def measure_highlights(frame: np.ndarray, points: np.ndarray) -> float:
     """For the face at ``points[478, 2]``, in px of ``frame`` (uint8 RGB ``[H, W, 3]``); NaN if it is outside."""
-    low, high = points.min(axis=0), points.max(axis=0)
+    low = points.min(axis=0)
+    high = points.max(axis=0)
     (x0, y0), (x1, y1) = np.maximum([low + _MARGIN * (high - low), high - _MARGIN * (high - low)], 0).astype(int)
     step = 1 + (y1 - y0) // 96
     middle = frame[y0:y1:step, x0:x1:step]

@@ -38,7 +38,8 @@ class Company(Measure):
 
     def load(self, device: str) -> Callable[[np.ndarray], float]:
         """A function from a frame to its share. ``python -m bench.company`` fits the weights."""
-        describe, fitted = load_describer(), np.load(self._own_versions.locate("company"), allow_pickle=False)
+        describe = load_describer()
+        fitted = np.load(self._own_versions.locate("company"), allow_pickle=False)
         return lambda frame: measure_share(describe(frame), fitted)
 
     def __call__(self, window: Window) -> dict[str, float | None]:

@@ -62,7 +62,8 @@ class Cover(Measure):
         """The hidden shares in these frames. The windows of a shot share them."""
         if not isinstance(window, SourceWindow):
             return [*map(self.loaded.estimate, window._frames(np.array(looks)), window._landmarks(np.array(looks)))]
-        record, known = window.record, window.shot.memo.setdefault(self.name, {})
+        record = window.record
+        known = window.shot.memo.setdefault(self.name, {})
         # Where the face was lost, two windows may have filled in different landmarks.
         keys = {at: (window.start + at, record.points[at, 0].tobytes()) for at in looks}
         if new := [at for at in looks if keys[at] not in known]:

@@ -96,7 +96,8 @@ class Picture(Measure):
         if not isinstance(window, SourceWindow):
             return {**dict.fromkeys(self.statistics), **self._measure_faces(window._frames(at), window._landmarks(at))}
         size = window.record.width, window.record.height
-        frames, points = list(window.source_frames(at)), window.record.points[..., :2] * size
+        frames = list(window.source_frames(at))
+        points = window.record.points[..., :2] * size
         found = self._measure_faces(frames, points[at])
         greys = [cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY) for frame in frames[::2]]
         ratio = find_enlargement(greys)

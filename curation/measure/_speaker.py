@@ -64,12 +64,14 @@ class Speaker(Measure):
         return LipSync.read(version=self._own_versions.lip_sync)
 
     def _of_sample(self, window: Window) -> Turns:
-        audio, points = window.audio(), window.landmarks(None)
+        audio = window.audio()
+        points = window.landmarks(None)
         eyes_px = np.linalg.norm(points[:, _EYE_CORNERS[0]] - points[:, _EYE_CORNERS[1]], axis=1)
         lips = Lips(np.arange(len(points)) / window.fps, lip_shape(points * (_EYES_CM / eyes_px)[:, None, None]))
 
         def read(start_s: float, duration_s: float) -> np.ndarray | None:
-            first, count = round(start_s * SOUND_RATE), round(duration_s * SOUND_RATE)
+            first = round(start_s * SOUND_RATE)
+            count = round(duration_s * SOUND_RATE)
             return None if audio is None else np.pad(audio, (0, count))[None, first : first + count]
 
         return Turns(lips, [], read, 0.0, window.length / window.fps, self.loaded, self._read_fit())

@@ -22,7 +22,8 @@ from faceloom.errors import UserError
 from faceloom.weights import hub
 from faceloom.weights.models import file_sha256, model_path
 
-CPU_MODEL, GPU_MODEL = "openai/whisper-small", "openai/whisper-large-v3-turbo"
+CPU_MODEL = "openai/whisper-small"
+GPU_MODEL = "openai/whisper-large-v3-turbo"
 _PARAMETERS = {CPU_MODEL: 242e6, GPU_MODEL: 809e6}
 """So that a run can be planned without a download."""
 _BEYOND_S = 1.0
@@ -85,7 +86,8 @@ class Transcription(Measure):
 
     def __call__(self, window: Window) -> dict[str, Any]:
         """All is None without audio, and if the measure ``speaker`` has found another voice."""
-        start_s, length_s = window._audio_start_s(), window.length / window.fps
+        start_s = window._audio_start_s()
+        length_s = window.length / window.fps
         clip = around = start_s, start_s + length_s
         if isinstance(window, SourceWindow):
             recording = None if other_voice(window._statistics) else self._recording(window.shot)
@@ -99,7 +101,8 @@ class Transcription(Measure):
         if recording is None:
             return dict.fromkeys([*self.statistics, *self.text_columns])
         stored = recording.said(max(around[0], recording.start_s), min(around[1], recording.end_s))
-        said, touched = stored.between(*clip), recording.said(*clip)
+        said = stored.between(*clip)
+        touched = recording.said(*clip)
         return {
             "confidence": touched.confidence if said.is_whole else 0.0,
             "text": said.text,
@@ -152,7 +155,8 @@ class Transcription(Measure):
         if lacking or not any(folder.glob("*.safetensors")):
             raise UserError(f"{MODEL_KEY}: {self.model!r} has no {[*lacking, '*.safetensors'][0]}; {remedy}")
         try:
-            kind, known = whisper_folder.settings(folder).get("model_type"), [*whisper_folder.languages(folder)]
+            kind = whisper_folder.settings(folder).get("model_type")
+            known = [*whisper_folder.languages(folder)]
             hub.weights_in(folder)
         except (ValueError, AttributeError, KeyError, TypeError) as error:
             raise UserError(f"{MODEL_KEY}: the settings of {self.model!r} are damaged ({error}); {remedy}") from None

@@ -17,7 +17,8 @@ from faceloom.landmarks.geometry import metric_landmarks, pieces
 
 def turns_around(window: SourceWindow, finder: SpeechFinder, version: int) -> Turns:
     """The turns in the shot of ``window``, by this ``version`` of the weights ``lip_sync``. All its windows share them."""
-    shot, probed = window.shot, window.shot.probed
+    shot = window.shot
+    probed = window.shot.probed
 
     def read(start_s: float, duration_s: float) -> np.ndarray | None:
         try:

@@ -103,7 +103,8 @@ def hand_before(frame: np.ndarray, points: np.ndarray, finder: HandFinder) -> bo
     box = landmark_box(points, frame.shape[1], frame.shape[0])
     size = _AROUND * max(box.width, box.height)
     corner = np.array(box.centre) - size / 2
-    low, high = np.array([box.x0, box.y0]), np.array([box.x1, box.y1])
+    low = np.array([box.x0, box.y0])
+    high = np.array([box.x1, box.y1])
     least_px = _LEAST_SIZE * float(np.hypot(box.width, box.height))
     return any(
         _LEAST_INSIDE <= ((low < hand) & (hand < high)).all(axis=1).sum() <= _MOST_INSIDE

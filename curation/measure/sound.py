@@ -230,8 +230,10 @@ def _turn_statistics(window: SourceWindow, tools: SoundTools, version: int) -> d
     Only a voice over resting lips, or that of another person in the picture, ends a turn. So dubbing is judged as a whole,
     and not by the stretches that happen to match.
     """
-    shot, turns = window.shot, turns_around(window, tools.speech, version)
-    heard, window_s = _heard(shot, tools), _times(shot, window.start, window.start + window.length)
+    shot = window.shot
+    turns = turns_around(window, tools.speech, version)
+    heard = _heard(shot, tools)
+    window_s = _times(shot, window.start, window.start + window.length)
     if heard is None:
         return {}
     shared = turns.has_other_voice(*window_s)
@@ -297,7 +299,8 @@ def _sync(
     least_speech: float = _LEAST_SPEECH,
 ) -> dict[str, float]:
     """The delay between lips and audio in up to :data:`_COMPARED_S` of the times ``within_s``, around ``window_s``."""
-    times_s, probed = shot.times_s, shot.probed
+    times_s = shot.times_s
+    probed = shot.probed
     first_s, last_s = within_s
     start_s = max(first_s, min((window_s[0] + window_s[1] - _COMPARED_S) / 2, last_s - _COMPARED_S))
     stop_s = min(last_s, start_s + _COMPARED_S)
@@ -312,13 +315,15 @@ def _sync(
     if tools.syncnet is None:
         features = sound_features(sound[0])
         seen = lip_features(heard.lips[compared], times_s[compared], start_s, len(features))
-        delay, least = tools.sync.delay(seen, features), LEAST_GAIN
+        delay = tools.sync.delay(seen, features)
+        least = LEAST_GAIN
     else:
         from faceloom.curation._audio.syncnet_input import LEAST_CONFIDENCE, PICTURES_PER_S
 
         at_s = start_s + np.arange(sound.shape[1] * PICTURES_PER_S // SOUND_RATE) / PICTURES_PER_S
         faces = _faces(shot, np.flatnonzero(compared)[found], at_s)
-        delay, least = tools.syncnet.delay(faces, sound[0]), LEAST_CONFIDENCE
+        delay = tools.syncnet.delay(faces, sound[0])
+        least = LEAST_CONFIDENCE
     offset = {"sync_offset_ms": delay.offset_ms} if delay.gain >= least else {}
     return {"sync_gain": delay.gain, **offset}
 

@@ -127,14 +127,18 @@ def find_text(frames: Iterable[np.ndarray], points: np.ndarray, crop: CropWindow
     # Cost and limits of the networks are made for the shorter side of a sample.
     width, height = (round(side * HEIGHT / min(crop.size)) for side in crop.size)
     crop = replace(crop, size=(width, height))
-    looks, faces, size = [], [], (1, 1)
+    looks = []
+    faces = []
+    size = (1, 1)
     for frame, face in zip(frames, points, strict=True):
         size = (frame.shape[1], frame.shape[0])
         of_face = to_crop(face, size, (crop.x, crop.y, crop.w, crop.h), crop.size)
         faces.append(np.clip([of_face.min(axis=0), of_face.max(axis=0)], 0, crop.size).round().astype(int))
         looks.append(look_at(render_window(frame, crop), faces[-1], finder))
 
-    share, face_share, boxes = 0.0, 0.0, np.empty((0, 2, 2))
+    share = 0.0
+    face_share = 0.0
+    boxes = np.empty((0, 2, 2))
     for at, (look, ((x0, y0), (x1, y1))) in enumerate(zip(looks, faces, strict=True)):
         others = [lines for other in looks[:at] + looks[at + 1 :] for lines in (other.read, other.certain)]
         lines = np.concatenate([look.read, look.certain[_found_again(look.certain, others)]])
@@ -153,7 +157,8 @@ def look_at(picture: np.ndarray, face: np.ndarray, finder: TextFinder) -> Look:
     """The text in ``picture`` (uint8 RGB ``[H, W, 3]``). ``face[2, 2]`` holds two corners of the face's box in px."""
     likely = [line for line in finder.lines(picture, _MIN_SCORE) if _height(line.corners) <= _HIGHEST_PX]
     likely.sort(key=lambda line: cv2.contourArea(line.corners), reverse=True)
-    read, certain = [], []
+    read = []
+    certain = []
     for line in likely[:_MOST]:
         reading = finder.read(picture, line.corners)
         in_face = _within(face, line.corners.mean(axis=0))
@@ -166,8 +171,10 @@ def look_at(picture: np.ndarray, face: np.ndarray, finder: TextFinder) -> Look:
 
 def _found_again(lines: np.ndarray, others: list[np.ndarray]) -> np.ndarray:
     """Which of ``lines[N, 4, 2]`` have a counterpart in one of the ``others``: bool ``[N]``."""
-    mine, theirs = _boxes(lines)[:, None], _boxes(np.concatenate([_stacked([]), *others]))[None]
-    low, high = np.maximum(mine[..., 0, :], theirs[..., 0, :]), np.minimum(mine[..., 1, :], theirs[..., 1, :])
+    mine = _boxes(lines)[:, None]
+    theirs = _boxes(np.concatenate([_stacked([]), *others]))[None]
+    low = np.maximum(mine[..., 0, :], theirs[..., 0, :])
+    high = np.minimum(mine[..., 1, :], theirs[..., 1, :])
     shared = np.clip(high - low, 0, None).prod(axis=-1)
     areas = [(boxes[..., 1, :] - boxes[..., 0, :]).prod(axis=-1) for boxes in (mine, theirs)]
     return np.asarray((shared >= _SAME_PLACE * (areas[0] + areas[1] - shared)).any(axis=1))

@@ -133,7 +133,8 @@ class SourceWindow(Window):
 
     def audio(self) -> np.ndarray | None:
         """See :meth:`Window.audio`."""
-        probed, start_s = self.shot.probed, float(self.shot.times_s[self.start])
+        probed = self.shot.probed
+        start_s = float(self.shot.times_s[self.start])
         if not probed.has_audio:
             return None
         try:
@@ -149,5 +150,6 @@ class SourceWindow(Window):
         return (render_window(frame, self.crop) for frame in self.source_frames(at))
 
     def _landmarks(self, at: np.ndarray) -> np.ndarray:
-        record, crop = self.record, self.crop
+        record = self.record
+        crop = self.crop
         return to_crop(record.points[at], (record.width, record.height), (crop.x, crop.y, crop.w, crop.h), crop.size)

@@ -16,10 +16,12 @@ from faceloom.landmarks.record import LandmarkRecord
 _TURNS = (2.0, 0.58), (1.0, 0.68), (0.5, 0.8)
 """Seconds on each side of a turn, and their least likeness."""
 _FURTHER = 0.85  # this share of it is enough once a turn is sure, because a calm moment shows little but noise
-_LOOP_S, _LOOP = 2.0, 0.76
+_LOOP_S = 2.0
+_LOOP = 0.76
 _PERIODS_S = 0.4, 8.0  # what comes again later is in another clip, and is found as a copy
 _GOES_ON = 0.3  # a replay lasts until a second has less likeness
-_STEP_S, _USUAL_S = 0.16, 0.6
+_STEP_S = 0.16
+_USUAL_S = 0.6
 _BODY = np.array([-0.5, -0.4, 0.5, 0.8])  # beyond the face's box, in its widths and heights
 _NOISE = 0.003
 
@@ -31,8 +33,10 @@ def find_replays(
 
     ``faces[T, 4]`` are the boxes of the face of ``record`` in source px, and ``views[T, h, w]`` are tiny grey pictures.
     """
-    changes, found = changes.between(times_s[0], times_s[-1]), record.found
-    fps, count = changes.fps, len(changes.times_s)
+    changes = changes.between(times_s[0], times_s[-1])
+    found = record.found
+    fps = changes.fps
+    count = len(changes.times_s)
     if found.sum() < 2 or fps * _STEP_S < 1:
         return np.full(len(times_s), -np.inf)
     between_s = changes.times_s - 0.5 / fps
@@ -40,8 +44,10 @@ def find_replays(
     face, picture = (_differentiate(each[found], times_s[found], between_s) for each in (state, views))
     moves = np.hstack([_normalise(face / (np.abs(face).mean(axis=0) + _NOISE)), _normalise(picture)])
     places = _locate_change(changes, np.median(faces[found], axis=0))
-    forth, back = np.hstack([places, moves]), np.hstack([places, -moves])
-    shown_s, second = np.full(count, -np.inf), round(fps)
+    forth = np.hstack([places, moves])
+    back = np.hstack([places, -moves])
+    shown_s = np.full(count, -np.inf)
+    second = round(fps)
     step = round(_STEP_S * fps)  # frames in between have much the same vectors
     length = round(_LOOP_S * fps / step)
     for lag in reversed(range(round(_PERIODS_S[0] * fps), min(round(_PERIODS_S[1] * fps), count))):

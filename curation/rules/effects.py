@@ -365,7 +365,8 @@ def effect_of(path: str, config: CurationConfig | None = None) -> Effect:
 
 def changes(before: CurationConfig, now: CurationConfig) -> tuple[Change, ...]:
     """Every setting that differs, in the order of the configuration."""
-    old, new = leaves(values(before)), leaves(values(now))
+    old = leaves(values(before))
+    new = leaves(values(now))
     paths = {**new, **old}  # mappings such as ``run.face.resources`` gain and lose keys
     return tuple(
         Change(path, old.get(path), new.get(path), effect_of(path, before))

@@ -32,9 +32,11 @@ def _apart(value: float, threshold: float, unit: str) -> tuple[str, str]:
     There are enough decimals to show the limit to within 2 %, and to tell the value from the limit and from 0.
     """
     scale, space = (100, " ") if unit == "%" else (1, "" if unit.startswith("°") or not unit else " ")
-    value, threshold = value * scale, threshold * scale
+    value = value * scale
+    threshold = threshold * scale
     for decimals in range(16):
-        shown, limit = f"{value:.{decimals}f}", f"{threshold:.{decimals}f}"
+        shown = f"{value:.{decimals}f}"
+        limit = f"{threshold:.{decimals}f}"
         vanishes = float(shown) == 0 and abs(value) >= 0.005
         if shown != limit and not vanishes and abs(float(limit) - threshold) <= 0.02 * abs(threshold):
             break

@@ -104,7 +104,8 @@ def redecide(
     """
     rows = len(before)
     rule = np.full(rows, NO_RULE, np.int8)
-    value, threshold = np.full(rows, np.nan), np.full(rows, np.nan)
+    value = np.full(rows, np.nan)
+    threshold = np.full(rows, np.nan)
     undecided = before != FAILED
     for position, asked in enumerate(rules_under(config)):
         found = evaluate(asked.value, statistics, config)

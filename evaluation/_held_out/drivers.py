@@ -27,8 +27,10 @@ def choose_drivers(
         source = "{dataset}/{source_key}".format_map(samples.read_file(numbers[name], "meta.json"))
         return {source, *people[source]}
 
-    portraits, spare = [*numbers][:most], [*numbers][most:]
-    drivers, uses = dict[str, str](), Counter[str]()
+    portraits = [*numbers][:most]
+    spare = [*numbers][most:]
+    drivers = dict[str, str]()
+    uses = Counter[str]()
     for at, name in enumerate(portraits):
         groups = portraits[at + 1 :] + portraits[:at], spare
         others = chain.from_iterable(sorted(group, key=uses.__getitem__) for group in groups)

@@ -27,7 +27,8 @@ _USUAL = np.repeat([0.1, 3.0, 0.3], [51, 3, 1])
 def compare(video: View, driving: View) -> dict[str, float | None]:
     """The statistics of :data:`faceloom.exports.pairs.STATISTICS`; None where there is nothing to measure."""
     frames = min(len(video), len(driving))
-    one, other = video.face.read(0, frames), driving.face.read(0, frames)
+    one = video.face.read(0, frames)
+    other = driving.face.read(0, frames)
     both = one.found & other.found
     found: dict[str, float | None] = {"seconds": frames / FPS, "face_share": float(both.mean()) if frames else 0.0}
     if both.sum() < 2:
@@ -102,8 +103,10 @@ def best_agreement(one: Values, other: Values) -> tuple[float, float]:
 
 
 def _correlation(one: Values, other: Values, offset: int) -> float:
-    start, stop = max(0, -offset), min(len(one), len(other) - offset)
+    start = max(0, -offset)
+    stop = min(len(one), len(other) - offset)
     if stop - start < 2:
         return -1.0
-    a, b = one[start:stop], other[start + offset : stop + offset]
+    a = one[start:stop]
+    b = other[start + offset : stop + offset]
     return float((a * b).sum() / max(np.sqrt((a**2).sum() * (b**2).sum()), 1e-9))

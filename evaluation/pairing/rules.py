@@ -33,7 +33,8 @@ RULES = (
 def decide(statistics: Mapping[str, float | None], config: PairsConfig) -> dict[str, Any]:
     """The outcome of a pair: ``kept``, or ``rejected`` with the rule, its value and threshold, and a message."""
     for rule in RULES:
-        value, threshold = statistics.get(rule.statistic), float(getattr(config, rule.setting))
+        value = statistics.get(rule.statistic)
+        threshold = float(getattr(config, rule.setting))
         if value is None:
             continue
         at_most = rule.setting.startswith("max_")

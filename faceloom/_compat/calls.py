@@ -10,7 +10,9 @@ from importlib import import_module
 from types import ModuleType
 from typing import Any
 
-_DRIVING, _CAST, _CENSUS = ("driver", "driving"), ("census", "cast"), ("looks", "census")
+_DRIVING = ("driver", "driving")
+_CAST = ("census", "cast")
+_CENSUS = ("looks", "census")
 _ARGUMENTS = {
     "animation.animate:Prepared": _DRIVING,
     "animation.driving:drive": _DRIVING,

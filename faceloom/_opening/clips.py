@@ -19,7 +19,9 @@ class Clips(torch.utils.data.Dataset[dict[str, Any]]):
     """A map-style dataset. ``shapes`` counts its samples by frames, height and width."""
 
     def __init__(self, reader: ShardedDataset, shapes: Shapes, decoder: Decoder) -> None:
-        self._reader, self._sizes, self._decoder = reader, shapes, decoder
+        self._reader = reader
+        self._sizes = shapes
+        self._decoder = decoder
         self._groups: Groups = list(shapes.values())
         self.shapes = {shape: sum(sizes) for shape, sizes in shapes.items()}
 

@@ -130,11 +130,13 @@ class Dataset:
         """
         table = self._read_table()
         if isinstance(which, str):
-            selection, row = Selection(table, "stored", pa.array([which])), 0
+            selection = Selection(table, "stored", pa.array([which]))
+            row = 0
             if not len(selection):
                 raise NothingFound(f"{self.path} has no sample {which!r}; samples(['clip_id']) lists them")
         else:
-            selection, row = Selection(table, scope), which
+            selection = Selection(table, scope)
+            row = which
         if not -len(selection) <= row < len(selection):
             raise IndexError(f"sample {row} of {len(selection)}")
         row %= len(selection)
@@ -273,7 +275,9 @@ class Dataset:
 
     def _repr_html_(self) -> str:
         table = SampleTable(self.path)
-        record, left_out, lanes = table.record, table.left_out(), table.sources.people
+        record = table.record
+        left_out = table.left_out()
+        lanes = table.sources.people
         people = table.sources.replaced.without(lanes.rename_columns({"track": "clip_id"}))["person"].unique()
         size = f"{sum(file.bytes for file in record.shards) / 1e9:,.2f} GB" if record.complete else "unfinished"
         summary = {

@@ -16,7 +16,9 @@ from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards.index import DamageError
 from faceloom.shards.schema import HEIGHT, WIDTH
 
-META, _VIDEO, _CODES = "meta.json", "video.mp4", "landmarks.u16.npy"
+META = "meta.json"
+_VIDEO = "video.mp4"
+_CODES = "landmarks.u16.npy"
 _DRAWN = {"control": "landmarks", "face_mask": "face-mask", "lip_mask": "lip-mask"}
 """With the word of ``--control`` that adds each to an export."""
 _MEDIA = (".mp4", ".jpg")
@@ -44,7 +46,8 @@ class Decoder:
             near = "".join(f" (did you mean {each}?)" for each in difflib.get_close_matches(field, sources, 1))
             others = "a column of samples()" if _CODES in stored else f"a key of its {META}"
             raise UserError(f"{root} has no field {field!r}{near}; give {', '.join(own)}, or {others}")
-        self._root, self._audio_rate = str(root), audio_rate
+        self._root = str(root)
+        self._audio_rate = audio_rate
         self._sources = {field: sources.get(field, field) for field in fields}
         self.fields = tuple(self._sources)
         self.keys = {field: keys[field] for field in fields if field in keys and field not in own}
@@ -67,7 +70,8 @@ class Decoder:
     def _decode(self, field: str, source: str, sample: Mapping[str, Any]) -> Any:
         value = sample[source]
         if field in self.keys:
-            null, found = self.keys[field], value.get(field)
+            null = self.keys[field]
+            found = value.get(field)
             if isinstance(found, list):
                 return np.array(found)
             return null if found is None else float(found) if isinstance(null, float) else found

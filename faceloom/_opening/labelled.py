@@ -72,7 +72,8 @@ class _CachedTable(SampleTable):
 
     def _read_ledger(self, columns: list[str], parts: Iterable[int]) -> Iterator[pa.Table]:
         for part in parts:
-            data, sha256 = b"", self.record.ledger[part]
+            data = b""
+            sha256 = self.record.ledger[part]
             with (
                 suppress(FetchError),
                 os.fdopen(self._cache.open(str(ledger_path(self.root, part)), sha256), "rb") as copy,
@@ -105,7 +106,10 @@ class _LabelledDataset(ShardedDataset):
             # The connections of fsspec do not survive a fork. A copied path makes new ones.
             large = (each for each in vars(self._table.sources).values() if isinstance(each, pa.Table | IdIndex))
             self._table = copy.deepcopy(self._table, {id(each): each for each in large})
-        table, columns, watch, cache = self._table, self._columns, self._watch, self._join.files.cache
+        table = self._table
+        columns = self._columns
+        watch = self._watch
+        cache = self._join.files.cache
         self._labelling = threading.Lock()  # or each thread would fetch the labels of a new shard
 
         @lru_cache(maxsize=_KNOWN_SHARDS)

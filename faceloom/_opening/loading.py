@@ -37,13 +37,17 @@ class ClipLoader(Loader):
         seed: int,
         options: dict[str, Any],
     ) -> None:
-        self._open_clips, self._global_batch, self._seed, self._options = open_clips, global_batch, seed, options
+        self._open_clips = open_clips
+        self._global_batch = global_batch
+        self._seed = seed
+        self._options = options
         self._given = options.pop("rank", None), options.pop("world", None)
         self._finishing = threading.Lock()
         self._open(state, open_clips(state))
 
     def _open(self, state: _State | None, clips: Clips) -> None:
-        batch, has_shapes = self._global_batch, len(clips.shapes) > 1
+        batch = self._global_batch
+        has_shapes = len(clips.shapes) > 1
         plan = clips._make_plan(self._seed, batch)
         if state and state["digest"] != plan.digest:
             if STATES in state:
@@ -130,7 +134,8 @@ class ClipLoader(Loader):
         if not self._decodes:
             super()._read_row(dataset, batch, rows, row, sample)
             return
-        clip, clips = self._decoders[dataset](dataset._read_sample(sample)), batch[_ROWS]
+        clip = self._decoders[dataset](dataset._read_sample(sample))
+        clips = batch[_ROWS]
         with self._finishing:
             clips[row] = clip
             if not all(clips):

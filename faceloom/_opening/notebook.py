@@ -26,7 +26,8 @@ class Sample(dict[str, Any]):
         return f"<sample {self.get('__key__')}: {', '.join(name for name in self if not name.startswith('__'))}>"
 
     def _repr_html_(self) -> str:
-        meta, video = self.get("meta.json", {}), self.get("video.mp4")
+        meta = self.get("meta.json", {})
+        video = self.get("video.mp4")
         meta = json.loads(meta) if isinstance(meta, bytes) else meta
         table = html_table({"clip_id": self.get("__key__")} | {name: meta.get(name) for name in _SHOWN})
         if not isinstance(video, bytes):

@@ -31,7 +31,8 @@ logger = logging.getLogger("faceloom.shards.reader")
 
 _NAMED_SHARDS = 256
 """With more, reading all indexes would delay the start, and the ids would bloat a loader's state."""
-_PATIENCE_S, _PAUSE_S = 600, 2
+_PATIENCE_S = 600
+_PAUSE_S = 2
 _T = TypeVar("_T")
 
 
@@ -73,7 +74,8 @@ class PackedDataset(ShardedDataset):
         if not fields or not set(fields) <= set(listed.fields):
             raise UserError(f"{root} has the fields {', '.join(listed.fields)}; you asked for {list(fields)}")
         self._names, self._fields = {field: FieldName(CLIP_LAYER, field) for field in fields}, tuple(fields)
-        files, today = _Files(root, cache), _Today(listed)
+        files = _Files(root, cache)
+        today = _Today(listed)
         if runs is None:
             runs = list_runs(listed)
             if len(listed.shards) <= _NAMED_SHARDS:
@@ -103,7 +105,8 @@ class PackedDataset(ShardedDataset):
 
     def _read_sample(self, i: int) -> dict[str, Any]:
         while True:  # if another thread notices an update between two fields, they may be of different samples
-            today, sample = self._watch.gaps, super()._read_sample(i)
+            today = self._watch.gaps
+            sample = super()._read_sample(i)
             if today is self._watch.gaps:
                 return sample
 
@@ -187,7 +190,8 @@ class _Watch(Watch):
 
     def _update(self) -> None:
         if not origin.has_checksum(self._root, self._seen, SHARDS_NAME):
-            data, was = origin.read_file(self._root, SHARDS_NAME), self.gaps
+            data = origin.read_file(self._root, SHARDS_NAME)
+            was = self.gaps
             listed = ClipShards.from_bytes(data, Path(SHARDS_NAME), "run the export's command again")
             self.gaps, self._faults, self._seen = _Today(listed), set(), listed.checksum
             self.forget({each.sha256 for each in was.shards.values()})

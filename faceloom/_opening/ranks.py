@@ -49,7 +49,8 @@ def find_caller() -> Caller:
         elif module.startswith(_LOOPS) and (trainer := getattr(frame.f_locals.get("self"), "trainer", None)):
             # In a resumed run, `current_epoch` is still one behind when the workers start.
             loop = trainer.fit_loop
-            epochs, has_ended = loop.epoch_progress.current, loop.epoch_loop.batch_progress.is_last_batch
+            epochs = loop.epoch_progress.current
+            has_ended = loop.epoch_loop.batch_progress.is_last_batch
             return Caller("lightning", epochs.started if loop.restarting and has_ended else epochs.processed)
     return Caller(splits=splits, is_prepared=is_prepared)
 
@@ -110,7 +111,8 @@ def find_rank(rank: int | None = None, world: int | None = None, *, reads: bool 
                         stacklevel=2,
                     )
             return 0, 1
-        rank, world = int(os.environ["RANK"]), int(os.environ["WORLD_SIZE"])
+        rank = int(os.environ["RANK"])
+        world = int(os.environ["WORLD_SIZE"])
     if rank is None or world is None or not 0 <= rank < world:
         raise UserError(f"rank={rank}, world={world}: give both, with a rank from 0 to world - 1")
     return rank, world
@@ -129,7 +131,9 @@ class Epochs:
     def set(self, epoch: int) -> None:
         """Choose the next. Accelerate calls this before each pass, and would undo the user's choice."""
         if find_caller().framework != "accelerate":
-            self.upcoming, self.was_set, self._is_pinned = epoch, True, True
+            self.upcoming = epoch
+            self.was_set = True
+            self._is_pinned = True
 
     def begin(self, caller: Caller) -> int:
         """The epoch of the pass that begins. A pass counts even if it is broken off."""
@@ -141,6 +145,7 @@ class Epochs:
                 epoch = caller.epoch
             elif is_exact or caller.epoch != self._last:
                 epoch += caller.epoch - self._last - 1
-        self.upcoming, self._is_pinned = epoch + 1, False
+        self.upcoming = epoch + 1
+        self._is_pinned = False
         self._last = caller.epoch if caller.framework else None
         return epoch

@@ -77,7 +77,8 @@ def _read(root: Path, record: MeasureRecord) -> Iterable[pa.Table]:
         yield from tables
         return
     _held.clear()
-    tables, nbytes = [], 0
+    tables = []
+    nbytes = 0
     for rows in read_vectors(root, record):
         nbytes += rows.nbytes
         tables = [*tables, rows] if is_remote(root) and nbytes <= _HELD_BYTES else []

@@ -30,7 +30,8 @@ from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER, FLOW_LAYER, TOKENS_
 from faceloom.storage._whole_files import read_range
 from faceloom.storage.location import is_remote
 
-_META, _FLOW_META = "meta.json", "flow.json"
+_META = "meta.json"
+_FLOW_META = "flow.json"
 _Index = dict[str, dict[str, Entry]]
 """By clip id and field."""
 
@@ -52,7 +53,9 @@ class Selection:
     def __init__(
         self, table: SampleTable, scope: Scope, ids: pa.Array | None = None, fields: Sequence[str] | None = None
     ) -> None:
-        self.root, self._table, self._scope = table.root, table, scope
+        self.root = table.root
+        self._table = table
+        self._scope = scope
         record = table.record if table.record.complete else DatasetRecord.load_complete(table.root)
         base = record.checksum
         self._watch = Watch(str(self.root), base, seen=base, gaps=Gaps(), looked=time.time())
@@ -77,7 +80,8 @@ class Selection:
 
     def slice(self, start: int, stop: int, parts: Iterable[int] | None = None) -> list[Span]:
         """The samples from ``start`` up to ``stop``, if the ``parts`` come in this order."""
-        spans, before = [], 0
+        spans = []
+        before = 0
         for part in self.sizes if parts is None else parts:
             span = Span(part, max(start - before, 0), min(stop - before, self.sizes[part]))
             spans += [span] if span.start < span.stop else []
@@ -160,7 +164,8 @@ class Selection:
 
     def _read_members(self, file: LayerFile, entries: Sequence[Entry]) -> dict[FieldName, bytes]:
         fields = {}
-        tar, members = self.root / file.file, {Member(each.offset, each.nbytes, each.crc32c): each for each in entries}
+        tar = self.root / file.file
+        members = {Member(each.offset, each.nbytes, each.crc32c): each for each in entries}
         for run in coalesce(members):
             try:
                 found = read_run(partial(read_range, tar), run)

@@ -69,10 +69,15 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
         self._epochs = Epochs()
         if isinstance(groups, torch.utils.data.Sampler):
             assert isinstance(batch_size, _BatchSize)
-            rank, world = getattr(groups, "rank", None), getattr(groups, "num_replicas", None)
-            groups, seed, self._epochs = batch_size.groups, batch_size.seed, batch_size.epochs
+            rank = getattr(groups, "rank", None)
+            world = getattr(groups, "num_replicas", None)
+            groups = batch_size.groups
+            seed = batch_size.seed
+            self._epochs = batch_size.epochs
         self.drop_last, self._batch_size = drop_last, int(batch_size)
-        self._groups, self._seed, self._given = groups, seed, (rank, world)
+        self._groups = groups
+        self._seed = seed
+        self._given = (rank, world)
         self._counts = [self._divide(len(order), batch_size) for order in _make_orders(groups, seed)[0]]
         self._count_steps(find_caller().find_share(rank, world)[1])  # refuses early what it can
         self._has_split = False
@@ -124,7 +129,9 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
         shapes, turns = _deal(self._counts, self._seed, epoch)
         for step in range(self._count_steps(world)):
             batch = (step * world + rank) % len(shapes)
-            order, start, first = orders[shapes[batch]], starts[shapes[batch]], int(turns[batch]) * self._batch_size
+            order = orders[shapes[batch]]
+            start = starts[shapes[batch]]
+            first = int(turns[batch]) * self._batch_size
             # Accelerate would drop a short batch with its neighbours, or fill it with another shape.
             stop = first + self._batch_size if caller.splits else min(first + self._batch_size, len(order))
             yield [start + order.at(epoch * len(order) + place % len(order))[1] for place in range(first, stop)]

@@ -49,8 +49,12 @@ class _Share:
     def __init__(self, selection: Selection, seed: int | None, rank: int | None, world: int | None) -> None:
         find_rank(rank, world)
         self._process = os.getpid()
-        self._selection, self._seed, self._given, self._passes = selection, seed, (rank, world), 0
-        self.epochs, self._order = Epochs(), ""
+        self._selection = selection
+        self._seed = seed
+        self._given = (rank, world)
+        self._passes = 0
+        self.epochs = Epochs()
+        self._order = ""
         self._caller, self._has_group = Caller(), False
         """What the parent of a spawned worker has found."""
         self._reader = Caller()
@@ -62,7 +66,8 @@ class _Share:
         self._reader = Caller(splits=found.splits or caller.splits, is_prepared=found.is_prepared or caller.is_prepared)
         epoch = self.epochs.begin(caller)
         if caller.framework or self.epochs.was_set:
-            self._order, self._passes = f"epoch {epoch}", 0
+            self._order = f"epoch {epoch}"
+            self._passes = 0
 
     def __call__(self) -> Iterator[Sample]:
         worker = torch.utils.data.get_worker_info()
@@ -75,7 +80,8 @@ class _Share:
             self._selection, self._process = copy.deepcopy(self._selection), os.getpid()
         # A worker that is started for each epoch counts no passes, but gets a new seed.
         self._passes += 1
-        order, lacking = f"{self._seed} {self._passes} {self._order or (worker and worker.seed)}", len(share)
+        order = f"{self._seed} {self._passes} {self._order or (worker and worker.seed)}"
+        lacking = len(share)
         for sample in self._read(share, order):
             lacking -= 1
             yield sample

@@ -165,7 +165,8 @@ def _of_person(state: State, wish: Wish) -> dict[str, Any]:
         return {"places": places, "others": others}
     if wish.action == "split":
         leaves = pc.field("lane_id").isin(wish.lanes or [""])
-        leaving, staying = lanes.filter(leaves), lanes.filter(~leaves)
+        leaving = lanes.filter(leaves)
+        staying = lanes.filter(~leaves)
         if not len(leaving) or len(leaving) != len(set(wish.lanes)):
             raise UserError("choose faces of this person to split off")
         if not len(staying):

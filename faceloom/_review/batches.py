@@ -51,7 +51,8 @@ def decide_many(state: State, batch: Batch, listed: Rows | None) -> str:
     """As :func:`faceloom._review.actions.decide`. ``listed`` are the rows of the listing, if it is still known."""
 
     def make() -> Iterator[Decision]:
-        rows, texts = _choose(state, batch, listed), dict[int, str]()
+        rows = _choose(state, batch, listed)
+        texts = dict[int, str]()
         if batch.action == "caption":
             texts = {row: after for row, (_, after) in _replace(state, batch, rows).items()}
             if len(rows := list(texts)) != batch.expected:
@@ -83,7 +84,8 @@ def _find_places(state: State, of: Scope, rows: list[int]) -> list[Place]:
 def _replace(state: State, batch: Batch, rows: list[int]) -> dict[int, tuple[str, str]]:
     """The captions that change, before and after."""
     words = rf"(?<!\w){re.escape(batch.find)}(?!\w)" if batch.whole_words else re.escape(batch.find)
-    pattern, changes = re.compile(words, re.NOFLAG if batch.match_case else re.IGNORECASE), dict[int, tuple[str, str]]()
+    pattern = re.compile(words, re.NOFLAG if batch.match_case else re.IGNORECASE)
+    changes = dict[int, tuple[str, str]]()
     if batch.find and batch.query.view == "clips":
         state.clips.texts.fetch(rows)
     for row in rows if batch.find else ():

@@ -101,9 +101,11 @@ def faces(state: State, person_id: str, start: int) -> Card:
 
 
 def _clip(state: State, row: int, sample: Mapping[str, Any], lane: int) -> Card:
-    people, exported = state.people, state.exported
+    people = state.people
+    exported = state.exported
     person = -1 if lane < 0 else int(people.of_lane[lane])
-    caption, cut = state.caption(row), state.cuts.describe("clip", sample)
+    caption = state.caption(row)
+    cut = state.cuts.describe("clip", sample)
     return {
         "id": sample["clip_id"],
         "status": STATUSES[state.status[row]],
@@ -173,7 +175,8 @@ def _person(state: State, row: int) -> Card:
 
 
 def _stretch(state: State, number: int) -> Card:
-    row, config = state.rejected.row(number), state.clips.config
+    row = state.rejected.row(number)
+    config = state.clips.config
     return {
         "id": str(number),
         "label": label(row["outcome"], row["rule"], config),

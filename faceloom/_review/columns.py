@@ -39,7 +39,8 @@ class Columns:
     """Those of the ``clips`` of ``dataset``."""
 
     def __init__(self, dataset: Path, clips: Clips) -> None:
-        self._dataset, self._clips = dataset, clips
+        self._dataset = dataset
+        self._clips = clips
         self._read: dict[str, pa.Array] = {}
         self.matches = Matches(dataset, clips)
 

@@ -24,7 +24,8 @@ async def answer_editor(
     request: web.Request, with_state: Callable[[Callable[[State], Subject]], Awaitable[Subject]], media: Media
 ) -> web.StreamResponse:
     """The video around the clip or stretch of :data:`CUT_PATH`, or what the editor must know about it."""
-    asked, path = _Asked.model_validate(dict(request.query)), request.match_info
+    asked = _Asked.model_validate(dict(request.query))
+    path = request.match_info
 
     def find(state: State) -> Subject:
         if asked.edition != state.edition:

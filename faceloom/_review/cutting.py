@@ -45,7 +45,9 @@ class Subject:
     @classmethod
     def find(cls, state: State, of: str, name: str) -> "Subject":
         """Raises :class:`UserError` with the reason why it cannot be cut."""
-        samples, config, is_clip = state.clips.samples, state.clips.config, of == "clip"
+        samples = state.clips.samples
+        config = state.clips.config
+        is_clip = of == "clip"
         row = samples.slice(state.clips.row_of(name), 1).to_pylist()[0] if is_clip else state.rejected.find(name)
         room = find_room(state.dataset, place_of(row, row["clip_id"]), config, row["part"])
         is_near = (pc.field("part") == row["part"]) & (pc.field("source_key") == row["source_key"])
@@ -60,17 +62,22 @@ class Subject:
 
     def surround(self, at_s: float | None) -> Item:
         """The footage around the second ``at_s``, or around the cut that the editor begins with."""
-        room, (start_s, frames) = self.room, self._propose()
+        room = self.room
+        (start_s, frames) = self._propose()
         at_s = start_s + frames / room.fps / 2 if at_s is None else min(max(at_s, room.t0_s), room.t1_s)
         half_s = min(room.lengths[-1] / room.fps / 2 + _AROUND_S, LONGEST_S / 2)
-        t0_s, t1_s = max(0.0, room.t0_s - _BEYOND_S, at_s - half_s), min(room.t1_s + _BEYOND_S, at_s + half_s)
+        t0_s = max(0.0, room.t0_s - _BEYOND_S, at_s - half_s)
+        t1_s = min(room.t1_s + _BEYOND_S, at_s + half_s)
         return Item(self.row["part"], self.row["clip_id"], t0_s, t1_s)
 
     def describe(self, scene: Mapping[str, Any]) -> dict[str, Any]:
         """``scene`` (see ``Media.scene``) with what the editor snaps to, and the ``cut`` that it begins with."""
-        room, (start_s, frames), crop = self.room, self._propose(), None
+        room = self.room
+        (start_s, frames) = self._propose()
+        crop = None
         if self.unmade is None and self.is_clip:
-            start_s, crop = scene["clip"]["start"], scene["clip"]["crop"]
+            start_s = scene["clip"]["start"]
+            crop = scene["clip"]["crop"]
             most = (scene["clip"]["seconds"] + scene["frame_s"] / 2) * room.fps + 1
             frames = max((each for each in room.lengths if each <= most), default=room.lengths[0])
         elif self.unmade and self.unmade.crop:
@@ -114,7 +121,8 @@ class Subject:
         """Start and frames of the unmade cut, or of the longest clip in the middle, which the page has played."""
         if self.unmade:
             return self.room.fit(self.unmade.places[0])
-        t0_s, t1_s = self.row["t0_s"], self.row["t1_s"]
+        t0_s = self.row["t0_s"]
+        t1_s = self.row["t1_s"]
         middle_s = (t0_s + t1_s) / 2
         low_s = max((end_s for _, end_s in self.others if end_s <= middle_s), default=self.room.t0_s)
         high_s = min((start_s for start_s, _ in self.others if start_s >= middle_s), default=self.room.t1_s)
@@ -131,7 +139,8 @@ def mark_stretch(state: State, name: str, keep: bool) -> Iterator[Decision]:
 
     If a rejected stretch can give no clip, its mark has the reason as its text. Any other raises :class:`UserError`.
     """
-    row, why = state.rejected.find(name), None
+    row = state.rejected.find(name)
+    why = None
     unmade = state.cuts.find_unmade("stretch", row)
     if keep and not unmade:
         try:

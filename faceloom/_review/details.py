@@ -16,7 +16,9 @@ class Details:
     """``locate`` gives the part and the id of a sample, and ``read`` the table of a part in ``root``, with ``clip_id``."""
 
     def __init__(self, root: Path, locate: Callable[[int], tuple[int, str]], read: Callable[[int], pa.Table]) -> None:
-        self._root, self._locate, self._read = root, locate, read
+        self._root = root
+        self._locate = locate
+        self._read = read
         self._known: dict[int, dict[str, Any]] = {}
 
     def fetch(self, rows: Iterable[int]) -> None:

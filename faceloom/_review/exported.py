@@ -20,7 +20,8 @@ class Exported:
     def __init__(self, export: Path, record: ExportRecord, clips: Clips) -> None:
         fates = clips.select(clips.overview.read_fates(export, record))
         self.record, self.listed, self.unfit = record, flags(fates["listed"]), fates["unfit"].combine_chunks()
-        samples, twins = clips.samples.select(["part", "clip_id"]), fates["twin"]
+        samples = clips.samples.select(["part", "clip_id"])
+        twins = fates["twin"]
 
         def locate(row: int) -> tuple[int, str]:
             found = twins[row].as_py() or samples.slice(row, 1).to_pylist()[0]

@@ -45,7 +45,9 @@ class Proxy:
                 "--origin needs one address, such as https://example.org or https://example.org/proxy/8780, "
                 "with a host name in ASCII, and without a wildcard, a password, ? or #"
             )
-        scheme, name, port = found[1].lower(), found[2].lower(), found[3]
+        scheme = found[1].lower()
+        name = found[2].lower()
+        port = found[3]
         port = f":{int(port)}" if port and int(port) != _PORTS[scheme] else ""
         return cls(f"{scheme}://{name}{port}", unquote(found[4] or "").rstrip("/"))
 

@@ -106,7 +106,8 @@ def count_filters(state: State, query: Query) -> dict[str, int]:
 
 def _filter_clips(state: State, query: Query) -> dict[str, Flags]:
     """Which clips pass each filter that is set, by its field. Conditions go by their position."""
-    samples, people = state.clips.samples, state.people
+    samples = state.clips.samples
+    people = state.people
     shown = state.status != LEFT_OUT if not query.status else np.ones(len(samples), bool)
     if query.status in STATUSES:
         shown &= state.status == STATUSES.index(query.status)
@@ -129,7 +130,8 @@ def _filter_clips(state: State, query: Query) -> dict[str, Flags]:
 
 
 def _clips(state: State, query: Query) -> Rows:
-    samples, matches = state.clips.samples, state.columns.matches
+    samples = state.clips.samples
+    matches = state.columns.matches
     shown = np.logical_and.reduce(list(_filter_clips(state, query).values()))
     if query.is_search:
         scores = matches.score(query.search, query.like)
@@ -184,7 +186,8 @@ def _rejected(state: State, query: Query) -> Rows:
 
 def _named(state: State, text: str) -> Flags:
     """For each person, whether ``text`` is their id or name, or else a part of their name."""
-    ids, names = state.people.ids, state.people.names
+    ids = state.people.ids
+    names = state.people.names
     exact = flags(pc.equal(ids, text.strip())) | flags(pc.equal(names, text.strip()))
     return exact if exact.any() else _has(names, text)
 

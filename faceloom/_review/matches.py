@@ -19,7 +19,8 @@ class Matches:
     """For the ``clips`` of ``dataset``."""
 
     def __init__(self, dataset: Path, clips: Clips) -> None:
-        self._dataset, self._clips = dataset, clips
+        self._dataset = dataset
+        self._clips = clips
         self.score = lru_cache(_REMEMBERED)(self._score)
 
     def _score(self, phrase: str, like: str) -> pa.Array:

@@ -28,7 +28,8 @@ class People:
     def __init__(self, stored: pa.Table, clips: Clips) -> None:
         self.stored = stored
         """With the replaced lanes, by which a decision may give a person."""
-        self.lanes, self._clips = clips.replaced.without(self.stored), clips
+        self.lanes = clips.replaced.without(self.stored)
+        self._clips = clips
         self.edition = secrets.token_hex(4)
         coded = self.lanes["person"].combine_chunks().dictionary_encode()
         self.ids, self.of_lane = coded.dictionary, np.asarray(coded.indices, np.intp)
@@ -45,7 +46,8 @@ class People:
 
     def find_lanes(self, tracks: pa.ChunkedArray) -> Rows:
         """The row of the lane of each of ``tracks``, or -1."""
-        known, rows = self.lanes["track"], np.arange(len(self.lanes))
+        known = self.lanes["track"]
+        rows = np.arange(len(self.lanes))
         if len(tracks) < len(known):  # hashing all lanes would take much longer
             rows = np.flatnonzero(pc.is_in(known, tracks))
             known = known.take(rows)
@@ -120,7 +122,8 @@ class People:
 
     def _last(self, row: int, end: str) -> dict[str, Any]:
         """The lane at this ``end`` of the shot of the lane ``row``. A shot goes on in the next piece of a long source."""
-        start, passed = {"t0_s": "t1_s", "t1_s": "t0_s"}[end], set()
+        start = {"t0_s": "t1_s", "t1_s": "t0_s"}[end]
+        passed = set()
         lane = self.lane(row)
         while True:
             passed.add(lane["clip_id"])

@@ -44,7 +44,8 @@ _SCRIPTS = (
     "filters.js",
     "main.js",
 )
-_MOST_LISTINGS, _MOST_LISTED_ROWS = 1000, 30_000_000
+_MOST_LISTINGS = 1000
+_MOST_LISTED_ROWS = 30_000_000
 _MOST_CARDS = 200
 
 
@@ -65,7 +66,9 @@ class Routes:
     """Serves ``state`` under the title ``name``. ``read_only`` says why no decision can be saved, or is None."""
 
     def __init__(self, state: State, name: str, read_only: str | None) -> None:
-        self._state, self._name, self._read_only = state, name, read_only
+        self._state = state
+        self._name = name
+        self._read_only = read_only
         self._media, self._shown_export = Media(state.dataset, state.export), state.export
         self._media.start()
         # One thread has the state, so decisions are made one after the other, and videos play meanwhile.
@@ -148,7 +151,8 @@ class Routes:
         )
 
     async def _faces(self, request: web.Request) -> web.Response:
-        person, start = request.match_info["id"], int(request.match_info["start"])
+        person = request.match_info["id"]
+        start = int(request.match_info["start"])
         return web.json_response(await self._with_state(lambda state: cards.faces(state, person, start)))
 
     async def _picture(self, request: web.Request) -> web.StreamResponse:
@@ -180,7 +184,8 @@ class Routes:
                 await asyncio.to_thread(find_direction, self._state.dataset, asked.query.search, None)
 
         def answer(state: State) -> dict[str, Any]:
-            query, listings = asked.query, self._listings
+            query = asked.query
+            listings = self._listings
             key = (asked.listing, query, state.people.edition if query.view == "people" else state.edition)
             rows = listings.pop(key, None)
             rows = listings[key] = rows_for(state, query) if rows is None else rows
@@ -238,7 +243,8 @@ class Routes:
         """In a process of its own, because cutting opens footage and may start Ray."""
         async with self._updating:
             command = ["-P", "-m", "faceloom", "review", "--update-export", "--", str(self._state.dataset)]
-            pipe, nothing = asyncio.subprocess.PIPE, asyncio.subprocess.DEVNULL
+            pipe = asyncio.subprocess.PIPE
+            nothing = asyncio.subprocess.DEVNULL
             self._update = await asyncio.create_subprocess_exec(
                 sys.executable, *command, stdin=nothing, stdout=pipe, stderr=pipe
             )

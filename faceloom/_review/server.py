@@ -95,7 +95,8 @@ def review(
             raise UserError(read_only)
         else:
             say(f"note: {read_only}")
-        name, before = find_build(folder).absolute().name, read_decisions(dataset)
+        name = find_build(folder).absolute().name
+        before = read_decisions(dataset)
         if spot_check:
             begin_check(dataset, spot_check, say)
             asyncio.run(_serve(partial(SpotRoutes, dataset, export, name), None, listener, proxy, say))
@@ -175,7 +176,9 @@ async def _serve(
     proxy: Proxy | None,
     say: Callable[[str], None],
 ) -> None:
-    token, routes, stopped = secrets.token_hex(16), make_routes(), asyncio.Event()
+    token = secrets.token_hex(16)
+    routes = make_routes()
+    stopped = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
             asyncio.get_running_loop().add_signal_handler(number, stopped.set)

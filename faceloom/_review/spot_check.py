@@ -39,7 +39,8 @@ class _Press(BaseModel):
 
 def begin_check(dataset: Path, clips: int, say: Callable[[str], None]) -> None:
     """Draw a check of so many ``clips``, unless the newest one can go on. The caller holds the lease ``deciding``."""
-    table, decisions = SampleTable(dataset, DatasetRecord.load_complete(dataset)), read_decisions(dataset)
+    table = SampleTable(dataset, DatasetRecord.load_complete(dataset))
+    decisions = read_decisions(dataset)
     for check in list_checks(decisions)[-1:]:
         if not check.is_finished and (check.draw.asked, check.draw.dataset) == (clips, table.record.checksum):
             say(f"Resuming the spot check at {check.position + 1:,} of {len(check.items):,}.")
@@ -75,15 +76,19 @@ class SpotRoutes:
         raise web.HTTPFound(f"{request.rel_url.name}/")
 
     async def _page(self, _: web.Request) -> web.Response:
-        assets, scripts = files("faceloom._review") / "assets", ("server.js", "player.js", "spot_check.js")
+        assets = files("faceloom._review") / "assets"
+        scripts = ("server.js", "player.js", "spot_check.js")
         page = assemble("Faceloom spot check", assets, scripts, {"name": self._name}, served=True)
         return web.Response(body=page, content_type="text/html", charset="utf-8")
 
     async def _video(self, request: web.Request) -> web.StreamResponse:
-        at, is_crop, items = int(request.match_info["at"]), request.match_info["form"] == "crop", self._check.items
+        at = int(request.match_info["at"])
+        is_crop = request.match_info["form"] == "crop"
+        items = self._check.items
         if at >= len(items) or (is_crop and not (items[at].is_clip and items[at].marks)):
             raise UserError("there is no such video yet; reload the page")
-        question, clip = items[at].question, items[at].line.places[0].sample or ""
+        question = items[at].question
+        clip = items[at].line.places[0].sample or ""
         if is_crop:
             video = await self._media.video(Item(question.part, clip))
         elif question.shown_s:  # without a box, which only footage with a face would have
@@ -108,7 +113,8 @@ class SpotRoutes:
         self._check = list_checks(self._decisions)[-1]
 
     def _describe(self) -> dict[str, Any]:
-        check, at = self._check, self._check.position
+        check = self._check
+        at = self._check.position
         state = {"turn": len(self._decisions), "at": at, "total": len(check.items)}
         if check.is_finished:  # no sooner, because a running figure tempts one to stop when it looks good
             return state | {"result": list(describe_check(check, self._name_rule)), "unfit": len(self._list_drops())}

@@ -71,7 +71,9 @@ class State:
     """
 
     def __init__(self, dataset: Path, export: Path | None, *, stores: bool = False) -> None:
-        self.dataset, self.export, self._stores = dataset, export, stores
+        self.dataset = dataset
+        self.export = export
+        self._stores = stores
         self.stamps = Stamps()
         self.revision = 0
         self._stamps: dict[str, list[object]] = {}
@@ -134,7 +136,9 @@ class State:
             self._find_people = cache(self._judge.find_people)
             self.columns = Columns(self.dataset, clips)
         if anew or "stills" in changed:
-            self.edition, self._rejected, self._cuts = secrets.token_hex(4), None, None
+            self.edition = secrets.token_hex(4)
+            self._rejected = None
+            self._cuts = None
         self.clips: Clips = clips
         self.people: People = people
         self.stills = stills
@@ -189,7 +193,8 @@ class State:
     def captions(self) -> pa.Array:
         """:meth:`caption` of all samples."""
         rows = sorted(self.verdicts.captions)
-        edited, own = np.zeros(len(self.status), bool), [self.verdicts.captions[row] for row in rows]
+        edited = np.zeros(len(self.status), bool)
+        own = [self.verdicts.captions[row] for row in rows]
         edited[rows] = True
         stored = self.clips.texts.read_all()["caption"].combine_chunks()
         return pc.replace_with_mask(stored, pa.array(edited), pa.array(own, stored.type))

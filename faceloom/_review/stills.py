@@ -42,7 +42,9 @@ class Stills:
     """
 
     def __init__(self, dataset: Path, export: Path | None, clips: Clips, people: People) -> None:
-        self._dataset, self._clips, self._people = dataset, clips, people
+        self._dataset = dataset
+        self._clips = clips
+        self._people = people
         self._table = read_stills(dataset)
         self.wanted = count_wanted(self._table)
         self.prompts = None if export is None else {each.still_id: each.prompt for each in list_stills(export)}

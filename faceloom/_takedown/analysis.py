@@ -48,7 +48,8 @@ def clips_by_block(rows: pa.Table) -> dict[int, set[str]]:
 
 def with_analysis(survey: Survey, clips: ByBlock) -> ByBlock:
     """Those of ``clips`` that have more than embeddings in the analysis, or may have, because it is damaged."""
-    root, parts = survey.root, sorted(clips.keys() & survey.records.keys())
+    root = survey.root
+    parts = sorted(clips.keys() & survey.records.keys())
     blocks = ((part, set(clips[part])) for part in parts)
     found = map_large([root], partial(_find_stored, root), blocks, len(parts), count_bytes(survey.record, parts))
     return {part: stored for part, stored in zip(parts, found, strict=True) if stored}
@@ -75,7 +76,8 @@ def remove_untrusted(survey: Survey) -> None:
 
     That is what killed runs leave, what is damaged or foreign, and what a takedown by an older version has left behind.
     """
-    root, parts = survey.root, sorted(survey.suspect)
+    root = survey.root
+    parts = sorted(survey.suspect)
     for folder in (root / ANALYSIS_FOLDER, *(root / ANALYSIS_FOLDER / name for name in survey.tables)):
         remove_temporaries(folder)
     blocks = ((part, {name for name, found in survey.tables.items() if part in found}) for part in parts)
@@ -126,7 +128,8 @@ def prepare_without(survey: Survey, prepared: Path, clips: ByBlock, lost: LostLa
     Their embeddings stay, but for those of the ``lost`` lanes.
     The export's checksums of these blocks are deleted at once. Without them, a later build only encodes its videos again.
     """
-    root, fragments = survey.root, set(part_numbers(prepared / LEDGER_FOLDER))
+    root = survey.root
+    fragments = set(part_numbers(prepared / LEDGER_FOLDER))
     parts = sorted(fragments.union(clips, lost.doubtful_parts if lost else ()).intersection(survey.records))
     blocks = ((part, clips.get(part, ()), part in fragments) for part in parts)
     work = partial(_prepare_block, root, prepared, set(survey.tables), lost)

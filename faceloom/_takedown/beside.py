@@ -101,7 +101,8 @@ class Beside:
             if self.export is not None:
                 yield from self._clear_export(self.export)
             if self.manifest is not None:
-                listed, taken_down = open_manifest(self.manifest), kept_out(self.dataset)
+                listed = open_manifest(self.manifest)
+                taken_down = kept_out(self.dataset)
                 if clips := listed.clips - sum(len(batch) for batch in _staying(listed, taken_down)):
                     write_without(listed, taken_down, self.manifest)
                     yield f"{self.manifest}: {counted(clips, 'clip')} removed"

@@ -27,7 +27,8 @@ from faceloom.shards._side_tables.receipts import KeptOut, _name_key, file_key, 
 from faceloom.shards._side_tables.relations import related
 from faceloom.storage._archives.names import split_member
 
-_RECOGNISED, _REPLACED = "recognised", "replaced"
+_RECOGNISED = "recognised"
+_REPLACED = "replaced"
 _PATHS = ("path", "path_now")
 _FIRST = re.compile(r"~1(?=(\.[^./]*)?$)")
 """``talks/a~1.mp4`` is the source ``talks/a.mp4``, and no path. The next file of that name has the key ``a~2.mp4``."""
@@ -100,7 +101,8 @@ class Choice:
         """Choose the tracks and clips with the ids ``rows`` in ``root``, and note the clips that lose one of ``lanes``."""
         if not rows and not lanes:
             return
-        ids, names = self._ledger["clip_id"], pa.array(rows, pa.string())
+        ids = self._ledger["clip_id"]
+        names = pa.array(rows, pa.string())
         named = pc.or_(pc.is_in(ids, names), pc.is_in(track_of(self._ledger), names)).to_numpy()
         self._add(find_same_tracks(self._ledger, named & (self._roots == root)), _RECOGNISED)
         self._with_lanes |= pc.is_in(ids, pa.array([lane.clip_id for lane in lanes], pa.string())).to_numpy()
@@ -198,7 +200,8 @@ class Choice:
 
     def content_keys(self, surveys: Sequence[Survey]) -> set[str]:
         """By what their videos are recognised under other names. Footage may come back with another licence."""
-        ledger, losing = self._ledger, self._losing() & (self.why != "licence")
+        ledger = self._ledger
+        losing = self._losing() & (self.why != "licence")
         losing[losing.copy()] = ~self._before.among("licence", ledger["licence"].filter(losing).fill_null(""))
         for number, survey in enumerate(surveys):
             parts = ledger["part"].filter(losing & (self._roots == number)).unique().to_pylist()
@@ -250,7 +253,8 @@ class Choice:
 
     def _find_source(self, name: str, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]:
         """The ``rows`` that have this key or path, or else what ``name`` means today. Refuses a name of different videos."""
-        ledger, sources = self._ledger, qualify(self._ledger, "source_key")
+        ledger = self._ledger
+        sources = qualify(self._ledger, "source_key")
         if not rows.any() and (first := equal(sources, _FIRST.sub("", name))).any():
             return first
         if not rows.any() and (inside := self._inside(name)).any():
@@ -277,7 +281,8 @@ class Choice:
 
     def _inside(self, name: str) -> npt.NDArray[np.bool_]:
         """The rows from the archive, or the folder of frames, whose path is or ends with ``name``."""
-        name, holders = name.rstrip("!/"), self._holders
+        name = name.rstrip("!/")
+        holders = self._holders
         known = {path for column in holders for path in column.unique().drop_null().to_pylist()}
         found = known & {name, str(Path(name).absolute()), os.path.realpath(name)}
         found = found or {path for path in known if path.endswith(f"/{name}")}
@@ -315,7 +320,8 @@ class Choice:
 
     def _of_whole_files(self) -> npt.NDArray[np.bool_]:
         """The rows of :meth:`_of_whole_sources` that stand for all of their file. A list may have only a span of it."""
-        sources, whole = qualify(self._ledger, "source_key"), self._of_whole_sources()
+        sources = qualify(self._ledger, "source_key")
+        whole = self._of_whole_sources()
         ends = self._ledger["t0_s"].to_numpy() == 0, self._ledger["t1_s"].is_null().to_numpy()
         is_covered = np.all([sharing(sources, whole & end) for end in ends], axis=0)
         return np.asarray(whole & (is_covered | (self.why == "source")), bool)

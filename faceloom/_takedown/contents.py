@@ -21,7 +21,9 @@ def find_same_content(ledger: pa.Table, rows: _Flags) -> _Flags:
     if not (rows & counts).any():
         return np.zeros(len(rows), bool)
     found = sharing(ledger["file_checksum"], rows & counts)
-    near, chosen, counts = ledger.filter(found), rows[found], counts[found]
+    near = ledger.filter(found)
+    chosen = rows[found]
+    counts = counts[found]
     files = join(near, "dataset", "path", "file_checksum")
     whole = chosen & counts & ~sharing(files, ~chosen & counts)
     found[found.copy()] = sharing(near["file_checksum"], whole) & ~equal(near["outcome"], "failed")
@@ -47,7 +49,8 @@ def recall_content_keys(root: Path, ledger: pa.Table) -> Iterator[str]:
     """The keys that the receipts of released versions lack, as far as ``sources.parquet`` knows the content."""
     if not len(lost := read_sources(root).filter(pc.field("taken_down").is_valid())):
         return
-    sources, names = hash_sources(ledger), qualify(ledger, "source_key")
+    sources = hash_sources(ledger)
+    names = qualify(ledger, "source_key")
     for row in lost.to_pylist():
         for checksum in {each.partition("+")[0] for each in row["taken_down"].split()}:
             staying = (sources == np.uint64(row["source"])) | equal(ledger["file_checksum"], checksum)

@@ -62,13 +62,15 @@ def decisions_left(
     """
     if find_file(root, DECISIONS_NAME) is None and not added:
         return None
-    before, lost = read_decisions(root), LostLanes(rows, lanes)
+    before = read_decisions(root)
+    lost = LostLanes(rows, lanes)
     losing = {*_sources(rows), *((lane.dataset, lane.source_key) for lane in lanes)}
     places = [place for each in before for place in (*each.places, *each.others)]
     affected = {_source(place) for place in places if _source(place) in losing or _has_lost(place, taken_down)}
     keys = pa.array({key for _, key in affected}, pa.string())
     parts = {*ledger["part"].filter(pc.is_in(ledger["source_key"], keys)).to_pylist(), *rows["part"].to_pylist()}
-    gone, left = rows["clip_id"].combine_chunks(), []
+    gone = rows["clip_id"].combine_chunks()
+    left = []
     for _, fragment in fragments(root, _OF_LEDGER, sorted(parts | {lane.part for lane in lanes})):
         blanked, heirs = without_tracks(fragment, gone, lost.spans)
         lost.note(blanked, heirs)
@@ -79,7 +81,8 @@ def decisions_left(
     staying = _Staying(left, affected, replaced)
     people = People(as_found(read_people(root)), lost, before, staying.has, names)
     stills = set(find_stills_left(root, people.left)["still_id"].to_pylist())
-    after, removed = [], dict[str | None, None]()
+    after = []
+    removed = dict[str | None, None]()
     for each in before:
         if each.of == "still":
             stays = tuple(place for place in each.places if _source(place) not in affected or place.sample in stills)
@@ -115,7 +118,9 @@ class _Staying:
     def __init__(
         self, rows: Sequence[dict[str, Any]], affected: Collection[_Source], replaced: Collection[str]
     ) -> None:
-        self._affected, self._rows, self._replaced = affected, rows, replaced
+        self._affected = affected
+        self._rows = rows
+        self._replaced = replaced
         self._stretches = [
             each | {"clip_id": each["sample"], "dataset": row["dataset"], "source_key": row["source_key"]}
             for row in rows

@@ -20,7 +20,8 @@ from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import decode_field
 
-MAY_BE, IN_CROP = "may be the person", "the person may be in the crop"
+MAY_BE = "may be the person"
+IN_CROP = "the person may be in the crop"
 _SAME_S = 0.05
 
 

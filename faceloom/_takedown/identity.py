@@ -22,7 +22,8 @@ _TRAITS = ("file_checksum", "lane_start", "lane_name")
 def find_namesakes(ledger: pa.Table, rows: _Flags) -> _Flags:
     """The rows that have the track id of one of ``rows``, but are another track."""
     found = sharing(track_of(ledger), rows)
-    near, chosen = _describe(ledger, found), rows[found]
+    near = _describe(ledger, found)
+    chosen = rows[found]
     differs = np.zeros(len(near), bool)
     for trait in _TRAITS:
         knows = near[trait].is_valid().to_numpy()

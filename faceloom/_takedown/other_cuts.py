@@ -76,7 +76,8 @@ class OtherCuts:
                 made = set(self._mark(kind, number, people[number], own))
                 self._had[number] |= made
                 self.keys |= made
-        marks, found = {key for key in self.keys if key.startswith(kind)}, []
+        marks = {key for key in self.keys if key.startswith(kind)}
+        found = []
         for number, lanes in enumerate(people):
             found.append(self._search(number, lanes, marks - self._had[number]))
             self._had[number] |= marks
@@ -114,7 +115,8 @@ class OtherCuts:
             stored = read_stored_checksums(self._surveys[number].root, older)
             at = pc.index_in(lanes["clip_id"], stored["clip_id"])
             files = pc.coalesce(files, strip_audio(stored["source"]).take(at))
-        source, seat = _hash(qualify(lanes, "source_key")), _hash(join(lanes, "clip_id", "lane"))
+        source = _hash(qualify(lanes, "source_key"))
+        seat = _hash(join(lanes, "clip_id", "lane"))
         return with_columns(lanes, source=source, file=_hash(files), seat=seat, crossing=pa.array(find_crossing(lanes)))
 
 
@@ -140,7 +142,8 @@ def _parse_mark(key: str) -> dict[str, object]:
 
 
 def _grade(lanes: pa.Table, marks: pa.Table, is_repack: bool) -> _Grades:
-    found, is_open = np.zeros(len(lanes), np.int8), np.ones(len(marks), bool)
+    found = np.zeros(len(lanes), np.int8)
+    is_open = np.ones(len(marks), bool)
     ways = {"file": SURELY, "source": LIKELY}  # without a checksum, a name may be another video's
     if not is_repack:  # nobody was left out, so a face that is not at its place has moved
         ways["seat"] = LIKELY
@@ -155,9 +158,12 @@ def _grade(lanes: pa.Table, marks: pa.Table, is_repack: bool) -> _Grades:
 
 def _grade_pairs(lanes: pa.Table, marks: pa.Table, pairs: Pairs) -> _Grades:
     """Either analysis may have missed a cut between two people, so both the lane and the mark must be one person's."""
-    lane, mark = pairs.first, pairs.second
-    lane_s, mark_s = measure_seconds(lanes)[lane], measure_seconds(marks)[mark]
-    marked_s, own_s = pairs.sum_seconds(lane), pairs.sum_seconds(mark, codes(lanes["person"])[lane])
+    lane = pairs.first
+    mark = pairs.second
+    lane_s = measure_seconds(lanes)[lane]
+    mark_s = measure_seconds(marks)[mark]
+    marked_s = pairs.sum_seconds(lane)
+    own_s = pairs.sum_seconds(mark, codes(lanes["person"])[lane])
     crosses = lanes["crossing"].to_numpy()[lane] | marks["crossing"].to_numpy()[mark]
     is_likely = ~crosses & (marked_s > lane_s / 2) & (own_s > mark_s / 2)
     is_sure = is_likely & _is_whole(marked_s, lane_s) & _is_whole(own_s, mark_s)

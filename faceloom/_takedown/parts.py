@@ -42,7 +42,9 @@ class PartWriter:
 
     def prepare(self, job: tuple[int, list[str]]) -> Prepared:
         """Write a part without the rows with these ids: each ledger fragment that changes and, if need be, its tar."""
-        part, ids, record = job[0], pa.array(job[1], pa.string()), self.record
+        part = job[0]
+        ids = pa.array(job[1], pa.string())
+        record = self.record
         if part >= record.manifest.blocks:  # a run is adding it
             record = record.model_copy(update={"complete": False})
         table, heirs = without_tracks(read_fragment(self.root, record, part), ids, self.lanes)
@@ -53,7 +55,8 @@ class PartWriter:
             stored.append(StoredLayer(self.root, other.layer, other, "encoded", table, np.full(len(table), part)))
         for layer in stored:
             gone = pc.is_in(layer.rows["clip_id"], ids).to_numpy()
-            stay, run = np.flatnonzero(~gone), (layer.rows.schema.metadata or {}).get(b"run", b"").decode()
+            stay = np.flatnonzero(~gone)
+            run = (layer.rows.schema.metadata or {}).get(b"run", b"").decode()
             if (pc.equal(layer.rows["outcome"], layer.done).to_numpy() & gone).any():
                 made.files[layer.name], made.ledger[layer.name] = layer.write_part(self.out, part, stay, run)
             elif gone.any() or layer.name == BASE_LAYER:

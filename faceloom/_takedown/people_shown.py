@@ -15,7 +15,8 @@ from faceloom.shards.dataset import ledger_path
 from faceloom.storage._whole_files import parquet_sources
 
 _COLUMNS = ["clip_id", "dataset", "source_key", "outcome", "track", "stretches"]
-_BESIDE, _ABOVE = ("left", "middle", "right"), ("top", "", "bottom")
+_BESIDE = ("left", "middle", "right")
+_ABOVE = ("top", "", "bottom")
 _EDGES = (0.42, 0.58), (0.28, 0.6)
 """Of the middle, in x and y. A face in a picture of its own is above the centre."""
 

@@ -144,7 +144,8 @@ def rows_of(root: Path, lanes: Collection[Lane]) -> set[str]:
 
 def _without_samples(root: Path, lanes: Collection[Lane]) -> Iterator[str]:
     """Windows of ``lanes`` that have failed, and clips without a sample in which nobody else is seen."""
-    bare, spans = [lane for lane in lanes if lane.track is None], by_clip(lanes)
+    bare = [lane for lane in lanes if lane.track is None]
+    spans = by_clip(lanes)
     parts = {lane.part for lane in bare}.intersection(committed_parts(root) if bare else ())
     paths = [ledger_path(root, part) for part in sorted(parts)]
     clips = pc.field("clip_id").isin([lane.clip_id for lane in bare])
@@ -161,7 +162,8 @@ def _without_samples(root: Path, lanes: Collection[Lane]) -> Iterator[str]:
 
 def _people_of(root: Path) -> list[pa.Table]:
     """``people.parquet``, as reviewed. If that is out of date, a new grouping follows, so both views count."""
-    record, stored = DatasetRecord.load(root), read_people(root)
+    record = DatasetRecord.load(root)
+    stored = read_people(root)
     is_current = base_of(stored) == record.checksum and record.in_work(root) is record
     tables = [reviewed(stored, read_decisions(root))]
     if finds_people(record) and not record.repacked and not is_current:

@@ -267,7 +267,8 @@ class _Removal:
 
     def _tell_readers(self, withheld: Sequence[Lane]) -> dict[str, object]:
         """The fields of the new record by which a run that has begun goes on."""
-        record, tracks = self._record, pa.array({lane.track for lane in withheld}, pa.string())
+        record = self._record
+        tracks = pa.array({lane.track for lane in withheld}, pa.string())
         # A repack spreads the samples of a track over its parts.
         parts = self._survey.committed if withheld and record.repacked else {lane.part for lane in withheld}
         samples = read_samples(self._root, sorted(self._survey.committed & parts))
@@ -336,7 +337,8 @@ class _Removal:
         """Prepare the files beside the ledger. Folders of the user's own tables lose these clips, too."""
         people = self._lost.people_left(as_found(read_people(self._root))) if reviewed is None else reviewed.people
         decisions = None if reviewed is None else reviewed.decisions
-        checksums, trusted = (self._record.checksum, new.checksum), self._survey.trusted_parts
+        checksums = (self._record.checksum, new.checksum)
+        trusted = self._survey.trusted_parts
         loss = Loss(self._root, self._next, self._rows, *checksums, people, decisions, parts, trusted)
         for name in sorted(file_names(self._root) | {DECISIONS_NAME}):  # a doubt may be the first decision
             erase = erase_rows if (kind := find_kind(name)) is None else kind.takedown

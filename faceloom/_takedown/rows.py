@@ -32,7 +32,8 @@ _COLUMNS = {
 
 def read_ledger(number: int, survey: Survey) -> pa.Table:
     """What is needed of a ledger, with the dataset's ``number`` as ``root``, ``part``, ``path_now`` and ``replaced``."""
-    root, remedy = survey.root, f"see what is damaged: faceloom verify {quote_path(survey.root)}"
+    root = survey.root
+    remedy = f"see what is damaged: faceloom verify {quote_path(survey.root)}"
     listed = read_parts(root, sorted(survey.unchanged), list(_COLUMNS), remedy)
     # The catalogue would hide what somebody has put back.
     paths = [ledger_path(root, part) for part in sorted(survey.committed - survey.unchanged)]
@@ -62,7 +63,8 @@ def _add_lanes(root: Path, ledger: pa.Table) -> pa.Table:
 
 def add_stored_checksums(ledger: pa.Table, number: int, survey: Survey, parts: Collection[int]) -> pa.Table:
     """``ledger`` with the checksums that older versions stored only in the analysis, for some ``parts`` of one dataset."""
-    checksums, own = ledger["file_checksum"], pc.equal(ledger["root"], number)
+    checksums = ledger["file_checksum"]
+    own = pc.equal(ledger["root"], number)
     newer = ledger["part"].filter(pc.and_(own, checksums.is_valid())).unique().to_pylist()
     if not (older := sorted(set(parts).intersection(survey.records).difference(newer))):
         return ledger

@@ -58,7 +58,8 @@ class People:
                     self._marks[each.id] = self._sorting.mark(person)
                 if each.id in in_force:
                     self._sorting.apply(each)
-        now, person_of = self._sorting.names(), self._sorting.person
+        now = self._sorting.names()
+        person_of = self._sorting.person
         had, have = ({now[each] for each in np.unique(some).tolist()} for some in (person_of, person_of[self._stay]))
         self._gone_names = {*had, *map(tidy_name, names)} - have
 
@@ -79,7 +80,9 @@ class People:
     def restored(self, decisions: Sequence[Decision]) -> tuple[list[Decision], pa.Table]:
         """All ``decisions`` that stay and the table after them, with any name or choice that came from one who goes."""
         person = self._sorting.person[self._stay]
-        names, found, decisions = self._sorting.names(), self._renamed(), list(decisions)
+        names = self._sorting.names()
+        found = self._renamed()
+        decisions = list(decisions)
         people = reviewed(found, decisions)
         # A name of the list that came to somebody who had none is that of a person whom they were taken for.
         unnamed = np.array([name is None for name in names], bool)[person]
@@ -102,7 +105,8 @@ class People:
 
     def _merge(self, decision: Decision, *, applied: bool) -> None:
         sorting = self._sorting
-        person, other = sorting.person_at(decision.places), sorting.person_at(decision.others)
+        person = sorting.person_at(decision.places)
+        other = sorting.person_at(decision.others)
         places = self._anchors(decision.places, sorting.lanes_of(person))
         others = self._anchors(decision.others, sorting.lanes_of(other))
         self._rewritten[decision.id] = _with_places(decision, places=places, others=others)
@@ -136,11 +140,14 @@ class People:
         """The lanes that stay, as found, but for those whose merge or split goes."""
         if not self._becomes:
             return self.left
-        ids, count = self._sorting.ids, len(self._sorting.ids)
-        heirs, names = np.arange(count), self.left["person_name"].to_pylist()
+        ids = self._sorting.ids
+        count = len(self._sorting.ids)
+        heirs = np.arange(count)
+        names = self.left["person_name"].to_pylist()
         for person, (name, _) in self._becomes.items():
             heirs[person] = ids.index(name)
-        found, known = self._sorting.found_person[self._stay], pa.array(ids, pa.string())
+        found = self._sorting.found_person[self._stay]
+        known = pa.array(ids, pa.string())
         for lane in np.flatnonzero(np.isin(found, list(self._becomes))).tolist():
             names[lane] = self._becomes[found[lane]][1]
         may_be = relinked(self.left["may_be"].combine_chunks(), known, heirs, heirs[found])

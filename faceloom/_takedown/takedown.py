@@ -139,7 +139,9 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
         raise _explain_missing(surveys, ledger, request, missing)
     rows = ledger.append_column("why", pa.array(chosen.why.tolist(), pa.string()))
     rows = rows.filter(pa.array(chosen.why != ""))
-    others, named, beside = chosen.other_tracks(), chosen.of_named_sources(), chosen.staying_beside()
+    others = chosen.other_tracks()
+    named = chosen.of_named_sources()
+    beside = chosen.staying_beside()
     staying = [chosen.staying(number) for number in range(len(roots))]
     samples = (rest.filter(are_kept(rest)) for rest in staying)
     is_new = any(key_of("lane", lane.name) not in before.keys for each in people for lane in each.theirs)
@@ -148,7 +150,8 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     )
     keys = chosen.keys(request).union(chosen.content_keys(surveys), taken_before.keys, *(each.keys for each in people))
     keys |= cuts.keys | {key_of("beside", each.track.name) for each in chain(*doubted) if each.why == IN_CROP}
-    of_losing_sources, found = lru_cache(2)(chosen.of_losing_sources), []
+    of_losing_sources = lru_cache(2)(chosen.of_losing_sources)
+    found = []
     for number, (root, survey, rest) in enumerate(zip(roots, surveys, staying, strict=True)):
         own, own_before = pc.field("root") == number, KeptOut.of(of_root[number]).keys
         listed = named.filter(own)
@@ -161,8 +164,11 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
                 more = clips_by_block(of_losing_sources(keys | own_before).filter(own))
                 losing |= {part: clips for part, clips in more.items() if part in survey.uncleaned}
             analysed = with_analysis(survey, losing)
-        lost, lanes, doubts = rows.filter(own), tuple(people[number].going), doubted[number]
-        own_keys, drops = spare_namesakes(keys, rest), [each.drop for each in doubts if each.drop]
+        lost = rows.filter(own)
+        lanes = tuple(people[number].going)
+        doubts = doubted[number]
+        own_keys = spare_namesakes(keys, rest)
+        drops = [each.drop for each in doubts if each.drop]
         taken_down = KeptOut(own_keys | own_before)
         reviewed = decisions_left(root, ledger.filter(own), lost, lanes, taken_down, request.persons, drops)
         gaps = tuple(find_other_names(rest, KeptOut(keys), taken_down))
@@ -170,7 +176,8 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
             gaps += tuple(find_gaps(root, rest, people[number].people, finished=finished[number]))
         missed = frozenset(key for each in of_root[number] if not request or each in earlier for key in each.unsearched)
         gaps += tuple(recall_gaps(rest, KeptOut(missed.difference(*(gap.keys for gap in gaps)))))
-        stay, shares_audio = len(others.filter(own)), bool(len(beside.filter(own)))
+        stay = len(others.filter(own))
+        shares_audio = bool(len(beside.filter(own)))
         made = Found(root, lost, stay, tracks, shares_audio, analysed, lanes, doubts, (), reviewed, survey)
         found.append(replace(made, _keys=own_keys)._with_gaps(gaps))
     return Findings(request, tuple(found), keys, done)
@@ -184,7 +191,8 @@ def _choose_more(
     chosen: Choice, request: Request, surveys: Sequence[Survey], people: Sequence[Recognised], derived: Collection[Path]
 ) -> list[str]:
     """Choose tracks and faces, and the same clips under other labels. Returns the ids that nothing has."""
-    roots, missing = [survey.root for survey in surveys], chosen.add_tracks(request.tracks)
+    roots = [survey.root for survey in surveys]
+    missing = chosen.add_tracks(request.tracks)
     for number, (root, recognised) in enumerate(zip(roots, people, strict=True)):
         chosen.add_lanes(number, rows_of(root, recognised.theirs), recognised.going)
         if request.tracks and root not in derived:
@@ -214,7 +222,8 @@ def _follow_tracks(
     own = np.concatenate(
         [np.asarray(pc.is_in(table["track"], some), bool) for table, some in zip(tables, tracks, strict=True)]
     )
-    grades, followed = split_by(tables, cuts.follow(TRACK_AT, tables, own)), []
+    grades = split_by(tables, cuts.follow(TRACK_AT, tables, own))
+    followed = []
     for number, (each, table, grade) in enumerate(zip(found, tables, grades, strict=True)):
         chosen.add_found_tracks(number, table["track"].filter(grade == SURELY), why)
         unsure = [lane for lane in lanes_of(table.filter((grade > 0) & (grade < SURELY))) if lane.track]
@@ -228,7 +237,8 @@ def _explain_missing(
     fault = f"no clip of {', '.join(str(each.root) for each in surveys)} has {' or '.join(missing)}"
     if near := _same_file_name(ledger, request.sources):
         return UserError(f"{fault}; did you mean {' or '.join(f'--source {quote_word(key)}' for key in near)}?")
-    first, of_tracks = surveys[0], "clip_id, track, " if request.tracks else ""
+    first = surveys[0]
+    of_tracks = "clip_id, track, " if request.tracks else ""
     query = f"SELECT DISTINCT {of_tracks}dataset, source_key, person_id, may_show, licence FROM ledger"  # noqa: S608
     ids = f", or faceloom people {quote_path(first.root)}" if request.persons and finds_people(first.record) else ""
     return UserError(f'{fault}; see what there is: faceloom audit sql {quote_path(first.root)} "{query}"{ids}')
@@ -246,7 +256,8 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
     gone = {clip for rows in alone for clip in track_of(rows).to_pylist()}
     for each in findings.found:
         rename_groups(each.root, gone)
-    written, extracts = {}, {each.root: list_extracts(each.root) for each in findings.found}
+    written = {}
+    extracts = {each.root: list_extracts(each.root) for each in findings.found}
     for each in findings.found:
         receipt = Receipt(
             when=_now(),

@@ -56,16 +56,17 @@ def _recall(root: Path, doubts: Sequence[Doubt]) -> Iterator[_Question]:
     # A repack spreads the samples of a track over its parts.
     samples = read_samples(root, None if DatasetRecord.load(root).repacked else sorted({d.lane.part for d in doubts}))
     samples = samples.filter(pc.is_in(samples["track"], pa.array([each.lane.track for each in doubts], pa.string())))
-    decisions, replaced, index = read_decisions(root), read_replaced(root), Places(samples)
+    decisions = read_decisions(root)
+    replaced = read_replaced(root)
+    index = Places(samples)
     out = Judge(samples, None, restored=replaced.restored).verdicts(in_force(decisions)).withheld
     earlier = ((each.time, place) for each in decisions if each.rule == IN_DOUBT for place in each.places)
-    asked, is_replaced = (
-        {row: time for time, place in earlier for row in index.at(place).tolist()},
-        replaced.among(samples),
-    )
+    asked = {row: time for time, place in earlier for row in index.at(place).tolist()}
+    is_replaced = replaced.among(samples)
     for doubt in doubts:
         rows = pc.indices_nonzero(pc.equal(samples["track"], doubt.lane.track)).to_pylist()
-        lane, places = place_of(vars(doubt.lane)), dict[Place, None]()
+        lane = place_of(vars(doubt.lane))
+        places = dict[Place, None]()
         # A replaced sample is out already, and its place may show somebody else by now.
         for row in (row for row in rows if not is_replaced[row]):
             (sample,) = samples.slice(row, 1).to_pylist()

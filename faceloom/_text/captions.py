@@ -113,7 +113,9 @@ def choose_headings(
     A ``text`` may be what is said, and the ``description`` beside a title is that of an upload. If no heading gives
     captions, any column of sentences may have them, in a language or under a name that is not known here.
     """
-    chosen, ranked, names = [], rank_headings(headings), set(map(plain, headings))
+    chosen = []
+    ranked = rank_headings(headings)
+    names = set(map(plain, headings))
     alike = [*ranked, *(each for each in headings if each not in ranked and _ALIKE.search(plain(each)))]
     texts = {each: [text for row in rows for text in list_captions(row.get(each))[:1]] for each in alike}
     timed = (row.get(each) for row in rows for each in ("chunks", "words", "utterances"))  # of speech recognisers

@@ -50,7 +50,8 @@ def share_text(text: str, videos: int) -> list[str]:
 def _share_chunk(chunk: str) -> list[str]:
     """A text for each placeholder. Neighbouring ones share it: Data-Juicer repeats the mark of a video that it splits."""
     pieces = _VIDEOS.split(chunk)
-    texts, runs = pieces[::2], pieces[1::2]
+    texts = pieces[::2]
+    runs = pieces[1::2]
     if not strip_placeholders(texts[0]).strip():
         texts = texts[1:]
     elif not strip_placeholders(texts[-1]).strip():

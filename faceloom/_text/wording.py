@@ -40,7 +40,8 @@ def no_caption(text: str, video_s: float, *, by_form: bool = True) -> str | None
 
     ``by_form`` is the setting ``beside.by_form``.
     """
-    line, text = one_line(text), "\n".join(text.splitlines())
+    line = one_line(text)
+    text = "\n".join(text.splitlines())
     words = count_words(line)
     if not line:
         return f"it is empty; {_FIX}"

@@ -32,7 +32,8 @@ _Stretch = Mapping[str, Any]
 
 def answer(story: Story, config: CurationConfig, dataset: Path, asked: str) -> Iterator[RenderableType]:
     """For the clip that the user has ``asked`` for in ``dataset``."""
-    clip, outcome = story.clip, story.outcome
+    clip = story.clip
+    outcome = story.outcome
     # `apply` decides the row again, and leaves its stretches as they were.
     now = (
         ({**each, "threshold": outcome["threshold"]} if each["rule"] == outcome["rule"] else each)
@@ -64,7 +65,8 @@ def _list_stretches(story: Story, config: CurationConfig, asked: str) -> Iterato
     def rank(each: _Stretch) -> tuple[bool, float]:
         return each["sample"] != asked, each["t0_s"] - each["t1_s"]
 
-    shown, table = sorted(story.stretches, key=rank)[:_MOST_ROWS], Table.grid(padding=(0, 2))
+    shown = sorted(story.stretches, key=rank)[:_MOST_ROWS]
+    table = Table.grid(padding=(0, 2))
     table.add_column(no_wrap=True)
     table.add_column(overflow="fold")
     several = len({each["lane"] for each in story.stretches} - {None}) > 1
@@ -83,7 +85,9 @@ def _list_stretches(story: Story, config: CurationConfig, asked: str) -> Iterato
 
 
 def _describe(stretch: _Stretch, story: Story, config: CurationConfig) -> str:
-    outcome, rule, sample = stretch["outcome"], stretch["rule"], stretch["sample"]
+    outcome = stretch["outcome"]
+    rule = stretch["rule"]
+    sample = stretch["sample"]
     if outcome == "rejected":
         return f"rejected, {label(outcome, rule, config)} ({rule}): {reason(stretch, config)}"
     if outcome != "kept":
@@ -127,7 +131,8 @@ def _suggest(rule: Rule, values: Sequence[float], config: CurationConfig) -> tup
             return "no setting helps"
         if config.export.frames:
             return "a shorter --frames, or --frames auto"
-        paths, value = ["window.min_frames"], int(max(values) * config.video.fps + 1e-6) + 1
+        paths = ["window.min_frames"]
+        value = int(max(values) * config.video.fps + 1e-6) + 1
         if rule.name == "too_short" and not config.export.seconds:
             return "window.min_take_frames", value
     for path in reversed(paths):

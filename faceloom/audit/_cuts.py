@@ -55,7 +55,8 @@ def find_cuts(shots: _Shots, stretches: Sequence[_Row]) -> list[Cut]:
     starts: dict[int, tuple[Part, np.ndarray]] = {}
     numbers = {each["lane"] for each in stretches}
     for lanes in shots:
-        part, times_s = lanes[0].part, lanes[0].part.sampling.times_s
+        part = lanes[0].part
+        times_s = lanes[0].part.sampling.times_s
         _, own = starts.setdefault(id(part), (part, np.zeros(len(times_s), bool)))
         firsts = times_s.searchsorted([lane.sampling.times_s[0] for lane in lanes])
         own[firsts.min()] = True
@@ -102,7 +103,8 @@ def look_up_cuts(dataset: Path, config: CurationConfig, stretch: _Row) -> _Row:
 
 
 def _read_shots(row: _Row, tables: Tables, config: CurationConfig) -> Iterator[Sequence[Lane]]:
-    clip, stored = Clip(**{name: row[name] for name in _CLIP if name in row}), list(results_in(tables, PARTS))
+    clip = Clip(**{name: row[name] for name in _CLIP if name in row})
+    stored = list(results_in(tables, PARTS))
     for source, part in stored:
         own, clock = config._fit_to_take(part.statistics["duration_s"]) if len(stored) == 1 else config, StepClock()
         footage = Footage(part, Store(row["clip_id"], source, tables, footage=False), None, own, clock, None)

@@ -56,7 +56,8 @@ def try_window(lane: Lane, span: Span, config: CurationConfig) -> Candidate | No
     """The frames ``span`` as a window, as far as they are in one shot; None where the face was not followed."""
     clip = lane.followed
     for shot in clip.shots(config.character.max_gap) if clip else ():
-        start, stop = max(shot[0], span[0]), min(shot[1], span[1])
+        start = max(shot[0], span[0])
+        stop = min(shot[1], span[1])
         if clip and stop - start > 2 and clip.track.record.found[start:stop].any():
             return _candidate(clip, Trial(clip, shot, (start, stop), config), config)
     return None
@@ -75,7 +76,8 @@ def trace_cover(rule: Rule, lane: Lane, span: Span, reader: FrameReader, config:
     """
     if rule.name != "cover_on_face" or Cover.name not in _list_packaged(config) or lane.followed is None:
         return None
-    cover, record = Cover(**config.measures[Cover.name])._with_versions(config.weights), lane.followed.track.record
+    cover = Cover(**config.measures[Cover.name])._with_versions(config.weights)
+    record = lane.followed.track.record
     try:
         finder = cover.load("cpu")
     except UserError:
@@ -91,12 +93,15 @@ def trace_windows(
     rule: Rule, row: Row, lane: Lane, span: Span, measured: Sequence[Row], config: CurationConfig
 ) -> Evidence:
     """:attr:`Curve.WINDOWS` in ``span``. If no window has the statistic, the value of ``row`` stands for all frames."""
-    frames, best = np.arange(*span), np.fmin if rule.at_most else np.fmax
-    values, what = np.full(len(lane.sampling.times_s), np.nan), str(Curve.WINDOWS)
+    frames = np.arange(*span)
+    best = np.fmin if rule.at_most else np.fmax
+    values = np.full(len(lane.sampling.times_s), np.nan)
+    what = str(Curve.WINDOWS)
     for (start, stop), statistics in _list_windows(lane, span, measured, config):
         values[start:stop] = best(values[start:stop], float(evaluate(rule.value, statistics, config)))
     if np.isnan(values[frames]).all():
-        values[:], what = row["value"], "the value that the ledger has for this time"
+        values[:] = row["value"]
+        what = "the value that the ledger has for this time"
     return _limited(frames, what, values[frames], row["threshold"], rule.at_most)
 
 

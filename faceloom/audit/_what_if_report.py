@@ -32,7 +32,8 @@ def report(dataset: Path, source: str | None, overrides: Sequence[str], limit: i
     Raises :class:`UserError` like :func:`what_if_of` and :func:`write_moves`.
     """
     was = recorded_config(DatasetRecord.load(dataset).config)
-    config, clip_table = reconfigured(was, source, overrides), ClipTable(dataset)
+    config = reconfigured(was, source, overrides)
+    clip_table = ClipTable(dataset)
     deciding = _Deciding(was, config, _batches_of(clip_table, was), values=False)
     time = TimeSurvey(was, config) if was._every_second else None
     first: list[Move] = []

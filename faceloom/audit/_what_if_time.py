@@ -36,7 +36,8 @@ class TimeAfter:
 
     def lines(self) -> Iterator[str]:
         """The same as text."""
-        samples, seconds = (self.samples_before, self.samples_now), (self.seconds_before, self.seconds_now)
+        samples = (self.samples_before, self.samples_now)
+        seconds = (self.seconds_before, self.seconds_now)
         yield compare_samples(samples, seconds, self.seconds_before)
         if lost_s := self.seconds_of_looser_rules:
             yield f"rules that are now looser rejected {amount(lost_s, lost_s)}; a new run may keep some of it"
@@ -58,8 +59,10 @@ class TimeSurvey:
 
     def after(self, clip_table: ClipTable, result: WhatIf) -> TimeAfter:
         """The effect of ``result``, which covers all of ``clip_table``. Reads their stretches."""
-        before, now = result.before.outcome == KEPT, result.now.outcome == KEPT
-        is_dropped, looser = before & ~now, pa.array(self._looser, pa.string())
+        before = result.before.outcome == KEPT
+        now = result.now.outcome == KEPT
+        is_dropped = before & ~now
+        looser = pa.array(self._looser, pa.string())
         before_s = now_s = lost_s = 0.0
         for rows, stretches in rows_and_stretches(clip_table.root, self._sources.finish(), clip_table.batches(COLUMNS)):
             dropped = rows["clip_id"].filter(is_dropped[rows[ROW].to_numpy()]).combine_chunks()

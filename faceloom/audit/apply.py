@@ -70,7 +70,8 @@ def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: 
     Raises :class:`UserError` if no threshold differs, if a setting differs that changes the samples themselves, if nothing
     would be kept, or if ``dataset`` or ``out`` cannot be used.
     """
-    dataset, out = find_dataset(dataset), location(out)
+    dataset = find_dataset(dataset)
+    out = location(out)
     record, _ = open_source(dataset, out)
     was = recorded_config(record.config)
     now = reconfigured(was, source, overrides)
@@ -114,7 +115,8 @@ def redecided(ledger: pa.Table, result: WhatIf) -> pa.Table:
 
     If a clip must be curated again, none of its rows keeps a sample, so that no sample exists in two datasets.
     """
-    now, rows = result.now, len(ledger)
+    now = result.now
+    rows = len(ledger)
     outcome = np.where((now.outcome == KEPT) & result.recompute, UNKNOWN, now.outcome)
     decided = now.rule != NO_RULE
     columns: dict[str, pa.Array] = {

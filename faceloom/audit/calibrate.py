@@ -127,7 +127,8 @@ def calibrate(
         cuts = _cuts(calibrated)
         reasons = dict.fromkeys(cuts, _QUANTILE)
         return Calibration(len(ledger), calibrated, cuts, config, tuple(notes), reasons, nothing=_ALIKE)
-    decisions, kept = with_spot_marks(read_decisions(dataset)), pc.equal(rows["outcome"], "kept").to_numpy()
+    decisions = with_spot_marks(read_decisions(dataset))
+    kept = pc.equal(rows["outcome"], "kept").to_numpy()
     marks, missing = read_marks(dataset, config, [labels] if labels else [], "--labels", decisions, columns)
     asked_for, learnt = learn(marks, limits, {name: column[kept] for name, column in everywhere.items()})
     notes += [*missing, *caveats(marks, decisions, int(kept.sum())), *learnt]

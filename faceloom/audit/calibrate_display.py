@@ -45,7 +45,8 @@ def _review_lines(calibration: Calibration) -> Iterator[str]:
     keep = [review.keep for outcome, _, review in calibration.reviewed if outcome == "kept"]
     drop = [not review.keep for outcome, _, review in calibration.reviewed if outcome == "rejected"]
     yield f"reviewed: {counted(len(calibration.reviewed), 'clip')}"
-    kept, rejected = counted(len(keep), "kept clip"), counted(len(drop), "rejected clip")
+    kept = counted(len(keep), "kept clip")
+    rejected = counted(len(drop), "rejected clip")
     yield f"{sum(keep)} of {kept} and {sum(drop)} of {rejected} were classified correctly"
     yield f"{'rule':<26}{'rejected':>9}{'correct':>9}{'precision':>11}{'meant':>7}{'caught':>8}{'recall':>8}"
     for each in calibration.scores:

@@ -61,7 +61,8 @@ def calibrate_sync(
     ``sound.sync_fit`` takes that file. Raises :class:`UserError` if there is too little speech, and instead of overwriting a
     file that is no fit.
     """
-    dataset, out = find_dataset(dataset), location(out)
+    dataset = find_dataset(dataset)
+    out = location(out)
     refuse_foreign(out, begins_with(MARK))
     speech = SpeechFinder(bring_to_node({SPEECH_FILE: WANTED_BY})[SPEECH_FILE])
     canonical = read_geometry(landmarker_file(WANTED_BY))

@@ -69,14 +69,16 @@ def what_if_tables(result: WhatIf) -> Iterator[RenderableType]:
     if result.affected:
         yield changed
 
-    then, now = result.funnel(result.before), result.funnel(result.now)
+    then = result.funnel(result.before)
+    now = result.funnel(result.now)
     funnel = Table(title="clips", title_justify="left")
     for column in ("outcome", "rule"):
         funnel.add_column(column)
     for column in ("before", "after", "change"):
         funnel.add_column(column, justify="right")
     for label in [*then, *(label for label in now if label not in then)]:
-        before, after = then.get(label, 0), now.get(label, 0)
+        before = then.get(label, 0)
+        after = now.get(label, 0)
         if before or after:
             funnel.add_row(*label, str(before), str(after), f"{after - before:+d}" if before != after else "")
     yield funnel
@@ -179,7 +181,8 @@ def _stretches_table(story: Story, config: CurationConfig | None) -> Table:
 
 
 def _headlines(story: Story, config: CurationConfig | None) -> Iterator[tuple[str, str]]:
-    clip, outcome = story.clip, story.outcome
+    clip = story.clip
+    outcome = story.outcome
     yield "clip", clip["clip_id"]
     yield "source", f"{clip['source_key']} of {clip['dataset']}"
     yield "file", clip["path"]
@@ -249,7 +252,8 @@ def _pairs(title: str, rows: Iterator[tuple[str, str]] | Mapping[str, str]) -> T
 
 
 def _what_is_not_known(result: WhatIf) -> Iterator[str]:
-    kept, unmeasured = result.count(result.would_be_kept), result.count(result.not_measured)
+    kept = result.count(result.would_be_kept)
+    unmeasured = result.count(result.not_measured)
     if kept:
         yield f"unknown: {counted(kept, 'clip passes', 'clips pass')} every rule and would be kept, once curated again"
     if unmeasured:

@@ -61,7 +61,8 @@ def evidence(
     rule: str, threshold: float, trace: Trace, config: CurationConfig, hands: HandFinder | None
 ) -> Evidence | None:
     """What ``rule``, which rejected a clip at its ``threshold``, saw in it; None if the ``trace`` ended before that."""
-    declared, sampling = find_rule(rule, config), trace.sampling
+    declared = find_rule(rule, config)
+    sampling = trace.sampling
     scope, curve = (declared.scope, declared.told.curve) if declared else ("window", Curve.WINDOWS)
     if scope == "census" and trace.census is not None and sampling is not None:
         at = np.searchsorted(sampling.times_s, trace.census.cast.times_s)
@@ -98,7 +99,8 @@ def _flagged(frames: npt.NDArray[np.int64], what: str, flags: npt.ArrayLike) -> 
 def _of_census(
     curve: Curve, threshold: float, census: Census, at: npt.NDArray[np.int64], config: CurationConfig
 ) -> Evidence:
-    main, (width, height) = census.cast.main, census.size
+    main = census.cast.main
+    (width, height) = census.size
     if curve is Curve.NO_FACE:
         return _flagged(at, curve, [face is None for face in main])
     if curve is Curve.SECOND_FACE:
@@ -137,8 +139,10 @@ def _of_hands(trace: Trace, window: Candidate, hands: HandFinder) -> Evidence:
 def _of_window(
     curve: Curve, threshold: float, clip: FollowedClip, window: Candidate, config: CurationConfig
 ) -> Evidence:
-    frames, part = np.arange(window.start, window.stop), slice(window.start, window.stop)
-    track, record = clip.track, clip.track.record.frames(part)
+    frames = np.arange(window.start, window.stop)
+    part = slice(window.start, window.stop)
+    track = clip.track
+    record = clip.track.record.frames(part)
     span = window.start, window.stop
     view = Trial(clip, span, span, config)
     if curve in _AXES:

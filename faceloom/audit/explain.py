@@ -114,7 +114,8 @@ def explain(dataset: AnyPath, clip: str) -> Story:
 
 def _tell(dataset: Path, clip: str) -> Story:
     record = DatasetRecord.load(dataset)
-    finder, replaced = ClipFinder(dataset, record, SCHEMA), set(read_replaced(dataset).ids.to_pylist())
+    finder = ClipFinder(dataset, record, SCHEMA)
+    replaced = set(read_replaced(dataset).ids.to_pylist())
     row, part = _row(finder, dataset, clip, replaced)
     config = recorded_config(record.config)
     statistics = {
@@ -175,7 +176,8 @@ def _find_rows(finder: ClipFinder, dataset: Path, name: str) -> list[dict[str, A
     """The rows with this id or source key, or else those of the video with this path."""
     if rows := finder.find_rows([name], "clip_id", "source_key").to_pylist():
         return list(rows)
-    absolute, real = Path(name).absolute(), os.path.realpath(name)
+    absolute = Path(name).absolute()
+    real = os.path.realpath(name)
     parts = unicodedata.normalize("NFC", os.fsencode(absolute).decode(errors="replace")).split("/")
     near = finder.find_rows(["/".join(parts[at:]) for at in range(len(parts))], "source_key").to_pylist()
     if (same := [row for row in near if os.path.realpath(row["path"] or "") == real]) or not os.path.lexists(name):

@@ -76,11 +76,13 @@ def inspect(
     unless ``by_source``, for its id. Of rejected clips, only the first ``most`` are drawn. Raises errors like
     :func:`write_contact_sheets`, and if nothing was rejected.
     """
-    dataset, out = find_dataset(dataset), location(out)
+    dataset = find_dataset(dataset)
+    out = location(out)
     if clip is None and rules is None:
         yield from _write_kept(dataset, out, None, by_source)
         return
-    ledger, wanted = views(dataset)["ledger"], pc.scalar(True)
+    ledger = views(dataset)["ledger"]
+    wanted = pc.scalar(True)
     if clip is not None:
         clip = _resolve_name(dataset, clip)
         wanted = (pc.field("clip_id") == clip) | (pc.field("source_key") == clip)
@@ -103,7 +105,9 @@ def _find_rejected(
     def is_wanted(each: Row) -> bool:
         return each["outcome"] == "rejected" and (not rules or each["rule"] in rules)
 
-    rows, wanted, left = [], [], sys.maxsize if most is None else most
+    rows = []
+    wanted = []
+    left = sys.maxsize if most is None else most
     for batch in batches:
         flat = pc.list_flatten(batch["stretches"])
         of_stretches = tell_rules(flat.field("rule"), flat.field("face"))
@@ -129,7 +133,8 @@ def write_contact_sheets(dataset: AnyPath, out: AnyPath, clip: str | None = None
     Raises :class:`UserError` if there is no such clip, if it was not kept, if a shard is damaged, or if another file has the
     name of a sheet.
     """
-    dataset, out = find_dataset(dataset), location(out)
+    dataset = find_dataset(dataset)
+    out = location(out)
     return [*_write_kept(dataset, out, clip, by_source=False)]
 
 
@@ -190,9 +195,11 @@ def draw_sheet(sample: Mapping[str, Any]) -> Picture:
         paste(sheet, x, top, draw_on(_thumb(video[frame]), points_px[frame] * (THUMB_WIDTH / WIDTH)))
         write_text(sheet, x, top + THUMB_HEIGHT, _frame_caption(meta, frame), FAINT)
         if flow is not None:
-            latent, p995 = frame // STRIDE, meta["flow"]["p995"]
+            latent = frame // STRIDE
+            p995 = meta["flow"]["p995"]
             paste(sheet, x, top + row, _thumb(lay_heat(video[frame], flow[latent], _fastest(meta))))
-            masked, weight = (flow[latent] > 0).mean(), motion_weight(flow, p995)[latent].mean()
+            masked = (flow[latent] > 0).mean()
+            weight = motion_weight(flow, p995)[latent].mean()
             caption = f"latent {latent}, mask {masked:.0%}, paper's weight {weight:.3f}"
             write_text(sheet, x, top + row + THUMB_HEIGHT, caption, FAINT)
     if flow is not None:

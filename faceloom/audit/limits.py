@@ -73,9 +73,11 @@ def limits_under(config: CurationConfig) -> Iterator[Limit]:
 
 
 def _limits_of(rule: Rule, config: CurationConfig) -> Iterator[Limit]:
-    value, absolute = rule.value, False
+    value = rule.value
+    absolute = False
     if isinstance(value, Applied) and value.operation == "abs":
-        (value,), absolute = value.operands, True
+        (value,) = value.operands
+        absolute = True
     if isinstance(value, Measured):
         if not statistics_in(rule.threshold):
             setting = rule.threshold.path if isinstance(rule.threshold, Setting) else None

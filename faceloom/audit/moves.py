@@ -51,7 +51,9 @@ class Move:
 
 def moves_of(ledger: pa.Table, result: WhatIf | _Decided) -> Iterator[Move]:
     """The clips of the manifest that move, in the order of ``ledger``, of which ``result`` was computed."""
-    before, now, rules = result.before, result.now, rules_under(result.config)
+    before = result.before
+    now = result.now
+    rules = rules_under(result.config)
     rows = np.flatnonzero(result.clip & ((before.outcome != now.outcome) | (before.rule != now.rule)))
     columns = ledger.select(["clip_id", "source_key", "t0_s", "t1_s"])
     for part in np.array_split(rows, -(-len(rows) // _ROWS) or 1):

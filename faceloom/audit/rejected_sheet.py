@@ -70,9 +70,13 @@ from faceloom.shards._side_tables.receipts import KeptOut, kept_out, read_receip
 from faceloom.shards.dataset import DatasetRecord
 
 _CHART_HEIGHT = 120
-_CUTS_A_ROW, _MOST_CUTS = THUMBS // 2, 12
+_CUTS_A_ROW = THUMBS // 2
+_MOST_CUTS = 12
 _DEADLINE_S = 600.0
-_MAIN, _OTHER, _CROP, _BAD = (40, 130, 220), (225, 110, 40), (240, 240, 240), (200, 60, 30)
+_MAIN = (40, 130, 220)
+_OTHER = (225, 110, 40)
+_CROP = (240, 240, 240)
+_BAD = (200, 60, 30)
 _CLIP = [field.name for field in fields(Clip)]
 _DAMAGED = "its frames are damaged or missing"
 _CHANGED = "this time, it was decided before this rule: the source or the version has changed"
@@ -107,11 +111,13 @@ def _write_sheets(
     config = recorded_config(DatasetRecord.load(dataset).config)
     task_file = landmarker_file("faceloom inspect")
     clips = rows.to_pylist()
-    known, taken_down = ClipTable(dataset).find(row["clip_id"] for row in clips), kept_out(dataset)
+    known = ClipTable(dataset).find(row["clip_id"] for row in clips)
+    taken_down = kept_out(dataset)
     parts = [known.get(row["clip_id"], {}).get("part") for row in clips]
     # Receipts of early versions name no files, so any source with a sample may have lost another.
     is_vague = not all(KeptOut.of([each]).knows("file") for each in read_receipts(dataset) if each.keys)
-    missing, asked = [], []
+    missing = []
+    asked = []
     for row, part, source, own in zip(clips, parts, Finder(dataset, config).find(clips, parts), wanted, strict=True):
         is_withheld = any(own) and (is_vague or taken_down.may_show(row))
         missing.append(WITHHELD if is_withheld else unreadable(source.clip.path, source.clip.path))
@@ -237,7 +243,8 @@ def _see_cuts(cuts: Sequence[Cut], pipeline: ClipPipeline) -> Seen:
     """A frame from each side of the first ``cuts``."""
     frames: list[tuple[Picture, str]] = []
     for cut in cuts[:_MOST_CUTS]:
-        sides, kind = {"before": cut.before, "after": cut.after}, "cut" if len({*cut.span_s}) == 1 else "transition"
+        sides = {"before": cut.before, "after": cut.after}
+        kind = "cut" if len({*cut.span_s}) == 1 else "transition"
         pictures = pipeline.reader_of(cut.part.probed).frames(cut.part.sampling.indices[[*sides.values()]])
         for (side, at), picture in zip(sides.items(), pictures, strict=True):
             frames.append((_marked(picture, at, SHORT_SHOT, Trace()), f"{cut.get_time_s(at):.2f} s, {side} the {kind}"))
@@ -313,7 +320,9 @@ def _chart(found: Evidence, times_s: np.ndarray) -> Picture | None:
         return None
     chart: Picture = np.full((_CHART_HEIGHT, SHEET_WIDTH - 2 * GAP, 3), 255, np.uint8)
     high = max(float(found.values[known].max()), found.limit or 0.0, 1e-9) * 1.1
-    at, left, right = times_s[found.frames], 60, chart.shape[1] - 10
+    at = times_s[found.frames]
+    left = 60
+    right = chart.shape[1] - 10
 
     def place(time_s: float, value: float) -> tuple[int, int]:
         x = left + (right - left) * (time_s - times_s[0]) / max(float(times_s[-1] - times_s[0]), 1e-9)

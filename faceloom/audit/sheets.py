@@ -18,12 +18,15 @@ from faceloom.storage.overwriting import begins_with, refuse_foreign
 
 Picture = NDArray[np.uint8]
 
-THUMB_HEIGHT, THUMB_WIDTH = 176, 264
+THUMB_HEIGHT = 176
+THUMB_WIDTH = 264
 GAP = 8
 LINE = 20
 THUMBS = 7
 SHEET_WIDTH = GAP + THUMBS * (THUMB_WIDTH + GAP)
-BACKGROUND, INK, FAINT = (250, 250, 248), (25, 25, 25), (120, 120, 120)
+BACKGROUND = (250, 250, 248)
+INK = (25, 25, 25)
+FAINT = (120, 120, 120)
 _COLUMNS = 3
 STATISTICS_HEIGHT = LINE * (1 - len(STATISTICS) // -_COLUMNS)
 
@@ -82,7 +85,8 @@ def draw_statistics(sheet: Picture, x: int, y: int, values: Mapping[str, float])
     rows = -(len(STATISTICS) // -_COLUMNS)
     pitch = (sheet.shape[1] - x) // _COLUMNS
     for i, statistic in enumerate(STATISTICS.values()):
-        left, line = x + i // rows * pitch, y + i % rows * LINE
+        left = x + i // rows * pitch
+        line = y + i % rows * LINE
         value = values.get(statistic.name)
         write_text(sheet, left, line, statistic.name)
         write_text(sheet, left + 180, line, "-" if value is None else f"{value:.4g}")

@@ -73,7 +73,8 @@ def ask(dataset: AnyPath, query: str, manifest: AnyPath | None = None) -> Answer
 @contextmanager
 def _execute(dataset: Path, query: str, manifest: Path | None = None) -> Iterator[duckdb.DuckDBPyRelation]:
     """The result of :func:`ask`, to be fetched within the block."""
-    tables, table = views(dataset, manifest), SampleTable(dataset, parts=committed_parts(dataset))
+    tables = views(dataset, manifest)
+    table = SampleTable(dataset, parts=committed_parts(dataset))
     if "copies" in query.lower():
         tables["copies"] = ds.dataset(read_copies(dataset))
     if has_people(dataset):

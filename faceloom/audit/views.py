@@ -131,7 +131,8 @@ def _dataset(paths: Sequence[Path], schema: pa.Schema, *constants: _Constant) ->
         for field, values in constants:
             condition &= pc.field(field.name) == values[number]
         holds.append(condition)
-    form, files = ds.ParquetFileFormat(), _filesystem(paths[0])
+    form = ds.ParquetFileFormat()
+    files = _filesystem(paths[0])
     return _Fragments(
         [form.make_fragment(_key(path), files, held) for path, held in zip(paths, holds, strict=True)],
         schema,

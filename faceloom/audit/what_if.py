@@ -101,7 +101,8 @@ class WhatIf:
 
     def moves(self) -> dict[tuple[Label, Label], int]:
         """The number of clips whose decision changes, by old and new label; the largest group first."""
-        was, now = self._codes(self.before), self._codes(self.now)
+        was = self._codes(self.before)
+        now = self._codes(self.now)
         moved = self.clip & (was != now)
         pairs, counts = np.unique(was[moved].astype(np.int32) * _CODES + now[moved], return_counts=True)
         largest = np.argsort(-counts, kind="stable")
@@ -139,7 +140,8 @@ def what_if_of(dataset: AnyPath, source: str | None = None, overrides: Sequence[
     does not exist.
     """
     dataset = find_dataset(dataset)
-    was, clip_table = recorded_config(DatasetRecord.load(dataset).config), ClipTable(dataset)
+    was = recorded_config(DatasetRecord.load(dataset).config)
+    clip_table = ClipTable(dataset)
     deciding = _Deciding(was, reconfigured(was, source, overrides), _batches_of(clip_table, was))
     for batch in _batches_of(clip_table, was):
         deciding.add(batch)
@@ -193,10 +195,15 @@ class _Deciding:
 
     def add(self, batch: pa.Table) -> _Decided:
         """Decide the next batch."""
-        was, config, rows = self._was, self._config, len(batch)
-        before, statistics, clip = recorded(batch, was), statistic_columns(batch, was), rows_of_manifest(batch)
+        was = self._was
+        config = self._config
+        rows = len(batch)
+        before = recorded(batch, was)
+        statistics = statistic_columns(batch, was)
+        clip = rows_of_manifest(batch)
         affected, fresh = self._without_stale(batch, statistics)
-        kept, base = before.outcome == KEPT, before.outcome.copy()
+        kept = before.outcome == KEPT
+        base = before.outcome.copy()
         base[kept & np.any([np.full(rows, self._unasked), *affected], axis=0)] = UNKNOWN
         now = redecide(_without_cuts(fresh, batch), base, config)
 
@@ -275,7 +282,8 @@ class _Deciding:
 def _rows_affected(
     change: Change, ledger: pa.Table, statistics: Columns, was: CurationConfig, config: CurationConfig
 ) -> Flags:
-    effect, rows = change.effect, len(ledger)
+    effect = change.effect
+    rows = len(ledger)
     if change.setting.startswith("continuity.") and "leap_marks" in ledger.column_names:
         # A clip that was never followed has nothing that could be stale.
         followed = ~np.isnan(statistics["found_share"])
@@ -339,5 +347,6 @@ def _looser_rules(statistics: Columns, was: CurationConfig, config: CurationConf
 
 
 def _room(rule: Rule, statistics: Columns, config: CurationConfig) -> Number:
-    value, threshold = evaluate(rule.value, statistics, config), evaluate(rule.threshold, statistics, config)
+    value = evaluate(rule.value, statistics, config)
+    threshold = evaluate(rule.threshold, statistics, config)
     return threshold - value if rule.at_most else value - threshold

@@ -61,7 +61,8 @@ def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
             control=record.control or None,
             silent_share=record.silent_share,
         )
-    usual, theirs = recipe.settings(), tuple(own.declaration.key("") for own in _foreign(was))
+    usual = recipe.settings()
+    theirs = tuple(own.declaration.key("") for own in _foreign(was))
     usual_values = {key: value for key, value in leaves(values(usual)).items() if not key.startswith(theirs)}
     # The hardware chooses among two flows. Any other is the user's, and needs all its settings to come out the same.
     unchosen = CurationConfig().flow  # in settings that were made before the hardware was known
@@ -188,7 +189,8 @@ def redirect_request(request: Request, config: CurationConfig) -> str:
     with suppress(UserError):  # there is no export yet that tells the trainer
         begun = recipe_of(request.dataset, config)  # the request need not repeat what the build was begun with
         if asked.config:
-            given, wanted = leaves(values(asked.settings())), leaves(values(config))
+            given = leaves(values(asked.settings()))
+            wanted = leaves(values(config))
             same = tuple(f"{key}=" for key in wanted if given.get(key) == wanted[key])
             # A config with a scale of its own would get the large RAFT.
             flow = [

@@ -55,7 +55,8 @@ def _video_lines(result: BuildResult, config: CurationConfig) -> Iterator[str]:
     of_read = " of what could be read" if unknown else ""
     describe = partial(describe_share, whole_s=total_s, has_failures=bool(failed))
     share = f" ({describe(result.seconds_out)}{of_read})" if total_s else ""
-    out, people = amount(result.seconds_out, total_s), amount(result.person_seconds_out, total_s)
+    out = amount(result.seconds_out, total_s)
+    people = amount(result.person_seconds_out, total_s)
     each = "" if people == out else f", {people} with each person counted"
     if not result.samples and result.reasons:
         main = result.reasons[0]

@@ -75,7 +75,8 @@ def make_precutter(request: Request, options: ExportOptions | None, config: Cura
 
 def export(setup: Setup, count: Callable[[int, int], None]) -> Exported:
     """Bring the export up to date. ``count`` gets the number of blocks whose outcomes are read, and of all blocks."""
-    request, options = setup.request, setup.options
+    request = setup.request
+    options = setup.options
     if request.repair:
         setup.say(_repair(request.dataset))
     if request.target is None:
@@ -114,14 +115,16 @@ def _repair(dataset: Path) -> list[str]:
 
     if (out := Beside.of(dataset).export) is None:
         return []
-    followed, record = repair_export(dataset, out), read_record(out)
+    followed = repair_export(dataset, out)
+    record = read_record(out)
     found = "all are there" if record.complete else "some clips must be cut"
     return [f"checked the files of {out}: {found}", *followed.notes(record.target)]
 
 
 def _cut(plan: ExportPlan, address: str | None, console: Console, checksums: Checksums | None) -> int:
     """Returns how many clips were copied from an earlier build."""
-    resources, log = connect(address), logs.default_file(plan.out, "export")
+    resources = connect(address)
+    log = logs.default_file(plan.out, "export")
     with logs.log_file(log, command="export"), progress_display(console, "exporting") as report:
         runner = ExportRunner(plan, report, checksums)
         runner.run(resources)
@@ -154,7 +157,8 @@ def follow_beside(dataset: Path, address: str | None) -> list[str]:
 
     if (export := Beside.of(dataset).export) is None:
         return []
-    record, base = read_record(export), DatasetRecord.load(dataset)
+    record = read_record(export)
+    base = DatasetRecord.load(dataset)
     is_whole = (
         record.dataset == base.checksum and len(committed_parts(export, base.manifest.blocks)) == base.manifest.blocks
     )
@@ -164,7 +168,8 @@ def follow_beside(dataset: Path, address: str | None) -> list[str]:
     else:
         with Lease(lease_path(export), "export"):
             followed = _follow(dataset, export, "review")
-        summary, notes = followed.summary(), list(followed.notes(record.target))
+        summary = followed.summary()
+        notes = list(followed.notes(record.target))
     return [f"{export}: {summary}"] * bool(summary) + notes
 
 
@@ -189,7 +194,9 @@ def _cut_as_recorded(plan: ExportPlan, address: str | None) -> None:
     from faceloom._takedown.beside import Beside
 
     if plan.target.paired:
-        record, dataset, out = plan.record, quote_path(plan.dataset), quote_path(plan.out)
+        record = plan.record
+        dataset = quote_path(plan.dataset)
+        out = quote_path(plan.out)
         raise UserError(
             f"{plan.out} has followed all else, but a clip must be cut, and it does not say where its pairs are; run the "
             f"command that made it again, such as: faceloom export-clips {dataset} --for {record.trainer} --frames "

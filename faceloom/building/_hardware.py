@@ -117,12 +117,14 @@ def measure_settings(config: CurationConfig, hardware: Hardware) -> dict[str, An
 
     What a user's measure needs of a GPU is not known.
     """
-    run, wanted = config.run, [own for own in own_measures(config) if own.uses_gpu]
+    run = config.run
+    wanted = [own for own in own_measures(config) if own.uses_gpu]
     divided = run.flow.workers or config.flow.device == "cpu"
     divided = divided or any(pool.gpus or "gpus" in pool.model_fields_set for pool in (run.face, run.flow))
     if not wanted or any(own.declaration.code for own in wanted) or divided or not hardware.total("GPU"):
         return {}
-    room, with_flow = _room_on_a_gpu(hardware) / len(wanted), uses_gpus(config, hardware)
+    room = _room_on_a_gpu(hardware) / len(wanted)
+    with_flow = uses_gpus(config, hardware)
     if room < 1 + with_flow or _cuda_fault(hardware):
         return {}
     # Alone, two workers keep a GPU busy.
@@ -191,7 +193,8 @@ def whisper_note(config: CurationConfig, hardware: Hardware) -> str | None:
     """A note if transcripts are made on CPUs: how long that takes, and what is wrong with any GPU."""
     if "transcript" not in config.measures or config.run.measure.gpus or config.run.face.gpus:
         return None
-    model, fault = _whisper_of(config), _cuda_fault(hardware)
+    model = _whisper_of(config)
+    fault = _cuda_fault(hardware)
     cost = f"Whisper runs on CPUs, for about {_WHISPER_S[model]:.1f} core hours per hour of clips" if model else None
     return f"{cost or 'Whisper runs on CPUs'}, because {fault}" if fault else cost
 

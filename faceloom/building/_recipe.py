@@ -141,7 +141,8 @@ class Recipe:
 
     def _for_trainer(self, name: str, tree: dict[str, Any], sound: dict[str, Any]) -> dict[str, Any]:
         """``tree`` with windows as long as the trainer's clips, with its crops, and with ``sound`` if it trains on audio."""
-        target, given = target_of(name, self.fps), self._loaded()
+        target = target_of(name, self.fps)
+        given = self._loaded()
         lengths = resolve_lengths(target, self.frames or target.usual_frames)
         crops = self.crops(target, self._loaded({"export": tree["export"]}).export, lengths)
         small = None if self.size or given.export.sizes else target._choose_small_size(lengths, crops.sizes)
@@ -152,7 +153,8 @@ class Recipe:
             target.refuse_length(frames)
             frames_of(name, target, frames, _LONGEST_S)
         target._trainer.refuse_buckets(lengths, crops.sizes)
-        written, fps = [*map(target.written, lengths)], given.video.fps
+        written = [*map(target.written, lengths)]
+        fps = given.video.fps
         window = {
             "frames": window_frames(written[-1] + later_by(target), target.fps, fps),
             "min_frames": own_frames(written[0], target.fps, fps),

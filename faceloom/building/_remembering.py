@@ -35,7 +35,8 @@ def remember(
     """
     if not may_have_catalogue(dataset):
         return compute()
-    record, (memo, notes) = DatasetRecord.load(dataset), read_memo(dataset, name)
+    record = DatasetRecord.load(dataset)
+    (memo, notes) = read_memo(dataset, name)
     stamp = fingerprint(
         code=[faceloom.__version__, _REVISION],
         ledger=record.ledger,

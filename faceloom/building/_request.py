@@ -163,7 +163,8 @@ class Request:
         if self.pairs is not None and not self.pairs.is_file():
             raise UserError(f"--pairs {self.pairs}: there is no such file; make it with: faceloom pairs")
         before = read_record(self.export) if exported_frames(self.export, self.target)[0] else None
-        fps, control = self.fps, parse_control(self.control)
+        fps = self.fps
+        control = parse_control(self.control)
         if before is not None:
             if fps not in (None, before.target.fps) or control not in ((), before.control):
                 had = f"--control {','.join(before.control)}" if before.control else "no --control"
@@ -171,7 +172,8 @@ class Request:
                     f"{self.export} holds an export with {before.target.fps} frames per second and {had}; move it away, "
                     "or choose another --out"
                 )
-            fps, control = before.fps, before.control
+            fps = before.fps
+            control = before.control
         elif fps is None and target._packed and config.export.seconds and config.export.fps != target.fps:
             fps = config.export.fps or None  # as the build began; released versions give a folder 24 from any build
         target = with_control(self.target, target_of(self.target, fps), control)

@@ -124,8 +124,10 @@ def _count_outcomes(root: Path) -> dict[str, Any]:
 
     ``photos`` has their number by rule or error, and ``examples`` the outcome and the words of the first.
     """
-    photos, examples = Counter[str](), dict[str, tuple[str, str]]()
-    clips, failures = Counter[str](), dict[str, str]()
+    photos = Counter[str]()
+    examples = dict[str, tuple[str, str]]()
+    clips = Counter[str]()
+    failures = dict[str, str]()
     for batch in ClipTable(root).batches(_COLUMNS):
         counts = pc.value_counts(manifest_rows(batch)["outcome"]).to_pylist()
         clips.update({each["values"]: each["counts"] for each in counts})
@@ -152,7 +154,8 @@ def result_of(request: Request, exported: int | None) -> BuildResult:
     record = DatasetRecord.load_complete(root)
     config = recorded_config(record.config)
     counts = remember(root, "outcomes", lambda: _count_outcomes(root))
-    outcomes, failures = Counter[str](counts["clips"]), counts["failures"]
+    outcomes = Counter[str](counts["clips"])
+    failures = counts["failures"]
     time = remember(root, "time", lambda: asdict(account_of(stretch_batches(root))), record.ledger)
     time["costs"] = tuple(Cost(**cost) for cost in time["costs"])
     account = Account(**time)

@@ -52,7 +52,8 @@ class EarlierBuild:
         if resolve(dataset) in resolve(new).parents:
             raise UserError(f"--out lies in {dataset}, which is only read; choose another --out")
         # Not DatasetRecord.load, which would finish an interrupted takedown. Until then, its receipt may be missing.
-        path, remedy = dataset / RECORD_NAME, "restore it, or build without --reuse"
+        path = dataset / RECORD_NAME
+        remedy = "restore it, or build without --reuse"
         try:
             record = DatasetRecord.from_bytes(read_bytes(path), path, remedy)
         except OSError as error:

@@ -64,7 +64,8 @@ class Build:
 
     def run(self) -> BuildResult:
         """Do all that is not done yet, and print the summary."""
-        storage, request = self._setup.config.storage, self._setup.request
+        storage = self._setup.config.storage
+        request = self._setup.request
         refuse_outside(request.address)
         with self._log, driving(storage.wait_s), attempts(storage), needing():
             require("output", request.dataset, request.export if request.target else None)
@@ -74,7 +75,9 @@ class Build:
                 return self._take_steps(job)
 
     def _take_steps(self, job: BuildJob) -> BuildResult:
-        setup, request, console = self._setup, self._setup.request, self._setup.console
+        setup = self._setup
+        request = self._setup.request
+        console = self._setup.console
         steps = StepDisplay(console, hidden=_list_unasked_steps(setup), job=job)
         check_contents(request.dataset, cuts_stills=request.stills is not None)
         repair(setup)

@@ -77,7 +77,8 @@ class Setup:
         self.reused = [each.dataset for each in self.earlier]
         self._notes = [note for each in self.earlier for note in each.notes()]
         if self.earlier and self._begun is None:
-            first, name = self.earlier[0], request.reuse[0]
+            first = self.earlier[0]
+            name = request.reuse[0]
             if pieces := first.overrides(request.recipe.settings()):
                 request = replace(request, overrides=[*pieces, *request.overrides])
                 self._notes.append(f"long videos are cut into the same pieces as in {name} (--set {pieces[0]})")
@@ -151,7 +152,8 @@ class Setup:
 
     def write_listing(self, manifest: Path) -> list[str]:
         """As :func:`list_footage`, with the options of the request."""
-        request, photos = self.request, self.request.stills is not None
+        request = self.request
+        photos = self.request.stills is not None
         if request.more_footage:
             self._parts = combine_manifests(request, manifest, is_new=self._begun is None)
             return list(describe_parts(self._parts))
@@ -236,7 +238,8 @@ class Setup:
         Without an ``earlier`` plan, this one is only to be shown.
         """
         resources = self.count_resources(other)
-        hardware, begun = other or Hardware.of_cluster(self.request.address), self._begun is not None
+        hardware = other or Hardware.of_cluster(self.request.address)
+        begun = self._begun is not None
         config = self.wanted.fitted(self.request.recipe.settings(hardware, self._begun))
         most_read = math.inf if earlier else _PLANNED_FILES
         plan = self.prepare_plan(config, manifest, earlier, most_read, stores=False, is_shown=earlier is None)

@@ -77,7 +77,8 @@ class StepDisplay:
 
     def count(self, done: int, total: int | None, unit: str = "block") -> None:
         """Show how far the current step is: in the log every 10 s, and beside its spinner or else as a line."""
-        now, is_due = time.monotonic(), self._throttle.is_due(done)
+        now = time.monotonic()
+        is_due = self._throttle.is_due(done)
         if not is_due and (self._spinner is None or now - self._spun_s < _SPINNER_EVERY_S):
             return
         text = f"{self._name}: {format_count(done, total, unit)}"

@@ -208,7 +208,8 @@ def what_if(
             typer.echo(note, err=True)
     if not record.complete:
         typer.echo(f"note: {dataset} is not finished; this covers the clips decided so far", err=True)
-    reshaped, cut = any((target, frames, size, framing)), None
+    reshaped = any((target, frames, size, framing))
+    cut = None
     if reshaped and out is not None:
         raise UserError("--out lists clips under other thresholds; with another trainer, length or crop, use --samples")
     if reshaped or samples or analysed_parts(dataset):

@@ -41,7 +41,8 @@ from faceloom.runtime import logs
 from faceloom.storage.location import location
 
 commands = typer.Typer()
-_FEWEST_HOURS, _MOST_HOURS = 0.01, 10_000_000
+_FEWEST_HOURS = 0.01
+_MOST_HOURS = 10_000_000
 _HEADINGS = {
     "Export for another trainer": (
         "--for",

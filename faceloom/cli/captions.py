@@ -81,7 +81,8 @@ def captions(
     key = None
     if key_from is not None and (key := os.environ.get(key_from)) is None:
         raise UserError(f"--key-from {key_from}: there is no such environment variable; set it to the endpoint's key")
-    console, matched = text_console(), None
+    console = text_console()
+    matched = None
     if model is not None and endpoint is None:
         from faceloom.managing.captions._model_run import ModelRunner
         from faceloom.runtime._nodes.outside import refuse_outside
@@ -109,7 +110,8 @@ def captions(
                 replace=replace,
                 report=lambda done, of: status.update(f"writing captions: {done} of {of} parts"),
             )
-    missing, (changed, notes) = found.pop(""), matched.judge() if matched else (0, [])
+    missing = found.pop("")
+    (changed, notes) = matched.judge() if matched else (0, [])
     if as_json:
         print_json({"captions": dict(found), "missing": missing} | ({"changed": changed} if matched else {}))
     else:

@@ -70,7 +70,8 @@ def verify(
             problems = problems_of(dataset)
     advice = "" if is_export else _advise_repair(dataset, [problem.file for problem in problems])
     beside = dataset.parent / EXPORT_FOLDER
-    unchecked, has_export = None, dataset.name == DATASET_FOLDER and _is_export(beside)
+    unchecked = None
+    has_export = dataset.name == DATASET_FOLDER and _is_export(beside)
     if has_export:
         of_export, unchecked = _verify_export(beside, f"../{EXPORT_FOLDER}/")
         problems += of_export
@@ -140,10 +141,8 @@ def _forget(dataset: Path, names: list[str]) -> None:
             if name == DERIVATIVES_FOLDER:
                 from faceloom._takedown.derivatives.finding import forget_gone
 
-                gone, rest = (
-                    ", ".join(forget_gone(dataset)),
-                    "takedowns find what was made from these only if you name it",
-                )
+                gone = ", ".join(forget_gone(dataset))
+                rest = "takedowns find what was made from these only if you name it"
                 typer.echo(f"forgot {gone}; {rest}" if gone else "all derivatives are still there", err=True)
                 continue
             lost = forget_lost(dataset, name)

@@ -81,7 +81,8 @@ def demo(
     config.load(TrainConfig, "preview", previewing)
     animation = config.load(AnimateConfig, "preview", of["animate"])
     console = text_console()
-    dataset, run = out / "dataset", out / "run"
+    dataset = out / "dataset"
+    run = out / "run"
     encoder = _face_encoder(of["curate"], console)
     told = f"note: the demo's videos are small, so it builds with --set {' --set '.join(_SMALL_FACES)}"
     console.print(told, highlight=False, soft_wrap=True)
@@ -89,7 +90,8 @@ def demo(
     # The recipe extends the config `quick`. Naming that keeps the flow on the CPU on any machine.
     curating = [*FOOTAGE, *of["curate"], f"face.encoder={encoder}"]
     _make_dataset(out, "quick", curating, of["encode"], console)
-    page, sheets = out / "audit.html", out / "contact-sheets"
+    page = out / "audit.html"
+    sheets = out / "contact-sheets"
     list(inspect(dataset, sheets))
     drawn, moved = landmark_videos(dataset, out / "videos", out / "landmarks")
     _train(dataset, run, "demo", [*_choose_steps(run), f"data.face_tokens={encoder}", *of["train"]], console)
@@ -206,7 +208,8 @@ def _make_dataset(out: Path, settings: str, curating: list[str], encoding: list[
     """Complete ``out/dataset``, including latents. If it is damaged or from another demo, it is renamed first."""
     from faceloom.curation.manifest.ingest import ingest
 
-    manifest, dataset = out / "manifest.parquet", out / "dataset"
+    manifest = out / "manifest.parquet"
+    dataset = out / "dataset"
     ingest(DEMO, out / "videos", manifest)
     if dataset.exists() and not goes_on(manifest, dataset, settings, curating, encoding):
         _set_aside(dataset, console)

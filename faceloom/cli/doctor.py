@@ -31,7 +31,9 @@ _PACKAGES = ("torch", "torchvision", "ray", "diffusers", "transformers", "accele
 _SHARED_MEMORY = Path("/dev/shm")  # noqa: S108 - only its size is read
 _LEAST_SHARED = 1 << 30
 _GIB = 2**30
-_VIDEO, _FACES, _LANDMARKER = "writing and reading video", "the face network", "face_landmarker"
+_VIDEO = "writing and reading video"
+_FACES = "the face network"
+_LANDMARKER = "face_landmarker"
 _TRIAL_S = 300
 
 
@@ -54,7 +56,8 @@ def doctor(as_json: AsJson = False) -> None:
     all work on footage needs. --json is for bug reports: it names no user and no folder.
     """
     found = machine.gpus()
-    broken, advice = [*_broken()], [*_advice(found)]
+    broken = [*_broken()]
+    advice = [*_advice(found)]
     works, broken = ([], broken) if broken else _try_libraries_apart()
     if not broken and _FACES not in works:
         advice.append(f"{_FACES} was not tried; get it with: faceloom models fetch {_LANDMARKER}")
@@ -192,7 +195,8 @@ def _expectations(found: Sequence[Gpu]) -> dict[str, str]:
     if found and not installation.cuda_fault(found[0].driver):
         from faceloom.animation.memory_plan import plan_memory
 
-        free, old = found[0].free_mib, list_old_names()
+        free = found[0].free_mib
+        old = list_old_names()
         half = "fp16" if found[0].name in old else "bf16"
         memory = free and f"with SkyReels-A1: {plan_memory(free * 2**20, dtype=half).told}"
         trained = f"fp32, with twice the memory, as the {old[0]} has no fused attention for bf16" if old else "bf16"

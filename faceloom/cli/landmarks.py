@@ -89,7 +89,8 @@ def landmarks_retarget(
 ) -> None:
     """Make a video of a portrait's landmarks that move like the person in a driving video."""
     rest = iter(files or ())
-    portrait, driving = portrait or next(rest, None), driving or next(rest, None)
+    portrait = portrait or next(rest, None)
+    driving = driving or next(rest, None)
     if portrait is None or driving is None or next(rest, None):
         raise UserError("give one portrait and one driving video, such as: me.jpg talk.mp4")
     from faceloom.curation.manifest.adapters.tree import VIDEO_SUFFIXES

@@ -38,14 +38,17 @@ def people(
     from faceloom.shards.dataset import DatasetRecord
 
     with text_console(stderr=True).status("sorting faces into people"):
-        lanes, record = find_people(dataset), DatasetRecord.load(dataset)
+        lanes = find_people(dataset)
+        record = DatasetRecord.load(dataset)
         if not len(lanes) and not record.config.get("people", {}).get("find"):
             raise UserError(
                 f"{dataset} was made without people.find, so its faces were not compared; build into a new folder "
                 "with --reuse and --set people.find=true"
             )
-        replaced, samples = Replaced(dataset, record), read_traits(dataset, record)
-        current, kept_s = replaced.without(lanes), (samples.track.names.take(samples.track.codes), samples.seconds)
+        replaced = Replaced(dataset, record)
+        samples = read_traits(dataset, record)
+        current = replaced.without(lanes)
+        kept_s = (samples.track.names.take(samples.track.codes), samples.seconds)
         found = list_people(current, *kept_s)
         # They are still in the tars, and a takedown needs their ids.
         former = list_people(lanes.filter(pc.invert(pc.is_in(lanes["person"], current["person"]))), *kept_s)
@@ -54,7 +57,8 @@ def people(
     if as_json:
         print_json({"dataset": str(dataset), "people": found + former})
         return
-    console, listed = text_console(), found + former if everybody else found[:_LISTED] + former[:_LISTED]
+    console = text_console()
+    listed = found + former if everybody else found[:_LISTED] + former[:_LISTED]
     table = Table(box=None, pad_edge=False)
     for heading in ("person", "name", "min kept", "min seen", "sources", "to be seen in"):
         table.add_column(
@@ -82,5 +86,6 @@ def _cells(person: Mapping[str, Any]) -> list[str]:
     kept = f"{person['kept_s'] / 60:,.2f}" + (
         " (replaced)" if person["replaced"] else "" if person["chosen"] else " (not chosen)"
     )
-    seen_min, sources = f"{person['seen_s'] / 60:,.2f}", f"{len(person['sources']):,}"
+    seen_min = f"{person['seen_s'] / 60:,.2f}"
+    sources = f"{len(person['sources']):,}"
     return [person["person"], person["name"] or "", kept, seen_min, sources, where]

@@ -50,7 +50,8 @@ def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
     from faceloom.shards._contents.stats import analysis_stats, stats
     from faceloom.shards._contents.table import SampleTable
 
-    layers, analysis = stats(dataset), analysis_stats(dataset)
+    layers = stats(dataset)
+    analysis = analysis_stats(dataset)
     if as_json:
         base, *others = ({**vars(layer), "fields": [vars(field) for field in layer.fields]} for layer in layers)
         # Programs take every element for a layer, so the analysis is a key of the base, with which it was written.
@@ -70,7 +71,8 @@ def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
         for heading in ("samples", "MB", "mean kB"):
             table.add_column(heading, justify="right")
         for field in layer.fields:
-            size, mean = f"{field.bytes / 1e6:.1f}", f"{field.mean_bytes / 1e3:.1f}"
+            size = f"{field.bytes / 1e6:.1f}"
+            mean = f"{field.mean_bytes / 1e3:.1f}"
             table.add_row(f"  {field.field}", str(field.samples), size, mean)
         console.print(table)
     if analysis is not None:
@@ -110,7 +112,8 @@ def shards_composition(
 
     selection = selection_of(max_per_person, max_per_source, take, seed)
     record = DatasetRecord.load(dataset)
-    table, traits = SampleTable(dataset, record), read_traits(dataset, record)
+    table = SampleTable(dataset, record)
+    traits = read_traits(dataset, record)
     dropped = traits.among(table.left_out("not_dropped")["clip_id"])
     shown = allowed = samples_meeting(table, traits, where) & ~dropped
     told: tuple[str, ...] = ()
@@ -377,7 +380,8 @@ def _check(
 
     folder = given if given.is_dir() else given.parent
     exported = exported_frames(folder, trainer)
-    target, trained = target_of(trainer, fps or exported[1]), frames or exported[0]
+    target = target_of(trainer, fps or exported[1])
+    trained = frames or exported[0]
     target = require_control(trainer, target, parse_control(control or _exported_control(folder, trainer)))
     decord = not headers_only and wants_decord(target, lambda note: typer.echo(note, err=True))
     speech = not headers_only and wants_speech(target, lambda note: typer.echo(note, err=True))

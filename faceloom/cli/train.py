@@ -201,7 +201,8 @@ def _list_given(context: typer.Context) -> list[object]:
     words: list[object] = []
     for option in context.command.params:
         name = option.name or ""
-        origin, value = context.get_parameter_source(name), context.params.get(name)
+        origin = context.get_parameter_source(name)
+        value = context.params.get(name)
         is_idle = name in ("workers", "address") or (name in ("gpu", "gpus", "mfu") and not context.params["plan"])
         if origin and origin.name == "COMMANDLINE" and not is_idle:
             for each in value if isinstance(value, list | tuple) else [value]:

@@ -28,5 +28,6 @@ class ClipIds:
 
     def count_outside(self, other: "ClipIds") -> int:
         """How many of them ``other`` lacks."""
-        first, stop = other._sorted.searchsorted(self._sorted), other._sorted.searchsorted(self._sorted, "right")
+        first = other._sorted.searchsorted(self._sorted)
+        stop = other._sorted.searchsorted(self._sorted, "right")
         return int(np.count_nonzero(first == stop))

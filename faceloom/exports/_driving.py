@@ -66,7 +66,8 @@ def retarget_like(
         with naming(driving, "driving"):
             motion = _read_motion(driving, face, record, frames, reader, report)
     motion = smooth(motion) if smoothed else motion
-    size, seen = (face.width, face.height), np.asarray(np.isfinite(motion.points).all(axis=(1, 2)))
+    size = (face.width, face.height)
+    seen = np.asarray(np.isfinite(motion.points).all(axis=(1, 2)))
     if lost := int((~seen).sum()):
         report(f"note: {driving} shows no face in {counted(lost, 'frame')}, where the drawing holds still")
     shown = list_last_seen(seen)
@@ -99,12 +100,14 @@ def _frame_portrait(picture: Picture, crops: ExportConfig, reader: FaceReader, r
         return picture
     record, faces = find_portrait(picture, reader)
     points = record.points
-    box, face_px = landmark_box(points[0], width, height), float(face_height_px(points, width, height)[0])
+    box = landmark_box(points[0], width, height)
+    face_px = float(face_height_px(points, width, height)[0])
     others = [each.box for each in faces if not each.box.continues(box)]
     if others:
         report(f"note: the portrait shows {len(others) + 1} faces; the largest is taken")
     heads = [Box(*head) for head in head_boxes(corners(others)).tolist()]
-    subject, most = Subject(corners([box]), face_px, (0, 0, width, height), heads), CropConfig().max_upscale
+    subject = Subject(corners([box]), face_px, (0, 0, width, height), heads)
+    most = CropConfig().max_upscale
     crop = choose_frame(subject, crops, most, CharacterConfig().min_face_window_share)
     if crop.upscale > most:
         report(f"note: the portrait is enlarged {crop.upscale:.1f} times; a larger one would be sharper")
@@ -122,7 +125,8 @@ def _read_motion(
     report: Report,
 ) -> LandmarkRecord:
     """The face from the video's start on, measured as in an exported clip."""
-    target, probed = record.target, probe(str(driving))
+    target = record.target
+    probed = probe(str(driving))
     shown = sample_indices(probed.pts_s, target.fps)
     most = max(filter(target.takes, range(len(shown) + 1)), default=0)
     if most < (frames or 2):
@@ -146,7 +150,8 @@ def _read_motion(
 
 def _encode_portrait(picture: Picture) -> bytes:
     """A PNG with the checksum of its pixels, so that a retouched one counts as the user's."""
-    mark, file = PngImagePlugin.PngInfo(), io.BytesIO()
+    mark = PngImagePlugin.PngInfo()
+    file = io.BytesIO()
     mark.add_text(_MARK, hashlib.sha256(picture.tobytes()).hexdigest())
     Image.fromarray(picture).save(file, "PNG", pnginfo=mark)
     return file.getvalue()

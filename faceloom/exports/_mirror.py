@@ -23,7 +23,8 @@ from faceloom.storage._whole_files import file_names, map_parts, parquet_source,
 from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import current
 
-OUTCOMES, CATALOGUE = "outcomes", "catalogue"
+OUTCOMES = "outcomes"
+CATALOGUE = "catalogue"
 _VOLUME_PARTS = 128
 _FRAGMENT = re.compile(r"part-(\d+)\.parquet")
 
@@ -55,7 +56,8 @@ def update_catalogue(out: Path) -> None:
     """Make the volumes hold the present fragments and nothing else. The caller holds the lease. Raises ``OSError``."""
     if not is_remote(out):
         return
-    versions, volumes = list_versions(out), dict[int, list[int]]()
+    versions = list_versions(out)
+    volumes = dict[int, list[int]]()
     for part in sorted(versions):
         volumes.setdefault(part // _VOLUME_PARTS, []).append(part)
     wanted = {f"{_prefix(each[0])}{_hash([*map(versions.get, each)])}.parquet": each for each in volumes.values()}

@@ -24,7 +24,8 @@ def undoing_refusal(dataset: Path, out: Path) -> Iterator[None]:
 
     Nothing is removed if ``out`` had any content before, or if another driver works there.
     """
-    is_new, new_folders = False, []
+    is_new = False
+    new_folders = []
     with suppress(OSError):  # the export reports it
         is_new = not without_jobs(file_names(out))
         new_folders = [] if is_remote(out) else list(takewhile(lambda path: not path.exists(), (out, *out.parents)))
@@ -42,7 +43,8 @@ def _remove_files(dataset: Path, out: Path) -> bool:
     """Returns whether there was an export without any work. Only its own files and empty folders are removed."""
     if RECORD not in file_names(out):
         return False
-    record, lease = out / RECORD, lease_path(out)
+    record = out / RECORD
+    lease = lease_path(out)
     own = {record, lease, out / _CHOICE, out / _MARK, logs.default_file(out, "export")}
     with Lease(lease, "export"):
         files = [file for file in files_below(out) if without_jobs([file.name])]  # the job removes its own

@@ -10,7 +10,8 @@ import pyarrow.parquet as pq
 from faceloom.errors import UserError
 from faceloom.exports._storage import find_bytes
 
-IMAGES, STILLS_LIST = "images", "stills.parquet"
+IMAGES = "images"
+STILLS_LIST = "stills.parquet"
 
 
 class ExportedStill(NamedTuple):

@@ -54,13 +54,15 @@ def as_trainer_sees(out: Path) -> Path:
 
 def keep_copy(out: Path, file: Path) -> Path:
     """Copy an edited ``file`` to the top of the export, unless a killed run has done so. Returns the copy."""
-    data, names = read_bytes(file), (out / f"{file.name}.edited-{number}" for number in count(1))
+    data = read_bytes(file)
+    names = (out / f"{file.name}.edited-{number}" for number in count(1))
     write_atomic(copy := next(name for name in names if find_bytes(name) in (None, data)), data)
     return copy
 
 
 def write_settings(path: Path, text: str, comment: str = "# {}") -> None:
     """Write a file, unless the user has made or edited it. Its first line is a ``comment`` with the checksum that tells."""
-    found, wanted = find_bytes(path), sign(text.encode(), comment)
+    found = find_bytes(path)
+    wanted = sign(text.encode(), comment)
     if found is None or wanted != found == sign(found.partition(b"\n")[2], comment):
         write_atomic(path, wanted)

@@ -235,7 +235,9 @@ class _Video:
 
 
 def _of_video(video: _Video, cells: Mapping[str, Any], listing: Listing, of_voice: OfVoice) -> Iterator[Fault]:
-    target, frames, has = listing.target, listing.frames, f"{video.column} has {video.frames} frames"
+    target = listing.target
+    frames = listing.frames
+    has = f"{video.column} has {video.frames} frames"
     yield from _of_any(video, listing)
     needed = _needed(video, listing)
     if video.frames < needed:
@@ -282,7 +284,8 @@ def _of_picture(video: _Video, listing: Listing) -> Iterator[Fault]:
 
 
 def _of_any(video: _Video, listing: Listing) -> Iterator[Fault]:
-    fps, loader = listing.fps, listing.target.loader
+    fps = listing.fps
+    loader = listing.target.loader
     if loader.videos and video.ending not in loader.videos:
         yield Fault(f"{video.column} is a {video.ending or 'nameless'} file", loader.broken, "convert it to MP4")
     if loader.repeats:
@@ -324,11 +327,13 @@ def _of_other(
     column: str, part: Part, path: Path, video: _Video | None, listing: Listing, of_voice: OfVoice
 ) -> Iterator[Fault]:
     """Faults of a file that must fit the ``video``, which is None if it cannot be read."""
-    target, loader = listing.target, listing.target.loader
+    target = listing.target
+    loader = listing.target.loader
     least = video.frames if video and loader.same_numbers else target.written(listing.frames)
     size: tuple[int, int] | None = None
     if part == "sound":
-        heard, needed = listen(path), (least - 1) / listing.fps
+        heard = listen(path)
+        needed = (least - 1) / listing.fps
         if heard.seconds < needed - 0.001:
             what = f"{column} lasts {heard.seconds:.2f} s, not {needed:.2f}"
             yield Fault(what, loader.short_sound, "use the audio of the whole video")

@@ -116,7 +116,9 @@ class ClipCutter:
         self._out = self._attempts.scratch.folder if is_remote(self._export) else self._export
         self._lengths = tuple(map(target.written, parse_frames(frames)))
         self._sources, self._drivers = _Sources(storage), _Sources(storage)
-        self._shapes, self._earlier, self._max_repeated_share = shapes, earlier, max_repeated_share
+        self._shapes = shapes
+        self._earlier = earlier
+        self._max_repeated_share = max_repeated_share
         self._compression = _USUAL if shapes is None else shapes.wanted.video
         self._even = shapes is not None and shapes.config.export.even_steps
         bring_to_node(models_of(target, shapes))
@@ -192,12 +194,16 @@ class ClipCutter:
 
     def _mend(self, kept: KeptClip, sample: dict[str, Any]) -> Cut | None:
         """Give a clip whose source is gone the files that are set aside, and new references. None if a file is missing."""
-        target, row, candidates = self._target, kept._aside, kept._candidates
+        target = self._target
+        row = kept._aside
+        candidates = kept._candidates
         if row is None or (files := read_aside(self._export, target, kept.clip_id)) is None:
             return None
-        size, frames = (row.get("width", WIDTH), row.get("height", HEIGHT)), row.get("frames", self._lengths[-1])
+        size = (row.get("width", WIDTH), row.get("height", HEIGHT))
+        frames = row.get("frames", self._lengths[-1])
         meta = long_enough(sample, target.fps, self._lengths[-1])
-        prompted, start_s = _judge_voices(kept, meta), sound_start_s(meta)
+        prompted = _judge_voices(kept, meta)
+        start_s = sound_start_s(meta)
         voice = self._voice(kept, start_s, frames)
         for name in target._files(kept.clip_id):
             make_folder((self._out / name).parent)
@@ -229,7 +235,8 @@ class ClipCutter:
         return written
 
     def _precut_path(self, meta: dict[str, Any], checksum: str | None) -> Path:
-        target, how = self._target, self._compression.model_dump(mode="json")
+        target = self._target
+        how = self._compression.model_dump(mode="json")
         options = [target.fps, target.delay, target.track, target.hears, self._lengths, how, *self._measured]
         options += [target._thickness] * bool(target._thickness)
         return precut_path(self._root, meta, checksum, [*options, self._even, self._max_repeated_share])
@@ -341,7 +348,8 @@ class ClipCutter:
         if self._earlier is None:
             self._write_videos(take, track, watch)
             return None
-        target, probed = self._target, take.probed
+        target = self._target
+        probed = take.probed
         parts = {"video", *self._measured} | (target.parts & ({"face", "pose", "points"} if self._poses else {"face"}))
         inputs = {
             "frames": [self._sources.identity(probed), probed.width, probed.height, take.shown, take.frames],
@@ -359,12 +367,15 @@ class ClipCutter:
 
     def _write_videos(self, take: Take, track: NDArray[np.float32] | None, watch: RepeatWatch) -> None:
         """Write the clip and, if the model reads them, the face alone, skeleton and landmarks, in one pass."""
-        target, kept, meta = self._target, take.kept, take.meta
+        target = self._target
+        kept = take.kept
+        meta = take.meta
         body = None if self._poses is None else self._poses.follow(target.fps)
         follower = FaceFollower(take, target.fps, in_full="landmarks" in target.parts) if self._measured else None
         if needs_rgb := body is not None or "face" in target.parts:
             known = take.landmarks, meta["source_wh"], take.landmarks_s, take.probed.pts_s[take.shown]
-            boxes, whole = face_boxes(*known), _mesh_boxes(*known)
+            boxes = face_boxes(*known)
+            whole = _mesh_boxes(*known)
         with ExitStack() as stack:
             rate = AUDIO_RATE if target.track is None else target.track[0]
             video = stack.enter_context(self._video("video", kept, track, rate))
@@ -404,7 +415,9 @@ class ClipCutter:
 
     def _write_driver(self, take: Take, clock: StepClock) -> None:
         """Write the same time of the other video. Raises :class:`UnfitError` if there is none."""
-        kept, probed, shown = take.kept, take.probed, take.shown
+        kept = take.kept
+        probed = take.probed
+        shown = take.shown
         driver = kept.driver
         if driver is None:
             raise UnfitError("its video is in no kept pair")
@@ -432,11 +445,14 @@ class ClipCutter:
 
         Raises :class:`UnfitError` if there is none, but the model needs it.
         """
-        fps, probed, audio = self._target.fps, take.probed, take.meta["audio"]
+        fps = self._target.fps
+        probed = take.probed
+        audio = take.meta["audio"]
         sound = None
         # A clip may be longer than its sample, and silent only there.
         if audio == "kept" or (audio == "none" and probed.has_audio and "longer" in take.meta):
-            start_s, most = take.sound_start_s + delay / fps, cast(Literal[1, 2], channels)
+            start_s = take.sound_start_s + delay / fps
+            most = cast(Literal[1, 2], channels)
             sound = heard(probed, Hearing.of_meta(take.meta), start_s, take.frames / fps, rate, most)
         if sound is None or peak(sound) <= SILENCE:
             if not (self._target.hears or take.kept._silence):  # a muted track proves no silence
@@ -451,10 +467,12 @@ class ClipCutter:
 
     def _voice(self, kept: KeptClip, start_s: float, frames: int) -> tuple[NDArray[np.float32], int, Origin] | None:
         """The voice from another clip and its rate. Raises :class:`UnfitError` if the trainer needs one in vain."""
-        target, candidates = self._target, kept._candidates
+        target = self._target
+        candidates = kept._candidates
         if "voice" not in target.parts or target.track is None or candidates is None:
             return None
-        own_s, rate = (start_s, start_s + frames / target.fps), target.track[0]
+        own_s = (start_s, start_s + frames / target.fps)
+        rate = target.track[0]
         found = self._taker.voice(kept.clip, own_s, candidates, rate)
         if found is None and not target.names_references:
             raise UnfitError("no other clip has the person's voice alone, without other voices or music")
@@ -462,7 +480,8 @@ class ClipCutter:
 
     def _write_reference(self, take: Take) -> Origin | None:
         """Returns where it is from, if the export is to say that."""
-        kept, path = take.kept, self._path("reference", take.kept)
+        kept = take.kept
+        path = self._path("reference", take.kept)
         found = kept._candidates and self._taker.image(kept.clip_id, kept._candidates, take.crop.size, self._target.fps)
         if found is None and self._shapes is None:
             data = self._bytes(kept, "reference.jpg")
@@ -486,7 +505,8 @@ class ClipCutter:
         only_own_open = take.meta.get(_EYES_OPEN) and not other.get(_EYES_OPEN, True)
         crop = stored_frame(other) if self._reframer is None and not only_own_open else None
         if crop is None or crop.size != take.crop.size or other["source_wh"] != take.meta["source_wh"]:
-            other, crop = self._field(take.kept, "meta.json"), take.crop
+            other = self._field(take.kept, "meta.json")
+            crop = take.crop
         at = _reference_at(other, take.probed)
         if crop is take.crop and not take.shown[0] <= at <= take.shown[-1]:
             if _EYES_OPEN in other:
@@ -506,7 +526,8 @@ class ClipCutter:
     def _write_caption(self, kept: KeptClip, details: Mapping[str, Any]) -> None:
         """Write the file beside the video, if the trainer reads one. As JSON, it also has the ``details``."""
         if self._target.loader.beside:
-            path, known = self._path("caption", kept), {"caption": kept.caption, **details}
+            path = self._path("caption", kept)
+            known = {"caption": kept.caption, **details}
             text = json.dumps(known, ensure_ascii=False) if path.suffix == ".json" else kept.caption
             write_atomic(path, text.encode())
 

@@ -28,7 +28,8 @@ from faceloom.shards._decisions.left_out import DROPPED, IS_COPY
 from faceloom.shards._format.clip_shards import find_clip_shards
 from faceloom.storage.location import is_remote
 
-_REASONS, _MOST_MESSAGES = 10, 100_000
+_REASONS = 10
+_MOST_MESSAGES = 100_000
 _EMPTY = "note: no clip is left to train on; restore some of those that were dropped, with faceloom review"
 
 
@@ -62,7 +63,8 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         if plan.record.shorter:
             lengths.update(rows["frames"].to_pylist())
         failed += table.filter(pc.equal(table["outcome"], "failed")).to_pylist()
-    fps, frames = plan.target.fps, tuple(sorted(lengths)) or plan.record.lengths
+    fps = plan.target.fps
+    frames = tuple(sorted(lengths)) or plan.record.lengths
     told = (
         f"{counted(counts['exported'], 'clip')} of {in_words(frames)} frames at {fps} per second, "
         f"{counts['left out']} left out, {counts['failed']} failed"
@@ -115,10 +117,8 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
 
 def _describe_shards(out: Path) -> Iterator[str]:
     if listed := find_clip_shards(out):
-        megabytes, mixed = (
-            sum(each.bytes for each in listed.shards) / 1e6,
-            sum(len(each.shapes) > 1 for each in listed.shards),
-        )
+        megabytes = sum(each.bytes for each in listed.shards) / 1e6
+        mixed = sum(len(each.shapes) > 1 for each in listed.shards)
         told = f"{counted(len(listed.shards), 'shard')}, {megabytes:,.0f} MB" + f"; {mixed} with several shapes" * bool(
             mixed
         )

@@ -100,5 +100,6 @@ def window_around(
     tall = int(min(height, width * shape[1] / shape[0]) // 4 * 4)
     wide = min(width, round(tall * shape[0] / shape[1]))
     x, y = np.median(boxes.reshape(-1, 2, 2).mean(axis=1), axis=0) - [wide / 2, _FACE_Y * tall]
-    x, y = int(np.clip(x, 0, width - wide)), int(np.clip(y, 0, height - tall))
+    x = int(np.clip(x, 0, width - wide))
+    y = int(np.clip(y, 0, height - tall))
     return CropWindow(x, y, wide, tall, "wide", (0, width), shape)

@@ -23,7 +23,8 @@ def face_boxes(landmarks: NDArray[np.uint16], source_wh: tuple[int, int], times_
     face, and grows three times as far upwards as downwards. It may reach beyond the picture.
     """
     points = dequantise(landmarks)[:, [*_JAW, *_BROWS], :2] * source_wh
-    low, high = points.min(axis=1), points.max(axis=1)
+    low = points.min(axis=1)
+    high = points.max(axis=1)
     more = (np.sqrt(_AREA) - 1) * (high - low)
     return _at(np.concatenate([low - more * [0.5, 0.75], high + more * [0.5, 0.25]], axis=1), times_s, at_s)
 
@@ -42,7 +43,8 @@ def cut_face(frame: NDArray[np.uint8], box: Boxes) -> NDArray[np.uint8]:
     """The part of ``frame`` (RGB [H, W, 3]) in ``box``, as far as it is in the picture, stretched to [512, 512, 3]."""
     height, width = frame.shape[:2]
     x0, y0, x1, y1 = np.round(box).astype(int)
-    x0, y0 = min(max(x0, 0), width - 1), min(max(y0, 0), height - 1)
+    x0 = min(max(x0, 0), width - 1)
+    y0 = min(max(y0, 0), height - 1)
     inside = frame[y0 : max(y1, y0 + 1), x0 : max(x1, x0 + 1)]
     method = cv2.INTER_AREA if y1 - y0 > SIDE else cv2.INTER_CUBIC
     return np.asarray(cv2.resize(inside, (SIDE, SIDE), interpolation=method))

@@ -40,7 +40,8 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
     if odd := [each for each in usual if not target.takes(each)]:
         raise UserError(f"--frames {odd[0]}: the model takes {target.lengths}")
     asked = usual if frames is not None and len(usual) == 1 else None
-    move, reader = find_move(given if given.is_dir() else given.parent), _find_reader(target)
+    move = find_move(given if given.is_dir() else given.parent)
+    reader = _find_reader(target)
     yield from _of_move(move, target)
     if target.together:  # what is not asked for is checked where it exists
         unasked = {column: part for part, column in target._controls.items() if part not in target.parts}
@@ -123,7 +124,8 @@ def exported_frames(folder: AnyPath, trainer: str) -> tuple[int | Lengths | None
     try:
         record: Any = json.loads(read_bytes(folder / "export.json"))
         if record["trainer"] == trainer:
-            frames, shorter = int(record["frames"]), tuple(map(int, record.get("shorter", ())))
+            frames = int(record["frames"])
+            shorter = tuple(map(int, record.get("shorter", ())))
             return (*shorter, frames) if shorter else frames, record.get("fps")
     except (OSError, ValueError, KeyError, TypeError):
         pass  # somebody else's folder

@@ -97,7 +97,8 @@ def write_fragment(
     before = _find_fragment(out, part)
     rows = {row["clip_id"]: row for row in before.to_pylist()}
     for cut in cuts:
-        failure, old = cut.failure, rows.get(cut.clip.clip_id)
+        failure = cut.failure
+        old = rows.get(cut.clip.clip_id)
         if old and is_set_aside(old) and (failure or cut.unfit):
             if cut.clip._state is not State.WAITING:
                 old["error"] = failure.error if failure else State.UNFIT
@@ -208,7 +209,8 @@ def _parse(out: Path, part: int, source: Path | BinaryIO | None, columns: list[s
         with pq.ParquetFile(source or parquet_source(fragment_path(out, part)), pre_buffer=False) as file:
             return file.read(columns, use_threads=False)
     except (pa.ArrowException, OSError) as error:
-        path, reason = fragment_path(out, part), (str(error).splitlines() or [type(error).__name__])[0]
+        path = fragment_path(out, part)
+        reason = (str(error).splitlines() or [type(error).__name__])[0]
         raise UserError(f"{path} cannot be read ({reason}); delete it and run the same command again") from None
 
 

@@ -133,7 +133,9 @@ class ExportPlan:
         return _Asked(part, only, hidden, self._left_out.of_part(part), self._refused.get(part, set()), has_fragment)
 
     def _plan_blocks(self, *, on_cluster: bool) -> Iterator[tuple[int, list[KeptClip]]]:
-        parts, planner, chooser = self._parts_left, self._make_planner(), None
+        parts = self._parts_left
+        planner = self._make_planner()
+        chooser = None
         if self.record.references:
             chooser = Chooser(planner.reader.dataset, self.parts, planner.config, self.target, self.chosen)
         committed = set(committed_parts(self.out, self.parts))
@@ -191,7 +193,9 @@ class _Planner:
         return clips
 
     def _read(self, asked: _Asked) -> list[KeptClip]:
-        part, dataset, record = asked.part, self.reader.dataset, self.record
+        part = asked.part
+        dataset = self.reader.dataset
+        record = self.record
         dropped = {clip for clip, reason in asked.left_out.items() if reason.state is State.DROPPED}
         clips = self.reader.read(part, asked.only, dropped if asked.hidden is None else asked.hidden)
         has_share = record.silent_share is not None
@@ -245,7 +249,8 @@ def prepare(
     With ``voice_references``, each clip comes with its person's voice from another clip. ``control`` names the videos that
     are drawn from each clip's landmarks. Up to ``silent_share`` of the clips show a person who is silent or listens.
     """
-    dataset, out = find_dataset(dataset), location(out)
+    dataset = find_dataset(dataset)
+    out = location(out)
     pairs = None if pairs is None else location(pairs)
     control = parse_control(control)
     target = with_control(trainer, target_of(trainer, fps), control)
@@ -294,7 +299,8 @@ def _planned(
     """A refusal changes nothing, except that takedowns are followed in any case."""
     config = recorded_config(base.config)
     refuse_lost(dataset)
-    record, followed = _continued(dataset, base, out, record), Followed()
+    record = _continued(dataset, base, out, record)
+    followed = Followed()
     is_new = find_bytes(out / RECORD) is None
     with nullcontext() if is_new else Lease(lease_path(out), "export"):
         if not is_new and kept_out(dataset):
@@ -307,7 +313,9 @@ def _planned(
         samples = {file.part: file.samples for file in base.shards if file.layer == BASE_LAYER}
         if chosen is not None:
             samples = dict(enumerate(map(len, chosen)))
-        parts, total, done = base.manifest.blocks, sum(samples.values()), changes.done
+        parts = base.manifest.blocks
+        total = sum(samples.values())
+        done = changes.done
         if (refused := changes.refused if retry else {}) or len(done) < parts:
             record = record.model_copy(update={"complete": False})
         try:
@@ -330,7 +338,8 @@ def _planned(
             followed.unknown += unknown
             record = read_record(out) if record.target._packed else record  # incomplete if its shards must follow
     shapes = None if record.crops is None else Shapes(record.crops, config)
-    samples_done, notes = sum(samples[part] for part in done), choice.notes if choice else ()
+    samples_done = sum(samples[part] for part in done)
+    notes = choice.notes if choice else ()
     repeats = config.video.max_repeated_share if config.quality.judge_exports else None
     plan = ExportPlan(dataset, out, record, parts, total, samples_done, done, drivers, chosen, shapes, notes, repeats)
     return replace(plan, _left_out=changes.left_out, _followed=followed, _refused=refused)
@@ -354,7 +363,8 @@ def _meeting(dataset: Path, base: DatasetRecord, where: str, out: Path) -> tuple
     """The samples of each part that meet ``where``, and the dropped ones that did when they were exported."""
     from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import
 
-    table, held = SampleTable(dataset, base), read_held(out, committed_parts(out, base.manifest.blocks))
+    table = SampleTable(dataset, base)
+    held = read_held(out, committed_parts(out, base.manifest.blocks))
     if not (meet := frozenset(select_ids(table, where, "not_dropped").to_pylist())) and not held:
         raise UserError(f"no kept clip meets: {where}")
     dropped = frozenset(table.left_out("not_dropped")["clip_id"].to_pylist())
@@ -368,11 +378,14 @@ def _follow(dataset: Path, out: Path, scope: Scope, *, looks: bool = False) -> F
 
     A takedown ``looks`` for files without a row, and any other update for rows without their files.
     """
-    record, base, chosen = read_record(out), DatasetRecord.load(dataset), None
+    record = read_record(out)
+    base = DatasetRecord.load(dataset)
+    chosen = None
     if record.complete and record.silent_share and (record.where or record.selection):  # only chosen clips count
         held = read_held(out, committed_parts(out, base.manifest.blocks))
         chosen = tuple(held.get(part, frozenset()) for part in range(base.manifest.blocks))
-    stale, repairs = record._find_stale(base), looks and scope != "takedowns"
+    stale = record._find_stale(base)
+    repairs = looks and scope != "takedowns"
     if looks:  # an older backup may have been copied over it
         stale += [part for part in committed_parts(out, sys.maxsize) if part >= base.manifest.blocks]
     changes = plan_changes(dataset, out, record, scope, chosen, stale, looks=repairs)
@@ -400,7 +413,8 @@ def _lengths_in(
     By default, those that it was built for if these are several and suit the trainer; or else the longest that fits. Raises
     :class:`UserError` like :func:`frames_of`, and if the trainer cannot take several.
     """
-    longer_s, own = config.window.longer_s, config.export.frames
+    longer_s = config.window.longer_s
+    own = config.export.frames
     if frames and not is_auto(frames):
         return tuple(frames_of(trainer, target, each, longer_s, window_s) for each in resolve_lengths(target, frames))
     asked = resolve_lengths(target, frames) if frames else ()
@@ -520,12 +534,16 @@ class _ClipReader:
     def __init__(
         self, dataset: Path, caption: str, drivers: Drivers | None, config: CurationConfig | None = None
     ) -> None:
-        self.dataset, self._caption, self._drivers = dataset, caption, drivers
+        self.dataset = dataset
+        self._caption = caption
+        self._drivers = drivers
         self._taken_down, self._known = kept_out(dataset), SampleCaptions(dataset)
         self._finder = judged.Finder(dataset, config)
 
     def read(self, part: int, only: Collection[str] | None, hidden: Collection[str]) -> list[KeptClip]:
-        dataset, drivers, taken_down = self.dataset, self._drivers, self._taken_down
+        dataset = self.dataset
+        drivers = self._drivers
+        taken_down = self._taken_down
         (ledger,) = ClipTable(dataset, [part]).samples(_COLUMNS, taken_down)
         # The other video of a pair may be from a corpus that has no sample here.
         every = SampleTable(dataset).read(["dataset"], None, [part]) if drivers and taken_down else ledger

@@ -50,7 +50,8 @@ class Row:
 def listed(path: AnyPath, target: Target, form: str = "") -> Iterator[Row]:
     """The rows of a list. Its form is that of its ending, or else ``form``. Raises ``OSError`` if it cannot be read."""
     path = location(path)
-    loader, ending = target.loader, form or path.suffix.lower()
+    loader = target.loader
+    ending = form or path.suffix.lower()
     if ending not in loader.lists:
         yield _of_list(path, f"is no {' or '.join(loader.lists)} file", f"save it as {loader.lists[0]}")
     with path.open("rb") as file:
@@ -82,7 +83,8 @@ def listed(path: AnyPath, target: Target, form: str = "") -> Iterator[Row]:
 def beside(folder: AnyPath, target: Target) -> Iterator[Row]:
     """The videos of a folder, each with the caption from the file beside it, and other files that the trainer would open."""
     folder = location(folder)
-    loader, captions = target.loader, None
+    loader = target.loader
+    captions = None
     if loader.all_captions and (folder / loader.all_captions).exists():
         try:
             captions = dict(json.loads((folder / loader.all_captions).read_text("utf-8")).items())
@@ -124,7 +126,8 @@ def _stills_in(folder: Path, target: Target) -> Iterator[Row]:
 
 def _captioned(video: Path, captions: Mapping[str, Any], target: Target) -> Row:
     """The row of a video whose folder has one file with the captions of all."""
-    loader, own = target.loader, captions.get(video.name)
+    loader = target.loader
+    own = captions.get(video.name)
     if own is None:
         what = f"is not in {loader.all_captions}, which displaces all {loader.beside} files"
         fault = Fault(what, loader.no_caption or loader.broken, "add it there, or delete that file")
@@ -140,7 +143,8 @@ def _of_list(path: Path, what: str, remedy: str) -> Row:
 
 
 def _with_caption(video: Path, shown: str, target: Target) -> Row:
-    loader, path = target.loader, video.with_suffix(target.loader.beside)
+    loader = target.loader
+    path = video.with_suffix(target.loader.beside)
     cells: dict[str, Any] = {"video": str(video)}
     if target.together:
         parts: tuple[Part, ...] = ("reference", "sound", "points", *target._controls)
@@ -195,7 +199,10 @@ def _json_rows(path: Path, stream: TextIO) -> Iterator[Row]:
 def _items(stream: TextIO) -> Iterator[Any]:
     """The items of a JSON list, one at a time. Raises ``ValueError`` where it is none."""
     decode = json.JSONDecoder().raw_decode
-    text, size, wanted, problem = "", _CHUNK, "[", "it ends too early"
+    text = ""
+    size = _CHUNK
+    wanted = "["
+    problem = "it ends too early"
     while True:
         text = text[_SPACE.match(text).end() :]  # type: ignore[union-attr]
         if text and wanted != "item":
@@ -208,7 +215,8 @@ def _items(stream: TextIO) -> Iterator[Any]:
                 continue
             if text[0] != wanted:
                 raise ValueError(f"{text[0]!r} stands where {wanted!r} should")
-            text, wanted = text[1:], "item or ]" if wanted == "[" else "item"
+            text = text[1:]
+            wanted = "item or ]" if wanted == "[" else "item"
             continue
         if text:
             try:
@@ -218,7 +226,9 @@ def _items(stream: TextIO) -> Iterator[Any]:
             else:
                 if end < len(text):  # a number at the end may go on
                     yield item
-                    text, size, wanted = text[end:], _CHUNK, ","
+                    text = text[end:]
+                    size = _CHUNK
+                    wanted = ","
                     continue
         more = stream.read(size)
         if not more:

@@ -62,13 +62,17 @@ class ExportRunner(Runner[KeptClip, Cut]):
     A build gives it ``checksums``, so that it copies what an earlier build has exported, and a later one can do the same.
     """
 
-    _noun, _label, _remedies = "clip", "exported", _REMEDIES
+    _noun = "clip"
+    _label = "exported"
+    _remedies = _REMEDIES
 
     def __init__(
         self, plan: ExportPlan, report: Callable[[Progress], None], checksums: Checksums | None = None
     ) -> None:
         super().__init__("export", plan.out / LEASE, plan.out, report, Progress(plan.samples, plan.samples_done))
-        self._plan, self._checksums, self._copied = plan, checksums, 0
+        self._plan = plan
+        self._checksums = checksums
+        self._copied = 0
         self._on_cluster = self._has_cut = False
         self._watch._needs.append(Need.of("folder", plan.dataset))
         self._losses = 0
@@ -189,14 +193,17 @@ class ExportRunner(Runner[KeptClip, Cut]):
 
     def _place_precuts(self) -> None:
         """Commit the clips that need no source. Only a build's export, which has checksums, may take them."""
-        plan, parts = self._plan, self._plan._parts_left
+        plan = self._plan
+        parts = self._plan._parts_left
         if self._checksums is None or not can_precut(plan.target, plan.shapes):
             return
         is_small = not _needs_tasks(plan) and plan.samples - plan.samples_done < _FEW_CLIPS
         if not is_small and not file_names(plan.dataset / _PRECUT_FOLDER):
             return
         put = Placer(plan._make_planner(), self._committer, plan.shapes, plan.max_repeated_share).place
-        done, refused, reported_s = set(plan.done), dict(plan._refused), 0.0
+        done = set(plan.done)
+        refused = dict(plan._refused)
+        reported_s = 0.0
 
         def ask() -> Iterator[_Asked]:
             for part in parts:
@@ -215,7 +222,8 @@ class ExportRunner(Runner[KeptClip, Cut]):
         self._plan = replace(plan, done=frozenset(done), _refused=refused)
 
     def _engine(self, resources: Mapping[str, float]) -> Engine[KeptClip, Cut]:
-        plan, pool = self._plan, WorkersConfig()
+        plan = self._plan
+        pool = WorkersConfig()
         self._on_cluster = _needs_tasks(plan)
         folders = str(plan.dataset.absolute()), str(plan.out.absolute())
         size = partial(_count_workers, pool, self.progress.clips - self.progress.decided)

@@ -48,7 +48,8 @@ class Throttle:
 
     def is_due(self, done: int) -> bool:
         """Call it for every count."""
-        before_s, self._counted_s = self._counted_s, time.monotonic()
+        before_s = self._counted_s
+        self._counted_s = time.monotonic()
         if self._counted_s - self._shown_s < _EVERY_S:
             return False
         self._shown_s = self._counted_s

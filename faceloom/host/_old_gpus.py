@@ -31,7 +31,8 @@ def is_old_name(name: str) -> bool:
 
 def list_old_names() -> list[str]:
     """List this machine's old GPUs, without importing torch. The name decides if the driver tells no capability."""
-    names, capabilities = [gpu.name for gpu in machine.gpus()], machine._read_capabilities()
+    names = [gpu.name for gpu in machine.gpus()]
+    capabilities = machine._read_capabilities()
     if len(capabilities) != len(names):
         return [*filter(is_old_name, names)]
     return [name for name, capability in zip(names, capabilities, strict=True) if capability // 10 < _AMPERE]

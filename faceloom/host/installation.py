@@ -40,7 +40,8 @@ def faults() -> Iterator[str]:
     """Yield what is wrong with the installation, with the remedy: packages that are missing, too old, or cannot be loaded."""
     wrong = set()
     for requirement in _requirements():
-        name, found = requirement.name, version(requirement.name)
+        name = requirement.name
+        found = version(requirement.name)
         if found is None and name in _LOADED.values():
             continue  # another package may hold the same module, such as opencv-python-headless
         if found is None or not requirement.specifier.contains(found, prereleases=True):
@@ -60,7 +61,8 @@ def faults() -> Iterator[str]:
 
 def cuda_fault(driver: str | None) -> str | None:
     """Why the installed torch cannot use the GPUs here with this ``driver``, and the remedy. None if it probably can."""
-    cuda, capabilities = _cuda_of_torch(), machine._read_capabilities()
+    cuda = _cuda_of_torch()
+    capabilities = machine._read_capabilities()
     major = int(first) if (first := (driver or "").partition(".")[0]).isdecimal() else math.inf
     remedy = _advise_build(major, capabilities)
     if cuda is None:
@@ -79,7 +81,8 @@ def cuda_fault(driver: str | None) -> str | None:
 
 def _conv3d_fault() -> str | None:
     """A warning if this torch computes Conv3d in bf16 without cuDNN (PyTorch issue 166643)."""
-    torch, cudnn = Version(version("torch") or "0"), version("nvidia-cudnn-cu12") or version("nvidia-cudnn-cu13")
+    torch = Version(version("torch") or "0")
+    cudnn = version("nvidia-cudnn-cu12") or version("nvidia-cudnn-cu13")
     if torch.release[:2] != (2, 9) or (torch.micro and Version(cudnn or "0") >= Version("9.15")):
         return None
     return (

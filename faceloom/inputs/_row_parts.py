@@ -37,7 +37,8 @@ def find_parallel(rows: Iterable[tuple[Row, int]], others: Collection[str]) -> l
 
 def _is_parallel(heading: str, lists: list[tuple[list[Any], int]]) -> bool:
     fitting = [parts for items, parts in lists if len(items) == parts]
-    share, varies = len(fitting) / len(lists), len(set(fitting)) > 1
+    share = len(fitting) / len(lists)
+    varies = len(set(fitting)) > 1
     if _OF_WHOLE.search(plain(heading)) and not isinstance(lists[0][0][0], list | tuple | dict):
         return varies and share == 1
     return share >= (2 / 3 if varies else 0.9)  # a few bad cells must not change what a column is

@@ -58,7 +58,8 @@ def whole(text: str) -> int:
     if found := _WHOLE.fullmatch(plain):
         return int(found[1])
     if found := _ROUNDED.fullmatch(plain):
-        digits, exponent = found[2] or "", int(found[3])
+        digits = found[2] or ""
+        exponent = int(found[3])
         if exponent <= len(digits) and not digits[exponent:].strip("0"):
             return int(found[1] + digits[:exponent])
         raise ValueError("may have been rounded by a spreadsheet; write all its digits")

@@ -77,7 +77,10 @@ class Delimited:
         self.headings: list[str] = []
         self.separator = ","
         self.first = ""
-        best, after, seen, waiting = 0, 0, 0, list[str]()
+        best = 0
+        after = 0
+        seen = 0
+        waiting = list[str]()
         for line in self._lines:
             waiting.append(line)
             if not line.strip():
@@ -88,8 +91,10 @@ class Delimited:
             rows = {separator: _cells(line, separator) for separator in SEPARATORS}
             separator = max(rows, key=lambda each: (known(rows[each]), len(rows[each])))
             if known(rows[separator]) > best:
-                best, after = known(rows[separator]), len(waiting)
-                self.headings, self.separator = rows[separator], separator
+                best = known(rows[separator])
+                after = len(waiting)
+                self.headings = rows[separator]
+                self.separator = separator
             if seen == _HEADER_LINES:
                 break
         self._above = after

@@ -24,7 +24,8 @@ COLUMNS = ("clip_id", "of_clip", "dataset", "source_key", "path", "duplicate_of"
 """The ledger's columns that :func:`match_rows` needs."""
 _ID = re.compile(r"""(?:.*[/\\]|'|=")?([0-9a-f]{16})(?:\.[a-z]\w*(?:\.\w+)*|")?""")
 """Also the name of a clip's file, and the ways to keep a spreadsheet from changing it."""
-_OF_IDS, _OF_KEYS = ("clipid", "clip", "id"), ("source", "sourcekey", "video", "file")
+_OF_IDS = ("clipid", "clip", "id")
+_OF_KEYS = ("source", "sourcekey", "video", "file")
 _ELSEWHERE = re.compile(r"/|\w+:/|videos/")
 """Begins a name whose folders may be on another machine. Others are never dropped: test/a.mp4 is not a.mp4."""
 
@@ -81,7 +82,9 @@ def match_rows(path: Path, entries: Sequence[Entry], ledger: pa.Table, heading: 
     A sample's row comes before its clip's, its video's, and the row of a file with equal bytes. Raises :class:`BadCell` if
     two rows disagree about the same thing; it blames the cell under ``heading``, or else the name.
     """
-    finder, missed, headings = _Finder(path, entries, ledger), list[Miss](), set[str]()
+    finder = _Finder(path, entries, ledger)
+    missed = list[Miss]()
+    headings = set[str]()
     claims = defaultdict[tuple[_Level, int], list[tuple[int, int, str]]](list)
     for at, entry in enumerate(entries):
         if isinstance(found := finder.find(entry), Miss):
@@ -92,7 +95,9 @@ def match_rows(path: Path, entries: Sequence[Entry], ledger: pa.Table, heading: 
     of_level = np.full((len(_Level), len(ledger) + 1), -1)  # the last place stands for "none"
     for (level, number), rivals in claims.items():
         (least, at, own), *others = sorted(rivals)
-        first, name, is_sure = entries[at], entries[at].names[own], True
+        first = entries[at]
+        name = entries[at].names[own]
+        is_sure = True
         for looseness, other, theirs in others:
             if (entry := entries[other]).value == first.value:
                 continue
@@ -111,9 +116,11 @@ def match_rows(path: Path, entries: Sequence[Entry], ledger: pa.Table, heading: 
 
 def _spread(finder: "_Finder", of_level: NDArray[np.int64], missed: list[Miss], headings: set[str]) -> Matches:
     """``of_level[level, number]`` is the entry about that sample, clip or video, or -1."""
-    ids, rows = finder.read("clip_id"), np.arange(of_level.shape[1] - 1)
+    ids = finder.read("clip_id")
+    rows = np.arange(of_level.shape[1] - 1)
     clip = np.asarray(pc.index_in(finder.read("of_clip"), ids).fill_null(-1))
-    own, of_clip = of_level[_Level.SAMPLE, rows], of_level[_Level.CLIP, np.where(clip < 0, rows, clip)]
+    own = of_level[_Level.SAMPLE, rows]
+    of_clip = of_level[_Level.CLIP, np.where(clip < 0, rows, clip)]
     of_video = of_level[_Level.VIDEO]
     if (of_video >= 0).any():
         # A file with the bytes of an earlier one has no samples of its own.
@@ -121,7 +128,8 @@ def _spread(finder: "_Finder", of_level: NDArray[np.int64], missed: list[Miss], 
         gives = (original >= 0) & (of_video[finder.video] >= 0) & (of_video[original] < 0)
         of_video[original[gives]] = of_video[finder.video[gives]]
     entry_of = np.where(own >= 0, own, np.where(of_clip >= 0, of_clip, of_video[finder.video]))
-    is_kept, notes = flags(pc.equal(finder.read("outcome"), "kept")), []
+    is_kept = flags(pc.equal(finder.read("outcome"), "kept"))
+    notes = []
     reaching = np.setdiff1d(np.concatenate([of_clip[is_kept], of_video[finder.video[is_kept]]]), [-1])
     if outranked := len(np.setdiff1d(reaching, entry_of[is_kept])):
         notes.append(f"not used: {counted(outranked, 'row', grouped=True)} whose samples all have rows of their own")
@@ -161,7 +169,8 @@ class _Finder:
     """A video's number is its first row in the ledger."""
 
     def __init__(self, path: Path, entries: Sequence[Entry], ledger: pa.Table) -> None:
-        self._ledger, self._entries = ledger, entries
+        self._ledger = ledger
+        self._entries = entries
         self._folder = tidy_name(str(path.absolute().parent))
         self._place = f"{self._folder.rpartition('/')[2]}/{path.name}"
         sources = self.qualify("source_key")
@@ -226,7 +235,8 @@ class _Finder:
 
     def _find_videos(self, name: str, *, is_key: bool) -> tuple[list[int], int]:
         """From the table's folder, or by the end of a key or path; first as it is spelt, then in any case and container."""
-        index, parts = self._index, f"{self._folder}/{name}".split("/")
+        index = self._index
+        parts = f"{self._folder}/{name}".split("/")
         starts = range(len(parts) if _ELSEWHERE.match(name) else self._folder.count("/") + 2)
         tails = [name] if is_key else ["/".join(parts[at:]) for at in starts]
         groups = [found for tail in tails if (found := index.by_key.get(_loosen(tail)))]
@@ -253,7 +263,8 @@ class _Finder:
         """Has only the videos that some row may mean, and only the ends that some row has."""
         names = {_loosen(tidy_name(name)) for entry in self._entries for name in entry.names.values()}
         names |= {name.rstrip("/").rpartition("/")[2] for name in names}
-        index, videos = _Index({}, {}, set()), np.unique(self.video)
+        index = _Index({}, {}, set())
+        videos = np.unique(self.video)
         columns = self.read("source_key"), self.qualify("source_key"), self.read("path").fill_null("")
         for video, *own in zip(videos.tolist(), *(each.take(videos).to_pylist() for each in columns), strict=True):
             key, qualified, path = map(tidy_name, own)

@@ -4,7 +4,8 @@ from pathlib import Path
 
 from faceloom.managing._measured import measured_rows
 
-MEASURE, MUSIC_COLUMN = "acoustics", "acoustics_music"
+MEASURE = "acoustics"
+MUSIC_COLUMN = "acoustics_music"
 LEAST_MUSIC = 0.8
 """Above this score, prompts and summaries say that there is music."""
 MOST_IN_VOICE = 0.5

@@ -53,14 +53,16 @@ def suggest_training(
     dataset: Path, layer: str, encoded: Mapping[str, Any], source: str | None = None, address: str | None = None
 ) -> str:
     """Suggest the run that reads ``layer``, which was ``encoded`` with these settings and the ``--config`` ``source``."""
-    made, asked = leaves(encoded), _read_training(source)
+    made = leaves(encoded)
+    asked = _read_training(source)
     is_unfit = asked.get("model.scratch.preview") and not fits_preview(encoded)
     if not asked or is_unfit or asked.get("codec.codec", "vae") != made["codec.codec"]:
         is_for_lora = made.get("landmarks.mode") == _read_part("lora", "encode")["landmarks.mode"]
         real = "lora" if is_for_lora else _choose_recipe(_read_curation(dataset))
         source = "preview" if fits_preview(encoded) else "stand_in" if made["codec.codec"] == "pixels" else real
         asked = _read_training(source)
-    halves, run = find_halves(dataset), find_free_name("run")
+    halves = find_halves(dataset)
+    run = find_free_name("run")
     data = (halves[0], "--held-out", halves[1]) if halves else (dataset, *_suggest_split(dataset, run))
     launcher, replicas = _choose_launcher(asked, address)
     vae = made.get("codec.vae_model")

@@ -33,7 +33,8 @@ def shared_audio(dataset: Path, part: int) -> dict[str, str]:
 def samples_with_other_voice(dataset: Path) -> str | None:
     """Their number and the reasons, in words; None if there are none. Raises like :func:`shared_audio`."""
     reasons: Counter[str] = Counter()
-    columns, later = [LISTENING_COLUMN, OVERLAP_COLUMN], find_measure(dataset, MEASURE)
+    columns = [LISTENING_COLUMN, OVERLAP_COLUMN]
+    later = find_measure(dataset, MEASURE)
     shortfall = None if later is None else later.shortfall(DatasetRecord.load(dataset))
     suspect = (pc.field(LISTENING_COLUMN) > MOST_LISTENING_S) | (pc.field(OVERLAP_COLUMN) > MOST_OVERLAP_S)
     for batch in ClipTable(dataset).batches(["outcome", *columns, *(["clip_id"] if later else [])]):

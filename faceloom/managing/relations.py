@@ -32,7 +32,9 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import write_table
 from faceloom.storage.location import AnyPath, location
 
-RELATIONS_NAME, SCHEMA, COLUMNS = _file.RELATIONS_NAME, _file.SCHEMA, _file.COLUMNS
+RELATIONS_NAME = _file.RELATIONS_NAME
+SCHEMA = _file.SCHEMA
+COLUMNS = _file.COLUMNS
 MIN_SIMILARITY = 0.4
 """From which similarity (cosine) of their embeddings two clips may show one person."""
 
@@ -130,7 +132,8 @@ def read_relations(root: AnyPath, record: DatasetRecord) -> pa.Table:
     Raises :class:`UserError` if nobody has looked for copies since the dataset was made or clips were added to it.
     """
     root = location(root)
-    table, remedy = find_relations(root), f"run: faceloom copies {quote_path(root)}"
+    table = find_relations(root)
+    remedy = f"run: faceloom copies {quote_path(root)}"
     if table is None:
         raise UserError(f"the copies and people in {root} are not known yet; {remedy}")
     if (table.schema.metadata or {}).get(b"base", b"").decode() != record.checksum:
@@ -160,7 +163,8 @@ def kept_clips(root: AnyPath, *, _select: Callable[[pa.Table], pa.Table] | None 
     import duckdb  # slow to import
 
     root = location(root)
-    tables, select = [], _select or read_replaced(root).without
+    tables = []
+    select = _select or read_replaced(root).without
     for _, fragment in fragments(root, list(_ASKED)):
         table = select(fragment)
         for name in _ASKED.keys() - set(table.column_names):
@@ -200,9 +204,13 @@ def _copies(clips: pa.Table, links: Iterable[Link]) -> npt.NDArray[np.int64]:
     place[rank] = np.arange(len(rank))
     worse: dict[int, list[int]] = {}
     for link in links:
-        best, other, share = (link.a, link.b, link.share_of_b)
+        best = link.a
+        other = link.b
+        share = link.share_of_b
         if place[link.b] < place[link.a]:
-            best, other, share = (link.b, link.a, link.share_of_a)
+            best = link.b
+            other = link.a
+            share = link.share_of_a
         if share >= _COPY:
             worse.setdefault(best, []).append(other)
     copy_of = np.full(len(clips), -1)

@@ -116,7 +116,8 @@ def repack(
     Raises :class:`UserError` if ``dataset`` is missing, incomplete or damaged, if ``out`` exists, or if no clip is
     selected. Also if copies or people are asked for, and nobody has looked for them.
     """
-    dataset, out = find_dataset(dataset), location(out)
+    dataset = find_dataset(dataset)
+    out = location(out)
     if scope not in ("not_dropped", "training"):
         raise UserError(f"--scope {scope}: give not_dropped or training; a repack never has dropped samples")
     if hold_out_people is not None and not out.name:
@@ -124,7 +125,8 @@ def repack(
     selection = selection_of(max_per_person, max_per_source, take, seed)
     adopt_derivatives(dataset)  # before a refusal makes the user delete an earlier repack
     record, layers = open_source(dataset, out)
-    table, held_out = SampleTable(dataset, record), None
+    table = SampleTable(dataset, record)
+    held_out = None
     notes: tuple[str, ...] = ()
     origin: dict[str, Any] = {"base": record.checksum, "samples_per_shard": samples_per_shard}
     origin |= {"shuffle": shuffle, "where": where} | ({"scope": scope} if scope == "training" else {})
@@ -137,7 +139,8 @@ def repack(
         order, of_review = _within_scope(table, loaded[0], _select(table, loaded[0], where, scope), scope)
         if selection is not None:
             origin["selection"] = selection.model_dump(mode="json")
-            traits, ids = read_traits(dataset, record), loaded[0].rows["clip_id"].take(pa.array(order))
+            traits = read_traits(dataset, record)
+            ids = loaded[0].rows["clip_id"].take(pa.array(order))
             allowed = traits.among(ids)
             taken = choose(traits, selection, allowed)
             order = order[pc.is_in(ids, traits.clip_id.filter(taken)).to_numpy()]
@@ -188,19 +191,22 @@ def rewrite(dataset: AnyPath, out: AnyPath, ledger: pa.Table, config: Mapping[st
 
     Raises :class:`UserError` like :func:`repack`, and ``ValueError`` if ``ledger`` has other rows.
     """
-    dataset, out = location(dataset), location(out)
+    dataset = location(dataset)
+    out = location(out)
     record, layers = open_source(dataset, out)
     with building(dataset, out) as unfinished:
         _, *others = _load_ledgers(dataset, record, layers)
         stored = KeyedLayer.read(dataset, record)
-        rows, part = stored.rows, stored.part
+        rows = stored.rows
+        part = stored.part
         if not ledger["clip_id"].combine_chunks().equals(rows["clip_id"].combine_chunks()):
             raise ValueError("the new ledger does not have the same clips in the same order")
         was_kept, kept = (pc.equal(table["outcome"], "kept").to_numpy() for table in (rows, ledger))
         base = StoredLayer(dataset, BASE_LAYER, record, "kept", ledger, part)
         of_base = [np.flatnonzero(part == number) for number in range(record.manifest.blocks)]
         # A layer has one row for each sample that was kept before.
-        still, part_of_sample = kept[was_kept], part[was_kept]
+        still = kept[was_kept]
+        part_of_sample = part[was_kept]
         of_layers = [np.flatnonzero(still & (part_of_sample == number)) for number in range(record.manifest.blocks)]
         before = {name: record.config[name] for name in ("redecided_from",) if name in record.config}
         origin = {"base": record.checksum} | before
@@ -216,7 +222,8 @@ def open_source(dataset: AnyPath, out: AnyPath) -> tuple[DatasetRecord, list[Lay
 
     Raises :class:`UserError` if the dataset is missing or incomplete, or if ``out`` exists.
     """
-    dataset, out = location(dataset), location(out)
+    dataset = location(dataset)
+    out = location(out)
     record = DatasetRecord.load_complete(dataset)
     refuse_existing(out)
     warn_of_missing_steps(dataset, record.checksum)
@@ -224,7 +231,8 @@ def open_source(dataset: AnyPath, out: AnyPath) -> tuple[DatasetRecord, list[Lay
 
 
 def _repacked(samples: int, shards: int, written: Sequence["StoredLayer"], layers: Sequence[LayerRecord]) -> Repacked:
-    root, base = written[0].root, written[0].record
+    root = written[0].root
+    base = written[0].record
     assert isinstance(base, DatasetRecord)
     measures = [f"{MEASURES_FOLDER}/{measure.name}" for measure in read_measures(root) if measure.shortfall(base)]
     return Repacked(
@@ -267,7 +275,8 @@ def _within_scope(
     table: SampleTable, base: StoredLayer, order: npt.NDArray[np.int64], scope: str
 ) -> tuple[npt.NDArray[np.int64], tuple[str, ...]]:
     """The rows ``order`` that are in ``scope``, and a note on the others."""
-    ids, for_training = base.rows["clip_id"].take(pa.array(order)), scope == "training"
+    ids = base.rows["clip_id"].take(pa.array(order))
+    for_training = scope == "training"
     left_out = table.left_out("training" if for_training else "not_dropped")
     outside = pc.is_in(ids, left_out["clip_id"]).to_numpy()
     if not outside.any():

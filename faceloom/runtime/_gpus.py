@@ -51,7 +51,8 @@ def gpu_actor(work: type) -> Any:
 
 def whereabouts(worker: object) -> tuple[str, GpuPlace | None, str | None]:
     """The node of a worker, its GPU, and how that failed while the worker started. The worker itself calls this."""
-    node, ids = str(ray.get_runtime_context().get_node_id()), tuple(map(str, ray.get_gpu_ids()))
+    node = str(ray.get_runtime_context().get_node_id())
+    ids = tuple(map(str, ray.get_gpu_ids()))
     return node, GpuPlace(node, socket.gethostname(), ids) if ids else None, getattr(worker, "_gpu_fault", None)
 
 

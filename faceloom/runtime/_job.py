@@ -209,7 +209,8 @@ class JobStatus:
     @classmethod
     def of(cls, name: str, found: Sighting) -> "JobStatus":
         """Tell it from a lease."""
-        holder, step = found.holder, found.holder.state.get("step")
+        holder = found.holder
+        step = found.holder.state.get("step")
         state: State = "running" if found.at_work else holder.ended or "stopped"
         since = holder.taken_at if found.at_work else holder.renewed_at
         return cls(name, holder.doing, state, since, holder.error, step if isinstance(step, str) else None, holder)

@@ -49,7 +49,8 @@ class TaskQueue:
         self, function: Callable[[Any], Any], items: Iterator[Any], total: int | None, memory_bytes: int, retries: int
     ) -> None:
         self._function, self._new, self._total = ray.put(function), map(_Task, items), total
-        self._memory_bytes, self._retries = memory_bytes, retries
+        self._memory_bytes = memory_bytes
+        self._retries = retries
         self._storage, self._pause, self._demand = current().config, Pause(), Demand()
         self._in_order: deque[_Task] = deque()
         self._again: deque[_Task] = deque()
@@ -128,7 +129,8 @@ class TaskQueue:
         return True
 
     def _follow_cluster(self) -> None:
-        nodes, self._looked = list_checked_nodes() or list_nodes(), time.monotonic()
+        nodes = list_checked_nodes() or list_nodes()
+        self._looked = time.monotonic()
         cpus = {node: math.ceil(has["CPU"]) for node, has in nodes.items() if has.get("CPU")}
         self._cpus = cpus or {next(iter(nodes)): 1}  # a head without CPUs makes a start
         self._most_bytes = max(int(has.get("memory", 0)) for has in nodes.values())
@@ -173,7 +175,8 @@ class TaskQueue:
         elif isinstance(error, RayTaskError) and not isinstance(error.cause, RayError):
             raise error.cause if isinstance(error.cause, UserError | OSError) else error from None
         elif task.lost_nodes < _LOST_NODES and (lost_object(error) or task.node not in list_nodes()):
-            task.lost_nodes, again = task.lost_nodes + 1, [task]
+            task.lost_nodes = task.lost_nodes + 1
+            again = [task]
         else:
             raise UserError(f"a task on the cluster failed: {reason(error)}; run the same command again") from None
         self._follow_cluster()

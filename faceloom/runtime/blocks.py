@@ -101,6 +101,8 @@ class Job(Generic[ItemT, ResultT]):
 
     def advance(self, result: ResultT, payload: ray.ObjectRef) -> None:
         """Move to the next pool, with the result and payload of the current one."""
-        self.pool, self.result, self.payload = self.pool + 1, result, payload
+        self.pool = self.pool + 1
+        self.result = result
+        self.payload = payload
         self.losses = self.nodes = 0
         self.failed_on = []

@@ -200,7 +200,8 @@ class Engine(Generic[ItemT, ResultT]):
 
     def _check_nodes(self) -> set[str]:
         unfit = check_nodes(*(spec.needs for spec in self._specs), wait_s=self._wait_s)
-        before, self._barred = self._barred, set(list_barred())
+        before = self._barred
+        self._barred = set(list_barred())
         for pool in self._pools:
             pool._kill_idle([worker for worker in pool.idle if worker.node in self._barred])
             if before - self._barred:
@@ -209,7 +210,8 @@ class Engine(Generic[ItemT, ResultT]):
 
     def _count_resources(self) -> dict[str, float]:
         """Ray's totals, without the nodes that may not work."""
-        unfit, totals = self._check_nodes(), Counter(ray.cluster_resources())
+        unfit = self._check_nodes()
+        totals = Counter(ray.cluster_resources())
         for node, has in list_nodes().items() if unfit else ():
             totals.subtract(has if node in unfit else ())
         return dict(totals)
@@ -342,9 +344,11 @@ class Engine(Generic[ItemT, ResultT]):
 
     def _unpark(self, rulings: Sequence[Ruling]) -> None:
         """Carry out one ruling for each parked job."""
-        ruled, self._parked = list(zip(self._parked, rulings, strict=True)), []
+        ruled = list(zip(self._parked, rulings, strict=True))
+        self._parked = []
         for parked, ruling in ruled:
-            job, pool = parked.job, self._pools[parked.job.pool]
+            job = parked.job
+            pool = self._pools[parked.job.pool]
             if job.stale:
                 continue
             if ruling.action == "redo":
@@ -369,8 +373,10 @@ class Engine(Generic[ItemT, ResultT]):
 
     def _follow_cluster(self) -> None:
         """Adjust the number of workers when nodes have joined or left."""
-        resources, self._nodes = self._count_resources(), _count_nodes()
-        before, self._resources = self._resources, resources
+        resources = self._count_resources()
+        self._nodes = _count_nodes()
+        before = self._resources
+        self._resources = resources
         for spec in self._specs:  # on a new node, workers need their time to start
             if any(before.get(kind, 0.0) < amount <= resources.get(kind, 0.0) for kind, amount in spec.needs.items()):
                 self._starved.pop(spec.name, None)
@@ -393,7 +399,8 @@ class Engine(Generic[ItemT, ResultT]):
 
         After a node was lost, the replacements of its workers may have taken all the room that is left.
         """
-        before, self._progress.waiting = self._progress.waiting, {}
+        before = self._progress.waiting
+        self._progress.waiting = {}
         for pool in self._pools:
             name = pool.spec.name
             if pool.living or pool.doubted or pool.unheard or not pool.queued:
@@ -566,9 +573,11 @@ class Engine(Generic[ItemT, ResultT]):
 
     def _died(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error: RayError) -> None:
         """Handle a worker that is gone, or that raised an error."""
-        kind, told = "WorkerDied", reason(error)
+        kind = "WorkerDied"
+        told = reason(error)
         if isinstance(error, RayTaskError) and is_gpu_error(error.cause):
-            kind, told = GpuError.__name__, summary(error.cause)
+            kind = GpuError.__name__
+            told = summary(error.cause)
         elif isinstance(error, RayTaskError):
             kind = type(error.cause or error).__name__
         elif isinstance(error, RayActorError):
@@ -579,7 +588,8 @@ class Engine(Generic[ItemT, ResultT]):
 
     def _lost(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error: str, told: str) -> None:
         """Handle the loss of a worker. Its job is tried again, or given up if the item is likely to blame."""
-        job, name = worker.job, pool.spec.name
+        job = worker.job
+        name = pool.spec.name
         assert job is not None
         self._progress.losses[f"{name}: {error}"] += 1
         logger.warning(
@@ -635,7 +645,8 @@ class Engine(Generic[ItemT, ResultT]):
         }
 
     def _decide(self, job: Job[ItemT, ResultT], result: ResultT, payload: ray.ObjectRef | None) -> None:
-        block, case = job.block, job.case
+        block = job.block
+        case = job.case
         block.decide(case, job.part, result, payload)
         self._procedure.decided(case.item, result)
         if job.part == 0:
@@ -702,7 +713,8 @@ class Engine(Generic[ItemT, ResultT]):
         progress.oldest = None
         if oldest is not None and oldest.job is not None:
             item = oldest.job.case.item
-            name, clip_id = self._procedure.name(item), self._procedure.identity(item)
+            name = self._procedure.name(item)
+            clip_id = self._procedure.identity(item)
             progress.oldest = Oldest(name, clip_id, where, now - oldest.since)
         progress.blocks_open = len(self._open) + len(self._writing)
         progress.pace.note(progress.decided, now)

@@ -211,7 +211,8 @@ class Lease:
             if (holder is not None and holder.alive) or (watched is not None and found != watched):
                 self._refuse(holder)
             if watched is None:
-                watched, begun = found, clock()
+                watched = found
+                begun = clock()
                 if holder is not None and (since := _find_silence(holder, self._renew_s)) is not None:
                     begun = min(begun, since)
                     continue
@@ -281,7 +282,9 @@ class Lease:
                     else:
                         me = replace(self._me, renewed_at=time.time(), renewals=self._me.renewals + 1)
                         if self._write(replace(me, state=self._state, waiting=list_waiting()), version, found):
-                            self._me, self._renewed, self._has_failed = me, begun, False
+                            self._me = me
+                            self._renewed = begun
+                            self._has_failed = False
                             return
         except Exception:
             self._has_failed = True

@@ -27,7 +27,8 @@ NOTE = 25
 """The log level of messages that people should see although nothing is wrong."""
 
 _LOGGER = "faceloom"
-_FILE_BYTES, _OLD_FILES = 256 * 2**20, 3
+_FILE_BYTES = 256 * 2**20
+_OLD_FILES = 3
 _OF_EVERY_RECORD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
 _JSON_ONLY = {"_json_only": True}

@@ -131,7 +131,8 @@ class Worker(Generic[ItemT, ResultT]):
 
     def returned(self, ref: ray.ObjectRef) -> Any:
         """The result of its call ``ref``, which has ended. ``payloads`` are then known. Raises the errors of ``ray.get``."""
-        stream, self.stream = self.stream, None
+        stream = self.stream
+        self.stream = None
         try:
             result = ray.get(ref)
             if stream is None:
@@ -296,7 +297,8 @@ class Pool(Generic[ItemT, ResultT]):
             self.replace(worker, None)
             return
         self._failed_starts = self._lost_starts = 0
-        job, worker.job = worker.job, None
+        job = worker.job
+        worker.job = None
         if job is None or job.stale:
             self.idle.append(worker)
         else:
@@ -325,7 +327,8 @@ class Pool(Generic[ItemT, ResultT]):
 
     def keep(self, worker: Worker[ItemT, ResultT]) -> None:
         """Let a worker wait for its next job, or stop it if the pool has enough workers."""
-        worker.job, worker.payloads = None, []
+        worker.job = None
+        worker.payloads = []
         if self.size < self.target and not self._must_leave(worker):
             self.idle.append(worker)
         else:
@@ -406,7 +409,8 @@ class Pool(Generic[ItemT, ResultT]):
 
         Otherwise a successor may drift to any node with room, because its place is not yet free when it is created.
         """
-        self._seats, self._insists = seats, insist
+        self._seats = seats
+        self._insists = insist
         self._close(leaving := list(filter(self._must_leave, self.idle)))
         self._kill_idle(leaving)
         self.resize(sum(seats.values()))
@@ -446,7 +450,8 @@ class Pool(Generic[ItemT, ResultT]):
         for worker in self.idle:
             nodes.setdefault(worker.node, []).append(worker)
         while nodes and self.queue and (source := self._binding_source(self.queue[0])) is not None:
-            job, node = self.queue.popleft(), self._affinity.find_node(source)
+            job = self.queue.popleft()
+            node = self._affinity.find_node(source)
             if node is not None and node not in nodes:
                 self._affinity.hold(job, node, time.monotonic())
                 continue
@@ -516,7 +521,8 @@ class Pool(Generic[ItemT, ResultT]):
         worker.allowance = spec.allow(worker.actor, job.case.item) if spec.allow is not None else None
         called = spec.submit(worker.actor, job.case.item, job.result, job.payload)
         if isinstance(called, ray.ObjectRefGenerator):
-            result, worker.stream = called.completed(), called
+            result = called.completed()
+            worker.stream = called
         else:
             result, *worker.payloads = called
         self.busy[result] = worker
@@ -526,7 +532,8 @@ def _extended(worker: Worker[ItemT, ResultT], now: float) -> bool:
     """Whether a worker past its deadline gets more time because its item is large. The extra time is looked up only now."""
     if worker.allowance is None or not ray.wait([worker.allowance], timeout=0)[0]:
         return False
-    allowance, worker.allowance = worker.allowance, None
+    allowance = worker.allowance
+    worker.allowance = None
     try:
         worker.until += ray.get(allowance)
     except RayError:

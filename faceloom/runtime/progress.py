@@ -65,7 +65,8 @@ class Pace:
         return self._since(self._recent[0]) if self._recent else None
 
     def _since(self, point: tuple[float, float]) -> float | None:
-        seconds, clips = self._last[0] - point[0], self._last[1] - point[1]
+        seconds = self._last[0] - point[0]
+        clips = self._last[1] - point[1]
         return max(0.0, clips / seconds) if seconds > 0 else None
 
 
@@ -103,7 +104,9 @@ class Progress:
 
     def state(self) -> "State":
         """Return the progress as JSON values."""
-        recent, overall, oldest = self.pace.recent, self.pace.overall, self.oldest
+        recent = self.pace.recent
+        overall = self.pace.overall
+        oldest = self.oldest
         state: State = {
             "clips": self.clips,
             "decided": self.decided,
@@ -218,7 +221,8 @@ def progress_display(console: Console, doing: str) -> Iterator[Callable[[Progres
 
 def _summarise(doing: str, state: State) -> list[str]:
     """For a log: one line, and more only for trouble. ``faceloom status`` has the rest."""
-    left_s, oldest = state["left_s"], state["oldest"]
+    left_s = state["left_s"]
+    oldest = state["oldest"]
     line = f"{doing}: {state['decided']} of {counted(state['clips'], 'clip')}"
     is_idle = not any(state["workers"].values())
     counts = _outcomes(state["outcomes"]).partition(";")[0]
@@ -260,7 +264,9 @@ def _footage(state: State) -> str:
 
 
 def _pace(state: State) -> str:
-    recent, overall, left = state["clips_per_s"], state["clips_per_s_overall"], state["left_s"]
+    recent = state["clips_per_s"]
+    overall = state["clips_per_s_overall"]
+    left = state["left_s"]
     if recent is None or overall is None:
         return ""
     parts = [_rate(recent)]

@@ -37,7 +37,8 @@ class _Pool(Generic[ItemT, ResultT]):
     """The processes of :func:`apart`, for several calls. They start when they are needed, and end with the pool."""
 
     def __init__(self, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None = None) -> None:
-        self._work, self._start = work, start
+        self._work = work
+        self._start = start
         self._idle: list[_Worker[ItemT, ResultT]] = []
 
     def map(self, items: Sequence[ItemT], workers: int, deadline_s: float) -> Iterator[ResultT | None]:

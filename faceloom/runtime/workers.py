@@ -52,7 +52,8 @@ def pool_size(config: WorkersConfig, resources: Mapping[str, float], *, worker: 
         return config.workers
     size = min(fits(resources.get(kind, 0.0), amount) for kind, amount in config.needs.items() if amount)
     if not size:
-        has_cpus, has_gpus = resources.get("CPU", 0.0), resources.get("GPU", 0.0)
+        has_cpus = resources.get("CPU", 0.0)
+        has_gpus = resources.get("GPU", 0.0)
         raise UserError(
             f"{worker} needs {config.cpus:g} CPU and {config.gpus:g} GPU; "
             f"the cluster has {has_cpus:g} CPU and {has_gpus:g} GPU; "

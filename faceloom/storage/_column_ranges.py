@@ -50,7 +50,8 @@ def fetch_columns(path: Path, columns: Collection[str]) -> BinaryIO:
 
 def _fetch(path: Path, columns: Collection[str] | None, size: int, tail: bytes) -> pa.BufferReader:
     """The file, with zeros in place of the other columns. These take no memory."""
-    content, known = np.zeros(size, np.uint8).data, size - len(tail)
+    content = np.zeros(size, np.uint8).data
+    known = size - len(tail)
     content[known:] = tail
     for start, stop in _find_ranges(pq.read_metadata(pa.BufferReader(content)), columns):
         data = read_range(path, start, min(stop, known) - start)

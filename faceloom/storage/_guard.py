@@ -44,7 +44,8 @@ _reloading = threading.Lock()
 @contextmanager
 def unguarded() -> Iterator[None]:
     """For a lease's own requests: they are made once, and without a look at the leases."""
-    repeated, fenced = _is_repeated.set(True), _fenced.set(False)
+    repeated = _is_repeated.set(True)
+    fenced = _fenced.set(False)
     try:
         yield
     finally:
@@ -67,7 +68,8 @@ class Guard:
     """Stands in for the fsspec file system ``system``. ``storage`` names all that has the same address and credentials."""
 
     def __init__(self, system: Any, storage: str) -> None:
-        self._system, self.storage = system, storage
+        self._system = system
+        self.storage = storage
         for name in ("_ls", "_info"):
             setattr(system, name, partial(_note_hidden, system, name))
         if "s3" in system.protocol and system._s3 is None and _is_other_store(system):
@@ -84,7 +86,8 @@ class Guard:
     def _call(self, name: str, method: Callable[..., Any], /, *given: Any, **options: Any) -> Any:
         key = given[name == "put_file"] if given else options.get("path", "")
         if name == "call_s3":
-            name, key = "ls" if key.startswith(("list", "get", "head")) else "rm", options.get("Bucket", "")
+            name = "ls" if key.startswith(("list", "get", "head")) else "rm"
+            key = options.get("Bucket", "")
         request = Request(self._system, self.storage, name, str(key))
         result = request.make(method, *given, **options)
         if name == "open" and (cache := getattr(result, "cache", None)) is not None:
@@ -245,9 +248,11 @@ def _reload_credentials(system: Any) -> None:
     from fsspec.asyn import sync  # type: ignore[import-untyped]
 
     async def reload() -> None:
-        signer, system.session._credentials = system._s3._request_signer, None
+        signer = system._s3._request_signer
+        system.session._credentials = None
         if new := await system.session.get_credentials():
-            old, signer._credentials = signer._credentials, new
+            old = signer._credentials
+            signer._credentials = new
             if old is None or await old.get_frozen_credentials() != await new.get_frozen_credentials():
                 system._renewed_at = time.monotonic()
 

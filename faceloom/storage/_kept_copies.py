@@ -31,7 +31,8 @@ class KeptCopies:
     def keep(self, url: str, copy: str) -> None:
         """Keep the complete ``copy`` of ``url``, if there is room."""
         with suppress(OSError):  # it is kept already, or the disk has no hard links
-            size, own = Path(copy).stat().st_size, self._scratch.folder / Path(copy).name
+            size = Path(copy).stat().st_size
+            own = self._scratch.folder / Path(copy).name
             if size <= self._room and self._count_lacking() <= 0:
                 os.link(copy, own)
                 self._files[url] = own, size
@@ -66,7 +67,8 @@ class KeptCopies:
 
 
 def _is_in_memory(folder: Path) -> bool:
-    real, kinds = folder.resolve(), {}
+    real = folder.resolve()
+    kinds = {}
     with suppress(OSError):
         mounts = (line.split() for line in os.fsdecode(Path("/proc/mounts").read_bytes()).splitlines())
         kinds = {place: kind for _, place, kind, *_ in mounts if real.is_relative_to(place)}

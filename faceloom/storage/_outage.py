@@ -42,12 +42,14 @@ class Outage:
 
     def note(self, error: BaseException) -> float:
         """Record a failed try, and return the seconds until the next. Raises :class:`UserError` after ``wait_s``."""
-        now, told = time.monotonic(), getattr(error, "cause", None) or error
+        now = time.monotonic()
+        told = getattr(error, "cause", None) or error
         if str(told).startswith(NEVER_WORKED):
             self.end()
             raise UserError(str(told)) from None
         if self.reason is None:
-            self._begun, self._logged = now, {}
+            self._begun = now
+            self._logged = {}
         age_s = now - self._begun
         if age_s >= self._wait_s:
             self.end()

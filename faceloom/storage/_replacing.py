@@ -12,7 +12,8 @@ from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
 from faceloom.storage._whole_files import files_below, make_folder, map_parts, move_file, remove_folder
 
-NEXT_FOLDER, RECEIPTS_FOLDER = "next", "takedowns"
+NEXT_FOLDER = "next"
+RECEIPTS_FOLDER = "takedowns"
 
 
 class UnfinishedReplacement(UserError):

@@ -42,7 +42,8 @@ class Driver:
     """The run that this process drives."""
 
     def __init__(self, wait_s: float) -> None:
-        self._id, self._wait_s = secrets.token_hex(8), wait_s
+        self._id = secrets.token_hex(8)
+        self._wait_s = wait_s
         self._worked: set[str] = set()
         self._outages: dict[str, Outage] = {}
         self._gave_up: str | None = None

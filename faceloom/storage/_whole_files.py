@@ -77,7 +77,8 @@ def read_bytes(path: Path) -> bytes:
 
 def read_range(path: Path, start: int, nbytes: int) -> bytes:
     """``nbytes`` of a file from ``start`` on, or as many as there are. The numbers may come from an untrusted source."""
-    start, nbytes = max(0, start), max(0, nbytes)
+    start = max(0, start)
+    nbytes = max(0, nbytes)
     if is_remote(path):
         return transfers.read_bytes(path, start, start + nbytes) if nbytes else b""
     with path.open("rb") as stream:

@@ -74,7 +74,9 @@ class Attempts:
 
     def _repeat(self, what: str, transfer: Callable[[], T], *, only_in_run: bool = False) -> T:
         """As :meth:`run`, but errors stay as they are. Tries during an outage do not count against the object."""
-        failed, in_outage, until = 0, 0, monotonic() + _OUTAGE_S
+        failed = 0
+        in_outage = 0
+        until = monotonic() + _OUTAGE_S
         paused: _Request | None = None
         token = _is_repeated.set(True)
         try:

@@ -40,7 +40,8 @@ def prepare_once(key: object, make: Callable[[], bytes]) -> bytes:
     except UserError:
         return make()
     with suppress(OSError), path.open("rb", buffering=0) as file:
-        checksum, kept = file.read(_CRC_BYTES), file.readall()
+        checksum = file.read(_CRC_BYTES)
+        kept = file.readall()
         if checksum == _compute_checksum(path, kept):
             return kept
     made = make()
@@ -58,7 +59,8 @@ def _compute_checksum(path: Path, data: bytes) -> bytes:
 
 
 def _remove_oldest(folder: Path) -> None:
-    entries, room = {path: path.stat() for path in folder.iterdir()}, _MOST_BYTES
+    entries = {path: path.stat() for path in folder.iterdir()}
+    room = _MOST_BYTES
     for path in sorted(entries, key=lambda path: -entries[path].st_mtime_ns):
         room -= entries[path].st_size
         if room < 0:

@@ -47,12 +47,14 @@ def load_state_dict(file: Path) -> dict[str, torch.Tensor]:
 
 
 def _read_old_format(data: bytes) -> Any:
-    stream, storages = io.BytesIO(data), dict[str, torch.Tensor]()
+    stream = io.BytesIO(data)
+    storages = dict[str, torch.Tensor]()
     _, _, tensors, keys = (_Unpickler(stream, storages, len(data)).load() for _ in range(4))
     if sorted(keys) != sorted(storages):
         raise pickle.UnpicklingError("the values of some tensors are missing")
     for key in keys:
-        storage, count = storages[key], int.from_bytes(stream.read(8), "little")
+        storage = storages[key]
+        count = int.from_bytes(stream.read(8), "little")
         if count != len(storage) or stream.readinto(storage.view(torch.uint8).numpy().data) != storage.nbytes:
             raise pickle.UnpicklingError("the file is damaged or cut short")
     return tensors
@@ -63,7 +65,8 @@ class _Unpickler(pickle.Unpickler):
 
     def __init__(self, stream: io.BytesIO, storages: dict[str, torch.Tensor], room: int) -> None:
         super().__init__(stream, encoding="utf-8")
-        self._storages, self._room = storages, room
+        self._storages = storages
+        self._room = room
 
     def find_class(self, module: str, name: str) -> Any:
         match module, name:

@@ -76,7 +76,8 @@ def download(url: str, folder: Path) -> Path:
     with response, target.open("wb") as file:
         if not response.ok:
             raise Unavailable(f"answers with HTTP {response.status_code}")
-        name, size = url.rpartition("/")[2], response.raw.length_remaining
+        name = url.rpartition("/")[2]
+        size = response.raw.length_remaining
         bar = tqdm(desc=name, total=size, unit="B", unit_scale=True, disable=None, leave=False)  # type: ignore[no-untyped-call]
         try:
             with bar:

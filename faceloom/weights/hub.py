@@ -93,7 +93,8 @@ def fetch(model: str, *parts: str, wanted_by: str) -> Path | None:
         return None
     if (folder := cached(model, *parts)) or not is_id(model):
         return folder
-    row, cache = recorded(model), Path(constants.HF_HUB_CACHE)
+    row = recorded(model)
+    cache = Path(constants.HF_HUB_CACHE)
     hub_id, revision = (row.hub_id, row.revision) if row else (model, "main")
     try:
         files = _listing(hub_id, revision, parts or ("",))
@@ -183,7 +184,8 @@ def _needed(hub_id: str, revision: str, files: Sequence["RepoFile"]) -> list["Re
         with _asking(f"broke off the download of {part / name}"):
             return Path(hf_hub_download(hub_id, str(part / name), revision=revision))
 
-    paths, loaded = [Path(file.path) for file in files], set[Path]()
+    paths = [Path(file.path) for file in files]
+    loaded = set[Path]()
     for part in {path.parent for path in paths}:
         try:
             names = _weights([path.name for path in paths if path.parent == part], partial(local, part))

@@ -344,7 +344,8 @@ def _tensors_sha256(path: Path, sha256: str) -> str:  # noqa: ARG001 - a changed
 
 
 def _refused(local: LocalFile, wanted_by: str) -> UserError:
-    name, path = local.model.name, local.path
+    name = local.model.name
+    path = local.path
     if path is not None and path.is_relative_to(cache_folder()):
         remedy = f"Replace it by running: faceloom models fetch {name}"
     else:
@@ -387,7 +388,9 @@ def _offers(model: ModelFile) -> list[_Offer]:
 
 def _take(asked: Mapping[ModelFile, _Offer]) -> dict[ModelFile, str]:
     """Download the one source of these offers, and keep its files. Returns what went wrong, for each model that it fails."""
-    cache, source, faults = cache_folder(), next(iter(asked.values())).source, {}
+    cache = cache_folder()
+    source = next(iter(asked.values())).source
+    faults = {}
     # Inside the cache, so that files reach their places by an atomic rename.
     with downloads.writing_to(cache, "XDG_CACHE_HOME"), tempfile.TemporaryDirectory(dir=cache, prefix=".fetch-") as at:
         try:
@@ -439,7 +442,8 @@ def _unavailable(model: ModelFile, faults: Sequence[str]) -> UserError:
     unpacked = ", unpacked," if origin.endswith(".bz2") else ""
     remedies = ["Check the network and try again", f"put {model.file} from {origin}{unpacked} into $FACELOOM_MODELS"]
     if model.hub and not faults:
-        faults, remedies[0] = ["it is missing, and the hub is set to offline"], "Unset HF_HUB_OFFLINE"
+        faults = ["it is missing, and the hub is set to offline"]
+        remedies[0] = "Unset HF_HUB_OFFLINE"
     if model.port and locate(model.port).usable:
         faults = [*faults, "its port has other tensors"]
         remedies.append(f"use the port under its own fingerprint with --set flow.model={model.port}")

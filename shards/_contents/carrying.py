@@ -51,7 +51,8 @@ def carry_copies(made: Derivation) -> None:
     """A copy whose better sample stays behind is no longer left out."""
     if not len(copies := read_copies(made.source)):
         return
-    ids, staying = copies["clip_id"].combine_chunks(), made.samples["clip_id"].combine_chunks()
+    ids = copies["clip_id"].combine_chunks()
+    staying = made.samples["clip_id"].combine_chunks()
     copies = without(copies, ids.filter(pc.invert(pc.is_in(ids, staying))))
     write_copies(
         made.out, with_columns(copies, part=made.samples["part"].take(pc.index_in(copies["clip_id"], staying)))

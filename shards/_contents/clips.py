@@ -56,7 +56,9 @@ class ClipTable:
             if rows and (rows >= BATCH_ROWS or len(held) >= _BATCH_BLOCKS or part == self.parts[-1]):
                 batch = joined(held.values()).append_column(ROW, [np.arange(start, start + rows)])
                 batch = batch.append_column(PART, [np.repeat(list(held), [len(each) for each in held.values()])])
-                held, start, rows = {}, start + rows, 0
+                held = {}
+                start = start + rows
+                rows = 0
                 yield batch
 
     def read(self, columns: Sequence[str] | None = None) -> pa.Table:
@@ -74,7 +76,8 @@ class ClipTable:
 
     def find(self, ids: Iterable[str], columns: Iterable[str] = ()) -> dict[str, dict[str, Any]]:
         """The rows that have these ``ids``, replaced or not, with their ``part``."""
-        asked, names = set(ids), list(dict.fromkeys(["clip_id", *columns]))
+        asked = set(ids)
+        names = list(dict.fromkeys(["clip_id", *columns]))
         return {
             row["clip_id"]: row | {"part": part}
             for part, rows in fragments(self.root, names, self.parts if asked else ())

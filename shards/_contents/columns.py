@@ -19,7 +19,8 @@ from faceloom.shards._side_tables.trigger import with_trigger
 from faceloom.shards._side_tables.worse_copies import read_copies
 from faceloom.shards.dataset import DatasetRecord
 
-LEFT_OUT, PROMPT = "left_out", "prompt"
+LEFT_OUT = "left_out"
+PROMPT = "prompt"
 KEYS = ("clip_id", "of_clip", "track", "outcome", "labels")
 """The columns of the ledger by which the others are joined."""
 
@@ -130,7 +131,8 @@ def measure_columns(sources: Sources) -> Iterator[Columns]:
 
 
 def _read_captions(sources: Sources, rows: pa.Table) -> pa.Table:
-    labelled, reader = [], sources.captions
+    labelled = []
+    reader = sources.captions
     if "labels" in rows.column_names:
         wanted = (pc.field("outcome") == "kept") & pc.match_substring(pc.field("labels").cast(pa.string()), "caption")
         labelled = rows.select(["clip_id", "outcome", "labels"]).filter(wanted).to_pylist()

@@ -38,7 +38,9 @@ class KeyedLayer(StoredLayer):
     def read(cls, root: Path, record: DatasetRecord | LayerRecord, *, only_done: bool = False) -> "KeyedLayer":
         """Read and check every fragment of a complete layer. Raises :class:`DamageError`."""
         name, done = (record.layer, "encoded") if isinstance(record, LayerRecord) else (BASE_LAYER, "kept")
-        tables, rows, schemas = [], [], list[pa.Schema]()
+        tables = []
+        rows = []
+        schemas = list[pa.Schema]()
         for file in map_small(root, partial(open_fragment, root, record), range(len(record.ledger)), "block"):
             table = file.read(_KEYS, use_threads=False)
             rows.append(np.flatnonzero(pc.equal(table["outcome"], done).to_numpy() | (not only_done)))

@@ -137,7 +137,9 @@ def erase_sources(loss: Loss, name: str) -> None:
     """A source that loses rows keeps the checksums of their files, by which these stay out under other names."""
     if not len(seen := read_sources(loss.root)) or not len(loss.rows):
         return
-    gone, checksums, staying = set(loss.gone.to_pylist()), defaultdict[int, set[str]](set), set[int]()
+    gone = set(loss.gone.to_pylist())
+    checksums = defaultdict[int, set[str]](set)
+    staying = set[int]()
     columns = ["clip_id", "of_clip", "dataset", "source_key", "file_checksum"]
     for part, rows in fragments(loss.root, columns, sorted(loss.parts)):
         older = {row["clip_id"]: row["source"] for row in read_block_checksums(loss.root, part).to_pylist()}

@@ -51,7 +51,8 @@ class Handling(Enum):
     NOTHING = auto()
 
 
-WITH_BLOCKS, NOTHING = Handling.WITH_BLOCKS, Handling.NOTHING
+WITH_BLOCKS = Handling.WITH_BLOCKS
+NOTHING = Handling.NOTHING
 
 
 @dataclass(frozen=True)

@@ -29,7 +29,8 @@ class ClipFinder:
 
     def __init__(self, root: Path, record: DatasetRecord, schema: pa.Schema) -> None:
         self._nothing = schema.append(pa.field("part", pa.int32())).empty_table()
-        self._root, self._record = root, record
+        self._root = root
+        self._record = record
         is_listed = is_remote(root) and record.ledger and record.in_work(root) is record
         parts = set(range(len(record.ledger)) if is_listed else committed_parts(root))
         stored = Catalogue(root, record).read_index(LEDGER)
@@ -47,10 +48,12 @@ class ClipFinder:
 
     def find_left_out(self, ids: Collection[str]) -> dict[str, str]:
         """The reason for each of these samples that training leaves out. That of a drop says what was dropped, and when."""
-        root, record = self._root, self._record
+        root = self._root
+        record = self._record
         refuse_lost(root)
         related, copies = _follow_copies(read_copies(root), set(ids))
-        rows, replaced = self.find_rows(related, "clip_id"), Replaced(root, record)
+        rows = self.find_rows(related, "clip_id")
+        replaced = Replaced(root, record)
         # What a decision means also depends on the earlier samples of its source.
         revised = {part for each in record._replacements for part in each.parts}
         earlier = revised.intersection(self._find_parts(set(rows["source_key"].to_pylist())) if revised else ())

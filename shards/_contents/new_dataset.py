@@ -113,7 +113,8 @@ def _clear(out: Path) -> None:
 
 def _list_files(out: Path) -> dict[Path, bool]:
     """All files but the mark and the lease, and whether a repack writes such a file."""
-    files, skipped = {}, (_MARK, lease_path(out).name)
+    files = {}
+    skipped = (_MARK, lease_path(out).name)
     for path in files_below(out):
         if (name := "/".join(steps := path.parts[len(out.parts) :])) not in skipped:
             files[path] = bool(find_kind(steps[0]) and (len(steps) == 1 or _BELOW.fullmatch(name)))

@@ -24,7 +24,8 @@ Scope = Literal["stored", "not_dropped", "training"]
 """All samples in the tars; without dropped and replaced ones; also without worse copies and people who were not chosen."""
 IN_META = ("caption", "caption_from", PROMPT, "person", "person_name")
 """The columns that a trainer gets in ``meta.json``."""
-_BATCH_ROWS, _BATCH_PARTS = 65_536, 512
+_BATCH_ROWS = 65_536
+_BATCH_PARTS = 512
 
 
 class SampleTable:
@@ -157,13 +158,15 @@ class SampleTable:
         return fields
 
     def _read_ledger(self, columns: list[str], parts: Iterable[int]) -> Iterator[pa.Table]:
-        held, rows = [], 0
+        held = []
+        rows = 0
         for part, fragment in fragments(self.root, columns, parts):
             held.append(fragment.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(fragment))))
             rows += len(fragment)
             if rows >= _BATCH_ROWS or len(held) == _BATCH_PARTS:
                 yield pa.concat_tables(held, promote_options="default").combine_chunks()
-                held, rows = [], 0
+                held = []
+                rows = 0
         if rows:
             yield pa.concat_tables(held, promote_options="default").combine_chunks()
 

@@ -112,7 +112,8 @@ def read_cuts(root: Path, decisions: Sequence[Decision]) -> Cuts:
     """Compare all ``decisions`` of the dataset ``root`` with its ledger. That is not read if nobody ever cut."""
     if not (cuts := list_cuts(decisions)) and not read_replaced(root).recut_parts:
         return Cuts()
-    pieces, found = Pieces(root, (place for cut in cuts for place in cut.places)), Cuts()
+    pieces = Pieces(root, (place for cut in cuts for place in cut.places))
+    found = Cuts()
     tried: Mapping[str, dict[str, str | None]] = {
         row["clip_id"]: json.loads(row[TRIED_CUTS]) for row in pieces.rows if row.get(TRIED_CUTS)
     }
@@ -182,7 +183,8 @@ def _pair_recut(
 ) -> list[tuple[Row, Row]]:
     if not (ids := set(replaced.recut_ids.to_pylist()).intersection(samples)):
         return []
-    rows, now = pa.concat_tables(read_places(root, None)), defaultdict(list)
+    rows = pa.concat_tables(read_places(root, None))
+    now = defaultdict(list)
     old = rows.filter(pc.is_in(rows["clip_id"], pa.array(ids)))
 
     def locate(row: Row) -> tuple[object, ...]:

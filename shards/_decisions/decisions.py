@@ -271,7 +271,8 @@ def in_force(decisions: Sequence[Decision], *, of_checks: bool = False) -> list[
 
     The lines of spot checks decide nothing, so they are left out. ``of_checks`` gives only them.
     """
-    undone, standing = set[str | None](), []
+    undone = set[str | None]()
+    standing = []
     for decision in reversed(decisions):
         if decision.id in undone:
             continue

@@ -21,8 +21,10 @@ from faceloom.shards._decisions.verdicts import find_dropped_and_kept
 from faceloom.shards._side_tables.people import has_choice, read_people
 from faceloom.shards._side_tables.worse_copies import left_out, read_copies
 
-OTHER_PERSON, IS_COPY = "shows somebody whom --person did not choose", "is a copy of "
-DROPPED, REPLACED = "was dropped in review", "was replaced when its source was decided again"
+OTHER_PERSON = "shows somebody whom --person did not choose"
+IS_COPY = "is a copy of "
+DROPPED = "was dropped in review"
+REPLACED = "was replaced when its source was decided again"
 UNLISTED = "is no longer in its list of clips"
 REASONS = (DROPPED, REPLACED, OTHER_PERSON, IS_COPY)
 """How the reasons begin. That of a copy goes on with the source of the better one."""
@@ -88,7 +90,8 @@ def read_dropped(
     """
     if replaced is None:
         known = read_replaced(root)
-        replaced, restored = known.read_samples(parts), known.restored
+        replaced = known.read_samples(parts)
+        restored = known.restored
     drops, kept = find_dropped_and_kept(root, parts, replaced, restored)
     if not len(drops):
         return SCHEMA.empty_table()
@@ -106,7 +109,8 @@ def despite(rows: pa.Table, missing: pa.Array) -> pa.Table:
 
 
 def _is_replaced_by(rows: pa.Table, samples: pa.Array | pa.ChunkedArray) -> NDArray[np.bool_]:
-    instead, found = rows["instead"].combine_chunks(), np.zeros(len(rows), bool)
+    instead = rows["instead"].combine_chunks()
+    found = np.zeros(len(rows), bool)
     found[np.asarray(pc.list_parent_indices(instead).filter(is_among(pc.list_flatten(instead), samples)))] = True
     return found
 
@@ -118,7 +122,8 @@ def unwanted(rows: pa.Table) -> pa.Array:
 
 def reasons_of(rows: pa.Table) -> dict[str, str]:
     """The reasons by clip id."""
-    ids, reasons = rows["clip_id"].to_pylist(), pc.dictionary_encode(rows["reason"].combine_chunks())
+    ids = rows["clip_id"].to_pylist()
+    reasons = pc.dictionary_encode(rows["reason"].combine_chunks())
     words = reasons.dictionary.to_pylist()  # one string for millions of samples
     return {clip: words[at] for clip, at in zip(ids, reasons.indices.to_pylist(), strict=True)}
 

@@ -33,7 +33,8 @@ SAMPLES = pa.schema(
 OF_LEDGER = ["clip_id", "of_clip", "track", "dataset", "source_key", "outcome", "stretches"]
 SLACK_S = 0.1
 """Spans that overlap by no more than this only touch. Another cut may move a border by a frame."""
-_MOST_ANCHORS, _MOST_OF = 5, 0.5
+_MOST_ANCHORS = 5
+_MOST_OF = 0.5
 _ROUNDING = 0.001
 """Of the times and faces of places."""
 
@@ -130,7 +131,8 @@ class Places:
             return self._of_sample(number, place.sample)
         source = self._source(number)
         rows = source.rows[source.reach_s.searchsorted(place.t0_s) : source.starts_s.searchsorted(place.t1_s)]
-        t0_s, t1_s = self.t0_s[rows], self.t1_s[rows]
+        t0_s = self.t0_s[rows]
+        t1_s = self.t1_s[rows]
         shared_s = np.minimum(t1_s, place.t1_s) - np.maximum(t0_s, place.t0_s)
         slack_s = min(SLACK_S, (place.t1_s - place.t0_s) / 2)
         found = rows[shared_s > np.maximum(slack_s, least_share * (t1_s - t0_s))]
@@ -181,7 +183,8 @@ class Places:
         if sample is None or self._ids is None:
             return np.zeros(0, np.intp)
         if number not in self._named:
-            rows, named = self._lists[number].values, dict[str, list[int]]()
+            rows = self._lists[number].values
+            named = dict[str, list[int]]()
             for row, name in zip(rows.to_pylist(), self._ids.take(rows).to_pylist(), strict=True):
                 named.setdefault(name, []).append(row)
             self._named[number] = named

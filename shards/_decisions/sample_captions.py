@@ -24,7 +24,8 @@ from faceloom.shards._side_tables.captions import (
 )
 from faceloom.shards._side_tables.prompts import read_prompts
 
-FROM_LABEL, FROM_REVIEW = "label", "review"
+FROM_LABEL = "label"
+FROM_REVIEW = "review"
 
 
 class SampleCaptions:

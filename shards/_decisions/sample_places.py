@@ -60,7 +60,8 @@ def read_places(root: Path, parts: Sequence[int] | None, columns: Sequence[str] 
         return pa.concat_tables(found).combine_chunks()
 
     yield SAMPLES.empty_table().select(columns)
-    parts, record = committed_parts(root) if parts is None else list(parts), None
+    parts = committed_parts(root) if parts is None else list(parts)
+    record = None
     if len(parts) > 1 and may_have_catalogue(root):
         with suppress(UserError):  # a ledger can be read without its record
             record = DatasetRecord.load(root)

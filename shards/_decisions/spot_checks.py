@@ -66,7 +66,8 @@ class SpotCheck:
 
 def list_drawn(decisions: Sequence[Decision]) -> list[Drawn]:
     """The items of all draws, also of those that a build has inherited."""
-    lines, marks = in_force(decisions, of_checks=True), defaultdict[str, dict[str, Mark]](dict)
+    lines = in_force(decisions, of_checks=True)
+    marks = defaultdict[str, dict[str, Mark]](dict)
     for line in lines:
         if isinstance(line.check, Answer):
             marks[line.check.question][line.id] = line.check.mark
@@ -129,7 +130,9 @@ def describe_checks(
 
 def describe_check(check: SpotCheck, name_rule: Callable[[str], str]) -> Iterator[str]:
     """Say how many of the clips are fit, and how much of the rejected footage."""
-    draw, clips, moments = check.draw, check.count_marks(of_clips=True), check.count_marks(of_clips=False)
+    draw = check.draw
+    clips = check.count_marks(of_clips=True)
+    moments = check.count_marks(of_clips=False)
     if any(clips[:2]):
         yield f"{_tell_share(clips, 'clip', draw.of_clips)} drawn at random from the {draw.of_clips:,} for training."
     else:

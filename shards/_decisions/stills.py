@@ -25,7 +25,8 @@ from faceloom.shards._format.inventory import expect_files, find_file
 from faceloom.shards._side_tables.people import lane_names, read_people
 from faceloom.storage._whole_files import file_names, read_bytes, remove_files, remove_temporaries, write_table
 
-STILLS_NAME, STILLS_FOLDER = "stills.parquet", "stills"
+STILLS_NAME = "stills.parquet"
+STILLS_FOLDER = "stills"
 STILLS_ADVICE = "give `build` its --stills again, or "
 STILL_FILE = re.compile(r"[0-9a-f]{16}\.(png|jpg|txt)")
 SPARE = "is not needed, because its person has enough stills"
@@ -90,7 +91,8 @@ def count_wanted(stills: pa.Table) -> int:
 
 def read_picture(root: Path, still: Mapping[str, Any]) -> bytes:
     """The file of a kept still. Raises :class:`UserError` if it is lost or damaged, and ``OSError``."""
-    path, again = root / STILLS_FOLDER / still["file"], "run `build` again, which cuts it anew"
+    path = root / STILLS_FOLDER / still["file"]
+    again = "run `build` again, which cuts it anew"
     try:
         data = read_bytes(path)
     except FileNotFoundError:
@@ -153,7 +155,9 @@ def judge_stills(
     lanes = own.take(pc.index_in(kept["lane_id"], own["lane_id"]))
     decisions = in_force(read_decisions(root)) if decisions is None else decisions
     verdicts = judge_lanes(with_columns(lanes, clip_id=kept["still_id"]), people, decisions)
-    replaced, wanted, taken = read_replaced(root).among(lanes), count_wanted(stills), Counter[str]()
+    replaced = read_replaced(root).among(lanes)
+    wanted = count_wanted(stills)
+    taken = Counter[str]()
     rows = kept.append_column("person", lanes["person"]).to_pylist()
     order = sorted(range(len(rows)), key=lambda at: (rows[at]["time_s"] is not None, not rows[at]["rule"]))
     approved = list_approved(decisions)

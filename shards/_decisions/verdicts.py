@@ -68,7 +68,8 @@ def read_verdicts(root: Path, parts: Iterable[int] | None = None, replaced_in: I
     if not decisions:
         return Verdicts(SAMPLES.empty_table())
     people = read_people(root, OF_PEOPLE) if any(each.of == "person" for each in decisions) else None
-    samples, replaced = read_samples(root, parts), read_replaced(root)
+    samples = read_samples(root, parts)
+    replaced = read_replaced(root)
     cuts = _read_made_cuts(root, samples, decisions)
     return Judge(samples, people, replaced.read_samples(replaced_in), cuts, replaced.restored).verdicts(decisions)
 
@@ -93,13 +94,16 @@ def find_dropped_and_kept(
     if not any(each.action == "drop" for each in decisions):
         return SAMPLES.empty_table().select(IDS), SAMPLES.empty_table().select(IDS)
     sources = pa.array({place.source for each in decisions for place in each.places}, pa.string())
-    ids, in_sources = [], []
+    ids = []
+    in_sources = []
     for table in read_places(root, parts):
         is_named = pc.is_in(table["source_key"], sources)
         ids.append(table.select(IDS).append_column("is_named", is_named))
         in_sources.append(table.filter(is_named))
-    samples, named = pa.concat_tables(ids), pa.concat_tables(in_sources).combine_chunks()
-    is_dropped, lanes = np.zeros(len(samples), bool), None
+    samples = pa.concat_tables(ids)
+    named = pa.concat_tables(in_sources).combine_chunks()
+    is_dropped = np.zeros(len(samples), bool)
+    lanes = None
     of_people = [each for each in decisions if each.of == "person"]
     if of_people and len(people := read_people(root, OF_PEOPLE)):
         is_near = pc.or_(pc.is_in(people["source_key"], sources), pc.is_in(people["track"], named["track"]))
@@ -251,7 +255,8 @@ class Judge:
     def _expect(self, decisions: Sequence[Decision]) -> None:
         """Find the samples of the sources and people that ``decisions`` name, in one pass over all."""
         self._places.expect(place for each in decisions for place in each.places)
-        people, of_people = self._people, [each for each in decisions if each.of == "person"]
+        people = self._people
+        of_people = [each for each in decisions if each.of == "person"]
         if people is None or not len(people) or not of_people:
             return
         self._lanes.expect(place for each in of_people for place in each.places)
@@ -266,11 +271,13 @@ class Judge:
         self._of_people |= found
 
     def _whole(self, row: int) -> _Spans:
-        t0_s, t1_s = self._places.t0_s.item(row), self._places.t1_s.item(row)
+        t0_s = self._places.t0_s.item(row)
+        t1_s = self._places.t1_s.item(row)
         return ((0.0, 1.0),) if math.isnan(t0_s) else ((t0_s, t1_s),)
 
     def _within(self, row: int, place: Place) -> _Spans:
-        t0_s, t1_s = self._places.t0_s.item(row), self._places.t1_s.item(row)
+        t0_s = self._places.t0_s.item(row)
+        t1_s = self._places.t1_s.item(row)
         if place.t0_s is None or place.t1_s is None or math.isnan(t0_s):
             return self._whole(row)
         return ((max(t0_s, place.t0_s), min(t1_s, place.t1_s)),)

@@ -109,7 +109,8 @@ def resumed(
 
 def layer_files(plan: LayerPlan) -> tuple[LayerFile, ...]:
     """The tars of the layer, as its record lists them. Raises :class:`UserError` if one is missing or damaged."""
-    layer, files = plan.record.layer, []
+    layer = plan.record.layer
+    files = []
     for part in plan.parts:
         try:
             files.append(read_layer_file(plan.dataset, part, layer))

@@ -84,7 +84,8 @@ class LayerRunner(Runner[BaseSample, Encoded], Generic[PlanT]):
         return Encoded(sample.clip_id, failure)
 
     def _commit(self, part: int, results: list[Encoded], payloads: list[ray.ObjectRef]) -> ray.ObjectRef:
-        root, record = str(self._output.absolute()), self._plan.record
+        root = str(self._output.absolute())
+        record = self._plan.record
         return place(_write_part_task).remote(root, record.layer, part, results, payloads, record.run)
 
     def _make_deputy(self) -> Self:

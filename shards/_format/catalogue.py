@@ -141,7 +141,8 @@ class Catalogue:
     ) -> Iterator[pa.Table]:
         """A table for each of ``parts``. ``otherwise`` gives the ones that are not stored; by default they are made."""
         otherwise = otherwise or partial(self._make, extract, columns)
-        volumes, listed = self._list_volumes(extract), len(self._record.ledger)
+        volumes = self._list_volumes(extract)
+        listed = len(self._record.ledger)
         runs = [list(run) for _, run in groupby(parts, lambda part: (part // VOLUME_BLOCKS, part < listed))]
         wanted = [
             run[0] < listed and len(run) >= _LEAST_SHARE * len(volumes[run[0] // VOLUME_BLOCKS].parts) for run in runs
@@ -316,7 +317,9 @@ def _parse_header(table: pa.Table) -> dict[str, Any]:
 
 def _split(table: pa.Table, positions: Iterable[int], *, reorder: bool = True) -> Iterator[pa.Table]:
     """The blocks at these ``positions`` of a volume, each with the columns that it had."""
-    header, table = _parse_header(table), table.replace_schema_metadata()
-    read, starts = table.column_names, np.cumsum([0, *header["rows"]])
+    header = _parse_header(table)
+    table = table.replace_schema_metadata()
+    read = table.column_names
+    starts = np.cumsum([0, *header["rows"]])
     layouts = [table.select(own if reorder else [name for name in read if name in own]) for own in header["layouts"]]
     return (layouts[header["layout"][at]].slice(starts[at], header["rows"][at]) for at in positions)

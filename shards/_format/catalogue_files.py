@@ -76,7 +76,8 @@ def _read(root: Path, name: str) -> tuple[_Volume, list[pa.Table]]:
     """The volume that a file says it is, which cannot make blocks, and the table of each block."""
     with pq.ParquetFile(parquet_source(root / CATALOGUE_FOLDER / name), page_checksum_verification=True) as file:
         table = file.read(use_threads=False)
-    header, (extract, first, _) = _parse_header(table), name.split("-")
+    header = _parse_header(table)
+    (extract, first, _) = name.split("-")
     volume = _Volume(root, Extract(extract, header["revision"], LEDGER.make), int(first), header["versions"])
     if volume.path.name != name:
         raise ValueError("it was written under another name")
@@ -104,6 +105,7 @@ def _erase(root: Path, parts: Collection[int], name: str) -> None:
     versions = list(volume.versions)
     for at, part in enumerate(volume.parts):
         if part in parts:
-            tables[at], versions[at] = tables[at].schema.empty_table(), _ERASED
+            tables[at] = tables[at].schema.empty_table()
+            versions[at] = _ERASED
     left = _Volume(root, volume.extract, volume.first, versions)
     write_table(left.path, _join(left, tables))

@@ -42,7 +42,8 @@ class LostFile(UserError):
         """``repair`` is the command that makes ``file`` again, such as ``people``. ``advice`` is said before it."""
         dataset = quote_path(root)
         if b'"repacked_from"' in (_read(root, RECORD_NAME) or b""):  # it lacks what the repairs start from
-            repair, advice = "", "repack the original again, or "
+            repair = ""
+            advice = "repack the original again, or "
         command = f"run: faceloom {repair} {dataset}"
         if not repair:
             command = f"to accept the loss, run: faceloom verify {dataset} --forget {file.partition('/')[0]}"

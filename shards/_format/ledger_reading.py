@@ -44,7 +44,8 @@ def read_files(paths: Sequence[Path], columns: list[str] | None, remedy: str) ->
 
 def read_checked(root: Path, part: int, sha256: str, columns: Sequence[str] | None = None) -> pa.Table:
     """The fragment of ``part``. Raises :class:`UserError` unless it has the checksum ``sha256``."""
-    path, remedy = ledger_path(root, part), f"see what is damaged: faceloom verify {quote_path(root)}"
+    path = ledger_path(root, part)
+    remedy = f"see what is damaged: faceloom verify {quote_path(root)}"
     try:
         data = read_bytes(path)
         table = pq.ParquetFile(pa.BufferReader(data), pre_buffer=False).read(columns=columns, use_threads=False)

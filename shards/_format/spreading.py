@@ -23,7 +23,8 @@ _Item = TypeVar("_Item")
 _Result = TypeVar("_Result")
 _LARGE_BYTES = 8 << 30
 """Less does not pay for the start of Ray."""
-_SMALL_AT_ONCE, _LARGE_AT_ONCE = 16, 4
+_SMALL_AT_ONCE = 16
+_LARGE_AT_ONCE = 4
 _address: ContextVar[str | None] = ContextVar("address", default=None)
 """Empty for the default cluster, and None if no cluster may be used."""
 
@@ -63,7 +64,8 @@ def map_large(
 
     ``work`` uses ``folders``, which exist. ``out`` is the one that it writes to.
     """
-    address, local = _address.get(), [folder for folder in folders if not is_remote(folder)]
+    address = _address.get()
+    local = [folder for folder in folders if not is_remote(folder)]
     if total < 2 or address is None or not (address or (nbytes >= _LARGE_BYTES and find_spec("ray"))):
         threads = 1 if len(local) == len(folders) else _LARGE_AT_ONCE
         yield from counting(_map_here(work, items, threads), total, "part")

@@ -38,7 +38,8 @@ def check_tar(root: Path, listed: LayerFile, record: str) -> tuple[tuple[str, ..
 
     The ids are ``None`` if the index cannot be trusted. ``record`` is the file's name, for messages.
     """
-    tar, path = tar_path(root, listed.part, listed.layer), index_path(root, listed.part, listed.layer)
+    tar = tar_path(root, listed.part, listed.layer)
+    path = index_path(root, listed.part, listed.layer)
     tar_file, index_file = (f"{file.parent.name}/{file.name}" for file in (tar, path))
     problems = []
     if listed.file != tar_file:
@@ -140,7 +141,9 @@ def _check_bytes(
 def _member_message(entry: Entry, member: bytes) -> str | None:
     """What is wrong with the bytes of one member (header, data, padding); ``None`` if nothing is."""
     end = ustar.BLOCK + entry.nbytes
-    header, data, padding = member[: ustar.BLOCK], member[ustar.BLOCK : end], member[end:]
+    header = member[: ustar.BLOCK]
+    data = member[ustar.BLOCK : end]
+    padding = member[end:]
     if len(header) < ustar.BLOCK or len(data) < entry.nbytes:
         return f"cut short: {len(data)} of {entry.nbytes} bytes"
     if header != ustar.header(entry.member, entry.nbytes):

@@ -95,7 +95,8 @@ class DatasetFiles:
         if (process := os.getpid()) not in self._connections:
             self._connections[process] = file_system(self.root)
         system, folder = self._connections[process]
-        url, path = self.name(file), f"{folder.rstrip('/')}/{file}"
+        url = self.name(file)
+        path = f"{folder.rstrip('/')}/{file}"
         try:
             data = origin.fetch(system, path, start=start, end=start + nbytes)
         except FileNotFoundError:

@@ -44,7 +44,8 @@ class Gaps:
 
     def undo(self, record: _Listing, layer: str) -> _Listing:
         """The record of ``layer`` with the tars and fragments that it listed before the removals."""
-        shards, ledger = {file.part: file for file in record.shards}, dict(enumerate(record.ledger))
+        shards = {file.part: file for file in record.shards}
+        ledger = dict(enumerate(record.ledger))
         for each in reversed(self._rewritten):
             if each.layer == layer and each.part in ledger:
                 ledger[each.part] = each.ledger
@@ -62,7 +63,8 @@ class Gaps:
 
     def restore(self, file: LayerFile, keys: Iterable[str]) -> tuple[str, ...]:
         """The clip ids of the tar ``file``, with gaps, from the ``keys`` of today's version."""
-        steps, restored = [], list(keys)
+        steps = []
+        restored = list(keys)
         while file in self._after:
             steps.append(self._after[file])
             file = steps[-1].tars[1]

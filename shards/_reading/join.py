@@ -137,7 +137,8 @@ class Join:
         digest = hashlib.sha256(
             json.dumps([checksum, sorted((name, layer.checksum) for name, layer in others.items())]).encode()
         ).hexdigest()
-        is_revised, has_history = bool(base._replacements), base._before_history not in (None, checksum)
+        is_revised = bool(base._replacements)
+        has_history = base._before_history not in (None, checksum)
         return cls(files, tuple(layers), digest, parts, (), checksum, is_revised, gaps, latest, has_history)._count()
 
     def without(self, skipped: Mapping[int, str]) -> "Join":
@@ -174,7 +175,8 @@ class Join:
         such field.
         """
         places = self.gaps.locate(file)
-        data, file = read_first(places, self.files.read_index), places[-1]
+        data = read_first(places, self.files.read_index)
+        file = places[-1]
         name = self.files.name(index_of(file))
         try:
             rows = parse_rows(data, fields)

@@ -44,7 +44,8 @@ def local_folder(url: str, wanted: Callable[[str], bool] = bool) -> Path:
     It exists as long as this process. Files that have changed at their origin are fetched anew. Raises :class:`UserError` if
     there are none, and the errors of :meth:`ShardCache.open`.
     """
-    names, copies = _files(url, wanted), shared_cache()
+    names = _files(url, wanted)
+    copies = shared_cache()
     logger.log(NOTE, "reading %d files of %s, which are kept in %s", len(names), url, copies.folder)
     folder = _scratch().file() / PurePosixPath(url).name
     _link(url, names, folder, copies, _held)

@@ -14,7 +14,10 @@ class RemoteTar:
     """The tar ``file``. With ``keep``, the cache gets what is fetched, for later epochs."""
 
     def __init__(self, files: DatasetFiles, cache: ShardCache, file: LayerFile, *, keep: bool) -> None:
-        self._files, self._cache, self._file, self._keep = files, cache, file, keep
+        self._files = files
+        self._cache = cache
+        self._file = file
+        self._keep = keep
         self._is_refetched = False
 
     def fetch(self, run: list[Member]) -> dict[Member, bytes]:

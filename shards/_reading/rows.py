@@ -66,7 +66,8 @@ def parse_rows(index: bytes, fields: Collection[str]) -> LayerRows:
         rows = table.filter(pc.equal(names, name)).combine_chunks()
         if len(rows) != len(first):
             raise KeyError(name)
-        shape, dtype = None, rows.column("dtype")[0].as_py() if len(rows) else FIELDS[name].dtype
+        shape = None
+        dtype = rows.column("dtype")[0].as_py() if len(rows) else FIELDS[name].dtype
         if dtype is not None:
             shape = (
                 rows.column("shape").combine_chunks().flatten().to_numpy().reshape(len(rows), -1 if len(rows) else 0)

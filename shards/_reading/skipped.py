@@ -22,7 +22,8 @@ def to_skip(join: Join, *, leave_out: bool, begun: Stored | None) -> dict[int, s
     if join.base == join.latest:
         return join.files.left_out(dropped=begun is None, others=leave_out, replaced=join.is_revised)
     # New blocks, and samples that a takedown has made doubtful, were not left out when it began.
-    now, parts = join.files.left_out(dropped=False, others=leave_out), (part.base.part for part in join.parts)
+    now = join.files.left_out(dropped=False, others=leave_out)
+    parts = (part.base.part for part in join.parts)
     then = {part: " ".join(filterfalse(join.gaps.has, now.get(part, "").split())) for part in parts}
     return {part: clips for part, clips in then.items() if clips}
 

@@ -36,7 +36,10 @@ class Watch:
     ) -> None:
         self.gaps = gaps
         """Another object whenever anything has changed for the reader."""
-        self._root, self._base, self._seen, self._cache = root, base, seen, cache
+        self._root = root
+        self._base = base
+        self._seen = seen
+        self._cache = cache
         self._looked = looked  # by the wall clock, which also runs while a machine is suspended
         self._locks: dict[int, threading.Lock] = defaultdict(
             threading.Lock
@@ -84,7 +87,8 @@ class Watch:
         if not self.gaps.moving and origin.has_checksum(self._root, self._seen):
             return
         record, is_moving = origin.read_record(self._root)
-        was, now = self.gaps, Gaps.find(record, self._base, is_moving=is_moving)
+        was = self.gaps
+        now = Gaps.find(record, self._base, is_moving=is_moving)
         # If a backup comes back, what was taken down stays out.
         new = [each for each in now.removals if each not in was.removals]
         if new or now.moving != was.moving:

@@ -40,7 +40,8 @@ def find_damaged(root: Path, *, thorough: bool = False) -> list[int]:
     """
     if not (root / RECORD_NAME).exists() or not is_repairable(record := DatasetRecord.load(root)):
         return []
-    sizes, committed = file_sizes(root / SHARD_FOLDER), set(committed_parts(root))
+    sizes = file_sizes(root / SHARD_FOLDER)
+    committed = set(committed_parts(root))
     whole = {
         file.part
         for file in record.shards
@@ -96,7 +97,10 @@ class Remains:
 
 def read_remains(root: Path, record: DatasetRecord, part: int) -> Remains:
     """Read all that can still be read of the block ``part``."""
-    rows, samples, ids, known = None, None, set[str](), []
+    rows = None
+    samples = None
+    ids = set[str]()
+    known = []
     checksums = {row["clip_id"]: row["source"] for row in read_block_checksums(root, part).to_pylist()}
     with suppress(UserError):
         (rows,) = Catalogue(root, record).read_blocks(LEDGER, [part])

@@ -23,8 +23,10 @@ from faceloom.storage._whole_files import read_bytes
 
 def find_gaps(root: Path, record: DatasetRecord, new: LayerFile) -> _Rewritten | None:
     """How the prepared tar ``new`` differs from the old one, if it is known only to lack samples or to have other labels."""
-    part, old = new.part, record.shards[new.part]
-    now, was = read_index(index_path(root / NEXT_FOLDER, part)), list[str]()
+    part = new.part
+    old = record.shards[new.part]
+    now = read_index(index_path(root / NEXT_FOLDER, part))
+    was = list[str]()
     try:
         index = read_index(index_path(root, part))
         # A corrected label changes meta.json.
@@ -53,8 +55,10 @@ def prepare_layer(
 ) -> tuple[LayerRecord, list[_Rewritten]] | None:
     """Write the parts of a layer without the samples of the ``gaps``. None if it lacks a part, or is damaged."""
     try:
-        layer, changes = LayerRecord.load(root, name, base, may_lag=True), []
-        shards, ledger = {each.part: each for each in layer.shards}, list(layer.ledger)
+        layer = LayerRecord.load(root, name, base, may_lag=True)
+        changes = []
+        shards = {each.part: each for each in layer.shards}
+        ledger = list(layer.ledger)
         for each in gaps:
             if (part := each.part) >= len(ledger):
                 return None
@@ -75,7 +79,8 @@ def prepare_layer(
 def describe_rewrite(layer: StoredLayer, part: int, gone: set[str], new: LayerFile | None) -> _Rewritten:
     """How ``layer`` changes when it loses the rows ``gone``, and perhaps gets a ``new`` tar."""
     if layer.record.complete:
-        old, ledger = layer._files[part], layer.record.ledger[part]
+        old = layer._files[part]
+        ledger = layer.record.ledger[part]
     else:  # it is being extended, and lists no files until that is done
         old = read_layer_file(layer.root, part, layer.name)
         ledger = hashlib.sha256(read_bytes(layer_ledger_path(layer.root, layer.name, part))).hexdigest()

@@ -47,7 +47,10 @@ def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> Data
     If they have their old bytes, the record stays as it is, and so does all that depends on it. Otherwise the dataset goes
     on under a new checksum, and its layers lose the parts with other samples. Samples that are only left out become gaps.
     """
-    prepared, shards, ledger, changed = root / NEXT_FOLDER, list(record.shards), list(record.ledger), {}
+    prepared = root / NEXT_FOLDER
+    shards = list(record.shards)
+    ledger = list(record.ledger)
+    changed = {}
     only_shards = set()
     for part in parts:
         shards[part] = read_layer_file(prepared, part)
@@ -82,7 +85,8 @@ def _prepare_layers(
     root: Path, record: DatasetRecord, parts: Sequence[int], gaps: Sequence[_Rewritten]
 ) -> tuple[list[LayerRecord], list[_Rewritten]]:
     """The layers that follow the ``gaps``, and how. The others lose these ``parts``."""
-    layers, rewritten = [], []
+    layers = []
+    rewritten = []
     for name in layer_names(root):
         if len(gaps) == len(parts) and (made := prepare_layer(root, record, name, gaps)):
             layers.append(made[0])
@@ -115,7 +119,8 @@ def _continue(
         remove_files([root / NEXT_RECORD_NAME])  # a finished run may have left it, and it would count again
         return new
     # Without its manifest's hash, that run plans its remaining blocks anew.
-    earlier, clips = counts + adding.manifest.earlier[blocks:], adding.manifest.clips + sum(counts) - sum(before)
+    earlier = counts + adding.manifest.earlier[blocks:]
+    clips = adding.manifest.clips + sum(counts) - sum(before)
     summary = adding.manifest.model_copy(update={"sha256": "", "earlier": earlier, "clips": clips})
     grown = grown | {new.checksum: blocks}
     update = {"manifest": summary, "continues": (*new.continues, new.checksum), "grown_from": grown}
@@ -125,7 +130,10 @@ def _continue(
 
 def _prepare_tables(root: Path, changed: Mapping[int, pa.Table]) -> None:
     """Captions, added columns and copies lose the samples that these blocks no longer have."""
-    prepared, copies, measures, gone = root / NEXT_FOLDER, read_copies(root), read_measures(root), set[str]()
+    prepared = root / NEXT_FOLDER
+    copies = read_copies(root)
+    measures = read_measures(root)
+    gone = set[str]()
     for (part, rows), captions in zip(changed.items(), StoredCaptions(root).read(list(changed)), strict=True):
         samples = rows["clip_id"].filter(pc.equal(rows["outcome"], "kept"))
         if captions is not None:

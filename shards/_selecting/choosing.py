@@ -59,7 +59,8 @@ def choose(traits: Traits, selection: Selection, allowed: _Mask | None = None, b
     rows = np.concatenate([np.flatnonzero(before), candidates])
     if not len(rows):
         raise UserError("the dataset has no kept clips")
-    held, some = int(np.count_nonzero(before)), traits.take(rows)
+    held = int(np.count_nonzero(before))
+    some = traits.take(rows)
     if not held:
         selection.refuse_shorter(float(some.seconds.min()))
     groups = (
@@ -93,7 +94,8 @@ class _Choice:
     """Adds samples to ``taken``. ``codes`` are their values in each category, and about ``expected`` are taken in the end."""
 
     def __init__(self, limits: list[_Limit], codes: list[npt.NDArray[np.int32]], expected: int, taken: _Mask) -> None:
-        self._limits, self._taken = limits, taken
+        self._limits = limits
+        self._taken = taken
         for limit in limits:
             np.subtract.at(limit.left, limit.group[taken], limit.cost[taken])
         # With these weights, all categories have the same say once their values are level.
@@ -116,7 +118,8 @@ class _Choice:
                 self._take(rows[self._fit(rows) & (self._gains(rows) >= threshold)], threshold)
             rows = waiting[due]
             at_most[due], stays[due] = self._gains(rows), self._fit(rows) & ~self._taken[rows]
-            waiting, at_most = waiting[stays], at_most[stays]
+            waiting = waiting[stays]
+            at_most = at_most[stays]
 
     def _fit(self, rows: _Numbers) -> _Mask:
         return np.asarray(np.logical_and.reduce([limit.fits(rows) for limit in self._limits]))

@@ -93,9 +93,12 @@ def sums_of(category: Category, seconds: Mapping[str, np.ndarray]) -> pa.Table:
 
 def shares_of(sums: Iterable[pa.Table], total_s: float, top: int) -> dict[str, Any]:
     """A category of :func:`composition`, from tables like that of :func:`sums_of` that have no name in common."""
-    total_s, order = total_s or 1.0, [("seconds", "descending"), ("name", "ascending")]
+    total_s = total_s or 1.0
+    order = [("seconds", "descending"), ("name", "ascending")]
     best: list[pa.Table] = []
-    distinct, samples, seconds = 0, 0, 0.0
+    distinct = 0
+    samples = 0
+    seconds = 0.0
     for some in sums:
         rounded = {key: np.round(some[key].to_numpy(), 3) for key in some.column_names[2:]}
         share = np.round(some["seconds"].to_numpy() / total_s, 6)
@@ -108,7 +111,8 @@ def shares_of(sums: Iterable[pa.Table], total_s: float, top: int) -> dict[str, A
         distinct += int(rest.sum())
         samples += int(table["samples"].to_numpy()[rest].sum())
         seconds += float(table["seconds"].to_numpy()[rest].sum())
-    values, seconds = best[0].to_pylist() if best else [], round(seconds, 3)
+    values = best[0].to_pylist() if best else []
+    seconds = round(seconds, 3)
     others = {"distinct": distinct, "samples": samples, "seconds": seconds, "share": round(seconds / total_s, 6)}
     return {"distinct": len(values) + distinct, "values": values, "others": others}
 

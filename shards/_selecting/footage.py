@@ -18,7 +18,8 @@ FUNCTION = "with_copies"
 _CALL = re.compile(rf"""('[^']*'|"[^"]*"|--.*)|\b{FUNCTION}\s*\(""", re.IGNORECASE)
 _NAMING = ("clip_id", "of_clip", "track", "source_key", "path", "dataset", "labels", "person_id")
 _OF_ROWS = ("clip_id", "of_clip", "track", "dataset", "source_key", "duplicate_of")
-_SHOWN, _QUOTES = 3, ("'", "''")
+_SHOWN = 3
+_QUOTES = ("'", "''")
 VIEWS = {
     '"#own"': """
         SELECT clip_id, r.dataset, r.source_key, r.duplicate_of,
@@ -44,7 +45,8 @@ def read_links(table: SampleTable) -> dict[str, pa.Table]:
     rows = table.read([name for name in _OF_ROWS if name in table.schema.names], None)
     for name in set(_OF_ROWS).difference(rows.column_names):
         rows = rows.append_column(name, pa.nulls(len(rows), pa.string()))
-    copies, related = read_copies(table.root).group_by(["track", "footage"]).aggregate([]), table.sources.relations
+    copies = read_copies(table.root).group_by(["track", "footage"]).aggregate([])
+    related = table.sources.relations
     return {
         "#rows": rows,
         "#copies": copies,

@@ -65,7 +65,8 @@ class RunningComposition:
         self._root, self._config, self._scratch = root, record.config, scratch
         self.measures, self._notes = language_measures(root, record)
         self._categories: list[str] = []
-        self._samples, self._seconds = 0, 0.0
+        self._samples = 0
+        self._seconds = 0.0
 
     def add(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> Samples:
         """Count and return the samples of whole fragments, of which nothing was taken down.
@@ -85,7 +86,8 @@ class RunningComposition:
 
     def finish(self, top: int) -> dict[str, Any]:
         """The result, after at least one batch. Raises :class:`UserError` if relations or people cannot be read."""
-        scratch, columns = self._scratch, ["clip_id", "person_group"]
+        scratch = self._scratch
+        columns = ["clip_id", "person_group"]
         scratch.append("relations", relations.SCHEMA.empty_table().select(columns))
         for rows in relations.relation_batches(self._root, columns):
             scratch.append("relations", rows)

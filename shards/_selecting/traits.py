@@ -29,7 +29,9 @@ NAMED, RECOGNISED, MAY_SHOW, IN_GROUP, IN_SOURCE = "named", "recognised", "may s
 """How much is known of a sample's person."""
 
 _LANGUAGE = "transcript_language"
-_TURNED_DEG, _FAR_TURNED_DEG, _TILTED_DEG = 15, 30, 15
+_TURNED_DEG = 15
+_FAR_TURNED_DEG = 30
+_TILTED_DEG = 15
 _EXPRESSIONS = ("weak", "medium", "strong"), (0.65, 1.0)  # see bench.strength
 _ACTIVITIES = ("calm", "moderate", "lively"), (0.05, 0.08)
 _FRAMINGS = ("medium shot", "medium close-up", "close-up"), (0.3, 0.5)  # as in captions
@@ -201,7 +203,8 @@ def samples_of(
 
 def language_measures(root: Path, record: DatasetRecord) -> tuple[list[MeasureRecord], list[str]]:
     """The measures that say which language a sample has, and notes on those that lack some."""
-    usable, notes = [], []
+    usable = []
+    notes = []
     for measure in read_measures(root):
         if not any(column.name == _LANGUAGE and column.kind == "text" for column in measure.columns):
             continue
@@ -272,7 +275,8 @@ def _people(root: Path, samples: Samples) -> tuple[pa.ChunkedArray, Category, li
     people who cannot be told apart count as one, so that a cap errs on the safe side. ``running_composition.py`` has the
     same in SQL.
     """
-    rows, name = samples.rows, samples.name
+    rows = samples.rows
+    name = samples.name
     relations = read_relations_table(root)
     group = pa.chunked_array([pa.nulls(len(rows), pa.string())])
     if relations is not None:
@@ -325,7 +329,8 @@ def _binned(values: _Floats, names: tuple[str, ...], edges: tuple[float, ...]) -
 
 def _face_share(numbers: Mapping[str, _Floats], config: Mapping[str, Any]) -> _Floats:
     """The face's height as a share of the crop's. Where the ledger lacks it, ``upscale`` gives the crop's height."""
-    face, upscale = numbers["face_height_px"], numbers["upscale"]
+    face = numbers["face_height_px"]
+    upscale = numbers["upscale"]
     derived = face * upscale / HEIGHT
     if sizes := config.get("export", {}).get("sizes"):
         # The ledger does not say which size a window got. Its crop has a whole number of rows, and lies within the frame.
@@ -334,7 +339,8 @@ def _face_share(numbers: Mapping[str, _Floats], config: Mapping[str, Any]) -> _F
             tall = height / upscale
             fits = (np.round(tall) <= numbers["height_px"]) & (width / upscale <= numbers["width_px"] + 1)
             shares.append(np.where(fits & (np.abs(tall - np.round(tall)) < 1e-6), face / tall, np.nan))
-        least, most = np.fmin.reduce(shares), np.fmax.reduce(shares)
+        least = np.fmin.reduce(shares)
+        most = np.fmax.reduce(shares)
         agree = np.searchsorted(_FRAMINGS[1], least, side="right") == np.searchsorted(_FRAMINGS[1], most, side="right")
         derived = np.where(agree, least, np.nan)
     return np.where(np.isnan(numbers["face_crop_share"]), derived, numbers["face_crop_share"])

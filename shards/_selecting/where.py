@@ -35,7 +35,9 @@ def select_ids(table: SampleTable, where: str, scope: Scope = "training") -> pa.
                     logger.warning("%s is null until copies are looked for; %s", name, remedy)
         elif base_of(found) != table.record.checksum:
             raise UserError(f"{table.root} has changed since copies were looked for; {remedy}")
-    columns, naming, expanded = visible_columns(table, where), footage.list_naming(table), footage.expand_calls(where)
+    columns = visible_columns(table, where)
+    naming = footage.list_naming(table)
+    expanded = footage.expand_calls(where)
     views = {"ledger": SampleView(table, columns, "stored"), "#clips": SampleView(table, columns, None)}
     links = footage.read_links(table) if expanded != where or mentions(where, naming) else {}
     try:

@@ -78,7 +78,8 @@ def list_versions(table: str, root: Path, record: DatasetRecord) -> list[str]:
 
     The catalogue needs more than the checksum, because a takedown or the user can change the analysis alone.
     """
-    names, sizes = file_names(root / ANALYSIS_FOLDER), file_sizes(root / ANALYSIS_FOLDER / table)
+    names = file_names(root / ANALYSIS_FOLDER)
+    sizes = file_sizes(root / ANALYSIS_FOLDER / table)
     return [
         f"{ledger} {sizes.get(f'{part_name(part)}.parquet')}" if f"{part_name(part)}.json" in names else ""
         for part, ledger in enumerate(record.ledger)
@@ -138,7 +139,8 @@ def write_analysis(root: Path, part: int, clips: Iterable[Tables], fragment: byt
 
 def _write_table(root: Path, name: str, part: int, buffer: pa.BufferOutputStream) -> str:
     """Returns the file's sha256."""
-    data, path = buffer.getvalue().to_pybytes(), table_path(root, name, part)
+    data = buffer.getvalue().to_pybytes()
+    path = table_path(root, name, part)
     make_folder(path.parent)
     write_atomic(path, data)
     return _sha256(data)
@@ -167,7 +169,8 @@ def read_record(root: Path, part: int, ledger: str | None = None) -> AnalysisRec
 
     ``ledger`` is the sha256 of the block's ledger fragment, if that is known. Otherwise the fragment is read.
     """
-    path, remedy = record_path(root, part), _remedy(part)
+    path = record_path(root, part)
+    remedy = _remedy(part)
     data = _read(path, part)
     try:
         record = AnalysisRecord.from_bytes(data, path, remedy)
@@ -224,7 +227,8 @@ class BlockAnalysis:
     """
 
     def __init__(self, root: Path, part: int) -> None:
-        self.record, self._part = read_record(root, part), part
+        self.record = read_record(root, part)
+        self._part = part
         self._files: dict[str, pq.ParquetFile] = {}
         self._groups: dict[str, dict[str, list[int]]] = {}
         for name in self.record.tables:

@@ -21,7 +21,8 @@ from faceloom.shards.schema import decode_field, encode_field
 from faceloom.storage._versions import file_versions
 from faceloom.storage._whole_files import map_parts, write_table
 
-CAPTIONS_FOLDER, PROGRESS_FOLDER = "captions", "captions-in-progress"
+CAPTIONS_FOLDER = "captions"
+PROGRESS_FOLDER = "captions-in-progress"
 CAPTIONS_REPAIR = "captions"
 CAPTIONS_ADVICE = (
     "get a build's own captions back with `verify --forget captions` and the same `build`; for others, add your --table or "

@@ -144,7 +144,8 @@ class MeasureRecord(SealedRecord):
 
         Parts whose sha256 is ``known`` are not read.
         """
-        hashes, blocks = dict(known or {}), range(base.manifest.blocks)
+        hashes = dict(known or {})
+        blocks = range(base.manifest.blocks)
         new = [part for part in blocks if part not in hashes]
         hashes.update(
             zip(new, map_parts(root, lambda part: _sha256(read_bytes(self.path(root, part))), new), strict=True)
@@ -160,7 +161,8 @@ class MeasureRecord(SealedRecord):
 
     def shortfall(self, base: DatasetRecord) -> str | None:
         """Why the columns cannot be used, and the remedy; None if they can. A table need not have a row for every sample."""
-        name, again = f"{MEASURES_FOLDER}/{self.name}", "run the same `faceloom measure` command again"
+        name = f"{MEASURES_FOLDER}/{self.name}"
+        again = "run the same `faceloom measure` command again"
         anew = f"{again}, with --replace"
         if self.has_vectors:
             again = anew = f"run `faceloom add DATASET {SEARCH}` again"
@@ -183,7 +185,8 @@ def find_measure(root: Path, name: str) -> MeasureRecord | None:
     folder = root / MEASURES_FOLDER / name
     if not has_file(root, f"{MEASURES_FOLDER}/{name}/{RECORD_NAME}"):
         return None
-    path, remedy = folder / RECORD_NAME, _start_over(folder)
+    path = folder / RECORD_NAME
+    remedy = _start_over(folder)
     record = MeasureRecord.from_bytes(read_bytes(path), path, remedy)
     if record.name != name:
         raise UserError(f"{path} is the record of {record.name!r}; give the folder that name again, or {remedy}")
@@ -330,7 +333,8 @@ def remove_rows(root: Path, into: Path, gone: pa.Array, others: Container[int] =
     ``others`` are parts of the ledger without such a clip.
     """
     for name in sorted(file_names(root / MEASURES_FOLDER)):
-        folder, record = root / MEASURES_FOLDER / name, find_measure(root, name)
+        folder = root / MEASURES_FOLDER / name
+        record = find_measure(root, name)
         remove_temporaries(folder)
         listed = {f"{part_name(part)}.parquet": part for part in range(len(record.parts))} if record else {}
         parts = list(record.parts) if record else []
@@ -354,7 +358,8 @@ def remove_rows(root: Path, into: Path, gone: pa.Array, others: Container[int] =
 def check_measures(root: Path, base: DatasetRecord) -> Iterator[Problem]:
     """All that is damaged, missing or unexpected in ``measures/``."""
     for name in sorted(file_names(root / MEASURES_FOLDER)):
-        folder, file = root / MEASURES_FOLDER / name, f"{MEASURES_FOLDER}/{name}"
+        folder = root / MEASURES_FOLDER / name
+        file = f"{MEASURES_FOLDER}/{name}"
         try:
             record = find_measure(root, name)
         except (UserError, OSError) as error:

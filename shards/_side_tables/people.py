@@ -20,7 +20,8 @@ from faceloom.shards._format.tracks import track_of
 from faceloom.shards._side_tables.reviewed_people import APPLIED, FOLLOWED, FOUND, is_reviewed
 from faceloom.storage._whole_files import _table_bytes, make_folder, write_atomic
 
-PEOPLE_NAME, PEOPLE_REPAIR = "people.parquet", "people"
+PEOPLE_NAME = "people.parquet"
+PEOPLE_REPAIR = "people"
 SCHEMA = pa.schema(
     [
         pa.field("lane_id", pa.string(), nullable=False),

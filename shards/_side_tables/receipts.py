@@ -248,7 +248,8 @@ def refuse_put_back(root: Path, rows: pa.Table) -> None:
 
 def refuse_lanes_put_back(root: Path) -> None:
     """Like :func:`refuse_put_back`, for the lanes in ``people.parquet``. One without samples has no row of its own."""
-    taken_down, lanes = kept_out(root), people_batches(root, ["dataset", "source_key", "t0_s", "face"])
+    taken_down = kept_out(root)
+    lanes = people_batches(root, ["dataset", "source_key", "t0_s", "face"])
     if taken_down.knows("lane") and any(taken_down.among("lane", lane_names(each)).any() for each in lanes):
         raise UserError(
             f"{root} has faces that were taken down; remove them first: faceloom takedown {quote_path(root)}"

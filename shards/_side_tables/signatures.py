@@ -140,7 +140,9 @@ def gathered(roots: Sequence[Path], clips: Sequence[pa.Array]) -> Iterator[tuple
     with tempfile.TemporaryDirectory(prefix="faceloom-signatures-") as folder:
         faces, motion = (_Rows(Path(folder) / name) for name in ("faces", "motion"))
         persons: dict[int, tuple[list[npt.NDArray[np.int64]], _Rows]] = {}
-        order, before, count = [np.empty(0, np.int64)], 0, 0
+        order = [np.empty(0, np.int64)]
+        before = 0
+        count = 0
         for root, ids in zip(roots, clips, strict=True):
             missing, index = np.ones(len(ids), bool), IdIndex(ids)
             for table in read_signatures(root):

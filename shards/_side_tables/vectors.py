@@ -33,13 +33,15 @@ def score_vectors(vectors: pa.ChunkedArray, direction: np.ndarray) -> pa.Array:
     layout = np.dtype([("step", "<f4"), ("levels", np.int8, len(direction))])
     if not pc.all(pc.equal(pc.binary_length(vectors), layout.itemsize), min_count=0).as_py():
         raise UserError(f"the stored vectors do not have the {len(direction)} dimensions of their model")
-    found, weights = [np.empty(0)], direction.astype(np.float32)
+    found = [np.empty(0)]
+    weights = direction.astype(np.float32)
     for chunk in filter(len, (each.drop_null() for each in vectors.chunks)):
         _, offsets, data = chunk.buffers()
         rows = np.frombuffer(data, layout, len(chunk), np.frombuffer(offsets, np.int64, chunk.offset + 1)[-1])
         pieces = np.split(rows, range(_CACHED_ROWS, len(rows), _CACHED_ROWS))
         # As a stack of single rows, so that BLAS starts no threads, and no score depends on the rows beside it.
         found += [(some["levels"][:, None].astype(np.float32) @ weights)[:, 0] * some["step"] for some in pieces]
-    scores, known = np.zeros(len(vectors)), np.asarray(vectors.is_valid(), bool)
+    scores = np.zeros(len(vectors))
+    known = np.asarray(vectors.is_valid(), bool)
     scores[known] = np.concatenate(found)
     return pa.array(scores, mask=~known)

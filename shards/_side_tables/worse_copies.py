@@ -15,7 +15,8 @@ from faceloom.host._commands import quote_path
 from faceloom.shards._format.inventory import expect_files, find_file
 from faceloom.storage._whole_files import write_table
 
-COPIES_NAME, COPIES_REPAIR = "copies.parquet", "copies"
+COPIES_NAME = "copies.parquet"
+COPIES_REPAIR = "copies"
 SCHEMA = pa.schema(
     [
         pa.field("clip_id", pa.string(), nullable=False),

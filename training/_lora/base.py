@@ -38,7 +38,8 @@ def find_base(config: TrainConfig) -> Path:
         )
     if config.model.guider is not None:
         raise UserError("model.guider: an adapter is used with the guider of its base; leave model.guider out")
-    ours, theirs = leaves(values(config)), _record(folder)
+    ours = leaves(values(config))
+    theirs = _record(folder)
     for key, of_release in _RELEASE_INPUTS.items():
         if (trained := theirs.get(f"config.{key}", of_release)) != ours[key]:
             raise UserError(

@@ -24,7 +24,8 @@ class Muon(torch.optim.AdamW):
     def step(self, closure: Any = None) -> Any:
         """Update all parameters. This uses up the gradients of the matrices."""
         (group,) = self.param_groups
-        rate, beta = group["lr"], group["betas"][0]
+        rate = group["lr"]
+        beta = group["betas"][0]
         for weight in group["params"]:
             if weight.dim() > 1 and weight.numel() <= _MOST_ENTRIES and weight.grad is not None:
                 momentum = self.state[weight].setdefault("momentum", torch.zeros_like(weight))

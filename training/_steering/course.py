@@ -63,7 +63,8 @@ def set_course(job: Job, record: Mapping[str, Any], plan: Plan) -> Course:
     origin = _find_origin(job, before)
     # Not latest_checkpoint, because its warnings follow when the run resumes.
     newest = next(filter(None, map(_whole, _steps(job.out / CHECKPOINTS))), None) if before else None
-    start, notes = None, []
+    start = None
+    notes = []
     if newest is None and origin is not None:
         newest = start = _place_in(plan, _read_start(location(origin), record["deciding"]))
         order = "with its next samples" if start.facts["consumed"] else "with a new order of samples"
@@ -111,7 +112,8 @@ def _find_origin(job: Job, before: Tree) -> str | None:
 def _read_start(path: Path, deciding: Tree) -> Checkpoint:
     if path.parent.name != CHECKPOINTS:
         raise UserError(f"--from: {path} is not a checkpoint; name one of a run, RUN/checkpoints/step-…")
-    start, theirs = read_checkpoint(path), read_record(path.parent.parent)["deciding"]
+    start = read_checkpoint(path)
+    theirs = read_record(path.parent.parent)["deciding"]
     conflicts = find_conflicts(_select_model(theirs), _select_model(deciding), Position.of(start.facts))
     if deciding["ema"]["decay"] and not theirs["ema"]["decay"]:
         conflicts.append(f"ema.decay: 0 → {deciding['ema']['decay']}, but the checkpoint holds no average")

@@ -37,7 +37,8 @@ def settle_split(job: Job) -> RunSplit | None:
     if job.resume and (begun := find_record(job.out)):
         return _keep_begun(job, begun)
     parent = find_start_record(job.start)
-    number, share = _find_split_dataset(job.data, parent), job.hold_out_people
+    number = _find_split_dataset(job.data, parent)
+    share = job.hold_out_people
     if share is None and job.held_out is None and number is not None:
         share = parent[SPLIT]["share"]
     if not share:

@@ -31,7 +31,9 @@ def read_status(run: Path) -> dict[str, Any]:
     if is_complete := saved_step >= total:
         job = complete
     last = {kind: report for report in _read_reports(run) for kind in ("loss", "held_out") if kind in report}
-    report, steps, left_s = last.get("loss", {}), 0, None
+    report = last.get("loss", {})
+    steps = 0
+    left_s = None
     for stage in record["config"]["stages"]:
         steps += stage["steps"]
         if stage["name"] == report.get("stage") and job.state == "running":

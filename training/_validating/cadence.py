@@ -4,7 +4,8 @@ import math
 
 from faceloom.training.config import StageConfig, ValidationConfig
 
-_EARLY_SHARE, _EARLIEST_STEP = 0.2, 100
+_EARLY_SHARE = 0.2
+_EARLIEST_STEP = 100
 _NOISY = 500
 
 

@@ -7,7 +7,8 @@ import numpy as np
 
 from faceloom.landmarks.topology import EYES, LIPS, MOUTH_CORNERS
 
-_NOSE_TIP, _INNER_CORNERS = 4, (78, 308)
+_NOSE_TIP = 4
+_INNER_CORNERS = (78, 308)
 MOUTH = [*MOUTH_CORNERS, *_INNER_CORNERS, *np.ravel(LIPS)]
 _ANCHORS = [*(corner for eye in EYES for corner in eye.corners), _NOSE_TIP, *MOUTH_CORNERS]
 """Eyes and nose alone would misplace the mouth. A model that only follows its place would then seem to read lips."""

@@ -36,7 +36,8 @@ class Guard:
         if self._strict:
             return action()
         self._part = part
-        result, fault = None, None
+        result = None
+        fault = None
         try:
             result = action()
         except _GivenUpError:

@@ -39,7 +39,8 @@ class Redrawer:
     def freeze(self, fields: Fields) -> tuple[Tensor, Tensor]:
         """The landmarks of a sample with a still head, and with still lips."""
         render = self._origin.landmarks
-        points_px, depth = _place_points(fields, self._backend, render), record_of(fields).points[..., 2]
+        points_px = _place_points(fields, self._backend, render)
+        depth = record_of(fields).points[..., 2]
         head = freeze_head(points_px, depth, _get_reference_frame(fields["meta.json"], render))
         return self._draw(head, fields), self._draw(freeze_lips(points_px, depth), fields)
 

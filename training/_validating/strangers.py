@@ -19,7 +19,8 @@ def find_strangers(root: Path, held_out: HeldOut, count: int) -> dict[int, int]:
         source = "{dataset}/{source_key}".format_map(held_out._read_landmarks(number)["meta.json"])
         return {source, *people[source]}
 
-    count, strangers = min(count, len(held_out)), {}
+    count = min(count, len(held_out))
+    strangers = {}
     further = range(count, len(held_out), 1 + len(held_out) // _FURTHER)
     for number in range(count):
         for other in (*range(number + 1, count), *range(number), *further):

@@ -29,7 +29,8 @@ def compare_losses(
     ``frozen`` are landmarks with a still head, and with still lips. ``stranger`` are another person's face tokens. ``masks``
     [2, F, h, w] show the face and the mouth. It always calls the model five times, as FSDP requires.
     """
-    own, (face, mouth) = inputs.arguments, masks.to(inputs.target.device)[:, None]
+    own = inputs.arguments
+    (face, mouth) = masks.to(inputs.target.device)[:, None]
     drawn = "renders" if "renders" in own else "landmarks"
     # The reference shows the face too, so a model could do without the tokens.
     faceless = own | {"reference": torch.zeros_like(own["reference"])}
@@ -38,7 +39,8 @@ def compare_losses(
         velocity: Tensor = model(**given if other is None else given | {name: other.to(given[name])})
         return velocity * math.nan if other is None else velocity
 
-    usual, (head, lips) = model(**own), frozen or (None, None)
+    usual = model(**own)
+    (head, lips) = frozen or (None, None)
     rows = (
         (face, usual, predict(own, drawn, head)),
         (mouth, usual, predict(own, drawn, lips)),

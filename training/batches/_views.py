@@ -27,5 +27,7 @@ class ViewPreparer(Preparer):
             points_px = _place_points(_sample(raw, row), self._backend, self._render)
             samples.append(view_sample(latents[row], points_px, _stream("views", (self._recipe.seed, position))))
         video, renders, weight = map(torch.stack, zip(*samples, strict=True))
-        keys, mean, above_1 = tuple(raw["__key__"]), float(weight.mean()), float((weight > 1).float().mean())
+        keys = tuple(raw["__key__"])
+        mean = float(weight.mean())
+        above_1 = float((weight > 1).float().mean())
         return Prepared(keys, video, video[:, :, :1], None, None, renders, tokens, weight, draws, 1.0, mean, above_1)

@@ -211,7 +211,8 @@ class HeldOut:
         (self._dataset,) = open_datasets([root], tuple(fields), recipe.data, left_out)
         if not len(self._dataset):
             raise UserError(f"{root} holds no samples to validate on; curate more footage, or leave this dataset out")
-        self._preparer, self._origin = _preparer(self.recipe, origin), origin
+        self._preparer = _preparer(self.recipe, origin)
+        self._origin = origin
         self._shapes = _shapes(_list_filled([self._dataset])[0], self.recipe)
 
     def __len__(self) -> int:

@@ -85,7 +85,8 @@ class Preparer:
 
     def __call__(self, raw: Mapping[str, Any], draws: Draws) -> Prepared:
         """Prepare B samples. ``raw`` has their fields as :class:`faceloom.shards.loader.Loader` returns them."""
-        recipe, layer = self._recipe, f"{self._recipe.data.layer}/"
+        recipe = self._recipe
+        layer = f"{self._recipe.data.layer}/"
         samples = [_sample(raw, row) for row in range(len(raw["__key__"]))]
         weights = [sample_weight(sample, recipe.weight, recipe.data.layout) for sample in samples]
         rendered = recipe.landmarks == "rendered"

@@ -58,7 +58,8 @@ def _sampled(moments: Tensor, noise: Tensor | None) -> Tensor:
     Like diffusers' ``DiagonalGaussianDistribution.sample``, which clamps the log-variance, but in float32.
     """
     moments = moments.float().transpose(1, 2)
-    mean, log_variance = moments[:, :, :CHANNELS], moments[:, :, CHANNELS:]
+    mean = moments[:, :, :CHANNELS]
+    log_variance = moments[:, :, CHANNELS:]
     if noise is None:
         return mean
     return mean + torch.exp(0.5 * log_variance.clamp(-30.0, 20.0)) * noise

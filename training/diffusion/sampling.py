@@ -51,11 +51,13 @@ def sample(
     scheduler.set_timesteps(steps, device=noise.device)
     guided = guidance != 1
     if guided:
-        reference, landmarks = reference.repeat(2, 1, 1, 1, 1), landmarks.repeat(2, 1, 1, 1, 1)
+        reference = reference.repeat(2, 1, 1, 1, 1)
+        landmarks = landmarks.repeat(2, 1, 1, 1, 1)
         face_tokens = torch.cat([torch.zeros_like(face_tokens), face_tokens])
     motion = {"renders" if landmarks.dtype == torch.uint8 else "landmarks": landmarks}
     latents: Tensor = noise.float() * scheduler.init_noise_sigma
-    clean_before, timestep_before = None, None
+    clean_before = None
+    timestep_before = None
     for done, timestep in enumerate(scheduler.timesteps, start=1):
         noisy = latents.repeat(2, 1, 1, 1, 1) if guided else latents
         timesteps = timestep.expand(len(noisy))

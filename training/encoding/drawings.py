@@ -58,7 +58,8 @@ def _place_points(
     meta = fields["meta.json"]
     if meta["landmark_backend"] != backend.name:
         raise ValueError(f"landmarks recorded for {meta['landmark_backend']}, the dataset's config says {backend.name}")
-    record, frame = record_of(fields), _get_reference_frame(meta, config)
+    record = record_of(fields)
+    frame = _get_reference_frame(meta, config)
     if driver is None and config._travels:
         return _move_into_crop(backend.own(record), meta)
     points_px = _move_into_crop(backend.onto(driver or record, record.frames(slice(frame, frame + 1))), meta)

@@ -21,8 +21,11 @@ BLACK = np.zeros((CHANNELS, 1, 1, 1), np.float32)
 """The latents of a black video."""
 BLACK[:4] = -LUMA_GAIN
 
-LUMA, ORANGE, GREEN = slice(0, 4), slice(4, 8), slice(8, 12)
-ACROSS, DOWN = slice(12, 14), slice(14, 16)
+LUMA = slice(0, 4)
+ORANGE = slice(4, 8)
+GREEN = slice(8, 12)
+ACROSS = slice(12, 14)
+DOWN = slice(14, 16)
 
 
 class PixelsCodec:

@@ -22,7 +22,8 @@ class EncodeRunner(LayerRunner[EncodePlan]):
     _remedies = _REMEDIES
 
     def _engine(self) -> Engine[BaseSample, Encoded]:
-        plan, run = self._plan, self._plan.config.run
+        plan = self._plan
+        run = self._plan.config.run
         arguments = str(plan.dataset.absolute()), ray.put(plan.config), plan.backend, plan.codec_fingerprint
         return self._one_pool(
             "encoder",

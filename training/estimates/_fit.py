@@ -70,7 +70,8 @@ def describe_precision(config: TrainConfig, gpu: str) -> str:
 
 def _check_attention(made: TrainPlan) -> None:
     """Without a fused kernel, torch makes the matrix of tokens by tokens, in float32."""
-    config, machines = made.config, made.machines
+    config = made.config
+    machines = made.machines
     sizes = build_model(config.model, config.codec, config.data.grid, guider=False, device="meta").transformer.config
     matrix = 4 * config.batch.micro * sizes.num_attention_heads * made.stages[0].tokens ** 2
     if matrix > machines.memory:
@@ -84,7 +85,9 @@ def _check_memory(made: TrainPlan, first: int, is_raised: bool) -> None:
     """Check the stages from number ``first``. ``is_raised``: whether the run takes fp32 without having been asked to."""
     if _fits(made, first):
         return
-    stages, kind, memory = made.stages[first:], made.machines.kind, made.machines.memory
+    stages = made.stages[first:]
+    kind = made.machines.kind
+    memory = made.machines.memory
     impossible = [stage for stage in stages if _count_state(stage) > memory]
     stage = max(impossible or stages, key=lambda stage: stage.memory_total)
     needs = f"needs {stage.memory_total / _GIB:.1f} GiB"
@@ -118,9 +121,11 @@ def _find_remedy(made: TrainPlan, first: int) -> str:
     ways = []
     if gpus := _count_gpus(made, first):
         ways.append(f"on {gpus} GPUs")
-    lean, flags = made, ""
+    lean = made
+    flags = ""
     for setting, config in _list_savings(made.config):
-        machines, before = made.machines, _find_peak(lean.stages[first:])
+        machines = made.machines
+        before = _find_peak(lean.stages[first:])
         with suppress(UserError):
             lean = plan(config, machines.gpus, machines.kind, memory=machines.memory)
         if _find_peak(lean.stages[first:]) < before:

@@ -13,7 +13,8 @@ def replace_absent_models(config: TrainConfig) -> TrainConfig:
     """Put CogVideoX-5B-I2V, whose sizes are built in, in place of each model of ``config`` that is not there."""
     if config.codec.codec != "vae" or config.data.shrink != 1:  # the sizes of a stand-in cannot be guessed
         return config
-    model, codec = config.model, config.codec
+    model = config.model
+    codec = config.codec
     if model.init != SCRATCH and _is_absent(model.init):
         model = model.model_copy(update={"init": ModelConfig().init})
     if model.guider is not None and _is_absent(model.guider):

@@ -53,7 +53,8 @@ def _table(plan: TrainPlan) -> Table:
 
 
 def _lines(plan: TrainPlan) -> Iterator[str]:
-    config, machines = plan.config, plan.machines
+    config = plan.config
+    machines = plan.machines
     turns = config.batch.size // (config.batch.micro * machines.gpus)
     batches = counted(turns, "micro-batch", "micro-batches")
     yield f"{config.batch.size} samples per step: {counted(machines.gpus, 'GPU')} × {batches} of {config.batch.micro}"

@@ -145,7 +145,8 @@ def _count_model_flops(model: PortraitModel, shrink: int, guided: bool) -> Flops
         drawings = torch.empty(1, 3, frames, shrink * height, shrink * width, device="meta")
         guider = forward_flops(copy.deepcopy(model.guider).to("meta"), drawings)
     shapes = {name: tuple(parameter.shape) for name, parameter in model.named_parameters()}
-    layers, tokens = len(model.transformer.transformer_blocks), model.transformer.config.max_text_seq_length
+    layers = len(model.transformer.transformer_blocks)
+    tokens = model.transformer.config.max_text_seq_length
     return count_flops(shapes, layers, model.latent_shape[2:], model.latent_shape[0], guider, tokens)
 
 

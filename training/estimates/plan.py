@@ -167,9 +167,11 @@ def _plan_stage(
         _guider_activations(model, config.batch.micro, trained) if stage.landmarks == "rendered" else (0, 0)
     )
     activations = _activations(model, config.batch.micro, dtype)
-    block, per_channel = model.transformer.transformer_blocks[0], config.batch.micro * flops.tokens * dtype.itemsize
+    block = model.transformer.transformer_blocks[0]
+    per_channel = config.batch.micro * flops.tokens * dtype.itemsize
     passing = _gradient_channels(block) * per_channel
-    least, most = activations.checkpointed + passing, activations.kept + passing
+    least = activations.checkpointed + passing
+    most = activations.kept + passing
     costs = _BlockBytes(layers, block.attn1.inner_dim * per_channel, most - least)
     checkpointing = config.parallel.activation_checkpointing
     kept = Kept.from_setting(checkpointing, layers)
@@ -282,7 +284,8 @@ def _guider_activations(model: PortraitModel, batch: int, trained: set[str]) -> 
     if not any(name.startswith("guider.") for name in trained):
         renders = torch.empty(batch, FRAMES, HEIGHT, WIDTH, 3, dtype=torch.uint8, device="meta")
         return 0, _forward_peak(lambda: model.landmark_latents(renders))
-    encoder, group = model.guider.encoder, _drawings(batch, _GUIDER_FRAMES, model.transformer.dtype)
+    encoder = model.guider.encoder
+    group = _drawings(batch, _GUIDER_FRAMES, model.transformer.dtype)
     cache = _cache_bytes(encoder(group)[1])
     kept = (FRAMES // (_GUIDER_FRAMES - 1) - 1) * cache  # each group but the first starts from a cache
     # In a trace, the recomputed cache and the gradients on their way take about three more.

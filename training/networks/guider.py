@@ -53,7 +53,8 @@ class PixelsGuider(DeviceAndDtype):
 
     def __init__(self, grid: tuple[int, int], channels: int = 0) -> None:
         super().__init__()
-        self.grid, self.channels = grid, channels
+        self.grid = grid
+        self.channels = channels
         if channels:
             self.encoder = DrawingEncoder(grid, channels)
             return
@@ -121,7 +122,9 @@ def pixel_latents(pixels: Tensor) -> Tensor:
 def _encode_quarters(quarters: Tensor) -> Tensor:
     """Mean colours of the cells' quarters [B, 3, 4F−3, 2h, 2w] → latents [B, 16, F, h, w]."""
     r, g, b = (((quarters + 1) * 127.5 - 128) / 128).unbind(1)
-    luma, orange, green = (r + 2 * g + b) / 4, (r - b) / 2, (2 * g - r - b) / 4
+    luma = (r + 2 * g + b) / 4
+    orange = (r - b) / 2
+    green = (2 * g - r - b) / 4
     rows = luma[..., 0::2] + luma[..., 1::2]
     columns = luma[..., 0::2, :] + luma[..., 1::2, :]
     across = (columns[..., 0::2] - columns[..., 1::2]) / 4

@@ -233,8 +233,10 @@ def _transformer_sizes(config: ModelConfig, pipeline: Path | None, grid: tuple[i
 
 def _load(model: PortraitModel, pipeline: Path) -> None:
     """Load the weights in ``pipeline``. The guider keeps its own, and so does the face projector if ``pipeline`` has none."""
-    folder, projector = pipeline / "transformer", pipeline / "face_projector"
-    config, weights = read_json(folder / CONFIG), Weights(folder)
+    folder = pipeline / "transformer"
+    projector = pipeline / "face_projector"
+    config = read_json(folder / CONFIG)
+    weights = Weights(folder)
     kind = kind_of(str(pipeline), config, weights.shapes, projector.is_dir())
 
     def named(name: str, tensor: Tensor) -> tuple[str, Tensor]:

@@ -69,7 +69,8 @@ def start(config: ParallelConfig) -> World:
     device = _device(local_rank)
     if not dist.is_initialized():
         _meet(device, config.init_timeout_s)
-    rank, world = dist.get_rank(), dist.get_world_size()
+    rank = dist.get_rank()
+    world = dist.get_world_size()
     total = torch.tensor(rank + 1, device=device)
     try:
         dist.all_reduce(total)
@@ -178,8 +179,10 @@ def _meet(device: torch.device, timeout_s: float) -> None:
     if "RANK" not in os.environ:
         dist.init_process_group(backend, store=HashStore(), rank=0, world_size=1, timeout=timeout)
         return
-    rank, world = int(os.environ["RANK"]), int(os.environ["WORLD_SIZE"])
-    host, port = os.environ["MASTER_ADDR"], int(os.environ["MASTER_PORT"])
+    rank = int(os.environ["RANK"])
+    world = int(os.environ["WORLD_SIZE"])
+    host = os.environ["MASTER_ADDR"]
+    port = int(os.environ["MASTER_PORT"])
     # torchrun may already serve the store for its workers.
     serves = rank == 0 and os.environ.get("TORCHELASTIC_USE_AGENT_STORE") != "True"
     try:
@@ -254,7 +257,8 @@ def _check_equal_weights(model: nn.Module, world: World) -> None:
     """Compare the sums of the bits of each parameter. Neither strategy notices different weights, which ruin the training."""
     names = [name for name, _ in model.named_parameters()]
     sums = torch.stack([_sum_of_bits(p.detach()).to(world.device) for p in model.parameters()])
-    least, most = sums.clone(), sums.clone()
+    least = sums.clone()
+    most = sums.clone()
     dist.all_reduce(least, dist.ReduceOp.MIN)
     dist.all_reduce(most, dist.ReduceOp.MAX)
     different = [name for name, same in zip(names, (least == most).tolist(), strict=True) if not same]

@@ -86,7 +86,8 @@ def take_columns(frame: av.VideoFrame) -> Columns:
 
 def split_fields(columns: Columns) -> np.ndarray:
     """For a grid of cells: the top field, the bottom field, and the zigzag between them; ``[3, h, w]`` in levels of 255."""
-    bits, bands = columns.bits, len(columns.luma) // _ROWS
+    bits = columns.bits
+    bands = len(columns.luma) // _ROWS
     luma = columns.luma[: bands * _ROWS]
     # These sums are exact, so every machine gets the same.
     sums = _TAPS / 2 ** (bits - 8) @ luma.astype(np.float32).reshape(bands, _ROWS, luma.shape[1])
@@ -102,12 +103,14 @@ def measure_step(before: np.ndarray, now: np.ndarray) -> Step:
     if before.shape != now.shape:
         return Step()
     change = now[:2] - before[:2]
-    both, motion = change[0] + change[1], np.abs(change).max(axis=0)
+    both = change[0] + change[1]
+    motion = np.abs(change).max(axis=0)
     teeth = _vote_teeth(before[2], now[2], both)
     # Fields that differ by more than the motion explains show stripes.
     stripes = np.maximum(np.abs(now[2]), np.abs(before[2]))
     cells = np.flatnonzero((np.abs(both) > 2 * _MOVING) & (stripes < _STRIPED * motion))
-    sign, motion = np.sign(both.take(cells)), motion.take(cells)
+    sign = np.sign(both.take(cells))
+    motion = motion.take(cells)
     # Only what brightening and darkening cells agree on counts, in even and in odd rows. Fine patterns make them disagree.
     groups = 2 * (cells // now.shape[2] % 2) + (sign > 0)
     if not (fewest := np.bincount(groups, minlength=4).min()):
@@ -143,7 +146,8 @@ def _measure_gap(before: np.ndarray, now: np.ndarray) -> float:
     if before.shape != now.shape or not (moving := np.abs(now[1] - before[0]) > 2 * _MOVING).any():
         return 0.0
     changes = np.diff([field[moving] for field in (*before, *now)], axis=0).astype(float)
-    whole, sizes = changes.sum(axis=0), np.abs(changes).sum(axis=1)
+    whole = changes.sum(axis=0)
+    sizes = np.abs(changes).sum(axis=1)
     # The first is blind to grain and detail, but also to quick motion back and forth.
     return float(max((changes[1] * np.sign(whole)).sum() / np.abs(whole).sum(), 3 * sizes[1] / sizes.sum() - 0.7))
 
@@ -171,13 +175,16 @@ class LetterFinder:
 
     def add(self, index: int, columns: Columns) -> None:
         """Add the next frame, whose number is ``index``."""
-        before, now, at = self._before, split_fields(columns), index - self._start
+        before = self._before
+        now = split_fields(columns)
+        at = index - self._start
         gaps = _measure_gap(before[:2], now[:2]), _measure_gap(before[1::-1], now[1::-1])
         if len(columns.luma) % 2:
             gaps = 1, 1  # FFmpeg cannot weave fields of two heights
         step = measure_step(before, now)
         self._teeth[at], self._steps[at] = step.teeth, (*step[1:], *gaps)
-        self._flagged[at], self._before = columns.is_flagged, now
+        self._flagged[at] = columns.is_flagged
+        self._before = now
 
     def choose(self) -> str:
         """The letters of the whole span."""
@@ -187,7 +194,10 @@ class LetterFinder:
 def _choose_letters(steps: np.ndarray, teeth: np.ndarray, flagged: np.ndarray) -> str:
     """The letters that explain ``steps[N, 5]`` best, with few changes of kind. So a pause changes nothing."""
     # Each of these has a column for top field first, and one for bottom field first.
-    weight, lead, lead_before, gap = steps[:, :1], steps[:, 1:2] * [1, -1], steps[:, 2:3] * [1, -1], steps[:, 3:]
+    weight = steps[:, :1]
+    lead = steps[:, 1:2] * [1, -1]
+    lead_before = steps[:, 2:3] * [1, -1]
+    gap = steps[:, 3:]
     combed, was_combed = (weight * (each.clip(-_MOST_LEAD, _MOST_LEAD) - _LEAST_LEAD) for each in (lead, lead_before))
     combed[:-1] += was_combed[1:]
 
@@ -202,7 +212,8 @@ def _choose_letters(steps: np.ndarray, teeth: np.ndarray, flagged: np.ndarray) -
     costs[0, :, int(flagged[0])] -= _SWITCH / 2
     totals = _accumulate(costs, np.argsort(_THEN)) + _accumulate(costs[::-1], _THEN)[::-1] - costs
     orders, kinds = np.divmod(totals.reshape(len(steps), -1).round(6).argmin(axis=1), len(_KINDS))
-    letters, chosen = _KINDS[kinds], (np.arange(len(steps)), orders)
+    letters = _KINDS[kinds]
+    chosen = (np.arange(len(steps)), orders)
 
     # An encoder may leave combs where the cadence has none. And the very frame of a change may be in doubt.
     in_doubt = totals[..., _KINDS != "."].min(axis=(1, 2)) < totals.min() + 2 * _CLEAR_LEAD
@@ -218,7 +229,8 @@ def _choose_letters(steps: np.ndarray, teeth: np.ndarray, flagged: np.ndarray) -
         come, go = teeth[..., order].T
         is_sure = np.minimum(_sum_near(come, _TEETH_NEAR), _sum_near(go, _TEETH_NEAR)) > 2 * _FEW_TEETH
         toothed = is_sure & (_sum_near(kinds, 3) == 0) & (_sum_near(np.maximum(come, go) > 0, 3) > 0)
-        letters[toothed], orders[toothed] = "t", order
+        letters[toothed] = "t"
+        orders[toothed] = order
     letters[(letters == ".") & flagged] = "k"
     return "".join(np.where(orders, [*"".join(letters).replace("t", "b").replace("T", "B")], letters))
 

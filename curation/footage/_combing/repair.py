@@ -55,9 +55,11 @@ class Combing:
         """The frames ``chosen[T]`` for a video at ``fps``, chosen again among the frames of the film, if it is telecined."""
         if "r" not in self.letters or len(chosen) < 2:
             return chosen
-        frames, repeats = np.array(self.span), np.array([*self.letters]) == "r"
+        frames = np.array(self.span)
+        repeats = np.array([*self.letters]) == "r"
         times_s = pts_s[frames] + np.convolve(repeats, _CLOSING)[2:-2] * np.median(np.diff(pts_s[frames]))
-        frames, times_s = frames[~repeats], times_s[~repeats]
+        frames = frames[~repeats]
+        times_s = times_s[~repeats]
         first, last = np.searchsorted(frames, chosen[[0, -1]], "right") - 1
         nearest = np.searchsorted((times_s[1:] + times_s[:-1]) / 2, times_s[first] + np.arange(len(chosen)) / fps)
         return np.asarray(np.maximum(frames[np.minimum(nearest, last + 1)], chosen[0]))

@@ -13,7 +13,8 @@ import av
 
 from faceloom.curation.footage.containers import open_footage
 
-_IDENTITY, _GAPS = "faceloom_identity", "faceloom_gaps_"
+_IDENTITY = "faceloom_identity"
+_GAPS = "faceloom_gaps_"
 _MAGIC = b"nut/multimedia container"
 _TAG_LETTERS = 1000  # FFmpeg cuts off longer tags
 

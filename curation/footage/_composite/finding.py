@@ -71,7 +71,8 @@ def _read_playlist(root: Path, has: Callable[[str], bool] | None, key: str) -> F
     note = f"{key} lacks {len(missing)} of its files, such as {missing[0]}; the rest is used" if missing else ""
     if playlist.lacks_audio:
         note = f"{key} names audio tracks, but none in its folder can be read; download one"
-    files, unused = filter(playlist.has, stream.names), sorted(playlist.named.difference(stream.names))
+    files = filter(playlist.has, stream.names)
+    unused = sorted(playlist.named.difference(stream.names))
     return Found(key, key, tuple(map(to_key, files)), tuple(map(to_key, unused)), note)
 
 

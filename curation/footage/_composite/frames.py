@@ -96,7 +96,9 @@ def exact_rate(fps: float) -> Fraction:
 
 def join_frames(pattern: Path, fps: float, target: Path, scratch: Path, max_bytes: int) -> None:
     """Write the frames into ``target``. A damaged one leaves a gap. Raises :class:`Unusable` and :class:`TooLarge`."""
-    frames, rate, tally = list_frames(pattern), exact_rate(fps), Tally(max_bytes)
+    frames = list_frames(pattern)
+    rate = exact_rate(fps)
+    tally = Tally(max_bytes)
     files = read_ahead(pattern.parent, read_file, (pattern.parent / name for name in frames.values()))
     kept: list[tuple[int, int, int, _Form]] = []
     # The tags are written first, but known last.
@@ -117,7 +119,9 @@ def join_frames(pattern: Path, fps: float, target: Path, scratch: Path, max_byte
                 spool.seek(start)
                 packet = av.Packet(spool.read(size))
                 packet.stream, packet.time_base, packet.is_keyframe = stream, 1 / rate, True
-                packet.pts, packet.dts, packet.duration = place, place, 1
+                packet.pts = place
+                packet.dts = place
+                packet.duration = 1
                 out.mux(packet)
 
 

@@ -50,7 +50,8 @@ class _Span:
 
 def join_playlist(path: Path, target: Path, scratch: Path, max_bytes: int) -> None:
     """Write the playlist ``path`` into ``target``. Raises :class:`Unusable`, ``TooLarge`` and ``av.FFmpegError``."""
-    stream, tally = Playlist(path).choose_stream(), Tally(max_bytes)
+    stream = Playlist(path).choose_stream()
+    tally = Tally(max_bytes)
     video = copy_runs(path.parent, stream.video, scratch / "video", tally)
     audio = copy_runs(path.parent, stream.audio, scratch / "audio", tally)
     if len(video) == 1 and not audio:
@@ -117,7 +118,8 @@ def _read_whole(
             start = None
             continue
         for packet in group:
-            begins, pts = start is None, packet.pts or 0
+            begins = start is None
+            pts = packet.pts or 0
             start = pts if start is None else start
             if pts >= start:  # an open group begins with pictures that need the group before
                 yield begins, pts, packet
@@ -144,7 +146,8 @@ def _read_ticks(
     container: av.container.InputContainer, stream: av.VideoStream | av.AudioStream
 ) -> Iterator["av.Packet[Any]"]:
     """The packets with their times in ticks."""
-    scale, pts = (stream.time_base or _TICK) * SECOND, 0
+    scale = (stream.time_base or _TICK) * SECOND
+    pts = 0
     with suppress(av.InvalidDataError, av.EOFError):
         for packet in packets_of(container, stream):
             if packet.size:
@@ -154,14 +157,17 @@ def _read_ticks(
 
 
 def _copy_video(spans: list[_Span], out: av.container.OutputContainer) -> Iterator["av.Packet[Any]"]:
-    copy, codec, dts = None, None, 0
+    copy = None
+    codec = None
+    dts = 0
     for span in spans:
         with open_footage(str(span.run.file)) as container:
             stream = _pictures(container)
             assert stream is not None
             name = stream.codec_context.codec.canonical_name
             if copy is None:
-                copy, codec = _add_like(out, stream), name
+                copy = _add_like(out, stream)
+                codec = name
                 copy.metadata.update(_describe(span.run))
                 if name in _IN_BAND:
                     BitStreamFilterContext(_IN_BAND[name], stream, copy)  # converts the copy's header, but not its tag
@@ -188,19 +194,24 @@ def _describe(run: Run) -> dict[str, str]:
 
 def _copy_audio(heard: list[tuple[Run, list[_Span]]], out: av.container.OutputContainer) -> Iterator["av.Packet[Any]"]:
     """``heard`` has each run with the pictures that share its clock."""
-    copy, form, free = None, None, 0
+    copy = None
+    form = None
+    free = 0
     for run, spans in heard:
         with suppress(av.InvalidDataError, av.EOFError), open_footage(str(run.file)) as container:
             for track in tracks_of(container)[:1]:
                 own = track.codec_context.name, track.codec_context.extradata if run.kind == "mp4" else None
                 for pts, packet in _move_audio(_read_ticks(container, track), round(run.clock_s * SECOND), spans):
                     if copy is None:
-                        copy, form = _add_like(out, track), own
+                        copy = _add_like(out, track)
+                        form = own
                     if own != form:
                         raise Unusable(f"changes its audio format after {float(run.start_s):.1f} s; split it there")
                     if pts >= free and _decodes(track, packet):
                         free = pts + (packet.duration or _PRIMING // 4) // 2
-                        packet.stream, packet.pts, packet.dts = copy, pts, pts
+                        packet.stream = copy
+                        packet.pts = pts
+                        packet.dts = pts
                         yield packet
 
 

@@ -151,7 +151,9 @@ class Playlist:
 
     def _parse_segments(self, name: str, lines: list[tuple[str, str]]) -> list[Segment]:
         segments: list[Segment] = []
-        header, period, end = None, 0, 0
+        header = None
+        period = 0
+        end = 0
         stated: dict[str, str] = {}
         for tag, value in lines:
             _refuse_tag(tag, value)
@@ -172,7 +174,8 @@ class Playlist:
                     raise Unusable(f"states no duration for {value[:80]!r}; download it again")
                 seconds = _parse_number(stated["#EXTINF"])
                 segments.append(Segment(None if "#EXT-X-GAP" in stated else media, header, seconds, period))
-                end, stated = media.start + (media.size or 0), {}
+                end = media.start + (media.size or 0)
+                stated = {}
         self.named.update(Stream([name], segments).names)
         self._check_segments(segments)
         return segments

@@ -39,9 +39,11 @@ def copy_runs(folder: Path, segments: list[Segment], scratch: Path, tally: Tally
     read = partial(read_extent, folder)
     read_header = lru_cache(1)(read)
     runs: list[Run] = []
-    run, stop_s = None, Fraction()
+    run = None
+    stop_s = Fraction()
     for segment, data in zip(segments, read_ahead(folder, read, (each.media for each in segments)), strict=True):
-        start_s, stop_s = stop_s, stop_s + Fraction(round(segment.seconds * SECOND), SECOND)
+        start_s = stop_s
+        stop_s = stop_s + Fraction(round(segment.seconds * SECOND), SECOND)
         tally.add(data, "")
         kind, begin, end = _find_media(data)
         if not end:

@@ -44,7 +44,9 @@ class Inspection:
     def __init__(self, probed: Probe, first: int, last: int) -> None:
         assert probed._packets is not None
         self._probed, self._packets = probed, probed._packets
-        frames, keys, margin = self._packets.frames, np.flatnonzero(self._packets.keys), self._packets.margin
+        frames = self._packets.frames
+        keys = np.flatnonzero(self._packets.keys)
+        margin = self._packets.margin
         first, self._last = self._packets.find_frames(probed.pts_s.take([first - margin, last + margin], mode="clip"))
         earlier = keys[(frames[keys] <= first) & (keys <= np.argmax(frames == first))] if probed.timed else keys[:1]
         self._start = int(earlier[-1]) if len(earlier) else 0
@@ -52,7 +54,8 @@ class Inspection:
         self._stop = min(len(frames), int(np.flatnonzero(frames <= self._last).max(initial=0)) + 2)
         self._broken: set[int] = set()
         self._false_keys: set[int] = set()
-        self._frames, self._is_lent = self._decode(), False
+        self._frames = self._decode()
+        self._is_lent = False
 
     @property
     def has_found(self) -> bool:
@@ -61,7 +64,8 @@ class Inspection:
 
     def lend_frames(self) -> Iterator[av.VideoFrame] | None:
         """The frames, until damage is found. Only the first caller gets them."""
-        was_lent, self._is_lent = self._is_lent, True
+        was_lent = self._is_lent
+        self._is_lent = True
         return None if was_lent else takewhile(lambda _: not self._broken, self._frames)
 
     def finish(self) -> list[Span]:
@@ -107,11 +111,14 @@ class Inspection:
         self, container: av.container.InputContainer, packets: Iterator["av.Packet[Any]"], begin: int
     ) -> Generator[av.VideoFrame, None, bool]:
         """The frames of ``packets``, from number ``begin`` on. Returns False, without any, if that is no real key frame."""
-        stream, known, timed = _pictures(container), self._packets, self._probed.timed
+        stream = _pictures(container)
+        known = self._packets
+        timed = self._probed.timed
         assert stream is not None
         decoder = _decoder(stream)
         decoder.options = DECODER_OPTIONS | {"err_detect": "crccheck"}  # stricter checks refuse whole files
-        decode, end = _Decoding(decoder), _make_last_packet(stream)
+        decode = _Decoding(decoder)
+        end = _make_last_packet(stream)
         awaited = {int(known.frames[number]): number for number in reversed(range(self._start, self._stop))}
         awaited.pop(-1, None)
         given = 0
@@ -147,7 +154,8 @@ class Inspection:
             except av.FFmpegError:
                 frames = None
         if (lines or frames is None) and self._counts(number):
-            text, gaps = "".join(line for _, _, line in lines), self._packets.before_gaps
+            text = "".join(line for _, _, line in lines)
+            gaps = self._packets.before_gaps
             if frames is None or _DAMAGE.search(text):
                 self._broken.add(number)
             if frames is None and not self._probed.timed:  # frames are counted, so all later ones would come too early

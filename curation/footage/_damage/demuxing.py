@@ -14,7 +14,8 @@ from faceloom.curation.footage._damage.packets import USUALLY_REORDERED, Packets
 
 _OPENING = 64  # packets that FFmpeg may read while it opens a file
 _ZEROS = bytes(16)
-_SYNC, _TS_BYTES = 0x47, 188
+_SYNC = 0x47
+_TS_BYTES = 188
 _TS_FORMS = ((188, 0), (192, 4), (204, 0))
 """The bytes of a transport packet, and how many of them lie in front of its sync byte."""
 _MOST_BYTES = 1 << 24  # of a frame in a transport stream
@@ -24,7 +25,9 @@ class PacketWatch:
     """Looks at all packets of ``stream``. FFmpeg's errors arrive in ``log``, also from opening the file."""
 
     def __init__(self, container: av.container.InputContainer, stream: av.VideoStream, log: Lines) -> None:
-        self._container, self._stream, self._log = container, stream, log
+        self._container = container
+        self._stream = stream
+        self._log = log
         self._format, self._codec = container.format.name, stream.codec_context.name
         self._has_lengths = (stream.codec_context.extradata or b"").startswith(b"\1")
         self._complained_at_first = self._has_complained()
@@ -73,8 +76,10 @@ class PacketWatch:
 
     def finish(self, pts_s: np.ndarray, *, timed: bool, interlaced: bool, incomplete: bool) -> Packets:
         """The packets of a file with frames at ``pts_s[N]``, which is ``incomplete`` if its table promises more."""
-        numbers, last = np.arange(len(self._keys)), len(self._keys) - 1
-        times_s, keys = pts_s.take(numbers, mode="clip"), np.array(self._keys)
+        numbers = np.arange(len(self._keys))
+        last = len(self._keys) - 1
+        times_s = pts_s.take(numbers, mode="clip")
+        keys = np.array(self._keys)
         if timed:
             stated_s = np.array(self._ticks, np.float64) * float(self._stream.time_base or 0)
             times_s = np.nan_to_num(stated_s[np.maximum.accumulate(np.where(np.isnan(stated_s), 0, numbers))])
@@ -101,7 +106,8 @@ class PacketWatch:
         return "matroska,webm" in names
 
     def _slices(self, data: bytes) -> Iterator[bytes]:
-        units, at = [] if self._has_lengths else [data], 0
+        units = [] if self._has_lengths else [data]
+        at = 0
         while self._has_lengths and 0 < (size := int.from_bytes(data[at : at + 4])) <= len(data) - at - 4:
             units.append(data[at + 4 : at + 4 + size])
             at += 4 + size
@@ -132,8 +138,10 @@ class PacketWatch:
             if (data[heads] == _SYNC).all():
                 ids = (data[heads + 1] & 31).astype(int) << 8 | data[heads + 2]
                 own = heads[(ids == ids[0]) & (data[heads + 3] & 16 > 0)]
-                before, after = data[own[:-1] + 3], data[own[-1:] + 3]
-                is_padded, has_errors = np.any(before[-1:] & 32), np.any(data[own + 1] & 128)
+                before = data[own[:-1] + 3]
+                after = data[own[-1:] + 3]
+                is_padded = np.any(before[-1:] & 32)
+                has_errors = np.any(data[own + 1] & 128)
                 is_unbroken = (np.diff(before) & 15 == 1).all() and not has_errors
                 is_gapless = np.all(abs(packets.before_gaps - number) > USUALLY_REORDERED)
                 # A frame may just fill its last packet, a counter may start above 0, and the rate may change.
@@ -148,7 +156,8 @@ class PacketWatch:
 
     def _read_end_s(self) -> float:
         """The end that the header states. FFmpeg guesses one for other formats."""
-        stream, tick_s = self._stream, float(self._stream.time_base or 0)
+        stream = self._stream
+        tick_s = float(self._stream.time_base or 0)
         if self._format == "avi":
             return stream.frames * tick_s
         if "mp4" in self._format:

@@ -16,7 +16,8 @@ _SETTINGS = RLock()  # the whole process has one level
 def capture_log(level: int) -> Iterator[Lines]:
     """What FFmpeg logs in this thread during the block, up to ``level``."""
     with _SETTINGS, av.logging.Capture() as lines:
-        was, skipped = av.logging.get_level(), av.logging.get_skip_repeated()
+        was = av.logging.get_level()
+        skipped = av.logging.get_skip_repeated()
         av.logging.set_level(level)
         av.logging.set_skip_repeated(False)
         try:

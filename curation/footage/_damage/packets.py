@@ -13,7 +13,9 @@ Span = tuple[float, float]
 """``[start, stop)`` in seconds, on the file's clock."""
 
 USUALLY_REORDERED, _MOST_REORDERED = 4, 16  # frames
-_HOLE_S, _HOLE_STEPS, _EVEN_SHARE = 0.25, 3, 0.95
+_HOLE_S = 0.25
+_HOLE_STEPS = 3
+_EVEN_SHARE = 0.95
 
 
 @dataclass(frozen=True, eq=False)
@@ -60,7 +62,8 @@ class Packets:
 
     def find_spans(self, broken: Iterable[int] = (), false_keys: Iterable[int] = ()) -> list[Span]:
         """The damaged times, ascending, if these packets are ``broken`` too, and ``false_keys`` need earlier frames."""
-        numbers, keys = np.arange(len(self.keys)), self.keys.copy()
+        numbers = np.arange(len(self.keys))
+        keys = self.keys.copy()
         keys[[*false_keys]] = False
         key = np.maximum.accumulate(np.where(keys, numbers, 0))
         hit = np.isin(numbers, [*self.broken, *broken])
@@ -76,7 +79,8 @@ class Packets:
         for _ in range(self.margin):
             bad = bad | np.append(bad[1:], False) | np.append(False, bad[:-1])
 
-        spans, since_s = [], float(self.pts_s[0])
+        spans = []
+        since_s = float(self.pts_s[0])
         edges = np.unique([0, *holes, *np.flatnonzero(np.diff(bad)) + 1, len(bad)]).tolist()
         for start, stop in pairwise(edges):
             # A few whole frames are shown among the damaged ones that are decoded after them.

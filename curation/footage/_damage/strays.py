@@ -46,7 +46,9 @@ class _Stream:
             yield packet
 
     def _is_stray(self, packet: "av.Packet[Any]") -> bool:
-        last, pts, dts = self._last, packet.pts, packet.dts
+        last = self._last
+        pts = packet.pts
+        dts = packet.dts
         if last is None or pts is None or dts is None or last <= dts <= pts <= last + _JUMP:
             return False
         # Of packets stored together, only the first has a position and a time of its own.

@@ -48,7 +48,8 @@ def plain_hearings(probed: Probe) -> list[Hearing]:
             numbers = [every.index(track.index) for track in tracks_of(container)]
         return [Hearing(from_file, number if len(numbers) > 1 else None) for number in numbers]
 
-    own, file = of_file(probed.path, False), probed._audio_file
+    own = of_file(probed.path, False)
+    file = probed._audio_file
     if file is None:
         return own
     return of_file(file.path, True) + own if file.first else own + of_file(file.path, True)

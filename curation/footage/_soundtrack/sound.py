@@ -13,7 +13,8 @@ from faceloom.curation.footage.containers import _forgives, _is_broadcast, _is_s
 
 # A frame that starts this far from the end of the one before was recorded after a pause. Smaller differences are rounding,
 # jitter and the resampler's delay, unless half as much stays for some frames.
-_GAP_S, _LASTING = 0.05, 8
+_GAP_S = 0.05
+_LASTING = 8
 _CHANGED_DRIFT_S = 0.005  # instead of that half after a change of format, where FFmpeg's first times are guesses
 _SETTLING_S = 0.5  # decoders need some time before their output is right
 _PRIMING = SECOND // 20  # what encoders put in front of a recording
@@ -47,7 +48,8 @@ def track_blocks(
     """What ``track`` has of the ``count`` samples from ``start_s`` on, ascending and without overlap."""
     channels = min(most_channels, track.codec_context.channels or most_channels)
     frames = _frames(container, track, start_s - _SETTLING_S, joined)
-    position, end_s = 0, 0.0
+    position = 0
+    end_s = 0.0
     for (_, layout, *_), alike in groupby(frames, _kind):
         names = [channel.name for channel in layout.channels]
         surround = len(names) > 2 and channels == 2
@@ -55,10 +57,12 @@ def track_blocks(
         limit = surround or most_channels == 1
         at = 0
         for time_s, block in _resampled((frame for _, frame in alike), "stereo" if surround else None, rate, end_s):
-            at, end_s = round((time_s - start_s) * rate), time_s + block.shape[1] / rate
+            at = round((time_s - start_s) * rate)
+            end_s = time_s + block.shape[1] / rate
             if at >= count:
                 break
-            low, high = max(position, at), min(count, at + block.shape[1])
+            low = max(position, at)
+            high = min(count, at + block.shape[1])
             if high > low:
                 held.append((low, block[:, low - at : high - at]))
                 position = high
@@ -129,7 +133,8 @@ def _frames(
             container.seek(int(max(0.0, early_s) / float(track.time_base)), stream=track)
     except av.FFmpegError:
         container.seek(int(max(0.0, early_s) * av.time_base))  # FLV can be entered at pictures only
-    decoder, broadcast = track.codec_context, _is_broadcast(container)
+    decoder = track.codec_context
+    broadcast = _is_broadcast(container)
     heard: av.AudioFrame | None = None
     damage: av.FFmpegError | None = None
     due = np.nan
@@ -140,7 +145,8 @@ def _frames(
             if joined and packet.pts is not None and not begin - (packet.duration or 0) <= packet.pts < recording.stop:
                 continue
             decoder = _decoder_for(packet, decoder)
-            start, duration = np.nan if packet.pts is None else packet.pts, packet.duration or np.nan
+            start = np.nan if packet.pts is None else packet.pts
+            duration = packet.duration or np.nan
             if heard and abs(start - due - duration) < _ROUNDING and _is_salvaged(container):  # one frame is lost
                 yield recording, _make_silent(heard)
             due = start + duration
@@ -182,12 +188,14 @@ def _resampled(
 ) -> Iterator[tuple[float, np.ndarray]]:
     """Blocks of ``frames`` of one format, with their times. Those of the format before ended at ``time_s``, or 0."""
     resampler = av.AudioResampler(format="flt", layout=layout, rate=rate)
-    astray, drift_s = 0, _CHANGED_DRIFT_S if time_s else _GAP_S / 2
+    astray = 0
+    drift_s = _CHANGED_DRIFT_S if time_s else _GAP_S / 2
     for number, frame in enumerate(chain(frames, [None])):
         if frame is not None and (stated := frame.time) is not None:
             astray = astray + 1 if abs(stated - time_s) > drift_s else 0
             if not number or astray == _LASTING or abs(stated - time_s) > _GAP_S:
-                time_s, astray = stated, 0
+                time_s = stated
+                astray = 0
         for block in resampler.resample(frame):
             yield time_s, samples_of(block)
             time_s += block.samples / rate

@@ -22,7 +22,8 @@ from faceloom.shards._side_tables.receipts import kept_out
 
 _MEMO = "listing"
 _SCHEMA = pa.schema([("key", pa.binary(16)), ("answer", pa.large_binary())])
-_READERS, _AT_ONCE = 16, 1024
+_READERS = 16
+_AT_ONCE = 1024
 _TASKS = 4096
 
 
@@ -30,7 +31,8 @@ class Answers:
     """Answers about files, kept in the catalogue of ``dataset``. ``join`` joins a running cluster."""
 
     def __init__(self, dataset: Path | None, join: Callable[[], object]) -> None:
-        self._dataset, self._join = dataset, join
+        self._dataset = dataset
+        self._join = join
         self._used: dict[bytes, bytes] = {}
 
     def ask(

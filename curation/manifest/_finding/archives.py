@@ -31,7 +31,8 @@ def find_archives(contents: Contents) -> list[str]:
 
 def find_parquets(survey: Survey, contents: Contents) -> list[str]:
     """The Parquet files that hold videos. Faceloom's own are not opened, nor those that describe a tar."""
-    places, paths = contents.places, list[str]()
+    places = contents.places
+    paths = list[str]()
     own = tuple(f"{at}/" for at in places if any(f"{at}/{each}" in places for each in _OWN_FOLDERS))
     for folder, place in places.items():
         if (names := [*filter(is_parquet, place.names)]) and not (f"{folder}/".startswith(own) or split_member(folder)):
@@ -60,7 +61,8 @@ def _holds_videos(path: str) -> bool | None:
 
 def find_top(survey: Survey, archive: str, listing: ListingConfig | None = None) -> str:
     """The folder that was packed: ``talks.zip!/talks`` if everything lies in that, or else ``talks.zip!``."""
-    listing, inside = listing or survey.listing, set()
+    listing = listing or survey.listing
+    inside = set()
     if known := survey.tops.get((archive, listing.as_shown)):
         return known
     for folder, names in survey.walk(top := f"{archive}!", listing):

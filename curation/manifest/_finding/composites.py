@@ -56,7 +56,8 @@ def add_playlists(survey: Survey, contents: Contents) -> None:
             if "reason" in answer:
                 contents.leave_out(path, answer["reason"])
                 continue
-            found, place = Found(**answer), contents.places[folder]
+            found = Found(**answer)
+            place = contents.places[folder]
             place.sources[name] = place.prefix + name
             survey.playlists[path] = _stamp_files(survey, top, found.files)
             notes += [contents.places[top].prefix + found.note] if found.note else []

@@ -48,7 +48,8 @@ class Keys:
 
         ``join`` is called for a large folder, and joins a running cluster.
         """
-        pages, names = self._read_pages(), list[str]()
+        pages = self._read_pages()
+        names = list[str]()
         for page in islice(pages, _PAGES):
             yield page
             if page.is_last:
@@ -66,7 +67,8 @@ class Keys:
         try:
             ranges = self._split(names, None)
             while ranges:
-                answers, ranges = map_tasks(self._list_range, ranges, "key range"), []
+                answers = map_tasks(self._list_range, ranges, "key range")
+                ranges = []
                 for answer in answers:
                     if answer is None:
                         return None
@@ -97,7 +99,9 @@ class Keys:
 
     def _split(self, names: Sequence[str], last: str | None) -> list[_Range]:
         """Ranges from the end of ``names`` to ``last``. After 0000 to 0159, they begin at 0200, 0300, …, 1000, 2000, …"""
-        before, cuts, depth = names[0], [names[-1]], len(names[-1])
+        before = names[0]
+        cuts = [names[-1]]
+        depth = len(names[-1])
         while len(cuts) < _MOST_CUTS:
             depth = min(depth, len(commonprefix([before, cuts[-1]])) + 1)  # noqa: RUF071 - by characters
             before = cuts[-1]

@@ -16,7 +16,8 @@ from faceloom.storage.location import _is_url, location
 
 _HASH = re.compile(r"[0-9a-fA-F-]+")
 _VAGUE = (".bin", ".blob", ".dat", ".data", ".video", ".unknown_video")
-_SAMPLED, _MOST_READ = 64, 1000
+_SAMPLED = 64
+_MOST_READ = 1000
 _CLUSTER_FILES = 16_384
 
 

@@ -36,7 +36,8 @@ def walk_footage(survey: Survey, root: str, listing: ListingConfig, skip: Skip =
         known := (root, listing.all_shapes, listing.frames_fps, listing.as_shown, survey.photos, skip)
     ) in survey.contents:
         return survey.contents[known]
-    contents, inside = Contents(root), split_member(root)
+    contents = Contents(root)
+    inside = split_member(root)
     if inside and not inside[1]:
         _add_archive(survey, contents, inside[0], "", skip, listing)
     elif _is_url(root):
@@ -122,7 +123,9 @@ def _add_listed(survey: Survey, contents: Contents, top: str, prefix: str, skip:
 def _walk_local(contents: Contents, skip: Skip, listing: ListingConfig) -> Iterator[tuple[str, Place]]:
     """Linked folders come last, and with ``as_shown`` hidden ones after them, since a link may show one."""
     walked: set[tuple[int, int]] = set()
-    prefixes, links, hidden = [""], deque[str](), deque[str]()
+    prefixes = [""]
+    links = deque[str]()
+    hidden = deque[str]()
     while prefixes or links or hidden:
         place = Place(prefixes.pop() if prefixes else (links or hidden).popleft(), [])
         folder = f"{contents.root}/{place.prefix}"

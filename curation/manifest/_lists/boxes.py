@@ -81,13 +81,15 @@ class BoxColumns:
         texts = [text_of(row, heading) for heading in self.headings]
         if not any(texts):
             return None
-        order, values = self.order, []
+        order = self.order
+        values = []
         if len(texts) > 1:
             with suppress(ValueError):
                 values = [number(text, comma_is_decimal=row.table.comma_is_decimal) for text in texts]
         elif keyed := dict(_KEYED.findall(texts[0])):
             if len(found := list(_fours(list(keyed)))) == 1:
-                order, values = found[0].order, numbers_in(" ".join(keyed[key] for key in found[0].headings))
+                order = found[0].order
+                values = numbers_in(" ".join(keyed[key] for key in found[0].headings))
         else:
             values = numbers_in(texts[0])
         if len(values) != 4 or not order:
@@ -95,7 +97,8 @@ class BoxColumns:
         at = dict(zip(_ORDERS[order], values, strict=True))
         if "width" not in at:
             return at["left"], at["top"], at["right"], at["bottom"]
-        w, h = at["width"], at["height"]
+        w = at["width"]
+        h = at["height"]
         x, y = (at["cx"] - w / 2, at["cy"] - h / 2) if "cx" in at else (at["left"], at["top"])
         if min(w, h) > 2 and all(0 < value < 1 for value in values[:2]):
             raise ValueError("mixes shares of the frame with pixels")
@@ -112,7 +115,8 @@ class Boxes:
     def __init__(
         self, given: Mapping[str, str], free: Sequence[str], sample: Sample, videos: Videos, *, of_manifest: bool
     ) -> None:
-        self._sample, self._videos = sample, videos
+        self._sample = sample
+        self._videos = videos
         self.columns: BoxColumns | None = None
         self.note: str | None = None
         if meant := {heading: meaning for heading, meaning in given.items() if meaning in MEANINGS}:

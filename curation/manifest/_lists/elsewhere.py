@@ -84,7 +84,8 @@ class Elsewhere:
         if may_differ and self._survey.stamp(text)[0] == MISSING:
             stored = self._survey.respell(text)
             if self._survey.stamp(stored)[0] >= 0:
-                text, path = stored, location(stored)
+                text = stored
+                path = location(stored)
         if is_remote := _is_url(text):
             if not self._searches or self._survey.stamp(text)[0] != MISSING:
                 return text
@@ -186,7 +187,8 @@ class Elsewhere:
     @cached_property
     def _contents(self) -> Contents:
         """Of the list's folder. If that is one for tables, such as OpenVid's ``data/train``, of the dataset's folder."""
-        folder, contents = self._folder, Contents(str(self._folder))
+        folder = self._folder
+        contents = Contents(str(self._folder))
         with suppress(OSError):  # remote storage may refuse
             for _ in range(3):
                 contents = walk_footage(self._survey, str(folder), self._survey.listing)
@@ -205,7 +207,8 @@ class Elsewhere:
         root = self._contents.root
         found: defaultdict[str, list[_File]] = defaultdict(list)
         for folder, place in self._contents.places.items():
-            keyed, unpacked = compose(f"/{place.prefix}"[:-1]), compose(unpack_path(folder).removeprefix(root))
+            keyed = compose(f"/{place.prefix}"[:-1])
+            unpacked = compose(unpack_path(folder).removeprefix(root))
             inside = split_member(folder)
             above = compose(inside[0].rpartition("/")[0].removeprefix(root)) if inside else keyed
             where = _Where(folder, keyed, unpacked, keyed.removeprefix(above))

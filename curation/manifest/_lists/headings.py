@@ -103,7 +103,8 @@ def time_column(heading: str) -> TimeColumn | None:
     units = {_UNIT_OF[word] for word in re.findall(_BESIDE, f"{found[1]} {found[3]}") if word in _UNIT_OF}
     if len(units) > 1 or found[1] == "min":  # min_duration
         return None
-    part, unit = _PART_OF[found[2]], "".join(units)
+    part = _PART_OF[found[2]]
+    unit = "".join(units)
     return TimeColumn(heading, part, unit, found[2] not in _PARTS[part], (found[2], unit) == ("last", "frame"))
 
 
@@ -166,7 +167,8 @@ def says_other_thing(heading: str) -> bool:
 
 def are_counterparts(first: str, second: str) -> bool:
     """Whether the headings differ only as a start and an end do: ``take_in`` and ``take_out``."""
-    starts, ends = words(first) - words(second), words(second) - words(first)
+    starts = words(first) - words(second)
+    ends = words(second) - words(first)
     if starts == {"min"} and ends == {"max"}:
         return says_time(second)
     return [_PART_OF.get(word) for word in (*starts, *ends)] == ["start", "end"] and not says_no_time(first)

@@ -45,7 +45,8 @@ def timecode_s(text: str, fps: float, origin: str | None = None) -> float:
         minutes += 60 * hours
         return (60 * minutes + rest) * nominal + frames - dropped * (minutes - minutes // 10)
 
-    frame, first = count(text), count(origin) if origin else 0
+    frame = count(text)
+    first = count(origin) if origin else 0
     return (frame - first if frame >= first else frame) / fps
 
 

@@ -93,7 +93,8 @@ class Spans:
         return t0_s, t1_s
 
     def _seconds(self, row: Row, column: TimeColumn) -> float | None:
-        heading, comma = column.heading, row.table.comma_is_decimal
+        heading = column.heading
+        comma = row.table.comma_is_decimal
         text = row.text(heading)
         if not text:
             self._refuse_gap(row, column)

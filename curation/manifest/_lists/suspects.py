@@ -77,8 +77,10 @@ class _Judge:
 
     def alone(self, heading: str) -> str:
         """The part of a span that the column may be, whatever stands beside it; "" for none."""
-        sample, part = self._sample, headings.part_in(heading)
-        texts, other = sample.texts(heading), headings.says_other_thing(heading)
+        sample = self._sample
+        part = headings.part_in(heading)
+        texts = sample.texts(heading)
+        other = headings.says_other_thing(heading)
         if headings.numbers_frames(heading) and mostly(map(SLICE.fullmatch, texts)):
             return "span"
         if mostly(map(_NO_TIME.fullmatch, texts)) and (
@@ -113,7 +115,8 @@ class _Judge:
 
     def in_pairs(self) -> Iterator[tuple[str, str]]:
         """Neighbours whose values behave like a start and an end or a duration, in whatever language, with their parts."""
-        sample, undecided = self._sample, self._layout.undecided
+        sample = self._sample
+        undecided = self._layout.undecided
         used = {column.heading: part for part, column in self._layout.times.items() if part != "duration"}
         numeric = [h for h in (*sample.top, *sample.nested) if (h in undecided or h in used) and sample.has_times(h)]
         for first, second in permutations((heading for heading in numeric if heading not in used), 2):

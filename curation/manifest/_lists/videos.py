@@ -173,7 +173,8 @@ class Videos:
             return {}
         for key in tree.videos:
             stem = PurePosixPath(key).stem
-            whole, section = YOUTUBE_NAME.fullmatch(stem), _SECTION.fullmatch(stem)
+            whole = YOUTUBE_NAME.fullmatch(stem)
+            section = _SECTION.fullmatch(stem)
             relative = tree.renamed.get(key, key)
             path = self._folder / (relative if compose(relative) == key else key)
             if compose(relative) != key:

@@ -61,7 +61,8 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     yield Notice(f"{path.name}: {', '.join(told)}; labels: {', '.join(labels) or 'none'}")
     if layout.boxes.note:
         yield Notice(f"{path.name}: {layout.boxes.note}")
-    spans, of_spans = Spans(layout), list[str]()
+    spans = Spans(layout)
+    of_spans = list[str]()
     if span := layout.times.get("span"):
         of_spans = find_span_lists(sample, span.heading, [layout.named["path"]])
     for part, parallel in (("video", layout.lists.parallel), ("span", of_spans)):
@@ -70,7 +71,8 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     yield from (Notice(warning) for warning in (unread, spans.doubt(sample)) if warning)
     seen: set[int] = set()
     people: dict[str, str] = {}
-    survey, absent = current_survey(), list[Clip]()
+    survey = current_survey()
+    absent = list[Clip]()
     captions = Captions(layout, sample, wanted=survey.captions, by_form=survey.by_form)
 
     def make_clips(row: Row, footage: list[tuple[Path, float, float | None]], *, is_cropped: bool) -> list[Clip]:

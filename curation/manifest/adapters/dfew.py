@@ -115,7 +115,8 @@ def _read_labels(tree: Tree, known: dict[int, _Known]) -> Iterator[Entry]:
     for key in tree.annotations:
         match = _SPLIT.fullmatch(key)
         if match:
-            split, number = match[1], int(match[2])
+            split = match[1]
+            number = int(match[2])
             found.add((split, number))
             yield from _read_split(tree, key, split, number, known)
         elif key != _WORKBOOK:
@@ -136,8 +137,10 @@ def _read_split(tree: Tree, key: str, split: str, number: int, known: dict[int, 
         if isinstance(row, LeftOut):
             yield row
             continue
-        where, cells = f"{key}:{row[0]}", row[1]
-        clip, label = _number(cells["video_name"]), _number(cells["label"])
+        where = f"{key}:{row[0]}"
+        cells = row[1]
+        clip = _number(cells["video_name"])
+        label = _number(cells["label"])
         if clip is None or label is None or not 1 <= label <= len(_EMOTIONS):
             yield LeftOut(f"{where} {','.join(cells.values())[:80]}", _BAD_ROW)
             continue
@@ -190,7 +193,8 @@ def _read_row(
 ) -> Iterator[LeftOut]:
     cells = {name: str(row[i]) if i < len(row) else "" for name, i in columns.items()}
     numbers = {name: _number(cell) for name, cell in cells.items()}
-    clip, label = numbers["clip"], numbers["label"]
+    clip = numbers["clip"]
+    label = numbers["label"]
     votes = [numbers[emotion] for emotion in _EMOTIONS]
     if clip is None or label is None or label > len(_EMOTIONS) or None in votes:
         yield LeftOut(f"{where} {cells['clip'][:80]}", _BAD_ROW)

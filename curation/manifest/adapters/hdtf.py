@@ -176,7 +176,8 @@ def _clip(
 ) -> Clip:
     """Clip ``index`` of a video: ``span`` of the whole video, or all of a file that was cut to it."""
     name = f"{video}_{index}"
-    crop, ratio = subset.cells("crop_wh", name), subset.cells("crop_ratio", name)
+    crop = subset.cells("crop_wh", name)
+    ratio = subset.cells("crop_ratio", name)
     resolution = subset.cells("resolution", video)
     t0_s, t1_s = span or (0.0, None)
     person = _person(subset.name, video)
@@ -288,7 +289,8 @@ def _read_table(tree: Tree, key: str, table: str, rows: dict[str, tuple[str, lis
         if isinstance(line, LeftOut):
             yield line
             continue
-        where, (name, *cells) = f"{key}:{line[0]}", line[1].split()
+        where = f"{key}:{line[0]}"
+        (name, *cells) = line[1].split()
         name = name.removesuffix(".mp4")
         if name in ("", ".", "..") or PurePosixPath(name).name != name:
             yield LeftOut(f"{where} {name[:80]}", "a row that does not begin with a plain file name")

@@ -138,7 +138,8 @@ class _Disk:
         """The video of ``row``, if there is one. It is returned only once."""
         if self._next is None or self._next.row != row:
             return None
-        video, self._next = self._next, None
+        video = self._next
+        self._next = None
         return video
 
 

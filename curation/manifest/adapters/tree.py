@@ -99,7 +99,8 @@ def read_tree(
     folder that several paths lead to is listed once, under its own path if that is below ``root``. Of files with equal keys,
     only the first is listed. A URL is read in a single listing. Raises :class:`UserError` if ``root`` is not a folder.
     """
-    root, survey = _open_folder(root), current_survey()
+    root = _open_folder(root)
+    survey = current_survey()
     contents = walk_footage(survey, str(root), survey.listing, skip)
     videos: list[tuple[str, str]] = []
     annotations: list[tuple[str, str]] = []

@@ -39,7 +39,8 @@ def find(spec: str) -> type[Measure]:
     """
     where, colon, name = READY.get(spec, spec).rpartition(":")
     if not colon or not name.isidentifier():
-        where, name = spec, ""
+        where = spec
+        name = ""
     module = _module(where, spec)
     found = {
         key: kind

@@ -20,7 +20,9 @@ _Results = tuple[dict[str, float], dict[str, str]]
 def stand_in(own: Own, ask: Ask) -> Ready:
     """``own`` without its network. It gives the same results."""
     assert own.code is not None
-    measure, prefix, there = own.code.measure(), own.declaration.column(""), partial(ask, own.declaration.name)
+    measure = own.code.measure()
+    prefix = own.declaration.column("")
+    there = partial(ask, own.declaration.name)
     if isinstance(measure, Transcription):  # it hears whole shots, through the stored analysis
         return Ready(measure.using(measure._tools(partial(there, _hear))), prefix)
     return _Remote(measure, prefix, there=there)

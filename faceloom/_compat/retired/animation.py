@@ -32,11 +32,13 @@ Results = dict[str, dict[str, dict[str, float | None]]]
 MAKERS = ("animated", "still", "noise")
 METRICS = ("truth_mae", "truth_lip_gap_correlation", "truth_expression", "truth_pose_deg")
 FACE_SHARE = "face_share"
-LEAST_CORRELATION, LEAST_FACE_SHARE = 0.7, 0.95
+LEAST_CORRELATION = 0.7
+LEAST_FACE_SHARE = 0.95
 
 _NOISE_LEVELS = 8.0
 _WANTED_BY = "faceloom demo"
-_SUMMARY, _MODEL = "summary.json", "model"
+_SUMMARY = "summary.json"
+_MODEL = "model"
 _SHEET_FRAMES = (4, 12, 20, 28, 36, 44)
 _SHEET_TITLE = "True clips above their animations. These clips share their seconds with training."
 _SHEET_PX = (240, 160)
@@ -49,7 +51,9 @@ def animate_held_out(
 
     ``out`` gets the export, the videos, ``sheet.jpg`` and ``summary.json``. Raises :class:`UserError`.
     """
-    run, dataset, out = location(run), location(dataset), location(out)
+    run = location(run)
+    dataset = location(dataset)
+    out = location(out)
     newest = latest_checkpoint(run / CHECKPOINTS)
     assert newest is not None
     summary = out / _SUMMARY
@@ -92,7 +96,8 @@ def not_reached(results: Results) -> list[str]:
     missed = []
     error = {maker: mean(results, maker, "truth_mae") for maker in MAKERS}
     for maker in ("still", "noise"):
-        own, other = error["animated"], error[maker]
+        own = error["animated"]
+        other = error[maker]
         if own is None or other is None or own >= other:
             missed.append(
                 f"the animated clips are no closer to the true ones than the baseline '{maker}'; their mean absolute "
@@ -135,7 +140,8 @@ def _step_of(model: Path) -> int | None:
 def _given(key: str, video: bytes, first: NDArray[np.uint8], out: Path) -> Pair:
     """Write the files that a user would give to the command."""
     name = Path(key).stem
-    portrait, driving = out / f"{name}.portrait.png", out / f"{name}.driving.mp4"
+    portrait = out / f"{name}.portrait.png"
+    driving = out / f"{name}.driving.mp4"
     write_atomic(driving, video)
     encoded, png = cv2.imencode(".png", cv2.cvtColor(first, cv2.COLOR_RGB2BGR))
     assert encoded

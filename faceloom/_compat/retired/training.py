@@ -22,7 +22,9 @@ def split(dataset: AnyPath, training: AnyPath, held_out: AnyPath, held_out_keys:
 
     An existing folder is left as it is. Raises :class:`UserError` as :func:`faceloom.managing.repack.repack` does.
     """
-    dataset, training, held_out = location(dataset), location(training), location(held_out)
+    dataset = location(dataset)
+    training = location(training)
+    held_out = location(held_out)
     keys = ", ".join(f"'{key}'" for key in sorted(held_out_keys))
     for out, condition in ((training, f"source_key NOT IN ({keys})"), (held_out, f"source_key IN ({keys})")):
         if not out.exists():

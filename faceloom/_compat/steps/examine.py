@@ -90,7 +90,8 @@ def examine(
         findings.decoder, findings.leap_marks, findings.rejected = pipeline.decoder, found.leap_marks, found.rejected
         if found.window is not None:
             findings.text_boxes, findings.texts = found.window.text_boxes, found.window.texts
-    lane, findings.stretches = found.lane, found.stretches
+    lane = found.lane
+    findings.stretches = found.stretches
     assert lane is not None
     reader = pipeline.reader_of(lane.part.probed)
     if trace is not None:

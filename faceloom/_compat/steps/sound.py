@@ -11,7 +11,8 @@ class ClipSound:
     """The audio of one clip. A shot is decoded when it is first asked for."""
 
     def __init__(self, clip: FollowedClip, probed: Probe, max_gap: int, tools: SoundTools) -> None:
-        self._shots, self._tools = Shots(clip, probed, max_gap), tools
+        self._shots = Shots(clip, probed, max_gap)
+        self._tools = tools
 
     def statistics(self, window: Candidate) -> dict[str, float]:
         """The statistics of the audio around ``window``. Those that cannot be judged are missing."""

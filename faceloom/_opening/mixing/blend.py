@@ -32,7 +32,9 @@ class Blend:
     def __init__(
         self, sizes: Sequence[Mapping[Shape, tuple[int, ...]]], quotas: Sequence[int] | None, least: int = 0
     ) -> None:
-        self.sizes, self.quotas, self._least = sizes, quotas, least
+        self.sizes = sizes
+        self.quotas = quotas
+        self._least = least
         self.starts = [0, *accumulate(sum(map(sum, each.values())) for each in sizes)]
         self._runs: list[_Run] = []
         for dataset, shapes in enumerate(sizes):

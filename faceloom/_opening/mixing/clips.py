@@ -31,7 +31,8 @@ class MixedClips(Clips):
     _groups: Blend
 
     def __init__(self, listed: Sequence[Clips | None], quotas: Sequence[int] | None) -> None:
-        self._listed, self._has_sampler = listed, False
+        self._listed = listed
+        self._has_sampler = False
         self._places = [place for place, each in enumerate(listed) if each is not None]
         self._parts = [each for each in listed if each is not None]
         _check_fields(self._parts)
@@ -50,7 +51,8 @@ class MixedClips(Clips):
         """As in one dataset. If takedowns have emptied a dataset, another one helps out."""
         if not -len(self) <= (index := operator.index(index)) < len(self):
             raise IndexError(f"sample {index} of {len(self)}")
-        own, blend = index % len(self), self._groups
+        own = index % len(self)
+        blend = self._groups
         for dataset, sample in chain([blend.locate(own)], blend.draw_alike(own, None, "stand-in", own)):
             part = self._parts[dataset]
             with suppress(TakenDown):
@@ -89,7 +91,8 @@ def _check_fields(parts: Sequence[Clips]) -> None:
 
 def _describe_fields(clips: Clips) -> Mapping[str, object]:
     """What must be equal wherever it is known. Latents and tokens of different networks may well have equal shapes."""
-    reader, facts = clips._reader, dict[str, object]()
+    reader = clips._reader
+    facts = dict[str, object]()
     for key, null in clips._decoder.keys.items():
         if null is not None:
             facts[key] = "a text" if isinstance(null, str) else "a number"

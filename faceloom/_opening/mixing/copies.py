@@ -24,7 +24,8 @@ def find_copies(tables: Mapping[int, SampleTable]) -> dict[int, pa.Table]:
         return {}
     samples = {number: tables[number].read(_COLUMNS) for number in related}
     best = {number: pc.unique(track_of(rows.filter(rows["copy_of"].is_null()))) for number, rows in samples.items()}
-    found, earlier = {}, pa.array([], pa.string())
+    found = {}
+    earlier = pa.array([], pa.string())
     for number, rows in samples.items():
         elsewhere = pa.concat_arrays([tracks for other, tracks in best.items() if other != number])
         # An id comes from a file's name, so another dataset may have it for another video.

@@ -81,7 +81,8 @@ class Mix(Dataset):
 
     def sample(self, which: int | str = 0, *, scope: Scope = "training") -> Sample:
         """One sample, by its row in :meth:`samples`, or by a clip id that only one of the datasets has."""
-        datasets, found = self._without_copies(), {}
+        datasets = self._without_copies()
+        found = {}
         if isinstance(which, str):
             for place, each in enumerate(datasets):
                 with suppress(NothingFound):

@@ -57,7 +57,8 @@ class Lookup:
         self._reading = ExitStack()
         self._opened: tuple[Clip, _Sources] | None = None
         self.job, self.versions = job, dict[Path, Version]()
-        root, item = job.dataset, job.item
+        root = job.dataset
+        item = job.item
         self._version = self._note(ledger_path(root, item.part))
         self._takedowns = self._note(root / receipts.RECEIPTS_FOLDER)
         self._kept_out = _kept_out(root, self._takedowns)
@@ -84,7 +85,8 @@ class Lookup:
 
     def field(self, name: str, sample: str | None = None) -> bytes:
         """A field of the item's sample, or of another ``sample`` of its part. Raises :class:`DamageError`."""
-        root, part = self.job.dataset, self.job.item.part
+        root = self.job.dataset
+        part = self.job.item.part
         index = _index(index_path(root, part), self._note(index_path(root, part)))
         try:
             return read_field(tar_path(root, part), index.entry(sample or self.row["clip_id"], name))
@@ -95,7 +97,8 @@ class Lookup:
 
     def added_field(self, layer: str, name: str) -> bytes:
         """The same from ``layer``, if ``faceloom add`` has made that."""
-        root, part = self.job.dataset, self.job.item.part
+        root = self.job.dataset
+        part = self.job.item.part
         if (version := self._note(index := index_path(root, part, layer))) is not None:
             with suppress(KeyError):
                 return read_field(tar_path(root, part, layer), _index(index, version).entry(self.row["clip_id"], name))
@@ -129,7 +132,8 @@ class Lookup:
 
     def best_look(self) -> tuple[float, list[float]] | None:
         """When and where the stored analysis saw the item's face best, if that was during the item's time."""
-        item, (t0_s, t1_s) = self.job.item, self.span
+        item = self.job.item
+        (t0_s, t1_s) = self.span
         for lane in _lanes(self.job.dataset, item.part, self._version).get(item.clip_id, ()):
             is_own = item.face and lane["face"] and np.allclose(lane["face"], item.face, atol=_SAME_PLACE)
             if is_own and lane["best_box"] and t0_s <= lane["best_s"] < (t1_s or math.inf):
@@ -146,7 +150,8 @@ class Lookup:
 
     def source_to_show(self) -> Probe:
         """As :meth:`source`, unless its frames may show somebody who was taken down."""
-        root, name = self.job.dataset, (self.row["dataset"], self.row["source_key"])
+        root = self.job.dataset
+        name = (self.row["dataset"], self.row["source_key"])
         if (
             self._kept_out.may_show(self.row)
             or name in _with_losses(root, self.job.item.part, self._version)
@@ -160,7 +165,8 @@ class Lookup:
 
         A remote dataset can ``fetch`` one from its own kind of storage.
         """
-        root, opener = self.job.dataset, _opener(self.job.folder.parent)
+        root = self.job.dataset
+        opener = _opener(self.job.folder.parent)
         (source,) = _finder(root, version_of(root / SOURCES_NAME)).find([self.row], [self.job.item.part])
         if why := self._check_source(source.clip.path, fetch):
             raise UserError(why)
@@ -197,7 +203,8 @@ class Lookup:
 
     def _check_source(self, path: str, fetch: bool) -> str:
         """Why it cannot be read; empty if that is worth a try."""
-        holder, root = find_on_disk(path), self.job.dataset
+        holder = find_on_disk(path)
+        root = self.job.dataset
         if fetch and is_remote(root) and holder.startswith("".join(str(root).partition("://")[:2])):
             return ""
         self._note(Path(holder))

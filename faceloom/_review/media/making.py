@@ -31,9 +31,11 @@ from faceloom.shards.index import DamageError
 _LONGEST_PX, _FOOTAGE_PX = 640, 960  # OpenCV halves 1080p much faster than it scales it to another size
 _MOST_FPS, _MOST_FRAMES = 30.5, 310
 """Of a stretch. Beyond them, only every second or third frame is shown, so that nobody waits long."""
-_CRF, _PRESET = 21, "ultrafast"
+_CRF = 21
+_PRESET = "ultrafast"
 _KEYFRAME_EVERY = 15  # frames; scrubbing decodes from the last keyframe
-_PORTRAIT_PX, _PORTRAIT_QUALITY = 160, 85
+_PORTRAIT_PX = 160
+_PORTRAIT_QUALITY = 85
 _LARGE_QUALITY = 92
 _AROUND = 1.6
 """The side of a portrait, in sides of the face."""
@@ -98,7 +100,8 @@ def _playable(video: Path, out: Path, missing_sound: Callable[[float], np.ndarra
     if is_seen and is_heard and probed.has_audio:
         return video
     fps = probed.fps or 1.0
-    start_s, duration_s = float(probed.pts_s[0]), probed.duration_s + 1 / fps
+    start_s = float(probed.pts_s[0])
+    duration_s = probed.duration_s + 1 / fps
     sound = media_sound.of_file(video, start_s, duration_s) if probed.has_audio else missing_sound(duration_s)
     if not is_seen:
         frames = FrameReader(_scaled(probed, 0, math.inf)).frames(sample_indices(probed.pts_s, fps))
@@ -112,7 +115,8 @@ def _playable(video: Path, out: Path, missing_sound: Callable[[float], np.ndarra
 def _stretch_video(lookup: Lookup, longest_px: int = _LONGEST_PX, most_frames: float = _MOST_FRAMES) -> Path:
     probed = lookup.source_to_show()
     span, middle = _frames_of(probed, *lookup.span)
-    times_s, source_fps = probed.pts_s[span], probed.fps or 1.0
+    times_s = probed.pts_s[span]
+    source_fps = probed.fps or 1.0
     frames = (times_s[-1] - times_s[0]) * source_fps + 1
     fps = source_fps / math.ceil(max(source_fps / _MOST_FPS, frames / most_frames))
     shown = span[sample_indices(times_s, fps)]
@@ -123,7 +127,8 @@ def _stretch_video(lookup: Lookup, longest_px: int = _LONGEST_PX, most_frames: f
 def _describe_scene(lookup: Lookup) -> dict[str, Any]:
     probed = lookup.source_to_show()
     span, middle = _frames_of(probed, *lookup.span)
-    part, frame_s = _part_at(probed, middle), 1 / (probed.fps or 1.0)
+    part = _part_at(probed, middle)
+    frame_s = 1 / (probed.fps or 1.0)
     first_s, last_s = (probed.pts_s[span[[0, -1]]] - probed.pts_s[0]).tolist()
     scene = {"shown_s": [first_s, last_s + frame_s], "source_wh": [part.width, part.height], "frame_s": frame_s}
     if lookup.row["outcome"] != "kept":
@@ -201,7 +206,8 @@ def _frames_of(probed: Probe, t0_s: float, t1_s: float | None) -> tuple[np.ndarr
     if not 0 <= t0_s < end_s:
         raise UserError(f"its source ends at {end_s:.1f} s, before this time")
     t1_s = end_s if t1_s is None else min(max(t0_s, t1_s), end_s)
-    middle_s, half_s = (t0_s + t1_s) / 2, min(t1_s - t0_s, LONGEST_S) / 2
+    middle_s = (t0_s + t1_s) / 2
+    half_s = min(t1_s - t0_s, LONGEST_S) / 2
     middle = int(np.searchsorted(probed.pts_s - probed.pts_s[0], middle_s + 1e-6, "right")) - 1
     span = in_span(probed.pts_s, middle_s - half_s, middle_s + half_s)
     return (span, max(middle, int(span[0]))) if len(span) else (np.array([middle]), middle)
@@ -217,7 +223,8 @@ def _scaled(probed: Probe, frame: int, longest_px: float) -> Probe:
 
 def _boxed(lookup: Lookup, probed: Probe, shown: np.ndarray, middle: int, longest_px: int) -> Iterator[np.ndarray]:
     """The frames ``shown``, scaled down, with a box round the item's face."""
-    small, face = _scaled(lookup.decomb(probed, shown), middle, longest_px), lookup.job.item.face
+    small = _scaled(lookup.decomb(probed, shown), middle, longest_px)
+    face = lookup.job.item.face
     for frame in FrameReader(small).frames(shown):
         if face is None:
             yield frame

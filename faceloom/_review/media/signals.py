@@ -34,7 +34,8 @@ def lay_signal(lookup: Lookup, signal: str) -> tuple[Path, Iterator[np.ndarray]]
     That is the exported clip, unless only the sample's own video fits the signal.
     """
     if signal == "flow":
-        flow, video = decode_field("flow.npy", lookup.added_field(FLOW_LAYER, "flow.npy")), lookup.sample_file()
+        flow = decode_field("flow.npy", lookup.added_field(FLOW_LAYER, "flow.npy"))
+        video = lookup.sample_file()
         return video, _draw_flow(_decode(video), flow)
     exported = lookup.exported_video()
     if exported and signal == "control" and (control := lookup.find_exported("control")):
@@ -51,11 +52,10 @@ def _find_points(lookup: Lookup, exported: Path | None) -> tuple[Path, np.ndarra
     meta = json.loads(lookup.field("meta.json"))
     points = dequantise(decode_field("landmarks.u16.npy", lookup.field("landmarks.u16.npy")))
     if exported and lookup.job.export:
-        record, probed = read_record(lookup.job.export), probe(str(exported))
-        clip, size = (
-            long_enough(meta, record.target.fps, record.target.written(record.frames)),
-            (probed.width, probed.height),
-        )
+        record = read_record(lookup.job.export)
+        probed = probe(str(exported))
+        clip = long_enough(meta, record.target.fps, record.target.written(record.frames))
+        size = (probed.width, probed.height)
         config = recorded_config(DatasetRecord.load(lookup.job.dataset).config)
         if not record.crops or (Shapes(record.crops, config).is_alike and tuple(clip["framed"]["size"]) == size):
             known_s = np.array(meta["pts_s"][: meta["n_valid"]])

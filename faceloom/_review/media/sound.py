@@ -59,7 +59,8 @@ def of_sample(lookup: Lookup, _duration_s: float) -> np.ndarray | None:
 def of_stretch(lookup: Lookup, probed: Probe, start_s: float, duration_s: float) -> np.ndarray | None:
     """From ``start_s`` on the clock of the source ``probed``, with the file, track and gain that curation would take."""
     with suppress(*_UNHEARD):
-        config, hearing = VoiceConfig(**DatasetRecord.load(lookup.job.dataset).config.get("voice", {})), Hearing()
+        config = VoiceConfig(**DatasetRecord.load(lookup.job.dataset).config.get("voice", {}))
+        hearing = Hearing()
         if config.find and (probed := lookup.with_audio_file(probed)).has_audio:
             try:
                 hearing = find_voice(probed, start_s, duration_s, config, speech_finder(VOICE_KEY))
@@ -70,7 +71,8 @@ def of_stretch(lookup: Lookup, probed: Probe, start_s: float, duration_s: float)
 
 
 def _of_source(lookup: Lookup, meta: dict[str, Any], duration_s: float) -> np.ndarray | None:
-    probed, hearing = lookup.source(), Hearing.of_meta(meta)
+    probed = lookup.source()
+    hearing = Hearing.of_meta(meta)
     meta = on_timeline(meta, probed)
     shown_frames(probed, meta, 1, 1)  # raises if it is another file now
     if hearing.from_file:

@@ -26,7 +26,9 @@ class Worker:
 
     async def do(self, job: Job) -> Made | str:
         """The result, or why there is none. If this is cancelled, close the worker."""
-        process, loop, answered = self.start(), asyncio.get_running_loop(), asyncio.Event()
+        process = self.start()
+        loop = asyncio.get_running_loop()
+        answered = asyncio.Event()
         process.give(0, job)
         descriptor = process.connection.fileno()
         loop.add_reader(descriptor, answered.set)
@@ -42,7 +44,8 @@ class Worker:
 
     async def close(self) -> None:
         """End the process, whatever it is doing."""
-        process, self._process = self._process, None
+        process = self._process
+        self._process = None
         if process is not None:
             await asyncio.to_thread(process.kill)  # one that waits for a disk takes long to die
 

@@ -90,9 +90,11 @@ def record_origin(root: Path, origin: Path) -> None:
     for made in (*find_own_export(origin, record), *find_made(origin, record, ())):
         entry = made.entry
         # A run keeps its checkpoints in any case.
-        kind, place = entry.kind, made.path
+        kind = entry.kind
+        place = made.path
         if kind == "run":
-            kind, place = "evaluation", place / "validation"
+            kind = "evaluation"
+            place = place / "validation"
         if made.problem in ("", _ORPHAN) and resolve(place) != resolve(root) and file_names(place):
             other = Derivative.at(root, kind, place, entry.dataset_id)
             register(root, other.model_copy(update={"through": own.name, "owner": None}))
@@ -160,7 +162,8 @@ def forget_gone(root: Path) -> list[str]:
 
 
 def _forget_own(root: Path, among: Collection[str] | None = None) -> list[str]:
-    gone, record = {}, DatasetRecord.load(root)
+    gone = {}
+    record = DatasetRecord.load(root)
     for file in list_derivative_files(root):
         try:
             entry = read_derivative(file)

@@ -73,7 +73,9 @@ class Reach:
         ]
         self.datasets += halves
         self._places.update(halves)
-        named, waiting, seen = list(self.datasets), list(self.datasets), set()
+        named = list(self.datasets)
+        waiting = list(self.datasets)
+        seen = set()
         while waiting:
             waiting.remove(root := min(waiting, key=lambda each: each not in self.datasets))
             if resolve(root) in seen:

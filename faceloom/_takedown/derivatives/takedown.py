@@ -33,7 +33,8 @@ class Takedown:
     """
 
     def __init__(self, reach: Reach, named: Sequence[Path], request: Request, *, checked: bool = False) -> None:
-        self._reach, self._request = reach, request
+        self._reach = reach
+        self._request = request
         self._load = cache(DatasetRecord.load)  # only for the plan; the reach was found before any lease
         self._shares = {made: self._find_share(made) for made in reach.made if made.entry.kind == "run"}
         if request:
@@ -155,7 +156,8 @@ class Takedown:
 
     def _list_receipts(self, root: Path) -> list[Receipt]:
         """The receipts that this takedown continues. Users add tracks and sources to the request for a person."""
-        request, covered = self._request, KeptOut(self.findings.keys)
+        request = self._request
+        covered = KeptOut(self.findings.keys)
         if not request:
             return [each for each in read_receipts(root) if not covered.find_lacking(each.keys)]
         digests = {request.digest, (Request(persons=request.persons) or request).digest}
@@ -221,7 +223,8 @@ class Takedown:
             return True
         if run.origin not in self._found:
             return False
-        share, done = self._shares[run], self.findings.done
+        share = self._shares[run]
+        done = self.findings.done
         if share.has_any(self._found[run.origin].rows, run.entry.blocks):
             return True
         # It may not have been known at the time, or be a later branch.

@@ -43,18 +43,21 @@ def blame(
         limit, worst = settings.pop(found[0])
         beyond = drops & (worst >= found[1])
         yield limit, np.flatnonzero(beyond).tolist()
-        drops, counts = drops & ~beyond, counts & ~beyond
+        drops = drops & ~beyond
+        counts = counts & ~beyond
 
 
 def _best_cut(values: Values, dropped: _Flags) -> tuple[int, float] | None:
     """A row of ``values[S, N]`` and the value from which clips are ``dropped[N]`` more often than by chance; or None."""
-    clips, drops = len(dropped), int(dropped.sum())
+    clips = len(dropped)
+    drops = int(dropped.sum())
     if drops < LEAST_CORRECTED or drops == clips:
         return None
     order = np.argsort(-values, axis=1, kind="stable")
     ranked = np.take_along_axis(values, order, axis=1)
     rejected = np.arange(1, clips)
-    can_cut, spread = ranked[:, :-1] > ranked[:, 1:], np.sqrt(rejected * (clips - rejected))
+    can_cut = ranked[:, :-1] > ranked[:, 1:]
+    spread = np.sqrt(rejected * (clips - rejected))
 
     def surprise(marks: _Flags) -> Values:
         """By how much the drops beyond each cut exceed their share, in proportion to what chance does there."""
@@ -62,7 +65,9 @@ def _best_cut(values: Values, dropped: _Flags) -> tuple[int, float] | None:
         is_worth = can_cut & (2 * caught - rejected >= LEAST_CORRECTED)
         return np.where(is_worth, (caught - rejected * drops / clips) / spread, 0.0)
 
-    found, rng, as_good = surprise(dropped), np.random.default_rng(0), 1
+    found = surprise(dropped)
+    rng = np.random.default_rng(0)
+    as_good = 1
     best = found.max()
     for _ in range(_SHUFFLES):
         as_good += bool(surprise(rng.permutation(dropped)).max() >= best)

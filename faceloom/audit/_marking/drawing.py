@@ -46,7 +46,9 @@ def draw_check(table: SampleTable, clips: int, rng: np.random.Generator) -> list
     Raises :class:`UserError` if there is nothing to draw, or if the ledger cannot be read.
     """
     samples, of_clips = _draw_samples(table, clips, rng)
-    spans, moments, rejected_s = dict[str, tuple[float, float]](), dict[int, _Moment](), 0.0
+    spans = dict[str, tuple[float, float]]()
+    moments = dict[int, _Moment]()
+    rejected_s = 0.0
     for batch in map(without_photos, stretch_batches(table.root)):
         drawn = batch.filter(pc.field("sample").isin(samples["clip_id"].combine_chunks()) & ~pc.field("estimated"))
         spans |= {row["sample"]: (row["t0_s"], row["t1_s"]) for row in drawn.to_pylist()}
@@ -77,7 +79,8 @@ def draw_check(table: SampleTable, clips: int, rng: np.random.Generator) -> list
     first = Decision(action="check", check=draw)
 
     def ask(row: dict[str, Any], shown_s: tuple[float, float] | None) -> Decision:
-        question, rule = Question(draw=first.id, part=row["part"], shown_s=shown_s), row.get("rule")
+        question = Question(draw=first.id, part=row["part"], shown_s=shown_s)
+        rule = row.get("rule")
         places = (place_of(row, row["clip_id"]),)
         return Decision(action="check", of="stretch" if rule else "clip", rule=rule, places=places, check=question)
 

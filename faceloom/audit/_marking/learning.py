@@ -20,7 +20,8 @@ def learn(
 ) -> tuple[list[Proposal], list[str]]:
     """The limits that ``marks`` ask for, and notes on them. ``samples`` has the statistics to use, of all kept samples."""
     columns = {name: np.array([_value(mark, name, limits) for mark in marks], np.float64) for name in samples}
-    reviews, notes = {at: mark.review for at, mark in enumerate(marks)}, []
+    reviews = {at: mark.review for at, mark in enumerate(marks)}
+    notes = []
     unexplained = sum(map(is_unexplained, marks))
     for limit, blamed in blame(marks, limits, columns):
         reviews |= {at: replace(reviews[at], rule=limit.rule) for at in blamed}

@@ -88,7 +88,8 @@ def read_marks(
             )
         missing += len(own) - len(found)
         for row, review in found.items():
-            mark, shown = subjects.mark(row, review, table), subjects.shown_for(row)
+            mark = subjects.mark(row, review, table)
+            shown = subjects.shown_for(row)
             marks[shown] = _agreed(marks[shown], mark, root) if shown in marks else mark
     notes = [f"{counted(missing, 'reviewed clip is', 'reviewed clips are')} not in {root}"] if missing else []
     return [marks[subject] for subject in subjects.in_order(marks)], notes
@@ -144,7 +145,8 @@ class _Subjects:
         rows = rows.drop_columns([name for name in ("stretches", "track") if name in rows.column_names]).append_column(
             "track", track_of(rows)
         )
-        ids, stretches = rows["clip_id"].cast(pa.string()).combine_chunks(), pc.list_flatten(lists)
+        ids = rows["clip_id"].cast(pa.string()).combine_chunks()
+        stretches = pc.list_flatten(lists)
         lost = pc.and_(pc.equal(stretches.field("outcome"), "rejected"), pc.is_null(stretches.field("sample")))
         of_samples = stretches.take(pc.index_in(ids, stretches.field("sample")))
         self.rows, self._is_tiled = rows, np.asarray(lists.is_valid())
@@ -159,7 +161,8 @@ class _Subjects:
     def at(self, place: Place, was_rejected: bool) -> int | None:
         """What has most in common with ``place``. After another cut, one decision is still only one mark."""
         found = self._places.at(place, _MOST_OF)
-        t0_s, t1_s = self._places.t0_s[found], self._places.t1_s[found]
+        t0_s = self._places.t0_s[found]
+        t1_s = self._places.t1_s[found]
         if place.t0_s is None or place.t1_s is None:
             return int(found[0]) if len(found) else None
         common = np.minimum(t1_s, place.t1_s) - np.maximum(t0_s, place.t0_s)
@@ -176,7 +179,8 @@ class _Subjects:
         if subject >= len(self.rows) or self._stretches[subject].is_valid:
             return subject
         start, stop = len(self.rows) + np.searchsorted(self._holders[len(self.rows) :], [subject, subject + 1])
-        rule, own = self.rows["rule"][subject].as_py(), self._stretches[start:stop].to_pylist()
+        rule = self.rows["rule"][subject].as_py()
+        own = self._stretches[start:stop].to_pylist()
         lengths_s = {at: each["t1_s"] - each["t0_s"] for at, each in enumerate(own, start) if each["rule"] == rule}
         return max(lengths_s, key=lengths_s.__getitem__, default=subject)
 

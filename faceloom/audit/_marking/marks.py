@@ -52,7 +52,8 @@ def take_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] = 
 
 
 def _decision(mark: Mark) -> Decision:
-    review, is_sample = mark.review, mark.outcome == "kept"
+    review = mark.review
+    is_sample = mark.outcome == "kept"
     return Decision(
         action="keep" if review.keep else "drop",
         of="clip" if is_sample else "stretch",

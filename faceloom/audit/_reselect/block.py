@@ -69,7 +69,8 @@ def reselect(
 ) -> list[tuple[Outlook, list[Foreseen]]]:
     """The answer to each question for ``block``. Clips without an analysis keep their samples, and count as open."""
     answers: list[tuple[Outlook, list[Foreseen]]] = [(Outlook(), []) for _ in questions]
-    rows, analysis = block.clips.to_pylist(), None
+    rows = block.clips.to_pylist()
+    analysis = None
     rules = {each["rule"] for row in rows for each in row.get("stretches") or ()}
     try:
         if block.analysed and any(each.rules is None or each.rules & rules for each in questions):
@@ -82,17 +83,16 @@ def reselect(
             continue  # it has failed, and would again
         if before[0]["t1_s"] == PHOTO_S:
             continue  # no setting gives a photo a window
-        clip, tables = (
-            Clip(**{name: row[name] for name in _CLIP if name in row}),
-            analysis.of_clip(row["clip_id"]) if analysis else {},
-        )
+        clip = Clip(**{name: row[name] for name in _CLIP if name in row})
+        tables = analysis.of_clip(row["clip_id"]) if analysis else {}
         tried = json.loads(row.get(TRIED_CUTS) or "{}")
         cuts = [each for each in list_cuts(read_decisions(dataset)) if each.id in tried] if tried else []
         for question, (outlook, samples) in zip(questions, answers, strict=True):
             same = question.rules is not None and question.rules.isdisjoint(each["rule"] for each in before)
             selection: Selection | None
             if stays_out(clip, taken_down):  # it keeps its samples, but a second cut gets none
-                same, selection = True, Selection()
+                same = True
+                selection = Selection()
             else:
                 selection = None if same else _selected(clip, tables, question.config, cuts)
             found = list(_samples(clip, before, selection, question.config))
@@ -123,7 +123,8 @@ def _is_sampled_alike(part: Part, config: CurationConfig) -> bool:
         return False
     if part.statistics.get("damaged"):
         return True
-    source_fps, sampling = part.statistics["source_fps"], part.sampling
+    source_fps = part.statistics["source_fps"]
+    sampling = part.sampling
     fps = analysis_fps(sampling.duration_s, FRAMES, config.video, 0.5 / source_fps if source_fps else 0.0)
     return fps == sampling.fps or first_failure({"duration_s": sampling.duration_s}, config) is not None
 

@@ -23,7 +23,8 @@ def draw_clips(dataset: Path, parts: Sequence[int], most_s: float) -> tuple[dict
 
     Each equal share of the footage gives random clips of one block, so all clips have about the same chance.
     """
-    rng, surveyed = np.random.default_rng(0), list(parts)
+    rng = np.random.default_rng(0)
+    surveyed = list(parts)
     if len(parts) > _MOST_SURVEYED:
         surveyed = [parts[int(at)] for at in _spread(rng, _MOST_SURVEYED, len(parts))]
         surveyed = list(dict.fromkeys(surveyed))
@@ -49,7 +50,8 @@ def draw_clips(dataset: Path, parts: Sequence[int], most_s: float) -> tuple[dict
 
 def draw_blocks(dataset: Path, parts: Sequence[int], most_s: float) -> dict[int, pa.Table]:
     """All clips of random ``parts``, until they have ``most_s`` of footage. A build's suggestions can afford no more."""
-    drawn, seconds = {}, 0.0
+    drawn = {}
+    seconds = 0.0
     shuffled = ClipTable(dataset, np.random.default_rng(0).permutation(parts).tolist())
     for part, rows in shuffled.blocks([*COLUMNS, "duration_s"]):
         if seconds >= most_s:

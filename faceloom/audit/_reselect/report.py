@@ -55,7 +55,8 @@ class SelectionReport:
             (outlook.fates["new"], outlook.fates["gone"]),
         )
         if found.scale != 1:
-            samples, seconds = round(outlook.samples_after * found.scale), outlook.seconds_after * found.scale
+            samples = round(outlook.samples_after * found.scale)
+            seconds = outlook.seconds_after * found.scale
             yield (
                 f"this is from {amount(whole_s, whole_s)} of footage, in {found.blocks} of {found.of_blocks} blocks; "
                 f"all would give about {samples:,} ({amount(seconds, seconds)}); --hours takes more"

@@ -48,7 +48,8 @@ class AddedColumns:
         for record in self.measures:
             for column in record.columns:
                 if column.name != WORDS_COLUMN:
-                    numeric, table = column.kind in ("number", "integer"), f"words_{len(self._columns)}"
+                    numeric = column.kind in ("number", "integer")
+                    table = f"words_{len(self._columns)}"
                     counts = _Numbers(record, column) if numeric else _Words(record, column, scratch, table)
                     self._columns.append(_Shown(record.name, column, counts))
         self._samples = 0
@@ -70,7 +71,8 @@ class AddedColumns:
 
     def count(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> None:
         """Count the values, and take those of the chosen rows."""
-        drawn, examples = rows_in(batch, self._drawn), rows_in(batch, np.sort(self._examples))
+        drawn = rows_in(batch, self._drawn)
+        examples = rows_in(batch, np.sort(self._examples))
         for shown, cells, kept in self._cells(batch, values):
             numbers = shown.counts.count(cells, kept)
             shown.missing += int(np.isnan(numbers[kept]).sum())
@@ -103,8 +105,11 @@ class _Shown:
     """What is known of a column so far. ``filled`` is whether any row has a value."""
 
     def __init__(self, measure: str, column: Column, counts: "_Numbers | _Words") -> None:
-        self.measure, self.column, self.counts = measure, column, counts
-        self.filled, self.missing = False, 0
+        self.measure = measure
+        self.column = column
+        self.counts = counts
+        self.filled = False
+        self.missing = 0
         self.drawn: list[_Floats] = []
         self.examples: dict[int, Any] = {}
 
@@ -130,7 +135,8 @@ class _Numbers:
     def as_json(self) -> dict[str, Any]:
         drawn = self._counting.histogram
         assert drawn is not None
-        low, high = max(self._lows, default=None), min(self._highs, default=None)
+        low = max(self._lows, default=None)
+        high = min(self._highs, default=None)
         return {"histogram": asdict(drawn), "low": low, "high": high}
 
     @staticmethod
@@ -142,7 +148,9 @@ class _Words:
     """The values that most samples have, with their counts. Every sample may have another, so ``table`` holds them."""
 
     def __init__(self, record: MeasureRecord, column: Column, scratch: Scratch, table: str) -> None:
-        self._failures, self._scratch, self._table = column.name == record.failure_column, scratch, table
+        self._failures = column.name == record.failure_column
+        self._scratch = scratch
+        self._table = table
         self._others = 0
 
     def survey(self, cells: pa.Array, kept: _Flags, start: int) -> None:

@@ -52,7 +52,8 @@ class Wish:
 
 def count_ways(probed: Probe) -> np.ndarray:
     """How many frames must be decoded in front of each frame; int ``[N]``."""
-    numbers, keys = np.arange(len(probed.pts_s)), np.zeros(1, np.int64)
+    numbers = np.arange(len(probed.pts_s))
+    keys = np.zeros(1, np.int64)
     if probed.timed and not probed.joined and len(numbers) > 1:
         # An interlaced frame needs the one before it.
         keys = np.union1d(
@@ -71,7 +72,8 @@ def choose_frames(shown_s: np.ndarray, ways: np.ndarray, wishes: Sequence[Wish],
 
     ``shown_s[N]`` are the times of all frames. The wishes with most seconds per decoded frame come first.
     """
-    frames, left = max(frames, 2 * _PICTURE), ways.copy()
+    frames = max(frames, 2 * _PICTURE)
+    left = ways.copy()
     inside = [_list_candidates(shown_s, ways, wish, frames // len(wishes)) for wish in wishes]
     worth = {
         at: (wish.important, (wish.t1_s - wish.t0_s) / (_PICTURE + ways[own].min()))

@@ -62,7 +62,8 @@ class Gallery:
 def kept_picture(fields: SampleFields, row: Mapping[str, Any]) -> dict[str, Any]:
     """The reference frame of the sample of ``row``, as JSON. If it cannot be read, ``note`` says why."""
     made = {"source": row["source_key"], "sample": row["clip_id"], "picture": None, "note": ""}
-    index, tar = index_path(fields.dataset, row[PART]), tar_path(fields.dataset, row[PART])
+    index = index_path(fields.dataset, row[PART])
+    tar = tar_path(fields.dataset, row[PART])
     try:
         stored = fields.read(row[PART], row["clip_id"], "reference.jpg")
         frame = cv2.imdecode(np.frombuffer(stored, np.uint8), cv2.IMREAD_COLOR) if stored else None

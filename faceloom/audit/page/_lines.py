@@ -6,7 +6,8 @@ from dataclasses import dataclass
 from typing import Any
 
 _SAME_S = 0.05  # clips are cut at times, and stretches at frames
-MOST_OWN_LINES, MOST_SHARED_LINES = 12, 6
+MOST_OWN_LINES = 12
+MOST_SHARED_LINES = 6
 _PASSING_S = 3.0
 """Somebody without a sample needs to be seen for so long to get a line."""
 

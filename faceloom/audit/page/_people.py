@@ -21,7 +21,8 @@ from faceloom.storage._whole_files import map_parts
 
 MOST_PEOPLE = 300
 _SOURCES = 3
-_PICTURE_PX, _QUALITY = 128, 75
+_PICTURE_PX = 128
+_QUALITY = 75
 _AROUND = 1.5
 """The side of a picture from a frame, in sides of the face."""
 _LANES = ["person", "person_name", "track", "source_key", "dataset", "t0_s", "t1_s", "chosen"]
@@ -72,7 +73,8 @@ class PeopleSurvey:
         """The gallery as JSON, after at least one batch; None if the dataset does not know its people."""
         if not self._known:
             return None
-        scratch, replaced = self._scratch, read_replaced(self._dataset)
+        scratch = self._scratch
+        replaced = read_replaced(self._dataset)
         for lanes in people_batches(self._dataset, [*_LANES, *["clip_id"] * bool(replaced)]):
             scratch.append("lanes", replaced.without(lanes).select(_LANES))
         scratch.run(_TOTALS.format(MOST_PEOPLE))

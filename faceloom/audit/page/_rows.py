@@ -47,7 +47,8 @@ class Rows:
         self._taken: list[pa.Table] = []
 
     def survey(self, batch: pa.Table, statistics: dict[str, npt.NDArray[np.float64]]) -> None:
-        decisions, names = recorded(batch, self._config), batch["dataset"].combine_chunks().dictionary_encode()
+        decisions = recorded(batch, self._config)
+        names = batch["dataset"].combine_chunks().dictionary_encode()
         numbers = [self._datasets.setdefault(name, len(self._datasets)) for name in names.dictionary.to_pylist()]
         columns: dict[str, npt.NDArray[Any]] = {
             "dataset": np.array(numbers, np.min_scalar_type(len(self._datasets)))[names.indices.to_numpy()],

@@ -18,7 +18,8 @@ from faceloom.curation._pipeline.judged import Judged
 from faceloom.curation.footage._photo_file import shrink_photo
 from faceloom.curation.footage.video import FrameReader, Probe, VideoError
 
-_LONGEST_PX, _VIEW_PX = 400, 240
+_LONGEST_PX = 400
+_VIEW_PX = 240
 _QUALITY = 65
 _GRACE_S = 60.0
 """A process that has not answered so long after its time is up hangs."""
@@ -71,8 +72,10 @@ def moments(stretches: Sequence[Mapping[str, Any]], most: int) -> list[float | N
     chosen: list[float] = []
     result: list[float | None] = [None] * len(stretches)
     for at in (at for at in chain.from_iterable(zip_longest(*by_cause.values())) if at is not None):
-        t0_s, t1_s = stretches[at]["t0_s"], stretches[at]["t1_s"]
-        middle_s, near_s = (t0_s + t1_s) / 2, (t1_s - t0_s) / 4
+        t0_s = stretches[at]["t0_s"]
+        t1_s = stretches[at]["t1_s"]
+        middle_s = (t0_s + t1_s) / 2
+        near_s = (t1_s - t0_s) / 4
         after = bisect_left(chosen, middle_s)
         if near := [time_s for time_s in chosen[max(0, after - 1) : after + 1] if abs(time_s - middle_s) <= near_s]:
             result[at] = near[0]
@@ -109,7 +112,9 @@ def _read(asked: tuple[Judged, Plan, float]) -> Stills:
 
 
 def _take(probed: Probe, plan: Plan, end: float) -> Stills:
-    shown_s, ways, pictures = probed.pts_s - probed.pts_s[0], count_ways(probed), {}
+    shown_s = probed.pts_s - probed.pts_s[0]
+    ways = count_ways(probed)
+    pictures = {}
     times_s: list[float | None]
     if not isinstance(plan, Wishes):
         times_s = list(plan)
@@ -148,7 +153,8 @@ def cut_out(frame: np.ndarray, view: View | None) -> bytes:
         return small_jpeg(frame)
     low, high = np.reshape(view.box, (2, 2)) * frame.shape[1::-1]
     size = np.maximum(1, high - low if view.around is None else np.multiply(view.around, high[1] - low[1]))
-    corner, spare = (low + high - size) / 2, frame.shape[1::-1] - size
+    corner = (low + high - size) / 2
+    spare = frame.shape[1::-1] - size
     if view.around is not None:
         corner = np.clip(corner, np.minimum(spare / 2, 0), np.maximum(spare, spare / 2))
     shift = np.column_stack([np.eye(2), -corner.round()])

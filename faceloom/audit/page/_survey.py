@@ -113,9 +113,12 @@ def survey(asked: Asked, stored: SampleFields, say: Callable[[str], None], *, on
     receipts.refuse_lanes_put_back(asked.dataset)
     if on_cluster and is_connected() and asked.record.manifest.blocks >= _LEAST_BLOCKS_FOR_TASKS:
         return _survey_on_cluster(asked)
-    clip_table, total = ClipTable(asked.dataset), 0
+    clip_table = ClipTable(asked.dataset)
+    total = 0
     with scratch_database() as scratch:
-        decisions, makeup, time = _Decisions(asked, scratch), _Makeup(asked, scratch), _Time(asked)
+        decisions = _Decisions(asked, scratch)
+        makeup = _Makeup(asked, scratch)
+        time = _Time(asked)
         for batch in clip_table.batches(dict.fromkeys([*decisions.first_columns, *time.first_columns])):
             decisions.survey(batch)
             time.survey(batch)
@@ -201,7 +204,8 @@ class _Decisions:
         asked.shown.add(batch)
 
     def choose(self) -> None:
-        asked, rows = self._asked, self._rows
+        asked = self._asked
+        rows = self._rows
         if not rows.total:
             raise UserError(
                 f"the ledger of {asked.dataset} has no rows yet; run the same `build` or `curate` command until it "
@@ -263,8 +267,10 @@ class _Time:
             self._rules.survey(batch)
 
     def count(self, batches: Iterable[pa.Table]) -> Spent:
-        sources, rules = self._seen.finish(), self._rules
-        sample, incomplete = SourceSample(len(sources), self._asked.named), [np.zeros(0, np.int64)]
+        sources = self._seen.finish()
+        rules = self._rules
+        sample = SourceSample(len(sources), self._asked.named)
+        incomplete = [np.zeros(0, np.int64)]
         datasets = DatasetTally()
         narrow = (_select(batch, self.columns) for batch in batches)
         if rules:

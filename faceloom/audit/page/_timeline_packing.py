@@ -59,7 +59,8 @@ def pack_timelines(
     sources: Sequence[Source], table: pa.Table, account: Account, config: CurationConfig, dropped: Container[str]
 ) -> Packed:
     """Pack the ``sources`` of ``table``. A cause is a position in the ``account``."""
-    causes, whole = {(cost.outcome, cost.rule): at for at, cost in enumerate(account.costs)}, Packed()
+    causes = {(cost.outcome, cost.rule): at for at, cost in enumerate(account.costs)}
+    whole = Packed()
     groups = [sources[start : start + _TASK_SOURCES] for start in range(0, len(sources), _TASK_SOURCES)]
     tasks = ((group, table.take(np.array([at for each in group for at in each.rows]))) for group in groups)
     for packed in map_tasks(partial(_pack_group, causes, config, dropped), tasks, "timeline group", len(groups)):

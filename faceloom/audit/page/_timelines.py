@@ -78,10 +78,12 @@ class SourceSample:
 
     def add(self, rows: pa.Table, stretches: pa.Table) -> None:
         """Consider these ``rows`` of whole sources, with the :attr:`COLUMNS` and ``SOURCE``, and their ``stretches``."""
-        numbers, names = rows[SOURCE].to_numpy(), source_names(rows)
+        numbers = rows[SOURCE].to_numpy()
+        names = source_names(rows)
         self._is_named[numbers[_named_rows(rows, self.named)]] = True
         self._missing = [name for name in self._missing if not _named_rows(rows, [name]).any()]
-        at, sources = names.indices.to_numpy(), np.zeros(len(names.dictionary), np.int64)
+        at = names.indices.to_numpy()
+        sources = np.zeros(len(names.dictionary), np.int64)
         sources[at] = numbers
         own = source_names(stretches)
         self._count_losses(
@@ -91,7 +93,8 @@ class SourceSample:
         told = np.bincount(at, pc.fill_null(pc.list_value_length(recorded), 1).to_numpy())
         # Rows with a lane are among the stretches, unless a repack has dropped those.
         laned, bare = (np.bincount(at, each.to_numpy()) for each in (pc.is_valid(lane), pc.is_null(recorded)))
-        sources, sizes = np.append(self._winners, sources), np.append(self._sizes, np.maximum(told - laned, bare))
+        sources = np.append(self._winners, sources)
+        sizes = np.append(self._sizes, np.maximum(told - laned, bare))
         leads = np.isin(sources, np.concatenate([sources[:0], *(own for own, _ in self._leaders.values())]))
         # The winners are nearly in order already, which makes a stable sort fast.
         order = np.argsort(-self._lost_s[sources] - _AHEAD_S * (leads + 2 * self._is_named[sources]), kind="stable")
@@ -106,16 +109,19 @@ class SourceSample:
 
     def _count_losses(self, sources: Ints, at: Ints, stretches: pa.Table) -> None:
         """``at`` has the position of each stretch's source among the ``sources``."""
-        seconds, is_kept = stretches["seconds"].to_numpy(), pc.equal(stretches["outcome"], "kept").to_numpy()
+        seconds = stretches["seconds"].to_numpy()
+        is_kept = pc.equal(stretches["outcome"], "kept").to_numpy()
         self._lost_s[sources] = np.bincount(at, seconds * ~is_kept, len(sources)).round(3)
         rules = stretches["rule"].combine_chunks().dictionary_encode(null_encoding="encode")
-        cells, size = rules.indices.to_numpy() * len(sources) + at, len(rules.dictionary) * len(sources)
+        cells = rules.indices.to_numpy() * len(sources) + at
+        size = len(rules.dictionary) * len(sources)
         # A clip of unknown length has no seconds, and must still be found.
         by_rule = np.bincount(cells, seconds + 1e-9, size).astype(np.float64, copy=False).reshape(-1, len(sources))
         for rule, own_s in zip(rules.dictionary.to_pylist(), by_rule, strict=True):
             leaders, most_s = self._leaders.get(rule, (sources[:0], own_s[:0]))
             if (is_more := own_s > (most_s[-1] if len(most_s) == _LEADERS else 0)).any():
-                leaders, most_s = np.append(leaders, sources[is_more]), np.append(most_s, own_s[is_more])
+                leaders = np.append(leaders, sources[is_more])
+                most_s = np.append(most_s, own_s[is_more])
                 best = np.argsort(-most_s, kind="stable")[:_LEADERS]
                 self._leaders[rule] = leaders[best], most_s[best]
 
@@ -160,7 +166,8 @@ def timelines(
     table = stretch_table(taken, frames, places(dataset, taken, unplaced(taken)[:LOOKED_UP], frames))
     table = with_persons(dataset, table, taken).combine_chunks()
     found = list(_sources(table, taken, kept_out(dataset), judged.Finder(dataset, config)))
-    sources, files = [source for source, _ in found], {source.rows: file for source, file in found}
+    sources = [source for source, _ in found]
+    files = {source.rows: file for source, file in found}
     of_named = conformed(taken).select(["of_clip", "clip_id"]).filter(_named_rows(taken, sample.named))
     clips = set(pc.coalesce(*of_named.columns).to_pylist())
     timed = set(without_photos(table.append_column(ROW, [np.arange(len(table))]))[ROW].to_pylist())
@@ -284,7 +291,8 @@ def _choose_portraits(photos: Sequence[Source], table: pa.Table, people: Mapping
     """One of the ``photos`` for each of the ``people`` who has no picture, with as few others in it as can be."""
     if not photos or not people:
         return []
-    persons, crowds_first = table["person"].to_pylist(), sorted(photos, key=lambda each: -len(each.rows))
+    persons = table["person"].to_pylist()
+    crowds_first = sorted(photos, key=lambda each: -len(each.rows))
     best = {persons[at]: each for each in crowds_first if not each.note for at in each.rows}
     chosen = (best.get(each["person"]) for each in people["shown"] if not each["picture"])
     return list({each.rows: each for each in chosen if each}.values())[:PICTURED_SOURCES]

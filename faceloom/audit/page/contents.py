@@ -149,7 +149,8 @@ def _chart_json(chart: _Chart, config: CurationConfig) -> dict[str, Any]:
 
 def _range(made: Mapping[str, Any], chart: _Chart | None, config: CurationConfig) -> dict[str, float]:
     """The range of a slider: the bounds of the setting, or the width of the histogram that shows its limit."""
-    path, value = made["path"], made["value"]
+    path = made["path"]
+    value = made["value"]
     if made["kind"] == "whole" and {"least", "most"} <= made.keys():
         return {"low": made["least"], "high": made["most"], "step": 1}
     start = 1.0 if value is None else float(value)
@@ -165,13 +166,13 @@ def _range(made: Mapping[str, Any], chart: _Chart | None, config: CurationConfig
         scale = start / line if line and np.isfinite(line) else 1.0
         bins = len(drawn.kept)
         low, high = sorted((drawn.low * scale, (drawn.low + bins * drawn.step) * scale))
-    low, high = (
-        max(low, made.get("least", low), made.get("above", low)),
-        min(high, made.get("most", high), made.get("below", high)),
-    )
+    low = max(low, made.get("least", low), made.get("above", low))
+    high = min(high, made.get("most", high), made.get("below", high))
     step = round_step((high - low) / _RANGE_STEPS) if high > low else 1.0
     if made["kind"] == "whole":
-        low, high, step = float(np.floor(low)), float(np.ceil(high)), max(1.0, np.rint(step))
+        low = float(np.floor(low))
+        high = float(np.ceil(high))
+        step = max(1.0, np.rint(step))
     return {"low": low, "high": high, "step": step}
 
 

@@ -52,7 +52,8 @@ class _Counting:
 
     def __init__(self, shown: Iterable[float], countable: bool) -> None:
         self.histogram: Histogram | None = None
-        self._shown, self._whole = [mark for mark in shown if np.isfinite(mark)], countable
+        self._shown = [mark for mark in shown if np.isfinite(mark)]
+        self._whole = countable
         self._ends: list[npt.NDArray[np.float64]] = []
         self._seen = self._held = 0
 
@@ -77,8 +78,10 @@ class _Counting:
     def count(self, values: npt.NDArray[np.float64], kept: npt.NDArray[np.bool_]) -> None:
         if not self._seen:
             return
-        was, measured = self.histogram or self._empty(), np.flatnonzero(np.isfinite(values))
-        values, bins = values[measured], len(was.kept)
+        was = self.histogram or self._empty()
+        measured = np.flatnonzero(np.isfinite(values))
+        values = values[measured]
+        bins = len(was.kept)
         place = np.clip(np.floor((values - was.low) / was.step), 0, bins - 1).astype(np.int64)
         others, own = np.bincount(place + bins * kept[measured], minlength=2 * bins).reshape(2, bins)
         self.histogram = replace(
@@ -90,10 +93,12 @@ class _Counting:
         )
 
     def _empty(self, most: float = np.inf) -> Histogram:
-        held, tail = np.sort(np.concatenate(self._ends)), int(_TAIL * self._seen)
+        held = np.sort(np.concatenate(self._ends))
+        tail = int(_TAIL * self._seen)
         self._ends.clear()
         marks = [held[tail], held[-1 - tail], *self._shown]
-        low, high = float(min(marks)), min(most, float(max(marks)))
+        low = float(min(marks))
+        high = min(most, float(max(marks)))
         if 0 <= low < 0.5 * high:
             low = 0.0
         width = (high - low if high > low else abs(high)) / _BINS

@@ -105,17 +105,22 @@ def write_page(
     If the ledger has more than ``most_rows`` rows, the page has a sample of them. Raises :class:`UserError` if there is no
     dataset, if its ledger is empty or cannot be read, if ``out`` cannot be written, or if it exists and is not an audit page.
     """
-    dataset, out = find_dataset(dataset), location(out)
+    dataset = find_dataset(dataset)
+    out = location(out)
     if not is_remote(out):
         check_writable(out)
     refuse_foreign(out, is_audit_page)
     record = DatasetRecord.load(dataset)
     config = recorded_config(record.config)
-    shown, stored = Shown(dataset, export), SampleFields(dataset)
+    shown = Shown(dataset, export)
+    stored = SampleFields(dataset)
     asked = Asked(dataset, record, config, most_rows, review, frames_of, shown)
     surveyed = survey(asked, stored, say, on_cluster=_on_cluster)
-    found, makeup, spent = surveyed.decided, surveyed.makeup, surveyed.spent
-    export, withheld = export if found.exported else None, surveyed.list_withheld(kept_out(dataset))
+    found = surveyed.decided
+    makeup = surveyed.makeup
+    spent = surveyed.spent
+    export = export if found.exported else None
+    withheld = surveyed.list_withheld(kept_out(dataset))
     with grant_budget(spent.account.seconds) if _sparing else nullcontext() as budget:
         time = timelines(stored, record, spent.account, spent.sources, say, makeup["people"], shown.dropped, budget)
         examples = _examples(stored, export, found.examples, withheld, [*own_texts(config)], say, budget)
@@ -219,7 +224,8 @@ def _examples(
     for number, (example, row) in enumerate(counting(examples, len(examples), "preview"), 1):
         caption = said.get(row["clip_id"])
         if row["outcome"] == "kept" and export:
-            preview, caption = exported_preview(export, row), prompt_of(export, row)
+            preview = exported_preview(export, row)
+            caption = prompt_of(export, row)
         elif row["outcome"] == "kept":
             preview = _kept_preview(stored, row[PART], row["clip_id"], text_boxes[row["clip_id"]])
         elif example.row in withheld:
@@ -233,7 +239,8 @@ def _examples(
 
 
 def _read_captions(dataset: Path, rows: Sequence[Mapping[str, Any]]) -> dict[str, str]:
-    captions, said = SampleCaptions(dataset), dict[str, str]()
+    captions = SampleCaptions(dataset)
+    said = dict[str, str]()
     for part in {row[PART] for row in rows}:
         found = captions.read(part, [row for row in rows if row[PART] == part])
         said |= {clip: with_trigger(each.text, captions.trigger) for clip, each in found.items()}
@@ -242,7 +249,8 @@ def _read_captions(dataset: Path, rows: Sequence[Mapping[str, Any]]) -> dict[str
 
 def _rejected_part(row: Mapping[str, Any]) -> Clip:
     """The clip of ``row``. If it has stretches: its own sample's, or else the longest that its rule rejected."""
-    clip, stretches = Clip(**{name: row[name] for name in _CLIP if name in row}), row.get("stretches") or ()
+    clip = Clip(**{name: row[name] for name in _CLIP if name in row})
+    stretches = row.get("stretches") or ()
     own = [each for each in stretches if each["sample"] == row["clip_id"]]
     own = own or [each for each in stretches if each["rule"] == row["rule"]]
     if not own:

@@ -30,7 +30,8 @@ from faceloom.shards.video import decode_video, encode_video
 PREVIEW_HEIGHT = 160
 _WIDEST = 284
 _FPS = 12
-_FRAMES, _CHEAP_FRAMES = 30, 18
+_FRAMES = 30
+_CHEAP_FRAMES = 18
 _CRF = 27
 _DRAWN = 2
 """Landmarks are drawn on a picture enlarged by this factor. Scaled down again, their lines are thin and smooth."""
@@ -72,7 +73,8 @@ def _kept_preview(stored: SampleFields, part: int, clip_id: str, text_boxes: Seq
 def _source_previews(asked: Sequence[_Asked], budget: Budget | None = None) -> Iterator[Preview]:
     """The loops of a ``budget`` go to the last, because later rules are more about motion. The others get one frame."""
     try:
-        task_file, missing = landmarker_file("faceloom audit"), ""
+        task_file = landmarker_file("faceloom audit")
+        missing = ""
     except UserError as error:
         task_file, missing = None, f"without landmarks: {error}"
     notes = [unreadable(source.clip.path, source.clip.path) for source, _, _ in asked]

@@ -47,7 +47,8 @@ def stratify(
     With at most ``most_rows`` decided rows, all are taken. Otherwise, small strata are taken whole, and the others are
     sampled.
     """
-    outcome, rule = recorded.outcome, recorded.rule
+    outcome = recorded.outcome
+    rule = recorded.rule
     key = ((dataset.astype(np.int32) * len(OUTCOMES) + outcome) * 256 + rule + 1) * 2 + further
     order = np.argsort(key, kind="stable")
     key.sort()

@@ -31,7 +31,8 @@ _Known = Mapping[tuple[object, ...], Sequence[tuple[Row, Caption]]]
 def carry_captions(dataset: Path, pieces: Sequence[Row], view: View) -> Captioning:
     """For the writers of these ``pieces``. A clip that an undo brings back has its caption in an even earlier block."""
     parts = sorted(read_replaced(dataset).recut_parts.union(row["part"] for row in pieces))
-    keys, known = pa.array({row["source_key"] for row in pieces}), defaultdict(list)
+    keys = pa.array({row["source_key"] for row in pieces})
+    known = defaultdict(list)
     for rows, stored in zip(
         ClipTable(dataset, parts).samples(_COLUMNS), StoredCaptions(dataset).read(parts), strict=True
     ):
@@ -56,7 +57,8 @@ def _find_caption(
     """The user's words also hold for a clip that was moved. The build's words were true of another crop and time."""
     new = _with_own_time(ledger.row(decision, None))
     earlier = reversed(known.get(tuple(map(new.get, _OF_LANE)), ()))
-    middle_s, moved = (new["t0_s"] + new["t1_s"]) / 2, None
+    middle_s = (new["t0_s"] + new["t1_s"]) / 2
+    moved = None
     for old, caption in earlier:
         if old.get("file_checksum") in (None, new["file_checksum"]) and old["t0_s"] <= middle_s < old["t1_s"]:
             if old.get(CUT) == new.get(CUT):

@@ -60,7 +60,8 @@ def make_cuts(dataset: Path, request: Request) -> list[str]:
     Ray is started, or joined, only if there is work. ``request`` says how, and may have settings for the workers.
     Raises :class:`UserError`.
     """
-    decisions, lines = read_decisions(dataset), []
+    decisions = read_decisions(dataset)
+    lines = []
     before = after = read_cuts(dataset, decisions)
     if before.outdated:
         if not DatasetRecord.load(dataset).in_work(dataset).complete:
@@ -100,7 +101,8 @@ def _as_clip(row: Row) -> Clip:
 
 def _check_sources(dataset: Path, rows: list[Row]) -> Iterator[str | None]:
     """What is wrong with the file of each row. A piece that fails would lose the clips that it has."""
-    finder, faults = Finder(dataset), dict[str, str | None]()
+    finder = Finder(dataset)
+    faults = dict[str, str | None]()
     for row in rows:
         if row["path"] not in faults:
             try:
@@ -136,10 +138,8 @@ def _decide(dataset: Path, rows: list[Row], revision: _Revision | None, request:
 def _describe_lacking(dataset: Path, request: Request) -> list[str]:
     """What other commands have added stays with the old ids. Only transcripts and vectors follow by themselves."""
     measures = read_measures(dataset, but=TRANSCRIPT if LateTranscripts.split_off(request)[1] else None)
-    again, of_table = (
-        "run the same `{}` command again".format,
-        "add their rows, and run `faceloom measure --table` again",
-    )
+    again = "run the same `{}` command again".format
+    of_table = "add their rows, and run `faceloom measure --table` again"
     added = {
         f"the measure {each.name}": again("faceloom measure") if each.declaration else of_table
         for each in measures
@@ -151,8 +151,10 @@ def _describe_lacking(dataset: Path, request: Request) -> list[str]:
 
 def _assign_cuts(dataset: Path, rows: list[Row]) -> dict[str, list[Decision]]:
     """The cuts of each of the pieces ``rows``, by its id without a revision. Each has only its place there."""
-    cuts, found = list_cuts(read_decisions(dataset)), defaultdict(list)
-    places, parts = [place for cut in cuts for place in cut.places], sorted({row["part"] for row in rows})
+    cuts = list_cuts(read_decisions(dataset))
+    found = defaultdict(list)
+    places = [place for cut in cuts for place in cut.places]
+    parts = sorted({row["part"] for row in rows})
     pieces = Pieces(dataset, places, parts, Replaced(dataset, DatasetRecord.load(dataset)))
     for cut in cuts:
         for place in cut.places:

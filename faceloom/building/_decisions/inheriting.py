@@ -41,9 +41,12 @@ def to_inherit(earlier: Path, theirs: Sequence[Decision], dataset: Path, own: Se
 
 def merged(own: Sequence[Decision], theirs: Sequence[Decision], new: Sequence[Decision]) -> Iterator[Decision]:
     """``own`` and ``new`` by their time. Whatever the clocks said, both keep their order: ``new`` that of ``theirs``."""
-    positions, by_id, at = {each.id: n for n, each in enumerate(own)}, {each.id: each for each in new}, 0
+    positions = {each.id: n for n, each in enumerate(own)}
+    by_id = {each.id: each for each in new}
+    at = 0
     for each in theirs:
-        start, at = at, max(at, positions.get(each.id, -1) + 1)
+        start = at
+        at = max(at, positions.get(each.id, -1) + 1)
         while each.id in by_id and at < len(own) and own[at].time <= each.time:
             at += 1
         yield from own[start:at]
@@ -81,8 +84,11 @@ def _without_replaced(earlier: Path, decisions: list[Decision]) -> list[Decision
     """The place of a replaced sample or lane may show other pictures now, and somebody else."""
     if not (replaced := read_replaced(earlier)):
         return decisions
-    people, samples = read_people(earlier), set(select_outdated(replaced.read_samples())["clip_id"].to_pylist())
-    lanes, is_old, current = Places(people), replaced.among(people), replaced.without(people)
+    people = read_people(earlier)
+    samples = set(select_outdated(replaced.read_samples())["clip_id"].to_pylist())
+    lanes = Places(people)
+    is_old = replaced.among(people)
+    current = replaced.without(people)
 
     def staying(places: tuple[Place, ...]) -> tuple[Place, ...]:
         return tuple(place for place in places if set(is_old[lanes.match(place)]) != {True})

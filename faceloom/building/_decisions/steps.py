@@ -86,7 +86,8 @@ def _trace(dataset: Path, since: int, own: list[Decision]) -> list[str]:
 
 def count_drops(table: SampleTable) -> list[str]:
     """Lines that tell of the drops in ``table``."""
-    dataset, lines = table.root, []
+    dataset = table.root
+    lines = []
     if dropped := len(table.sources.dropped):
         lines.append(
             f"note: exports and training leave out {counted(dropped, 'sample', grouped=True)} dropped in review; "

@@ -74,7 +74,8 @@ def update_page(dataset: Path, page: Path) -> None:
     """Write the ``page`` of ``dataset``, unless it was made from the same files. Raises :class:`UserError`."""
     with writing(dataset, "build", "build"):
         # Before the page reads them: a decision that is made meanwhile must leave it outdated.
-        folder, ledger = Beside.of(dataset).export, DatasetRecord.load(dataset).ledger
+        folder = Beside.of(dataset).export
+        ledger = DatasetRecord.load(dataset).ledger
         export = None if folder is None else _ExportFiles(dataset, folder)
         stamp = _stamp(dataset, export)
         catalogue_measures(dataset, map_tasks)

@@ -64,7 +64,9 @@ def take_steps(
     say(steps.run(Step.CUTS, make_cuts, dataset, request))
     # In a review, only cuts give new samples. An earlier run may have been killed after it made them.
     may_have_grown = setup is not None or any(last.recut for last in DatasetRecord.load(dataset).revisions[-1:])
-    file_notes, choice, wishes = [], None, Wishes()
+    file_notes = []
+    choice = None
+    wishes = Wishes()
     if may_have_grown:
         config = setup.config if setup else request.recipe.settings(begun=read_settings(dataset))
         shown = console or Console(quiet=True)
@@ -100,7 +102,8 @@ def update_export(dataset: Path, export: Path, address: str | None = None) -> li
     if not (export / RECORD).is_file():
         command = f"faceloom export-clips {quote_path(dataset)} --for TRAINER --out {quote_path(export)}"
         raise UserError(f"{export} is not an export; make one with: {command}")
-    request, before = Request(dataset, dataset.parent, address=address), DatasetRecord.load(dataset).revisions
+    request = Request(dataset, dataset.parent, address=address)
+    before = DatasetRecord.load(dataset).revisions
 
     def follow() -> Exported:
         moved = "the export's lists now have the paths of this folder"

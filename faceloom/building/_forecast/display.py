@@ -45,7 +45,8 @@ def forecast_lines(
     """What the clips that ``plan`` has left will take on ``hardware``, or so many ``hours`` of such footage."""
     if (footage := footage_left(plan)) is None:
         return [f"no forecast: {'no clip that is left has a known length' if plan.blocks_left else 'no clip is left'}"]
-    footage, gpu = footage.lasting(3600 * hours) if hours else footage, gpu_of(hardware)
+    footage = footage.lasting(3600 * hours) if hours else footage
+    gpu = gpu_of(hardware)
     work = curation_work(footage, plan.config, gpu or A800, COSTS)
     if request.target is not None and options is not None:
         precutter = make_precutter(request, options, plan.config)
@@ -80,7 +81,8 @@ def _load_of(plan: CurationPlan, footage: Footage, work: Work, hours: float | No
         files = footage.seconds / footage.clip_s if footage.clip_s else footage.pieces
         unread = files if footage.clip_s else 0
     if hours or unread:
-        step_s, tokens = piece_s(plan.config), plan.config.face.encoder != "none"
+        step_s = piece_s(plan.config)
+        tokens = plan.config.face.encoder != "none"
         by_length = overhead.count_blocks(footage.seconds / 3600, step_s, tokens=tokens) if plan._pieces else 1.0
         blocks = max(by_length, footage.pieces / block_clips(round(footage.pieces)))
     source_bytes = footage.seconds * (footage.pixels_per_s or PIXELS_OF_720P) * overhead.SOURCE_BYTES_PER_PIXEL

@@ -55,7 +55,8 @@ def _lengths(plan: CurationPlan) -> tuple[NDArray[np.float64], int, float]:
     """The seconds of the clips or pieces that are left, the number of unread clips, and the mean seconds of read ones."""
     if plan._pieces is not None:
         seconds = np.concatenate([np.zeros(0), *(each for at, each in plan._seconds().items() if at not in plan.done)])
-        read, unread = np.nan_to_num(plan._pieces.lengths["seconds"]), plan._pieces.unread
+        read = np.nan_to_num(plan._pieces.lengths["seconds"])
+        unread = plan._pieces.unread
     else:
         clips = (clip for _, block in plan.blocks() for clip in block)
         with closing(LengthReader(plan.config.storage, math.inf, _DEADLINE_S)) as reader:

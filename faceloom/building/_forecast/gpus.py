@@ -6,7 +6,9 @@ from dataclasses import dataclass
 from faceloom.building._forecast.operations import Operations
 
 # The shares of the peaks that are assumed.
-_OF_FP32, _OF_TF32, _OF_BANDWIDTH = 0.7, 0.35, 0.75
+_OF_FP32 = 0.7
+_OF_TF32 = 0.35
+_OF_BANDWIDTH = 0.75
 _OF_SHARED_FP32 = 0.5
 """In graphics chips since Ampere, half of the units for float32 also do the integer work."""
 

@@ -51,7 +51,9 @@ def _values(text: str) -> dict[str, str]:
 
 
 def _hardware(values: dict[str, str]) -> Hardware:
-    cores, gpus, nodes = int(values["cores"]), int(values.get("gpus", "gpu" in values)), int(values.get("nodes", 1))
+    cores = int(values["cores"])
+    gpus = int(values.get("gpus", "gpu" in values))
+    nodes = int(values.get("nodes", 1))
     name = values.get("gpu", A800.name)
     # The whole name, so that "8 A800" is not read as one GPU.
     if (kind := kind_of(name)) is None or split_name(kind.name) != split_name(name):

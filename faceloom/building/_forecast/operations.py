@@ -38,7 +38,8 @@ _PYRAMID_BYTES = 14.6
 """Moved to scale and pool the correlation of two cells."""
 WHISPERS = {CPU_MODEL: (768, 12, 12), GPU_MODEL: (1280, 32, 4)}
 """The width, and the layers of encoder and decoder."""
-_AUDIO_STEPS, _VOCABULARY = 1500, 51_866
+_AUDIO_STEPS = 1500
+_VOCABULARY = 51_866
 
 
 def raft(config: FlowConfig, width: int = WIDTH, frames: int = FRAMES) -> Operations:

@@ -17,7 +17,8 @@ from faceloom.storage._whole_files import _CONNECTIONS
 PLAN_S_PER_FILE = 0.00011
 """In the driver: listing and planning."""
 REMOTE_LISTING_S_PER_FILE = 0.00028
-LENGTH_S_PER_FILE, REMOTE_LENGTH_S_PER_FILE = 0.003, 0.012
+LENGTH_S_PER_FILE = 0.003
+REMOTE_LENGTH_S_PER_FILE = 0.012
 DISPATCH_S_PER_CALL = 0.0027
 """In the engine of a node. Each piece and each sample is a call."""
 DEALING_S_PER_BLOCK = 0.057
@@ -31,11 +32,15 @@ COPIES_S_PER_PAIR = 5.5e-12
 """Hashes also meet by chance, which grows with the square of the samples."""
 LISTS_S_PER_CLIP = 0.00002
 """In the driver, for an export."""
-PLACING_S_PER_CLIP, REMOTE_PLACING_S_PER_CLIP = 0.0007, 0.015
-DRIVER_S_PER_STILL, STILLS_S_PER_LANE, STILLS_S_PER_TRY = 0.003, 0.053, 0.6
+PLACING_S_PER_CLIP = 0.0007
+REMOTE_PLACING_S_PER_CLIP = 0.015
+DRIVER_S_PER_STILL = 0.003
+STILLS_S_PER_LANE = 0.053
+STILLS_S_PER_TRY = 0.6
 
 # How many tasks a step keeps busy.
-_PEOPLE_TASKS, _CLOSING_TASKS = 6, 128
+_PEOPLE_TASKS = 6
+_CLOSING_TASKS = 128
 _SERIAL_KEYS = 80_000
 """The pages of so many keys follow each other before tasks have divided a folder among them."""
 
@@ -43,17 +48,26 @@ _SERIAL_KEYS = 80_000
 LENGTH_REQUESTS_PER_FILE = 4
 WRITER_REQUESTS_PER_BLOCK = 20
 CLOSING_REQUESTS_PER_BLOCK = 13
-PRECUT_REQUESTS_PER_CLIP, PLACING_REQUESTS_PER_CLIP, PLACING_REQUESTS_PER_BLOCK = 2, 4, 16
+PRECUT_REQUESTS_PER_CLIP = 2
+PLACING_REQUESTS_PER_CLIP = 4
+PLACING_REQUESTS_PER_BLOCK = 16
 
 # Assumptions.
 REQUEST_S = 0.02
 STREAM_BYTES_PER_S = 100e6
 NODE_BYTES_PER_S = 1e9
 SOURCE_BYTES_PER_PIXEL = 0.1 / 8
-_LISTINGS_OF_BLOCKS, _LIST_BYTES_PER_CLIP = 10, 145
-_LANES_PER_STILL, _TRIES_PER_STILL, _REQUESTS_PER_LANE = 3, 2, 20
+_LISTINGS_OF_BLOCKS = 10
+_LIST_BYTES_PER_CLIP = 145
+_LANES_PER_STILL = 3
+_TRIES_PER_STILL = 2
+_REQUESTS_PER_LANE = 20
 
-WRITERS, DRIVER, ENGINES, NETWORK, CLOSING = "writers", "the driver", "dispatching", "the network", "closing steps"
+WRITERS = "writers"
+DRIVER = "the driver"
+ENGINES = "dispatching"
+NETWORK = "the network"
+CLOSING = "closing steps"
 
 
 @dataclass(frozen=True)
@@ -104,7 +118,8 @@ def count_blocks(hours: float, step_s: float = 60.0, *, tokens: bool = False) ->
 
 def estimate_overhead(load: Load, nodes: int, cores: float) -> Overhead:
     """The seconds of each part on so many ``nodes``, which have so many ``cores`` in all."""
-    remote_in, tasks = load.fetched_bytes > 0, min(cores, MOST_AT_ONCE)
+    remote_in = load.fetched_bytes > 0
+    tasks = min(cores, MOST_AT_ONCE)
     readers = tasks if nodes > 1 and uses_cluster(load.unread, lambda: cores) else _READERS
     length_s = (REMOTE_LENGTH_S_PER_FILE if remote_in else LENGTH_S_PER_FILE) / min(readers, cores)
     length_s += remote_in * LENGTH_REQUESTS_PER_FILE * REQUEST_S / readers
@@ -149,7 +164,8 @@ def _estimate_stills(load: Load, tasks: float) -> float:
 
 def _estimate_placing(load: Load, nodes: int, tasks: float) -> float:
     """All of an export but decoding, encoding and the transfers of its videos."""
-    alone_s, shared_s = load.clips * LISTS_S_PER_CLIP, load.clips * PLACING_S_PER_CLIP
+    alone_s = load.clips * LISTS_S_PER_CLIP
+    shared_s = load.clips * PLACING_S_PER_CLIP
     if load.remote_out:
         alone_s += load.clips * _LIST_BYTES_PER_CLIP / STREAM_BYTES_PER_S
         alone_s += load.blocks * _LISTINGS_OF_BLOCKS * REMOTE_LISTING_S_PER_FILE

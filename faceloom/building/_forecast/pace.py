@@ -11,8 +11,12 @@ from faceloom.building._hardware import Hardware
 from faceloom.curation.config import RunConfig
 from faceloom.curation.preflight import PoolSizes
 
-CORES, GPUS, LONGEST = "cores", "GPUs", "the longest piece"
-FACE, FLOW, MEASURE = "face workers", "flow workers", "measure workers"
+CORES = "cores"
+GPUS = "GPUs"
+LONGEST = "the longest piece"
+FACE = "face workers"
+FLOW = "flow workers"
+MEASURE = "measure workers"
 
 
 @dataclass(frozen=True)
@@ -52,7 +56,8 @@ def pace_of(
     gpu_s = work.flow_gpu_s + work.whisper_gpu_s
     loads = (work.flow_gpu_s, of_flow), (work.whisper_gpu_s, for_whisper), (gpu_s, of_flow + for_whisper)
     cores = max(hardware.total("CPU"), sizes.face * run.face.cpus + sizes.flow * run.flow.cpus, 1.0)
-    face_s, at_once = work.face_s + work.whisper_gpu_s, max(1.0, work.samples)
+    face_s = work.face_s + work.whisper_gpu_s
+    at_once = max(1.0, work.samples)
     face_s += 0.0 if sizes.flow else work.flow_s
     busy_s = {
         # CUDA keeps a core busy while it waits.

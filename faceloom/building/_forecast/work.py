@@ -119,9 +119,11 @@ def uncounted(config: CurationConfig) -> Iterator[str]:
 
 def _finishing(config: CurationConfig, gpu: GpuKind, costs: Costs, given: Yield) -> tuple[float, float]:
     """The CPU and GPU seconds of a sample in the flow pool."""
-    flow, face = config.flow, config.face
+    flow = config.flow
+    face = config.face
     statistics_s = costs.coarse_s if flow.coarse else costs.statistics_s
-    cpu_s, gpu_s = costs.face_s + statistics_s * (flow.model != "none"), 0.0
+    cpu_s = costs.face_s + statistics_s * (flow.model != "none")
+    gpu_s = 0.0
     raft = operations.raft(flow, costs.width, max(2, round(given.filled * costs.frames)))
     if config.run.flow.gpus and flow.device != "cpu":
         gpu_s += gpu.seconds(raft, tensor_cores=flow.dtype in ("tf32", "bf16"))

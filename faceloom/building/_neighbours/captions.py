@@ -43,7 +43,8 @@ Source = tuple[str, str]
 FILES = pa.schema({"source": pa.uint64(), "path": pa.large_string(), "text": pa.large_string(), "photo": pa.bool_()})
 """A row for each listed source, by its hash. ``path`` has its caption. For a table, ``text`` is the answer."""
 
-_MOST_KIB, _MOST_JSON_KIB = 64, 1024
+_MOST_KIB = 64
+_MOST_JSON_KIB = 1024
 _TASKS, _LEAST_VOLUMES = 32, 8
 """Few, because each task reads the record and lists the captions."""
 _SOURCES = pa.schema({"source": pa.uint64(), "original": pa.uint64(), "seconds": pa.float64(), "sampled": pa.bool_()})
@@ -77,7 +78,8 @@ def give_captions(dataset: Path, files: pa.Table, unused: Unused, readings: Read
     """
     done = Captioned()
     with writing(dataset, "build", "captions"):
-        record, root = DatasetRecord.load_complete(dataset), dataset.absolute()
+        record = DatasetRecord.load_complete(dataset)
+        root = dataset.absolute()
         parts = range(record.manifest.blocks)
         step = VOLUME_BLOCKS * max(_LEAST_VOLUMES, math.ceil(len(parts) / VOLUME_BLOCKS / _TASKS))
         groups = [parts[at : at + step] for at in parts[::step]]
@@ -136,7 +138,8 @@ def _follow_files(
             done.samples += pc.sum(pc.equal(ledger["outcome"], "kept"), min_count=0).as_py()
             continue
         kept = taken_down.without(ledger.filter(pc.equal(ledger["outcome"], "kept")))
-        before, current = by_clip(stored), kept["clip_id"].to_pylist()
+        before = by_clip(stored)
+        current = kept["clip_id"].to_pylist()
         now = dict(before)
         # The text file of a restored clip describes the video that has taken its place.
         kept = kept.filter(np.array([clip not in restored for clip in current], bool))
@@ -191,10 +194,12 @@ def _ask(files: pa.Table, found: Sequence[pa.Table]) -> pa.Table:
     at, originals = (
         np.asarray(pc.index_in(rows[name], files["source"]).fill_null(-1)) for name in ("source", "original")
     )
-    seconds, is_sampled = np.zeros(len(files)), np.zeros(len(files), bool)
+    seconds = np.zeros(len(files))
+    is_sampled = np.zeros(len(files), bool)
     np.fmax.at(seconds, at, np.asarray(rows["seconds"]))
     is_sampled[at[flags(rows["sampled"])]] = True
-    has_file, givers = flags(files["path"].is_valid()), np.arange(len(files))
+    has_file = flags(files["path"].is_valid())
+    givers = np.arange(len(files))
     gives = (originals >= 0) & has_file[at] & ~has_file[originals]
     takers, first = np.unique(originals[gives], return_index=True)
     givers[takers] = at[gives][first]

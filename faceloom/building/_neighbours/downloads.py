@@ -40,7 +40,8 @@ def add_details(manifest: Path, folders: Folders, unused: Unused, readings: Read
 
     Returns the source of each question to ``readings``.
     """
-    batches, sources = [], []
+    batches = []
+    sources = []
     with pq.ParquetFile(manifest) as file:
         for batch in file.iter_batches(_ROWS, columns=["dataset", "source_key", "path"]):
             found = (next(iter(folders.beside(video, DETAILS)), None) for video in batch["path"].to_pylist())

@@ -18,7 +18,8 @@ from faceloom.curation.manifest.adapters.tree import absolute
 from faceloom.storage.location import is_remote, location
 from faceloom.storage.transfers import current, read_bytes
 
-CAPTION, DETAILS = ".txt", ".info.json"
+CAPTION = ".txt"
+DETAILS = ".info.json"
 SUBTITLES = (".srt", ".vtt", ".ass", ".ssa", ".sbv", ".ttml", ".lrc", ".srv3", ".json3")
 _ENDING = re.compile(
     rf"(?:\.txt|\.info\.json|(?:\.[a-z]{{2,3}}(?:-[\w-]+)?)?(?:{'|'.join(map(re.escape, SUBTITLES))}))$", re.IGNORECASE
@@ -37,7 +38,8 @@ class Folders:
     """
 
     def __init__(self, footage: Path, listing: ListingConfig) -> None:
-        self.survey, self.listing = current_survey(), listing
+        self.survey = current_survey()
+        self.listing = listing
         self.root: str | None = None
         self.others: dict[str, list[str]] = {}
         self.unlisted: set[str] = set()
@@ -60,7 +62,8 @@ class Folders:
         folder, name, stem = split_video(video)
         if self.root is None and folder not in self._named:
             self._add(folder, self._names(folder))
-        named, usual = self._named.get(folder, {}), self._usual.get(folder, [])
+        named = self._named.get(folder, {})
+        usual = self._usual.get(folder, [])
         if not named and not usual:
             return []
 
@@ -89,10 +92,12 @@ class Folders:
         videos = set(filter(is_video, names))
         others = sorted((name for name in names if name not in videos and not is_companion(name)), reverse=True)
         named: dict[tuple[str, str], list[str]] = {}
-        usual, stems = [], {compose(name.rpartition(".")[0]) for name in (videos if others else ())}
+        usual = []
+        stems = {compose(name.rpartition(".")[0]) for name in (videos if others else ())}
         for name in others:  # .txt comes before .TXT
             if ending := _ENDING.search(name):
-                stem, kind = compose(name[: ending.start()]), ending[0].lower()
+                stem = compose(name[: ending.start()])
+                kind = ending[0].lower()
                 kind = kind if kind in (CAPTION, DETAILS) else SUBTITLES[0]
                 if stem in stems and name == stem + kind:
                     usual.append(name)

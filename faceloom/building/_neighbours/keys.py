@@ -32,7 +32,8 @@ class Keys:
         if folder not in self._known:
             self._known[folder] = _group(self._folders.list_names(folder))
         files, fields = self._known[folder]
-        found, (key, field) = [*files.get(name, ()), *files.get(stem, ())], _split(stem)
+        found = [*files.get(name, ()), *files.get(stem, ())]
+        (key, field) = _split(stem)
         if field and key in files and not _AUXILIARY.search(field):
             others = [each for each in fields.get(key, ()) if not _AUXILIARY.search(each)]
             if (main := next((each for each in _MAIN if each in others), None)) in (None, field):
@@ -69,7 +70,8 @@ def _group(listed: Iterable[str]) -> tuple[dict[str, list[str]], dict[str, list[
         (key, field), suffix = _split(stem), suffix.lower()
         if suffix == "json" or (rank_headings([suffix]) and suffix != "description"):  # yt-dlp's, of an upload
             if not (rank_headings([field]) or (suffix == "json" and field in _OF_JSON)):
-                key, field = stem, ""
+                key = stem
+                field = ""
             if suffix != "txt" or field or key in fields:
                 ranked[key].append((suffix == "json", "short" in field, field, name))
     return {key: [each[-1] for each in sorted(files)] for key, files in ranked.items()}, fields

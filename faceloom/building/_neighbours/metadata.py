@@ -30,7 +30,8 @@ _MOST_TABLES = 64
 """With one suffix and unusual names. More are annotations of single videos or shards, and would cost a request each."""
 _MOST_DOCUMENTS = 1024
 """The same for JSON of any name."""
-_MOST_MIB, _MOST_JSON_MIB = 2048, 256
+_MOST_MIB = 2048
+_MOST_JSON_MIB = 256
 _AS_LIST = "give the table in place of the folder"
 
 
@@ -58,7 +59,9 @@ class Metadata:
         *,
         by_form: bool,
     ) -> None:
-        self._folders, self._unused, self._list_videos = folders, unused, list_videos
+        self._folders = folders
+        self._unused = unused
+        self._list_videos = list_videos
         self._by_form = by_form
         self._elsewhere = cache(lambda folder: Elsewhere(location(folder)))
         self.captions: dict[str, Described] = {}
@@ -89,7 +92,8 @@ class Metadata:
 
     def _list_tables(self) -> list[str]:
         """Those with usual names first, and of these the nearest. Outside the footage, only such ones count."""
-        root, survey = self._folders.root, self._folders.survey
+        root = self._folders.root
+        survey = self._folders.survey
         inside = [path for path in self._unused.list_files() if self._is_table(path)]
         counts = Counter(path.rpartition(".")[2] for path in inside if not _is_usual(path))
         tables = {path for path in inside if _is_usual(path) or counts[path.rpartition(".")[2]] <= _MOST_TABLES}
@@ -116,7 +120,9 @@ class Metadata:
 
     def _read(self, path: str, table: CaptionTable) -> None:
         found: dict[str, str] = {}
-        several, fits, missing = set[str](), dict[str, int](), 0
+        several = set[str]()
+        fits = dict[str, int]()
+        missing = 0
         for row in table.rows if table.captions else ():
             if texts := find_captions(row.cells, table.captions, by_form=self._by_form):
                 video, fit = self._match(path, dict(table.list_names(row)))
@@ -162,11 +168,14 @@ class Metadata:
 
     def _find(self, table: str, written: str) -> str | None:
         """The listed video that a row of ``table`` means."""
-        name, folder, root = tidy_name(written), posixpath.dirname(table), self._folders.root
+        name = tidy_name(written)
+        folder = posixpath.dirname(table)
+        root = self._folders.root
         last = posixpath.basename(name)
         if hash(last) not in self._stems and hash(last.rpartition(".")[0]) not in self._stems:
             return None
-        parts, is_absolute = name.split("/"), bool(re.match(r"[/~]|\w+:/", name))
+        parts = name.split("/")
+        is_absolute = bool(re.match(r"[/~]|\w+:/", name))
         # A path of the publisher's machine, or one that begins above the table.
         tails = (at for at in range(1, len(parts)) if is_absolute or folder.endswith(f"/{parts[at - 1]}"))
         is_inside = root is not None and table.startswith(f"{root}/")
@@ -195,7 +204,8 @@ class Metadata:
     @cached_property
     def _videos(self) -> dict[str, str | None]:
         """By their paths, and by those that they would have if they were unpacked; None if several would."""
-        listed, unpacked = {_spell(video): video for video in self._list_videos()}, dict[str, str | None]()
+        listed = {_spell(video): video for video in self._list_videos()}
+        unpacked = dict[str, str | None]()
         for video in filter(split_member, listed.values()):
             path = _spell(unpack_path(video))
             unpacked[path] = None if path in unpacked else video

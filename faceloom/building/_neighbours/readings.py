@@ -27,7 +27,8 @@ Question = tuple[Any, ...]
 """The path of a file, then all else that the answer depends on."""
 _KEY = pa.binary(16)
 _SCHEMA = pa.schema([("key", _KEY), ("answer", pa.large_string())])
-_READERS, _TASK_FILES = 16, 1024
+_READERS = 16
+_TASK_FILES = 1024
 _ERROR = "!"
 """Begins the text of an error, and no JSON."""
 
@@ -47,7 +48,9 @@ class Readings:
         join: Callable[[], object] | None,
     ) -> None:
         self._dataset, self._name = dataset, f"beside-{name}"
-        self._folders, self._read, self._join = folders, read, join
+        self._folders = folders
+        self._read = read
+        self._join = join
         self._current = _SCHEMA.empty_table()
         self._stored_keys = self._current["key"]
 
@@ -63,7 +66,8 @@ class Readings:
         _, first, same = np.unique(hash_texts(*questions.columns)[unknown], return_index=True, return_inverse=True)
         new = np.sort(unknown[first])
         at[unknown] = len(stored) + np.searchsorted(new, unknown[first][same])
-        starts, questions = range(0, len(new), _TASK_FILES), questions.combine_chunks()
+        starts = range(0, len(new), _TASK_FILES)
+        questions = questions.combine_chunks()
         if len(starts) > 1 and self._join is not None:
             self._join()
         groups = (_list_rows(questions.take(new[start : start + _TASK_FILES])) for start in starts)
@@ -85,7 +89,8 @@ class Readings:
 
         Errors are not kept.
         """
-        table, self._current = self._current, _SCHEMA.empty_table()
+        table = self._current
+        self._current = _SCHEMA.empty_table()
         counts = flags(pc.and_not(table["key"].is_valid(), pc.starts_with(table["answer"], _ERROR))) & wanted
         keys = table["key"].filter(counts)
         table = take_rows(table, np.flatnonzero(counts)[np.unique(pc.index_in(keys, keys))])

@@ -199,7 +199,8 @@ class Neighbours:
         """The :data:`FILES`. Of the clips of a source, the last counts."""
         tables = []
         for batch in self._batches(["dataset", "source_key", "path", "labels"]):
-            videos, keys = batch["path"].to_pylist(), batch["source_key"].to_pylist()
+            videos = batch["path"].to_pylist()
+            keys = batch["source_key"].to_pylist()
             labelled = pc.match_substring(batch["labels"], '"caption":"', ignore_case=True).fill_null(False)
             paths, texts = zip(*map(find, videos, labelled.to_pylist()), strict=True)
             files = pa.table([hash_sources(batch), paths, texts, [*map(is_photo, keys)]], FILES)

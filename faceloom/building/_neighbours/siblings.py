@@ -40,7 +40,8 @@ def find_captions(folders: Folders, list_videos: Callable[[], Iterable[str]]) ->
 
 def _list_candidates(folders: Folders, list_videos: Callable[[], Iterable[str]]) -> Iterator[tuple[str, list[str]]]:
     """The folders for captions with their files: in the footage's folder, and beside it or the folders of a list."""
-    survey, root = folders.survey, folders.root
+    survey = folders.survey
+    root = folders.root
     yield from (each for each in folders.others.items() if _OF_CAPTIONS.search(each[0], len(root or "")))
     if not folders.listing.all_shapes:
         return

@@ -21,7 +21,8 @@ from faceloom.shards._format.photos import SUFFIXES, is_photo
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage._archives.names import is_archive
 
-_NAMED, _MOST_ENDINGS = 2, 6
+_NAMED = 2
+_MOST_ENDINGS = 6
 _NO_VIDEO = "no video beside it has its name"
 _GIVE_RATE = "give their rate, as in --set listing.frames_fps=25"
 _FRAMES = f"taken for the frames of a video; {_GIVE_RATE}, or if they are photos, give each a {CAPTION} or another name"
@@ -113,7 +114,8 @@ class Unused:
 
     def list_files(self) -> Iterator[str]:
         """All but videos, hidden files, what Faceloom has written, and archives, of which the listing tells."""
-        folders, root = self._folders.others, self._folders.root or ""
+        folders = self._folders.others
+        root = self._folders.root or ""
         ours = {folder for folder, names in folders.items() if _is_output(folder, names, folders)}
         for folder in sorted(folders):
             below = folder[len(root) :].split("/")

@@ -63,7 +63,8 @@ class Doubts:
         if self.share[row] < _WORTH_SAYING:
             return None
         rule = _rules(self.config)[self.rule[row]]
-        value, limit = f"{self.value[row]:.3g}", f"{self.threshold[row]:.3g}"
+        value = f"{self.value[row]:.3g}"
+        limit = f"{self.threshold[row]:.3g}"
         side = "above" if rule.at_most else "below"
         measured = f"at its limit, {limit}" if value == limit else f"{value}, rejected {side} {limit}"
         names = statistics_in(rule.value)

@@ -18,7 +18,9 @@ def rank_samples(table: SampleTable, samples: pa.Table) -> pa.Table:
 
     The column ``order`` has the rows of this table, the nearest to a limit first.
     """
-    config, ids, count = recorded_config(table.record.config), [], 0
+    config = recorded_config(table.record.config)
+    ids = []
+    count = 0
     known = {name: np.empty(len(samples)) for name in sorted(statistics_of(config).intersection(table.schema.names))}
     for batch in table.batches(["clip_id", *known], "not_dropped"):
         for name, values in known.items():
@@ -26,7 +28,8 @@ def rank_samples(table: SampleTable, samples: pa.Table) -> pa.Table:
         ids += batch["clip_id"].chunks
         count += len(batch)
     doubts = Doubts.of({name: known.pop(name)[:count] for name in list(known)}, count, config)
-    shown, places = np.ones(len(samples), bool), samples.select(_BY_TIME)
+    shown = np.ones(len(samples), bool)
+    places = samples.select(_BY_TIME)
     if count < len(samples):
         shown = np.asarray(pc.is_in(samples["clip_id"], pa.chunked_array(ids, pa.string())))
         places = places.filter(shown)

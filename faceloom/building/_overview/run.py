@@ -53,7 +53,9 @@ class Overview:
                 "take a part of it with faceloom shards repack --where"
             )
         self.table, self.is_large = SampleTable(dataset, record, reviewed=False), count >= LEAST_SAMPLES
-        self._dataset, self._stores, self._count = dataset, stores, count
+        self._dataset = dataset
+        self._stores = stores
+        self._count = count
 
     def read_samples(self) -> pa.Table:
         """All stored ``SAMPLES``, each column in one piece."""

@@ -135,7 +135,8 @@ class _Search:
         if not {photo.sha256 for photo in photos} <= set(self.config.people.photos):
             self._refuse_skipped(taken)
         for each in doubtful:
-            seconds, in_photos = self.shares.seconds[each.person], self.shares.count_photos([each.person])
+            seconds = self.shares.seconds[each.person]
+            in_photos = self.shares.count_photos([each.person])
             if seconds or in_photos:
                 amount = duration(seconds) if seconds else counted(in_photos, "photo")
                 self.notes.append(
@@ -202,7 +203,8 @@ def _lines(request: Request, config: CurationConfig, people: pa.Table, shares: S
     names = {row["person"]: row["person_name"] for row in rows}
 
     def amount(ids: Collection[str | None]) -> str:
-        samples, photos = sum(shares.samples[each] for each in ids), shares.count_photos(ids)
+        samples = sum(shares.samples[each] for each in ids)
+        photos = shares.count_photos(ids)
         filmed = f"{duration(sum(shares.seconds[each] for each in ids))} in {counted(samples, 'sample', grouped=True)}"
         pictured = counted(photos, "photo", grouped=True)
         return f"{filmed} and {pictured}" if samples and photos else pictured if photos else filmed

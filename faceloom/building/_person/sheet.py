@@ -22,7 +22,8 @@ from faceloom.storage._whole_files import write_atomic
 if TYPE_CHECKING:
     from faceloom.managing._people.matching import Candidate
 
-_SIDE, _LABEL_PX = 320, 44
+_SIDE = 320
+_LABEL_PX = 44
 _AROUND = 1.6  # with hair and chin
 _DEADLINE_S = 120.0
 
@@ -46,7 +47,8 @@ def write_sheet(request: Request, candidates: Sequence["Candidate"]) -> str:
             sheet.paste(Image.fromarray(face), (at * _SIDE, 0))
         middle = at * _SIDE + _SIDE // 2, _SIDE + _LABEL_PX // 2
         ImageDraw.Draw(sheet).text(middle, each.person, "black", ImageFont.load_default(28), "mm")
-    mark, data = PngImagePlugin.PngInfo(), BytesIO()
+    mark = PngImagePlugin.PngInfo()
+    data = BytesIO()
     mark.add_text("Software", SHEET_MARK)
     sheet.save(data, "PNG", pnginfo=mark)
     write_atomic(path, data.getvalue())

@@ -146,7 +146,10 @@ def _sorted(
     known_names = {f"{row['dataset']}/{row['person_id']}": row["person_id"] for row in listed.to_pylist()}
     known_ids = set(_known_ids(request.dataset, reused))
     known_given = set(_given_names(request.dataset, reused))
-    ids, names, given, paths = [], [], [], []
+    ids = []
+    names = []
+    given = []
+    paths = []
     for who in dict.fromkeys(request.person):
         if isinstance(who, str) and tidy_name(who) in known_given:
             given.append(tidy_name(who))

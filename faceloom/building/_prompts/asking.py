@@ -58,7 +58,9 @@ class Asking:
     """Of the model, once it is known."""
 
     def __init__(self, root: Path, view: View, *, again: bool) -> None:
-        self._root, self._view, self._again = root, view, again
+        self._root = root
+        self._view = view
+        self._again = again
         self.blocks = DatasetRecord.load_complete(root).manifest.blocks
         self.open: dict[int, dict[str, Caption]] = {}
         self._unwanted = set(unwanted(SampleTable(root).left_out()).to_pylist())
@@ -71,7 +73,9 @@ class Asking:
 
     def parts(self) -> Iterator[tuple[int, list[Sample]]]:
         """Each part with the samples to ask for."""
-        taken_down, unanswered, finder = kept_out(self._root), set(self._find_waiting()), Finder(self._root)
+        taken_down = kept_out(self._root)
+        unanswered = set(self._find_waiting())
+        finder = Finder(self._root)
         for part in range(self.blocks):
             if part not in unanswered:
                 self.open[part] = {}

@@ -63,7 +63,8 @@ def describe_fields(
 ) -> Described:
     """Describe the sample with these decoded ``fields``."""
     meta = fields["meta.json"]
-    seconds, crop = view.seconds(meta), view.find_crop(meta)
+    seconds = view.seconds(meta)
+    crop = view.find_crop(meta)
     motion = find_motion(fields, seconds, fetch_analysis)
     voice = voice_in(meta, seconds, said, motion.lips_hz)
     shot = None if crop is None else motion.name_shot(meta["statistics"]["face_height_px"], crop)

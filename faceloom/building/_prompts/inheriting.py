@@ -33,7 +33,8 @@ def inherit_captions(dataset: Path, earlier: Path) -> list[str]:
     replaced = read_replaced(earlier)
     if not (given := _read_given(earlier, replaced)):
         return []
-    samples, renaming = read_replaced(dataset).without(read_samples(dataset)), Renaming(earlier, dataset)
+    samples = read_replaced(dataset).without(read_samples(dataset))
+    renaming = Renaming(earlier, dataset)
     given = [each for each in given if not renaming.is_other_video((each[0]["dataset"], each[0]["source_key"]))]
     found = _match_places(given, samples, renaming)
     of_sources = _captions_of_sources(given, replaced.without(read_samples(earlier)), renaming)
@@ -64,7 +65,8 @@ def _is_remade(caption: Caption) -> bool:
 
 
 def _read_given(earlier: Path, replaced: Replaced) -> _Given:
-    captions, given = SampleCaptions(earlier, reviewed=False), []
+    captions = SampleCaptions(earlier, reviewed=False)
+    given = []
     parts = committed_parts(earlier)
     for some in (parts[at : at + VOLUME_BLOCKS] for at in range(0, len(parts), VOLUME_BLOCKS)):
         stored = by_clip(captions.read_table(some))
@@ -76,7 +78,8 @@ def _read_given(earlier: Path, replaced: Replaced) -> _Given:
 
 def _match_places(given: _Given, samples: pa.Table, renaming: Renaming) -> dict[int, Caption]:
     """By row of ``samples``."""
-    places, best = Places(samples), dict[int, tuple[float, Caption]]()
+    places = Places(samples)
+    best = dict[int, tuple[float, Caption]]()
     for old, caption in given:
         for place in renaming.places((place_of(old, old["clip_id"]),)):
             for row in places.at(place).tolist():

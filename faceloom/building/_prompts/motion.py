@@ -20,12 +20,15 @@ _SHAPES = {"points": (478, 3), "blendshapes": (52,), "pose": (4, 4)}
 
 def find_motion(fields: Mapping[str, Any], seconds: float, fetch_analysis: Callable[[], Tables]) -> _Motion:
     """The first ``seconds`` from the start of a sample, as far as it and the analysis of its clip know them."""
-    meta, own = fields["meta.json"], _Motion.of(fields.__getitem__)
+    meta = fields["meta.json"]
+    own = _Motion.of(fields.__getitem__)
     times_s = np.array(meta["pts_s"][: meta["n_valid"]])
     end_s = times_s[0] + seconds + _SAME_S
     if end_s < times_s[-1] + 1 / own.fps:
         return own.first(int((times_s <= end_s).sum()))
-    size, face, tracks = np.array(meta["source_wh"]), own.points_px[0], fetch_analysis().get("tracks", ())
+    size = np.array(meta["source_wh"])
+    face = own.points_px[0]
+    tracks = fetch_analysis().get("tracks", ())
     for track in (_arrays(tracks, row) for row in range(len(tracks))):
         inside = (times_s[0] - _SAME_S <= track["times_s"]) & (track["times_s"] <= end_s)
         inside &= np.isfinite(track["pose"]).all(axis=(1, 2))

@@ -106,7 +106,8 @@ class Prompts:
         if not self._active:
             return
         described = _fingerprint(view)
-        redescribe, forget = described != self._record.described, self._asked != self._record.asked
+        redescribe = described != self._record.described
+        forget = self._asked != self._record.asked
         if forget:
             self.check()  # before the answers of another one are gone
         with writing(self._root, "build", "captions") as lease:
@@ -133,7 +134,8 @@ class Prompts:
 
     def _settle(self, view: View, lease: Lease, *, redescribe: bool, forget: bool) -> None:
         """Store the captions that the writers have not made, or that must be made again."""
-        root, given = self._root, self._record.caption
+        root = self._root
+        given = self._record.caption
         catalogue_captions(root)
         parts: Sequence[int] = range(DatasetRecord.load_complete(root).manifest.blocks)
         if not (parts := parts if redescribe or forget else list(find_unsettled(root, parts, given))):

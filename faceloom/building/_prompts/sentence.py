@@ -7,7 +7,9 @@ from faceloom.landmarks.angles import Floats, head_pose_deg
 from faceloom.managing.captions._claims import SMILING, find_move, hold, is_smile
 from faceloom.managing.captions.measured import _BLINK, _SMILE, _SWAY, _listed, _Motion
 
-_AHEAD_DEG, _FRONT_DEG, _SIDE_DEG = 8.0, 12.0, 22.0
+_AHEAD_DEG = 8.0
+_FRONT_DEG = 12.0
+_SIDE_DEG = 22.0
 _LEVEL_DEG = 20.0
 """The height of the camera alone makes up to 10°."""
 _TILT_DEG = 14.0
@@ -19,7 +21,8 @@ _MOSTLY = 0.85
 def sentence(motion: _Motion, shot: str | None, voice: Voice | None) -> str:
     """``shot`` names the framing, if that is known."""
     yaw, pitch, roll = (hold(angle, motion.fps) for angle in head_pose_deg(motion.pose).T)
-    turns, moves = list[str](), list[str]()
+    turns = list[str]()
+    moves = list[str]()
     if motion.travel < _SWAY:
         turns = _turn(yaw)
         # Perspective makes a head that turns seem to tilt.

@@ -63,7 +63,8 @@ def caption_stills(
 
 def describe_still(still: Still) -> str:
     """What is sure of one picture: its framing."""
-    face_px, crop = dict(still.get("statistics") or ()).get("face_height_px"), still.get("crop")
+    face_px = dict(still.get("statistics") or ()).get("face_height_px")
+    crop = still.get("crop")
     shot = name_shot(face_px / (crop[3] - crop[1])) if face_px and crop else None
     return f"A {shot or 'photo'} of a person."
 
@@ -78,7 +79,10 @@ class _Asking:
     open: tuple[int, ...] = ()
 
     def __init__(self, root: Path, stills: list[Still], given: str | None, name: str, mark: str) -> None:
-        self._root, self._given, self._name, self._mark = root.absolute(), given, name, mark
+        self._root = root.absolute()
+        self._given = given
+        self._name = name
+        self._mark = mark
         self._stills, self._failures = {still["still_id"]: still for still in stills}, Failures()
         self.blocks = -(-len(stills) // _IN_A_PART)
 

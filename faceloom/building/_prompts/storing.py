@@ -29,9 +29,11 @@ def stand_ins(
     Measured ones stay unless they are to ``redescribe``, and a captioner's stay unless it is to ``forget`` them. A sample
     that is damaged gets none.
     """
-    captions, wanting = clean_captions(read_captions(root, part)), []
+    captions = clean_captions(read_captions(root, part))
+    wanting = []
     for sample, labels in kept_samples(root, part, taken_down):
-        clip, source = sample.clip_id, captions[sample.clip_id].source if sample.clip_id in captions else MEASURED
+        clip = sample.clip_id
+        source = captions[sample.clip_id].source if sample.clip_id in captions else MEASURED
         if not source.startswith(BY_BUILD) and not (source == _OF_COMMAND and given):
             continue
         mark = UNANSWERED if source.endswith(UNANSWERED) and not forget else ""

@@ -25,7 +25,10 @@ _WORDS = {
 def summary_lines(root: Path) -> Iterator[str]:
     """About the samples of the complete dataset ``root`` that are not left out; nothing if there are none."""
     table = SampleTable(root)
-    trigger, sources, different, unanswered = table.sources.captions.trigger, Counter[str](), [], 0
+    trigger = table.sources.captions.trigger
+    sources = Counter[str]()
+    different = []
+    unanswered = 0
     for batch in table.batches(COLUMNS):
         different.append(np.fromiter(map(hash, batch["caption"].unique().to_pylist()), np.int64))
         for origin, samples in map(dict.values, batch["caption_from"].value_counts().to_pylist()):

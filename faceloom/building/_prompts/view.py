@@ -35,11 +35,14 @@ class View:
     def of(cls, request: Request, options: ExportOptions | None, config: CurationConfig) -> "View":
         """That of the export that ``request`` asks for with these ``options``, or else of the one that the build has."""
         if request.target is not None and options is not None:
-            target, lengths = options.make_target(request.target), options.frames
+            target = options.make_target(request.target)
+            lengths = options.frames
             crops = options.make_crops(target, config)
         elif (export := _find_export(request.dataset)) is not None:
             record = read_record(export)
-            target, lengths, crops = record.target, record.lengths, record.crops
+            target = record.target
+            lengths = record.lengths
+            crops = record.crops
         else:
             return cls()
         shapes = None if crops is None else Shapes(crops, config)

@@ -20,12 +20,15 @@ def voice_in(meta: dict[str, Any], seconds: float, said: Transcript | None, lips
 
     ``lips_hz`` is how often the lips open in that time.
     """
-    statistics, start_s, lips_talk = meta["statistics"], meta["pts_s"][0], lips_hz >= _TALK_HZ
+    statistics = meta["statistics"]
+    start_s = meta["pts_s"][0]
+    lips_talk = lips_hz >= _TALK_HZ
     if said is not None:
         heard_s = start_s - meta.get("audio_moved_ms", 0) / 1000
         if said.between(heard_s, heard_s + seconds).understood == "":
             return None
-    speaking_s, listening_s = statistics.get("speaker_speaking_s"), statistics.get(LISTENING_COLUMN)
+    speaking_s = statistics.get("speaker_speaking_s")
+    listening_s = statistics.get(LISTENING_COLUMN)
     if speaking_s is None or listening_s is None:
         return "own" if lips_talk and statistics.get("speech_share", 1.0) >= _LEAST_SPEECH else None
     # The statistics are those of the whole window, and the speech may lie in the part that the clip lacks.

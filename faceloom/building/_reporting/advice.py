@@ -26,13 +26,15 @@ from faceloom.exports.targets import target_of
 from faceloom.runtime.failures import message_of
 from faceloom.shards._contents.table import SampleTable
 
-_TRIED, _SHOWN = 3, 2
+_TRIED = 3
+_SHOWN = 2
 _WORK_SHARE, _LEAST_WORK_S, _MOST_WORK_S = 0.4, 150.0, 3600.0
 """The seconds of followed people that are selected again: a share of the footage, within limits. A build without samples
 gets the most, because advice is all that it gives."""
 _LEAST_SHARE = 0.01
 """Of the footage: a smaller gain is not worth a build."""
-_STEP, _ANGLE_STEP = 1.5, 1.25
+_STEP = 1.5
+_ANGLE_STEP = 1.25
 _LIMITS = {
     "motion.max_yaw_deg": ("yaw", "pose"),
     "motion.max_held_yaw_deg": ("profile",),
@@ -94,7 +96,8 @@ def _best(
     def lost_s(change: _Change) -> float:
         return sum(reason.full_seconds for reason in result.reasons if reason.name in change.rules)
 
-    least_s, recipe = _LEAST_SHARE * result.seconds_in, recipe_of(request.dataset, config)
+    least_s = _LEAST_SHARE * result.seconds_in
+    recipe = recipe_of(request.dataset, config)
     recipe = replace(recipe, measures=request.measures or recipe.measures)
     auto = list(_auto(recipe, config))
     possible = [*_looser(recipe, config, steps), *(() if auto else _shorter(recipe, config))]
@@ -116,7 +119,8 @@ def _best(
         told = (words.format(amount(seconds, result.seconds_in)) for words, seconds in parts if seconds > least_s)
         several = lost_s(change) > least_s + sum(each.seconds for each in result.reasons if each.name in change.rules)
         gives = f"{change.words} gives {', and '.join(told)}{', with each person counted' * several}"
-        options, is_sure = "--set " * ("=" in change.words) + change.words, gains[change].sure_s > least_s
+        options = "--set " * ("=" in change.words) + change.words
+        is_sure = gains[change].sure_s > least_s
         note(Tried(rules=sorted(change.rules), options=options, result=gives, is_sure=is_sure))
         yield f"try:  {gives}:"
         yield f"      {second_cut(request.footage, request.out, change.recipe, more, best.index(change))}"
@@ -179,7 +183,8 @@ def _auto(recipe: Recipe, config: CurationConfig) -> Iterator[_Change]:
 def _shorter(recipe: Recipe, config: CurationConfig) -> Iterator[_Change]:
     """Short takes for a dataset. For a trainer, its longest clips that are much shorter, if the windows are then shorter."""
     if not config.export.seconds and config.window.min_take_frames is None and config.window.min_frames > _TAKE_FRAMES:
-        override, rules = f"window.min_take_frames={_TAKE_FRAMES}", frozenset({"too_short"})
+        override = f"window.min_take_frames={_TAKE_FRAMES}"
+        rules = frozenset({"too_short"})
         question = Question(reconfigured(config, None, [override]), rules)
         yield _Change(override, changed(recipe, overrides=[override]), question, rules)
     if recipe.target is None or not config.export.seconds or len(config.export.frames) > 1:

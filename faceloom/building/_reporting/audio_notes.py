@@ -20,7 +20,8 @@ _NAMED = 3
 def audio_lines(dataset: Path) -> Iterator[str]:
     """The notes for the ledger of ``dataset``. Raises :class:`UserError` if it cannot be read."""
     unused: dict[str, str] = {}
-    raised, most = 0, (0.0, "")
+    raised = 0
+    most = (0.0, "")
     for batch in ClipTable(dataset).batches(["outcome", "source_key", "audio_unused", "audio_gain_db"]):
         if "audio_unused" not in batch.column_names:
             continue

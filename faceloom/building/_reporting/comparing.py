@@ -43,7 +43,8 @@ def compare_builds(dataset: Path, earlier: Path) -> dict[str, Any]:
     """
     named = {"dataset": str(earlier.absolute())}
     try:
-        was, now = DatasetRecord.load(earlier), DatasetRecord.load(dataset)
+        was = DatasetRecord.load(earlier)
+        now = DatasetRecord.load(dataset)
         count = partial(_count_changes, dataset, earlier)
         stamp = [was.ledger, len(was.revisions) + len(was.history)]
         name = f"compared_{hash_texts(pa.array([named['dataset']]))[0]:x}"
@@ -99,7 +100,8 @@ def _list_settings(was: DatasetRecord, now: DatasetRecord) -> list[dict[str, Any
 
 
 def _count_changes(dataset: Path, earlier: Path) -> dict[str, Any]:
-    was, now = _read_samples(earlier), _read_samples(dataset)
+    was = _read_samples(earlier)
+    now = _read_samples(dataset)
     shared = np.intersect1d(was.videos, now.videos)
     counts: dict[str, Any] = {"videos": len(shared)}
     for when, fate, own, other in (("before", "gone", was, now), ("now", "new", now, was)):
@@ -122,7 +124,8 @@ def _read_samples(dataset: Path) -> _Samples:
     none = np.zeros(0, np.uint64)
     found = [_Samples(none, none, none, np.zeros(0))]
     for stretches in map(without_photos, stretch_batches(dataset)):
-        videos, is_kept = hash_sources(stretches), pc.equal(stretches["outcome"], "kept")
+        videos = hash_sources(stretches)
+        is_kept = pc.equal(stretches["outcome"], "kept")
         kept = stretches.filter(is_kept)
         where = (pc.round(kept["t0_s"], 3), pc.round(kept["t1_s"], 3), pc.fill_null(kept["lane"], 0))
         place = hash_texts(kept["dataset"], kept["source_key"], *(each.cast(pa.string()) for each in where))

@@ -18,7 +18,8 @@ from faceloom.runtime.failures import message_of
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.weights import hub
 
-_MOST_SAMPLES, _MOST_PARTS = 100, 20
+_MOST_SAMPLES = 100
+_MOST_PARTS = 20
 _LIMIT = 0.25
 """The score above which a face counts as drawn; see bench.drawn."""
 
@@ -70,7 +71,8 @@ def _load_scorer(model: str, embedded: Path) -> Callable[[Window], float]:
         words = Words(model=model)
         words = words.using(words.load("cpu"))
         return lambda window: words(window)["drawn"]
-    pool, encoder = PoolingHead(folder), describe_encoder(FaceConfig(encoder="siglip", siglip_model=model))
+    pool = PoolingHead(folder)
+    encoder = describe_encoder(FaceConfig(encoder="siglip", siglip_model=model))
     with np.load(embedded, allow_pickle=False) as stored:
         captions = np.stack([stored[text] for text in (*_DRAWN.text, *_DRAWN.against)])
 

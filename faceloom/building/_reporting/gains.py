@@ -85,7 +85,9 @@ def estimate_gains(dataset: Path, questions: Sequence[Question], footage_s: floa
             work_s -= loss.work_s
             tried[loss.question].append(loss)
             rows[loss.part, loss.question].append(loss.row)
-    outlooks, analysed, taken_down = [Outlook() for _ in questions], set(analysed_parts(dataset)), kept_out(dataset)
+    outlooks = [Outlook() for _ in questions]
+    analysed = set(analysed_parts(dataset))
+    taken_down = kept_out(dataset)
     for (part, number), own in rows.items():
         block = Block(part, clips[part].take(own), part in analysed)
         outlooks[number].add(reselect(dataset, block, [replace(questions[number], each_person=True)], taken_down)[0][0])
@@ -101,7 +103,9 @@ def _scale_up(outlook: Outlook, tried: Sequence[_Loss], losses: Sequence[_Loss])
     if tried_weight <= _LEAST_TRIED * weight:
         return Gain(0.0, 0.0, sum(each.likely_s for each in losses))
     unseen_s, tried_unseen_s = (sum(each.unseen_s for each in some) for some in (losses, tried))
-    seen, tried_seen, lost_s = weight - unseen_s, tried_weight - tried_unseen_s, sum(each.lost_s for each in losses)
+    seen = weight - unseen_s
+    tried_seen = tried_weight - tried_unseen_s
+    lost_s = sum(each.lost_s for each in losses)
     sure_s = min(lost_s, outlook.gain_s * (seen / tried_seen if tried_seen > max(0, _LEAST_TRIED * seen) else 1))
     open_s = max(outlook.open_s * weight / tried_weight, unseen_s - tried_unseen_s)
     return Gain(sure_s, min(lost_s - sure_s, open_s), 0.0)
@@ -109,7 +113,9 @@ def _scale_up(outlook: Outlook, tried: Sequence[_Loss], losses: Sequence[_Loss])
 
 def _list_losses(clips: Mapping[int, pa.Table], number: int, question: Question) -> list[_Loss]:
     """The clips that lost time to the question's rules, or to any. Their order is a seeded draw by weight."""
-    losses, rules, is_in_reach = [], question.rules, _judge_reach(question)
+    losses = []
+    rules = question.rules
+    is_in_reach = _judge_reach(question)
     for part, rows in clips.items():
         for at, row in enumerate(rows.to_pylist()):
             stretches = [each for each in row.get("stretches") or () if each["t1_s"] != PHOTO_S]
@@ -133,7 +139,8 @@ def _judge_reach(question: Question) -> Callable[[Stretch], bool]:
     limits = {rule.name: (rule.at_most, evaluate(rule.threshold, take, config)) for rule in rules_under(config)}
 
     def is_in_reach(stretch: Stretch) -> bool:
-        rule, value = stretch["rule"], stretch["value"]
+        rule = stretch["rule"]
+        value = stretch["value"]
         if question.rules is None:
             fits = (value or 0.0) * config.video.fps >= config.window.min_frames - 1
             return bool(rule == LEFTOVER or (rule in _TOO_SHORT and fits))

@@ -42,7 +42,9 @@ def squeezed_lines(dataset: Path) -> Iterator[str]:
 
 def generated_lines(dataset: Path) -> Iterator[str]:
     """A note, if the files of samples or photos in ``dataset`` declare that they are generated."""
-    samples, photos, example = 0, 0, ""
+    samples = 0
+    photos = 0
+    example = ""
     for batch in ClipTable(dataset).batches(["outcome", "rule", "source_key", GENERATED]):
         if GENERATED in batch.column_names:
             is_used = (pc.field("outcome") == "kept") | (pc.field("rule") == PHOTO)
@@ -82,10 +84,13 @@ def uneven_lines(dataset: Path, export: ExportConfig) -> Iterator[str]:
 
 def _count(dataset: Path, column: str, matches: Callable[[np.ndarray], np.ndarray]) -> tuple[int, int, str]:
     """The samples whose ``column`` (NaN if null) ``matches``, all samples, and the source of the first match."""
-    count, samples, example = 0, 0, ""
+    count = 0
+    samples = 0
+    example = ""
     for batch in ClipTable(dataset).batches(["outcome", "source_key", column]):
         kept = batch.filter(pc.equal(batch["outcome"], "kept"))
         samples += len(kept)
         if column in kept.column_names and len(found := kept.filter(matches(np.asarray(kept[column], float)))):
-            count, example = count + len(found), example or found["source_key"][0].as_py()
+            count = count + len(found)
+            example = example or found["source_key"][0].as_py()
     return count, samples, example

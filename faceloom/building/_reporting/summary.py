@@ -96,7 +96,8 @@ def summarise(
     setup: Setup, beyond_limit: int, updated: Updated, totals: Totals, advice: Sequence[str], notes: SampleNotes
 ) -> list[str]:
     """Return the summary's lines. What the user acts on comes last, where it stays on the screen."""
-    result, config = totals.result, setup.config
+    result = totals.result
+    config = setup.config
     following = next_command(result, setup.request.target, config, setup.request.config, setup.request.address)
     if beyond_limit:
         following = f"the same command without --limit, which goes on with {counted(beyond_limit, 'more clip')}"

@@ -9,7 +9,9 @@ from faceloom.shards._decisions.stills import judge_stills
 
 _MOST_SAMPLES = 10_000
 """A larger dataset is not read for these notes."""
-_LEAST_ALIKE, _OF_SHOT, _OF_SOURCE = 4, 0.3, 0.6
+_LEAST_ALIKE = 4
+_OF_SHOT = 0.3
+_OF_SOURCE = 0.6
 
 
 def describe_variety(table: SampleTable) -> Iterator[str]:

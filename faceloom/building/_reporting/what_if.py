@@ -42,7 +42,8 @@ def foresee(dataset: Path, asked: Recipe, hours: float, limit: int, samples: Pat
         return None
     if not (reshaped or asked.config or asked.overrides or samples):
         return None
-    beside, recipe = Beside.of(dataset), None
+    beside = Beside.of(dataset)
+    recipe = None
     is_build = beside.manifest is not None and (beside.export is not None or not was.export.seconds)
     if reshaped or asked.config or is_build:
         recipe = recipe_of(dataset, was)

@@ -19,7 +19,8 @@ def find_changed(
 
     A file is read only if it has another stamp than it was ``seen`` with, and the size that was ``judged``.
     """
-    was_seen, has_checksum = flags(seen["source"].is_valid()), flags(judged["checksum"].is_valid())
+    was_seen = flags(seen["source"].is_valid())
+    has_checksum = flags(judged["checksum"].is_valid())
     is_there = flags(listed["stamp"].is_valid())
     # A kill may have come between storing a stamp and storing the revision that it holds for.
     interrupted = flags(pc.not_equal(listed["revision"], seen["revision"]))
@@ -34,8 +35,10 @@ def find_changed(
     never_read[older] = [is_newer_than_block(path, dataset, part) for path, part in files]
     changed = (suspect & (resized | never_read | (interrupted & ~has_checksum))) | (is_there & flags(judged["stale"]))
 
-    to_read, unread = suspect & has_checksum & ~changed, np.zeros(len(listed), bool)
-    now, was = contents.read(listed.filter(to_read)), judged["checksum"].filter(to_read)
+    to_read = suspect & has_checksum & ~changed
+    unread = np.zeros(len(listed), bool)
+    now = contents.read(listed.filter(to_read))
+    was = judged["checksum"].filter(to_read)
     # Audio that was deleted changes nothing. Older datasets have no checksum for audio that they did not use.
     with_audio = _has_audio(now) & (_has_audio(was) | was_seen[to_read])
     with_audio &= flags(judged["duplicate_of"].is_null())[to_read]

@@ -18,7 +18,8 @@ def join_sources(judged: Sequence[pa.Table], seen: Sequence[pa.Table]) -> tuple[
     """
     if len(judged) == 1:
         return judged[0], seen[0]
-    rows, last = pa.concat_tables(judged, promote_options="permissive"), pa.concat_tables(seen)
+    rows = pa.concat_tables(judged, promote_options="permissive")
+    last = pa.concat_tables(seen)
     lost = last.filter(last["taken_down"].is_valid())
     files = [rows.select(["source", "checksum"]), pa.table({"source": lost["source"], "checksum": lost["taken_down"]})]
     both = pa.concat_tables(files, promote_options="permissive")

@@ -102,7 +102,8 @@ class Relisting:
 
     def apply(self) -> None:
         """Amend the dataset, which is complete by now."""
-        root, keys = self._request.dataset, self._request.restore
+        root = self._request.dataset
+        keys = self._request.restore
         if self._labels or self._is_out.any() or self._record.unlisted or self._record.restored or keys:
             amend(
                 root,
@@ -156,7 +157,8 @@ class Relisting:
 
 def _read_listed(plan: CurationPlan, *, with_paths: bool) -> pa.Table:
     """The pieces, as far as they are compared: none for a new dataset, and paths only for a list."""
-    tables, is_new = [CLIPS.empty_table()], plan._before is None and not plan.done
+    tables = [CLIPS.empty_table()]
+    is_new = plan._before is None and not plan.done
     for _, batch in () if is_new else plan.manifest._rows(plan.limit, CLIPS.names):
         rows = pa.table(batch).select(CLIPS.names).cast(CLIPS)
         tables.append(rows if with_paths else with_columns(rows, path=pa.nulls(len(rows))))

@@ -61,7 +61,8 @@ def recognise(listed: pa.Table, judged: pa.Table, seen: pa.Table, contents: Cont
 def _match(listed: pa.Table, judged: pa.Table, contents: Contents) -> NDArray[np.int64]:
     """The row of ``judged`` for each row of ``listed``, or -1. No row is used twice. Content counts before names."""
     by_name = np.asarray(pc.index_in(listed["source"], judged["source"]).fill_null(-1), np.int64)
-    named, is_whole = take_rows(judged.select(["path", "stamp"]), by_name), flags(listed["whole"])
+    named = take_rows(judged.select(["path", "stamp"]), by_name)
+    is_whole = flags(listed["whole"])
     is_same = flags(pc.and_(pc.equal(listed["path"], named["path"]), pc.equal(listed["stamp"], named["stamp"])))
     # A list of clips may give one file many names, each for another span.
     found = np.where(is_same | ~is_whole | flags(listed["path"].is_null()), by_name, -1)
@@ -70,7 +71,8 @@ def _match(listed: pa.Table, judged: pa.Table, contents: Contents) -> NDArray[np
         old = np.flatnonzero(~np.isin(np.arange(len(judged)), found))
         if not len(new) or not len(old):
             continue
-        ours, theirs = keep_rows(listed, new), keep_rows(judged, old)
+        ours = keep_rows(listed, new)
+        theirs = keep_rows(judged, old)
         if columns[0] == "checksum":
             theirs = with_columns(theirs, checksum=strip_audio(theirs["checksum"]))
             ours = with_columns(ours, checksum=_read_if_alike(ours, theirs["checksum"], contents))
@@ -102,7 +104,9 @@ def _number_namesakes(listed: pa.Table, is_new: Flags, judged: pa.Table, seen: p
     is_namesake = is_new & (among(listed["source"], judged["source"]) | was_other)
     listed = with_columns(listed, namesake=is_namesake)
     retired = seen["source"].filter(flags(seen["missing"]) | flags(seen["taken_down"].is_valid()))
-    keys, wanting, number = listed["source_key"], is_namesake, 1
+    keys = listed["source_key"]
+    wanting = is_namesake
+    number = 1
     while wanting.any():
         number += 1
         numbered = pc.replace_substring_regex(keys, r"(?s)^(.*?)(\.[^./]*)?$", rf"\1~{number}\2")
@@ -128,13 +132,15 @@ def _read_if_alike(listed: pa.Table, checksums: pa.ChunkedArray, contents: Conte
 
 def _pair(ours: pa.Table, theirs: pa.Table, *, unique: bool) -> tuple[NDArray[np.intp], NDArray[np.intp]]:
     """The numbers of equal rows without a null. Rows that repeat are paired in order, unless they must be ``unique``."""
-    rows, keys = [], []
+    rows = []
+    keys = []
     for table in (ours, theirs):
         valid = np.flatnonzero(flags(table[0].is_valid()))
         hashes = hash_texts(*table.take(valid).columns)
         order = np.argsort(hashes, kind="stable")
         hashes = hashes[order]
-        first, stop = np.searchsorted(hashes, hashes), np.searchsorted(hashes, hashes, "right")
+        first = np.searchsorted(hashes, hashes)
+        stop = np.searchsorted(hashes, hashes, "right")
         counts = (stop - first == 1) | (not unique)
         rows.append(valid[order][counts])
         keys.append((hashes + (np.arange(len(hashes)) - first).astype(np.uint64))[counts])
@@ -145,10 +151,12 @@ def _pair(ours: pa.Table, theirs: pa.Table, *, unique: bool) -> tuple[NDArray[np
 def _find_renamed_datasets(listed: pa.Table, judged: pa.Table, found: NDArray[np.int64]) -> dict[str, str]:
     """Old names by new ones. Half of the keys that both have must be the same files: two folders may share an intro."""
     is_new = ~among(listed["dataset"], judged["dataset"]) & (found >= 0)
-    ours, theirs = listed.select(NAMES).filter(is_new), take_rows(judged.select(NAMES), found[is_new])
+    ours = listed.select(NAMES).filter(is_new)
+    theirs = take_rows(judged.select(NAMES), found[is_new])
     same_key = pc.equal(ours["source_key"], theirs["source_key"])
     votes = Counter(zip(*(table["dataset"].filter(same_key).to_pylist() for table in (ours, theirs)), strict=True))
-    renamed, taken = dict[str, str](), set(listed["dataset"].unique().to_pylist())
+    renamed = dict[str, str]()
+    taken = set(listed["dataset"].unique().to_pylist())
     for (new, old), count in votes.most_common():
         keys = [
             rows["source_key"].filter(pc.equal(rows["dataset"], name)) for rows, name in ((listed, new), (judged, old))
@@ -172,7 +180,8 @@ def find_returned(
     if not len(lost) and not taken_down:
         return np.zeros(len(listed), bool)
     checksums = strip_audio(pc.list_flatten(pc.split_pattern(lost["taken_down"], " ")))
-    found, is_new = ~among(listed["source"], lost["source"]), np.ones(len(listed), bool)
+    found = ~among(listed["source"], lost["source"])
+    is_new = np.ones(len(listed), bool)
     for tables in known:
         judged, seen = (look_up(table, listed["source"]) for table in tables)
         is_judged = flags(judged["source"].is_valid())
@@ -202,7 +211,8 @@ def write_renamed(manifest: Manifest, names: pa.Table, path: Path) -> None:
     find = partial(look_up_sorted, names.sort_by("source").combine_chunks())
 
     def rename(rows: pa.RecordBatch) -> pa.RecordBatch:
-        own, original = find(hash_sources(rows)), find(np.asarray(hash_originals(rows).fill_null(0)))
+        own = find(hash_sources(rows))
+        original = find(np.asarray(hash_originals(rows).fill_null(0)))
         copied = null_unless(pc.equal(own["dataset"], original["dataset"]), original["source_key"])
         table = with_columns(pa.table(rows), dataset=own["dataset"], source_key=own["source_key"], duplicate_of=copied)
         table = table.filter(own["source"].is_valid())

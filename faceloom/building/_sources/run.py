@@ -88,14 +88,18 @@ def compare_sources(
     Writes nothing to the output. ``join`` joins a running cluster. ``parts`` are the manifests that were combined
     into ``path``. Raises :class:`UserError`.
     """
-    dataset, contents, receipts = request.dataset, Contents(join), read_receipts(request.dataset)
-    revisions, stored = read_revisions(dataset), read_sources(dataset)
+    dataset = request.dataset
+    contents = Contents(join)
+    receipts = read_receipts(request.dataset)
+    revisions = read_revisions(dataset)
+    stored = read_sources(dataset)
     judged = read_judged(dataset, revisions)
     theirs = [read_judged(each, read_revisions(each)) for each in reused]
     known = [join_sources(theirs, list(map(read_sources, reused)))] if reused else []
     seen = _merge(stored, _list_taken_down(known[0][1])) if known else stored
     manifest, listed, lines = _rename(path, [*known, (_with_forgotten(request, judged), seen)], receipts, contents)
-    was, last = look_up(judged, listed["source"]), look_up(seen, listed["source"])
+    was = look_up(judged, listed["source"])
+    last = look_up(seen, listed["source"])
     numbers = Numbers(revisions).of_sources(np.asarray(listed["source"]))
     counts = np.asarray(listed["row"]) < manifest.count(request.limit)
 
@@ -113,7 +117,8 @@ def compare_sources(
     revision = plan_revision(dataset, listed["source"].filter(changed).to_pylist(), failed)
     numbers[changed] = len(revisions) + 1
 
-    is_missing, is_judged = flags(pc.equal(listed["size"], MISSING)), flags(was["source"].is_valid())
+    is_missing = flags(pc.equal(listed["size"], MISSING))
+    is_judged = flags(was["source"].is_valid())
     is_settled = counts & ~unread & ~barred & ~(is_missing & flags(last["source"].is_valid()))
     now = _describe(with_columns(listed, revision=numbers), was, last, is_settled)
     seen = _merge(now.filter(counts | is_judged), seen)
@@ -145,13 +150,15 @@ def compare_sources(
 def name_missing(request: Request) -> list[str]:
     """A note on the files that the dataset misses, if nothing could be listed. Their disk may only be unmounted."""
     dataset = request.dataset
-    judged, seen = read_judged(dataset, read_revisions(dataset)), read_sources(dataset)
+    judged = read_judged(dataset, read_revisions(dataset))
+    seen = read_sources(dataset)
     return [*_tell_missing(request, _find_missing(judged, seen, seen[:0]))]
 
 
 def rename_for_repair(request: Request, path: Path, join: Callable[[], object]) -> None:
     """Give the sources of the manifest at ``path`` the names that they have in the damaged dataset."""
-    dataset, tables = request.dataset, []
+    dataset = request.dataset
+    tables = []
     with suppress(UserError):
         tables.append(read_judged(dataset, read_revisions(dataset)))
     with suppress(UserError):  # the sources of a lost fragment are recognised by their stamps
@@ -188,7 +195,8 @@ def _rename(
         raise UserError(f"{lines[0].removeprefix('note: ')}; give other footage")
     if returned.any() or not listed["source"].equals(given["source"]):
         write_renamed(manifest, with_columns(listed.select(NAMES), source=given["source"]).filter(~returned), path)
-        manifest, listed = open_manifest(path), listed.filter(~returned)
+        manifest = open_manifest(path)
+        listed = listed.filter(~returned)
         listed = with_columns(listed, row=pc.index_in(listed["source"], pa.array(hash_listed(manifest))))
     judged, seen = (look_up(table, listed["source"]) for table in known[-1])
     if moved := int(flags(pc.not_equal(listed["path"], follow_paths(judged, seen))).sum()):
@@ -219,7 +227,8 @@ def _find_barred(taken_down: KeptOut, manifest: Manifest, judged: pa.Table, chan
     barred = np.zeros(len(judged), bool)
     if changed.any() and taken_down:
         barred[changed] = [bool(row["path"]) and taken_down.may_show(row) for row in judged.filter(changed).to_pylist()]
-        sources, of_clips = np.asarray(judged["source"]), hash_listed(manifest)
+        sources = np.asarray(judged["source"])
+        of_clips = hash_listed(manifest)
         barred |= np.isin(sources, of_clips[find_taken_down(manifest, np.isin(of_clips, sources[changed]), taken_down)])
     return barred
 
@@ -264,7 +273,8 @@ def _note_unread_photos(request: Request, seen: pa.Table) -> pa.Table:
     """A takedown must say that it has not searched them."""
     if request.stills is not None:
         return seen.filter(seen["unread_photos"].is_null())
-    photos, footage = sum(current_survey().unread_photos.values()), _printable(str(request.footage.absolute()))
+    photos = sum(current_survey().unread_photos.values())
+    footage = _printable(str(request.footage.absolute()))
     if not photos or is_list(request.footage):
         return seen.filter(~flags(pc.equal(seen["unread_photos"], footage)))
     return _merge(pa.Table.from_pylist([{"source": 0, "size": photos, "unread_photos": footage}], SCHEMA), seen)

@@ -24,7 +24,8 @@ Flags = NDArray[np.bool_]
 NAMES = ["dataset", "source_key"]
 _OF_SOURCE = [*NAMES, *PATHS, "duplicate_of"]
 _STAMPED_ROWS = 65_536
-_RUN_ROWS, _JOINED_BLOCKS = 1024, 128
+_RUN_ROWS = 1024
+_JOINED_BLOCKS = 128
 
 
 def list_sources(manifest: Manifest) -> pa.Table:
@@ -40,8 +41,10 @@ def list_sources(manifest: Manifest) -> pa.Table:
     for name in PATHS if len(rows) < len(clips) else ():
         differs = flags(pc.not_equal(clips[name], look_up(rows.select(["source", name]), pa.array(sources))[name]))
         rows = with_columns(rows, **{name: null_where(np.isin(sources[first], sources[differs]), rows[name])})
-    videos, audio = stamp_paths(rows["path"]), stamp_paths(rows["audio_path"])
-    whole, stamps = flags(pc.and_(pc.equal(rows["t0_s"], 0), rows["t1_s"].is_null())), np.empty(len(rows), np.uint64)
+    videos = stamp_paths(rows["path"])
+    audio = stamp_paths(rows["audio_path"])
+    whole = flags(pc.and_(pc.equal(rows["t0_s"], 0), rows["t1_s"].is_null()))
+    stamps = np.empty(len(rows), np.uint64)
     for some in (slice(at, at + _STAMPED_ROWS) for at in range(0, len(rows), _STAMPED_ROWS)):
         names, keys = (pc.replace_substring_regex(rows[name][some], "(?s)^.*/", "") for name in ("path", "source_key"))
         whole[some] |= flags(pc.equal(names, keys))
@@ -51,7 +54,8 @@ def list_sources(manifest: Manifest) -> pa.Table:
 
 def stamp_paths(paths: pa.ChunkedArray) -> NDArray[np.void]:
     """As :func:`read_stamps`; zeros for a null."""
-    stamps, given = np.zeros(len(paths), STAMP), paths.drop_null()
+    stamps = np.zeros(len(paths), STAMP)
+    given = paths.drop_null()
     slices = (given.slice(at, _STAMPED_ROWS) for at in range(0, len(given), _STAMPED_ROWS))
     stamps[flags(paths.is_valid())] = read_stamps(path for some in slices for path in some.to_pylist())
     return stamps
@@ -65,7 +69,8 @@ def read_judged(dataset: Path, revisions: Sequence[_Revision]) -> pa.Table:
     in the stored analysis, if at all. ``defect`` says that a row has failed by a defect in the code.
     """
     rows = _read_clips(dataset, revisions)
-    has_failed, checksums = flags(pc.equal(rows["outcome"], "failed")), rows["file_checksum"]
+    has_failed = flags(pc.equal(rows["outcome"], "failed"))
+    checksums = rows["file_checksum"]
     is_older = flags(checksums.is_null()) & flags(rows["duplicate_of"].is_null())
     is_older &= flags(pc.not_equal(rows["outcome"], "failed"))
     if is_older.any() and (dataset / RECORD_NAME).exists():
@@ -108,7 +113,8 @@ def _read_clips(dataset: Path, revisions: Sequence[_Revision]) -> pa.Table:
     """The rows of clips, and of errors. A source that still waits to be decided again has only its names and paths."""
     of_verdict = ["clip_id", "duplicate_of", "outcome", "error", "file_checksum"]
     columns = [*NAMES, *PATHS, *of_verdict]
-    stored, blocks = read_rows(dataset, (), columns), []
+    stored = read_rows(dataset, (), columns)
+    blocks = []
     while some := list(islice(stored, _JOINED_BLOCKS)):
         rows = pa.concat_tables(some)
         blocks.append(rows.filter(pc.or_(rows["of_clip"].is_null(), rows["error"].is_valid())).combine_chunks())
@@ -123,7 +129,8 @@ def _read_clips(dataset: Path, revisions: Sequence[_Revision]) -> pa.Table:
 
 def hash_originals(rows: pa.Table | pa.RecordBatch) -> pa.Array:
     """The source that each row is a duplicate of; null for none."""
-    hashes, is_copy = np.zeros(len(rows), np.uint64), flags(rows["duplicate_of"].is_valid())
+    hashes = np.zeros(len(rows), np.uint64)
+    is_copy = flags(rows["duplicate_of"].is_valid())
     hashes[is_copy] = hash_texts(rows["dataset"].filter(is_copy), rows["duplicate_of"].filter(is_copy))
     return pa.array(hashes, mask=~is_copy)
 

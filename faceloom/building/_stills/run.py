@@ -103,7 +103,8 @@ class _Update:
         retries = wishes.retry_failed or is_spoilt
         notes = {} if retries or not self._wanted else notes
         self._searched, self._compared = (set(notes.get(key, b"").decode().split()) for key in (_SEARCHED, _COMPARED))
-        current, files = read_replaced(dataset).without(self._cast.people), file_names(dataset / STILLS_FOLDER)
+        current = read_replaced(dataset).without(self._cast.people)
+        files = file_names(dataset / STILLS_FOLDER)
         self._rows = [
             row
             for row in self._follow_sources(current)  # pictures outlast --stills 0, because their footage may not
@@ -120,7 +121,9 @@ class _Update:
         if not needs:
             return
         photos = {row["lane_id"]: row for row in self._rows if row["time_s"] is None and not row["file"]}
-        known, begun_s, due_s = {row["still_id"] for row in self._rows}, time.monotonic(), float(_SAVE_EVERY_S)
+        known = {row["still_id"] for row in self._rows}
+        begun_s = time.monotonic()
+        due_s = float(_SAVE_EVERY_S)
         for rows in run_jobs(self._dataset, self._plan_jobs(needs), len(needs), address):
             for row in rows:
                 if (old := photos.get(row["lane_id"])) is not None:
@@ -135,7 +138,9 @@ class _Update:
 
     def reject_alike(self) -> bool:
         """A merge or a new photo brings together stills that no search has compared. Returns whether any had to go."""
-        of_people, alike, compared = defaultdict[str, list[Still]](list), set(), set()
+        of_people = defaultdict[str, list[Still]](list)
+        alike = set()
+        compared = set()
         for row in self._choose():
             of_people[row["person"]].append(row)
         for rows in of_people.values():
@@ -165,7 +170,9 @@ class _Update:
         """The result, with these ``notes``."""
         if not self._wanted:
             return Stills()
-        chosen, table, cast = self._choose(), self._table(), self._cast
+        chosen = self._choose()
+        table = self._table()
+        cast = self._cast
         table = table.filter(is_among(table["lane_id"], cast.lane_ids))
         lines = [*describe_stills(self._dataset, table, chosen, cast.served), *notes]
         if cast.unserved:

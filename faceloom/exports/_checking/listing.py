@@ -53,7 +53,8 @@ def with_optional(path: Path, target: Target, form: str = "") -> Target:
 
 def find_videos(folder: Path, target: Target, *, named: bool = True) -> Iterator[Row]:
     """What an export has set aside counts only if a configuration has ``named`` the whole export as the trainer's folder."""
-    is_export, is_empty = (folder / "export.json").is_file(), True
+    is_export = (folder / "export.json").is_file()
+    is_empty = True
     for row in beside(folder, target):
         if not (is_export and Path(row.name).parts[0] == ASIDE):
             is_empty = False

@@ -40,7 +40,8 @@ def track_faults(
             yield Fault("video has no audio", loader.mute, "add its audio, or remove the video")
             return
         source = beside[0] if beside else video
-    heard, name = listen(source), "its audio" if source == video else source.name
+    heard = listen(source)
+    name = "its audio" if source == video else source.name
     if source == video and loader.ignores_start and abs(late := heard.start_s - start_s) > _LATE_S:
         what = f"{name} begins {abs(late):.2f} s {'after' if late > 0 else 'before'} its frames"
         yield Fault(what, "begins both together, out of sync", "encode the video again, so that they begin together")

@@ -43,7 +43,8 @@ def audio_notes(plan: ExportPlan, clips: int, with_words: int, in_chinese: int) 
             f"note: Whisper chose between simplified and traditional characters for {counted(in_chinese, 'prompt')}; "
             "to choose yourself, transcribe with --set measures.transcript.language=zh-Hans or zh-Hant"
         )
-    sound, unchecked = config.sound, []
+    sound = config.sound
+    unchecked = []
     if not (is_judged_later(sound) or sound.fix_sync or sound.max_offset_ms is not None):
         unchecked.append("sync")
     if not (plan.record.other_voices or _roles.MEASURE in config.measures):

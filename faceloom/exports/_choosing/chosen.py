@@ -130,7 +130,8 @@ def forget_taken_down(dataset: Path, out: Path) -> None:
     """Remove the ids of clips that were taken down from the choice of ``out``, if it has one."""
     if (found := _read(out)) is None:
         return
-    stored, taken_down = found[0], kept_out(dataset)
+    stored = found[0]
+    taken_down = kept_out(dataset)
     left = [rows["clip_id"].combine_chunks() for rows in ClipTable(dataset).samples((), taken_down)]
     write_table(out / _NAME, stored.filter(pc.is_in(stored["clip_id"], pa.chunked_array(left, pa.string()))))
 

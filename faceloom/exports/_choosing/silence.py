@@ -50,7 +50,8 @@ def find_surplus(table: SampleTable, share: float, chosen: Set[str] | None, abse
 
     The clips with the lowest ids stay. Ids are hashes, so that is a random choice, which changes little as a dataset grows.
     """
-    others, found = 0, [SCHEMA.empty_table()]
+    others = 0
+    found = [SCHEMA.empty_table()]
     for batch in table.batches(["clip_id", "part", ROLE_COLUMN, SPEAKING_COLUMN], "stored"):
         rows = []
         for clip, part, role, speaking_s in zip(*batch.to_pydict().values(), strict=True):
@@ -61,5 +62,6 @@ def find_surplus(table: SampleTable, share: float, chosen: Set[str] | None, abse
             else:
                 others += 1
         found.append(pa.Table.from_pylist(rows, SCHEMA))
-    silent, exact = pa.concat_tables(found).sort_by("clip_id"), Fraction(str(share))
+    silent = pa.concat_tables(found).sort_by("clip_id")
+    exact = Fraction(str(share))
     return silent[len(silent) if share == 1 else others * exact // (1 - exact) :]

@@ -71,7 +71,8 @@ class Checksums:
 
 def _files(dataset: Path, export: Path) -> list[pa.Table]:
     try:
-        target, read = read_record(export).target, _open_fragments(export, ["clip_id", "outcome", "stage"])
+        target = read_record(export).target
+        read = _open_fragments(export, ["clip_id", "outcome", "stage"])
     except (UserError, OSError):
         return []
     folder = str(export.absolute())

@@ -30,7 +30,8 @@ class Committer:
 
     def commit(self, part: int, cuts: Sequence[Cut]) -> Committed:
         """Write the part's checksums, and then its fragment. This may be repeated."""
-        record, target = self.record, self.record.target
+        record = self.record
+        target = self.record.target
         with attempts(self.storage):
             if self.dataset is not None:
                 Checksums.of(self.dataset).write(part, cuts, _find_fragment(self.out, part)["clip_id"].to_pylist())

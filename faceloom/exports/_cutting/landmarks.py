@@ -45,9 +45,12 @@ class FaceFollower:
     """
 
     def __init__(self, take: Take, fps: int, *, in_full: bool) -> None:
-        self._take, self._fps, self._in_full = take, fps, in_full
+        self._take = take
+        self._fps = fps
+        self._in_full = in_full
         self._landmarker, self._canonical = _load_models(in_full)
-        crop, at_s = take.crop, take.probed.pts_s[take.shown[: take.frames]]
+        crop = take.crop
+        at_s = take.probed.pts_s[take.shown[: take.frames]]
         boxes = _mesh_boxes(take.landmarks, take.meta["source_wh"], take.landmarks_s, at_s)
         boxes = (boxes - [crop.x, crop.y] * 2) * np.tile(np.divide(crop.size, (crop.w, crop.h)), 2)
         self._first, last = (int(np.abs(at_s - time_s).argmin()) for time_s in take.landmarks_s[[0, -1]])
@@ -78,9 +81,12 @@ class FaceFollower:
 
         Raises :class:`UnfitError` for a longer gap. In a clip that a reviewer has cut, it stays NaN instead.
         """
-        frames, size, most = self._take.frames, self._take.crop.size, int(_MAX_GAP_S * self._fps)
+        frames = self._take.frames
+        size = self._take.crop.size
+        most = int(_MAX_GAP_S * self._fps)
         points = np.full((frames, POINTS, 3), np.nan, np.float32)
-        blendshapes, found = np.zeros((frames, BLENDSHAPES), np.float32), np.zeros(frames, bool)
+        blendshapes = np.zeros((frames, BLENDSHAPES), np.float32)
+        found = np.zeros(frames, bool)
         for number, face in self._faces.items():
             points[number], blendshapes[number], found[number] = face.points, face.blendshapes, True
         gap = max((stop - start for start, stop in runs_of(~found)), default=0)
@@ -96,7 +102,8 @@ def write_measured(path: Path, part: Part, record: LandmarkRecord, fps: int, thi
     """Write one of :data:`MEASURED`."""
     points_px = record.points * np.array([record.width, record.height, record.width], np.float32)
     if part == "landmarks":
-        archive, points_px = io.BytesIO(), np.nan_to_num(points_px)
+        archive = io.BytesIO()
+        points_px = np.nan_to_num(points_px)
         np.savez(archive, landmarks=points_px, blendshapes=record.blendshapes, pose=record.pose, valid=record.found)
         write_atomic(path, archive.getvalue())
     else:

@@ -39,7 +39,8 @@ class Placer:
 
     def place(self, asked: _Asked) -> Placed | None:
         """None if all of the part is left to the workers. This may be repeated. Raises ``OSError`` and :class:`UserError`."""
-        clips, taker = self.planner.plan(asked), _PrecutTaker(self)
+        clips = self.planner.plan(asked)
+        taker = _PrecutTaker(self)
         cuts = map_parts(self.committer.out, lambda at: taker.take(clips[at]), range(len(clips)))
         decided = [cut for cut in cuts if cut.clip._state is not State.WAITING]
         if len(decided) < len(cuts) and not taker.taken:
@@ -54,7 +55,8 @@ class _PrecutTaker(ClipCutter):
     """Takes the export's own steps, so that the bytes are the same. It encodes nothing, so it needs no local files."""
 
     def __init__(self, placer: Placer) -> None:
-        committer, threads = placer.committer, cv2.getNumThreads()
+        committer = placer.committer
+        threads = cv2.getNumThreads()
         how = committer.record.target, committer.record.lengths, committer.storage, placer.shapes
         super().__init__(".", ".", *how, None, placer.max_repeated_share)
         cv2.setNumThreads(threads)  # a cutter sets them, but this process may be the user's

@@ -38,9 +38,11 @@ class Follower:
     """Collects the skeleton of one clip. The networks see at least 12 frames per second; the others are interpolated."""
 
     def __init__(self, tracker: Tracker, fps: float) -> None:
-        self._tracker, self._fps = tracker, fps
+        self._tracker = tracker
+        self._fps = fps
         self._every = max(int(fps / _MIN_LOOKS_PER_S), 1)
-        self._frames, self._size = 0, (0, 0)
+        self._frames = 0
+        self._size = (0, 0)
         self._faces_px: list[float] = []
 
     def add(self, frame: np.ndarray, face_box: Sequence[float] | np.ndarray) -> None:

@@ -88,7 +88,8 @@ class Stored:
     @classmethod
     def find(cls, path: Path) -> "Stored | None":
         """None if the note is missing or damaged. The single file of a released version is split first."""
-        note, released = _read_sealed(_locate_note(path)), path.parent.with_name(path.stem)
+        note = _read_sealed(_locate_note(path))
+        released = path.parent.with_name(path.stem)
         if note is None and (precut := _read_sealed(released)):
             store_precut(path, precut)
             remove_files([released])

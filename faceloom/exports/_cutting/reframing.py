@@ -96,7 +96,8 @@ class Reframer:
         curation knew from the whole shot: the person's panel, overlays, signs, passers, and neighbours who may look
         away here.
         """
-        config, size = self._config, (probed.width, probed.height)
+        config = self._config
+        size = (probed.width, probed.height)
         if self._stored_sizes and (stored := stored_frame(meta)).size in self._stored_sizes:
             return stored, None
         if given := meta.get(CUT, {}).get("crop"):
@@ -121,13 +122,15 @@ class Reframer:
         searched = config.crop.search and self._wanted.framing == "auto"
         pictures: list[Box] = []
         if config.bystanders.allow_large:
-            pictures, others["poster"] = others["poster"], []
+            pictures = others["poster"]
+            others["poster"] = []
         around = Surroundings(
             others, people, pictures, _bodies(looks, cast, content), overlays, signs, passers, searched
         )
         subject = around.subject(boxes, float(np.median(face_height_px(points, *size))), content)
         framed = blame_enlargement(frame_subject("", subject, around, self._wanted, config), self._wanted, config)
-        crop, statistics = framed.crop, framed.statistics
+        crop = framed.crop
+        statistics = framed.statistics
         if statistics["other_in_crop"]:
             return crop, "every crop of these sizes shows a second face"
         if self._text is not None and first_failure(statistics, config) is None:

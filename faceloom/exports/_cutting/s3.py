@@ -56,7 +56,8 @@ def _delete_together(paths: Sequence[Path]) -> bool:
 
 
 def _call(verb: str, path: Path, method: str, **arguments: object) -> dict[str, Any]:
-    system, place = _split(path)[0], _locate(path)
+    system = _split(path)[0]
+    place = _locate(path)
     if "Delete" in arguments:
         del place["Key"]
     return dict(current().run(f"{verb} {path}", lambda: system.call_s3(method, **place, **arguments, **system.req_kw)))

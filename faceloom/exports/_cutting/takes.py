@@ -82,7 +82,8 @@ class Take:
                 yield render_window(pixels, self.crop, quick), pixels
             return
         reader = self.reader or FrameReader(self.probed)
-        cropper, rgb = Cropper(reader, self.crop, quick), ExactRgb(reader)
+        cropper = Cropper(reader, self.crop, quick)
+        rgb = ExactRgb(reader)
         for index, frame in reader._stored(self.shown):
             yield cropper.render(frame, index), rgb.convert(frame, index) if needs_rgb else None
 
@@ -92,7 +93,9 @@ class Take:
 
     def describe(self, fps: int, origins: Mapping[Kind, Origin]) -> dict[str, Any]:
         """What the video shows of which source."""
-        kept, probed, crop = self.kept, self.probed, self.crop
+        kept = self.kept
+        probed = self.probed
+        crop = self.crop
         start_s, end_s = (round(float(probed.pts_s[at] - probed.pts_s[0]), 6) for at in self.shown[[0, -1]])
         return {
             "fps": fps,

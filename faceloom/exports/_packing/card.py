@@ -85,7 +85,8 @@ def refresh_cards(dataset: Path, out: Path | None) -> bool:
 
 def _describe(dataset: Path, listed: ClipShards) -> Iterator[str]:
     hours = sum(shape[0] * count for each in listed.shards for shape, count in each.shapes) / listed.fps / 3600
-    samples, size = sum(each.samples for each in listed.shards), sum(each.bytes for each in listed.shards)
+    samples = sum(each.samples for each in listed.shards)
+    size = sum(each.bytes for each in listed.shards)
     yield from format_table(("samples", "GB", "hours"), [(samples, f"{size / 1e9:,.2f}", f"{hours:,.2f}")])
     record = DatasetRecord.load(dataset)
     yield from describe_spot_checks(

@@ -76,11 +76,14 @@ class Packer:
         """Returns the number of clips that were lost or damaged. They now wait to be cut."""
         if not self.has_work:
             return 0
-        out, outdated, listed = self._out, self._outdated, self._listed
+        out = self._out
+        outdated = self._outdated
+        listed = self._listed
         packed = {name: made_of for name, made_of in self._list.volumes.items() if int(name) not in outdated}
         self._store(complete=False, volumes=dict(packed))
         make_folder(out / SHARD_FOLDER)
-        plan, sizes = partial(plan_volume, self._dataset, out, self._record, self._admit), dict[str, int]()
+        plan = partial(plan_volume, self._dataset, out, self._record, self._admit)
+        sizes = dict[str, int]()
         planned = self._map(plan, self._list_volumes(), "volume", len(outdated), len(outdated) * _VOLUME_BYTES)
         origins = dict(self._list.origins)
         for number, (own, is_whole, counts) in zip(outdated, planned, strict=True):
@@ -88,7 +91,8 @@ class Packer:
             origins[str(number)] = counts
             if is_whole and number in self._hashes:
                 packed[str(number)] = self._hashes[number]
-        lost, rewrite = defaultdict[int, set[str]](set), partial(rewrite_shard, out, self._record.target)
+        lost = defaultdict[int, set[str]](set)
+        rewrite = partial(rewrite_shard, out, self._record.target)
         rewritten = self._map(rewrite, sizes, "shard", len(sizes), sum(sizes.values()))
         for name, (shard, clips) in zip(sizes, rewritten, strict=True):
             lost[find_volume(name)].update(clips)
@@ -110,7 +114,8 @@ class Packer:
         return sum(map(len, lost.values()))
 
     def _find_outdated(self) -> list[int]:
-        sizes, tables = file_sizes(self._out / SHARD_FOLDER), file_names(self._out / CONTENTS)
+        sizes = file_sizes(self._out / SHARD_FOLDER)
+        tables = file_names(self._out / CONTENTS)
         for name in {found[1] for found in map(_OF_SHARD.fullmatch, sizes) if found} | self._listed.keys():
             self._shards[find_volume(name)].add(name)
             listed = self._listed.get(name)
@@ -126,7 +131,8 @@ class Packer:
         ]
 
     def _list_volumes(self) -> Iterator[Volume]:
-        out, twins = self._out, find_twins(self._dataset, read_replaced(self._dataset))
+        out = self._out
+        twins = find_twins(self._dataset, read_replaced(self._dataset))
         locate = mirror(out).__getitem__ if is_remote(out) else partial(fragment_path, out)
         for number in self._outdated:
             outcomes = {part: locate(part).read_bytes() for part in sorted(self._parts[number])}

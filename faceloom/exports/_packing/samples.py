@@ -60,7 +60,8 @@ def read_loose(root: Path, target: Target, clip: str) -> Sample | None:
 
 def write_loose(root: Path, target: Target, slot: Slot, sample: Sample) -> None:
     """The inverse. The person is that of ``slot``."""
-    sample, archive = _label(sample, slot), root / target.file("landmarks", slot.clip_id)
+    sample = _label(sample, slot)
+    archive = root / target.file("landmarks", slot.clip_id)
     make_folder(archive.parent)
     paths = _list_whole(root, target, slot.clip_id)
     if slot.state == State.BEREFT:
@@ -82,7 +83,8 @@ def join_arrays(sample: Sample) -> bytes:
 
 def list_members(target: Target, slot: Slot, sample: Sample) -> list[Member]:
     """For the tar's writer, with the texts of ``slot``."""
-    sample, members = _label(sample, slot), []
+    sample = _label(sample, slot)
+    members = []
     for name in list_fields(target):
         array = np.load(io.BytesIO(sample[name]), allow_pickle=False) if name in ARRAYS else None
         members.append(Member(name, sample[name], *(() if array is None else (array.dtype.name, array.shape))))

@@ -91,7 +91,8 @@ def rewrite_shard(out: Path, target: Target, shard: str) -> tuple[ClipShard | No
 def open_shard(out: Path, shard: str) -> Iterator[tuple[Path, dict[str, list[Entry]]]]:
     """The tar as a local file, and its members by clip: none if it is missing. Raises ``OSError``."""
     tar, index = locate_shard(out, shard)
-    local, entries = current().scratch.file(".tar") if is_remote(out) else tar, defaultdict(list)
+    local = current().scratch.file(".tar") if is_remote(out) else tar
+    entries = defaultdict(list)
     try:
         with suppress(FileNotFoundError):
             if local is not tar:

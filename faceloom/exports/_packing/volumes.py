@@ -73,7 +73,8 @@ def plan_volume(
     slots = [replace(slot, settled=False) if slot.shard in volume.doubtful else slot for slot in slots]
     if set(slots) != set(before.values()):
         write_slots(out, volume.number, slots)
-    sizes, outdated = _sum_bytes(slots), {slot.shard for slot in slots if not slot.settled}
+    sizes = _sum_bytes(slots)
+    outdated = {slot.shard for slot in slots if not slot.settled}
     outdated |= {slot.shard for slot in slots if slot.texts}.difference(volume.shards)
     counts = Counter((slot.dataset, slot.licence) for slot in slots if slot.texts)
     origins = tuple((*names, count) for names, count in sorted(counts.items()))
@@ -99,14 +100,16 @@ def _list_wanted(dataset: Path, out: Path, record: ExportRecord, volume: Volume)
     labels = _read_labels(dataset, {*volume.outcomes, *(twin["part"] for twin in volume.twins.values())})
     for part, data in volume.outcomes.items():
         for row in _parse(out, part, io.BytesIO(data)).to_pylist():
-            clip, state = row["clip_id"], read_state(row)
+            clip = row["clip_id"]
+            state = read_state(row)
             if state is State.EXPORTED:
                 shape = row.get("frames") or record.frames, row["height"], row["width"]
                 own = labels.get(volume.twins.get(clip, row)["clip_id"], {})
                 person = own.get("person") or "", own.get("person_name") or ""
                 slot = Slot(clip, "", state, part, *shape, 0, row["caption"], *person)
                 if record.licences:
-                    licence, address = own.get("licence") or "unknown", find_address(own.get("labels"))
+                    licence = own.get("licence") or "unknown"
+                    address = find_address(own.get("labels"))
                     slot = replace(slot, dataset=own.get("dataset") or "", licence=licence, address=address)
                 yield slot
             elif state in (*KEPT_ASIDE, State.WAITING):
@@ -125,15 +128,19 @@ def _read_labels(dataset: Path, parts: Collection[int]) -> dict[str, dict[str, A
 
 def _deal(out: Path, record: ExportRecord, volume: int, placed: Sequence[Slot], new: Sequence[Slot]) -> Iterator[Slot]:
     """``new`` with shards. Neighbours stay together, so that the takedown of a source touches few."""
-    counts, sizes = Counter(slot.shape for slot in (*placed, *new) if slot.texts), _sum_bytes(placed)
-    last, groups = dict[str, int](), defaultdict(list)
+    counts = Counter(slot.shape for slot in (*placed, *new) if slot.texts)
+    sizes = _sum_bytes(placed)
+    last = dict[str, int]()
+    groups = defaultdict(list)
     for kind, _, digits in (shard.split("-") for shard in sizes):
         last[kind] = max(last.get(kind, 0), int(digits))
     for slot in new:
         kind = f"{slot.width}x{slot.height}x{slot.frames}"
         groups[kind if counts[slot.shape] >= FEWEST_CLIPS or len(counts) == 1 or kind in last else _MIXED].append(slot)
     for kind, slots in groups.items():
-        name, number, each = f"{kind}-{volume:05d}-{{:04d}}".format, last.get(kind, 0), _weigh(out, record, slots)
+        name = f"{kind}-{volume:05d}-{{:04d}}".format
+        number = last.get(kind, 0)
+        each = _weigh(out, record, slots)
         number += sizes[name(number)] >= SHARD_BYTES / 2  # a small one is filled up, or each growth would add another
         held = sizes[name(number)]
         total = held + each * len(slots)
@@ -144,7 +151,8 @@ def _deal(out: Path, record: ExportRecord, volume: int, placed: Sequence[Slot], 
 
 def _weigh(out: Path, record: ExportRecord, slots: Sequence[Slot]) -> int:
     """The mean bytes of a clip."""
-    some, target = slots[:: -(-len(slots) // _WEIGHED)], record.target
+    some = slots[:: -(-len(slots) // _WEIGHED)]
+    target = record.target
     files = [out / name for slot in some for name in target._files(slot.clip_id)]
 
     def measure(at: int) -> int:

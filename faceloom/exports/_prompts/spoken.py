@@ -31,7 +31,8 @@ def said_in(
 
     Raises :class:`UserError` if the dataset is damaged.
     """
-    words, said = own_words(dataset, part, frames), dict[str, Transcript]()
+    words = own_words(dataset, part, frames)
+    said = dict[str, Transcript]()
     if not words:
         return said
     try:

@@ -70,7 +70,8 @@ def transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str
 
     Raises :class:`UserError` if they are damaged, or if the measuring is unfinished.
     """
-    wanted, found = set(clip_ids), {}
+    wanted = set(clip_ids)
+    found = {}
     # Apart from the others, because a user's own measure of this name need not have it.
     confidence = {
         row["clip_id"]: row.get(CONFIDENCE_COLUMN)
@@ -151,7 +152,8 @@ def _with_music(caption: str) -> str:
 
 def _has_words(caption: str, said: Transcript) -> bool:
     """Whether ``caption`` has what is ``said``, whatever its punctuation. One or two words count only in a quotation."""
-    letters, quotations = plain(said.text), find_quotations(caption)
+    letters = plain(said.text)
+    quotations = find_quotations(caption)
     if len(said.words) <= 2:
         whole = re.compile(r"(?<!\w)" + r"\W*".join(letters) + r"(?!\w)")
         return any(whole.search(each.casefold()) for each in quotations)
@@ -165,7 +167,8 @@ def _has_words(caption: str, said: Transcript) -> bool:
 def _with_speech(convention: str, caption: str, said: Transcript | None) -> str:
     if said is None or said.understood is None:
         return caption
-    language, words = _LANGUAGES.get(said.language), _line(said.understood)
+    language = _LANGUAGES.get(said.language)
+    words = _line(said.understood)
     if words and words.casefold() in caption.casefold() and len(said.words) > 2:
         return caption
     if convention == "ltx2":
@@ -195,7 +198,8 @@ def differs_in_speech(text: str, silent: str) -> bool:
     """Whether the prompt ``text`` is the prompt ``silent``, but for the sentence about speech that it may have."""
     forms = [text]
     if found := _SENTENCE.search(text):
-        before, after = text[: found.start()].rstrip(), text[found.end() :]
+        before = text[: found.start()].rstrip()
+        after = text[found.end() :]
         forms += [before + after, before.removesuffix(".") + after]
     return any(form.split() == silent.split() for form in forms)
 

@@ -33,7 +33,8 @@ VIDEOS = 3
 """The clips of one person in one video draw on so many other videos. Opening one reads all of it, so it must serve many."""
 _DRAWS = 3
 """The best of so many samples is tried first. More would give most clips the same few."""
-_SPEAKING_COLUMN, _LEAST_SPEAKING_S = "speaker_speaking_s", 2.0
+_SPEAKING_COLUMN = "speaker_speaking_s"
+_LEAST_SPEAKING_S = 2.0
 _SPEAKER_COLUMNS = _SPEAKING_COLUMN, LISTENING_COLUMN, OVERLAP_COLUMN
 _LARGE_PX = 256  # a larger face is no better
 _TEXTS = (*judged.COLUMNS, "track", "licence")
@@ -84,7 +85,8 @@ class Chooser:
         return str(self._samples["clip_id"][row].as_py())
 
     def _of(self, row: int) -> Candidates:
-        places, sample = self._places, self._id(row)
+        places = self._places
+        sample = self._id(row)
         own = places.person[row], places.video[row], places.shot[row]
         images = [each for each in self._images.draw(sample, *own) if each[1] != "the same shot"]
         # In a copy, nothing says which audio is the clip's own.
@@ -122,10 +124,12 @@ class _Pool:
         of_video = self._within(of_person, 1, _mixed(video))
         of_shot = self._within(of_video, 2, shot)
         others: list[range] = []  # the videos that follow the clip's own, in a ring
-        at, left = of_video.stop, len(of_person) - len(of_video)
+        at = of_video.stop
+        left = len(of_person) - len(of_video)
         while left and len(others) < VIDEOS:
             others.append(self._within(of_person, 1, self.keys[1][at if at < of_person.stop else of_person.start]))
-            at, left = others[-1].stop, left - len(others[-1])
+            at = others[-1].stop
+            left = left - len(others[-1])
         first = drawn(sample, "video", len(others)) if others else 0
         for other in others[first:] + others[:first]:
             yield from ((row, "another video") for row in self._some(sample, other, range(other.start, other.start)))

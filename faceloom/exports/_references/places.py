@@ -39,7 +39,8 @@ def places_of(samples: pa.Table, people: pa.Table, copies: pa.Table) -> Places:
     alone = pc.coalesce(samples["track"], samples["clip_id"])
     person = pc.if_else(people["sure"].take(lane).fill_null(False), people["person"].take(lane), alone)
     footage = copies["footage"].take(pc.index_in(tracks, copies["track"].combine_chunks()))
-    source, shot = _source_names(samples), pa.array(_shots(people)).take(lane)
+    source = _source_names(samples)
+    shot = pa.array(_shots(people)).take(lane)
     video = _joined(source, footage, samples["audio_path"])
     return Places(codes(person), video, _joined(tracks, shot, footage), codes(source))
 
@@ -60,8 +61,10 @@ def _joined(*keys: pa.Array | pa.ChunkedArray) -> Numbers:
 
 def _shots(people: pa.Table) -> Numbers:
     """The shot of each lane. All lanes count, because a long shot may pass through a piece without samples."""
-    sources, clips = codes(_source_names(people)), codes(people["clip_id"])
-    starts_s, ends_s = people["t0_s"].to_numpy(), people["t1_s"].to_numpy()
+    sources = codes(_source_names(people))
+    clips = codes(people["clip_id"])
+    starts_s = people["t0_s"].to_numpy()
+    ends_s = people["t1_s"].to_numpy()
     shots, last = np.zeros(len(people), np.int64), -1  # the lane of this shot that ends last
     for lane in np.lexsort((starts_s, sources)):
         most_s = -_AT_ONCE_S if clips[lane] == clips[last] else _SEAM_S

@@ -51,7 +51,9 @@ class Taker:
     """
 
     def __init__(self, root: Path, storage: StorageConfig, shapes: Shapes | None, reframer: Reframer | None) -> None:
-        self._root, self._shapes, self._reframer = root, shapes, reframer
+        self._root = root
+        self._shapes = shapes
+        self._reframer = reframer
         self._opener = Opener(storage, _OPEN_SOURCES)
         self._unreadable: set[str] = set()
 
@@ -100,16 +102,19 @@ class Taker:
         yield from shut
 
     def _fields(self, candidate: Candidate) -> Fields:
-        index, tar = read_index(index_path(self._root, candidate.part)), tar_path(self._root, candidate.part)
+        index = read_index(index_path(self._root, candidate.part))
+        tar = tar_path(self._root, candidate.part)
         return lambda name: decode_field(name, read_field(tar, index.entry(candidate.sample, name)))
 
     def _image(
         self, clip_id: str, size: Size, fps: int, _clip: Clip, field: Fields, probed: Probe, _sources: _Sources
     ) -> tuple[NDArray[np.uint8], float]:
         meta = on_timeline(field("meta.json"), probed)
-        probed, valid = as_curated(probed, meta), meta["n_valid"]
+        probed = as_curated(probed, meta)
+        valid = meta["n_valid"]
         shown = shown_frames(probed, meta, fps, 1)
-        times_s, points = np.array(meta["pts_s"][:valid]), dequantise(field("landmarks.u16.npy")[:valid])
+        times_s = np.array(meta["pts_s"][:valid])
+        points = dequantise(field("landmarks.u16.npy")[:valid])
         if self._reframer is not None:
             crop, unfit = self._reframer.frame(probed, shown, fps, points, times_s, meta)
             if unfit:
@@ -173,11 +178,14 @@ def _in_shape(crop: CropWindow, size: Size, face_px: NDArray[Any], max_upscale: 
 
     Whatever ``crop`` leaves out stays out. Raises :class:`UnfitError` if the face does not fit, or is enlarged too much.
     """
-    corner, outer = np.array([crop.x, crop.y]), np.array([crop.w, crop.h])
+    corner = np.array([crop.x, crop.y])
+    outer = np.array([crop.w, crop.h])
     scale = (outer / size).min()
     sides = np.round(np.array(size) * scale).astype(int)
-    low, high = face_px.min(axis=0), face_px.max(axis=0)
-    middle, margin = (low + high) / 2, _BESIDE_FACE * (high - low)
+    low = face_px.min(axis=0)
+    high = face_px.max(axis=0)
+    middle = (low + high) / 2
+    margin = _BESIDE_FACE * (high - low)
     # The face comes to the middle, and keeps its share of the height above it.
     place = np.array([0.5, (middle[1] - crop.y) / crop.h])
     start = np.clip(np.round(middle - place * sides).astype(int), corner, corner + outer - sides)

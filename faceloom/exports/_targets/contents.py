@@ -79,7 +79,9 @@ Guide = str | Callable[[Contents], str]
 """Commands for the README. ``PRINTED`` stands for the export's arguments."""
 
 README = "README.md"
-DATASET, TRAIN_TOML, TRAIN_YAML = "dataset.toml", "train.toml", "train.yaml"
+DATASET = "dataset.toml"
+TRAIN_TOML = "train.toml"
+TRAIN_YAML = "train.yaml"
 
 
 class Listed(NamedTuple):

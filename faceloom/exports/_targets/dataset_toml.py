@@ -23,8 +23,10 @@ def write_dataset_toml(out: Path, text: str, unchanged: bool) -> list[Path]:
     ``unchanged`` says that the clips are the same as when the file was last written.
     """
     root = quote(as_trainer_sees(out))[1:-1].encode()
-    found, stored = find_bytes(out / DATASET), find_bytes(out / _UNEDITED)
-    now, copies = text.encode().replace(root, _ROOT), []
+    found = find_bytes(out / DATASET)
+    stored = find_bytes(out / _UNEDITED)
+    now = text.encode().replace(root, _ROOT)
+    copies = []
     last = now if unchanged else stored
     # Released versions did not record the export's place, so their file may have any.
     anywhere = re.escape(root) if stored else b".*"

@@ -45,7 +45,8 @@ def write_all_lists(
         return []
     buckets: set[tuple[Size, int]] = set()
     lists: dict[str, IO[bytes]] = {}
-    stills, clips = target._list_stills(out), iter(clips)
+    stills = target._list_stills(out)
+    clips = iter(clips)
     first = list(islice(clips, 1))
     samples = count(len(stills))
     clips = (clip for clip, _ in zip(chain(first, clips), samples, strict=False))

@@ -25,13 +25,15 @@ def choose_buckets(stills: Collection[Size], multiple: int) -> list[Size]:
     if not stills:
         return []
     sizes = np.array(sorted(set(stills)))
-    shapes, areas = np.log(sizes[:, 0] / sizes[:, 1]), np.maximum(sizes, multiple).prod(axis=1)
+    shapes = np.log(sizes[:, 0] / sizes[:, 1])
+    areas = np.maximum(sizes, multiple).prod(axis=1)
     # diffusion-pipe tells shapes apart by three decimals.
     own = sorted({_fit(size, multiple) for size in stills}, key=lambda size: (-area(size), size))
     buckets = np.array([size for _, size in sorted({round(w / h, 3): (w, h) for w, h in own}.items())])
     while True:
         known = np.log(buckets[:, 0] / buckets[:, 1])
-        borders, pixels = (known[1:] + known[:-1]) / 2, buckets.prod(axis=1)
+        borders = (known[1:] + known[:-1]) / 2
+        pixels = buckets.prod(axis=1)
         nearest = np.searchsorted(borders, [shapes - _ROUNDING, shapes, shapes + _ROUNDING])
         too_large = nearest[pixels[nearest] > 1.1 * areas]
         if not too_large.size:

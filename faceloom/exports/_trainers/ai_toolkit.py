@@ -159,12 +159,14 @@ def _read_folders(path: Path, target: Target) -> Iterator[Folder | Fault]:
 
 
 def _read_dataset(dataset: Mapping[str, Any], target: Target) -> Iterator[Folder | Fault]:
-    frames, fps = int(dataset.get("num_frames", 1)), dataset.get("fps", 24)
+    frames = int(dataset.get("num_frames", 1))
+    fps = dataset.get("fps", 24)
     loader = replace(target.loader, beside="." + dataset.get("caption_ext", "txt").removeprefix("."))
     folder = Path(dataset.get("dataset_path") or dataset["folder_path"])
     lengths: Lengths = (frames,)
     if dataset.get("auto_frame_count"):
-        lengths, loader = any_length(target), replace(loader, spreads=False, repeats="shows frames twice")
+        lengths = any_length(target)
+        loader = replace(loader, spreads=False, repeats="shows frames twice")
     elif frames <= 1:
         fault = Fault("num_frames is missing or 1", "reads no videos there", f"add num_frames: {target.usual_frames}")
         yield Folder(folder, loader, (1,), no_videos=fault)

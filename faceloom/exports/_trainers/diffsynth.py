@@ -61,7 +61,8 @@ def _guide(model: str, export: Contents, *, experts: bool = False, cached: bool 
     if cached:
         edits = f"Append this to its first `accelerate launch`:{show('PRINTED')}Append this to the second"
     else:
-        edits, run = "Append this to each `accelerate launch`", f"PRINTED {run}"
+        edits = "Append this to each `accelerate launch`"
+        run = f"PRINTED {run}"
     # The other scripts use DeepSpeed, which rules out the offloading of weights.
     options = {
         80: "nothing, or else the next row",
@@ -86,8 +87,10 @@ def _guide(model: str, export: Contents, *, experts: bool = False, cached: bool 
 
 def _guide_control(export: Contents) -> str:
     """Its inference is a script without arguments."""
-    (width, height), model = export.sizes[0], "Wan2.2-Fun-A14B-Control"
-    script, size = f"examples/wanvideo/model_training/validate_lora/{model}.py", f"height={height}, width={width}"
+    (width, height) = export.sizes[0]
+    model = "Wan2.2-Fun-A14B-Control"
+    script = f"examples/wanvideo/model_training/validate_lora/{model}.py"
+    size = f"height={height}, width={width}"
     return _guide(model, export, experts=True) + (
         f"{introduce_inference(export)}, edit the following script.\nName the last `step-N.safetensors` in each `load_lora`, "
         "end it with these lines after them, and run it:"

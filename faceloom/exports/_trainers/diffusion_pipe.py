@@ -104,7 +104,8 @@ class _Recipe:
 
     def __call__(self, export: Contents) -> Mapping[str, str]:
         """The dataset's file, and a file for each training, which names it."""
-        directory, parts = "[[directory]]\npath = {}\nnum_repeats = 1\n", []
+        directory = "[[directory]]\npath = {}\nnum_repeats = 1\n"
+        parts = []
         if export.has_clips:
             parts += [_spell_buckets(export) + "\n", directory.format(quote(export.videos))]
         if buckets := [[*size, 1] for size in choose_buckets(export.stills, export.multiple)]:

@@ -19,8 +19,10 @@ from faceloom.exports.rows import _IMAGES
 from faceloom.storage.location import is_remote
 
 _STILLS = "train_stills.yaml"
-_CACHE, _VOICES = ".precomputed", "reference_audio_latents"
-_CONTROLS, _MASKS = "reference_latents", "video_masks"
+_CACHE = ".precomputed"
+_VOICES = "reference_audio_latents"
+_CONTROLS = "reference_latents"
+_MASKS = "video_masks"
 _ON_VOICES = (
     "LTX-2's pipelines and ComfyUI place a reference voice before the clip, but its trainer places it on the clip; to run "
     f"this LoRA with a voice, use the validation samples in {TRAIN_YAML}"

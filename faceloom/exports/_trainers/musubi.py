@@ -142,7 +142,9 @@ def _configure(export: Contents) -> Mapping[str, str]:
         )
 
     text = '[general]\ncaption_extension = ".txt"\nbatch_size = 1\nenable_bucket = true\n'
-    step, cache, several = export.multiple, export.out / "cache", len(export.lengths) > 1
+    step = export.multiple
+    cache = export.out / "cache"
+    several = len(export.lengths) > 1
     for resolution in export.sizes if export.has_clips else ():
         has_all = all(area(resolution) // min(size) // step * step == max(size) for size in export.sizes)
         if not export.buckets or (has_all and not (several or export.voices or export.subfolders)):
@@ -150,7 +152,8 @@ def _configure(export: Contents) -> Mapping[str, str]:
             source += f"\ncontrol_directory = {quote(export.out / 'control')}" * export.control
             return {DATASET: text + dataset(resolution, export.frames, source, cache) + _configure_stills(export)}
     for size, frames in filter(export.buckets.__contains__, itertools.product(export.sizes, export.lengths)):
-        bucket, name = _name_bucket(size, frames, export.lengths), _name_list(size, frames, export.lengths)
+        bucket = _name_bucket(size, frames, export.lengths)
+        name = _name_list(size, frames, export.lengths)
         text += dataset(size, frames, f"video_jsonl_file = {quote(export.out / name)}", cache / bucket)
     return {DATASET: text + _configure_stills(export)}
 
@@ -171,17 +174,20 @@ def _read_datasets(path: Path, target: Target, asked: Lengths | None, move: Move
 
     try:
         settings = tomllib.loads(path.read_text("utf-8"))
-        general, datasets = dict(settings.get("general", {})), [dict(each) for each in settings["datasets"]]
+        general = dict(settings.get("general", {}))
+        datasets = [dict(each) for each in settings["datasets"]]
     except (ValueError, KeyError, TypeError) as error:
         yield faulty(f"is not a settings file with [[datasets]] ({error})", AT_START, "correct it")
         return
     has_videos = any("video_directory" in each or "video_jsonl_file" in each for each in datasets)
     if not has_videos and not target._list_stills(path.parent):
         yield faulty("names no videos", "trains on images only", "add video_directory to a dataset")
-    caches, example = set(), f"target_frames = [{target.usual_frames}]"
+    caches = set()
+    example = f"target_frames = [{target.usual_frames}]"
     for own in datasets:
         dataset = general | own
-        folder, table = dataset.get("video_directory"), dataset.get("video_jsonl_file")
+        folder = dataset.get("video_directory")
+        table = dataset.get("video_jsonl_file")
         if folder is None and table is None:
             if "image_directory" in dataset:
                 loader = replace(target.loader, beside="." + str(dataset.get("caption_extension") or "txt").lstrip("."))
@@ -276,18 +282,21 @@ class _Memory:
         """Options and their GiB for the largest sample, from the fastest to the leanest."""
         buckets = export.buckets or [(size, export.frames) for size in export.sizes if export.has_clips]
         tokens = max([area(size) * (frames // 4 + 1) for size, frames in buckets] + [STILL_SIDE**2]) / 256
-        least, inputs = self.fixed + self.work * tokens / 32_760, _BLOCKS * tokens * _WIDTH * 2 / 2**30
+        least = self.fixed + self.work * tokens / 32_760
+        inputs = _BLOCKS * tokens * _WIDTH * 2 / 2**30
         yield "", least + inputs + _BLOCKS * self.block
         options, least = "--fp8_base --fp8_scaled", least + self.block  # one block is widened for its turn
         yield options, least + inputs + _BLOCKS * self.block / 2
-        options, least = f"{options} --gradient_checkpointing_cpu_offload", least + inputs / _BLOCKS
+        options = f"{options} --gradient_checkpointing_cpu_offload"
+        least = least + inputs / _BLOCKS
         yield options, least + _BLOCKS * self.block / 2
         for swapped in range(4, _BLOCKS, 4):
             yield f"{options} --blocks_to_swap {swapped}", least + (_BLOCKS + 1 - swapped) * self.block / 2
 
     def describe(self, export: Contents, name: str) -> str:
         """The README's sections for the training whose output has this ``name``."""
-        options, rows = dict(self.list_options(export)), {}
+        options = dict(self.list_options(export))
+        rows = {}
         for gb in (80, 48, 24):
             if (fit := next((each for each, gib in options.items() if gib <= _USABLE * gb), None)) is None:
                 rows[gb] = "it does not fit; export with fewer `--frames` or a smaller `--size`"
@@ -301,13 +310,16 @@ class _Memory:
         return describe_run(export, memory, rows, _explain_resuming(export, name)) + disk
 
 
-_BLOCKS, _WIDTH = 40, 5120
+_BLOCKS = 40
+_WIDTH = 5120
 _USABLE = 0.87  # GiB for each GB in a GPU's name; the rest is for CUDA and fragmentation
-_T2V, _CONTROL = _Memory(0.655, 2.72, 11.0), _Memory(0.752, 3.13, 11.7)
+_T2V = _Memory(0.655, 2.72, 11.0)
+_CONTROL = _Memory(0.752, 3.13, 11.7)
 _WHERE = "In a checkout of https://github.com/kohya-ss/musubi-tuner ({}), with the weights that its `docs/{}.md` names:"
 _FOR_WAN = _WHERE.format("tried at commit 30c658c", "wan")
 _ON_STATES = "The last states stay too, each as large as up to three checkpoints."
-_VAE, _T5 = "--vae Wan2.1_VAE.pth", "--t5 models_t5_umt5-xxl-enc-bf16.pth"
+_VAE = "--vae Wan2.1_VAE.pth"
+_T5 = "--t5 models_t5_umt5-xxl-enc-bf16.pth"
 _CACHE_PROMPTS = f"python src/musubi_tuner/wan_cache_text_encoder_outputs.py PRINTED {_T5}"
 _EXPERT = "wan2.2_t2v_{}_noise_14B_fp16.safetensors"
 

@@ -32,7 +32,8 @@ Move = tuple[str, str | None]
 """The path of a file in the export, and its new path. None deletes it."""
 _OF_CLIP = re.compile(r"([0-9a-f]{16})[._]")
 _MARK = f"{OUTCOMES}/.changing"
-_TASK_FILES, _TASK_FOLDERS = 1024, 16
+_TASK_FILES = 1024
+_TASK_FOLDERS = 16
 
 
 def clip_folders(root: Path, target: Target) -> list[str]:
@@ -172,7 +173,10 @@ def follow_rows(
 
 def _read_aside(out: Path, target: Target, shelved: Set[str]) -> tuple[set[str], Callable[[str, str], bool]]:
     """The clips that are set aside, and a test of whether a file of these or of the ``shelved`` clips agrees with its row."""
-    aside, bereft, waiting, voiceless = set[str](), set[str](), set[str](), set[str]()
+    aside = set[str]()
+    bereft = set[str]()
+    waiting = set[str]()
+    voiceless = set[str]()
     for _, rows in _read_fragments(out, None, ["clip_id", "stage", "message", "voice_sample"]):
         for row in rows.filter(pc.is_valid(rows["stage"])).to_pylist():
             if row["stage"] in KEPT_ASIDE:
@@ -214,7 +218,8 @@ def _with_clips(names: Iterable[str]) -> Iterator[tuple[str, str]]:
 def _walk(root: Path, folders: Sequence[str]) -> Iterator[str]:
     """The paths of all files in and below these remote ``folders``."""
     while folders:
-        shares, below = [folders[at : at + _TASK_FOLDERS] for at in range(0, len(folders), _TASK_FOLDERS)], []
+        shares = [folders[at : at + _TASK_FOLDERS] for at in range(0, len(folders), _TASK_FOLDERS)]
+        below = []
         for entries in map_tasks(partial(_list_remote, root), shares, "task"):
             yield from (name for name, is_file in entries if is_file)
             below += [name for name, is_file in entries if not is_file]

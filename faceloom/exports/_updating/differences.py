@@ -13,8 +13,10 @@ from faceloom.shards._format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import is_remote
 
-NOT_EXPORTED, ONLY_EXPORTED = "not in the export", "only in the export"
-NOT_CHOSEN, NOT_YET = "was not chosen for the export", "waits for the export to be updated"
+NOT_EXPORTED = "not in the export"
+ONLY_EXPORTED = "only in the export"
+NOT_CHOSEN = "was not chosen for the export"
+NOT_YET = "waits for the export to be updated"
 STANDS_IN = "stands in for a better copy that the export lacks"
 
 

@@ -48,7 +48,8 @@ def keep_edited_texts(out: Path, target: Target, prompts: Mapping[str, str]) -> 
 def keep_edited_lists(out: Path, target: Target, parts: Iterable[int]) -> list[Path]:
     """Copy the lists of the complete export ``out`` if they differ from its outcomes. Returns the copies."""
     named = {part: column for column, part in target.columns.items()}
-    lists, columns = find_lists(out, target), (named["video"], named["caption"])
+    lists = find_lists(out, target)
+    columns = (named["video"], named["caption"])
     if apart := target._trainer.bucket_lists:
         columns = apart.columns
     stills = target._list_stills(out) if target.loader.lists else []

@@ -41,7 +41,8 @@ def describe_old_choices(dataset: Path, columns: Sequence[str]) -> Iterator[str]
 
 
 def _describe(dataset: Path, judge: Callable[[Path, ExportRecord, DatasetRecord], str | None]) -> Iterator[str]:
-    base, own = DatasetRecord.load(dataset), dataset.parent / EXPORT_FOLDER if dataset.name == DATASET_FOLDER else None
+    base = DatasetRecord.load(dataset)
+    own = dataset.parent / EXPORT_FOLDER if dataset.name == DATASET_FOLDER else None
     exports = [[own]] if own else []
     with suppress(UserError, OSError):  # `verify` reports damage, here and below
         exports += [each.list_places(dataset) for each in read_derivatives(dataset) if each.kind == "export"]
@@ -59,7 +60,8 @@ def _describe(dataset: Path, judge: Callable[[Path, ExportRecord, DatasetRecord]
 
 def _list_words(dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord) -> list[object]:
     """The ``export-clips`` command that has this ``record``."""
-    known, crops = recorded_config(base.config).export, record.crops
+    known = recorded_config(base.config).export
+    crops = record.crops
     shapes = product((None, spelled(crops.sizes)), (None, crops.framing)) if crops else ()
     size, framing = next(
         (each for each in shapes if crops_of(record.target, *each, known, record.lengths) == crops), (None, None)

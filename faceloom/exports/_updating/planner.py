@@ -144,7 +144,8 @@ class _Planner:
 
     def _find_reasons(self) -> LeftOut:
         """A copy takes the place of a better clip that is not chosen, has failed or is unfit."""
-        left_out, missing = self._sources.left_out, set[str]()
+        left_out = self._sources.left_out
+        missing = set[str]()
         if len(better := left_out["instead"].combine_chunks().flatten()):
             missing = set() if self._wanted is None else set(better.to_pylist()) - self._wanted
             missing |= self._unusable
@@ -154,7 +155,8 @@ class _Planner:
 
     def _limit_silence(self, share: float) -> None:
         """A dropped clip keeps its place in the ``share``, so that a drop changes no other clip."""
-        rows, dropped = self._left_out.rows, self._sources.dropped["clip_id"]
+        rows = self._left_out.rows
+        dropped = self._sources.dropped["clip_id"]
         absent = self._unusable.union(rows["clip_id"].filter(pc.invert(is_among(rows["clip_id"], dropped))).to_pylist())
         surplus = find_surplus(SampleTable(self._dataset, self._base), share, self._wanted, absent)
         self._left_out = LeftOut(
@@ -169,7 +171,8 @@ class _Planner:
         rows = (row for part in parts.intersection(self._parts) for row in self._read(part).to_pylist())
         states = {row["clip_id"]: state for row in rows if (state := read_state(row)) in WITH_FILES}
         pairs = [(old["clip_id"], new["clip_id"], new["part"]) for old, new in twins if old["clip_id"] in states]
-        left_out, standing = {clip for part in parts for clip in self._left_out.of_part(part)}, {}
+        left_out = {clip for part in parts for clip in self._left_out.of_part(part)}
+        standing = {}
         for old, new, part in sorted(pairs, key=lambda pair: states[pair[0]] in KEPT_ASIDE):
             is_wanted = new not in left_out and (self._wanted is None or new in self._wanted)
             if is_wanted and new not in states and old in left_out:
@@ -183,22 +186,23 @@ class _Planner:
         self, part: int, stored: pa.Table | None, changes: Changes, has_clips: Callable[[], bool], *, looks: bool
     ) -> None:
         """``stored`` has the part's samples, unless they are settled."""
-        fragment, left_out = self._read(part), self._left_out.of_part(part)
+        fragment = self._read(part)
+        left_out = self._left_out.of_part(part)
         ids = set(fragment["clip_id"].to_pylist())
         samples = ids if stored is None else set(stored["clip_id"].to_pylist())
         wanted = samples if self._chosen is None else (ids & self._twins).union(self._chosen[part])
-        gone, unchosen = ids - samples, ids - wanted
-        bereft, borrowing = (
-            set(self._find_bereft(stored, fragment, gone)),
-            set(self._find_borrowers(fragment, left_out)),
-        )
+        gone = ids - samples
+        unchosen = ids - wanted
+        bereft = set(self._find_bereft(stored, fragment, gone))
+        borrowing = set(self._find_borrowers(fragment, left_out))
         # Most clips stay exported, and cost no Python row.
         named = pa.array(ids if looks else [*gone, *unchosen, *bereft, *borrowing, *left_out], pa.string())
         is_open = pc.or_(pc.is_in(fragment["clip_id"], named), pc.not_equal(fragment["outcome"], "exported"))
         changes.settled += len(ids - gone - unchosen)
         lends = self._is_untraced(fragment)
         for row in fragment.filter(is_open).to_pylist():
-            clip, state = row["clip_id"], read_state(row)
+            clip = row["clip_id"]
+            state = read_state(row)
             reason = left_out.get(clip)
             if clip in unchosen or (self._chosen is None and row["message"] == UNCHOSEN):
                 reason = Reason(State.UNWANTED, UNCHOSEN)
@@ -231,7 +235,8 @@ class _Planner:
 
     def _choose_for_wanted(self, row: _Row, state: State, *, borrows: bool, looks: bool) -> Action | None:
         """For a clip with files. One that ``borrows`` has a reference which the export may no longer show."""
-        is_exported, is_mending = state is State.EXPORTED, is_waiting(row) or row["error"] is not None
+        is_exported = state is State.EXPORTED
+        is_mending = is_waiting(row) or row["error"] is not None
         if is_mending and self._scope in ("takedowns", "review"):  # these do not know all that is left out
             return None
         missing = self._list_missing(row) if looks or not is_exported else []
@@ -271,7 +276,9 @@ class _Planner:
             if lender in self._hidden or is_unchosen or self._licences.get(lender) != self._licences.get(clip):
                 yield clip
         if left_out and self._is_untraced(fragment):
-            rows, ever, newly = fragment.to_pylist(), set(), set()
+            rows = fragment.to_pylist()
+            ever = set()
+            newly = set()
             for row in rows:
                 if (reason := left_out.get(row["clip_id"])) and reason.state is State.DROPPED:
                     ever.add(row["source_key"])

@@ -64,7 +64,8 @@ def follow_captions(
 
     The caller holds the lease of ``out``, and writes its lists. Raises ``OSError`` and :class:`UserError`.
     """
-    target, lengths = record.target, record.lengths
+    target = record.target
+    lengths = record.lengths
     in_lists = bool(find_lists(out, target))
     rewrite = partial(_rewrite, dataset.absolute(), out.absolute(), target, lengths, in_lists)
     outdated = find_outdated(dataset, out, target, record.caption, parts)
@@ -80,7 +81,8 @@ def find_outdated(
     dataset: Path, out: Path, target: Target, default: str, parts: Sequence[int]
 ) -> Iterator[tuple[int, dict[str, str]]]:
     """Each part whose exported clips need other captions, with these captions by clip id."""
-    table, columns = SampleTable(dataset), ["part", "clip_id", "caption", "caption_from"]
+    table = SampleTable(dataset)
+    columns = ["part", "clip_id", "caption", "caption_from"]
     read = _open_fragments(out, ["clip_id", "outcome", "caption", "description", "voice_sample", "silence"])
     trigger = table.sources.captions.trigger
 
@@ -127,7 +129,8 @@ def _rewrite(
             del new[clip], texts[clip]
     if new:
         before_change()
-        journal, hashes = out / OUTCOMES / f"{_JOURNAL}-{part}", [_hash(clip, texts[clip]) for clip in files]
+        journal = out / OUTCOMES / f"{_JOURNAL}-{part}"
+        hashes = [_hash(clip, texts[clip]) for clip in files]
         write_atomic(journal, json.dumps({"part": part, "hashes": hashes}).encode())
         for_each_file(lambda clip: _write(files[clip], texts[clip]))
         schema = fragment.schema
@@ -164,10 +167,12 @@ def _renewed(
     if target.speech is None or not rows:
         return {row["clip_id"]: row | {"caption": _prompt(target, row, captions[row["clip_id"]], None)} for row in rows}
     frames = {row["clip_id"]: row.get("frames") or target.written(lengths[-1]) for row in rows}
-    words, new = said_in(dataset, part, target, lengths, frames), {}
+    words = said_in(dataset, part, target, lengths, frames)
+    new = {}
     music = find_music(dataset, part) if target.speech else set()
     for row in rows:
-        caption, said = captions[row["clip_id"]], None if row.get("silence") else words.get(row["clip_id"])
+        caption = captions[row["clip_id"]]
+        said = None if row.get("silence") else words.get(row["clip_id"])
         cells = {"description": caption, "words": said and said.understood}
         new[row["clip_id"]] = row | cells | {"caption": _prompt(target, row, caption, said, row["clip_id"] in music)}
     return new

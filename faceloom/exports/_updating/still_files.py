@@ -91,7 +91,8 @@ def restore_list(dataset: Path, out: Path) -> list[ExportedStill]:
 
 def remove_taken_down(dataset: Path, out: Path, target: Target, begin: Callable[[], None]) -> bool:
     """Delete all that ``out`` has of stills which ``dataset`` has lost or withholds. Returns whether its list has changed."""
-    staying, listed = set(read_stills(dataset)["still_id"].to_pylist()), list_stills(out)
+    staying = set(read_stills(dataset)["still_id"].to_pylist())
+    listed = list_stills(out)
     aside = (path for path in find_files(out / ASIDE / IMAGES, "*.txt") if STILL_FILE.fullmatch(path.name))
     storage.remove_files([path for path in aside if path.stem not in staying])
     if listed:
@@ -142,7 +143,8 @@ def _recognise(
     """For each still, whether its file is missing or one of its ``versions``. The user has retouched any other."""
 
     def is_ours(at: int) -> bool:
-        row, found = rows[versions[at][0].still_id], find_bytes(out / versions[at][0].file)
+        row = rows[versions[at][0].still_id]
+        found = find_bytes(out / versions[at][0].file)
         return found is None or found in (_render(dataset, each, *_name_stored(row)) for each in versions[at])
 
     return list(storage.map_parts(out, is_ours, range(len(versions))))
@@ -194,7 +196,8 @@ class _Missing(NamedTuple):
 def _write_files(dataset: Path, out: Path, missing: Sequence[_Missing]) -> int:
     def write(at: int) -> bool:
         still, stored, there = missing[at]
-        file, text = still.file, _text(still)
+        file = still.file
+        text = _text(still)
         if text not in there and f"{ASIDE}/{text}" in there:
             storage.move_file(out / ASIDE / text, out / text)
         elif text not in there:

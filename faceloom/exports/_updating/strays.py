@@ -52,7 +52,8 @@ def remove_strays(dataset: Path, base: DatasetRecord, out: Path, target: Target)
         each for each in find_files(out / IMAGES, "*") if STILL_FILE.fullmatch(each.name) and each.stem not in listed
     ]
     known = set(read_stills(dataset)["still_id"].to_pylist()) if stills else set()
-    removed, unexplained = Gaps(base.removals), set()
+    removed = Gaps(base.removals)
+    unexplained = set()
 
     @cache
     def read_stored() -> ClipIds:

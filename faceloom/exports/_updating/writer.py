@@ -72,7 +72,8 @@ class _Writer:
         )
         self._record = record.model_copy(update={"complete": record.complete and is_whole})
         self._before = self._stored = read_record(out)
-        self._followed, self._has_changed = Followed(), False
+        self._followed = Followed()
+        self._has_changed = False
         self._looks = looks
 
     @cached_property
@@ -81,7 +82,9 @@ class _Writer:
         return self._looks or self._before.takedowns != len(read_receipts(self._dataset))
 
     def apply(self, relist: bool) -> Followed:
-        out, target, scope = self._out, self._target, self._changes.scope
+        out = self._out
+        target = self._target
+        scope = self._changes.scope
         if not self._before.complete:
             recover(out, target)
             undo_interrupted(out, target)
@@ -111,7 +114,8 @@ class _Writer:
 
     def _pack(self) -> None:
         """A caller that can cut leaves the work to its run, which replaces any clip that turns out to be lost."""
-        record, changes = self._record, self._changes
+        record = self._record
+        changes = self._changes
         packer = Packer(self._dataset, self._out, record, changes.base.manifest.blocks, admit=record.complete)
         if packer.has_work:
             self._reopen()
@@ -126,7 +130,8 @@ class _Writer:
         """Only the lists of a complete export agree with its rows, so this is the last moment to tell the user's edits."""
         if not self._stored.complete:
             return
-        base, parts = self._changes.base, sorted(self._changes.parts + self._changes.stale)
+        base = self._changes.base
+        parts = sorted(self._changes.parts + self._changes.stale)
         if self._before.dataset != base.checksum or len(parts) == base.manifest.blocks:  # else it has lost rows
             self._followed.copies += keep_edited_lists(self._out, self._target, parts)
             if is_unrecorded(self._out):
@@ -151,7 +156,8 @@ class _Writer:
 
     def _discard(self, parts: Sequence[int], goes: Callable[[str], bool]) -> None:
         """Take the files of clips away that are about to lose their rows."""
-        out, target = self._out, self._target
+        out = self._out
+        target = self._target
         clips = {row["clip_id"]: part for part, row in self._list_with_files(parts) if goes(row["clip_id"])}
         if clips and not self._erases:
             keep_unknown(out, target, clips)
@@ -165,7 +171,8 @@ class _Writer:
 
     def _erase_traces(self) -> None:
         """Delete what else may show or name something that was taken down."""
-        out, before = self._out, self._before
+        out = self._out
+        before = self._before
         remove_taken_down(self._dataset, out, self._target, self._begin)
         forget_taken_down(self._dataset, out)
         if self._erases:
@@ -194,7 +201,9 @@ class _Writer:
             remove_files(self._out, self._target, set())
 
     def _change_clips(self) -> None:
-        out, target, changes = self._out, self._target, self._changes
+        out = self._out
+        target = self._target
+        changes = self._changes
         if not changes.actions:
             if not self._before.complete and not is_remote(out):
                 follow_rows(out, target, changes.is_unwanted)
@@ -220,9 +229,11 @@ class _Writer:
             follow_rows(out, target, changes.is_unwanted, set().union(*changes.actions.values()) - changes.erased)
 
     def _change_rows(self, part: int, fragment: pa.Table) -> pa.Table:
-        actions, left_out = self._changes.actions[part], self._changes.left_out.of_part(part)
+        actions = self._changes.actions[part]
+        left_out = self._changes.left_out.of_part(part)
         rows = (self._change_row(row, actions.get(row["clip_id"]), left_out) for row in fragment.to_pylist())
-        changed, drivers = pa.Table.from_pylist([*filter(None, rows)], fragment.schema), drivers_of(fragment)
+        changed = pa.Table.from_pylist([*filter(None, rows)], fragment.schema)
+        drivers = drivers_of(fragment)
         if drivers is None and self._changes.scope != "takedowns":
             return changed
         erased = self._changes.bereft
@@ -251,7 +262,9 @@ class _Writer:
         return row | {"outcome": "left out", "stage": row["stage"] or State.ASIDE, "error": None, "message": message}
 
     def _change_prompts(self) -> None:
-        record, followed, paths = self._record, self._followed, (self._dataset, self._out)
+        record = self._record
+        followed = self._followed
+        paths = (self._dataset, self._out)
         if parts := sorted(self._changes.recaptioned):
             followed.prompts, followed.edited = follow_captions(*paths, record, parts, self._begin)
         if record._gets_stills and self._changes.scope != "run":

@@ -66,14 +66,16 @@ def compare_rows(
     """
     # Most absent rows have the ids of the ledger, which is far cheaper than comparing spans.
     known = pa.concat_tables([listed, absent]).cast(_MANY_CLIPS).combine_chunks()
-    index, replaced, moves = (
-        IdIndex(known["clip_id"]),
-        IdIndex(list_replaced(record.revisions)),
-        Moves(root) if len(absent) else None,
-    )
-    tables, lost, former, labels = [], [], [], defaultdict[int, dict[str, Row]](dict)
+    index = IdIndex(known["clip_id"])
+    replaced = IdIndex(list_replaced(record.revisions))
+    moves = Moves(root) if len(absent) else None
+    tables = []
+    lost = []
+    former = []
+    labels = defaultdict[int, dict[str, Row]](dict)
     for batch in _read_rows(root):
-        is_clip, counts = batch["of_clip"].is_null(), replaced.find(batch["clip_id"]).is_null()
+        is_clip = batch["of_clip"].is_null()
+        counts = replaced.find(batch["clip_id"]).is_null()
         rows = batch.filter(pc.and_(is_clip, counts))
         former.append(batch.select(_START).filter(pc.and_not(is_clip, counts)))
         at = index.find(rows["clip_id"])
@@ -91,7 +93,8 @@ def compare_rows(
         for row, clip in zip(rows.filter(differs).to_pylist(), now.filter(differs).to_pylist(), strict=True):
             if new := _find_labels(row, clip, erases=erases):
                 labels[row["part"]][row["clip_id"]] = new
-    found, moved = list[str](), list[str]()
+    found = list[str]()
+    moved = list[str]()
     rest = pa.concat_tables(lost)
     for row, clip in _match_spans(root, rest.filter(~np.isin(hash_sources(rest), retired)), listed, absent):
         (found if clip else moved).append(row["clip_id"])
@@ -118,19 +121,19 @@ def find_restored(root: Path, record: DatasetRecord, keys: Collection[str]) -> t
     rows = rows.filter(pc.field("source_key").isin([*keys, *rows["source_key"].filter(is_restored).to_pylist(), ""]))
     numbers = {row: at for at, each in enumerate(record.revisions) for row in each.replaced}
     overwritten = {(at, int(source, 16)) for at, each in enumerate(record.revisions) for source in each.sources}
-    versions, known = defaultdict[object, dict[float, list[Row]]](lambda: defaultdict(list)), set()
+    versions = defaultdict[object, dict[float, list[Row]]](lambda: defaultdict(list))
+    known = set()
     for source, row in zip(hash_sources(rows).tolist(), rows.to_pylist(), strict=True):
-        number, video = numbers.get(row["clip_id"], math.inf), (row["file_checksum"] or "").partition("+")[0]
+        number = numbers.get(row["clip_id"], math.inf)
+        video = (row["file_checksum"] or "").partition("+")[0]
         if (number, source) in overwritten:
             known.add(row["source_key"])
         if (number, source) in overwritten or (number == math.inf and video):
             versions[source, video][number].append(row)
     if unknown := sorted(set(keys) - known):
         raise UserError(f"--restore {unknown[0]}: {root} has no samples of an earlier file with this source key")
-    old, before = (
-        (row for each in versions.values() if math.inf not in each for row in each[max(each)]),
-        set(record.restored),
-    )
+    old = (row for each in versions.values() if math.inf not in each for row in each[max(each)])
+    before = set(record.restored)
     return tuple(sorted(row["clip_id"] for row in old if row["source_key"] in keys or row["clip_id"] in before))
 
 
@@ -157,7 +160,8 @@ def _find_labels(row: Row, clip: Row, *, erases: bool) -> Row | None:
     elif row["may_show"] and not row["person_id"] and not clip["may_show"]:
         new |= {"person_id": None, "may_show": clip["person_id"]}
     with suppress(ValueError, TypeError, KeyError):  # the details of a download are deleted with its video
-        address, cells = json.loads(row["labels"])[ADDRESS_LABEL], json.loads(new["labels"] or "{}")
+        address = json.loads(row["labels"])[ADDRESS_LABEL]
+        cells = json.loads(new["labels"] or "{}")
         if ADDRESS_LABEL not in cells:
             text = json.dumps(
                 cells | {ADDRESS_LABEL: address}, ensure_ascii=False, sort_keys=True, separators=(",", ":")
@@ -173,7 +177,8 @@ def _match_spans(root: Path, rows: pa.Table, listed: pa.Table, absent: pa.Table)
     """
     if not len(rows):
         return
-    rows, taken_down = Moves(root).follow(rows), kept_out(root)
+    rows = Moves(root).follow(rows)
+    taken_down = kept_out(root)
     clips = pa.concat_tables(
         [with_columns(each, absent=pa.repeat(each is absent, len(each))) for each in (listed, absent)]
     )

@@ -55,7 +55,8 @@ def amend(root: Path, labels: Mapping[int, Mapping[str, Row]], unlisted: pa.Tabl
 
 
 def _with_windows(root: Path, clips: pa.Table) -> _Revision | None:
-    wanted, parts = set(clips["clip_id"].to_pylist()), sorted(clips["part"].unique().to_pylist())
+    wanted = set(clips["clip_id"].to_pylist())
+    parts = sorted(clips["part"].unique().to_pylist())
     rows = (row for _, block in fragments(root, ["clip_id", "of_clip"], parts) for row in block.to_pylist())
     ids = tuple(row["clip_id"] for row in rows if (row.get("of_clip") or row["clip_id"]) in wanted)
     return _Revision(replaced=ids, parts=tuple(parts)) if ids else None
@@ -63,7 +64,8 @@ def _with_windows(root: Path, clips: pa.Table) -> _Revision | None:
 
 def _relabel(root: Path, record: DatasetRecord, labels: Mapping[int, Mapping[str, Row]], part: int) -> str:
     """Prepare the files of ``part``. Returns the sha256 of its new fragment."""
-    prepared, fragment = root / NEXT_FOLDER, read_checked(root, part, record.ledger[part])
+    prepared = root / NEXT_FOLDER
+    fragment = read_checked(root, part, record.ledger[part])
     needed = {"clip_id", "of_clip", "box", "stretches", *LABELS}.intersection(fragment.column_names)
     rows = fragment.select(list(needed)).to_pylist()
     own = {row["clip_id"]: _as_curated(row, new) for row in rows if (new := labels[part].get(row["clip_id"]))}

@@ -59,14 +59,18 @@ def _update(search: Search, before: pa.Table) -> pa.Table:
     # Only the sources with an alignment can have families.
     sources = search.tracks["source"]
     numbers = np.flatnonzero(pc.is_in(sources, sources.take(found.alignments[:, :2].ravel())))
-    tracks, pairs = search.tracks.take(numbers), numbers.searchsorted(found.alignments[:, :2])
-    family, replaced = _find_families(tracks, pairs), tracks["replaced"].to_numpy()
+    tracks = search.tracks.take(numbers)
+    pairs = numbers.searchsorted(found.alignments[:, :2])
+    family = _find_families(tracks, pairs)
+    replaced = tracks["replaced"].to_numpy()
     changed = np.isin(family, family[(numbers >= known) | replaced]) & np.isin(family, family[pairs])
     tables = [SCHEMA.empty_table()]
     if changed.any():
-        task, size = np.full(len(family), -1), max(_IN_TASK, changed.sum() // MOST_TASKS + 1)
+        task = np.full(len(family), -1)
+        size = max(_IN_TASK, changed.sum() // MOST_TASKS + 1)
         task[changed] = np.bincount(family[changed]).cumsum()[family[changed]] // size
-        wanted, of_pairs = pa.table({"number": numbers, "replaced": replaced, "task": task}), task[pairs[:, 0]]
+        wanted = pa.table({"number": numbers, "replaced": replaced, "task": task})
+        of_pairs = task[pairs[:, 0]]
         alignments = {each: found.alignments[of_pairs == each] for each in np.unique(task[changed]).tolist()}
         tables += search.map_tracks(_decide, wanted.filter(changed), alignments)
     if known:
@@ -76,18 +80,22 @@ def _update(search: Search, before: pa.Table) -> pa.Table:
 
 def _find_families(tracks: pa.Table, pairs: Ints) -> Ints:
     """A number for each of ``tracks``. A sample may reach into the next piece of a better source, so that belongs to it."""
-    start_s, clips = tracks["start_s"].to_numpy(), tracks["clip"].to_numpy()
+    start_s = tracks["start_s"].to_numpy()
+    clips = tracks["clip"].to_numpy()
     timed = np.flatnonzero(~np.isnan(start_s))
     starts = (codes(tracks["source"])[timed] << 32) + np.round(start_s[timed] * LOOKS_PER_S).astype(np.int64)
-    ends, order = starts + tracks["looks"].to_numpy()[timed], np.argsort(starts)
+    ends = starts + tracks["looks"].to_numpy()[timed]
+    order = np.argsort(starts)
     first, stop = starts[order].searchsorted([ends - 1, ends + 2])
-    edges, aligned = [pairs], np.isin(np.arange(len(tracks)), pairs)
+    edges = [pairs]
+    aligned = np.isin(np.arange(len(tracks)), pairs)
     sources = codes(tracks["source"])
     recurring = np.flatnonzero(np.isin(sources, sources[pairs[pairs[:, 0] == pairs[:, 1], 0]]))
     edges.append(np.column_stack([recurring, np.unique(sources, return_index=True)[1][sources[recurring]]]))
     for step in range((stop - first).max(initial=0)):
         more = first + step < stop
-        a, b = timed[more], timed[order[first[more] + step]]
+        a = timed[more]
+        b = timed[order[first[more] + step]]
         edges.append(np.column_stack([a, b])[(clips[a] != clips[b]) & (aligned[a] | aligned[b])])
     a, b = np.concatenate(edges).T
     graph = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (len(tracks),) * 2)

@@ -71,7 +71,8 @@ def list_alignments(
 def _seams(tracks: Mapping[int, Track]) -> dict[int, list[tuple[int, int]]]:
     """For each track, those of other clips of its source that adjoin it, and how many looks later they begin."""
     starts = {number: round(each.start_s * LOOKS_PER_S) for number, each in tracks.items() if each.start_s is not None}
-    beginning, seams = defaultdict(list), defaultdict(list)
+    beginning = defaultdict(list)
+    seams = defaultdict(list)
     for number, start in starts.items():
         beginning[tracks[number].source, start].append(number)
     for number, start in starts.items():
@@ -101,13 +102,15 @@ class _Choice:
     """Is asked about the tracks from the best on. ``source_keys`` has those of the samples that stay."""
 
     def __init__(self, signatures: Signatures, tracks: Mapping[int, Track]) -> None:
-        self._signatures, self._tracks = signatures, tracks
+        self._signatures = signatures
+        self._tracks = tracks
         self._decided: dict[int, dict[str, list[str]]] = {}
         self.source_keys: dict[str, str] = {}
 
     def decide(self, number: int, others: Sequence[Alignment]) -> dict[str, list[str]]:
         """For each sample of a track, the samples that stay in its place, the nearest first; none if it stays itself."""
-        track, better = self._tracks[number], [each for each in others if each.b in self._decided]
+        track = self._tracks[number]
+        better = [each for each in others if each.b in self._decided]
         found = self._decided[number] = {sample: self._instead(span, better) for sample, span in track.samples.items()}
         self.source_keys |= {sample: track.source[1] for sample, instead in found.items() if not instead}
         return found

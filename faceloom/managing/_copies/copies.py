@@ -101,7 +101,8 @@ def find_alignments(
     """
     found: dict[tuple[int, int], Alignment] = {}
     for meetings in _meetings(signatures, sources, ours, pairwise):
-        alike, offsets = np.zeros(len(meetings), bool), np.zeros(len(meetings), np.int64)
+        alike = np.zeros(len(meetings), bool)
+        offsets = np.zeros(len(meetings), np.int64)
         for some, looks in _batch(signatures, meetings):
             alike[some], offsets[some] = _compare(signatures, meetings[some], looks)
         for (a, b, mirrored, _, _), offset in zip(meetings[alike].tolist(), offsets[alike].tolist(), strict=True):
@@ -138,12 +139,14 @@ def _meetings(
         codes, looks = _portion(signatures, half, portion, size)
         clips = np.searchsorted(signatures.starts, looks, "right") - 1
         if ours is None:
-            order, first = np.argsort(codes), np.arange(len(codes))
+            order = np.argsort(codes)
+            first = np.arange(len(codes))
             second = first + 1
         else:
             of_ours = ours[clips]
             own, other = (side[np.argsort(codes[side])] for side in map(np.flatnonzero, (of_ours, ~of_ours)))
-            order, first = np.concatenate([own, other]), np.arange(len(own))
+            order = np.concatenate([own, other])
+            first = np.arange(len(own))
             second = len(own) + np.searchsorted(codes[other], codes[own] >> _HALF << _HALF)
         codes, looks, clips = codes[order], looks[order], clips[order]
         met = [np.empty((0, 5), np.int64)]
@@ -162,7 +165,8 @@ def _meetings(
         _, begins, count = np.unique(alignment[order], return_index=True, return_counts=True)
         once = order[begins + count // 2]
         promise = _promise(signatures, together[once])
-        once, promise = once[promise >= _PROMISING], promise[promise >= _PROMISING]
+        once = once[promise >= _PROMISING]
+        promise = promise[promise >= _PROMISING]
         by_promise = once[np.lexsort((-promise, pair[once]))]
         _, best = np.unique(pair[by_promise], return_index=True)
         yield together[by_promise[best]]
@@ -177,7 +181,8 @@ def _walk(
         agree = (apart >> _HALF == 0) & (second < len(codes))
         near = np.flatnonzero(agree & (np.bitwise_count(apart) <= _MEET))
         yield np.stack([first[near], second[near]])
-        first, second = first[agree], second[agree] + 1
+        first = first[agree]
+        second = second[agree] + 1
 
 
 def _promise(signatures: Signatures, met: npt.NDArray[np.int64]) -> Floats:
@@ -195,7 +200,8 @@ def _promise(signatures: Signatures, met: npt.NDArray[np.int64]) -> Floats:
         others, have = _motion(signatures, b, look_b + wider, mirrored)
         best = np.full(len(a), -1.0)
         for lag in range(3):
-            other, has = others[:, lag : lag + len(around)], has_one & have[:, lag : lag + len(around)]
+            other = others[:, lag : lag + len(around)]
+            has = has_one & have[:, lag : lag + len(around)]
             seen = has & (one[..., 0] != LOST) & (other[..., 0] != LOST)
             promise = np.where(seen.sum(axis=1) * _EVERY < _LEAST, _PROMISING, _correlation(seen, one, other))
             # A face that is lost here may be seen elsewhere.
@@ -227,8 +233,10 @@ def _correlation(
     Columns that vary more than their ``noise`` count the same, and the others less.
     """
     share = (seen / np.maximum(seen.sum(axis=-1, keepdims=True), 1)).astype(np.float32)[..., None, :]
-    mean_a, mean_b = (share @ a)[..., 0, :], (share @ b)[..., 0, :]
-    variance_a, variance_b = (share @ a**2)[..., 0, :] - mean_a**2, (share @ b**2)[..., 0, :] - mean_b**2
+    mean_a = (share @ a)[..., 0, :]
+    mean_b = (share @ b)[..., 0, :]
+    variance_a = (share @ a**2)[..., 0, :] - mean_a**2
+    variance_b = (share @ b**2)[..., 0, :] - mean_b**2
     covariance = (share @ (a * b))[..., 0, :] - mean_a * mean_b
     most = np.maximum(variance_a, variance_b)
     scale = np.maximum(most, noise**2)
@@ -239,8 +247,10 @@ def _portion(
     signatures: Signatures, half: int, portion: int, size: int
 ) -> tuple[npt.NDArray[np.uint64], npt.NDArray[np.int64]]:
     """The codes of those looks that belong to ``portion``, and their positions in ``signatures.faces``."""
-    codes, looks = [np.empty(0, np.uint64)], [np.empty(0, np.int64)]
-    starts, portions = signatures.starts, -(-len(signatures.faces) // size)
+    codes = [np.empty(0, np.uint64)]
+    looks = [np.empty(0, np.int64)]
+    starts = signatures.starts
+    portions = -(-len(signatures.faces) // size)
     for start in range(0, len(signatures.faces), size):
         faces = np.asarray(signatures.faces[start : start + size])
         code = np.minimum(_code(faces, half), _code(faces ^ MIRRORED, half))
@@ -263,7 +273,8 @@ def _batch(
     signatures: Signatures, met: npt.NDArray[np.int64]
 ) -> Iterator[tuple[npt.NDArray[np.intp], npt.NDArray[np.int64]]]:
     """Some rows of ``met[n, 5]``, and the looks of clip a to compare for each. Nothing is padded to another row's length."""
-    a, look = met[:, 0], met[:, 3]
+    a = met[:, 0]
+    look = met[:, 3]
     first = np.maximum(look - _AROUND, 0)
     widths = np.minimum(look + _AROUND, signatures.starts[a + 1] - signatures.starts[a]) - first
     for width in np.unique(widths):

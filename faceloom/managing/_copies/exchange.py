@@ -61,7 +61,8 @@ def receive(root: Path, parcels: Sequence[Parcel]) -> Iterator[pa.Table]:
 
 def address(rows: pa.Table, receivers: NDArray[np.integer]) -> Addressed:
     """Divide N ``rows`` among their ``receivers[N]``, which are below 65 536. The rows keep their order."""
-    order, sizes = np.argsort(receivers.astype(np.uint16), kind="stable"), np.bincount(receivers)
+    order = np.argsort(receivers.astype(np.uint16), kind="stable")
+    sizes = np.bincount(receivers)
     for receiver, own in enumerate(np.split(order, sizes.cumsum())):
         if len(own):
             yield receiver, rows.take(own)
@@ -75,7 +76,8 @@ def remove_parcels(root: Path) -> None:
 
 def _send(root: Path, make: Callable[[_Job], Addressed], direct: float, job: _Job) -> list[tuple[int, Parcel]]:
     packed = ((receiver, _pack(table)) for receiver, table in make(job))
-    sent, name = list[tuple[int, Parcel]](), f"{_PREFIX}{secrets.token_hex(8)}.arrow"
+    sent = list[tuple[int, Parcel]]()
+    name = f"{_PREFIX}{secrets.token_hex(8)}.arrow"
 
     def write_rest(first: tuple[int, bytes], stream: BinaryIO) -> None:
         for receiver, data in chain([first], packed):

@@ -4,7 +4,8 @@ import numpy as np
 import numpy.typing as npt
 import scipy
 
-_ROWS, _COLUMNS = 1 << 10, 1 << 16
+_ROWS = 1 << 10
+_COLUMNS = 1 << 16
 
 
 def alike(a: npt.NDArray[np.float16], b: npt.NDArray[np.float16], min_similarity: float) -> npt.NDArray[np.bool_]:
@@ -30,7 +31,8 @@ def find_people(persons: npt.NDArray[np.float16], min_similarity: float) -> npt.
         for column in range(row, len(persons), _COLUMNS):
             others = persons[column : column + _COLUMNS].astype(np.float32)
             i, j = np.nonzero(some @ others.T >= min_similarity)
-            i, j = group[i + row], group[j + column]
+            i = group[i + row]
+            j = group[j + column]
             new = i != j
             if new.any():
                 edges = scipy.sparse.coo_array(

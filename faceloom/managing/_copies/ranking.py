@@ -28,7 +28,8 @@ def best_first(tracks: Sequence[Track]) -> list[Track]:
 def _merits(tracks: Sequence[Track], measured: bool) -> tuple[float, ...]:
     """In the order in which they decide. If the picture is ``measured``, that stands for both size and sharpness."""
     rate = fmean(track.pictures_per_s for track in tracks)
-    face_px, sharpness = fmean(track.face_px for track in tracks), fmean(track.sharpness for track in tracks)
+    face_px = fmean(track.face_px for track in tracks)
+    sharpness = fmean(track.sharpness for track in tracks)
     if measured:
         face_px = sharpness = fmean(track.clear_px or 0.0 for track in tracks) * face_px**_SIZE_POWER
     return face_px * min(rate, _ENOUGH_FPS), rate, sharpness, sum(track.looks for track in tracks), sharpness

@@ -21,7 +21,8 @@ _LENGTH, _EVERY = 15, 3
 """Looks in a passage that is searched for, and from one to the next."""
 _MOTION, _HASHES = 0.8, 0.6
 """The least correlations of two passages."""
-_TRIED, _BATCH = 8, 64
+_TRIED = 8
+_BATCH = 64
 
 
 def mark_recurring(tracks: pa.Table) -> Ints:
@@ -40,10 +41,12 @@ def leave_out_repeats(tracks: pa.Table, rows: list[dict[str, Any]]) -> list[dict
         common = {"part": track.part, "track": track.track_id, "source_key": track.source[1], "footage": footage}
         found |= {sample: {"clip_id": sample, **common} for sample in track.samples if sample not in found}
     same = scipy.cluster.hierarchy.DisjointSet(row["footage"] for row in found.values())
-    worse, repeats = {row["clip_id"] for row in rows if row["better_source"]}, dict[str, list[str]]()
+    worse = {row["clip_id"] for row in rows if row["better_source"]}
+    repeats = dict[str, list[str]]()
     current = tracks.filter(pc.invert(tracks["replaced"]))
     for own in map(current.take, _split_sources(current)):
-        parsed, origins = list(parse_tracks(own)), _trace_origins(own)
+        parsed = list(parse_tracks(own))
+        origins = _trace_origins(own)
         repeats |= _choose_among_repeats(parsed, origins, worse)
         of_looks = np.repeat([found[min(track.samples)]["footage"] for track in parsed], own["looks"].to_numpy())
         for pair in np.unique([of_looks, of_looks[origins]], axis=1).T.tolist():
@@ -60,7 +63,8 @@ def leave_out_repeats(tracks: pa.Table, rows: list[dict[str, Any]]) -> list[dict
 
 def _split_sources(tracks: pa.Table) -> Iterator[Ints]:
     """The rows of each source with several samples, in the order of time. Tracks without a time are left out."""
-    sources, start_s = number_sources(tracks), tracks["start_s"].to_numpy()
+    sources = number_sources(tracks)
+    start_s = tracks["start_s"].to_numpy()
     several = np.bincount(sources, tracks["samples"].combine_chunks().value_lengths().to_numpy()) > 1
     order = np.lexsort((start_s, sources))
     order = order[(several[sources] & ~np.isnan(start_s))[order]]
@@ -70,7 +74,8 @@ def _split_sources(tracks: pa.Table) -> Iterator[Ints]:
 def _trace_origins(tracks: pa.Table) -> Ints:
     """For each look of the ``tracks`` of one source, in the order of time, the first that shows the same."""
     signatures = join_signatures(tracks)
-    origins, track = np.arange(len(signatures.faces)), np.arange(len(tracks)).repeat(tracks["looks"].to_numpy())
+    origins = np.arange(len(signatures.faces))
+    track = np.arange(len(tracks)).repeat(tracks["looks"].to_numpy())
     times = origins + (tracks["start_s"].to_numpy() * LOOKS_PER_S - signatures.starts[:-1])[track]
     for later, earlier in _match_passages(signatures, track, times):
         origins[later : later + _LENGTH] = origins[earlier : earlier + _LENGTH]
@@ -96,7 +101,8 @@ def _choose_among_repeats(tracks: Sequence[Track], origins: Ints, worse: Collect
 
 def _match_passages(signatures: Signatures, track: Ints, times: np.ndarray) -> Iterator[tuple[int, int]]:
     """The first looks of passages that come again, in order, each with that of an earlier one."""
-    faces, seen = signatures.faces, signatures.motion[:, 0] != LOST
+    faces = signatures.faces
+    seen = signatures.motion[:, 0] != LOST
     if len(faces) < 2 * _LENGTH:
         return
     firsts = np.flatnonzero(track[: 1 - _LENGTH] == track[_LENGTH - 1 :])
@@ -104,7 +110,8 @@ def _match_passages(signatures: Signatures, track: Ints, times: np.ndarray) -> I
     # Where the face is lost for a moment, the last look stands in.
     looks = np.maximum.accumulate(np.arange(len(faces)) * seen)[looks]
     whole = sliding_window_view(seen, _LENGTH)[firsts].mean(axis=1) > 0.8
-    firsts, looks = firsts[whole], looks[whole]
+    firsts = firsts[whole]
+    looks = looks[whole]
     if not len(firsts):
         return
     motion = _standardise(signatures.motion[looks] / _NOISE)

@@ -72,12 +72,14 @@ class Search:
         self._catalogue.update([EXTRACT], map_tasks)
         self._parts = range(len(self._versions))
         self._whole: pa.Table | None = None
-        catalogue, replaced = self._catalogue, Replaced(root, record)
+        catalogue = self._catalogue
+        replaced = Replaced(root, record)
         if sum(self._samples.values()) < _STRIPE:
             self._whole = read_tracks(catalogue, SCHEMA.names, self._parts)
             self.tracks = _outline(self._whole, replaced)
         else:
-            columns, stripes = ["part", *SOURCE, "clip_id", "start_s", "looks"], list(self._cut(self._parts))
+            columns = ["part", *SOURCE, "clip_id", "start_s", "looks"]
+            stripes = list(self._cut(self._parts))
             read = map_tasks(
                 lambda parts: _outline(read_tracks(catalogue, columns, parts), replaced), stripes, "stripe"
             )
@@ -91,7 +93,8 @@ class Search:
             found = to_array(find_alignments(join_signatures(self._whole), sources) if sources.any() else [])
             return Found(np.concatenate([found, mark_recurring(self._whole)]) if self._replays else found)
         done, before = self._recall()
-        old, new = list(self._cut(self._parts[:done])), list(self._cut(self._parts[done:]))
+        old = list(self._cut(self._parts[:done]))
+        new = list(self._cut(self._parts[done:]))
         starts = self._starts[[each.start for each in old + new]]
         remove_parcels(self._root)
         results = Stripes(self._root, self._catalogue, old + new, starts, len(old), self._replays).find()
@@ -134,13 +137,15 @@ class Search:
         return fingerprint(revisions=[_REVISION, EXTRACT.revision], blocks=blocks, versions=self._versions[:blocks])
 
     def _cut(self, parts: range) -> Iterator[range]:
-        start, samples = parts.start, 0
+        start = parts.start
+        samples = 0
         size = max(_STRIPE, sum(self._samples.get(part, 0) for part in parts) / MOST_TASKS)
         for part in parts:
             samples += self._samples.get(part, 0)
             if part == parts[-1] or samples >= size * (3 if (part + 1) % VOLUME_BLOCKS else 1):
                 yield range(start, part + 1)
-                start, samples = part + 1, 0
+                start = part + 1
+                samples = 0
 
 
 def _outline(tracks: pa.Table, replaced: Replaced) -> pa.Table:

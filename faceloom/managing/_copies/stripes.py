@@ -44,7 +44,8 @@ class Stripes:
 
     def find(self) -> Iterator[Ints]:
         """For each new stripe, its alignments ``[N, 4]`` with itself and all before it. The caller removes the parcels."""
-        stripes, guests = range(len(self.parts)), {}
+        stripes = range(len(self.parts))
+        guests = {}
         if len(stripes) > max(1, self.old):
             looks = send(self.root, self._send_looks, stripes, "stripe")
             wanted = send(self.root, self._find_guests, list(looks.values()), "partition")
@@ -61,16 +62,23 @@ class Stripes:
 
     def _find_guests(self, parcels: list[Parcel]) -> Addressed:
         codes, tracks = map(np.asarray, pa.concat_tables(receive(self.root, parcels)).columns)
-        stripes, count = self._locate(tracks), len(self.parts)
+        stripes = self._locate(tracks)
+        count = len(self.parts)
         # Among the looks that agree in one half, those of earlier stripes come later.
         keys = codes >> _HALF << _HALF | (count - stripes).astype(np.uint64)
         order = np.argsort(keys)
-        keys, codes, tracks, stripes = keys[order], codes[order], tracks[order], stripes[order]
-        first, visits, waiting = np.flatnonzero(stripes >= self.old), [np.zeros(0, np.int64)], 0
+        keys = keys[order]
+        codes = codes[order]
+        tracks = tracks[order]
+        stripes = stripes[order]
+        first = np.flatnonzero(stripes >= self.old)
+        visits = [np.zeros(0, np.int64)]
+        waiting = 0
         for host, guest in _walk(codes, first, keys.searchsorted(keys[first], "right")):
             visits.append(tracks[guest].astype(np.int64) * count + stripes[host])
             if (waiting := waiting + len(guest)) > len(codes):  # a common face meets the same stripe again and again
-                visits, waiting = [np.unique(np.concatenate(visits))], 0
+                visits = [np.unique(np.concatenate(visits))]
+                waiting = 0
         guests, hosts = np.divmod(np.unique(np.concatenate(visits)), count)
         wanted = pa.table({"track": guests.astype(np.uint32), "host": hosts.astype(np.uint16)})
         return address(wanted, self._locate(guests))

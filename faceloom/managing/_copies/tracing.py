@@ -83,7 +83,8 @@ class Tracing:
         if (file := self._files.get(place)) is None:
             yield place
             return
-        source, now = (place.dataset, place.source), self._renaming.sources
+        source = (place.dataset, place.source)
+        now = self._renaming.sources
         is_here = not place.file and now.get(source) == file
         names = [name for name in self._renaming.by_file.get(file, ()) if name != source or not is_here]
         if is_here and self._is_inherited and self._of_new.get(place.sample) != file:
@@ -95,7 +96,8 @@ class Tracing:
         for dataset, key in names:
             yield place.model_copy(update={"dataset": dataset, "source": key, "sample": None, "file": None})
         for copy in self._copies[place]:
-            margin_s, (t0_s, t1_s) = _MARGINS_S.get(decision.action, 0.0), copy.place.span_s
+            margin_s = _MARGINS_S.get(decision.action, 0.0)
+            (t0_s, t1_s) = copy.place.span_s
             can_cut = not is_here and copy.is_whole and (decision.crop is None or copy.is_framed_alike)
             if t1_s - t0_s + 2 * margin_s > 0 and (decision.action != "cut" or can_cut):
                 times = {"t0_s": round(max(0.0, t0_s - margin_s), 3), "t1_s": round(t1_s + margin_s, 3)}
@@ -115,7 +117,8 @@ class Tracing:
 
     def _search(self) -> Iterator[tuple[Place, _Copy]]:
         """Compare the reviewed tracks with the tracks of files that are new under their names."""
-        renaming, new = self._renaming, self._renaming.new
+        renaming = self._renaming
+        new = self._renaming.new
         rows = zip(*(new[name].to_pylist() for name in ("dataset", "source_key", "file")), strict=True)
         new = new.filter(np.array([renaming.before.get((dataset, key)) != file for dataset, key, file in rows], bool))
         is_anywhere = DatasetRecord.load(renaming.dataset).config.get("copies", {}).get("keep") == "best"
@@ -123,7 +126,9 @@ class Tracing:
         if not len(new) or not (reviewed := list(_read_tracks(renaming.earlier, self._old))):
             return
         old = pa.concat_tables(reviewed)
-        index, files, asked = Places(old), old["file"].to_pylist(), defaultdict(list)
+        index = Places(old)
+        files = old["file"].to_pylist()
+        asked = defaultdict(list)
         for place, file in self._files.items():
             for row in index.at(place.model_copy(update={"file": None, "sample": None})).tolist():
                 if files[row] == file:
@@ -136,13 +141,15 @@ class Tracing:
 
 def _read_tracks(root: Path, rows: pa.Table) -> Iterator[pa.Table]:
     """The tracks of ``rows``, some blocks at a time, each with its ``file`` and its place."""
-    record, parts = DatasetRecord.load(root), rows["part"].unique().to_pylist()
+    record = DatasetRecord.load(root)
+    parts = rows["part"].unique().to_pylist()
     catalogue = Catalogue(root, record.model_copy(update={"ledger": list_versions(root, record)}))
     for some in (parts[at : at + VOLUME_BLOCKS] for at in range(0, len(parts) * record.complete, VOLUME_BLOCKS)):
         tracks = pa.concat_tables(
             [SCHEMA.empty_table(), *catalogue.read_blocks(EXTRACT, some)], promote_options="default"
         )
-        own, samples = rows.filter(pc.field("part").isin(some)), read_samples(root, some)
+        own = rows.filter(pc.field("part").isin(some))
+        samples = read_samples(root, some)
         tracks = with_columns(
             tracks,
             file=own["file"].take(pc.index_in(tracks["clip_id"], own["clip_id"])),
@@ -156,7 +163,8 @@ def _read_tracks(root: Path, rows: pa.Table) -> Iterator[pa.Table]:
 
 def _align(tracks: pa.Table, places: Sequence[Sequence[Place]]) -> Iterator[tuple[Place, _Copy]]:
     """The first ``tracks`` have these ``places``, and the others are searched for them."""
-    signatures, files = join_signatures(tracks), codes(tracks["file"])
+    signatures = join_signatures(tracks)
+    files = codes(tracks["file"])
     if not (found := find_alignments(signatures, files, np.arange(len(tracks)) >= len(places), pairwise=True)):
         return
     # Only pieces of one file adjoin.

@@ -81,7 +81,8 @@ def _extract(root: Path, part: int, version: str) -> pa.Table:
     if not version or not len(signatures := read_part(root, part)):
         return SCHEMA.empty_table()
     ledger = read_checked(root, part, version.split()[0], _COLUMNS + _STATISTICS)
-    kept, lanes = ledger.drop_columns("stretches").filter(pc.equal(ledger["outcome"], "kept")), _lanes(ledger)
+    kept = ledger.drop_columns("stretches").filter(pc.equal(ledger["outcome"], "kept"))
+    lanes = _lanes(ledger)
     samples: dict[str, list[dict[str, Any]]] = {}
     for track, row in zip(track_of(kept).to_pylist(), kept.to_pylist(), strict=True):
         samples.setdefault(track, []).append(row)
@@ -123,7 +124,8 @@ def add_rates(root: Path, tracks: pa.Table) -> pa.Table:
         firsts.setdefault(part, []).append(samples[0])
 
     def read(part: int) -> list[float]:
-        index, tar = read_index(index_path(root, part)), tar_path(root, part)
+        index = read_index(index_path(root, part))
+        tar = tar_path(root, part)
         metas = (json.loads(read_field(tar, index.entry(sample, "meta.json"))) for sample in firsts[part])
         return [meta.get("pictures_per_s", inf) for meta in metas]
 
@@ -164,7 +166,9 @@ def _lanes(ledger: pa.Table) -> dict[str, Stretches]:
 
 
 def _describe(signature: Mapping[str, Any], part: int, rows: list[dict[str, Any]], lane: Stretches) -> dict[str, Any]:
-    first, start_s, looks = rows[0], None, len(signature["faces"]) // 8
+    first = rows[0]
+    start_s = None
+    looks = len(signature["faces"]) // 8
     samples = {row["clip_id"]: [0, looks] for row in rows}
     unused = []
     if lane and abs(lane[-1]["t1_s"] - lane[0]["t0_s"] - looks / LOOKS_PER_S) < 0.5:

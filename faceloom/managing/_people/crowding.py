@@ -19,8 +19,10 @@ _POWER = 16
 
 def narrow_limits(groups: Groups, good: NDArray[np.bool_], limit: float) -> Floats:
     """For each of N lanes, the limit between the sources of its group. Groups without a ``good`` lane are no strangers."""
-    own, widest = groups.of_lanes(), WELL_WITHIN * limit
-    people, limits = np.unique(own[good]), np.full(len(own), widest, np.float32)
+    own = groups.of_lanes()
+    widest = WELL_WITHIN * limit
+    people = np.unique(own[good])
+    limits = np.full(len(own), widest, np.float32)
     if len(people) > _STRANGERS:
         several = people[groups.sizes[people] > 1]
         crowd = groups.nearest(several, people, _STRANGERS, widest / _OF_CROWD)[1][:, -1]

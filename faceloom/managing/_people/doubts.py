@@ -30,20 +30,26 @@ class Doubts(NamedTuple):
 
 def find_doubts(found: Lanes, good: NDArray[np.bool_], groups: Groups, limit: float) -> Doubts:
     """Those about the lanes ``found``, which were sorted into ``groups`` with this ``limit``."""
-    embeddings, own, apart = found.embeddings, groups.of_lanes(), groups.apart()
+    embeddings = found.embeddings
+    own = groups.of_lanes()
+    apart = groups.apart()
     people, number = np.unique(own, return_inverse=True)
     # A lane may be within reach of somebody whom its group as a whole is not.
     rivals = groups.nearest(people, people, _RIVALS, (_REACH + _CLEARLY) * limit)[0]
     firm = np.bincount(own[good], minlength=len(own)) > 0
-    from_own, clear, pairs = measure_from_own(embeddings, groups), good.copy(), [np.zeros((0, 2), np.int64)]
+    from_own = measure_from_own(embeddings, groups)
+    clear = good.copy()
+    pairs = [np.zeros((0, 2), np.int64)]
     for start in range(0, len(own), _CHUNK):
         lanes = np.arange(start, min(start + _CHUNK, len(own)))
-        faces, sizes = embeddings[lanes].astype(np.float32), groups.sizes[own[lanes]]
+        faces = embeddings[lanes].astype(np.float32)
+        sizes = groups.sizes[own[lanes]]
         at, column = np.nonzero(rivals[number[lanes]] >= 0)
         if not len(at):
             continue
         lane = lanes[at]
-        mine, other = own[lane], rivals[number[lane], column]
+        mine = own[lane]
+        other = rivals[number[lane], column]
         distance = np.sqrt(_square(faces[at], groups, other))
         unlikely = apart[mine, other] | groups.exclude(mine, other) | (_FRAGMENT * groups.sizes[other] <= sizes[at])
         as_near = np.where(sizes[at] > 1, np.minimum(from_own[lane] + _CLEARLY * limit, limit), limit)
@@ -63,7 +69,8 @@ def find_doubts(found: Lanes, good: NDArray[np.bool_], groups: Groups, limit: fl
 
 def measure_from_own(embeddings: NDArray[np.floating], groups: Groups) -> NDArray[np.float64]:
     """The distance of each of the lanes ``embeddings[N, D]`` from the other lanes of its group; 0 if there are none."""
-    own, squares = groups.of_lanes(), np.zeros(len(embeddings))
+    own = groups.of_lanes()
+    squares = np.zeros(len(embeddings))
     for start in range(0, len(own), _CHUNK):
         some = slice(start, start + _CHUNK)
         squares[some] = _square(embeddings[some].astype(np.float32), groups, own[some])

@@ -11,7 +11,9 @@ from faceloom.managing._people.index import Ints
 from faceloom.managing._people.lanes import REPLACED_IN, Lanes
 from faceloom.shards._format.photos import PHOTO_S
 
-_LEAST_FRAMES, _LEAST_PX, _MOST_TURN_DEG = 2, 48, 45
+_LEAST_FRAMES = 2
+_LEAST_PX = 48
+_MOST_TURN_DEG = 45
 _AT_ONCE_S = 1.0
 """A lane reaches a little beyond its face. So the two lanes of somebody who has moved may overlap for less than this."""
 _DOUBLE = 0.6
@@ -47,7 +49,9 @@ def evidence(lanes: Lanes, limit: float) -> tuple[NDArray[np.bool_], Links]:
 
 def _find_twins(lanes: Lanes) -> Ints:
     """The pairs, ``[P, 2]``, that are one lane before and after its clip was decided again, as for a reviewer's cut."""
-    rows, first, pairs = lanes.rows, dict[tuple[object, ...], int](), []
+    rows = lanes.rows
+    first = dict[tuple[object, ...], int]()
+    pairs = []
     if REPLACED_IN in rows.column_names:
         revised = rows["source_key"].filter(pc.greater(rows[REPLACED_IN], 0))
         numbers = np.flatnonzero(is_revised := pc.is_in(rows["source_key"], revised))
@@ -72,18 +76,25 @@ def number_files(rows: pa.Table) -> Ints:
 def seen_at_once(rows: pa.Table) -> Ints:
     """The pairs of lanes, ``[P, 2]``, that a source shows at the same time in different places."""
     placed = np.flatnonzero(pc.is_valid(rows["face"]))
-    source, rows = number_files(rows)[placed], rows.select(["t0_s", "t1_s", "face"]).take(placed)
-    t0_s, t1_s = rows["t0_s"].to_numpy(), rows["t1_s"].to_numpy()
+    source = number_files(rows)[placed]
+    rows = rows.select(["t0_s", "t1_s", "face"]).take(placed)
+    t0_s = rows["t0_s"].to_numpy()
+    t1_s = rows["t1_s"].to_numpy()
     t1_s = np.where(t1_s == PHOTO_S, _AT_ONCE_S, t1_s)
     boxes = pc.list_flatten(rows["face"]).to_numpy().reshape(-1, 2, 2)
-    centres, halves = boxes.mean(axis=1), (boxes[:, 1] - boxes[:, 0]) / 2
+    centres = boxes.mean(axis=1)
+    halves = (boxes[:, 1] - boxes[:, 0]) / 2
     order = np.lexsort((t0_s, source))
-    pairs, at, step = [np.zeros((0, 2), np.int64)], np.arange(len(order)), 1
+    pairs = [np.zeros((0, 2), np.int64)]
+    at = np.arange(len(order))
+    step = 1
     while len(at := at[at + step < len(order)]):
-        a, b = order[at], order[at + step]
+        a = order[at]
+        b = order[at + step]
         going_on = (source[a] == source[b]) & (t0_s[b] + _AT_ONCE_S <= t1_s[a])
         # Clips of a list may overlap, and then have the same face twice.
         elsewhere = (np.abs(centres[a] - centres[b]) > np.minimum(halves[a], halves[b])).any(axis=1)
         pairs.append(np.column_stack([a, b])[going_on & elsewhere & (t0_s[b] + _AT_ONCE_S <= t1_s[b])])
-        at, step = at[going_on], step + 1
+        at = at[going_on]
+        step = step + 1
     return placed[np.concatenate(pairs)]

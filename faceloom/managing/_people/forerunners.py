@@ -42,12 +42,14 @@ def _match_places(old: pa.Table, new: pa.Table) -> Ints:
     pairs = pair_lanes(new, old, "file")
     is_clear = ~find_crossing(old) & np.asarray(old["lane_id"].is_valid(), bool)
     pairs = pairs.select(is_clear[pairs.second] & ~find_crossing(new)[pairs.first])
-    own, other = pairs.first, pairs.second
+    own = pairs.first
+    other = pairs.second
     pairs = pairs.select(
         (pairs.sum_seconds(own, codes(old["person"])[other]) > measure_seconds(new)[own] / 2)
         & (pairs.sum_seconds(other, codes(new["person"])[own]) > measure_seconds(old)[other] / 2)
     )
-    found, best = np.full(len(new), -1), _choose_least(pairs.first, pairs.start_ms - pairs.stop_ms)
+    found = np.full(len(new), -1)
+    best = _choose_least(pairs.first, pairs.start_ms - pairs.stop_ms)
     found[pairs.first[best]] = pairs.second[best]
     return found
 
@@ -58,7 +60,9 @@ def _match_faces(renaming: Renaming, old: pa.Table, new: pa.Table, limit: float)
     roots = renaming.dataset, renaming.earlier
     if not len(own) or not share_network(*(DatasetRecord.load(root).config for root in roots)):
         return own[:0], other[:0]
-    faces, rows, apart = [], [], np.full(len(own), np.inf)
+    faces = []
+    rows = []
+    apart = np.full(len(own), np.inf)
     for root, table, paired in zip(roots, (new, old), (own, other), strict=True):
         lanes = read_lanes(root, table["part"].take(paired).unique().to_pylist(), skip_damaged=True)
         at = pc.index_in(table["lane_id"], lanes.rows["lane_id"])

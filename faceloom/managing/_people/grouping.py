@@ -58,10 +58,12 @@ def add_to_people(
     Known lanes of one person stay together. Only the people who are near a new lane are compared, and they may unite.
     So are the people of the lanes ``again``.
     """
-    groups, is_new = Groups(embeddings, links.apart, links.exclusive), known < 0
+    groups = Groups(embeddings, links.apart, links.exclusive)
+    is_new = known < 0
     decides = good | ~np.isin(known, known[good])
     decides[links.same] = True
-    core, carried = np.flatnonzero(~is_new & decides), np.flatnonzero(~is_new & ~decides)
+    core = np.flatnonzero(~is_new & decides)
+    carried = np.flatnonzero(~is_new & ~decides)
     founder = np.full(known.max() + 1, len(known))
     np.minimum.at(founder, known[core], core)
     _connect(groups, np.concatenate([links.same, np.column_stack([founder[known[core]], core])]))
@@ -74,7 +76,8 @@ def add_to_people(
         found = groups.nearest(some, among[~np.isin(among, some)], _CHOICES, reach)[0]
         return np.union1d(some, found[found >= 0])
 
-    firm, new = list_groups(good), list_groups(is_new | again)
+    firm = list_groups(good)
+    new = list_groups(is_new | again)
     poor = np.setdiff1d(list_groups(~good), firm, assume_unique=True)
     changed = link(groups, add_near(new[np.isin(new, firm)], firm, limit), limit)
     # A poor face may have waited for a good view of its person.
@@ -97,7 +100,8 @@ def _connect(groups: Groups, pairs: Ints) -> None:
 def _attach(groups: Groups, poor: Ints, people: Ints, limit: float) -> None:
     """Let each of the groups ``poor`` join the one of ``people`` that it clearly is."""
     found, distances = groups.nearest(poor, people, _CHOICES, (1 + _CLEARLY) * limit)
-    apart, joined = groups.apart(), np.arange(len(groups.sizes))
+    apart = groups.apart()
+    joined = np.arange(len(groups.sizes))
     named: dict[int, list[int]] = {}
     has_name = groups.exclude(poor, poor)
     # The nearest come first, because two that are seen at once may want the same person.

@@ -37,7 +37,8 @@ class Groups:
         self.spreads = np.zeros(count, np.float32)
         """The mean square of the distances of a group's lanes from its mean."""
         self.sizes = np.ones(count, np.int64)
-        self._parents, self._apart = np.arange(count), apart
+        self._parents = np.arange(count)
+        self._apart = apart
         marked = np.flatnonzero(exclusive >= 0)
         self._marks = np.zeros((count, exclusive.max(initial=-1) // 8 + 1), np.uint8)
         self._marks[marked, exclusive[marked] // 8] = 1 << exclusive[marked] % 8
@@ -72,7 +73,8 @@ class Groups:
     def merge(self, groups: Ints, labels: NDArray[np.integer]) -> Ints:
         """Unite the ``groups`` that have the same label. Returns the group that each is now part of."""
         _, first, labels = np.unique(labels, return_index=True, return_inverse=True)
-        into, sizes = groups[first], np.bincount(labels, self.sizes[groups])
+        into = groups[first]
+        sizes = np.bincount(labels, self.sizes[groups])
         shares = (self.sizes[groups] / sizes[labels]).astype(np.float32)
         weights = scipy.sparse.csr_array((shares, (labels, np.arange(len(groups)))))
         before = self.means[groups]
@@ -117,7 +119,8 @@ class Groups:
             best.compare(queries[start : start + CELL], targets if few else largest)
         seeds = range(0 if few or not len(queries) else _TREES)
         if seeds and len(own := np.flatnonzero(np.bincount(np.append(queries, targets)))) >= _MANY:
-            asks, answers = own.searchsorted(queries), own.searchsorted(targets)
+            asks = own.searchsorted(queries)
+            answers = own.searchsorted(targets)
             shares = min(_MOST_SHARES, 1 + len(queries) // _SHARED_FROM)
             search = partial(_search_tree, self.means[own], self.spreads[own], asks, answers, count, reach, shares)
             for at, other, square in map_tasks(search, list(product(seeds, range(shares))), "round"):
@@ -136,14 +139,18 @@ class _Nearest:
     """What is ``found`` so far for each of ``queries``, with the ``squares`` of the distances."""
 
     def __init__(self, means: Floats, spreads: Floats, queries: Ints, count: int, reach: float) -> None:
-        self._means, self._spreads, self._queries, self._reach = means, spreads, queries, reach
+        self._means = means
+        self._spreads = spreads
+        self._queries = queries
+        self._reach = reach
         self.found = np.full((len(queries), count), -1)
         self.squares = np.full(self.found.shape, np.inf, np.float32)
 
     def search(self, targets: Ints, seed: int, share: int = 0, shares: int = 1) -> None:
         """Compare within the cells of one tree, or within one of so many ``shares`` of them."""
         asks, answers = np.zeros((2, len(self._means)), bool)
-        asks[self._queries], answers[targets] = True, True
+        asks[self._queries] = True
+        answers[targets] = True
         for cell in islice(cells(self._means, np.flatnonzero(asks | answers), seed), share, None, shares):
             if asks[cell].any() and answers[cell].any():
                 self.compare(cell[asks[cell]], cell[answers[cell]])
@@ -152,7 +159,8 @@ class _Nearest:
         """Compare each of the queries ``a`` with all of ``b``."""
         new = _square(self._means, self._spreads, a, b)
         # Of the nearest, one may be the query, and half of the others may be known. In a crowd, offering all is slow.
-        near, enough = new <= self._reach**2, 2 * self.found.shape[1] + 1
+        near = new <= self._reach**2
+        enough = 2 * self.found.shape[1] + 1
         if np.count_nonzero(near) > enough * len(a):
             near &= new <= np.partition(new, enough - 1, axis=1)[:, enough - 1, None]
         rows, columns = np.divmod(np.flatnonzero(near), len(b))
@@ -160,7 +168,9 @@ class _Nearest:
 
     def offer(self, at: Ints, other: Ints, square: Floats) -> None:
         """Give each query number ``at`` the group ``other``, if that is among its nearest."""
-        found, squares, count = self.found, self.squares, self.found.shape[1]
+        found = self.found
+        squares = self.squares
+        count = self.found.shape[1]
         better = (square < squares[at, -1]) & (self._queries[at] != other) & (found[at] != other[:, None]).all(axis=1)
         changed = np.unique(at[better])
         at = np.concatenate([at[better], changed.repeat(count)])

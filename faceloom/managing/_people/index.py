@@ -24,7 +24,8 @@ _CHUNK = 8192
 
 def cells(points: Floats, among: Ints, seed: int) -> Iterator[Ints]:
     """The rows ``among`` of ``points``, in cells of near ones. The rows of a cell may change once it is yielded."""
-    random, waiting = np.random.default_rng(seed), [among]
+    random = np.random.default_rng(seed)
+    waiting = [among]
     while waiting:
         rows = waiting.pop()
         if len(rows) <= CELL:
@@ -43,12 +44,14 @@ def cells(points: Floats, among: Ints, seed: int) -> Iterator[Ints]:
 
 def bundle(sets: Iterable[Ints]) -> Iterator[list[Ints]]:
     """The ``sets`` of several rows, as many at a time as a task should get."""
-    some, rows = [], 0
+    some = []
+    rows = 0
     for each in (each for each in sets if len(each) > 1):
         some.append(each)
         if (rows := rows + len(each)) >= _IN_TASK:
             yield some
-            some, rows = [], 0
+            some = []
+            rows = 0
     if some:
         yield some
 

@@ -90,7 +90,8 @@ def read_lanes(
     """
     record = DatasetRecord.load_complete(root) if parts is None else DatasetRecord.load(root)
     parts = range(record.manifest.blocks) if parts is None else sorted(parts)
-    analysed, replaced = cache(lambda: set(analysed_parts(root))), Replaced(root, record.in_work(root))
+    analysed = cache(lambda: set(analysed_parts(root)))
+    replaced = Replaced(root, record.in_work(root))
 
     def read_directly(some: Sequence[int]) -> list[pa.Table]:
         return map_parts(root, partial(_read_block, root, skip_damaged=skip_damaged), sorted(analysed() & set(some)))
@@ -98,7 +99,9 @@ def read_lanes(
     blocks = counting(
         Catalogue(root, record).read_blocks(LANES_EXTRACT, parts, None, read_directly), len(parts), "block"
     )
-    tables, vectors, networks = [_STORED.empty_table().select([*LANES.names, "stranger"])], [], set()
+    tables = [_STORED.empty_table().select([*LANES.names, "stranger"])]
+    vectors = []
+    networks = set()
     while some := list(islice(blocks, VOLUME_BLOCKS)):
         stored = pa.concat_tables(some)
         stored = replaced.without(stored) if skip_replaced else stored
@@ -119,7 +122,8 @@ def read_lanes(
     lanes = lanes.drop_columns("source_key").take(order).append_column(LANES.field("source_key"), keys)
     places = np.argsort(order)
     pa.default_memory_pool().release_unused()
-    embeddings, start = np.empty((len(order), vectors[0].shape[1] if vectors else 0), np.float16), 0
+    embeddings = np.empty((len(order), vectors[0].shape[1] if vectors else 0), np.float16)
+    start = 0
     for each in vectors:  # joining them first would take a third copy
         embeddings[places[start : start + len(each)]] = each
         start += len(each)

@@ -38,7 +38,8 @@ def link(groups: Groups, among: Ints, limit: float) -> Ints:
 
 def _link_tree(groups: Groups, among: Ints, seed: int, most: float) -> None:
     """No cell has an effect on another, so tasks give the same result as one process."""
-    apart, tree = groups.apart(), cells(groups.means, among, seed)
+    apart = groups.apart()
+    tree = cells(groups.means, among, seed)
     if (tasks := count_bundles(len(among))) == 1:
         for cell in tree:
             _link_cell(groups, cell, apart, most)
@@ -65,7 +66,8 @@ def _gather(groups: Groups, among: Ints, limit: float) -> Ints:
     largest = np.sort(among[np.argsort(-groups.sizes[among], kind="stable")[:_LARGEST]])
     near = np.setdiff1d(among[groups.nearest(among, largest, 1, limit)[0][:, 0] >= 0], largest)
     rows = np.union1d(largest, near)
-    own, largest = groups.take(rows, _find_barred(groups.apart(), rows).T), rows.searchsorted(largest)
+    own = groups.take(rows, _find_barred(groups.apart(), rows).T)
+    largest = rows.searchsorted(largest)
     for start in range(0, max(1, len(near)), CELL):
         _link_cell(own, np.union1d(largest, rows.searchsorted(near[start : start + CELL])), own.apart(), limit**2)
         # A group that has gone into another goes on under that one's number.

@@ -46,7 +46,8 @@ class Matcher:
 
     def __init__(self, root: Path, people: pa.Table, limit: float) -> None:
         lanes = read_lanes(root, skip_replaced=True)
-        self._rows, self._limit = lanes.rows, limit
+        self._rows = lanes.rows
+        self._limit = limit
         own = people.take(pc.index_in(lanes.rows["lane_id"], people["lane_id"].combine_chunks()))
         self._ids, first, self._person = np.unique(
             np.array(own["person"].to_pylist(), str), return_index=True, return_inverse=True
@@ -69,13 +70,15 @@ class Matcher:
         """Who is in ``photos[N, D]``, which show one person."""
         if not len(self._ids):
             return Match([], [])
-        limit, distances = self._limit, self._distances(photos)
+        limit = self._limit
+        distances = self._distances(photos)
         near = np.flatnonzero(distances <= _PERHAPS * limit)
         near = near[np.argsort(distances[near], kind="stable")]
         # Faces that are small or turned away decide nothing, unless there are no others.
         if not (firm := near[self._firm[near]].tolist() or near.tolist()):
             return Match([], [])
-        best, least = firm[0], distances[firm[0]]
+        best = firm[0]
+        least = distances[firm[0]]
         taken = [best] if least <= limit else []
         # The photo itself may be in the footage. That must not make its person's videos seem far.
         reference = next((distances[each] for each in firm if self._filmed[each] and distances[each] <= limit), least)

@@ -45,14 +45,17 @@ def pair_lanes(first: pa.Table, second: pa.Table, by: str, *, anywhere: bool = F
     """The lanes that agree in the column ``by``, and are seen at once: at one place, or ``anywhere``. Nulls differ."""
     videos = second[by].drop_null().unique()
     (start, stop), (starts, stops) = _lay_out(first, by, videos, -1), _lay_out(second, by, videos, -2)
-    order, faces, others = np.argsort(starts), _read_faces(first), _read_faces(second)
+    order = np.argsort(starts)
+    faces = _read_faces(first)
+    others = _read_faces(second)
     low = np.maximum.accumulate(stops[order]).searchsorted(start, "right")
     counts = (starts[order].searchsorted(stop) - low).clip(0)
     found = []
     for rows in np.array_split(np.arange(len(first)), len(first) // _AT_ONCE + 1):
         own = np.repeat(rows, counts[rows])
         other = order[low[own] + np.arange(len(own)) - own.searchsorted(own)]
-        begin, end = np.maximum(start[own], starts[other]), np.minimum(stop[own], stops[other])
+        begin = np.maximum(start[own], starts[other])
+        end = np.minimum(stop[own], stops[other])
         shorter = np.minimum(stop[own] - start[own], stops[other] - starts[other])
         meets = end - begin > np.minimum(1000 * SLACK_S, shorter / 2)
         meets &= anywhere or _are_at_one_place(faces[own], others[other])
@@ -62,7 +65,8 @@ def pair_lanes(first: pa.Table, second: pa.Table, by: str, *, anywhere: bool = F
 
 def find_crossing(lanes: pa.Table) -> NDArray[np.bool_]:
     """The ``lanes`` that share their place with another ``lane`` of their ``clip_id``, so that it does not say who is who."""
-    pairs, numbers = pair_lanes(lanes, lanes, "clip_id"), codes(lanes["lane"])
+    pairs = pair_lanes(lanes, lanes, "clip_id")
+    numbers = codes(lanes["lane"])
     return np.bincount(pairs.first[numbers[pairs.first] != numbers[pairs.second]], minlength=len(lanes)) > 0
 
 
@@ -86,5 +90,6 @@ def _read_faces(lanes: pa.Table) -> NDArray[np.float32]:
 def _are_at_one_place(faces: NDArray[np.float32], others: NDArray[np.float32]) -> NDArray[np.bool_]:
     """As for decisions, but a small face before a large one is somebody else."""
     sides = faces[:, 1] - faces[:, 0], others[:, 1] - others[:, 0]
-    smaller, apart = np.minimum(*sides), np.abs((faces - others).mean(axis=1))
+    smaller = np.minimum(*sides)
+    apart = np.abs((faces - others).mean(axis=1))
     return np.asarray(((apart <= smaller / 2) & (np.maximum(*sides) <= _MOST_GROWTH * smaller)).all(axis=1))

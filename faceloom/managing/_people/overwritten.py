@@ -35,7 +35,8 @@ def _find_unnoticed(renaming: Renaming, people: pa.Table, limit: float) -> NDArr
         read_lanes(dataset, rows.filter(is_named)["part"].unique().to_pylist(), skip_damaged=True)
         for dataset, rows in ((renaming.earlier, renaming.old), (renaming.dataset, renaming.new))
     )
-    faces, staying = defaultdict(list), set()
+    faces = defaultdict(list)
+    staying = set()
     for source, face in zip(_list_sources(new.rows), new.embeddings.astype(np.float32), strict=True):
         faces[source].append(face)
     for lane, source, face in zip(

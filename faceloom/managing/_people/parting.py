@@ -32,7 +32,8 @@ def part_groups(
     Each lane has its ``group`` with the wide ``limit``, and that group's narrow one in ``limits``. ``same[P, 2]`` are lanes
     with one name. Lanes of a group that have the same number in ``known``, other than -1, were one person and stay so.
     """
-    count, clear = len(group), np.flatnonzero(doubts.clear)
+    count = len(group)
+    clear = np.flatnonzero(doubts.clear)
     pairs = np.concatenate([same, _pair_up(group, number_files(lanes.rows)), _pair_up(group, known)])
     edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (count, count))
     piece = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
@@ -54,7 +55,8 @@ def part_groups(
     parts.spreads = spreads
     members = parts.remaining(np.arange(count))
     merge_all(parts, members, joined[piece[members]])
-    person, sure = parts.of_lanes(), doubts.clear & (measure_from_own(lanes.embeddings, parts) <= WELL_WITHIN * limit)
+    person = parts.of_lanes()
+    sure = doubts.clear & (measure_from_own(lanes.embeddings, parts) <= WELL_WITHIN * limit)
     return person, Doubts(sure, _name_parts(person, group, doubts.may_be), doubts.clear)
 
 

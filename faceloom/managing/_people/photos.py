@@ -67,8 +67,11 @@ def read_photos(paths: Sequence[Path], model: str) -> tuple[list[Photo], float]:
     Raises :class:`UserError` that names the photos that cannot be read, or that do not show exactly one face.
     """
     bring_to_node(_weights(model))
-    embedder, task_file = Embedder(model), model_path("face_landmarker", _OPTION)
-    canonical, photos, faults = read_geometry(task_file), [], []
+    embedder = Embedder(model)
+    task_file = model_path("face_landmarker", _OPTION)
+    canonical = read_geometry(task_file)
+    photos = []
+    faults = []
     with ExitStack() as stack:
         finders = [
             stack.enter_context(closing(FaceFinder(task_file, CensusConfig(tiles=each)))) for each in (0, _TILES)

@@ -28,7 +28,8 @@ def reviewed(people: pa.Table, decisions: Sequence[Decision]) -> pa.Table:
     found = as_found(people)
     if not len(found) or not (steps := _concerning(decisions)):
         return found
-    sorting, marks = Sorting(found), {}
+    sorting = Sorting(found)
+    marks = {}
     for step in steps:
         if step.action in _SORTING:
             sorting.apply(step)
@@ -96,7 +97,8 @@ def _digest(steps: Sequence[Decision]) -> bytes:
 def _heirs(sorting: Sorting) -> Rows:
     """For each person, themselves. For one who has no lanes any more, the person who has most of them."""
     count = len(sorting.ids)
-    heirs, gone = np.arange(count), np.bincount(sorting.person, minlength=count)[sorting.found_person] == 0
+    heirs = np.arange(count)
+    gone = np.bincount(sorting.person, minlength=count)[sorting.found_person] == 0
     pairs, lanes = np.unique(sorting.found_person[gone] * count + sorting.person[gone], return_counts=True)
     for pair in pairs[np.argsort(lanes, kind="stable")].tolist():
         heirs[pair // count] = pair % count

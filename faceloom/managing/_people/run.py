@@ -110,16 +110,19 @@ def _make_update(
     record: DatasetRecord, command: str, reused: Sequence[Path], columns: list[str] | None, root: Path
 ) -> _Update:
     before = _read_or_start_over(root, record, command)
-    people, base = before, base_of(before) or ""
+    people = before
+    base = base_of(before) or ""
     if is_outdated := _is_outdated(before, record):
         Catalogue(root, record).update([LANES_EXTRACT], map_tasks)
         lanes = read_lanes(root)
-        rows, found = lanes.rows, grouped(lanes, limit_of(record.config), before, strict=is_strict(record.config))
+        rows = lanes.rows
+        found = grouped(lanes, limit_of(record.config), before, strict=is_strict(record.config))
         del lanes
         new = rows.append_column("person", [found[0]])
         inherited = (_read_inherited(each, root, new, limit_of(record.config)) for each in reused)
         earlier = pa.concat_tables([_earlier(before), *inherited])  # its own count first
-        people, base = _table(rows, *found, earlier, as_found(before)), record.checksum
+        people = _table(rows, *found, earlier, as_found(before))
+        base = record.checksum
         people = _without_lost(root, record, people)
     people = reviewed(people, read_decisions(root))
     narrow = people if columns is None else people.select(sorted({*columns, "track", "person", "chosen"}))
@@ -166,9 +169,11 @@ def _is_outdated(people: pa.Table, record: DatasetRecord) -> bool:
 
 def _read_inherited(reused: Path, root: Path, lanes: pa.Table, limit: float) -> pa.Table:
     """What the new ``lanes`` inherit. An overwritten lane passes its person's id to nobody, but the id stays taken."""
-    people, renaming = read_people(reused), Renaming(reused, root)
+    people = read_people(reused)
+    renaming = Renaming(reused, root)
     people = with_columns(people, lane_id=null_where(find_overwritten(renaming, people, limit), people["lane_id"]))
-    earlier, was = _earlier(people), find_forerunners(renaming, people, lanes, limit)
+    earlier = _earlier(people)
+    was = find_forerunners(renaming, people, lanes, limit)
     passed = with_columns(earlier.take(was[was >= 0]), lane_id=lanes["lane_id"].filter(was >= 0))
     return pa.concat_tables([passed, earlier.filter(np.bincount(was[was >= 0], minlength=len(earlier)) == 0)])
 
@@ -188,9 +193,11 @@ def grouped(
     If it is ``strict``, only sure matches join two sources.
     """
     good, links = evidence(lanes, limit)
-    known, doubted = np.full(len(good), -1), np.zeros(len(good), bool)
+    known = np.full(len(good), -1)
+    doubted = np.zeros(len(good), bool)
     if before is not None and len(before):
-        found, was = as_found(before), pc.index_in(lanes.rows["lane_id"], before["lane_id"])
+        found = as_found(before)
+        was = pc.index_in(lanes.rows["lane_id"], before["lane_id"])
         known = codes(found["person"].take(was))
         doubted = pc.list_value_length(found["may_be"]).take(was).fill_null(0).to_numpy() > 0
     pa.default_memory_pool().release_unused()  # NumPy cannot use what Arrow has freed
@@ -199,12 +206,14 @@ def grouped(
         groups = add_to_people(lanes.embeddings, good, links, limit, known, doubted & strict)
     else:
         groups = sort_into_people(lanes.embeddings, good, links, limit)
-    own, doubts = groups.of_lanes(), find_doubts(lanes, good, groups, limit)
+    own = groups.of_lanes()
+    doubts = find_doubts(lanes, good, groups, limit)
     if strict and len(own):
         limits = narrow_limits(groups, good, limit)
         del groups  # as large as all embeddings
         own, doubts = part_groups(lanes, own, limits, doubts, links.same, known, limit)
-    (people, person), (sure, may_be, _) = np.unique(own, return_inverse=True), doubts
+    (people, person) = np.unique(own, return_inverse=True)
+    (sure, may_be, _) = doubts
     starts = np.searchsorted(may_be[:, 0], np.arange(len(person) + 1)).astype(np.int32)
     return person, pa.array(sure), pa.ListArray.from_arrays(starts, np.searchsorted(people, may_be[:, 1]))
 
@@ -256,7 +265,8 @@ def _holding(
     kept = _whole(pc.if_else(was[REVIEWED].fill_null(False), was["person"], person))
     coded = pc.dictionary_encode(pa.concat_arrays([person, kept]))
     group, own = np.asarray(coded.indices, np.intp).reshape(2, -1)
-    heirs, emptied = np.arange(len(coded.dictionary)), ~np.isin(group, own)
+    heirs = np.arange(len(coded.dictionary))
+    emptied = ~np.isin(group, own)
     heirs[group[emptied]] = own[emptied]
     return {"person": kept, "may_be": relinked(may_be, coded.dictionary, heirs, own)}
 

@@ -104,7 +104,8 @@ class Sorting:
         """The lanes at ``anchor``, or the longer one that another analysis has made of it and its neighbours."""
         if len(rows := self.lanes_at(anchor)) or anchor.t0_s is None or anchor.t1_s is None:
             return rows
-        rows, middle_s = self._places.at(anchor), (anchor.t0_s + anchor.t1_s) / 2
+        rows = self._places.at(anchor)
+        middle_s = (anchor.t0_s + anchor.t1_s) / 2
         return rows[(self._places.t0_s[rows] <= middle_s) & (middle_s < self._places.t1_s[rows])]
 
     def _merge(self, person: int, other: int) -> None:
@@ -126,11 +127,14 @@ class Sorting:
     def _split(self, lanes: Rows, decision: str) -> None:
         if not len(lanes):
             return
-        new, left = len(self.ids), np.unique(self.person[lanes]).tolist()
+        new = len(self.ids)
+        left = np.unique(self.person[lanes]).tolist()
         self.ids.append(new_id(decision, self._taken))
         self._taken.add(self.ids[new])
         self._chosen.append(not self._has_choice or self.ids[new] in self._chosen_splits)
-        self.person[lanes], self.split_off[lanes], self.reviewed[lanes] = new, True, True
+        self.person[lanes] = new
+        self.split_off[lanes] = True
+        self.reviewed[lanes] = True
         # A name of the list comes along only if it is that of these lanes alone, as after a wrong merge.
         names = self._listed_names(lanes)
         for person in left:

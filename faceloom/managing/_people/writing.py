@@ -8,7 +8,8 @@ from faceloom.runtime.lease_file import read_holder
 from faceloom.shards._format.leases import writing
 
 _REVIEW = "review"
-_TRIES, _PAUSE_S = 300, 0.1
+_TRIES = 300
+_PAUSE_S = 0.1
 
 
 def changing_people(root: Path, command: str) -> Lease:

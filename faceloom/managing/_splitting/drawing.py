@@ -25,9 +25,12 @@ def draw_sides(sizes: Ints, doubts: Ints, order: Ints, share: float, earlier: In
         return np.asarray(groups | (alike @ groups > 0))
 
     # A new lookalike of somebody who was trained on may be that person.
-    held, free = was == HELD, (was == NEITHER) & (sizes > 0) & ~widen(was == TRAINING)
-    barred, wanted = widen(held), share * sizes.sum()
-    left, spare = wanted - sizes[held].sum(), _MOST_LOST * (sizes.sum() - wanted) - sizes[barred & ~held].sum()
+    held = was == HELD
+    free = (was == NEITHER) & (sizes > 0) & ~widen(was == TRAINING)
+    barred = widen(held)
+    wanted = share * sizes.sum()
+    left = wanted - sizes[held].sum()
+    spare = _MOST_LOST * (sizes.sum() - wanted) - sizes[barred & ~held].sum()
     for group in order[free[order]].tolist():
         if sizes[group] > left:
             continue
@@ -36,7 +39,8 @@ def draw_sides(sizes: Ints, doubts: Ints, order: Ints, share: float, earlier: In
         # An odd view of a main person must not take that person out of training.
         if lost.max(initial=0) <= wanted and (cost := lost.sum() - sizes[group] * barred[group]) <= max(spare, 0):
             held[group] = barred[group] = barred[near] = True
-            left, spare = left - sizes[group], spare - cost
+            left = left - sizes[group]
+            spare = spare - cost
     if not sizes[held].any() and free.any():
         held[np.lexsort((sizes, sizes + alike @ sizes, ~free))[0]] = True  # the one that costs training least
     barred = widen(held)

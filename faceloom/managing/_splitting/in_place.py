@@ -51,7 +51,8 @@ def split_in_place(
     untrained, unheld = (np.asarray(pc.is_in(rows["clip_id"], _list_ids(each, table.record))) for each in before)
     known = np.select([unheld & ~untrained, untrained & ~unheld], [TRAINING, HELD], NEITHER)
     split = split_people(root, table.record, rows, out, share, 0, known)
-    data, held = _skip(table, rows.filter(split.side != TRAINING)), rows.filter(split.side == HELD)
+    data = _skip(table, rows.filter(split.side != TRAINING))
+    held = rows.filter(split.side == HELD)
     who = f", with {counted(split.groups, 'person', 'people', grouped=True)}" if split.by == "people" else ""
     notes = [f"held out of {root}: {len(held):,} of {len(rows):,} samples{who}", *split.notes]
     for other in others:
@@ -85,7 +86,8 @@ def _skip(table: SampleTable, rows: pa.Table) -> Stored:
 
 def _find_shared(root: Path, held: pa.Table, other: Path, rows: pa.Table, by_people: bool) -> NDArray[np.bool_]:
     """Which ``rows`` of ``other`` share a source or footage with the rows ``held`` of ``root``, or else a person."""
-    ours, theirs = track_of(held).unique(), track_of(rows).unique()
+    ours = track_of(held).unique()
+    theirs = track_of(rows).unique()
     with gathered([root, other], [ours, theirs]) as (signatures, order):
         links = find_links(signatures, order, order < len(ours))
     copies = theirs.take(np.array([max(order[link.a], order[link.b]) - len(ours) for link in links], np.int64))

@@ -69,13 +69,15 @@ def split_people(
     ``known`` has the side that each row had in an earlier run. Of one person, whole sources are held out, or else a stretch.
     Raises :class:`UserError` if people and copies are not known, or if there is too little footage.
     """
-    ties, name = _find_groups(root, record, rows), name_split(share, seed)
+    ties = _find_groups(root, record, rows)
+    name = name_split(share, seed)
     earlier, unsure = find_earlier(root, out, name)
     was = np.full(len(rows), NEITHER) if known is None else known
     if len(np.unique(ties.group[ties.chosen])) > 1:
         return _split_groups(ties, rows, earlier, unsure, was, share, seed)
 
-    footage, sources = find_footage(root, rows), name_sources(rows).combine_chunks()
+    footage = find_footage(root, rows)
+    sources = name_sources(rows).combine_chunks()
     # A track has the id of its first sample, so samples need keys of their own.
     keys = hash_ids(pc.binary_join_element_wise("sample", rows["clip_id"].combine_chunks(), " "))
     held, trained = _recall(keys, earlier, was)
@@ -110,7 +112,8 @@ def _split_groups(
     name = name_split(share, seed)
     sizes = np.bincount(ties.group, ties.chosen).astype(np.int64)  # training would skip the others
     # An id outlasts another cut, and a track outlasts a merge.
-    keys, group = pa.concat_arrays([hash_ids(track_of(rows)), hash_ids(ties.person)]), np.tile(ties.group, 2)
+    keys = pa.concat_arrays([hash_ids(track_of(rows)), hash_ids(ties.person)])
+    group = np.tile(ties.group, 2)
     was_held, was_trained = (np.bincount(group, each) > 0 for each in _recall(keys, earlier, np.tile(known, 2)))
     # A trimmed video must not bring a trained face into the held-out half.
     was_trained |= (np.bincount(group, np.asarray(pc.is_in(keys, unsure))) > 0) & ~was_held
@@ -120,7 +123,8 @@ def _split_groups(
     side = draw_sides(sizes, ties.doubts, order, share, np.select([was_trained, was_held], [TRAINING, HELD], NEITHER))
     notes = []
     if not (sizes[side == HELD].any() and sizes[side == TRAINING].any()):
-        side, notes = draw_sides(sizes, ties.doubts, order, share), [_REDRAWN]
+        side = draw_sides(sizes, ties.doubts, order, share)
+        notes = [_REDRAWN]
     elif both := np.count_nonzero(was_held & was_trained):
         people = counted(int(both), "person was", "people were", grouped=True)
         notes = [f"note: {people} on both sides of the earlier split, and will no longer be held out"]

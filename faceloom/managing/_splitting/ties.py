@@ -55,14 +55,16 @@ def name_sources(rows: pa.Table) -> pa.ChunkedArray:
 def find_footage(root: Path, rows: pa.Table) -> Footage:
     """Find which of these ``rows`` of the ledger of ``root`` share footage, whomever they show."""
     _, first, track = np.unique(codes_of(pa.chunked_array([track_of(rows)])), return_index=True, return_inverse=True)
-    links, source = _link_copies(root, rows.take(first)), codes_of(name_sources(rows))
+    links = _link_copies(root, rows.take(first))
+    source = codes_of(name_sources(rows))
     return Footage(source, _connect(links, len(first))[track], _connect(source[first[links]], source.max() + 1)[source])
 
 
 def find_ties(root: Path, rows: pa.Table) -> Ties:
     """The groups of these ``rows`` of the ledger of ``root``."""
     _, first, track = np.unique(codes_of(pa.chunked_array([track_of(rows)])), return_index=True, return_inverse=True)
-    tracks, people = rows.take(first), read_people(root, ["track", "person", "person_name", "may_be", "chosen"])
+    tracks = rows.take(first)
+    people = read_people(root, ["track", "person", "person_name", "may_be", "chosen"])
     everybody = pc.all(people["chosen"], min_count=0)  # after a choice, a sample without a person is left out
     people = people.take(pc.index_in(track_of(tracks), people["track"].combine_chunks()))
     source = name_sources(tracks)
@@ -88,7 +90,8 @@ def _tied(root: Path, tracks: pa.Table, people: pa.Table, source: pa.ChunkedArra
     def without_person(values: pa.ChunkedArray) -> pa.ChunkedArray:
         return null_unless(people["person"].is_null(), values)
 
-    count, ids = len(tracks), track_of(tracks)
+    count = len(tracks)
+    ids = track_of(tracks)
     names = _within_dataset(tracks, "person_id"), people["person_name"]
     kinds = [
         [people["person"]],
@@ -120,7 +123,8 @@ def _connect(edges: _Numbers, count: int) -> _Numbers:
 
 def _doubts(tied: _Numbers, people: pa.Table, source: _Numbers) -> _Numbers:
     """Pairs ``[M, 2]`` of ``tied`` groups that may be one person, each once."""
-    may_be, person = people["may_be"].combine_chunks(), people["person"].combine_chunks()
+    may_be = people["may_be"].combine_chunks()
+    person = people["person"].combine_chunks()
     other = pc.index_in(pc.list_flatten(may_be), person)
     track = pc.list_parent_indices(may_be).filter(other.is_valid()).to_numpy()
     pairs = [np.column_stack([tied[track], tied[other.drop_null().to_numpy()]])]

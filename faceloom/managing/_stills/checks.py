@@ -31,7 +31,8 @@ _COVER_IN_FRAMES = 1.25  # so a hand beside the mouth counts, too, but a broad s
 _MOST_DOWN_DEG = 20.0
 _LEAST_CLEAR, _LEAST_CLEAR_IN_PHOTOS = 0.7, 0.55
 """Of ``character.min_face_px``. Motion hides a lack of detail that one picture shows."""
-_MOST_SIGNS, _LEFT_BY_SIGN = 6, 0.55
+_MOST_SIGNS = 6
+_LEFT_BY_SIGN = 0.55
 _LEFT_BY_OVERLAYS = 0.25
 """What is left beside slides or a screen recording is an inset with its surroundings."""
 _HEAD, _BODY = (0.6, 0.5, 0), (1.4, -1, 8)  # of somebody else, as margins around the face
@@ -52,7 +53,8 @@ def check_face(frame: Frame, config: CurationConfig) -> Box:
     head = grow_face(face, 0, 0 if is_photo else _LEAST_HAIR, 0)
     if head.x0 < x or head.y0 < y or head.x1 > x + w or head.y1 > y + h:
         raise Unfit("head_cut_off", "part of the head is outside the picture")
-    least_px, whole = HEIGHT / config.crop.max_upscale, Box(x, y, x + w, y + h)
+    least_px = HEIGHT / config.crop.max_upscale
+    whole = Box(x, y, x + w, y + h)
     if clear_room(whole, face, (), least_px) is None:
         raise Unfit("too_small", f"the picture has less than {least_px:.0f} px around the face")
     if (room := clear_room(whole, face, _bound_others(frame), least_px)) is None:
@@ -99,7 +101,8 @@ class Checker:
 
         What is measured is added to ``statistics``. ``find_stickers`` is slow, so it is asked late. Raises :class:`Unfit`.
         """
-        picture, points = pictures[len(pictures) // 2], frame.face.points[:, :2] * frame.size
+        picture = pictures[len(pictures) // 2]
+        points = frame.face.points[:, :2] * frame.size
         room = check_face(frame, self._config)
         statistics["sharpness"] = face_sharpness(picture, frame.face.box)
         if measure := self._measures.get(Picture.name):
@@ -112,7 +115,8 @@ class Checker:
         if (clear_px := statistics.get("picture_clear_px", least_px)) < least_px:
             raise Unfit("little_detail", f"the face has the detail of {clear_px:.1f} px (minimum {least_px:.1f} px)")
         if (cover := self._measures.get(Cover.name)) and cover.max_time_s is not None:
-            weight, hidden = 1 if frame.time_s is None else _COVER_IN_FRAMES, cover.loaded.estimate(picture, points)
+            weight = 1 if frame.time_s is None else _COVER_IN_FRAMES
+            hidden = cover.loaded.estimate(picture, points)
             if cover.is_covered({part: min(1, weight * share) for part, share in hidden.items()}):
                 raise Unfit("cover_on_face", "something may hide mouth or eyes")
         overlays = frame.overlays or self._find_overlays(frame, pictures)
@@ -137,7 +141,8 @@ class Checker:
 
     def _avoid(self, room: Box, frame: Frame, picture: np.ndarray, overlays: Overlays, stickers: Sequence[Box]) -> Box:
         """What may be an overlay is left out, too, if it has text or if that costs little."""
-        face, least_px = frame.face.box, HEIGHT / self._config.crop.max_upscale
+        face = frame.face.box
+        least_px = HEIGHT / self._config.crop.max_upscale
         sure = [*(box for box in stickers if is_inside(box, frame.panel)), *(each.box for each in overlays.sure)]
         if self._search is not None and overlays.doubtful:
             ((_, scale, views),) = self._search.view([picture] * 2, [[face, *frame.others]] * 2)

@@ -9,20 +9,24 @@ FRAMINGS = (8.0, 16 / 9), (2.2, 1.0), (3.6, 3 / 4)
 """Wide, close and medium: the height in faces, and the width over the height."""
 _ENOUGH_PX = 512
 """A tighter framing must leave so much of the shorter side."""
-_LONGEST, _MOST_ASIDE, _LOWEST = 1.8, 0.72, 0.62
+_LONGEST = 1.8
+_MOST_ASIDE = 0.72
+_LOWEST = 0.62
 _WIDEST_PHOTO = 14.0  # in faces: a whole body
 _KEPT = 8
 
 
 def grow_face(face: Box, beside: float, above: float, below: float) -> Box:
     """``face`` with these margins, in shares of its size."""
-    wide, high = face.width, face.height
+    wide = face.width
+    high = face.height
     return Box(face.x0 - beside * wide, face.y0 - above * high, face.x1 + beside * wide, face.y1 + below * high)
 
 
 def clear_room(room: Box, face: Box, boxes: Sequence[Box], least_px: float) -> Box | None:
     """The best part of ``room`` with the head of ``face``, none of ``boxes`` and sides of ``least_px``, if there is any."""
-    head, rooms = grow_face(face, 0.25, 0.4, 0.2), [room]
+    head = grow_face(face, 0.25, 0.4, 0.2)
+    rooms = [room]
     for box in boxes:
         parts = dict.fromkeys(part for each in rooms for part in _cut_away(each, box, head))
         rooms = sorted(parts, key=lambda part: -_balance(part, face).area)[:_KEPT]
@@ -59,7 +63,8 @@ def _balance(room: Box, face: Box) -> Box:
 
 
 def _narrow(room: Box, face: Box, width: float, height: float) -> Box:
-    width, height = min(width, room.width), min(height, room.height)
+    width = min(width, room.width)
+    height = min(height, room.height)
     x = min(max(face.centre[0] - width / 2, room.x0), room.x1 - width)
     y = min(max(face.y0 - max(0.55 * face.height, 0.2 * height), room.y0), room.y1 - height)
     return Box(x, y, x + width, y + height)

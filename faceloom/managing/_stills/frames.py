@@ -99,7 +99,8 @@ class FrameFinder:
         mixed = [(each.t0_s, [*each.face]) for each in results_in(tables, EMBEDDINGS) if each.stranger is not None]
         lanes = [lane for lane in lanes if (lane["t0_s"], lane["face"]) not in mixed]
         for source, part in results_in(tables, PARTS):
-            store, zero_s = Store(clip, source, tables, footage=False), float(part.probed.pts_s[0])
+            store = Store(clip, source, tables, footage=False)
+            zero_s = float(part.probed.pts_s[0])
             for looks in (each for each in shots if each.times_s[0] in part.sampling.times_s):
                 times_s = (looks.times_s - zero_s).round(6)
                 for lane in (each for each in lanes if each["t0_s"] <= times_s[-1] and times_s[0] < each["t1_s"]):
@@ -111,7 +112,8 @@ class FrameFinder:
                             yield from self._in_shot(lane, part, store, looks)
 
     def _in_shot(self, lane: Lane, part: Part, store: Store, looks: Looks) -> Iterator[Frame]:
-        footage, whole = Footage(part, store, None, self.config, StepClock()), part.sampling
+        footage = Footage(part, store, None, self.config, StepClock())
+        whole = part.sampling
         within = (looks.times_s[0] <= whole.times_s) & (whole.times_s <= looks.times_s[-1])
         shot = replace(whole, indices=whole.indices[within], times_s=whole.times_s[within])
         looks, borders = footage.looks(shot, of_everybody=True)
@@ -131,7 +133,8 @@ class FrameFinder:
         # The ends of a shot may be part of a transition.
         seen = [(at, face) for at, face in enumerate(census.cast.main) if face and 0 < at < len(times_s) - 1]
         for at, face in seen[:: 1 + len(seen) // _MOST_OF_LANE]:
-            frame, near = self._describe(lane, looks, at, face), slice(at - 1, at + 2)
+            frame = self._describe(lane, looks, at, face)
+            near = slice(at - 1, at + 2)
             now = ([each for each in kind if each.t0_s <= looks.times_s[at] <= each.t1_s] for kind in overlays or ())
             # Somebody who looks away for a moment is still there.
             others = (each.box for present in census.cast.others[near] for each in present)
@@ -150,7 +153,8 @@ class FrameFinder:
 
     def _describe(self, lane: Lane, looks: Looks, at: int, face: Face) -> Frame:
         pose = metric_landmarks(face.points[None], *looks.size, self.canonical, only=[0]).pose
-        height_px, lips = float(face_height_px(face.points, *looks.size)), face.points[_LIPS, :2] * looks.size
+        height_px = float(face_height_px(face.points, *looks.size))
+        lips = face.points[_LIPS, :2] * looks.size
         statistics = {
             **dict(zip(("yaw_deg", "pitch_deg", "roll_deg"), head_pose_deg(pose)[0].tolist(), strict=True)),
             "face_height_px": height_px,

@@ -36,7 +36,8 @@ class Cast:
     """The people of ``dataset`` who should have ``wanted`` stills each. Raises :class:`UserError` for damaged files."""
 
     def __init__(self, dataset: Path, wanted: int) -> None:
-        self._dataset, self._wanted = dataset, wanted
+        self._dataset = dataset
+        self._wanted = wanted
         self.people, self.decisions = read_people(dataset, [*OF_LANES, "part"]), in_force(read_decisions(dataset))
         self.approved = list_approved(self.decisions)
         # There may be tens of millions of lanes, so only those of the people who are served are copied and sorted.
@@ -70,10 +71,12 @@ class Cast:
         most = max(_FEWEST_LANES, _LANES_PER_STILL * self._wanted)
         for person, listed in zip(self._groups["person"].to_pylist(), self._groups["row_list"], strict=True):
             rows = np.asarray(listed.values)
-            photos, shots = rows[is_photo[rows]], rows[~is_photo[rows]][:most]
+            photos = rows[is_photo[rows]]
+            shots = rows[~is_photo[rows]][:most]
             chosen = [row for row in kept[person] if not row["left_out"]]
             of_photos = self.lanes["lane_id"].take(photos).to_pylist()
-            has_new_photo, due = not tried.issuperset(of_photos), sorted(overruled.intersection(of_photos))
+            has_new_photo = not tried.issuperset(of_photos)
+            due = sorted(overruled.intersection(of_photos))
             if due or len(chosen) < self._wanted or (has_new_photo and chosen[-1]["time_s"] is not None):
                 lanes = self.lanes.take(np.append(photos, shots))
                 ids = lanes["lane_id"].to_pylist(), [row["still_id"] for row in chosen], due

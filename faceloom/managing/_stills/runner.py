@@ -42,12 +42,15 @@ from faceloom.weights.node_models import bring_to_node
 
 _FEW_PEOPLE = 4
 """For no more than these, starting Ray and the networks in each worker would take longer than the work."""
-_TRIES_PER_STILL, _FEWEST_TRIES, _OPEN_SOURCES = 6, 20, 4
+_TRIES_PER_STILL = 6
+_FEWEST_TRIES = 20
+_OPEN_SOURCES = 4
 _FEWEST_TASKS, _MOST_IN_TASK = 64, 16
 """People share a task if that leaves so many tasks, and one for every other block, since a cluster fits its footage."""
 _TASK_BYTES = 3 << 29
 """For the networks and the largest photo."""
-_DEATHS_AT_PICTURE, _DEATHS_IN_TASK = 2, 20
+_DEATHS_AT_PICTURE = 2
+_DEATHS_IN_TASK = 20
 ALIKE = "nearly_the_same", "another still has this pose in this scene"
 
 
@@ -104,7 +107,8 @@ def run_jobs(dataset: Path, jobs: Iterator[Job], count: int, address: str | None
     record = DatasetRecord.load(dataset)
     size = min(_MOST_IN_TASK, max(1, count // max(_FEWEST_TASKS, record.manifest.blocks // 2)))
     run = partial(_run_task, dataset.absolute(), json.dumps(record.config), Finder(dataset))
-    shares, tasks = iter(lambda: list(islice(jobs, size)), []), -(-count // size)
+    shares = iter(lambda: list(islice(jobs, size)), [])
+    tasks = -(-count // size)
     done = map_tasks(run, shares, "task", tasks, memory_bytes=_TASK_BYTES, retries=size * _DEATHS_IN_TASK)
     return chain.from_iterable(done)
 
@@ -131,7 +135,10 @@ def _name_attempt() -> bytes:
 class _Search:
     def __init__(self, dataset: Path, settings: str, job: Job, finder: Finder, opener: Opener) -> None:
         self._sources = find_sources(dataset, finder, job.lanes)
-        self._dataset, self._settings, self._job, self._opener = dataset, settings, job, opener
+        self._dataset = dataset
+        self._settings = settings
+        self._job = job
+        self._opener = opener
         self._config = recorded_config(json.loads(settings))
         self._new: list[Still] = []
         self._stickers: dict[tuple[str, float], list[Box]] = {}
@@ -155,7 +162,9 @@ class _Search:
         finder = FrameFinder(self._dataset, self._config, canonical, self._job.ledgers)
         rows = *self._job.tried, *self._job.kept
         known = {row["still_id"] for row in rows if not (row["outcome"] == "rejected" and self._is_approved(row))}
-        approved, frames, unfit = [], [], {}
+        approved = []
+        frames = []
+        unfit = {}
         for frame in self._find(finder, self._job.lanes.to_pylist()):
             if (row := self._begin_row(frame))["still_id"] in known:
                 continue
@@ -201,8 +210,12 @@ class _Search:
 
     def _try(self, frame: Frame, held: Sequence[Still]) -> Still:
         """A mark counts the processes that have died at this picture. It goes with the unlisted files at the latest."""
-        row, checker, folder = self._begin_row(frame), _load_checker(self._settings), self._dataset / STILLS_FOLDER
-        mark, attempt, deaths = folder / f"{row['still_id']}.txt", _name_attempt(), 0
+        row = self._begin_row(frame)
+        checker = _load_checker(self._settings)
+        folder = self._dataset / STILLS_FOLDER
+        mark = folder / f"{row['still_id']}.txt"
+        attempt = _name_attempt()
+        deaths = 0
         with suppress(FileNotFoundError):
             deaths = read_bytes(mark).count(attempt)
         if deaths >= _DEATHS_AT_PICTURE:
@@ -225,7 +238,8 @@ class _Search:
 
     def _cut(self, frame: Frame, row: Still, held: Sequence[Still], checker: Checker) -> bytes:
         """The JPEG file. What is found is added to ``row``. Raises :class:`Unfit`, and like :func:`read_pictures`."""
-        source, times_s = self._sources[row["lane_id"]], [frame.time_s or 0.0] if frame.overlays else frame.near_s
+        source = self._sources[row["lane_id"]]
+        times_s = [frame.time_s or 0.0] if frame.overlays else frame.near_s
         pictures = [*read_pictures(self._opener, source, times_s, decomb=frame.is_combed)]
         picture = pictures[len(pictures) // 2]
         row["look"] = take_look(picture, frame.face.box)
@@ -253,7 +267,8 @@ class _Search:
     def _find_stickers(self, frame: Frame) -> list[Box]:
         if frame.time_s is None:
             return []
-        lane, times_s = frame.lane["lane_id"], choose_times(frame.time_s, frame.lane["t0_s"], frame.lane["t1_s"])
+        lane = frame.lane["lane_id"]
+        times_s = choose_times(frame.time_s, frame.lane["t0_s"], frame.lane["t1_s"])
         if (key := (lane, times_s[0])) not in self._stickers:
             pictures = read_pictures(self._opener, self._sources[lane], times_s)
             self._stickers[key] = find_loops(pictures, frame.face.box)

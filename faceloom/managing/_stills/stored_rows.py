@@ -52,7 +52,8 @@ def _read_ranges(path: Path, clips: Collection[str]) -> dict[str, pa.Table] | No
     if len(groups := _find_groups(file.metadata, clips)) >= _MOST_SHARE * file.num_row_groups:
         return None
     for group in (file.metadata.row_group(at) for own in groups.values() for at in own):
-        first, last = group.column(0), group.column(group.num_columns - 1)
+        first = group.column(0)
+        last = group.column(group.num_columns - 1)
         fetch(first.data_page_offset, last.data_page_offset + last.total_compressed_size)
     return _read_groups(file, groups)
 

@@ -17,7 +17,8 @@ _REASONS = 4
 
 def describe_stills(dataset: Path, table: pa.Table, chosen: Sequence[Still], people: int) -> Iterator[str]:
     """``chosen`` are the rows of ``table`` that exports get. So many ``people`` should have some."""
-    wanted, of_each = count_wanted(table), Counter(row["person"] for row in chosen)
+    wanted = count_wanted(table)
+    of_each = Counter(row["person"] for row in chosen)
     photos = sum(row["time_s"] is None for row in chosen)
     line = "stills: none"
     if chosen:

@@ -13,9 +13,14 @@ _STEPS = {"yaw_deg": 23.0, "pitch_deg": 21.0, "roll_deg": 26.0, "smile": 0.8, "l
 """Each of these changes alone makes another picture. Distances are in such steps."""
 _BETWEEN_PHOTOS = 0.6  # the user has chosen them
 _IN_ONE_FRAMING, _OTHER_FRAMING = 1.7, 1.3  # steps, and the ratio of two crops' sizes in faces
-_OTHER_SHOT, _OTHER_SOURCE, _FAR = 1.0, 2.0, 2.5
-_FULL_PX, _MOST_MISSES = 250.0, 4
-_LOOK_PX, _AROUND, _ALIKE = 8, 2.5, 14.0
+_OTHER_SHOT = 1.0
+_OTHER_SOURCE = 2.0
+_FAR = 2.5
+_FULL_PX = 250.0
+_MOST_MISSES = 4
+_LOOK_PX = 8
+_AROUND = 2.5
+_ALIKE = 14.0
 
 
 class Queue:

@@ -79,7 +79,8 @@ def prepare(
     prints = flow_fingerprint(config.flow) | tokens_fingerprint(config.face)
     deciding: dict[str, Any]
     if layer == FLOW_LAYER:
-        deciding, made_by = {"flow": config.flow.model_dump(mode="json", exclude={"device"})}, prints["flow"]
+        deciding = {"flow": config.flow.model_dump(mode="json", exclude={"device"})}
+        made_by = prints["flow"]
     else:
         deciding = {
             "face": config.face.model_dump(mode="json", exclude={"device", "per", "open_eyes"}),
@@ -156,12 +157,15 @@ def _load(
 ) -> CurationConfig:
     """Load the settings with the network of ``layer`` switched on, and the other one off."""
     config = load(CurationConfig, source, overrides, defaults=defaults)
-    model, encoder = "none", "siglip"
+    model = "none"
+    encoder = "siglip"
     if layer == FLOW_LAYER:
-        model, encoder = config.flow.model, "none"
+        model = config.flow.model
+        encoder = "none"
         if model == "none":  # the configuration of a build without flow
             model = load(CurationConfig, None, defaults=defaults).flow.model
-    flow, face = config.flow.model_copy(update={"model": model}), config.face.model_copy(update={"encoder": encoder})
+    flow = config.flow.model_copy(update={"model": model})
+    face = config.face.model_copy(update={"encoder": encoder})
     return config.model_copy(update={"flow": flow, "face": face})
 
 

@@ -27,7 +27,8 @@ class AddRunner(LayerRunner[AddPlan]):
     _remedies = _REMEDIES
 
     def _engine(self) -> Engine[BaseSample, Encoded]:
-        plan, run = self._plan, self._plan.config.run
+        plan = self._plan
+        run = self._plan.config.run
         arguments = str(plan.dataset.absolute()), ray.put(plan.config), plan.record.config.get("encoder_fingerprint")
         return self._one_pool(
             plan.record.layer,

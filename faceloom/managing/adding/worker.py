@@ -25,13 +25,15 @@ class AddWork:
 
     def add(self, sample: BaseSample) -> tuple[Encoded, dict[str, bytes] | None]:
         """The outcome, and the encoded fields of the layer unless the sample failed."""
-        stage, tools = "read", self._tools
+        stage = "read"
+        tools = self._tools
         fields: dict[str, bytes] = {}
         try:
             with attempts(self._config.storage):
                 source = read_source(self._root, sample)
             stage = "video"
-            frames, meta = whole_video(source["video.mp4"]), source["meta.json"]
+            frames = whole_video(source["video.mp4"])
+            meta = source["meta.json"]
             if tools.estimator is not None:
                 stage = "flow"
                 fields, entry, statistics = sample_flow(frames, meta, tools.estimator, source["landmarks.u16.npy"])

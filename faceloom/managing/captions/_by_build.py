@@ -2,7 +2,8 @@
 
 BY_BUILD = "build:"
 """Followed by the name of the captioner, or as below."""
-MEASURED, GIVEN = f"{BY_BUILD}measured", f"{BY_BUILD}--caption"
+MEASURED = f"{BY_BUILD}measured"
+GIVEN = f"{BY_BUILD}--caption"
 UNANSWERED = " (the captioner failed)"
 """May follow these two."""
 

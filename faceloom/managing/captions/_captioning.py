@@ -61,7 +61,8 @@ class Failures:
     def count(self, answer: Answer) -> str | None:
         """Returns what is wrong with the source, if this ``answer`` is one too many."""
         if answer.failure is None:
-            self.has_answered, self._in_a_row = True, 0
+            self.has_answered = True
+            self._in_a_row = 0
         elif not answer.failure.message.startswith(REFUSES):
             self._in_a_row += 1
             if self._in_a_row == _MOST_IN_A_ROW:
@@ -105,7 +106,8 @@ class Captioning:
     """One run of the source ``name`` over the dataset ``root``. The caller holds the lease."""
 
     def __init__(self, root: Path, name: str, question: str, *, replace: bool) -> None:
-        self._root, self._name = root, name
+        self._root = root
+        self._name = name
         self._replaced = Replaced(root, name, question) if replace else None
         self.blocks = DatasetRecord.load_complete(root).manifest.blocks
         self.open: dict[int, _Part] = {}
@@ -119,7 +121,9 @@ class Captioning:
         for part in range(self.blocks):
             before = read_captions(self._root, part)
             done = self._replaced.read(part) if self._replaced else set()
-            samples, known, stored = [], {}, clean_captions(before)
+            samples = []
+            known = {}
+            stored = clean_captions(before)
             # A run that resumes begins with all the samples that were refused.
             self._failures.has_answered |= any(
                 each.source == self._name and (not self._replaced or clip in done) for clip, each in stored.items()

@@ -21,7 +21,8 @@ logger = getLogger("faceloom.curation.captions.run")
 _TIMEOUT_S = (10, 300)  # to connect, and to wait for an answer
 _RETRY = Retry(total=4, backoff_factor=1, retry_after_max=60)
 _UNFINISHED = ("abort", "error")
-_MINUTE_S, _PATIENCE_S = 60, 300
+_MINUTE_S = 60
+_PATIENCE_S = 300
 _RETRY_DELAY = re.compile(r"retryDelay\W+(\d+(?:\.\d+)?)s")  # Gemini's; gateways pass it on as escaped text
 
 
@@ -30,7 +31,8 @@ class _RateLimit:
 
     def __init__(self, stopping: threading.Event) -> None:
         self._stopping, self._lock = stopping, threading.Lock()
-        self._pauses, self._in_vain_s = 0, 0.0
+        self._pauses = 0
+        self._in_vain_s = 0.0
 
     def enter(self) -> int:
         """Wait until a request may be sent. Returns its turn."""
@@ -97,7 +99,8 @@ class Endpoint:
         # As an adapter of the session, Retry would miss an answer that breaks off after its headers.
         retry = _RETRY
         while True:
-            turn, options = self._rate.enter(), self._options
+            turn = self._rate.enter()
+            options = self._options
             if self.stopping.is_set():
                 raise UserError("the run was stopped")
             limited = {name: limit if name.endswith("_tokens") else value for name, value in options.items()}
@@ -184,7 +187,8 @@ def _wait(retry: Retry, response: requests.Response | None) -> None:
 
 def _answer_in(completion: Any) -> tuple[str, bool]:
     choice = completion["choices"][0]
-    message, reason = choice.get("message") or {}, choice.get("finish_reason")
+    message = choice.get("message") or {}
+    reason = choice.get("finish_reason")
     if refusal := message.get("refusal"):
         raise UserError(f"{REFUSES}: {refusal[:200]!r}")
     if str(reason).startswith("content_filter"):

@@ -46,7 +46,8 @@ class ModelRunner(Runner[Sample, Answer]):
     Raises :class:`UserError` if there is no such model, or no finished dataset.
     """
 
-    _label, _remedies = "captioned", _REMEDIES
+    _label = "captioned"
+    _remedies = _REMEDIES
     _work: Work
 
     def __init__(
@@ -75,7 +76,8 @@ class ModelRunner(Runner[Sample, Answer]):
             self._ask(work)
 
     def _ask(self, work: Work) -> None:
-        pool, self._work = _pool(), work
+        pool = _pool()
+        self._work = work
         parameters = sum(file.stat().st_size for file in Path(self._folder).glob("*.safetensors")) / 2  # at 16 bits
         if not pool.gpus and parameters >= LARGE:
             warn_of_cpus(f"each caption by {self._name}", 2 * parameters * _PROMPT_TOKENS, pool.cpus)

@@ -43,7 +43,8 @@ _REFUSAL = re.compile(
 
 def unwrap(reply: str) -> str:
     """``reply`` on one line, without thoughts, markup, title and greetings."""
-    text, before = " ".join(reply.split()), None
+    text = " ".join(reply.split())
+    before = None
     while text != before:  # wrappers nest in any order
         before = text
         for pattern, kept in _WRAPPERS:

@@ -38,7 +38,9 @@ class Matched:
 
     def judge(self) -> tuple[int, list[str]]:
         """After the captions are stored: how many samples have a new one, and notes on all rows without effect."""
-        changed, trained, outranked = 0, set[int](), dict[tuple[str, int], None]()
+        changed = 0
+        trained = set[int]()
+        outranked = dict[tuple[str, int], None]()
         unseen: dict[int, str] = {}
         columns = ["clip_id", "source_key", "caption", "caption_from", "left_out"]
         for rows in SampleTable(self.dataset).batches(columns, "stored"):
@@ -69,7 +71,9 @@ class Matched:
 
 def read_table(path: Path) -> tuple[list[Entry], list[str]]:
     """The rows that have a caption, and notes on what is not used. Raises :class:`UserError`."""
-    table, entries, empty = CaptionTable(path, given=True), list[Entry](), 0
+    table = CaptionTable(path, given=True)
+    entries = list[Entry]()
+    empty = 0
     notes = {f"not used: the column {each!r}" for each in table.passed_over if each != table.captions[0]}
     said: dict[tuple[str, ...], Entry] = {}
     for row in table.rows:

@@ -73,8 +73,10 @@ def describe(field: Callable[[str], Any]) -> str:
     Left and right are those of the picture.
     """
     meta: Mapping[str, Any] = field("meta.json")
-    motion, statistics = _Motion.of(field), meta["statistics"]
-    face, fps = motion.blendshapes, motion.fps
+    motion = _Motion.of(field)
+    statistics = meta["statistics"]
+    face = motion.blendshapes
+    fps = motion.fps
     yaw, pitch, _ = (hold(angle, fps) for angle in head_pose_deg(motion.pose).T)
     smile, blink = (face[:, pair].mean(axis=1) for pair in (_SMILE, _BLINK))
     heard = statistics.get("speech_share", 1.0) >= _LEAST_SPEECH
@@ -101,11 +103,14 @@ def _turn(angle_deg: Floats, grows: str, shrinks: str) -> list[str]:
 
 def _openings(gap: Floats) -> int:
     """How often the ``gap`` between the lips grows by more than noise after it has shrunk by as much."""
-    count, opening, extreme = 0, False, float(gap[0])
+    count = 0
+    opening = False
+    extreme = float(gap[0])
     for value in map(float, gap):
         if (value > extreme) == opening:
             extreme = value
         elif abs(value - extreme) > _LIP_MOVE:
-            opening, extreme = not opening, value
+            opening = not opening
+            extreme = value
             count += opening
     return count

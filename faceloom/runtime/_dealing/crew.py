@@ -123,11 +123,15 @@ class Crew(Engine[Any, Any]):
         self._log = _collect_log()
         self._new: list[tuple[int, Any]] = []
         self._doubts: list[tuple[str, str, Sequence[str], Resources]] = []
-        self._has_more, self._until = False, 0.0
+        self._has_more = False
+        self._until = 0.0
 
     def take_turn(self, orders: Orders) -> Report:
         """Work until a block is committed, another is wanted, or the turn is over."""
-        self._until, self._new, self._doubts, error = time.monotonic() + TURN_S, [], [], None
+        self._until = time.monotonic() + TURN_S
+        self._new = []
+        self._doubts = []
+        error = None
         with self._attempts.in_use(), preferring(self._home):
             try:
                 self._obey(orders)

@@ -108,7 +108,8 @@ class Dealer(Engine[ItemT, ResultT]):
                 self._deal()
                 self._alone_until = time.monotonic() + _PATIENCE_S
             else:
-                self._blocks, self._all_opened = self._draw_own(), False
+                self._blocks = self._draw_own()
+                self._all_opened = False
                 super().run()
                 self._pools = []
             if not self._deck.count(1) and not self._deck.suspects:
@@ -137,13 +138,16 @@ class Dealer(Engine[ItemT, ResultT]):
             with suppress(UserError):  # too little is left; the old sizes are asked for
                 sizes = self._sizes(self._count_resources())
                 self._specs = [replace(spec, workers=size) for spec, size in zip(self._specs, sizes, strict=True)]
-        needs, sizes = [spec.needs for spec in self._specs], [spec.workers for spec in self._specs]
+        needs = [spec.needs for spec in self._specs]
+        sizes = [spec.workers for spec in self._specs]
         self._seats = find_seats(self._cluster, needs, sizes)
 
     def _deal(self) -> None:
         """Deal until no block is left, or no crew gets its workers."""
         brief = ray.put(Brief(self._deputy(), self._specs, self._item_mib, self._where, current().config))
-        now, unstaffed_s, self._resized = time.monotonic(), 0.0, -math.inf
+        now = time.monotonic()
+        unstaffed_s = 0.0
+        self._resized = -math.inf
         self._is_spent = False
         try:
             while self._deck.count(1) or any(hand.blocks for hand in self._hands.values()):
@@ -317,10 +321,12 @@ class Dealer(Engine[ItemT, ResultT]):
                 ray.kill(self._leaving.popitem()[1].actor)
 
     def _show_crews(self, unstaffed_s: float) -> None:
-        progress, reports = self._progress, [hand.last for hand in self._hands.values() if hand.last]
+        progress = self._progress
+        reports = [hand.last for hand in self._hands.values() if hand.last]
         sum_states(progress, [spec.name for spec in self._specs], reports)
         progress.blocks_open = sum(len(hand.blocks) for hand in self._hands.values())
-        before, progress.waiting = progress.waiting, {}
+        before = progress.waiting
+        progress.waiting = {}
         for spec, seats in zip(self._specs, self._seats, strict=True):
             fewest = min((each.progress.workers[spec.name] for each in reports), default=0)
             if not seats or (unstaffed_s >= _SLOW_START_S and not fewest):

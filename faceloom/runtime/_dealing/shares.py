@@ -14,7 +14,8 @@ def find_seats(
     nodes: Mapping[str, Resources], needs: Sequence[Resources], sizes: Sequence[int]
 ) -> list[dict[str, int]]:
     """Spread pools of these ``sizes`` evenly over ``nodes``, as far as they fit."""
-    free, seats = {node: dict(has) for node, has in sorted(nodes.items())}, list[dict[str, int]]()
+    free = {node: dict(has) for node, has in sorted(nodes.items())}
+    seats = list[dict[str, int]]()
     # Back to front: the first pool must not take the CPUs beside the GPUs.
     for need, size in reversed(list(zip(needs, sizes, strict=True))):
         needed = {kind: amount for kind, amount in need.items() if amount}

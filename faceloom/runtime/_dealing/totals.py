@@ -10,7 +10,8 @@ from faceloom.runtime.progress import Progress
 
 def add_counts(total: Progress, before: Report | None, report: Report) -> None:
     """Add what a crew has counted between two reports."""
-    old, new = before.progress if before else Progress(0), report.progress
+    old = before.progress if before else Progress(0)
+    new = report.progress
     total.decided += new.decided - old.decided
     total.blocks_committed += len(report.committed)
     for name in ("outcomes", "losses", "retries", "recycled"):
@@ -28,7 +29,8 @@ def drop_open(total: Progress, last: Report) -> None:
 
 def sum_states(total: Progress, pools: Sequence[str], reports: Sequence[Report]) -> None:
     """Set what is going on now, from the last report of each crew."""
-    crews, now = [report.progress for report in reports], time.monotonic()
+    crews = [report.progress for report in reports]
+    now = time.monotonic()
     total.in_work = {pool: sum(each.in_work.get(pool, 0) for each in crews) for pool in pools}
     total.workers = {pool: sum(each.workers.get(pool, 0) for each in crews) for pool in pools}
     total.oldest = max((each.oldest for each in crews if each.oldest), key=lambda one: one.seconds, default=None)

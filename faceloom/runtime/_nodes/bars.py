@@ -59,7 +59,8 @@ class Bars(dict[str, Bar]):
 
     def is_due(self, node: str, is_missed: bool) -> bool:
         """Whether to check ``node`` again now. One that ``is_missed`` has no other to stand in for it."""
-        bar, now = self[node], time.monotonic()
+        bar = self[node]
+        now = time.monotonic()
         if is_missed:
             return now - bar.checked_at >= _FIRST_S
         age_s = now - bar.since

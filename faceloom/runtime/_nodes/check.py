@@ -119,7 +119,8 @@ def find_fault(
     code: Mapping[str, str], sights: Iterable[Sight], scratch: str | None = None, cache_s: float = CACHE_S
 ) -> Fault | None:
     """Compare this node with the driver's ``code`` and ``sights``. A network folder gets ``cache_s`` to show a file."""
-    own, until = describe_code(), time.monotonic() + cache_s
+    own = describe_code()
+    until = time.monotonic() + cache_s
     for name, value in code.items():
         if own.get(name) != value:
             return Fault(f"has {name} {own.get(name)}, the driver {value}; install the driver's version there")
@@ -164,7 +165,8 @@ def compare_sight(sight: Sight, until: float = 0.0) -> str | None:
 
 
 def _compare_local(sight: Sight) -> str | None:
-    path, is_source = sight.need.path, sight.need.kind == "source"
+    path = sight.need.path
+    is_source = sight.need.kind == "source"
     fix = "mount it at the same path there, or use a bucket" if is_source else _SHARE
     try:
         if sight.folder is not None:
@@ -184,7 +186,9 @@ def _compare_local(sight: Sight) -> str | None:
 def _compare_remote(sight: Sight, file: Path) -> str | None:
     """Each request is made once: only the driver can tell an outage from a node's trouble."""
     system, key = file.fs, file.path  # type: ignore[attr-defined]
-    path, verb, head = sight.need.path, "read", b""
+    path = sight.need.path
+    verb = "read"
+    head = b""
     try:
         with unguarded():
             with suppress(FileNotFoundError):
@@ -248,7 +252,9 @@ def _find_nearest(path: Path) -> Path:
 
 def _identify_disk(folder: Path) -> str | None:
     """What tells ``folder`` from all others if it is on this machine's own disk, else None. Raises ``OSError``."""
-    status, real, kinds = folder.stat(), folder.resolve(), {}
+    status = folder.stat()
+    real = folder.resolve()
+    kinds = {}
     with suppress(OSError):  # only Linux has these files
         for line in Path("/proc/self/mounts").read_bytes().splitlines():
             point, system = line.split(b" ")[1:3]

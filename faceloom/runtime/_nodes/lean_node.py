@@ -69,7 +69,8 @@ def _with_idle_agent(raylet: list[str]) -> list[str]:
     """The command ``raylet`` with another agent, unless the node would wait for that to report its ports."""
     if {"--metrics-agent-port=0", "--metrics_export_port=0"} & {*raylet}:
         return raylet
-    option, idle = "--dashboard_agent_command=", [sys.executable, "-I", "-S", idle_agent.__file__]
+    option = "--dashboard_agent_command="
+    idle = [sys.executable, "-I", "-S", idle_agent.__file__]
     return [option + subprocess.list2cmdline(idle) if word.startswith(option) else word for word in raylet]
 
 

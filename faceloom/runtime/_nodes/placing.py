@@ -24,7 +24,8 @@ def list_nodes() -> dict[str, Resources]:
 
 def list_checked_nodes(*pools: Resources, wait_s: float | None = None) -> dict[str, Resources]:
     """The nodes that may work. Arguments and errors are the same as for :func:`check_nodes`."""
-    nodes, unfit = list_nodes(), check_nodes(*pools, wait_s=wait_s)
+    nodes = list_nodes()
+    unfit = check_nodes(*pools, wait_s=wait_s)
     return {node: has for node, has in nodes.items() if node not in unfit}
 
 
@@ -97,7 +98,8 @@ class Demand:
         """Ask for nothing."""
         for task in self._tasks if ray.is_initialized() else ():
             ray.cancel(task)
-        self._asked, self._tasks = None, []
+        self._asked = None
+        self._tasks = []
 
 
 def _ask_for_room() -> None:

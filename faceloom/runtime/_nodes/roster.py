@@ -140,7 +140,8 @@ def blame_node(node: str, error: str, files: Sequence[str], needs: Resources) ->
 
 
 def _find_roster() -> "_Roster | None":
-    scope, node = find_scope(), global_worker.node
+    scope = find_scope()
+    node = global_worker.node
     if scope is None or node is None or node.head or _board.is_worker() or not (job := _board.find_job()):
         return None
     with _lock:
@@ -153,7 +154,8 @@ def _find_roster() -> "_Roster | None":
 
 class _Roster:
     def __init__(self, scope: Scope, job: str) -> None:
-        self._scope, self.job = scope, job
+        self._scope = scope
+        self.job = job
         self.bars = Bars()
         self.has_begun = False
         self._nodes: dict[str, Any] = {}
@@ -254,7 +256,8 @@ class _Roster:
 
     def _check(self, pools: Sequence[Resources], wait: bool) -> None:
         needs = list(dict.fromkeys(map(_reduce_need, list(self._scope.needs))))
-        wait, self._needs = wait or needs != self._needs, needs
+        wait = wait or needs != self._needs
+        self._needs = needs
         while self._ask_new(needs):
             # Nobody waits for a barred node, whose mount may hang.
             awaited = [call for node, (call, _) in self._asked.items() if node not in self.bars]

@@ -58,7 +58,9 @@ _COMMON_PAGES = (STANDARD, "cp866", "cp874", *_WIDE)
 _SIGNS = "№°ºª«»–—‘’“”…·\u3000、。・「」『』【】《》（）！？，：～＿－０１２３４５６７８９"
 _RUN = re.compile(r"[^\0-\x7f]+")
 _MIXED = re.compile(r"(?<=[A-Za-z])[^\0-\x7f]|(?<=[^\0-\x7f])[A-Za-z]")
-_ASCII_BITS, _ODD_BITS, _MOST_PARTS = 4, 20, 200
+_ASCII_BITS = 4
+_ODD_BITS = 20
+_MOST_PARTS = 200
 
 
 def guess_code_page(names: Iterable[bytes]) -> str:
@@ -93,7 +95,8 @@ def _count_bits(sample: bytes, page: str, costs: dict[str, float]) -> float:
 @cache
 def _list_languages() -> list[tuple[str, dict[str, float]]]:
     """Each language's code page, and the bits of its characters."""
-    found, shared = [], dict.fromkeys(_SIGNS, 10.0) | {"\ufffd": 2.0 * _ODD_BITS}
+    found = []
+    shared = dict.fromkeys(_SIGNS, 10.0) | {"\ufffd": 2.0 * _ODD_BITS}
     for page, languages in (_LATIN | _ALPHABETS).items():
         borrowed = dict.fromkeys(filter(_RUN.match, languages + languages.upper()), 8.0)
         for letters in languages.split():

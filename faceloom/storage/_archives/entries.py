@@ -21,7 +21,8 @@ class ArchiveError(OSError):
 
     def __init__(self, path: str, problem: str) -> None:
         super().__init__(f"{path} {problem}")
-        self.path, self.problem = path, problem
+        self.path = path
+        self.problem = problem
         self.strerror = str(self)
 
     def __reduce__(self) -> tuple[type["ArchiveError"], tuple[str, str]]:

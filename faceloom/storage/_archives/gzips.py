@@ -16,12 +16,17 @@ from faceloom.storage._archives.entries import CHUNK_BYTES, DAMAGED, EXPANDS, FR
 from faceloom.storage._archives.parts import Cursor, Parts
 
 _STEP_BYTES = 32 << 10
-_RAW, _GZIP = -zlib.MAX_WBITS, 16 + zlib.MAX_WBITS
+_RAW = -zlib.MAX_WBITS
+_GZIP = 16 + zlib.MAX_WBITS
 _TRAILER_BYTES = 8
 _BLOCK_COST_BYTES = 4 << 10
 """Counts as output, so that a file of empty blocks ends soon too."""
-_OK, _STREAM_END, _NO_PROGRESS = 0, 1, -5
-_UNUSED_BITS, _IN_LAST_BLOCK, _BETWEEN_BLOCKS = 7, 64, 128
+_OK = 0
+_STREAM_END = 1
+_NO_PROGRESS = -5
+_UNUSED_BITS = 7
+_IN_LAST_BLOCK = 64
+_BETWEEN_BLOCKS = 128
 
 
 class Point(NamedTuple):
@@ -85,15 +90,18 @@ class Inflater:
             count -= len(data)
 
     def _inflate(self, count: int) -> bytes:
-        stream, given = self._stream, self._input or self._cursor.read(_STEP_BYTES)
+        stream = self._stream
+        given = self._input or self._cursor.read(_STEP_BYTES)
         stream.next_in, stream.avail_in = given, len(given)
-        stream.next_out, stream.avail_out = ctypes.addressof(self._out), count
+        stream.next_out = ctypes.addressof(self._out)
+        stream.avail_out = count
         status = self._zlib.inflate(self._handle, zlib.Z_BLOCK)
         if status == _NO_PROGRESS and not given:
             raise self._parts.explain_end()
         if status not in (_OK, _STREAM_END, _NO_PROGRESS):  # the end of a block may need no new byte
             raise FormatError(DAMAGED)
-        data, used = ctypes.string_at(self._out, count - stream.avail_out), len(given) - stream.avail_in
+        data = ctypes.string_at(self._out, count - stream.avail_out)
+        used = len(given) - stream.avail_in
         self._input = given[used:]
         self.position += len(data)
         self._free = min(FREE_BYTES, self._free + MOST_EXPANSION * used - len(data))
@@ -113,7 +121,8 @@ class Inflater:
         """``bgzip`` and ``cat`` put several streams into a file."""
         self._input += self._cursor.read(_TRAILER_BYTES + 2)
         if self._is_raw:
-            self._input, self._is_raw = self._input[_TRAILER_BYTES:], False
+            self._input = self._input[_TRAILER_BYTES:]
+            self._is_raw = False
         self._has_ended = not self._input.startswith(b"\x1f\x8b")
         self._zlib.inflateReset2(self._handle, _GZIP)
 

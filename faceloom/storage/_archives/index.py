@@ -46,7 +46,8 @@ class Index:
     """One version of an archive. ``kind`` is zip, tar, tgz or parquet; ``problem`` says why members are not listed."""
 
     def __init__(self, archive: str, parts: Parts, spread: Spread = map_threads) -> None:
-        self.archive, self.parts = archive, parts
+        self.archive = archive
+        self.parts = parts
         self.key = _digest([FORMAT, *((str(path), *rest) for path, *rest in parts.files)])
         self._file = find_folder() / self.key
         self.kind: str | None

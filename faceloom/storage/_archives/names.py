@@ -57,7 +57,8 @@ def name_part(name: str, step: int) -> str | None:
     if (found := _PART.search(name[-32:])) is None:
         return None
     count = found[found.lastindex or 0]
-    stem, letters = name.removesuffix(count), string.ascii_lowercase
+    stem = name.removesuffix(count)
+    letters = string.ascii_lowercase
     if count.isdigit():
         return f"{stem}{int(count) + step:0{len(count)}}" if int(count) + step >= 0 else None
     units = [len(letters) ** power for power in reversed(range(len(count)))]

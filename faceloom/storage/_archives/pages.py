@@ -27,20 +27,24 @@ from faceloom.storage._file_kinds import HEAD_BYTES
 
 _CODECS = ("UNCOMPRESSED", "SNAPPY", "ZSTD", "GZIP", "BROTLI")
 """By ``Entry.method``. Those after Snappy can only be unpacked from the beginning of a page."""
-_STORED, SNAPPY = 0, 1
+_STORED = 0
+SNAPPY = 1
 _UNSUPPORTED = "stores its videos with {}, which is not supported; write it again with the defaults of PyArrow"
 BLOCK_BYTES, _PACKED_BLOCK_BYTES = 64 << 10, 76 << 10
 """Snappy compresses blocks of this size each by itself, to at most that size."""
 _OF_STORAGE = "while a Parquet file was read"
 _DATA, _DICTIONARY, _DATA_V2 = 5, 7, 8  # fields of a page's header
-_PLAIN, _BY_DICTIONARY = 0, (2, 8)
+_PLAIN = 0
+_BY_DICTIONARY = (2, 8)
 
 
 class ArrowFile(io.RawIOBase):
     """The bytes from ``cursor`` to ``stop``, for PyArrow."""
 
     def __init__(self, parts: Parts, cursor: Cursor, stop: int) -> None:
-        self._parts, self.cursor, self.stop = parts, cursor, stop
+        self._parts = parts
+        self.cursor = cursor
+        self.stop = stop
 
     def readable(self) -> bool:
         return True
@@ -75,14 +79,17 @@ class Page:
 
     def __init__(self, file: ArrowFile, method: int) -> None:
         self._file, self._method, self._block, self._ahead = file, method, memoryview(b""), b""
-        self._start, self._skip = file.cursor.position, 0
+        self._start = file.cursor.position
+        self._skip = 0
         self._stream = pa.CompressedInputStream(pa.PythonFile(file, "r"), _CODECS[method]) if method > SNAPPY else file
 
     def read_chunks(self, count: int) -> Iterator[bytes]:
         """The next ``count`` bytes; fewer only at the end. Raises :class:`FormatError`."""
         while count > 0 and (self._block or self._unpack()):
-            data, self._block = bytes(self._block[:count]), self._block[count:]
-            count, self._skip = count - len(data), self._skip + len(data)
+            data = bytes(self._block[:count])
+            self._block = self._block[count:]
+            count = count - len(data)
+            self._skip = self._skip + len(data)
             yield data
 
     def read(self, count: int) -> bytes:
@@ -92,10 +99,14 @@ class Page:
     def read_value(self) -> tuple[Entry, bytes]:
         """Where the next value lies, and how it begins."""
         size = int.from_bytes(length := self.read(4), "little")
-        start, skip, head = self._start, self._skip, self.read(min(size, HEAD_BYTES))
-        crc, left = zlib.crc32(head), size - len(head)
+        start = self._start
+        skip = self._skip
+        head = self.read(min(size, HEAD_BYTES))
+        crc = zlib.crc32(head)
+        left = size - len(head)
         for chunk in self.read_chunks(left):
-            crc, left = zlib.crc32(chunk, crc), left - len(chunk)
+            crc = zlib.crc32(chunk, crc)
+            left = left - len(chunk)
         if left or len(length) < 4:
             raise FormatError(DAMAGED)
         stop = self._file.stop if self._method > SNAPPY else self._file.cursor.position - len(self._ahead)
@@ -103,22 +114,27 @@ class Page:
 
     def _unpack(self) -> bool:
         if self._method <= SNAPPY:
-            self._start, self._skip = self._file.cursor.position - len(self._ahead), 0
+            self._start = self._file.cursor.position - len(self._ahead)
+            self._skip = 0
         with parsing():
             self._block = memoryview(self._unsnap() if self._method == SNAPPY else self._stream.read(BLOCK_BYTES))
         return bool(self._block)
 
     def _unsnap(self) -> bytes:
         """Only the tags tell where a block ends. Video hardly shrinks, so it has few."""
-        data, at, size = self._ahead + self._file.read(_PACKED_BLOCK_BYTES - len(self._ahead)), 0, 0
+        data = self._ahead + self._file.read(_PACKED_BLOCK_BYTES - len(self._ahead))
+        at = 0
+        size = 0
         while size < BLOCK_BYTES and at < len(data):
             length, kind = divmod(data[at], 4)
             if kind:  # a copy
-                at, size = at + (2, 3, 5)[kind - 1], size + (length % 8 + 4 if kind == 1 else length + 1)
+                at = at + (2, 3, 5)[kind - 1]
+                size = size + (length % 8 + 4 if kind == 1 else length + 1)
                 continue
             if more := max(0, length - 59):
                 length = int.from_bytes(data[at + 1 : at + 1 + more], "little")
-            at, size = at + more + length + 2, size + length + 1
+            at = at + more + length + 2
+            size = size + length + 1
         if size > BLOCK_BYTES:
             raise FormatError(f"is damaged, or {_UNSUPPORTED.format('a variant of Snappy')}")
         self._ahead, varint = data[at:], bytes([size & 127 | 128, size >> 7 & 127 | 128, size >> 14])
@@ -134,7 +150,8 @@ def scan_column(parts: Parts, chunk: Any, depth: int) -> Iterator[tuple[Entry | 
     if chunk.compression not in _CODECS:
         raise FormatError(_UNSUPPORTED.format(chunk.compression))
     start = chunk.dictionary_page_offset or chunk.data_page_offset
-    stop, known = start + chunk.total_compressed_size, list[Entry]()
+    stop = start + chunk.total_compressed_size
+    known = list[Entry]()
     cursor = Cursor(parts, start, stop, CHUNK_BYTES)
     while cursor.position < stop:
         with parsing():
@@ -144,7 +161,8 @@ def scan_column(parts: Parts, chunk: Any, depth: int) -> Iterator[tuple[Entry | 
             own, file.stop = header[kind], cursor.position + header[3]
             if header[2] > max(FREE_BYTES, MOST_EXPANSION * header[3]) or len(known) + own[1] > MOST_MEMBERS:
                 raise FormatError(EXPANDS)
-            encoding, levels = _PLAIN if kind == _DICTIONARY else own[2], b""
+            encoding = _PLAIN if kind == _DICTIONARY else own[2]
+            levels = b""
             if kind == _DATA_V2:
                 encoding, levels, method = own[4], file.read(own[5]), method if own.get(7, True) else _STORED
             if encoding not in (_PLAIN, *_BY_DICTIONARY):
@@ -193,7 +211,8 @@ def _read_varint(stream: Page | io.BytesIO | ArrowFile) -> int:
 
 def _read_struct(file: ArrowFile) -> dict[int, Any]:
     """The fields by their numbers, in Thrift's compact protocol. Signs and binary fields are dropped."""
-    fields, number = dict[int, Any](), 0
+    fields = dict[int, Any]()
+    number = 0
     while byte := file.read(1)[0]:
         number = number + (byte >> 4) if byte >> 4 else _read_varint(file) >> 1
         match byte & 15:

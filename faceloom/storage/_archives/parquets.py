@@ -18,14 +18,16 @@ from faceloom.storage._file_kinds import VIDEO_HEAD, is_video
 
 _NAMES = ("file_name", "filename", "video_path", "path", "__key__", "key", "clip_id", "video_id", "id", "name")
 _OF_VIDEOS = re.compile(r"(?:.*_)?(?:video|clip|mp4|webm|mov|mkv|avi)s?(?:\..*|_bytes|_data)?", re.IGNORECASE)
-_TRIED, _SAMPLED = 8, 256
+_TRIED = 8
+_SAMPLED = 256
 
 
 @lru_cache(64)
 @parsing()
 def find_video_columns(parts: Parts) -> list[int]:
     """The binary columns that have a video among their first values. Raises :class:`FormatError` and ``OSError``."""
-    about, found = _open(parts).metadata, []
+    about = _open(parts).metadata
+    found = []
     for at, column in enumerate(about.schema):
         if column.physical_type == "BYTE_ARRAY" and column.logical_type.type == "NONE":
             heads = (head for _, head in _scan_groups(parts, about, at) if head)
@@ -38,7 +40,8 @@ def find_video_columns(parts: Parts) -> list[int]:
 
 def scan_parquet(parts: Parts) -> Iterator[Entry]:
     """The videos and their captions. Several columns of videos get a folder each. Raises :class:`FormatError`."""
-    table, columns = _open(parts), find_video_columns(parts)
+    table = _open(parts)
+    columns = find_video_columns(parts)
     binary = [each.path for each in table.schema if each.logical_type.type == "NONE" and "BYTE" in each.physical_type]
     texts = [each.path for each in table.schema if each.logical_type.type in ("STRING", "JSON") or each.path in _NAMES]
     texts += [each for each in binary if choose_headings([each], [])[0] or each == "json"]

@@ -15,7 +15,8 @@ from faceloom.storage._urls import is_remote, parse_path
 
 NEAR_BYTES = 8 << 10
 """Reading over so many bytes is cheaper than another request."""
-_FIRST_BYTES, _REQUEST_BYTES = 4 << 10, 16 << 20
+_FIRST_BYTES = 4 << 10
+_REQUEST_BYTES = 16 << 20
 _VERSIONS = ("ETag", "etag", "generation", "LastModified", "Last-Modified", "last_modified", "mtime", "created")
 _NO_RANGES = "lies on a server that sends only whole files; download it first"
 
@@ -83,7 +84,8 @@ class Parts:
         for path, size, *_ in self.files:
             if max(start, 0) < min(stop, size):
                 yield path, max(start, 0), min(stop, size)
-            start, stop = start - size, stop - size
+            start = start - size
+            stop = stop - size
 
     def read(self, start: int, stop: int) -> bytes:
         """The bytes of a range, as far as there are any."""
@@ -95,7 +97,8 @@ class Cursor:
 
     def __init__(self, parts: Parts, position: int = 0, stop: int | None = None, first: int = _FIRST_BYTES) -> None:
         self.position = position
-        self._parts, self._ahead = parts, first
+        self._parts = parts
+        self._ahead = first
         self._stop = parts.size if stop is None else stop
         self._most = _REQUEST_BYTES if parts.are_remote else CHUNK_BYTES
         self._buffer = memoryview(b"")
@@ -103,11 +106,13 @@ class Cursor:
     def read(self, count: int) -> bytes:
         """The next ``count`` bytes; fewer only at the end. It does not read ahead beyond ``stop``."""
         if count > len(self._buffer):
-            start, ahead = self.position + len(self._buffer), min(self._ahead, self._most)
+            start = self.position + len(self._buffer)
+            ahead = min(self._ahead, self._most)
             stop = max(self.position + count, min(start + ahead, self._stop))
             self._buffer = memoryview(bytes(self._buffer) + self._parts.read(start, stop))
             self._ahead = ahead * 3 // 2
-        data, self._buffer = bytes(self._buffer[:count]), self._buffer[count:]
+        data = bytes(self._buffer[:count])
+        self._buffer = self._buffer[count:]
         self.position += len(data)
         return data
 

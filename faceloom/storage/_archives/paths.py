@@ -164,7 +164,8 @@ class MemberPath:
 
     def list_entries(self) -> list[dict[str, Any]]:
         """The files and folders directly in this folder."""
-        above, found = f"{self}/", {}
+        above = f"{self}/"
+        found = {}
         for file in self.walk_files(fresh=not self.member):
             name, below, _ = file["name"].removeprefix(above).partition("/")
             found[name] = {"name": above + name, "size": 0, "type": "directory"} if below else file

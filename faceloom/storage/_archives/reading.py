@@ -22,7 +22,8 @@ _USUAL_HEADER_BYTES = 80
 
 def read_chunks(index: Index, entry: Entry, first: int = 1 << 30) -> Iterator[bytes]:
     """The content. The first request asks for ``first`` bytes at most. Raises :class:`ArchiveError` if it is damaged."""
-    left, crc = entry.size, 0
+    left = entry.size
+    crc = 0
     with _naming(index, entry):
         for chunk in _read_unchecked(index, entry, first):
             left, crc = left - len(chunk), zlib.crc32(chunk, crc)
@@ -45,7 +46,9 @@ class MemberFile(io.RawIOBase):
 
     def __init__(self, index: Index, entry: Entry) -> None:
         self.size = entry.size
-        self.index, self.entry, self._position = index, entry, 0
+        self.index = index
+        self.entry = entry
+        self._position = 0
         self._chunks: Iterator[bytes] | None = None
         self._start = 0
         self._head = b""  # a demuxer comes back to it

@@ -21,7 +21,8 @@ FORMAT = 4
 """Raise it whenever an archive would get another index."""
 NESTED = "is an archive inside an archive; unpack the outer one first"
 _UNCHECKED = "is damaged, and gzip cannot tell in which member; download it again, or unpack it and check the files"
-_NAME_LENGTH, _TEXT_BYTES = 4096, 512 << 20
+_NAME_LENGTH = 4096
+_TEXT_BYTES = 512 << 20
 _SCHEMA = f"""
     PRAGMA journal_mode = OFF;
     PRAGMA synchronous = OFF;
@@ -69,7 +70,8 @@ def write_index(parts: Parts, file: Path, spread: Spread) -> None:
 
 def _find_kind(parts: Parts) -> str:
     """By content, since parts have no suffix and many a .tar.gz was unpacked by a browser."""
-    head, name = parts.read(0, BLOCKSIZE), parts.files[0].path.name
+    head = parts.read(0, BLOCKSIZE)
+    name = parts.files[0].path.name
     if parse_header(head):
         return "tar"
     if head.startswith(b"\x1f\x8b\x08"):

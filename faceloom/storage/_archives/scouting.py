@@ -21,7 +21,9 @@ Spread = Callable[[Callable[[int], Reads], Sequence[int]], Iterator[Reads]]
 """As ``map``, but side by side."""
 _MEMBERS = 128
 """So many large members come before the first scout, and are expected in a stretch. Its search fetches half of one."""
-_GROWTH, _MOST_SCOUTS, _THREADS = 16, 2048, 16
+_GROWTH = 16
+_MOST_SCOUTS = 2048
+_THREADS = 16
 _SEARCHED_SHARE = 1 / 16
 _REPORT_BYTES = 4 << 20
 _CHECKSUM_AT = 148
@@ -69,7 +71,8 @@ class ScoutedCursor(Cursor):
         step = (self.position - self._began) * _MEMBERS // self._members // BLOCKSIZE * BLOCKSIZE
         self._began = self.position - self.position % BLOCKSIZE
         self._ends = self._began + step * min(_MOST_SCOUTS, _GROWTH * self._members // _MEMBERS)
-        self._starts, self._members = range(self._began, min(self._ends, self._stop), step), 0
+        self._starts = range(self._began, min(self._ends, self._stop), step)
+        self._members = 0
         self._reports = self._spread(partial(_scout, self._parts, step), self._starts)
 
 

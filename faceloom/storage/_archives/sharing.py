@@ -12,7 +12,8 @@ from typing import Any
 _HEAD = "node:__internal_head__"
 _STEP_BYTES = 32 << 20
 _ANSWER_S = 60.0
-_NAMESPACE, _HOLDERS = "faceloom-archives", 4
+_NAMESPACE = "faceloom-archives"
+_HOLDERS = 4
 
 
 def announce_index(name: str) -> None:

@@ -14,8 +14,12 @@ from faceloom.storage._archives.gzips import Inflater, Point
 from faceloom.storage._archives.names import decode_name
 from faceloom.storage._archives.parts import NEAR_BYTES, Cursor, Parts
 
-_HEADER_BYTES, _PADDING_BYTES, _CONTENT_BYTES = 1 << 20, 4 << 20, 256 << 20
-_NEAREST_BYTES, _FARTHEST_BYTES, _MOST_POINTS = 128 << 10, 4 << 20, 32_768
+_HEADER_BYTES = 1 << 20
+_PADDING_BYTES = 4 << 20
+_CONTENT_BYTES = 256 << 20
+_NEAREST_BYTES = 128 << 10
+_FARTHEST_BYTES = 4 << 20
+_MOST_POINTS = 32_768
 _LONG_NAMES = {tarfile.GNUTYPE_LONGNAME: b"path", tarfile.GNUTYPE_LONGLINK: b"linkpath"}
 _EXTENSIONS = (*_LONG_NAMES, tarfile.XHDTYPE, tarfile.XGLTYPE, tarfile.SOLARIS_XHDTYPE)
 _PAX_RECORD = re.compile(rb"(\d{1,9}) ([^=]+)=")
@@ -37,7 +41,8 @@ def scan_tar(parts: Parts, stream: Cursor | Inflater, find: Callable[[str], Entr
     Raises :class:`FormatError` after the last member that can be found.
     """
     room = _CONTENT_BYTES if parts.are_remote or isinstance(stream, Inflater) else 0
-    nearest, marked = max(_NEAREST_BYTES, parts.size // _MOST_POINTS), Point(0, 0, 0, b"")
+    nearest = max(_NEAREST_BYTES, parts.size // _MOST_POINTS)
+    marked = Point(0, 0, 0, b"")
     while header := _read_header(parts, stream):
         info, crc = header
         if info.islnk() or info.issym():
@@ -62,7 +67,8 @@ def scan_tar(parts: Parts, stream: Cursor | Inflater, find: Callable[[str], Entr
 
 
 def _pass_content(parts: Parts, stream: Cursor | Inflater, entry: Entry, *, is_held: bool) -> Entry:
-    start, stop = stream.position, stream.position + entry.size
+    start = stream.position
+    stop = stream.position + entry.size
     content = stream.read(entry.size) if is_held else None
     if isinstance(stream, Inflater):
         crc = zlib.crc32(content or b"")

@@ -28,10 +28,13 @@ from faceloom.storage._archives.parts import Cursor, Parts
 
 SPANNED = "is a zip that spans several files (.z01, .z02, …); join them with: zip -s 0 NAME.zip --out whole.zip"
 HEADER = struct.Struct("<4s22xHH")
-_END, _END_64 = struct.Struct("<4xH6xLL2x"), struct.Struct("<16xL20xQQ20x")
+_END = struct.Struct("<4xH6xLL2x")
+_END_64 = struct.Struct("<16xL20xQQ20x")
 _RECORD = struct.Struct("<4s4xHH4xLLLHHH4xLL")
-_WRAP, _UTF8_FLAG = 1 << 32, 1 << 11
-_ZIP64_FIELD, _UNICODE_FIELD = 0x0001, 0x7075
+_WRAP = 1 << 32
+_UTF8_FLAG = 1 << 11
+_ZIP64_FIELD = 0x0001
+_UNICODE_FIELD = 0x7075
 _METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA)
 _OTHER_METHODS = {9: "Deflate64", 93: "Zstandard", 95: "XZ", 98: "PPMd"}
 _FREE_MEMBER_BYTES = 32 << 20
@@ -49,7 +52,9 @@ class Unnamed(NamedTuple):
 def scan_zip(parts: Parts) -> Iterator[Entry | Unnamed]:
     """The files in the directory at the archive's end. Raises :class:`FormatError`."""
     first, stop, wraps = _find_directory(parts)
-    cursor, free, before = Cursor(parts, first, stop, CHUNK_BYTES), FREE_BYTES, 0
+    cursor = Cursor(parts, first, stop, CHUNK_BYTES)
+    free = FREE_BYTES
+    before = 0
     while cursor.position < stop:
         try:
             raw, entry = _read_record(cursor)
@@ -135,12 +140,14 @@ def _read_record(cursor: Cursor) -> tuple[bytes, Entry]:
     at = 0
     while at + 4 <= len(extra):
         kind, length = struct.unpack_from("<HH", extra, at)
-        field, at = extra[at + 4 : at + 4 + length], at + 4 + length
+        field = extra[at + 4 : at + 4 + length]
+        at = at + 4 + length
         if kind == _ZIP64_FIELD:
             wide = iter(struct.unpack_from(f"<{length // 8}Q", field))
             size, packed, start = (next(wide, each) if each == _WRAP - 1 else each for each in (size, packed, start))
         elif kind == _UNICODE_FIELD and field[1:5] == zlib.crc32(name).to_bytes(4, "little"):
-            name, flags = field[5:] or name, flags | _UTF8_FLAG * bool(field[5:])
+            name = field[5:] or name
+            flags = flags | _UTF8_FLAG * bool(field[5:])
     problem = None
     if flags & 1:
         problem = "is encrypted; unpack the archive with its password first"

@@ -28,11 +28,13 @@ _STIFFNESS = 0.15
 
 def _fade(top: int, bottom: int, left: int, right: int) -> Tensor:
     """A mask of a view that rises from 0 at these edges to 1 within 6 px."""
-    y, x = torch.arange(SIZE[0])[:, None], torch.arange(SIZE[1])
+    y = torch.arange(SIZE[0])[:, None]
+    x = torch.arange(SIZE[1])
     return ((y - top).minimum(bottom - y) / 6).clamp(0, 1) * ((x - left).minimum(right - x) / 6).clamp(0, 1)
 
 
-_FACE, _MOUTH = _fade(0, 63, 0, 47), _fade(30, 60, 8, 39)
+_FACE = _fade(0, 63, 0, 47)
+_MOUTH = _fade(30, 60, 8, 39)
 _REACH = torch.stack([_FACE, 2 * _FACE, _MOUTH, _MOUTH])
 """What the networks' outputs are multiplied with: where each channel may act, and in which unit."""
 
@@ -48,11 +50,14 @@ class PreviewModel(nn.Module):
     The transformer sees one frame at a time, with the portrait's drawing in place of the noise. ``face`` is not used.
     """
 
-    latent_shape, _drawing_shape = SHAPE, (VIEWS, *SIZE)
+    latent_shape = SHAPE
+    _drawing_shape = (VIEWS, *SIZE)
 
     def __init__(self, transformer: Any, face: nn.Module, guider: nn.Module) -> None:
         super().__init__()
-        self.transformer, self.face, self.guider = transformer, face, guider
+        self.transformer = transformer
+        self.face = face
+        self.guider = guider
 
     def forward(
         self,
@@ -99,7 +104,8 @@ class PreviewModel(nn.Module):
         given = [each.expand_as(landmarks) for each in (landmarks[:, :1], landmarks, portrait[:, None])]
         frames = torch.cat(given, dim=2).flatten(0, 1)[:, None]
         text = frames.new_zeros(len(frames), 1, self.transformer.config.text_embed_dim)
-        patches, width = (SHAPE[2] // 2, SHAPE[3] // 2), self.transformer.config.attention_head_dim
+        patches = (SHAPE[2] // 2, SHAPE[3] // 2)
+        width = self.transformer.config.attention_head_dim
         rotary = get_3d_rotary_pos_embed(width, ((0, 0), patches), patches, 1, device=frames.device)
         timestep = frames.new_zeros(len(frames))
         (found,) = self.transformer(frames, text, timestep, image_rotary_emb=rotary, return_dict=False)

@@ -20,7 +20,8 @@ def move_portrait(portrait: np.ndarray, own: Face, face: Face, change: np.ndarra
     flow = own.scale * (change[..., 0] + 1j * change[..., 1])
     sources = cv2.warpAffine(np.dstack([flow.real, flow.imag]), face.matrix, (width, height))
     sources += cv2.resize(_move_head(own, face, height, width), (width, height))
-    x, y = sources[..., 0] + np.arange(width, dtype="f"), sources[..., 1] + np.arange(height, dtype="f")[:, None]
+    x = sources[..., 0] + np.arange(width, dtype="f")
+    y = sources[..., 1] + np.arange(height, dtype="f")[:, None]
     frame = cv2.remap(portrait, x, y, cv2.INTER_CUBIC, borderMode=cv2.BORDER_REPLICATE)
     cover = cv2.warpAffine(change[..., 2:].copy(), face.matrix, (width, height))
     left, top, across, down = cv2.boundingRect((cover[..., 0] + cover[..., 1] > 0).view(np.uint8))

@@ -41,10 +41,12 @@ def view_sample(latents: Tensor, points_px: np.ndarray, random: np.random.Genera
 
     The sample has ``latents`` [16, F, 60, 90] and ``points_px`` [T, 478, 2]. Size, tilt, side and light vary at random.
     """
-    pictures, drawings = np.zeros((VIEWS, *SIZE, 3), np.float32), np.zeros((VIEWS, *SIZE, 3), np.uint8)
+    pictures = np.zeros((VIEWS, *SIZE, 3), np.float32)
+    drawings = np.zeros((VIEWS, *SIZE, 3), np.uint8)
     weight = np.zeros((VIEWS, *SHAPE[2:]), np.float32)
     frames = _choose_frames(points_px, random)
-    zoom, shift = np.exp(complex(*random.normal(0, 0.05, 2))), complex(*random.normal(0, 1, 2))
+    zoom = np.exp(complex(*random.normal(0, 0.05, 2)))
+    shift = complex(*random.normal(0, 1, 2))
     shift += (1 - zoom) * complex(*SIZE[::-1]) / 2
     for view, (frame, drawn) in enumerate(zip(frames, draw_clip(points_px[frames], HEIGHT, WIDTH), strict=True)):
         if (face := find_face(drawn)) is not None:

@@ -20,7 +20,9 @@ _PROFILE = 0.3
 """The cosine of a turn of the head beyond which the eyes say little about its tilt."""
 _FINER = 4
 
-_RIGHT_EYE, _LEFT_EYE, _NOSE = 1, 2, 3
+_RIGHT_EYE = 1
+_LEFT_EYE = 2
+_NOSE = 3
 _PARTS = {
     drawing._RIGHT_EYE: (1, _RIGHT_EYE),
     drawing._LEFT_EYE: (1, _LEFT_EYE),
@@ -32,7 +34,8 @@ _PARTS = {
 }
 """For each colour of a drawing: its channel in a view, which is the same on both sides, and what it helps to locate."""
 _PACK = np.array([1 << 16, 1 << 8, 1])
-_COLOURS, _MEANINGS = np.array(sorted(_PARTS)) @ _PACK, np.array([_PARTS[colour] for colour in sorted(_PARTS)])
+_COLOURS = np.array(sorted(_PARTS)) @ _PACK
+_MEANINGS = np.array([_PARTS[colour] for colour in sorted(_PARTS)])
 
 
 class Face(NamedTuple):
@@ -65,13 +68,15 @@ def find_face(drawn: np.ndarray) -> Face | None:
     colours = drawn[y, x] @ _PACK
     at = _COLOURS.searchsorted(colours).clip(max=len(_COLOURS) - 1)
     known = _COLOURS[at] == colours
-    points, (channels, parts) = (x + 1j * y)[known], _MEANINGS[at[known]].T
+    points = (x + 1j * y)[known]
+    (channels, parts) = _MEANINGS[at[known]].T
     right, left, nose = (points[parts == part] for part in (_RIGHT_EYE, _LEFT_EYE, _NOSE))
     if not (len(right) and len(left) and len(nose)) or left.mean() == right.mean():
         return None
     along = np.sign(left.mean() - right.mean())
     first, *inner, last = (_find_end(eye, side * along) for eye in (right, left) for side in (-1, 1))
-    middle, along = np.mean([first, *inner, last]), (last - first) / abs(last - first)
+    middle = np.mean([first, *inner, last])
+    along = (last - first) / abs(last - first)
     # A turn of the head shortens the eyes' span, and moves the nose aside. Together, they keep their length.
     span = np.hypot(abs(last - first), _SPAN_PER_NOSE * ((nose.mean() - middle) / along).real)
     if abs(last - first) < _PROFILE * span:
@@ -84,7 +89,8 @@ def view_drawing(face: Face) -> np.ndarray:
     """Draw ``face`` into its view, uint8 [*SIZE, 3]. Lines are equally bright for faces of any size."""
     fine = np.zeros((_FINER * SIZE[0], _FINER * SIZE[1], 3), np.float32)
     at = np.rint(_FINER * (face.points - face.origin) / face.scale)
-    y, x = at.imag.astype(int), at.real.astype(int)
+    y = at.imag.astype(int)
+    x = at.real.astype(int)
     inside = (y >= 0) & (y < fine.shape[0]) & (x >= 0) & (x < fine.shape[1])
     np.add.at(fine, (y[inside], x[inside], face.channels[inside]), 255 * _FINER**2 / abs(face.scale))
     return np.asarray(cv2.pyrDown(cv2.pyrDown(fine)).clip(max=255), np.uint8)

@@ -40,7 +40,8 @@ def choose_settings(rule: Rule, tally: Tally, config: CurationConfig, dataset: P
     step = _STEP if rises == (tally.limit > 0) else 1 / _STEP
     # A sample that equals a limit passes it.
     past = value if is_looser else value * (1.001 if rises else 0.999)
-    limits, bins = {tally.limit * step, past}, tally.bins
+    limits = {tally.limit * step, past}
+    bins = tally.bins
     edge = bins.low + bins.step * (math.ceil if rises else math.floor)((past - bins.low) / bins.step)
     if edge > 0 and not is_about_length(rule):  # the far side of that value's bar
         limits.add(edge)

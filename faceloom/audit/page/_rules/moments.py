@@ -45,7 +45,8 @@ _PERCENTILES = {"profile": 10, "pitch_median": 50}
 """Of the rules on the pose; the others take the 95th."""
 _LONGEST_STEP = 12
 """A lost stretch has the value of the last window that began before its middle: at most so many frames before."""
-_COVER, _LOOKS = "cover_on_face", 10
+_COVER = "cover_on_face"
+_LOOKS = 10
 _SAME_FACE_S = 0.5
 _MOUTH_AND_NOSE = [1, 13, 14, 61, 291, 152]
 
@@ -105,7 +106,8 @@ class MomentFinder:
     """For the stretches of ``dataset``, which was built with ``config``."""
 
     def __init__(self, dataset: Path, config: CurationConfig) -> None:
-        self._dataset, self._config = dataset, config
+        self._dataset = dataset
+        self._config = config
         self._read_clip = lru_cache(1)(self._read_shots)
 
     def search_sample(self, rule: Rule, value: float, meta: Row, points: Floats, pose: Floats) -> Moment | None:
@@ -119,7 +121,8 @@ class MomentFinder:
             return None
         # Some settings judge the pose in the whole frame, and others in the crop. The value tells which.
         x, y, w, h = meta["crop_xywh"]
-        size, poses = meta["source_wh"], [pose]
+        size = meta["source_wh"]
+        poses = [pose]
         with suppress(UserError):  # without the landmarker's file
             poses.append(self._face(points, (x + w / 2, y + h / 2), size, meta.get("panel_xywh", (0, 0, *size))))
         curves = [_trace_pose(rule, each, meta["fps"]) for each in poses]
@@ -146,9 +149,13 @@ class MomentFinder:
         moment = self._choose(rule, stretch, lane, span, window) or guess_moment(rule, sum(span) // 2)
         crop = None
         if window is not None:
-            x, y, w, h = window.crop.x, window.crop.y, window.crop.w, window.crop.h
+            x = window.crop.x
+            y = window.crop.y
+            w = window.crop.w
+            h = window.crop.h
             crop = tuple(np.divide([x, y, x + w, y + h], [window.record.width, window.record.height] * 2).tolist())
-        times_s, faces = map(lane.time_s, moment.frames), (_find_face(lane, at) for at in moment.frames)
+        times_s = map(lane.time_s, moment.frames)
+        faces = (_find_face(lane, at) for at in moment.frames)
         looks = _list_looks(lane, window) if window and rule.name == _COVER else ()
         return Placed(moment, tuple(times_s), tuple(faces), crop, lane.followed is not None, looks)
 
@@ -169,7 +176,9 @@ class MomentFinder:
         config = self._config
         if stretch["sample"] is not None:
             return try_window(lane, span, config)
-        middle, best, least = sum(span) // 2, None, np.inf
+        middle = sum(span) // 2
+        best = None
+        least = np.inf
         starts = range(middle, middle - _LONGEST_STEP - 1, -1)
         # The last window of a shot ends with it.
         windows = [(span[1] - config.window.min_frames, span[1])]
@@ -180,13 +189,15 @@ class MomentFinder:
                 if np.isnan(off):  # a measure's value is not computed here
                     return window
                 if off < least:
-                    best, least = window, off
+                    best = window
+                    least = off
                 if off < 1e-5:
                     break
         return best
 
     def _choose(self, rule: Rule, stretch: Row, lane: Lane, span: Span, window: Candidate | None) -> Moment | None:
-        value, curve = stretch["value"], rule.told.curve
+        value = stretch["value"]
+        curve = rule.told.curve
         if rule.name == "motion" and window is not None:
             moment = _find_range(window.record.points)
             return replace(moment, frames=tuple(window.start + at for at in moment.frames))
@@ -217,7 +228,8 @@ class MomentFinder:
         """For a face that was not followed, because the census already showed it turned too far."""
         if lane.census is None or rule.told.curve is not Curve.YAW:
             return None
-        census, angles = lane.census, []
+        census = lane.census
+        angles = []
         for face in census.cast.main:
             pose = self._face(face.points[None], face.box.centre, census.size, census.content) if face else None
             angles.append(np.nan if pose is None else abs(head_pose_deg(pose)[0, 0]))

@@ -65,7 +65,8 @@ def add_pictures(
 
     A lost one also learns whether its face ``is_followed`` in the stored analysis.
     """
-    finder, lost = MomentFinder(stored.dataset, config), []
+    finder = MomentFinder(stored.dataset, config)
+    lost = []
     wanted = [
         (rule, near, near is side.nearest[0])
         for rule, tally in shown
@@ -91,11 +92,13 @@ def _is_close(rule: Rule | None) -> bool:
 
 
 def _picture_sample(stored: SampleFields, finder: MomentFinder, rule: Rule, near: Near) -> dict[str, Any]:
-    stretch, part = near.stretch, near.row[PART]
+    stretch = near.stretch
+    part = near.row[PART]
     try:
         meta, codes, pose, video = (decode_field(name, stored.read(part, stretch["sample"], name)) for name in _FIELDS)
         count = meta["n_valid"]
-        points, times_s = dequantise(codes)[:count], stretch["t0_s"] + np.subtract(meta["pts_s"], meta["pts_s"][0])
+        points = dequantise(codes)[:count]
+        times_s = stretch["t0_s"] + np.subtract(meta["pts_s"], meta["pts_s"][0])
         moment = finder.search_sample(rule, stretch["value"] or 0.0, meta, points, pose[:count])
         if moment is None and (rule.scope != "window" or not stretch["value"]):
             moment = Moment("any", (count // 2,))  # where a sample has none of a fault, every frame shows that
@@ -141,7 +144,8 @@ def _read_sources(dataset: Path, config: CurationConfig, lost: Sequence[_Lost], 
     by_source = defaultdict(list)
     for each in lost:
         by_source[each.near.row["dataset"], each.near.row["source_key"]].append(each)
-    rows, taken_down = [wanted[0].near.row for wanted in by_source.values()], kept_out(dataset)
+    rows = [wanted[0].near.row for wanted in by_source.values()]
+    taken_down = kept_out(dataset)
     files = Finder(dataset, config).find(rows, [row[PART] for row in rows])
     readers = budget.readers if budget else None
     asked: list[tuple[Judged, Wishes]] = []

@@ -62,7 +62,9 @@ class Tally:
     """The ``kept`` and ``lost`` time of one rule. Without ``bins``, it has no values."""
 
     def __init__(self, limit: float = np.nan, bins: Histogram | None = None, *, at_most: bool = False) -> None:
-        self.limit, self.bins, self.at_most = limit, bins, at_most
+        self.limit = limit
+        self.bins = bins
+        self.at_most = at_most
         self.kept, self.lost = (Side(np.zeros((2, len(bins.kept) + 1 if bins else 1))) for _ in range(2))
         self.low, self.high = np.inf, -np.inf
         self.longest_s = 0.0
@@ -70,7 +72,8 @@ class Tally:
 
     def count(self, side: Side, batch: "_Batch", at: Ints, values: Floats) -> None:
         """Add the stretches ``at[N]`` of the ``batch``, which have these ``values[N]``."""
-        size, known = side.sums.shape[1], ~np.isnan(values)
+        size = side.sums.shape[1]
+        known = ~np.isnan(values)
         places = np.full(len(at), size - 1)
         if self.bins and known.any():
             steps = (values[known] - self.bins.low) / self.bins.step
@@ -156,7 +159,8 @@ class RuleSurvey:
     def choose(self) -> None:
         """Choose the bins."""
         for name, rule in self._rules.items():
-            limit, seen = self._limits[name], self._ranges.pop(name)
+            limit = self._limits[name]
+            seen = self._ranges.pop(name)
             seen.show([limit - abs(limit) / 5, limit if rule.told.unit == "%" else limit + abs(limit) / 5])
             most = _WIDEST * limit if limit > 0 and not rule.at_most else np.inf
             bins = seen._empty(most) if seen._seen and np.isfinite(limit) else None

@@ -13,7 +13,8 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import read_bytes, write_atomic
 
 # No text can imitate these, because its quotes are escaped. ``tried`` is the last key of the contents.
-_START, _END = b',"tried":', b"}</script>"
+_START = b',"tried":'
+_END = b"}</script>"
 
 
 class Tried(TypedDict):

@@ -62,7 +62,8 @@ def carry_out(
 ) -> dict[str, Measured]:
     """Run one measure after the other, and print what they found. Ray is used only if samples are left to measure."""
     say = partial(console.print, highlight=False, soft_wrap=True)
-    results, root = {}, plans[0].dataset
+    results = {}
+    root = plans[0].dataset
     require("folder", root)
     # Before Ray, so that a model that cannot be downloaded is reported at once.
     for plan in plans:
@@ -71,7 +72,8 @@ def carry_out(
             bring_to_node(dict.fromkeys(plan.own.models, f"measures.{plan.record.name}"))
             plan.own.fetch()
     for plan in plans:
-        name, workers = plan.record.name, 0
+        name = plan.record.name
+        workers = 0
         if plan.left:
             resources = foreseen.resources(address) if plan_only else connect(address)
             workers = plan.pool_size(resources)

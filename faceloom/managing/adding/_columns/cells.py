@@ -56,11 +56,13 @@ def typed(
     kind: Kind = "text"
     parse: Callable[[str], Any] = str
     if 2 * sum(text.lower() in _TRUTHS for text in given) >= max(1, len(given)):
-        kind, parse = "boolean", _truth
+        kind = "boolean"
+        parse = _truth
     elif 2 * sum(bool(_LIKE_NUMBER.fullmatch(text)) and not _is_dotted(text) for text in given) >= len(given):
         # Other cells may show what the point in 1.234 is.
         doubt = table.comma_is_decimal and all(_THOUSANDS.fullmatch(text) for text in given if text.count(".") == 1)
-        kind, parse = "number", partial(_number, comma_is_decimal=table.comma_is_decimal, doubt=doubt)
+        kind = "number"
+        parse = partial(_number, comma_is_decimal=table.comma_is_decimal, doubt=doubt)
         if given and all(_INTEGER.fullmatch(text) for text in given):
             kind, parse = ("text", str) if any(_CODE.fullmatch(t.lstrip("+-")) for t in given) else ("integer", int)
     values = []

@@ -145,7 +145,8 @@ def plan_measure(dataset: Path, config: CurationConfig, own: Own, *, replace: bo
                 'was curated with this measure, see `faceloom what-if`; else give the class another name: name = "…"'
             )
         taken[column.name] = "the measure itself"
-    before, parts = find_measure(dataset, record.name), range(base.manifest.blocks)
+    before = find_measure(dataset, record.name)
+    parts = range(base.manifest.blocks)
     there = file_names(dataset / MEASURES_FOLDER / record.name)
     done = set() if before is None else {part for part in parts if record.path(dataset, part).name in there}
     if before is not None and record.has_vectors and before.fingerprint == record.fingerprint:
@@ -164,7 +165,8 @@ def plan_measure(dataset: Path, config: CurationConfig, own: Own, *, replace: bo
 
 def _find_whole_parts(dataset: Path, base: DatasetRecord, record: MeasureRecord, parts: Sequence[int]) -> set[int]:
     """Those of ``parts`` to which no repair has added samples. Raises :class:`UserError` unless all can be read."""
-    starts, whole = range(0, len(parts), VOLUME_BLOCKS), set[int]()
+    starts = range(0, len(parts), VOLUME_BLOCKS)
+    whole = set[int]()
     for start in counting(starts, len(starts), "volume"):
         some = parts[start : start + VOLUME_BLOCKS]
         tables = zip(some, read_blocks(dataset, record, some), strict=True)
@@ -173,7 +175,8 @@ def _find_whole_parts(dataset: Path, base: DatasetRecord, record: MeasureRecord,
 
 
 def _record(own: Own, settings: Mapping[str, Any], base: DatasetRecord) -> MeasureRecord:
-    declared, values = own.declaration, leaves(settings)
+    declared = own.declaration
+    values = leaves(settings)
     declaration = declared.model_dump(mode="json") | {"settings": settings}
     columns = [
         Column(name=declared.column(name), kind="number", unit=unit, meaning=meaning)
@@ -215,7 +218,8 @@ def _change(before: MeasureRecord, now: MeasureRecord, base: DatasetRecord) -> s
     if before.declaration is None or now.declaration is None:
         return f"a table under the name {now.name}"
     if before.fingerprint != now.fingerprint:
-        was, given = _deciding(before.declaration), _deciding(now.declaration)
+        was = _deciding(before.declaration)
+        given = _deciding(now.declaration)
         changes = [f"its {name} changed" for name in _DECIDING if was.get(name) != given.get(name)]
         changes += differences(was["settings"], given["settings"], f"measures.{now.name}")
         return f"values of another version of the measure {now.name} ({'; '.join(changes)})"

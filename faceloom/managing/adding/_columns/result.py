@@ -36,7 +36,8 @@ class Measured:
         values = read_values(root, record)
         errors = values.select(["clip_id", record.failure_column]).drop_null()
         failed = dict(zip(*(column.to_pylist() for column in errors.columns), strict=True))
-        breaking, conditions = {}, [f"{record.failure_column} IS NULL"] if failed else []
+        breaking = {}
+        conditions = [f"{record.failure_column} IS NULL"] if failed else []
         for limit in record.limits:
             column, condition = values[limit.column], _condition(limit)
             numbers = np.abs(column.to_numpy()) if limit.absolute else column.to_numpy()

@@ -38,7 +38,8 @@ def lacks_header(path: Path) -> NoHeader:
 
 def _read_array(path: Path) -> list[str]:
     """The texts, if the file is a JSON array of such."""
-    lines, text = read_lines(path, split_long=True), ""
+    lines = read_lines(path, split_long=True)
+    text = ""
     while len(text) < 2 and (line := next(lines, None)) is not None:
         text += line.strip()
     with suppress(ValueError, RecursionError):

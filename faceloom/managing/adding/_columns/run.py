@@ -59,12 +59,15 @@ class _Measurer:
         cv2.setNumThreads(1)  # the workers already run in parallel
         bring_to_node(dict.fromkeys(own.models, f"measures.{own.declaration.name}"))
         self._measure = own.open(worker_device())
-        self._root, self._storage, self._recycle_mib = location(root), storage, recycle_mib
+        self._root = location(root)
+        self._storage = storage
+        self._recycle_mib = recycle_mib
 
     def measure(self, sample: StoredSample) -> tuple[_Values, None]:
         try:
             with attempts(self._storage):
-                window, measure = StoredWindow(self._root, sample), self._measure.measure
+                window = StoredWindow(self._root, sample)
+                measure = self._measure.measure
                 statistics, texts = (measure(window), {}) if measure._gives_vector else self._measure.results(window)
         except Exception as error:
             # Without the path of the dataset, which changes when the dataset is copied.
@@ -82,7 +85,8 @@ _MeasureWorker: Any = gpu_actor(_Measurer)
 class MeasureRunner(Runner[StoredSample, _Values]):
     """Carries out a :class:`MeasurePlan`. If any part is left, this process must be connected to a Ray cluster."""
 
-    _label, _remedies = "measured", _REMEDIES
+    _label = "measured"
+    _remedies = _REMEDIES
 
     def __init__(self, plan: MeasurePlan, report: Callable[[Progress], None]) -> None:
         lease = measure_lease(plan.dataset, plan.record.name)
@@ -99,13 +103,15 @@ class MeasureRunner(Runner[StoredSample, _Values]):
         Raises :class:`UserError` if another driver is at work, if workers cannot start, or if the dataset cannot be read or
         written. What was committed stays, and the same command resumes from there.
         """
-        plan, root = self._plan, self._plan.dataset
+        plan = self._plan
+        root = self._plan.dataset
         with self._watch:
             # Between plan and lease, there may have been a takedown or another run.
             now = plan_measure(root, plan.config, plan.own, replace=plan.replace).with_phrases(plan.changed_phrases)
             if (now.record, now.left) != (plan.record, plan.left):
                 raise UserError(f"{root} has changed since this run was planned; run the same command again")
-            before, left = find_measure(root, plan.record.name), set(plan.left)
+            before = find_measure(root, plan.record.name)
+            left = set(plan.left)
             known = {part: sha256 for part, sha256 in enumerate(before.parts if before else ()) if part not in left}
             if plan.left:
                 try:
@@ -134,7 +140,8 @@ class MeasureRunner(Runner[StoredSample, _Values]):
         write_part(self._plan.dataset, record, part, pa.Table.from_pylist(rows, record.file_schema))
 
     def _engine(self) -> Engine[StoredSample, _Values]:
-        plan, pool = self._plan, face_pool(self._plan.config)
+        plan = self._plan
+        pool = face_pool(self._plan.config)
         arguments = str(plan.dataset.absolute()), ray.put(plan.own), plan.config.storage, pool.recycle_mib
         parts = stored_samples(plan.dataset, plan.base, plan.left)
         if plan.skips_other_voices:

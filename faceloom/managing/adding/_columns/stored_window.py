@@ -43,7 +43,8 @@ class StoredSample:
 
 def stored_samples(root: Path, base: DatasetRecord, parts: Collection[int]) -> Iterator[tuple[int, list[StoredSample]]]:
     """The samples of each of these parts. Raises :class:`UserError` if an index is damaged."""
-    files, layer = _base_files(base), begun(root, TOKENS_LAYER, base)
+    files = _base_files(base)
+    layer = begun(root, TOKENS_LAYER, base)
     for part in parts:
         added: dict[str, Entry] = {}
         if layer is not None and layer_ledger_path(root, TOKENS_LAYER, part).is_file():
@@ -55,7 +56,8 @@ def stored_samples(root: Path, base: DatasetRecord, parts: Collection[int]) -> I
                 ) from None
         samples = []
         for sample in _samples(root, files[part], _FIELDS):
-            entries, tokens = {entry.field: entry for entry in sample.entries}, {}
+            entries = {entry.field: entry for entry in sample.entries}
+            tokens = {}
             if _TOKENS in entries and "face_tokens" in base.fingerprints:
                 tokens[base.fingerprints["face_tokens"]] = BASE_LAYER, entries[_TOKENS]
             if layer is not None and sample.clip_id in added:
@@ -106,7 +108,8 @@ class StoredWindow(Window):
 
     def decode_middle(self) -> np.ndarray:
         """The middle frame without the black sides: uint8 RGB ``[480, W, 3]``."""
-        at, (left, right) = self.length // 2, self._meta["valid_x0x1"]
+        at = self.length // 2
+        (left, right) = self._meta["valid_x0x1"]
         return _decode_some(self._video, [at])[at][:, left:right]
 
     def _audio_start_s(self) -> float:

@@ -177,7 +177,9 @@ def _type(
     table: Table, entries: Sequence[Entry], names: Mapping[str, str], as_text: Collection[str]
 ) -> tuple[tuple[Column, ...], list[list[Any]]]:
     """The columns, and the values of each."""
-    columns, values, lines = [], [], [each.line for each in entries]
+    columns = []
+    values = []
+    lines = [each.line for each in entries]
     for name, heading in names.items():
         at = table.others.index(heading)
         rows = (Row(table, each.line, {heading: cast(tuple[Any, ...], each.value)[at]}) for each in entries)
