@@ -87,7 +87,9 @@ class Runner:
         _captioning: Captioning | None = None,
         _precutter: "Precutter | None" = None,
     ) -> None:
-        self._plan, self._reused, self._precutter = plan, ReuseTally(), _precutter
+        self._plan = plan
+        self._reused = ReuseTally()
+        self._precutter = _precutter
         self._earlier = earlier and earlier.for_build(plan.record.fingerprints)
         self._sizes = sizes
         self._watch = Watch("curate", writing(plan.out, "curate"), plan.out, report)
@@ -96,7 +98,8 @@ class Runner:
         self._undecided_s: dict[str, float] = {}
         self._open_ids: dict[int, list[str]] = {}
         self._measuring: Service | None = None
-        self._captioning, self._written = _captioning, dict[int, Written]()
+        self._captioning = _captioning
+        self._written = dict[int, Written]()
         self._attempted: set[int] = set()
 
     def run(self) -> Progress:

@@ -103,7 +103,8 @@ class BodyNetworks:
     """The networks of one process."""
 
     def __init__(self, body_file: Path, palm_file: Path, hand_file: Path) -> None:
-        self._body, self._hand = load(body_file.read_bytes()), load(hand_file.read_bytes())
+        self._body = load(body_file.read_bytes())
+        self._hand = load(hand_file.read_bytes())
         self._palms = Detector(palm_file.read_bytes(), side=_PALMS_PX, grids=[(24, 2), (12, 6)], lowest=0)
 
     def body(self, frame: Pyramid, square: Square) -> Body | None:

@@ -38,7 +38,8 @@ class FaceReader:
             from faceloom.landmarks.smirk_backend import load_smirk
 
             smirk = load_smirk(f"{wanted_by} with SMIRK's landmarks", folders=folders)
-            self.backend, self._encoder = smirk.backend, smirk.encoder
+            self.backend = smirk.backend
+            self._encoder = smirk.encoder
         self.landmarker = Landmarker(task_file)
 
     def still(self, picture: NDArray[np.uint8]) -> LandmarkRecord:

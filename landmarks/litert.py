@@ -61,7 +61,8 @@ class Detector:
         self._network = load(model)
         self._side = side
         self._anchors = np.concatenate([_anchors(cells, each) for cells, each in grids])
-        self._white, self._lowest = np.float32(255 / (1 - lowest)), np.float32(lowest)
+        self._white = np.float32(255 / (1 - lowest))
+        self._lowest = np.float32(lowest)
 
     def detect(
         self, picture: np.ndarray, corner: np.ndarray, size: float, max_overlap: float, min_score: float

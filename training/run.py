@@ -138,7 +138,8 @@ class _Run:
         is_same = run_on_first(world, lambda: data.plan.digest) == data.plan.digest
         raise_together(world, None if is_same else _OTHER_SAMPLES)
         self._config = self._config.model_copy(update={"data": data.recipe.data})
-        self._digest, self._drawings = data.plan.digest, data.drawings
+        self._digest = data.plan.digest
+        self._drawings = data.drawings
         self._tokens = run_on_first(world, partial(check_towers, job))
         self._course = run_on_first(world, lambda: set_course(job, self._record(), data.plan))
         run_on_first(world, partial(record_run, job.out, job.data, is_new=job.rehearsal or not job.resume))

@@ -34,7 +34,10 @@ class PerFrame:
     """Values of the T frames of ``track``, in the picture ``content``. They are NaN without a face."""
 
     def __init__(self, track: Track, canonical: CanonicalFace, content: Region) -> None:
-        self._track, self._record, self._canonical, self._content = track, track.record, canonical, content
+        self._track = track
+        self._record = track.record
+        self._canonical = canonical
+        self._content = content
         self._shots: dict[Span, tuple[float, np.ndarray | None]] = {}
         self._fit: _Fit | None = None
 

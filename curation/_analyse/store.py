@@ -68,7 +68,8 @@ class Store:
         self.source = source
         self.footage = footage
         self.reused = self.computed = 0
-        self._clip_id, self._earlier = clip_id, earlier or {}
+        self._clip_id = clip_id
+        self._earlier = earlier or {}
         self.compact = any(map(_is_packed, self._earlier.values()))
         self._places = {
             (name, key): at for name, table in self._earlier.items() for at, key in enumerate(table["key"].to_pylist())

@@ -71,7 +71,8 @@ class Whisper:
         self._model: Any = torch.nn.Module.to(model, self._device)
         self._features = WhisperFeatureExtractor.from_pretrained(folder, local_files_only=True)
         self._tokenizer = whisper_folder.tokenizer(folder)
-        self._languages, settings = whisper_folder.languages(folder), whisper_folder.settings(folder)
+        self._languages = whisper_folder.languages(folder)
+        settings = whisper_folder.settings(folder)
         self._keep_signs = keep_signs
         self._end = self._token("endoftext")
         self._suppressed = [token for token in settings.get("suppress_tokens") or () if token < self._end]

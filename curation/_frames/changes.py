@@ -88,7 +88,8 @@ class ChangeFinder:
 
     def __init__(self, size: tuple[int, int]) -> None:
         scale = (_CELLS / (size[0] * size[1])) ** 0.5
-        self._size, self._grid = size, (max(1, round(size[0] * scale)), max(1, round(size[1] * scale)))
+        self._size = size
+        self._grid = (max(1, round(size[0] * scale)), max(1, round(size[1] * scale)))
         self.shape = self._grid[0] * _CELL_PX, self._grid[1] * _CELL_PX
         self._times_s: list[float] = []
         self._cells: list[tuple[np.ndarray, np.ndarray]] = []

@@ -50,7 +50,9 @@ class _Layers:
     """Adds layers to ``graph``, with the weights that ``get`` has by name. Tokens are ``[1, N, 384]``."""
 
     def __init__(self, graph: Graph, get: Callable[[str], np.ndarray]) -> None:
-        self._input, self._apply, self._get = graph.input, graph.apply, get
+        self._input = graph.input
+        self._apply = graph.apply
+        self._get = get
 
     def embed(self, rows: int, columns: int) -> Value:
         first, trained = np.split(self._get("embeddings.position_embeddings")[0], [1])

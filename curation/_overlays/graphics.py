@@ -63,7 +63,8 @@ class _Span:
         self._gradients = gradients
         self._part = part
         self._usual = gradients[part].sum(axis=0) * np.float32(1 / (part.stop - part.start))
-        self._strength, self._first = np.abs(self._usual), np.abs(gradients[part.start])
+        self._strength = np.abs(self._usual)
+        self._first = np.abs(gradients[part.start])
         self._change = np.abs(gradients[part] - self._usual).mean(axis=0) / np.maximum(self._strength, _EDGE)
         self._standing = (self._strength >= _EDGE) & (self._change < tolerance)
         # Single px of an edge that moves stand by chance.

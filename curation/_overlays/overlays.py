@@ -137,7 +137,8 @@ class _Events:
         self._changes = changes
         self._looks_s = looks_s
         self._faces = faces
-        self._popped, self._still = _popped(changes), _is_still(changes)
+        self._popped = _popped(changes)
+        self._still = _is_still(changes)
 
     def span(self, line: Lettering) -> tuple[float, float, bool]:
         """From when to when ``line`` may be shown, and whether it comes or goes in one frame."""

@@ -54,7 +54,8 @@ class PatchProbe:
     """Two logistic heads on the patches. ``python -m bench.patches`` fits them."""
 
     def __init__(self, weights: WeightsConfig) -> None:
-        self._describe, self._fitted = load_describer(), np.load(weights.locate("patches"), allow_pickle=False)
+        self._describe = load_describer()
+        self._fitted = np.load(weights.locate("patches"), allow_pickle=False)
 
     def find(
         self,

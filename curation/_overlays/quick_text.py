@@ -61,7 +61,8 @@ class _Writer:
     """Joins the ``layers`` into a model for blobs of this ``shape``. Its other values are ``[1, H, W, C]``."""
 
     def __init__(self, layers: Sequence[_Layer], shape: tuple[int, ...]) -> None:
-        self._layers, self._graph = iter(layers), Graph(shape)
+        self._layers = iter(layers)
+        self._graph = Graph(shape)
         self._owed: dict[Value, Sequence[float]] = {}  # the scale and shift that the next layer folds in
 
     def write(self) -> bytes:

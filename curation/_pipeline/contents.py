@@ -24,7 +24,8 @@ class Contents:
     """Reads each file once. For many files, it calls ``join`` to get the help of a running cluster."""
 
     def __init__(self, join: Callable[[], object] = lambda: None) -> None:
-        self._join, self._known = join, current_survey().checksums
+        self._join = join
+        self._known = current_survey().checksums
 
     def read(self, sources: pa.Table) -> pa.Array:
         """The checksums of the files at ``path`` and ``audio_path``; null if they cannot be read."""

@@ -99,7 +99,8 @@ class Finder:
     """Finds the sources of the dataset ``root``, which was curated with ``config``. Make one for each command."""
 
     def __init__(self, root: Path, config: CurationConfig | None = None) -> None:
-        self._root, self.moves = root.absolute(), Moves(root)
+        self._root = root.absolute()
+        self.moves = Moves(root)
         self._config = config or recorded_config(DatasetRecord.load(root).config)
 
     def find(self, rows: Sequence[Mapping[str, Any]], parts: Sequence[int | None]) -> list[Judged]:

@@ -99,7 +99,9 @@ class _Replayer(Runner):
     ) -> None:
         cuts = dict(chain.from_iterable(each.list_cuts(plan.out) for each in blocks.values()))
         super().__init__(plan, sizes, report, Earlier.of_cuts(cuts) if cuts else None)
-        self._root, self._damaged, self._plan = plan.out, blocks, replace(plan, out=plan.out / NEXT_FOLDER)
+        self._root = plan.out
+        self._damaged = blocks
+        self._plan = replace(plan, out=plan.out / NEXT_FOLDER)
 
     def _run(self) -> None:
         _replace(self._root, self._plan.record, self._damaged, self._decide_blocks)

@@ -58,7 +58,8 @@ class Trial:
         self._shot = shot
         self.window = window
         self._config = config
-        self._part, self._framed = slice(*window), frame_window(clip, shot, window, config)
+        self._part = slice(*window)
+        self._framed = frame_window(clip, shot, window, config)
         if crop is not None:
             self._framed = replace(self._framed, crop=crop)
         self.crop, self._judged_in_crop, self.around = self._framed.crop, self._framed.in_crop, self._framed.around

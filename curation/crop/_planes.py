@@ -36,7 +36,10 @@ class Cropper:
     """Does what :func:`render_window` does, with the frames of ``reader`` as they are decoded."""
 
     def __init__(self, reader: FrameReader, window: CropWindow, quick: bool) -> None:
-        self._reader, self._probed, self._window, self._quick = reader, reader._probe, window, quick
+        self._reader = reader
+        self._probed = reader._probe
+        self._window = window
+        self._quick = quick
         self._rgb = ExactRgb(reader)
 
     def read(self, indices: Sequence[int] | np.ndarray) -> Iterator[Picture]:

@@ -26,7 +26,8 @@ class _Update(nn.Module):
 
     def __init__(self, block: Any) -> None:
         super().__init__()
-        self.motion_encoder, self.flow_head = block.motion_encoder, block.flow_head
+        self.motion_encoder = block.motion_encoder
+        self.flow_head = block.flow_head
         self.hidden_state_size = block.hidden_state_size
         self._units = [_Gru(unit, block.motion_encoder.out_channels) for unit in block.recurrent_block.children()]
         self._context: Tensor | None = None

@@ -17,7 +17,8 @@ class Cursor:
         """The first frame that has not gone by."""
         every = range(needed[0], min(len(probed.pts_s), needed[-1] + _REACH))
         coming = needed if probed._combing else [*every]  # repairing a frame costs more than decoding it
-        self._coming, self._needless = {*coming}, set[int]()
+        self._coming = {*coming}
+        self._needless = set[int]()
         self._frames = FrameReader(probed)._decoded(coming, self._coming, self._needless)
 
     def can_reach(self, index: int) -> bool:

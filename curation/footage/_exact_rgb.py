@@ -16,7 +16,8 @@ class ExactRgb:
     """Gives the frames of ``reader`` as it does, uint8 ``[H, W, 3]``, but rounded to the nearest level."""
 
     def __init__(self, reader: FrameReader) -> None:
-        self._reader, self._converter = reader, VideoReformatter()
+        self._reader = reader
+        self._converter = VideoReformatter()
 
     def read(self, indices: Sequence[int] | np.ndarray) -> Iterator[np.ndarray]:
         """As :meth:`FrameReader.frames`."""

@@ -20,7 +20,8 @@ class KeptFrames:
     """Holds at most ``room`` frames, by index. It goes beyond ``spare_room`` only for frames that are surely needed."""
 
     def __init__(self, room: int, spare_room: int) -> None:
-        self.room, self._spare_room = room, min(room, spare_room)
+        self.room = room
+        self._spare_room = min(room, spare_room)
         self.frames: dict[int, av.VideoFrame] = {}
         self.planned: set[int] = set()
         self._surplus: list[int] = []

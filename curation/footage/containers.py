@@ -155,7 +155,8 @@ class _Decoding:
     """MPEG-2's decoder forgets the frame that it holds back when the size changes, so it is emptied first."""
 
     def __init__(self, decoder: av.VideoCodecContext) -> None:
-        self._decoder, self._forgets = decoder, decoder.name in ("mpeg1video", "mpeg2video")
+        self._decoder = decoder
+        self._forgets = decoder.name in ("mpeg1video", "mpeg2video")
         self._size: bytes | None = None
 
     def __call__(self, packet: "av.Packet[Any]") -> Iterator[av.VideoFrame]:

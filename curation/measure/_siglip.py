@@ -57,7 +57,8 @@ class TextTower:
         from tokenizers import Tokenizer  # transformers' own needs sentencepiece
 
         self.scale = float(model.logit_scale.detach().exp())
-        self._network, self._length = model.text_model, model.config.text_config.max_position_embeddings
+        self._network = model.text_model
+        self._length = model.config.text_config.max_position_embeddings
         self._tokenizer = tokenizer = Tokenizer.from_file(str(folder / "tokenizer.json"))
         tokenizer.encode_special_tokens = True  # "<eos>" in a phrase is text
         # As in training: padded to the full length, and without an attention mask. Only SigLIP 2 has <eos>.

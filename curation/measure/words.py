@@ -122,7 +122,8 @@ class _Siglip(VisionTower):
     def __init__(self, folder: Path, fingerprint: str, texts: Sequence[str], device: str) -> None:
         super().__init__(model := load_model(folder, _KEY), device)
         tower = TextTower(model, folder)
-        self.fingerprint, self._scale = fingerprint, tower.scale
+        self.fingerprint = fingerprint
+        self._scale = tower.scale
         # One by one, so that no score depends on the other phrases.
         self._texts = {text: tower.embed(text) for text in dict.fromkeys(texts)}
 

@@ -37,7 +37,8 @@ class ExportTable:
     """
 
     def __init__(self, root: Path, listed: ClipShards) -> None:
-        self._root, self._shards = root, {Path(each.file).stem: each for each in listed.shards}
+        self._root = root
+        self._shards = {Path(each.file).stem: each for each in listed.shards}
 
     @cached_property
     def keys(self) -> list[str]:

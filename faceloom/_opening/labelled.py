@@ -93,7 +93,8 @@ class _LabelledDataset(ShardedDataset):
     def __init__(
         self, table: SampleTable, decoder: Decoder, cache: ShardCache | None, begun: Mapping[str, Any]
     ) -> None:
-        self._table, self._connected = table, os.getpid()
+        self._table = table
+        self._connected = os.getpid()
         self._columns = ["clip_id", *IN_META, *table.corrected, *(key for key in decoder.keys if key not in _OF_META)]
         super().__init__(str(table.root), decoder.stored, cache=cache, resuming=begun)
         if META in decoder.stored:

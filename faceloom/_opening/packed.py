@@ -73,7 +73,8 @@ class PackedDataset(ShardedDataset):
     ) -> None:
         if not fields or not set(fields) <= set(listed.fields):
             raise UserError(f"{root} has the fields {', '.join(listed.fields)}; you asked for {list(fields)}")
-        self._names, self._fields = {field: FieldName(CLIP_LAYER, field) for field in fields}, tuple(fields)
+        self._names = {field: FieldName(CLIP_LAYER, field) for field in fields}
+        self._fields = tuple(fields)
         files = _Files(root, cache)
         today = _Today(listed)
         if runs is None:
@@ -125,7 +126,8 @@ class _Today(Gaps):
 
     def __init__(self, listed: ClipShards) -> None:
         super().__init__()
-        self.shards, self.is_complete = {each.file: each for each in listed.shards}, listed.complete
+        self.shards = {each.file: each for each in listed.shards}
+        self.is_complete = listed.complete
 
     def has(self, key: str) -> bool:
         return key == GAP

@@ -74,7 +74,8 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
             groups = batch_size.groups
             seed = batch_size.seed
             self._epochs = batch_size.epochs
-        self.drop_last, self._batch_size = drop_last, int(batch_size)
+        self.drop_last = drop_last
+        self._batch_size = int(batch_size)
         self._groups = groups
         self._seed = seed
         self._given = (rank, world)

@@ -19,11 +19,14 @@ class Clips:
     """
 
     def __init__(self, overview: Overview, default: str) -> None:
-        self.overview, table = overview, overview.table
-        self.config, self.replaced = recorded_config(table.record.config), table.sources.replaced
+        self.overview = overview
+        table = overview.table
+        self.config = recorded_config(table.record.config)
+        self.replaced = table.sources.replaced
         stored = overview.read_samples()
         ranking = overview.read_ranking(lambda: stored)
-        self._rows, self.order = ranking["row"], np.asarray(ranking["order"], np.intp)
+        self._rows = ranking["row"]
+        self.order = np.asarray(ranking["order"], np.intp)
         self.samples = self.select(stored)
         self.doubts = Doubts(self.config, *(np.asarray(ranking[name]) for name in OF_DOUBTS))
         self.texts = Texts(table, self.samples, default)

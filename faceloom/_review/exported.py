@@ -19,7 +19,9 @@ class Exported:
 
     def __init__(self, export: Path, record: ExportRecord, clips: Clips) -> None:
         fates = clips.select(clips.overview.read_fates(export, record))
-        self.record, self.listed, self.unfit = record, flags(fates["listed"]), fates["unfit"].combine_chunks()
+        self.record = record
+        self.listed = flags(fates["listed"])
+        self.unfit = fates["unfit"].combine_chunks()
         samples = clips.samples.select(["part", "clip_id"])
         twins = fates["twin"]
 

@@ -14,7 +14,8 @@ class OwnCuts:
     """``behind`` counts the cuts that wait to be made or undone. Raises :class:`UserError` if the ledger is damaged."""
 
     def __init__(self, dataset: Path, decisions: Sequence[Decision]) -> None:
-        self.in_force, self._cuts = list_cuts(decisions), read_cuts(dataset, decisions)
+        self.in_force = list_cuts(decisions)
+        self._cuts = read_cuts(dataset, decisions)
         self.behind = len(self._cuts.waiting) + len(self._cuts.undone)
         self.waiting = [cut for cut in self.in_force if cut.id in self._cuts.waiting]
         self._unmade = [cut for cut in self.in_force if cut.id in self._cuts.waiting or cut.id in self._cuts.refused]

@@ -32,7 +32,8 @@ class People:
         self._clips = clips
         self.edition = secrets.token_hex(4)
         coded = self.lanes["person"].combine_chunks().dictionary_encode()
-        self.ids, self.of_lane = coded.dictionary, np.asarray(coded.indices, np.intp)
+        self.ids = coded.dictionary
+        self.of_lane = np.asarray(coded.indices, np.intp)
         # People are numbered by their first appearance.
         firsts = np.maximum.accumulate(self.of_lane).searchsorted(np.arange(len(self.ids)))
         self.names = self.lanes["person_name"].take(firsts).combine_chunks()

@@ -69,7 +69,8 @@ class Routes:
         self._state = state
         self._name = name
         self._read_only = read_only
-        self._media, self._shown_export = Media(state.dataset, state.export), state.export
+        self._media = Media(state.dataset, state.export)
+        self._shown_export = state.export
         self._media.start()
         # One thread has the state, so decisions are made one after the other, and videos play meanwhile.
         self._thread = ThreadPoolExecutor(1, "review")

@@ -53,8 +53,11 @@ class SpotRoutes:
     """Serves the newest check of ``dataset`` under the title ``name``. The page knows an item only by its position."""
 
     def __init__(self, dataset: Path, export: Path | None, name: str) -> None:
-        self._dataset, self._name, self._config = dataset, name, recorded_config(DatasetRecord.load(dataset).config)
-        self._media, self._busy = Media(dataset, export), asyncio.Lock()
+        self._dataset = dataset
+        self._name = name
+        self._config = recorded_config(DatasetRecord.load(dataset).config)
+        self._media = Media(dataset, export)
+        self._busy = asyncio.Lock()
         self._media.start()
         self._read()
 

@@ -24,7 +24,9 @@ class Texts:
     """
 
     def __init__(self, table: SampleTable, samples: pa.Table, default: str) -> None:
-        self._table, self._ids, self.default = table, samples["clip_id"], default
+        self._table = table
+        self._ids = samples["clip_id"]
+        self.default = default
         self.trigger = table.sources.captions.trigger
         self._columns = ["clip_id", *COLUMNS, *{_WORDS}.intersection(table.schema.names)]
         self._all: pa.Table | None = None

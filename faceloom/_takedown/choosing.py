@@ -38,7 +38,9 @@ class Choice:
     """Which rows of a ledger are chosen, and why; the reason is empty for the others."""
 
     def __init__(self, ledger: pa.Table, taken_before: KeptOut) -> None:
-        self._ledger, self._before, self._roots = ledger, taken_before, ledger["root"].to_numpy()
+        self._ledger = ledger
+        self._before = taken_before
+        self._roots = ledger["root"].to_numpy()
         self.why = np.full(len(ledger), "", dtype=object)
         self._taken_before = find_taken_down(ledger, taken_before)
         self.why[self._taken_before] = "taken down"

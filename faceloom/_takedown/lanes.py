@@ -47,8 +47,10 @@ class LostLanes:
     """
 
     def __init__(self, rows: pa.Table, lanes: Iterable[Lane] = (), doubtful: Sequence[Lane] = ()) -> None:
-        self._gone, self._tracks = set(rows["clip_id"].to_pylist()), set(track_of(rows).to_pylist())
-        self.spans, self._doubtful = by_clip(lanes), by_clip(doubtful)
+        self._gone = set(rows["clip_id"].to_pylist())
+        self._tracks = set(track_of(rows).to_pylist())
+        self.spans = by_clip(lanes)
+        self._doubtful = by_clip(doubtful)
         self._heirs: dict[str, str] = {}
         self.doubtful_parts = {lane.part for lane in doubtful}
 

@@ -48,7 +48,8 @@ class OtherCuts:
         receipts: Sequence[Sequence[Receipt]],
         earlier: Sequence[Receipt],
     ) -> None:
-        self._surveys, self._ledger = surveys, ledger.select(["root", "clip_id", "of_clip", "file_checksum"])
+        self._surveys = surveys
+        self._ledger = ledger.select(["root", "clip_id", "of_clip", "file_checksum"])
         self._repacked = [bool(each.record.repacked) for each in surveys]
         # The doubts of another takedown were about somebody else.
         self._had = [

@@ -213,8 +213,11 @@ class _Removal:
     """The removal of some rows from one dataset."""
 
     def __init__(self, survey: Survey, rows: pa.Table, lanes: Sequence[Lane], doubtful: Sequence[Lane]) -> None:
-        self._survey, self._root, self._next = survey, survey.root, _prepare(survey.root)
-        self._rows, self._lost = rows, LostLanes(rows, lanes, doubtful)
+        self._survey = survey
+        self._root = survey.root
+        self._next = _prepare(survey.root)
+        self._rows = rows
+        self._lost = LostLanes(rows, lanes, doubtful)
         self._clips = clips_by_block(rows)
         for lane in lanes:
             self._clips.setdefault(lane.part, set()).add(lane.clip_id)

@@ -36,9 +36,12 @@ class People:
         stays: Callable[[Place], bool],
         names: Collection[str],
     ) -> None:
-        self._found, self._stays_unknown, self._sorting = found, stays, Sorting(found)
+        self._found = found
+        self._stays_unknown = stays
+        self._sorting = Sorting(found)
         left = lost.people_left(found.append_column("row", [np.arange(len(found))]))
-        self.left, self._stay = left.drop_columns("row"), np.isin(np.arange(len(found)), left["row"].to_numpy())
+        self.left = left.drop_columns("row")
+        self._stay = np.isin(np.arange(len(found)), left["row"].to_numpy())
         self._marks: dict[str, Mark] = {}
         self._rewritten: dict[str, Decision | None] = {}
         self._stands_for: dict[int, int] = {}

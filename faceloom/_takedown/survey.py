@@ -28,7 +28,8 @@ class Survey:
     """The dataset ``root`` before a takedown. It trusts no file if it is ``thorough``, or the dataset small and local."""
 
     def __init__(self, root: Path, *, thorough: bool) -> None:
-        self.root, self.record = root, DatasetRecord.load(root)
+        self.root = root
+        self.record = DatasetRecord.load(root)
         sealed = change_times(root).get(RECORD_NAME)
         self._fragments = _part_times(root / LEDGER_FOLDER)
         self.committed = set(self._fragments)

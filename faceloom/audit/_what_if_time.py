@@ -47,7 +47,9 @@ class TimeSurvey:
     """Notes what the time needs while a ledger, which was decided under ``was``, is decided again under ``config``."""
 
     def __init__(self, was: CurationConfig, config: CurationConfig) -> None:
-        self._was, self._config, self._sources = was, config, SourceSurvey()
+        self._was = was
+        self._config = config
+        self._sources = SourceSurvey()
         self._looser = {rule.name for rule in rules_under(config) if np.isnan(evaluate(rule.threshold, {}, config))}
 
     def add(self, batch: pa.Table) -> None:

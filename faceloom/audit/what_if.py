@@ -185,7 +185,10 @@ class _Deciding:
     def __init__(
         self, was: CurationConfig, config: CurationConfig, ahead: Iterable[pa.Table], values: bool = True
     ) -> None:
-        self._was, self._config, self._changes, self._values = was, config, changes(was, config), values
+        self._was = was
+        self._config = config
+        self._changes = changes(was, config)
+        self._values = values
         self._names = sorted(statistics_of_rules(was))
         self._recorded, self._lacking_if_kept = np.zeros((2, len(self._names)), bool)
         self._asks_for_less = False

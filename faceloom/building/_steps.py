@@ -53,7 +53,9 @@ class StepDisplay:
         self._job = job
         self._console = console
         self._shown = [step for step in Step if step not in hidden]
-        self._name, self._throttle, self._spun_s = "", Throttle(), 0.0
+        self._name = ""
+        self._throttle = Throttle()
+        self._spun_s = 0.0
         self._spinner: Status | None = None
 
     def announce(self, step: Step) -> None:

@@ -91,7 +91,8 @@ class _Copies:
     """The ``paths`` in the scratch folder for these ``versions`` of fragments, by part."""
 
     def __init__(self, out: Path, versions: Mapping[int, str]) -> None:
-        self._out, self._scratch = out, current().scratch
+        self._out = out
+        self._scratch = current().scratch
         self._folder = self._scratch.folder / _hash(str(out))
         self._folder.mkdir(exist_ok=True)
         self.paths = {part: self._folder / version for part, version in versions.items()}

@@ -225,9 +225,12 @@ class _Video:
     """What is known of a video. Raises :class:`VideoError` if it cannot be read."""
 
     def __init__(self, column: str, path: Path) -> None:
-        self.column, self.path, self.ending = column, path, path.suffix.lower()
+        self.column = column
+        self.path = path
+        self.ending = path.suffix.lower()
         self.width, self.height, times = _skim(str(path))
-        self.frames, self.start_s = len(times), float(times[0])
+        self.frames = len(times)
+        self.start_s = float(times[0])
         lasts = float(times[-1] - times[0])
         self.fps = (self.frames - 1) / lasts if lasts > 0 else 0.0
         steady = times[0] + np.arange(self.frames) * (lasts / max(self.frames - 1, 1))

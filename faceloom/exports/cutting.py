@@ -111,11 +111,13 @@ class ClipCutter:
         check_video()
         self._root = location(root)
         self._target = target
-        self._attempts, self._export = Attempts(storage), location(out)
+        self._attempts = Attempts(storage)
+        self._export = location(out)
         # Encoders need local files.
         self._out = self._attempts.scratch.folder if is_remote(self._export) else self._export
         self._lengths = tuple(map(target.written, parse_frames(frames)))
-        self._sources, self._drivers = _Sources(storage), _Sources(storage)
+        self._sources = _Sources(storage)
+        self._drivers = _Sources(storage)
         self._shapes = shapes
         self._earlier = earlier
         self._max_repeated_share = max_repeated_share

@@ -537,7 +537,8 @@ class _ClipReader:
         self.dataset = dataset
         self._caption = caption
         self._drivers = drivers
-        self._taken_down, self._known = kept_out(dataset), SampleCaptions(dataset)
+        self._taken_down = kept_out(dataset)
+        self._known = SampleCaptions(dataset)
         self._finder = judged.Finder(dataset, config)
 
     def read(self, part: int, only: Collection[str] | None, hidden: Collection[str]) -> list[KeptClip]:

@@ -34,7 +34,8 @@ class CaptionTable:
     def __init__(self, path: Path, *, given: bool, by_form: bool = True) -> None:
         known = NAME_HEADINGS if given else _OF_FILES
         table = Table(path, {"source": known, "caption": HEADINGS}, ["source"], "--table", by_heading=True)
-        self.headings, rows = table.others, iter(table)
+        self.headings = table.others
+        rows = iter(table)
         first = list(islice(rows, _JUDGED_ROWS))
         self.rows: Iterator[Row] = chain(first, rows)
         self.files = choose_names(self.headings, known)

@@ -48,17 +48,22 @@ class TaskQueue:
     def __init__(
         self, function: Callable[[Any], Any], items: Iterator[Any], total: int | None, memory_bytes: int, retries: int
     ) -> None:
-        self._function, self._new, self._total = ray.put(function), map(_Task, items), total
+        self._function = ray.put(function)
+        self._new = map(_Task, items)
+        self._total = total
         self._memory_bytes = memory_bytes
         self._retries = retries
-        self._storage, self._pause, self._demand = current().config, Pause(), Demand()
+        self._storage = current().config
+        self._pause = Pause()
+        self._demand = Demand()
         self._in_order: deque[_Task] = deque()
         self._again: deque[_Task] = deque()
         self._running: dict[Any, _Task] = {}
         self._busy: Counter[str] = Counter()
         self._cpus: dict[str, int] = {}
         self._most_bytes = self._ended = 0
-        self._spent_s, self._looked = 0.0, -math.inf
+        self._spent_s = 0.0
+        self._looked = -math.inf
 
     def run(self) -> Iterator[Any]:
         """Yield the results in order."""

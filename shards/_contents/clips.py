@@ -28,7 +28,8 @@ class ClipTable:
     """
 
     def __init__(self, root: Path, parts: Iterable[int] | None = None) -> None:
-        self.root, self.parts = root, committed_parts(root) if parts is None else list(parts)
+        self.root = root
+        self.parts = committed_parts(root) if parts is None else list(parts)
         self._sizes: dict[int, int] = {}
 
     @cached_property

@@ -36,7 +36,8 @@ class ClipFinder:
         stored = Catalogue(root, record).read_index(LEDGER)
         others = sorted(parts.difference(stored["part"].to_pylist()))
         self._index = pa.concat_tables([stored, hash_blocks(fragments(root, list(LEDGER.keys), others))])
-        self._parts, self._blocks = parts, dict[int, pa.Table]()
+        self._parts = parts
+        self._blocks = dict[int, pa.Table]()
 
     def find_rows(self, names: Collection[str], *columns: str) -> pa.Table:
         """The ledger's rows, with their ``part``, that have one of ``names`` in one of these key ``columns``."""

@@ -43,7 +43,8 @@ class SampleTable:
         parts: Sequence[int] | None = None,
         reviewed: bool = True,
     ) -> None:
-        self.root, self.record = root, record or DatasetRecord.load(root)
+        self.root = root
+        self.record = record or DatasetRecord.load(root)
         refuse_lost(root)
         if parts is None:
             parts = range(self.record.manifest.blocks) if self.record.complete else committed_parts(root)

@@ -47,7 +47,8 @@ class Pieces:
         found = fragments(root, [*_COLUMNS, CUT, TRIED_CUTS], [part for part, rows in narrow if len(select(rows))])
         every = (row | {"part": part} for part, rows in found for row in select(rows).to_pylist())
         self.rows: list[Row] = [row for row in every if row["clip_id"] not in old.restored]
-        self.taken_down, self._restored = kept_out(root), old.restored
+        self.taken_down = kept_out(root)
+        self._restored = old.restored
 
     @cached_property
     def _by_source(self) -> dict[tuple[str, str], list[Row]]:

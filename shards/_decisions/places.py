@@ -109,7 +109,8 @@ class Places:
             self._faces = np.full((len(rows), 2, 2), np.nan, np.float32)
             self._faces[np.asarray(faces.is_valid())] = known
         self._ids = _as_array(rows["clip_id"]) if "clip_id" in rows.column_names else None
-        self._keys, self._lists = rows.select(["dataset", "source_key"]), pa.array([], pa.list_(pa.int64()))
+        self._keys = rows.select(["dataset", "source_key"])
+        self._lists = pa.array([], pa.list_(pa.int64()))
         self._numbers: dict[tuple[str, str], int] = {}
         self._indexed: set[str] | None = set()
         """The keys of the sources that are indexed so far; None if all are."""

@@ -44,7 +44,8 @@ class Replaced:
     """The replaced rows of the dataset ``root``, by its ``record``. False if there are none; then nothing reads a file."""
 
     def __init__(self, root: Path, record: DatasetRecord | None) -> None:
-        self._root, revisions = root, record._replacements if record else ()
+        self._root = root
+        revisions = record._replacements if record else ()
         self._parts = {part for each in revisions for part in each.parts}
         self._numbers = pa.array([at for at, each in enumerate(revisions, 1) for _ in each.replaced], pa.int32())
         self.ids = list_replaced(revisions)

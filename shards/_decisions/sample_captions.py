@@ -35,13 +35,16 @@ class SampleCaptions:
     """
 
     def __init__(self, root: Path, *, reviewed: bool = True) -> None:
-        self._root, self._expected, self._stored = root, read_inventory(root).files, StoredCaptions(root)
+        self._root = root
+        self._expected = read_inventory(root).files
+        self._stored = StoredCaptions(root)
         prompts = read_prompts(root)
         self.trigger = None if prompts is None else prompts.trigger
         decisions = in_force(read_decisions(root)) if reviewed else []
         self._decisions = [each for each in decisions if each.action == "caption"]
         replaced = read_replaced(root) if self._decisions else Replaced(root, None)
-        self._replaced, self._restored = replaced.read_samples(), replaced.restored
+        self._replaced = replaced.read_samples()
+        self._restored = replaced.restored
 
     def read(self, part: int, rows: Iterable[Mapping[str, Any]] = ()) -> dict[str, Caption]:
         """The captions of ``part`` by clip id. Labels count only for the given ``rows`` of its ledger."""

@@ -163,7 +163,9 @@ class Judge:
         self._replaced = set(old["clip_id"].to_pylist())
         self._recut = list_recut(replaced)
         self._changed = set(zip(old["dataset"].to_pylist(), old["source_key"].to_pylist(), strict=True))
-        self._samples, self._people, self._places = samples, people, Places(samples)
+        self._samples = samples
+        self._people = people
+        self._places = Places(samples)
         self._found: dict[str, dict[int, _Spans]] = {}
         self._of_people: dict[str, list[int]] = {}
 

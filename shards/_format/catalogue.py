@@ -95,7 +95,8 @@ class Catalogue:
     """The catalogue of the blocks that ``record`` lists; an incomplete record lists none. Make a new one to see changes."""
 
     def __init__(self, root: Path, record: DatasetRecord | None = None) -> None:
-        self._root, self._record = root, record or DatasetRecord.load(root)
+        self._root = root
+        self._record = record or DatasetRecord.load(root)
         self._volumes: dict[Extract, list[_Volume]] = {}
 
     @property

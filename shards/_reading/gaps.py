@@ -24,7 +24,8 @@ class Gaps:
     """The effect of ``removals``, oldest first. The tars ``moving`` may still be in ``next/``. It never changes."""
 
     def __init__(self, removals: Sequence[_Takedown] = (), moving: Iterable[LayerFile] = ()) -> None:
-        self.removals, self.moving = tuple(removals), frozenset(moving)
+        self.removals = tuple(removals)
+        self.moving = frozenset(moving)
         self._rewritten = [each for removal in removals for each in removal.rewritten]
         self._after = {each.tars[0]: each for each in self._rewritten if each.tars}
         self.parts = {each.part for each in self._rewritten}

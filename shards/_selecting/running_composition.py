@@ -62,7 +62,9 @@ class RunningComposition:
     """``measures`` are those that know languages."""
 
     def __init__(self, root: Path, record: DatasetRecord, scratch: Scratch) -> None:
-        self._root, self._config, self._scratch = root, record.config, scratch
+        self._root = root
+        self._config = record.config
+        self._scratch = scratch
         self.measures, self._notes = language_measures(root, record)
         self._categories: list[str] = []
         self._samples = 0

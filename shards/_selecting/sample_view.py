@@ -23,7 +23,9 @@ class SampleView(ds.InMemoryDataset):  # type: ignore[misc]  # pyarrow has no ty
 
     def __init__(self, table: SampleTable, columns: Sequence[str], scope: Scope | None, on: Sequence[str] = ()) -> None:
         super().__init__(table.schema.empty_table().select([*on, *columns]))
-        self._table, self._scope, self._on = table, scope, set(on)
+        self._table = table
+        self._scope = scope
+        self._on = set(on)
         self.error: UserError | None = None
         """Why reading has failed. DuckDB would bury it in an error of its own."""
 

@@ -15,7 +15,8 @@ class DrawingEncoder(nn.Module):
 
     def __init__(self, grid: tuple[int, int], channels: int) -> None:
         super().__init__()
-        self.grid, wide = grid, 3 * channels // 2
+        self.grid = grid
+        wide = 3 * channels // 2
         self.stem = nn.Conv2d(3, channels // STRIDE, 2, stride=2, bias=False)
         self.fine = nn.Conv2d(channels, channels, 3, padding=1)
         self.down = nn.Conv2d(channels, wide, 4, stride=2, padding=1)

@@ -34,7 +34,8 @@ class Redrawer:
     """
 
     def __init__(self, held_out: HeldOut) -> None:
-        self._recipe, self._origin = held_out.recipe, held_out._origin
+        self._recipe = held_out.recipe
+        self._origin = held_out._origin
 
     def freeze(self, fields: Fields) -> tuple[Tensor, Tensor]:
         """The landmarks of a sample with a still head, and with still lips."""

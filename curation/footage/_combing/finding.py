@@ -170,8 +170,11 @@ class LetterFinder:
     """As :func:`find_letters`, for frames that are added one by one."""
 
     def __init__(self, span: range) -> None:
-        self._steps, self._flagged = np.zeros((len(span), 5)), np.zeros(len(span), bool)
-        self._teeth, self._before, self._start = np.zeros((len(span), 2, 2)), np.empty(0), span.start
+        self._steps = np.zeros((len(span), 5))
+        self._flagged = np.zeros(len(span), bool)
+        self._teeth = np.zeros((len(span), 2, 2))
+        self._before = np.empty(0)
+        self._start = span.start
 
     def add(self, index: int, columns: Columns) -> None:
         """Add the next frame, whose number is ``index``."""

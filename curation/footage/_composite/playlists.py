@@ -69,7 +69,8 @@ class Playlist:
     """The playlist ``path``. ``has`` says whether a file below its folder exists; by default the storage is asked."""
 
     def __init__(self, path: Path, has: Callable[[str], bool] | None = None) -> None:
-        self.folder, self._name = path.parent, path.name
+        self.folder = path.parent
+        self._name = path.name
         self.has = cache(has or (lambda name: is_file(path.parent / name)))
         self.named: set[str] = set()
         """The files of all variants and renditions, after :meth:`choose_stream`."""

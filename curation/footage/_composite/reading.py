@@ -31,7 +31,9 @@ class Tally:
     """The size and the checksum of what has been read."""
 
     def __init__(self, max_bytes: int) -> None:
-        self._max_bytes, self._size, self._checksum = max_bytes, 0, google_crc32c.Checksum()
+        self._max_bytes = max_bytes
+        self._size = 0
+        self._checksum = google_crc32c.Checksum()
 
     def add(self, data: bytes, place: str) -> None:
         """Count ``data``, whose ``place`` says when it is shown. Raises :class:`TooLarge`."""

@@ -43,7 +43,8 @@ class Inspection:
 
     def __init__(self, probed: Probe, first: int, last: int) -> None:
         assert probed._packets is not None
-        self._probed, self._packets = probed, probed._packets
+        self._probed = probed
+        self._packets = probed._packets
         frames = self._packets.frames
         keys = np.flatnonzero(self._packets.keys)
         margin = self._packets.margin

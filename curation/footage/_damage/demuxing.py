@@ -28,7 +28,8 @@ class PacketWatch:
         self._container = container
         self._stream = stream
         self._log = log
-        self._format, self._codec = container.format.name, stream.codec_context.name
+        self._format = container.format.name
+        self._codec = stream.codec_context.name
         self._has_lengths = (stream.codec_context.extradata or b"").startswith(b"\1")
         self._complained_at_first = self._has_complained()
         self._ticks: list[int | None] = []

@@ -19,7 +19,8 @@ class Captions:
         headings = dict.fromkeys(each for row in sample.rows for each in row.cells if each not in layout.given)
         chosen, others = choose_headings([*headings], [row.cells for row in sample.rows], by_form=by_form)
         self._by_form = by_form
-        self._headings, self._others = given or chosen, [] if given else others
+        self._headings = given or chosen
+        self._others = [] if given else others
         self._wanted = wanted or bool(given)
         self._has_several = self._differs = False
 

@@ -66,7 +66,8 @@ class Elsewhere:
     """
 
     def __init__(self, folder: Path, *, tries_parent: bool = False) -> None:
-        self._survey, self._folder = current_survey(), absolute(folder)
+        self._survey = current_survey()
+        self._folder = absolute(folder)
         self._given = f"{str(folder).rstrip('/')}/"
         self._searches = self._survey.listing.all_shapes or split_member(str(folder)) is not None
         self._lacks_files = self._has_folders = False

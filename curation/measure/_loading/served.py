@@ -51,8 +51,11 @@ class _SentWindow(Window):
     """Gives copies, because a measure may write to them, and the arrays that Ray delivers are read-only."""
 
     def __init__(self, window: Window) -> None:
-        self.fps, self.length, self._statistics = window.fps, window.length, dict(window._statistics)
-        self._points, self._audio = window.landmarks(None), window.audio()
+        self.fps = window.fps
+        self.length = window.length
+        self._statistics = dict(window._statistics)
+        self._points = window.landmarks(None)
+        self._audio = window.audio()
         self.pictures: dict[int, np.ndarray] = {}
 
     def audio(self) -> np.ndarray | None:

@@ -72,7 +72,8 @@ class _Joined:
     """Shuffles the shards of all ``runs`` as if one dataset had them, so that an epoch has each sample once."""
 
     def __init__(self, runs: Sequence[_Run], seed: int) -> None:
-        self._runs, self._starts = runs, [0, *accumulate(sum(run.sizes) for run in runs)]
+        self._runs = runs
+        self._starts = [0, *accumulate(sum(run.sizes) for run in runs)]
         whole = DatasetShape(str(runs[0].shape), tuple(chain.from_iterable(run.sizes for run in runs)))
         self._order = _Order(whole, seed, fixed_windows=False)
 
@@ -92,7 +93,8 @@ class _Weighted:
         share = sum(run.share for run in runs)
         least = 2 * share / PERIOD  # a plan refuses a run without a slot, and a shape may be that rare in a dataset
         shapes = [DatasetShape(f"{run.shape} {run.dataset}", run.sizes, max(run.share, least)) for run in runs]
-        self._runs, self._plan = runs, Plan(shapes, seed, fixed_windows=False)
+        self._runs = runs
+        self._plan = Plan(shapes, seed, fixed_windows=False)
         self._length = max(1, round(share * length))
 
     def __len__(self) -> int:

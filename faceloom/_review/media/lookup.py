@@ -56,7 +56,8 @@ class Lookup:
     def __init__(self, job: Job) -> None:
         self._reading = ExitStack()
         self._opened: tuple[Clip, _Sources] | None = None
-        self.job, self.versions = job, dict[Path, Version]()
+        self.job = job
+        self.versions = dict[Path, Version]()
         root = job.dataset
         item = job.item
         self._version = self._note(ledger_path(root, item.part))

@@ -39,7 +39,8 @@ class Media:
     """
 
     def __init__(self, dataset: Path, export: Path | None) -> None:
-        self._dataset, self._export = dataset.absolute(), export and export.absolute()
+        self._dataset = dataset.absolute()
+        self._export = export and export.absolute()
         self._cache: Cache | None = None
         self._orders: dict[_Key, _Order] = {}
         self._workers = [Worker() for _ in range(min(_MOST_WORKERS, max(_FEWEST_WORKERS, cores())))]

@@ -29,7 +29,8 @@ class Reach:
         """The datasets to search, the named ones first."""
         self.made: list[Made] = []
         """All derivatives, and theirs in turn, reached or not."""
-        self._everywhere, self._places = everywhere, set(map(resolve, named))
+        self._everywhere = everywhere
+        self._places = set(map(resolve, named))
         self._news: list[tuple[Made, Made | None]] = []
         self._load = cache(DatasetRecord.load)  # a record lists every block
         self._walk()

@@ -149,7 +149,8 @@ class _Subjects:
         stretches = pc.list_flatten(lists)
         lost = pc.and_(pc.equal(stretches.field("outcome"), "rejected"), pc.is_null(stretches.field("sample")))
         of_samples = stretches.take(pc.index_in(ids, stretches.field("sample")))
-        self.rows, self._is_tiled = rows, np.asarray(lists.is_valid())
+        self.rows = rows
+        self._is_tiled = np.asarray(lists.is_valid())
         self._stretches = pa.concat_arrays([of_samples, stretches.filter(lost)])
         self._holders = np.concatenate([np.arange(len(rows)), np.asarray(pc.list_parent_indices(lists).filter(lost))])
         columns = {name: rows[name].take(self._holders) for name in ("dataset", "source_key")}

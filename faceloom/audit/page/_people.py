@@ -55,7 +55,9 @@ class PeopleSurvey:
     """Adds up the time of each person in ``scratch``, so that memory does not grow with their number."""
 
     def __init__(self, dataset: Path, scratch: Scratch) -> None:
-        self._dataset, self._scratch, self._known = dataset, scratch, has_people(dataset)
+        self._dataset = dataset
+        self._scratch = scratch
+        self._known = has_people(dataset)
 
     def add(self, batch: pa.Table, samples: Samples) -> None:
         """Count the ``samples`` of a ``batch`` of the ledger."""

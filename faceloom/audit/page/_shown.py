@@ -32,7 +32,8 @@ class Shown:
     def __init__(self, dataset: Path, export: Export | None) -> None:
         table = SampleTable(dataset)
         self.dropped: set[str] = dropped_ids(table.left_out("not_dropped"))
-        self._note, self._training = table.training_note(), table.count() if export else 0
+        self._note = table.training_note()
+        self._training = table.count() if export else 0
         self._clips = None if export is None else export.clips
         self._staying: list[npt.NDArray[np.bool_]] = []
         self._exported: list[npt.NDArray[np.bool_]] = []

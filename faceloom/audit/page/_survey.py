@@ -180,10 +180,13 @@ class _Decisions:
     """Rules, statistics and examples. All batches go to :meth:`survey`, and after :meth:`choose` to :meth:`count`."""
 
     def __init__(self, asked: Asked, scratch: Scratch) -> None:
-        self._asked, self._kept_out = asked, receipts.kept_out(asked.dataset)
+        self._asked = asked
+        self._kept_out = receipts.kept_out(asked.dataset)
         self._charts = None if asked.config._every_second else _Charts(asked.config)
-        self._failures, self._licences = _Failures(), _Licences()
-        self._rows, self._added = Rows(asked.config), AddedColumns(asked.dataset, asked.record, scratch)
+        self._failures = _Failures()
+        self._licences = _Licences()
+        self._rows = Rows(asked.config)
+        self._added = AddedColumns(asked.dataset, asked.record, scratch)
         self._outcome: npt.NDArray[np.int8] = np.zeros(0, np.int8)
         self.first_columns, self.measures = (
             [*_FIRST_READ, CUT, *statistics_under(asked.config)],
@@ -255,7 +258,8 @@ class _Time:
     """The account, the charts of a build's rules, and the sources that get a timeline."""
 
     def __init__(self, asked: Asked) -> None:
-        self._asked, self._seen = asked, SourceSurvey()
+        self._asked = asked
+        self._seen = SourceSurvey()
         self._rules = RuleSurvey(asked.config, asked.shown.dropped) if asked.config._every_second else None
         of_rules = ["outcome", "rule", "value", "threshold", "stretches", *self._rules.columns] if self._rules else []
         self.first_columns = [*KEYS, *of_rules]

@@ -69,11 +69,15 @@ class SourceSample:
     COLUMNS = (*dict.fromkeys([*COLUMNS, *judged.COLUMNS]), "track", "box", "single_shot", ROW, PART)
 
     def __init__(self, sources: int, named: Sequence[str]) -> None:
-        self.named, self._missing = named, list(named)
-        self._lost_s, self._is_named, self._wins = np.zeros(sources), np.zeros(sources, bool), np.zeros(sources, bool)
+        self.named = named
+        self._missing = list(named)
+        self._lost_s = np.zeros(sources)
+        self._is_named = np.zeros(sources, bool)
+        self._wins = np.zeros(sources, bool)
         self._leaders: dict[str | None, tuple[Ints, Floats]] = {}
         """By rule, the sources that lose most to it, and their seconds."""
-        self._winners, self._sizes = np.zeros(0, np.int64), np.zeros(0)
+        self._winners = np.zeros(0, np.int64)
+        self._sizes = np.zeros(0)
         self._held: list[pa.Table] = []
 
     def add(self, rows: pa.Table, stretches: pa.Table) -> None:

@@ -77,7 +77,8 @@ class _Charts:
     """:func:`charts_and_controls` of rows that come in batches. All go to :meth:`survey`, and then all to :meth:`count`."""
 
     def __init__(self, config: CurationConfig) -> None:
-        self._config, self._bounds = config, limits(rules_under(config))
+        self._config = config
+        self._bounds = limits(rules_under(config))
         self._countings: dict[Expression, _Counting] = {}
 
     def survey(self, columns: Columns, rows: int) -> None:

@@ -103,7 +103,8 @@ class _ExportFiles:
     """The export of ``dataset`` in ``folder``. ``versions`` has its fragments by name."""
 
     def __init__(self, dataset: Path, folder: Path) -> None:
-        self.folder, self._catalogue = folder.absolute(), Catalogue(dataset.absolute())
+        self.folder = folder.absolute()
+        self._catalogue = Catalogue(dataset.absolute())
         self._twins: dict[str, dict[str, Any]] = {}
         self.versions = versions = file_versions(fragment_path(folder, 0).parent)
         self._extract = Extract(

@@ -23,7 +23,8 @@ class Keys:
     """``shared`` has the files that are the caption of several videos, of which none is plainly the main one."""
 
     def __init__(self, folders: Folders) -> None:
-        self._folders, self.shared = folders, dict[str, None]()
+        self._folders = folders
+        self.shared = dict[str, None]()
         self._known: dict[str, tuple[dict[str, list[str]], dict[str, list[str]]]] = {}
 
     def find(self, video: str) -> list[str]:

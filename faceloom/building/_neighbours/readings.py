@@ -47,7 +47,8 @@ class Readings:
         read: Callable[..., Any],
         join: Callable[[], object] | None,
     ) -> None:
-        self._dataset, self._name = dataset, f"beside-{name}"
+        self._dataset = dataset
+        self._name = f"beside-{name}"
         self._folders = folders
         self._read = read
         self._join = join

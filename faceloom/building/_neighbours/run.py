@@ -65,7 +65,8 @@ class Neighbours:
         join: Callable[[], object] | None = None,
         listing: ListingConfig = PLAIN,
     ) -> None:
-        self._config, self._folders = config, Folders(footage, listing)
+        self._config = config
+        self._folders = Folders(footage, listing)
         self._unused = Unused(self._folders)
         self.corpora = self._folders.corpora
         """The known corpora in a folder, which are read as plain videos."""

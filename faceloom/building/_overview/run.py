@@ -52,7 +52,8 @@ class Overview:
                 f"{dataset} has {count:,} samples, and review shows at most {MOST_SAMPLES:,}; "
                 "take a part of it with faceloom shards repack --where"
             )
-        self.table, self.is_large = SampleTable(dataset, record, reviewed=False), count >= LEAST_SAMPLES
+        self.table = SampleTable(dataset, record, reviewed=False)
+        self.is_large = count >= LEAST_SAMPLES
         self._dataset = dataset
         self._stores = stores
         self._count = count

@@ -75,7 +75,8 @@ class Captioner:
     """A :func:`normalised` ``captioner``, and its ``question``."""
 
     def __init__(self, captioner: str, *, trigger: bool, of_stills: bool = False) -> None:
-        self.given, self.question = captioner, WITHOUT_LOOKS if trigger else sources.PROMPT
+        self.given = captioner
+        self.question = WITHOUT_LOOKS if trigger else sources.PROMPT
         wording = sources._FIRST_WORDING.get(self.question, self.question)
         self.fingerprint = fingerprint(captioner=captioner, question=wording)
         if of_stills:

@@ -48,7 +48,8 @@ class Prompts:
     """
 
     def __init__(self, request: Request, reused: Sequence[Path], *, new: bool) -> None:
-        self._request, self._root = request, request.dataset
+        self._request = request
+        self._root = request.dataset
         given = {name: _text(name, value) for name in _OPTIONS if (value := getattr(request, name)) is not None}
         # Options replace a lost record.
         before = read_prompts(self._root) if not given or has_file(self._root, PROMPTS_NAME) else None

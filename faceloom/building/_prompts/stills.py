@@ -83,7 +83,8 @@ class _Asking:
         self._given = given
         self._name = name
         self._mark = mark
-        self._stills, self._failures = {still["still_id"]: still for still in stills}, Failures()
+        self._stills = {still["still_id"]: still for still in stills}
+        self._failures = Failures()
         self.blocks = -(-len(stills) // _IN_A_PART)
 
     def parts(self) -> Iterator[tuple[int, list[Sample]]]:

@@ -50,9 +50,12 @@ class Relisting:
         found = compare_rows(
             plan.out, plan.record, listed, pa.concat_tables([listed[:0], *absent]), retired, erases=by_list
         )
-        self._clips, self._labels, is_listed = found.clips, found.labels, flags(found.clips["listed"])
+        self._clips = found.clips
+        self._labels = found.labels
+        is_listed = flags(found.clips["listed"])
         self._was_out = among(self._clips["clip_id"], Replaced(plan.out, plan.record).unlisted_ids)
-        self._is_out, self._stays = self._was_out & ~is_listed, np.zeros(len(is_listed), bool)
+        self._is_out = self._was_out & ~is_listed
+        self._stays = np.zeros(len(is_listed), bool)
         is_whole = plan._listed.count(request.limit) == plan._listed.clips
         if by_list and is_whole and request.footage.absolute() != request.manifest.absolute():
             present = pa.array(hash_listed(plan.manifest))

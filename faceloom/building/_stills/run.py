@@ -95,7 +95,9 @@ class _Update:
     """The rows of the table while they change."""
 
     def __init__(self, dataset: Path, wishes: Wishes) -> None:
-        self._dataset, self._wishes, self._stored = dataset, wishes, read_stills(dataset)
+        self._dataset = dataset
+        self._wishes = wishes
+        self._stored = read_stills(dataset)
         self._wanted = count_wanted(self._stored) if wishes.stills is None else wishes.stills
         self._cast = Cast(dataset, self._wanted)
         notes = self._stored.schema.metadata or {}

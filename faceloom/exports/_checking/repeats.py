@@ -26,7 +26,9 @@ class RepeatWatch:
 
     def __init__(self, size: tuple[int, int], fps: int, crf: int) -> None:
         self._can_foresee = crf <= _FAITHFUL_CRF
-        self._finder, self._fps, self._shrinker = ChangeFinder(size), fps, VideoReformatter()
+        self._finder = ChangeFinder(size)
+        self._fps = fps
+        self._shrinker = VideoReformatter()
 
     def add(self, picture: Picture) -> None:
         """Look at the next one, unless it says too little about the file."""

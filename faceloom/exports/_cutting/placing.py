@@ -60,7 +60,8 @@ class _PrecutTaker(ClipCutter):
         how = committer.record.target, committer.record.lengths, committer.storage, placer.shapes
         super().__init__(".", ".", *how, None, placer.max_repeated_share)
         cv2.setNumThreads(threads)  # a cutter sets them, but this process may be the user's
-        self._root, self._out = placer.planner.reader.dataset, committer.out
+        self._root = placer.planner.reader.dataset
+        self._out = committer.out
         self.taken: list[Path] = []
 
     def take(self, kept: KeptClip) -> Cut:

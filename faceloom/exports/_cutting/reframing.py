@@ -72,7 +72,8 @@ class Reframer:
 
     def __init__(self, shapes: Shapes) -> None:
         bring_to_node(shapes.models)
-        self._wanted, self._config = shapes.wanted, shapes.config
+        self._wanted = shapes.wanted
+        self._config = shapes.config
         self._stored_sizes = shapes.wanted.sizes if shapes.is_alike else ()
         task_file = model_path("face_landmarker", "census")
         self._finder = FaceFinder(task_file, self._config.census, self._config.landmarks.runtime)

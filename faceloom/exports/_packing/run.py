@@ -51,8 +51,11 @@ class Packer:
     """
 
     def __init__(self, dataset: Path, out: Path, record: ExportRecord, parts: int, *, admit: bool) -> None:
-        self._dataset, self._out, self._admit = dataset.absolute(), out.absolute(), admit
-        self._record, target = record.model_copy(update={"shards": ()}), record.target
+        self._dataset = dataset.absolute()
+        self._out = out.absolute()
+        self._admit = admit
+        self._record = record.model_copy(update={"shards": ()})
+        target = record.target
         self._list = find_clip_shards(out) or ClipShards(fps=target.fps, fields=list_fields(target), complete=False)
         self._listed = {Path(each.file).stem: each for each in self._list.shards}
         self._parts = defaultdict[int, dict[int, str]](dict)
@@ -64,7 +67,8 @@ class Packer:
         history = DatasetRecord.load(dataset).history if record.licences else ()
         amended = [at for at, each in enumerate(history) if each.cause == "labels"]
         self._hashes = {number: digest([people, sorted(own.items()), *amended]) for number, own in self._parts.items()}
-        self._shards, self._doubtful = defaultdict[int, set[str]](set), defaultdict[int, set[str]](set)
+        self._shards = defaultdict[int, set[str]](set)
+        self._doubtful = defaultdict[int, set[str]](set)
         self._outdated = self._find_outdated()
 
     @property

@@ -116,10 +116,16 @@ class _Planner:
     def __init__(
         self, dataset: Path, out: Path, record: ExportRecord, scope: Scope, chosen: Chosen, stale: Collection[int]
     ) -> None:
-        self._dataset, self._out, self._record, self._target = dataset, out, record, record.target
-        self._scope, self._chosen, self._base = scope, chosen, DatasetRecord.load(dataset)
+        self._dataset = dataset
+        self._out = out
+        self._record = record
+        self._target = record.target
+        self._scope = scope
+        self._chosen = chosen
+        self._base = DatasetRecord.load(dataset)
         committed = committed_parts(out, max([self._base.manifest.blocks, *(part + 1 for part in stale)]))
-        self._stale, self._parts = sorted(set(committed) & set(stale)), sorted(set(committed) - set(stale))
+        self._stale = sorted(set(committed) & set(stale))
+        self._parts = sorted(set(committed) - set(stale))
         self._read = _open_fragments(out, _COLUMNS)
         self._wanted = None if chosen is None else frozenset[str]().union(*chosen)
         self._sources = Sources(dataset, self._base, range(self._base.manifest.blocks), reviewed=True)

@@ -65,7 +65,10 @@ def apply_changes(
 
 class _Writer:
     def __init__(self, dataset: Path, out: Path, record: ExportRecord, changes: Changes, looks: bool) -> None:
-        self._dataset, self._out, self._target, self._changes = dataset, out, record.target, changes
+        self._dataset = dataset
+        self._out = out
+        self._target = record.target
+        self._changes = changes
         # After a review, the record may still name the dataset as it was before it grew.
         is_whole = not changes.lacking and (
             (changes.scope == "review" and not changes.stale) or len(changes.parts) == changes.base.manifest.blocks

@@ -60,7 +60,9 @@ class Renaming:
     """
 
     def __init__(self, earlier: Path, dataset: Path, since: int | None = None) -> None:
-        self.earlier, self.dataset, self._rows = earlier, dataset, _read_sources(dataset)
+        self.earlier = earlier
+        self.dataset = dataset
+        self._rows = _read_sources(dataset)
         self.old = _read_sources(earlier) if since is None else self._rows.filter(pc.field("part") < since)
         self.new = self._rows.filter((pc.field("part") >= (since or 0)) & ~pc.field("replaced"))
         self.before = _list_files(self.old)

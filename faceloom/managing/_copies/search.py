@@ -64,7 +64,9 @@ class Search:
     """
 
     def __init__(self, root: Path, record: DatasetRecord) -> None:
-        self._root, self._checksum, self._versions = root.absolute(), record.checksum, list_versions(root, record)
+        self._root = root.absolute()
+        self._checksum = record.checksum
+        self._versions = list_versions(root, record)
         self._replays = bool(record.config.get("edits", {}).get("replays"))
         self._samples = {shard.part: shard.samples for shard in record.shards}
         # With this record, no task has to list a folder or to load the list of shards.

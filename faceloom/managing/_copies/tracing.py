@@ -56,7 +56,8 @@ class Tracing:
         )
         self._is_inherited = renaming.earlier != renaming.dataset
         of_rows = of_old if self._is_inherited else of_old | self._of_new
-        self._of_rows, self._files = of_rows, dict[Place, str]()
+        self._of_rows = of_rows
+        self._files = dict[Place, str]()
         for place in (each for each in places if each.t0_s is not None):
             if file := place.file or of_rows.get(place.sample) or renaming.before.get((place.dataset, place.source)):
                 self._files[place] = file

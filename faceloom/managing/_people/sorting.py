@@ -32,7 +32,8 @@ class Sorting:
     """Begins with the table ``found``. A person is a number, which indexes ``ids``; ``person`` has that of each lane."""
 
     def __init__(self, found: pa.Table) -> None:
-        self._found, self._places = found, Places(found)
+        self._found = found
+        self._places = Places(found)
         coded = pc.dictionary_encode(found["person"].combine_chunks())
         self.ids: list[str] = coded.dictionary.to_pylist()
         self.found_person = np.asarray(coded.indices, np.intp)
@@ -45,7 +46,8 @@ class Sorting:
         """The two people of each split."""
         self._given: dict[int, str] = {}
         self._chosen: list[bool] = firsts["chosen"].to_pylist()
-        self._has_choice, self._chosen_splits = has_choice(found), chosen_splits(found)
+        self._has_choice = has_choice(found)
+        self._chosen_splits = chosen_splits(found)
         self._merged_choices: list[Mark] = []
         self._marks: defaultdict[int, list[Mark]] = defaultdict(list)
         self._lanes: dict[int, Rows] = {}

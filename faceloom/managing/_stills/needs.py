@@ -38,17 +38,20 @@ class Cast:
     def __init__(self, dataset: Path, wanted: int) -> None:
         self._dataset = dataset
         self._wanted = wanted
-        self.people, self.decisions = read_people(dataset, [*OF_LANES, "part"]), in_force(read_decisions(dataset))
+        self.people = read_people(dataset, [*OF_LANES, "part"])
+        self.decisions = in_force(read_decisions(dataset))
         self.approved = list_approved(self.decisions)
         # There may be tens of millions of lanes, so only those of the people who are served are copied and sorted.
         lanes = read_replaced(dataset).without(self.people)
         lanes = lanes if pc.all(lanes["chosen"]).as_py() else lanes.filter(lanes["chosen"])
         if dropped := judge_lanes(lanes, self.people, self.decisions).drops:
             lanes = lanes.filter(~np.isin(np.arange(len(lanes)), list(dropped)))
-        self.lane_ids, counts = lanes["lane_id"], pc.value_counts(lanes["person"])
+        self.lane_ids = lanes["lane_id"]
+        counts = pc.value_counts(lanes["person"])
         order = pc.sort_indices(pa.Table.from_struct_array(counts), [("counts", "descending"), ("values", "ascending")])
         served = counts.field("values").take(order[: MOST_STILLS // wanted if wanted else 0])
-        self.served, self.unserved = len(served), len(counts) - len(served)
+        self.served = len(served)
+        self.unserved = len(counts) - len(served)
         # Ids are hashes, so the first lanes of a person are from all over the footage.
         self.lanes = lanes.filter(pc.is_in(lanes["person"], served)).sort_by("lane_id").combine_chunks()
         numbered = self.lanes.select(["person"]).append_column("row", [np.arange(len(self.lanes))])

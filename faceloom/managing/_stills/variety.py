@@ -33,7 +33,8 @@ class Queue:
             np.array([each.lane[name] for each in frames], str) for name in ("lane_id", "source_key")
         )
         self._worth = np.array([_rate(each.statistics) for each in frames])
-        self._gain, self._misses = np.full(len(frames), _FAR + _OTHER_SHOT + _OTHER_SOURCE), np.zeros(len(frames))
+        self._gain = np.full(len(frames), _FAR + _OTHER_SHOT + _OTHER_SOURCE)
+        self._misses = np.zeros(len(frames))
 
     def note(self, tried: Still) -> None:
         """Put off the frames that are like a kept still, or in the lane of one that was not kept."""

@@ -30,7 +30,8 @@ class _RateLimit:
     """Makes all threads wait when one is told that there are too many requests."""
 
     def __init__(self, stopping: threading.Event) -> None:
-        self._stopping, self._lock = stopping, threading.Lock()
+        self._stopping = stopping
+        self._lock = threading.Lock()
         self._pauses = 0
         self._in_vain_s = 0.0
 
@@ -71,7 +72,8 @@ class Endpoint:
         self._url = f"{url.rstrip('/')}/chat/completions"
         self._headers = {"Authorization": f"Bearer {key}"} if key else {}
         self._options: Mapping[str, Any] = {"model": model, "temperature": 0, "max_tokens": None}
-        self._limits, self._local = limits, threading.local()
+        self._limits = limits
+        self._local = threading.local()
         self.stopping = threading.Event()
         """While it is set, nobody waits for a rate limit or sends a request."""
         self._rate = _RateLimit(self.stopping)

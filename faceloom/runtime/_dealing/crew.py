@@ -54,7 +54,9 @@ def make_deputy(procedure: _DelegableT) -> _DelegableT:
 
 class _NodeWatch(Watch):
     def __init__(self, watch: Watch) -> None:
-        self._command, self._output, self._metrics = watch._command, watch._output, None
+        self._command = watch._command
+        self._output = watch._output
+        self._metrics = None
 
     def check(self) -> None:
         """The driver has done that."""
@@ -107,7 +109,9 @@ class Crew(Engine[Any, Any]):
     """The engine of the node ``home``."""
 
     def __init__(self, brief: Brief, home: str) -> None:
-        self._deputy, self._home, self._attempts = brief.procedure, home, Attempts(brief.storage)
+        self._deputy = brief.procedure
+        self._home = home
+        self._attempts = Attempts(brief.storage)
         with self._attempts.in_use():
             super().__init__(
                 brief.procedure,

@@ -57,10 +57,15 @@ class Inflater:
     def __init__(self, parts: Parts, point: Point | None = None, stop: int | None = None) -> None:
         self.point = point or Point(0, 0, 0, b"")
         self.position, packed, bits, history = self.point
-        self._parts, self._is_raw, self._has_ended, self._free = parts, packed > 0, False, FREE_BYTES
+        self._parts = parts
+        self._is_raw = packed > 0
+        self._has_ended = False
+        self._free = FREE_BYTES
         self._cursor = Cursor(parts, packed - bool(bits), stop, 2 * _STEP_BYTES)
-        self._zlib, self._stream = _load_zlib(), _Stream()
-        self._handle, self._out = ctypes.byref(self._stream), ctypes.create_string_buffer(4 * _STEP_BYTES)
+        self._zlib = _load_zlib()
+        self._stream = _Stream()
+        self._handle = ctypes.byref(self._stream)
+        self._out = ctypes.create_string_buffer(4 * _STEP_BYTES)
         self._input = b""
         self.checked = 0
         """If it read from the beginning: up to this position, gzip's checksums were right."""

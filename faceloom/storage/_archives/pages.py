@@ -78,7 +78,10 @@ class Page:
     """Reads the unpacked bytes of ``file`` forward. It may begin at the ``start`` of any value's entry."""
 
     def __init__(self, file: ArrowFile, method: int) -> None:
-        self._file, self._method, self._block, self._ahead = file, method, memoryview(b""), b""
+        self._file = file
+        self._method = method
+        self._block = memoryview(b"")
+        self._ahead = b""
         self._start = file.cursor.position
         self._skip = 0
         self._stream = pa.CompressedInputStream(pa.PythonFile(file, "r"), _CODECS[method]) if method > SNAPPY else file

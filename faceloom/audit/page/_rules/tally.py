@@ -66,7 +66,8 @@ class Tally:
         self.bins = bins
         self.at_most = at_most
         self.kept, self.lost = (Side(np.zeros((2, len(bins.kept) + 1 if bins else 1))) for _ in range(2))
-        self.low, self.high = np.inf, -np.inf
+        self.low = np.inf
+        self.high = -np.inf
         self.longest_s = 0.0
         """Of the lost stretches."""
 
@@ -133,7 +134,8 @@ class RuleSurvey:
     """
 
     def __init__(self, config: CurationConfig, dropped: Collection[str]) -> None:
-        self._config, self._dropped = config, pa.array(list(dropped), pa.string())
+        self._config = config
+        self._dropped = pa.array(list(dropped), pa.string())
         self._rules = {rule.name: rule for rule in (*rules_under(config), LIPS) if _has_value(rule)}
         self._limits = {name: float(evaluate(rule.threshold, {}, config)) for name, rule in self._rules.items()}
         self._ranges = {name: _Counting((), countable=False) for name in self._rules}

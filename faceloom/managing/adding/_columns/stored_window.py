@@ -81,7 +81,9 @@ class StoredWindow(Window):
 
     def __init__(self, root: Path, sample: StoredSample, *, borrows: bool = False) -> None:
         self._borrows = borrows
-        self._root, self._sample, self._statistics = root, sample, sample.statistics
+        self._root = root
+        self._sample = sample
+        self._statistics = sample.statistics
         self._meta = self._read(sample.entries["meta.json"])
         self.fps, self.length = float(self._meta["fps"]), int(self._meta["n_valid"])
 
