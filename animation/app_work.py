@@ -68,12 +68,12 @@ class Previewer:
     def __call__(self, ask: PreviewAsk, report: Report) -> Preview:  # noqa: ARG002 - too quick to report progress
         """Preview the face in the file. Raises :class:`UserError` if the file is refused or shows no face."""
         check_limits(ask.kind, ask.path, ask.config)
-        picture, told = self._portrait(ask) if ask.kind == "portrait" else self._driver(ask)
+        picture, told = self._preview_portrait(ask) if ask.kind == "portrait" else self._driver(ask)
         path = self._folder / f"{secrets.token_hex(8)}.jpg"
         Image.fromarray(picture).save(path, quality=90)
         return Preview(path, told)
 
-    def _portrait(self, ask: PreviewAsk) -> tuple[NDArray[np.uint8], str]:
+    def _preview_portrait(self, ask: PreviewAsk) -> tuple[NDArray[np.uint8], str]:
         portrait = read_portrait(ask.path, self._reader, ask.config.portrait)
         told = [f"Face found, {portrait.box.height:.0f} px tall in {size_of(portrait.picture)}."]
         if portrait.stitched:

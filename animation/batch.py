@@ -160,9 +160,9 @@ class BatchRunner(Runner[Row, Outcome]):
         remedies = dict(_REMEDIES)
         if loss.error == OutOfMemoryError.__name__:
             remedies[loss.error] = OutOfMemoryError(loss.told).remedy
-        return self._failed(row, Failure("worker", loss.error, loss.message("pair", remedies)))
+        return self._make_failed_result(row, Failure("worker", loss.error, loss.message("pair", remedies)))
 
-    def _failed(self, row: Row, failure: Failure) -> Outcome:
+    def _make_failed_result(self, row: Row, failure: Failure) -> Outcome:
         return Outcome(row, None, failure, 0.0)
 
     def _commit(self, _block: int, outcomes: list[Outcome], _payloads: list[ray.ObjectRef]) -> None:
@@ -178,7 +178,7 @@ class BatchRunner(Runner[Row, Outcome]):
         arguments = plan.checkpoint, ray.put(plan.config), str(plan.folder)
         blocks = ((number, [row]) for number, row in enumerate(plan.left))
         size = partial(batch_pool_size, plan.config)
-        return self._one_pool(
+        return self._make_single_pool_engine(
             "animation",
             blocks,
             lambda: place(AnimateWorker, num_cpus=batch.cpus, num_gpus=batch.gpus).remote(*arguments),

@@ -66,7 +66,7 @@ class TrainedOn:
     @property
     def travels(self) -> bool:
         """Whether the drawn head starts at the portrait's, and then changes place and size like the driving one."""
-        return self.render._travels
+        return self.render._has_head_translation
 
     @property
     def style(self) -> str:

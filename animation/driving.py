@@ -143,7 +143,7 @@ def drive(
     for piece in pieces(len(points)):
         px[piece] = portrait.in_canvas(points[shown[piece]])
     if travels and motion == "relative":
-        add_travel(px, record, shown, backend, portrait._room)
+        add_travel(px, record, shown, backend, portrait._face_bounds)
     if record.smirk is not None and robust_pupils:
         _place_pupils(px, record, shown)
     return px, int((~seen).sum())

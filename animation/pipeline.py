@@ -196,9 +196,11 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
             preview = PreviewModel(self.transformer, self.face_projector, self.guider)
             return animate_portrait(preview, canvas, reference_drawing, drawings, on_step)
         plan = windows(len(drawings), self.layout, overlap, _is_sample)
-        return self._frames(plan, canvas, face, drawings, reference_drawing, steps, guidance, seed, seams, on_step)
+        return self._generate_frames(
+            plan, canvas, face, drawings, reference_drawing, steps, guidance, seed, seams, on_step
+        )
 
-    def _frames(
+    def _generate_frames(
         self,
         plan: Sequence[Window],
         canvas: np.ndarray,
@@ -229,7 +231,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
                 nonlocal reference
                 if reference is None or seams == "release":  # which makes each window as if it were the first
                     with repeatable_inference():
-                        reference = self._reference(canvas, generator, model.latent_shape[0])
+                        reference = self._encode_reference(canvas, generator, model.latent_shape[0])
                 noise = ties.begin(window, torch.randn(1, *model.latent_shape, generator=generator))
 
                 def stepped(_step: int, latents: Tensor) -> Tensor:
@@ -262,7 +264,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
             finally:
                 self.maybe_free_model_hooks()
 
-    def _reference(self, canvas: np.ndarray, generator: torch.Generator, frames: int) -> Tensor:
+    def _encode_reference(self, canvas: np.ndarray, generator: torch.Generator, frames: int) -> Tensor:
         """Scaled latents [1, F, 16, h, w]: the portrait in latent 0, then zeros. A VAE's latent is sampled."""
         pixels = torch.tensor(canvas).permute(2, 0, 1)[None, :, None].float() / 127.5 - 1
         if self.vae is None:

@@ -100,7 +100,7 @@ class Portrait:
         return window.x > 0, window.y > 0, window.x + window.w < width, window.y + window.h < height
 
     @property
-    def _room(self) -> Box:
+    def _face_bounds(self) -> Box:
         """Where the face may travel without taking the head into a bar or seam, in px of the canvas."""
         left, right = self.window.valid_x0x1
         if not (self.stitched and self._keeps_look):

@@ -46,7 +46,7 @@ class Apart(Generic[AskT, AnswerT]):
     def ask(self, ask: AskT, report: Report = lambda *_: None) -> AnswerT:
         """The answer to a request. Raises the :class:`UserError` of the work, and one if the process dies or is too slow."""
         with self._lock:
-            connection = self._ready()
+            connection = self._ensure_process()
             until = time.monotonic() + self._deadline_s
             try:
                 connection.send(ask)
@@ -91,7 +91,7 @@ class Apart(Generic[AskT, AnswerT]):
             self._child.kill()
         self._child = None
 
-    def _ready(self) -> Connection:
+    def _ensure_process(self) -> Connection:
         if self._child is None or not self._child.lives:
             self.close()
             self._child = Child(_serve, *self._start)

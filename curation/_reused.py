@@ -54,7 +54,7 @@ class ReuseTally:
         self.samples += other.samples
         self.videos += other.videos
 
-    def lines(self, earlier: object) -> Iterator[str]:
+    def format_summary(self, earlier: object) -> Iterator[str]:
         """The same in words, for the build ``earlier``."""
         clips = f"{self.clips['known']} of {counted(self.clips.total(), 'clip')}"
         samples = f"{self.videos} of {counted(self.samples, 'sample')}"

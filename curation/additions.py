@@ -60,7 +60,7 @@ class Additions:
             rows = np.flatnonzero(is_new)[: len(wanted)]
             is_new = np.zeros(len(is_new), bool)
             is_new[rows] = wanted[: len(rows)]
-        for clip in self.manifest._chosen(is_new):
+        for clip in self.manifest._iter_chosen_clips(is_new):
             # The manifest calls the first of two equal files the original. Here it is the one that was decided first.
             source = clip.dataset, clip.source_key
             copied = None if source in self._originals else clip.duplicate_of or self.copies.get(source)
@@ -138,7 +138,7 @@ def _find(
     is_known, new = _sort_clips(manifest, limit, known, taken_down)
     refused = int((~is_known & ~new).sum())
     copies: dict[tuple[str, str], str] = {}
-    for place, batch in manifest._rows(limit, ["dataset", "source_key", "duplicate_of"]):
+    for place, batch in manifest._iter_row_batches(limit, ["dataset", "source_key", "duplicate_of"]):
         for row in batch.filter(is_known[place] & np.asarray(batch["duplicate_of"].is_valid())).to_pylist():
             copies.setdefault((row["dataset"], row["duplicate_of"]), row["source_key"])
     if len(known) and not is_known.any() and not refused and not continues:
@@ -147,7 +147,9 @@ def _find(
             "choose another --out, or list the old footage and the new in one manifest to add to the dataset "
             "(`faceloom build` also takes several manifests)"
         )
-    listed = (clip for _, batch in manifest._rows(None, ["clip_id"]) for clip in batch["clip_id"].to_pylist())
+    listed = (
+        clip for _, batch in manifest._iter_row_batches(None, ["clip_id"]) for clip in batch["clip_id"].to_pylist()
+    )
     originals = frozenset(filter(None, map(duplicates.get, listed)) if duplicates and new.any() else ())
     return Additions(manifest, limit, known, tuple(rows), int(new.sum()), copies, taken_down, refused, new, originals)
 
@@ -157,7 +159,7 @@ def _sort_clips(
 ) -> tuple[NDArray[np.bool_], NDArray[np.bool_]]:
     """Which clips of ``manifest`` are ``known``, and which are new. The others were taken down."""
     is_known = np.zeros(manifest.count(limit), bool)
-    for place, rows in manifest._rows(limit, ["clip_id"]) if len(known) else ():
+    for place, rows in manifest._iter_row_batches(limit, ["clip_id"]) if len(known) else ():
         ids = _parse_ids(rows["clip_id"])
         is_known[place] = known.take(np.searchsorted(known, ids), mode="clip") == ids
     is_new = ~is_known & ~_unboxed.find_taken_down(manifest, ~is_known, taken_down)

@@ -184,12 +184,12 @@ class CurationConfig(Section):
     _own: tuple[Own, ...] = PrivateAttr(())
 
     @property
-    def _every_second(self) -> bool:
+    def _fills_shots(self) -> bool:
         """Whether shots are filled with windows. If not, only the best windows of a clip's main character are taken."""
         return self.window.tile or self.character.each
 
     @property
-    def _has_strength(self) -> bool:
+    def _has_expression_strength(self) -> bool:
         """Whether ``expression_strength`` is measured and stored. A begun dataset goes on without it, to keep its bytes."""
         return bool(self.history.fixes) or self.motion.min_expression_strength is not None
 
@@ -267,7 +267,7 @@ def with_measures(config: CurationConfig, given: Sequence[str | Measure | type[M
     own = {each.declaration.name: each for each in config._own if each.code is not None}
     settings = {name: config.measures[name] for name in own}
     for name, measure in added_measures({k: v for k, v in config.measures.items() if k not in own}, given).items():
-        own[name], settings[name] = Own.of(measure._with_versions(config.weights)), values(measure)
+        own[name], settings[name] = Own.from_measure(measure._with_versions(config.weights)), values(measure)
         if not own[name].declaration.code:  # a new setting of ours is recorded only if it is used
             settings[name] = {key: settings[name][key] for key in measure.model_dump()}
     return _with_own(config, dict(sorted(settings.items())), [own[name] for name in sorted(own)])
@@ -297,7 +297,7 @@ def reconfigured(was: CurationConfig, source: str | None, overrides: Sequence[st
         if declared.name not in now.measures:
             raise UserError(f"measures.{declared.name}: only a new run can leave it out; here, loosen its limits")
         for setting, kind in declared.thresholds.items():
-            _check_threshold(declared.key(setting), given.get(declared.key(setting), "nothing"), kind)
+            _check_threshold(declared.setting_key(setting), given.get(declared.setting_key(setting), "nothing"), kind)
     return _with_own(_keep_weights(now, was.weights), now.measures, was._own)
 
 

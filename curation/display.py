@@ -35,7 +35,7 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
     models = ["some are missing; see below"] if plan._lacking else []
     models += [f"to download when the run starts: {', '.join(plan.to_fetch)}"] if plan.to_fetch else []
     return {
-        "manifest": f"{plan.manifest.path} ({counted(plan._listed.clips, 'clip')})",
+        "manifest": f"{plan.manifest.path} ({counted(plan._original_manifest.clips, 'clip')})",
         **_footage_row(plan),
         "clips": f"{manifest.clips} in {counted(manifest.blocks, 'block')} of {size}{added}",
         "done": f"{len(plan.done)} blocks",

@@ -29,7 +29,7 @@ def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
     if plan.additions is not None and plan.additions.refused:
         clips = counted(plan.additions.refused, "clip")
         yield f"{plan.out} takes nothing more from {clips} of {plan.manifest.path}, taken down wholly or in part"
-        yield from _name_withheld(plan._listed, plan.additions.taken_down)
+        yield from _name_withheld(plan._original_manifest, plan.additions.taken_down)
     if plan.finished:
         return
     if unused := plan.manifest.unused:
@@ -45,7 +45,7 @@ def _name_withheld(manifest: Manifest, taken_down: KeptOut) -> Iterator[str]:
     if not (taken_down.knows("person") or taken_down.knows("name")):
         return
     withheld: dict[str, None] = {}
-    for _, rows in manifest._rows(None, ["dataset", "source_key", *_PERSONS]):
+    for _, rows in manifest._iter_row_batches(None, ["dataset", "source_key", *_PERSONS]):
         for column in _PERSONS:
             names = pa.array(filter(taken_down._has_name, rows[column].unique().to_pylist()), rows[column].type)
             for row in rows.filter(pc.is_in(rows[column], names)).to_pylist():
@@ -71,7 +71,7 @@ def _small_faces_note(dataset: Path, config: CurationConfig) -> str | None:
     least = config.character.min_face_window_share
     samples = 0
     small = 0
-    for batch in ClipTable(dataset).batches(["outcome", "face_crop_share", "face_height_px", "upscale"]):
+    for batch in ClipTable(dataset).iter_batches(["outcome", "face_crop_share", "face_height_px", "upscale"]):
         kept = StatisticColumns(batch.filter(pc.equal(batch["outcome"], "kept")))
         share = kept["face_height_px"] * kept["upscale"] / HEIGHT  # all that earlier releases stored
         if "face_crop_share" in kept:

@@ -109,11 +109,11 @@ class CurationPlan:
     """The models that keep a plan that is only shown from running, each with how to get it."""
 
     @property
-    def _listed(self) -> Manifest:
+    def _original_manifest(self) -> Manifest:
         """The manifest as it was given."""
         return self._given or self.manifest
 
-    def _seconds(self) -> dict[int, NDArray[np.float64]]:
+    def _clip_seconds_by_block(self) -> dict[int, NDArray[np.float64]]:
         """The seconds of each clip, by block, for the blocks of this manifest; empty without pieces."""
         if self._pieces is None:
             return {}
@@ -135,7 +135,7 @@ class CurationPlan:
         """The number and the clips of each block that is not done."""
         sizes = _list_sizes(self.record.manifest)
         is_left = np.repeat([number not in self.done for number in sizes], list(sizes.values())).astype(bool)
-        clips = self.manifest._chosen(is_left) if self.additions is None else self.additions._new(is_left)
+        clips = self.manifest._iter_chosen_clips(is_left) if self.additions is None else self.additions._new(is_left)
         for number, size in sizes.items():
             if number not in self.done and (block := list(islice(clips, size))):
                 yield number, block
@@ -185,7 +185,7 @@ def _prepare(
     """
     check_video()
     cut_before = earlier._pieces if earlier else None
-    manifest = earlier._listed if earlier else open_manifest(manifest_path)
+    manifest = earlier._original_manifest if earlier else open_manifest(manifest_path)
     if not continues:
         _refuse_absent_footage(manifest)
     for section, device in (("flow", config.flow.device), ("face", config.face.device)):
@@ -261,7 +261,7 @@ def _prepare(
     if earlier is not None and earlier.record.config_fingerprint == record.config_fingerprint:
         unchecked -= earlier.done
     if unchecked and complete and before is not None and before.config_fingerprint == record.config_fingerprint:
-        unchecked -= Catalogue(out).stored_parts(LEDGER)  # these had the checksums that the record lists
+        unchecked -= Catalogue(out).list_stored_parts(LEDGER)  # these had the checksums that the record lists
     sources = parquet_sources([ledger_path(out, part) for part in sorted(unchecked)])
     for fragment, source in counting(sources, len(unchecked), "block"):
         _refuse_foreign_fragment(fragment, source, record)
@@ -653,7 +653,7 @@ def _declared(config: CurationConfig) -> dict[str, Any]:
 def _check_people(config: CurationConfig, *, needs_model: bool = True) -> None:
     if not config.people.find:
         return
-    if not config._every_second:
+    if not config._fills_shots:
         raise UserError(
             "people.find needs the lanes of each shot; add --set character.each=true, or --set people.find=false"
         )
@@ -668,7 +668,7 @@ def _refuse_clashes(config: CurationConfig) -> None:
         *relations.COLUMNS,
         *captions.COLUMNS,
         *(statistic.name for statistic in own_statistics(config)),
-        *(name for declared in declarations(config) for name in declared.texts),
+        *(name for declared in declarations(config) for name in declared.text_column_meanings),
     ]
     for kind, names in (("rule", rules), ("column", columns)):
         if twice := [name for name, count in Counter(names).items() if count > 1]:

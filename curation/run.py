@@ -136,10 +136,10 @@ class Runner:
             store_lengths(plan.out, plan._pieces.lengths)
         for block in plan.never_written:
             get_patiently(partial(self.write, block, [], []))
-        self._decide_blocks()
+        self._process_blocks()
         seal(plan, self._written)
 
-    def _decide_blocks(self) -> None:
+    def _process_blocks(self) -> None:
         if left := self._plan.blocks_left:
             self._writes_here = left == 1 and has_own_cluster() and not is_remote(self._plan.out)
             self._measuring = self._measure_service()
@@ -162,7 +162,7 @@ class Runner:
 
     def _report(self, progress: Progress) -> None:
         if self._measuring is not None:
-            self._measuring.add_to(progress)
+            self._measuring.add_to_progress(progress)
         self._watch.report(progress)
 
     def engine(self) -> Engine[Clip, Decision]:
@@ -258,14 +258,14 @@ class Runner:
         """The driver's installation counts, because the next driver compares it with its own."""
         return identify_installation()
 
-    def _note_installation(self, decision: Decision) -> Decision:
+    def _tag_with_installation(self, decision: Decision) -> Decision:
         if isinstance(decision.outcome, Failed) and is_defect(decision.outcome.error):
             return dataclasses.replace(decision, _installation=self._installation)
         return decision
 
     def _blocks(self) -> Iterator[tuple[int, list[Clip]]]:
         """The blocks to do. With pieces, the progress also counts their footage."""
-        seconds = self._plan._seconds()
+        seconds = self._plan._clip_seconds_by_block()
         self.progress._footage_s = sum(float(each.sum()) for each in seconds.values())
         self.progress._decided_s = sum(float(seconds[block].sum()) for block in self._plan.done & seconds.keys())
         for block, clips in self._plan.blocks():
@@ -302,14 +302,14 @@ class Runner:
         """Start :func:`write_block`, unless another driver has taken over."""
         self._watch.check()
         root, config, run, encoder = self._output
-        decisions, samples = _distinct([*map(self._note_installation, decisions)], samples)
+        decisions, samples = _distinct([*map(self._tag_with_installation, decisions)], samples)
         share = partial(with_tokens, config=config, planned=encoder) if config.face.per == "shot" else None
         fresh = block not in self._attempted
         self._attempted.add(block)
         captioning = self._captioning
         describe = captioning.describe if captioning and block not in captioning.captioned else None
         given = root, block, decisions, samples, run, config.storage, own_statistics(config), own_texts(config), share
-        lacking = () if config._has_strength else ("expression_strength",)
+        lacking = () if config._has_expression_strength else ("expression_strength",)
         # After a failed sample, the writer may have to load SigLIP.
         if self._writes_here and not any(map(_failure, decisions)):
             # Ctrl-C does not reach the thread. A task meets any error again, and the engine knows what to do then.

@@ -67,7 +67,9 @@ def kept_clips(dataset: AnyPath, clip: str | None) -> Iterator[tuple[int, str]]:
     kept = 0
     named = pc.scalar(True) if clip is None else pc.field("source_key") == clip
     current = (
-        row | {"part": part} for part, rows in table.blocks(_LEDGER_COLUMNS) for row in rows.filter(named).to_pylist()
+        row | {"part": part}
+        for part, rows in table.iter_blocks(_LEDGER_COLUMNS)
+        for row in rows.filter(named).to_pylist()
     )
     for row in table.find(filter(None, [clip]), _LEDGER_COLUMNS).values() or current:
         if row["outcome"] == "kept":

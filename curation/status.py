@@ -104,7 +104,7 @@ class Status:
             "outcomes": [{"outcome": o, "because": b, "clips": n} for o, b, n in counts],
             **({"photos": photos} if photos else {}),
             "samples": self.samples,
-            **({"training_samples": self._table.count()} if self._table and len(self._table.left_out()) else {}),
+            **({"training_samples": self._table.count()} if self._table and len(self._table.read_left_out()) else {}),
             "time": self.time.as_json(),
             "blocks": {"all": self.record.manifest.blocks, "committed": self.blocks},
             **self.record.model_dump(mode="json", include={"history"}),
@@ -130,7 +130,7 @@ class Status:
         if self._photos:
             told = (f"{n} {outcome}" + (f" ({because})" if because else "") for outcome, because, n in self._photos)
             lines.append(f"photos: {', '.join(told)}")
-        if self._table and (note := self._table.training_note()):
+        if self._table and (note := self._table.describe_training_subset()):
             lines.append(note)
         if self.record.history:
             lines.append(f"id: {self.record._id}")
@@ -159,7 +159,7 @@ def status_of(dataset: AnyPath) -> Status:
     survey = SourceSurvey()
     tables = []
     photos = []
-    for batch in clip_table.batches([*_COUNTED, *KEYS, "path"]):
+    for batch in clip_table.iter_batches([*_COUNTED, *KEYS, "path"]):
         survey.add(batch)
         photos += pc.and_(are_photos(batch["path"]), pc.not_equal(batch["outcome"], "kept")).chunks
         tables.append(batch.select([name for name in _COUNTED if name in batch.column_names]))
@@ -178,14 +178,14 @@ def _list_jobs(dataset: Path, record: DatasetRecord, drivers: tuple[Sighting, ..
     running = {job.holder.process for job in jobs.values() if job.holder and job.state == "running"}
     for driver in drivers:
         if driver.at_work and driver.holder.doing in _LONG_RUNS and driver.holder.process not in running:
-            jobs[driver.holder.token] = JobStatus.of(driver.holder.doing, driver)
+            jobs[driver.holder.token] = JobStatus.from_lease(driver.holder.doing, driver)
     is_told = BUILD in jobs or "curate" in {job.command for job in jobs.values()}
     if not is_told and record.complete and was_left_unfinished(dataset):
         jobs[BUILD] = JobStatus(BUILD, BUILD, "stopped")
     # The run may have ended since its record was read.
     if not is_told and not record.complete and not DatasetRecord.load(dataset).in_work(dataset).complete:
         gone = next((driver for driver in drivers if driver.holder.doing == "curate"), None)
-        jobs[BUILD] = JobStatus.of("curate", gone) if gone else JobStatus(BUILD, "build or curate", "stopped")
+        jobs[BUILD] = JobStatus.from_lease("curate", gone) if gone else JobStatus(BUILD, "build or curate", "stopped")
     for layer in layer_names(dataset):
         command = "add" if layer in ADDED_LAYERS else "encode"
         if layer not in jobs and not any(job.name == command for job in jobs.values()):

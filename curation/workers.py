@@ -175,12 +175,16 @@ class FaceWork:
                     refuse_long(clip, probed)
                 probed, unused = self._with_audio(clip, probed, clock)
                 store, reuse = self._store_of(clip, probed)
-            origin = self._earlier and self._earlier.choose(clip)
-            fields_of = partial(origin.fields_of, origin.id_of(clip), config.storage) if origin else None
+            origin = self._earlier and self._earlier.choose_build(clip)
+            fields_of = (
+                partial(origin.read_reusable_fields, origin.get_latest_clip_id(clip), config.storage)
+                if origin
+                else None
+            )
             cuts = self._earlier.cuts.get(replace(clip, revision=None).clip_id, ()) if self._earlier else ()
             export = partial(self._precutter.cut, clip, self._sources) if self._precutter else None
             pipeline = ClipPipeline(clip, self._tools, config, clock, store, fields_of, cuts, export)
-            selection = pipeline.decide(probed, self._all_statistics)
+            selection = pipeline.select_windows(probed, self._all_statistics)
             outcome: Outcome | None = selection.rejected
         except Exception as error:
             _raise_if_of_machine(error)
@@ -214,7 +218,7 @@ class FaceWork:
                 draft = self._precutter.store(draft, checksum)
             yield decision, draft
         if pipeline is not None and config.run.store_analysis:
-            self._analysis = pipeline.analysis()
+            self._analysis = pipeline.get_analysis_tables()
 
     def _fail_if_changed(self, clip: Clip, clock: StepClock) -> Failed | None:
         """The failure that replaces any other outcome if the files are no longer what their checksum says."""
@@ -237,11 +241,11 @@ class FaceWork:
         """The clip's store, if its analysis is kept or reused; and what an earlier build has for it."""
         if self._earlier is None and not self._config.run.store_analysis:
             return None, None
-        source = self._sources.identity(probed)
+        source = self._sources.get_combined_checksum(probed)
         if self._earlier is None:
             return Store(clip.clip_id, source), None
         with attempts(self._config.storage):
-            tables, reuse = self._earlier.choose(clip).find(clip, source)
+            tables, reuse = self._earlier.choose_build(clip).find(clip, source)
         return Store(clip.clip_id, source, tables), reuse
 
     def _to_store(self) -> list[Tables | None]:

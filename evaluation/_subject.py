@@ -30,9 +30,9 @@ class Subject:
             person, self._people = faces._find_portrait(portrait)
             self._box = person.box(0) if person.found[0] else None
 
-    def cast(self, footage: Footage) -> Casting:
+    def make_casting(self, footage: Footage) -> Casting:
         """Prefer the person who is where the portrait has this face."""
-        return self._faces._cast(footage, self._move(self._box, footage) if self._box else None)
+        return self._faces._make_casting(footage, self._map_box(self._box, footage) if self._box else None)
 
     def describe_panels(self, result: Footage, casting: Casting) -> str:
         """Why the animated face cannot be told from the others, or nothing."""
@@ -46,7 +46,7 @@ class Subject:
         )
         return f"{result.name} shows {shown} faces, but {own}; if it has panels, crop it to the animated one"
 
-    def describe(self, result: Footage, casting: Casting) -> list[str]:
+    def describe_ambiguity(self, result: Footage, casting: Casting) -> list[str]:
         """A note if the measured face may be the wrong one."""
         notes = casting.describe_people(Path(result.name), "the scores are of")
         if notes or self._portrait is None or self._box is None or self._is_framed_alike(result, casting):
@@ -64,12 +64,12 @@ class Subject:
         height, width = self._portrait.shape[:2]
         if result.width / result.height > _ROUNDING * max(width / height, WIDTH / HEIGHT):
             return False  # wider than the portrait and the model's canvas
-        place = self._move(self._box, result)
-        picture = self._move(Box(0, 0, width, height), result)
+        place = self._map_box(self._box, result)
+        picture = self._map_box(Box(0, 0, width, height), result)
         boxes = [face.box for faces in casting.looks.values() for face in faces]
         return any(map(place.continues, boxes)) and all(picture.holds(box.centre) for box in boxes)
 
-    def _move(self, box: Box, footage: Footage) -> Box:
+    def _map_box(self, box: Box, footage: Footage) -> Box:
         """From px of the portrait to px of ``footage``. Scaling, side bars and a centre crop all keep height and centre."""
         assert self._portrait is not None
         height, width = self._portrait.shape[:2]

@@ -42,13 +42,13 @@ class Inception:
         """
         made = [np.empty((0, 2048), np.float32)]
         for start in range(0, len(faces), _BATCH):
-            pixels = torch.stack([self._pixels(face, normalised) for face in faces[start : start + _BATCH]])
+            pixels = torch.stack([self._preprocess(face, normalised) for face in faces[start : start + _BATCH]])
             with repeatable_inference():
                 made.append(self._model(pixels.to(self._device)).cpu().numpy())
         return np.concatenate(made)
 
     @staticmethod
-    def _pixels(face: Frame, normalised: bool) -> Tensor:
+    def _preprocess(face: Frame, normalised: bool) -> Tensor:
         resized = Image.fromarray(face).resize((_SIDE_PX, _SIDE_PX), Image.Resampling.BILINEAR)
         pixels = torch.from_numpy(np.array(resized, np.float32) / 255)
         return ((pixels - _MEAN) / _STD if normalised else pixels).permute(2, 0, 1)

@@ -72,10 +72,10 @@ class FaceTracker:
             return _nobody(1), 0
         return track_of(record, self._reader._canonical), max(1, len(faces))
 
-    def _cast(self, footage: Footage, place: Box | None = None) -> Casting:
+    def _make_casting(self, footage: Footage, place: Box | None = None) -> Casting:
         return Casting(lambda: footage, footage.fps, self._reader, place)
 
-    def _follow(self, footage: Footage, casting: Casting) -> FaceTrack:
+    def _track_person(self, footage: Footage, casting: Casting) -> FaceTrack:
         """Track the chosen person and the head's pose as ``animate`` does, but fill no gaps."""
 
         def read() -> LandmarkRecord:

@@ -77,7 +77,7 @@ class Measurer:
         reference = None if pair.reference is None else reference_image(pair.reference)
         result = of_file(pair.result)
         subject = Subject(reference, self._faces)
-        casting = subject.cast(result)
+        casting = subject.make_casting(result)
         notes = []
         if panels := subject.describe_panels(result, casting):
             if "v2" in self._modes or pair.truth is not None:
@@ -89,15 +89,17 @@ class Measurer:
         if "legacy" in self._modes:
             measures |= legacy_measures(pair.result, reference, pair.driving, self._networks)
         if "v2" in self._modes or pair.truth is not None:
-            face = self._faces._follow(result, casting)
-            notes += subject.describe(result, casting) if face.found.any() else [f"{pair.result} shows no face"]
+            face = self._faces._track_person(result, casting)
+            notes += (
+                subject.describe_ambiguity(result, casting) if face.found.any() else [f"{pair.result} shows no face"]
+            )
             driver = truth = None
             if "v2" in self._modes:
-                measures |= self._similarities(result, face, reference)
+                measures |= self._measure_similarities(result, face, reference)
             if "v2" in self._modes and pair.driving is not None:
                 driver = of_file(pair.driving, result.fps, len(result) + self._config.max_offset)
-                drivers = self._faces._cast(driver)
-                driving = self._faces._follow(driver, drivers)
+                drivers = self._faces._make_casting(driver)
+                driving = self._faces._track_person(driver, drivers)
                 notes += drivers.describe_people(pair.driving, "the result is compared with")
                 notes += _compare_lengths(pair.result, pair.driving)
                 if not driving.found.any():
@@ -108,21 +110,21 @@ class Measurer:
                 ):
                     measures |= compared.measures
                     curves |= compared.curves
-                real = self._features(driver, driving)
+                real = self._extract_features(driver, driving)
             if pair.truth is not None:
                 truth = of_file(pair.truth, result.fps, len(result))
-                true = self._faces._follow(truth, subject.cast(truth))
+                true = self._faces._track_person(truth, subject.make_casting(truth))
                 notes += _compare_lengths(pair.result, pair.truth)
                 compared = against_truth(result, face, truth, true)
                 measures |= compared.measures
                 curves |= compared.curves
-                real = self._features(truth, true)
-            made = self._features(result, face)
+                real = self._extract_features(truth, true)
+            made = self._extract_features(result, face)
         return VideoReport(
             pair.name, "", measures, curves, result.fps, len(result), made, real, (*dict.fromkeys(notes),)
         )
 
-    def _similarities(self, result: Footage, face: FaceTrack, reference: Frame | None) -> dict[str, Measure]:
+    def _measure_similarities(self, result: Footage, face: FaceTrack, reference: Frame | None) -> dict[str, Measure]:
         networks = {"facesim_arc": self._networks.arcface, "facesim_cur": self._networks.curricularface}
         there: dict[str, tuple[_Align, Callable[..., Measure]]] = {
             name: (_align, partial(face_similarity, network))
@@ -147,7 +149,7 @@ class Measurer:
             for name, (cut, compare) in there.items()
         }
 
-    def _features(self, footage: Footage, face: FaceTrack) -> NDArray[np.float32] | None:
+    def _extract_features(self, footage: Footage, face: FaceTrack) -> NDArray[np.float32] | None:
         network = self._networks.inception
         if network is None or "v2" not in self._modes:
             return None

@@ -60,7 +60,7 @@ class _Task:
         # Slurm sets this for a job that has GPUs. Those of other jobs may be within reach, too.
         os.environ.setdefault("CUDA_VISIBLE_DEVICES", "")
         try:
-            return self._lead() if os.environ["SLURM_PROCID"] == "0" else self._follow()
+            return self._lead() if os.environ["SLURM_PROCID"] == "0" else self._run_worker_node()
         except UserError:
             if self._stopped:  # the signal has ended Ray or the wait for it
                 return _STOPPED
@@ -72,7 +72,7 @@ class _Task:
 
         with JobNode(port=self._head[1], ip=own_address() if self._nodes > 1 else None) as node:
             # `build` chooses its settings for the nodes that it finds.
-            self._wait(lambda: node.cluster_size() >= self._nodes, "not all nodes have joined; see their errors")
+            self._wait_until(lambda: node.cluster_size() >= self._nodes, "not all nodes have joined; see their errors")
             try:
                 self._child = subprocess.Popen(self._command, env=os.environ | {"RAY_ADDRESS": node.address})
             except OSError as error:
@@ -86,10 +86,10 @@ class _Task:
                 node.keep_logs()
             return code if code >= 0 else 128 - code
 
-    def _follow(self) -> int:
+    def _run_worker_node(self) -> int:
         from faceloom.runtime._nodes.job_node import JobNode, refuses
 
-        self._wait(
+        self._wait_until(
             lambda: refuses(self._head) is False,
             f"no Ray answers at {self._address}; see the first node's errors, and check for a firewall between the nodes",
         )
@@ -99,7 +99,7 @@ class _Task:
                 time.sleep(_POLL_S)
         return 0
 
-    def _wait(self, happens: Callable[[], bool], otherwise: str) -> None:
+    def _wait_until(self, happens: Callable[[], bool], otherwise: str) -> None:
         end = time.monotonic() + _WAIT_S
         while not happens():
             if self._stopped or time.monotonic() > end:

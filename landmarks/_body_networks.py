@@ -24,7 +24,7 @@ class Pyramid:
         self.size = np.array(frame.shape[1::-1])
         self._levels = [frame]
 
-    def shrunk(self, most: float) -> tuple[np.ndarray, int]:
+    def downscale(self, most: float) -> tuple[np.ndarray, int]:
         """The frame, shrunk by the largest power of two up to ``most``, and that factor."""
         level = int(np.log2(max(min(most, self.size.min()), 1)))
         while len(self._levels) <= level:
@@ -49,15 +49,15 @@ class Square:
         """Its side in px."""
         return 2 * float(np.hypot(*self.up))
 
-    def cut(self, frame: Pyramid, px: int, border: int) -> np.ndarray:
+    def crop(self, frame: Pyramid, px: int, border: int) -> np.ndarray:
         """Its pixels, float32 ``[px, px, 3]`` from 0 to 1."""
-        picture, factor = frame.shrunk(self.side / px)
-        first = self.placed(np.full(2, 0.5), px)
+        picture, factor = frame.downscale(self.side / px)
+        first = self.to_frame_coordinates(np.full(2, 0.5), px)
         to_picture = np.column_stack([self._turn(px) / factor, first / factor - 0.5])
         return np.asarray(warp(picture, to_picture, px, border) / np.float32(255))
 
-    def placed(self, points: np.ndarray, px: int) -> np.ndarray:
-        """``points[..., 2]`` of :meth:`cut`, in px of the frame."""
+    def to_frame_coordinates(self, points: np.ndarray, px: int) -> np.ndarray:
+        """``points[..., 2]`` of :meth:`crop`, in px of the frame."""
         return np.asarray((points - px / 2) @ self._turn(px).T + self.centre)
 
     def _turn(self, px: int) -> np.ndarray:
@@ -107,25 +107,27 @@ class BodyNetworks:
         self._hand = load(hand_file.read_bytes())
         self._palms = Detector(palm_file.read_bytes(), side=_PALMS_PX, grids=[(24, 2), (12, 6)], lowest=0)
 
-    def body(self, frame: Pyramid, square: Square) -> Body | None:
+    def detect_body(self, frame: Pyramid, square: Square) -> Body | None:
         """The body whose hips are near the centre of ``square``, if there is one."""
-        values, presence, _, heat, _ = self._body(square.cut(frame, _BODY_PX, cv2.BORDER_CONSTANT))
+        values, presence, _, heat, _ = self._body(square.crop(frame, _BODY_PX, cv2.BORDER_CONSTANT))
         if presence.item() < 0.5:
             return None
         values = values.reshape(-1, 5).astype(np.float64)
-        points = square.placed(_refined(values[: _BODY_POINTS + 2, :2], heat[0]), _BODY_PX)
+        points = square.to_frame_coordinates(_refined(values[: _BODY_POINTS + 2, :2], heat[0]), _BODY_PX)
         hips, rim = points[_BODY_POINTS:]
         seen = scipy.special.expit(values[:_BODY_POINTS, 3:].min(axis=1))  # not hidden, and inside the square
         return Body(points[:_BODY_POINTS], seen, Square(hips, 1.25 * (rim - hips)))
 
-    def hand(self, frame: Pyramid, square: Square) -> Hand:
+    def detect_hand(self, frame: Pyramid, square: Square) -> Hand:
         """What the network makes of ``square``, in which the fingers should point up."""
-        values, presence, right, _ = self._hand(square.cut(frame, _HAND_PX, cv2.BORDER_REPLICATE))
-        return Hand(square.placed(values.reshape(21, 3)[:, :2], _HAND_PX), presence.item(), right.item(), square)
+        values, presence, right, _ = self._hand(square.crop(frame, _HAND_PX, cv2.BORDER_REPLICATE))
+        return Hand(
+            square.to_frame_coordinates(values.reshape(21, 3)[:, :2], _HAND_PX), presence.item(), right.item(), square
+        )
 
-    def palms(self, frame: Pyramid, centre: np.ndarray, side: float) -> list[Square]:
-        """A square for :meth:`hand` at each palm in the square of ``side`` px around ``centre[2]``, the clearest first."""
-        picture, factor = frame.shrunk(side / _PALMS_PX)
+    def detect_palms(self, frame: Pyramid, centre: np.ndarray, side: float) -> list[Square]:
+        """A square for :meth:`detect_hand` at each palm in the square of ``side`` px around ``centre[2]``, the clearest first."""
+        picture, factor = frame.downscale(side / _PALMS_PX)
         squares = []
         for _, found in self._palms.detect(picture, (centre - side / 2) / factor, side / factor, 0.3, 0.5):
             low, high, wrist, _, knuckle = found[:5] * factor

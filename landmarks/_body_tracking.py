@@ -54,26 +54,26 @@ class Tracker:
         self._square: Square | None = None
         self._looks: list[Look] = []
 
-    def look(self, pixels: np.ndarray, expected: Box) -> None:
+    def track_frame(self, pixels: np.ndarray, expected: Box) -> None:
         """Find the person whose face is near ``expected`` in the next frame, uint8 RGB ``[H, W, 3]``."""
         frame = Pyramid(pixels)
         points = np.zeros((BODY.stop, 3))
-        head = self._head(frame, expected)
+        head = self._find_head(frame, expected)
         face = self._face or expected
-        body = self._body(frame, face)
+        body = self._find_body(frame, face)
         if body is not None:
             points[:] = np.column_stack([body.points, body.seen])[_FROM_BODY]
         if head is not None:
             points[HEAD] = head
         self._looks.append(Look(points, self._both_hands(frame, body, face)))
 
-    def skeletons(self) -> np.ndarray:
+    def build_skeletons(self) -> np.ndarray:
         """``[N, 62, 3]``, one for each look. What was not found has a confidence of 0. Points may lie outside the frame."""
         return assembled(self._looks)
 
-    def _head(self, frame: Pyramid, expected: Box) -> np.ndarray | None:
+    def _find_head(self, frame: Pyramid, expected: Box) -> np.ndarray | None:
         """Nose, eyes and ears ``[5, 3]`` from the face mesh, which places them far better than the body's network."""
-        picture, factor = frame.shrunk(_size(expected) / _FACE_PX)
+        picture, factor = frame.downscale(_size(expected) / _FACE_PX)
         boxes = [expected, self._face]
         self._face = None
         for box in filter(None, boxes):
@@ -88,7 +88,7 @@ class Tracker:
                 return np.asarray(head)
         return None
 
-    def _body(self, frame: Pyramid, face: Box) -> Body | None:
+    def _find_body(self, frame: Pyramid, face: Box) -> Body | None:
         square = self._square
         body = self._body_in(frame, square, face) if square else None
         if body is None:
@@ -103,7 +103,7 @@ class Tracker:
         return body
 
     def _body_in(self, frame: Pyramid, square: Square, face: Box) -> Body | None:
-        body = self._networks.body(frame, square)
+        body = self._networks.detect_body(frame, square)
         if body is None:
             return None
         distance = np.hypot(*(body.points[_BODY_FACE].mean(axis=0) - face.centre))
@@ -112,18 +112,18 @@ class Tracker:
     def _both_hands(self, frame: Pyramid, body: Body | None, face: Box) -> list[Hand | None]:
         hands: list[Hand | None] = []
         for side, last in enumerate(self._looks[-1].hands if self._looks else [None, None]):
-            hand = self._networks.hand(frame, _dragged(last.seen_in, last.square, _HAND_SLACK)) if last else None
+            hand = self._networks.detect_hand(frame, _dragged(last.seen_in, last.square, _HAND_SLACK)) if last else None
             if hand is None or not _belongs(hand, side, body, face):
                 hand = self._hand_at_wrist(frame, side, body, face) if body else None
             hands.append(hand)
         # In a close-up, the body's network misses a hand whose arm is outside the picture.
         lost = [side for side in (0, 1) if hands[side] is None and not _wrist_seen(body, side)]
         if lost and len(self._looks) % _FACE_SEARCH_EVERY == 0:
-            for palm in self._networks.palms(frame, np.array(face.centre), _PALM_SEARCH * _size(face))[:2]:
+            for palm in self._networks.detect_palms(frame, np.array(face.centre), _PALM_SEARCH * _size(face))[:2]:
                 if all(
                     math.dist(palm.centre, known.square.centre) > _SAME_PALM * palm.side for known in hands if known
                 ):
-                    hand = self._networks.hand(frame, palm)
+                    hand = self._networks.detect_hand(frame, palm)
                     if hand.side in lost and hands[hand.side] is None and _belongs(hand, hand.side, body, face):
                         hands[hand.side] = hand
         left, right = hands
@@ -137,10 +137,10 @@ class Tracker:
         inside = (centre > -0.2 * size).all() and (centre < frame.size + 0.2 * size).all()
         if body.seen[_BODY_HANDS[side]].max() < _MIN_WRIST or not inside:
             return None
-        palms = self._networks.palms(frame, centre, _PALM_SEARCH * size)
+        palms = self._networks.detect_palms(frame, centre, _PALM_SEARCH * size)
         if not palms:
             return None
-        hand = self._networks.hand(frame, min(palms, key=lambda palm: math.dist(palm.centre, centre)))
+        hand = self._networks.detect_hand(frame, min(palms, key=lambda palm: math.dist(palm.centre, centre)))
         return hand if _belongs(hand, side, body, face) else None
 
 

@@ -39,7 +39,7 @@ def extract(
     face: Face | None = None
     for number, frame in enumerate(frames):
         height, width = frame.shape[:2]
-        face = landmarker._in_place(frame, face) if face and _in_place else None
+        face = landmarker._track_without_detector(frame, face) if face and _in_place else None
         face = face or (landmarker.follow(frame, last) if last else None)
         face = _correct(number, frame, face) if _correct else face or next(iter(faces_of(frame, landmarker)), None)
         points.append(face.points if face else np.full((POINTS, 3), np.nan, np.float32))

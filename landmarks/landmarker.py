@@ -165,7 +165,7 @@ class Landmarker:
         detections = self.detector.detect(picture, _MAX_OVERLAP)[:_MOST]
         return [(fitted, each) for each in detections if (fitted := self._mesh.fit(picture, each)) is not None]
 
-    def _in_place(self, frame: np.ndarray, before: Face) -> Face | None:
+    def _track_without_detector(self, frame: np.ndarray, before: Face) -> Face | None:
         """The face ``before`` in the next ``frame``, without the detector; None if it has left the place of its detection."""
         seen = before._sighting
         if seen is None or isinstance(self._mesh, FaceGraph) or seen.drift(before.box) > _DRIFT_BEFORE:

@@ -103,8 +103,8 @@ class ShardCache:
                 else:
                     path.unlink(missing_ok=True)
 
-    def _read_kept(self, sha256: str, start: int, nbytes: int) -> bytes:
-        """What :meth:`_keep` has written there. Anything else is zeros or missing, so the caller must check it."""
+    def _read_cached_range(self, sha256: str, start: int, nbytes: int) -> bytes:
+        """What :meth:`_cache_range` has written there. Anything else is zeros or missing, so the caller must check it."""
         try:
             with (self.folder / (sha256 + _RANGES)).open("rb", buffering=0) as copy:
                 os.utime(copy.fileno())
@@ -112,12 +112,12 @@ class ShardCache:
         except OSError:
             return b""
 
-    def _keep(self, sha256: str, size: int, start: int, data: bytes) -> None:
+    def _cache_range(self, sha256: str, size: int, start: int, data: bytes) -> None:
         """Keep a range of a file of ``size`` bytes, if there is room. Raises ``OSError``."""
         descriptor = os.open(self.folder / (sha256 + _RANGES), os.O_RDWR | os.O_CREAT, 0o644)
         try:
             if os.fstat(descriptor).st_size != size:
-                with self._alone():
+                with self._lock_folder():
                     if self._make_room(descriptor, size)[0] > 0:
                         return
                     os.ftruncate(descriptor, size)
@@ -225,7 +225,7 @@ class ShardCache:
             return
         patient_until = time.monotonic() + _PATIENCE_S
         while True:
-            with self._alone():
+            with self._lock_folder():
                 excess, in_use = self._make_room(descriptor, nbytes)
                 # A download ends by itself, so others wait for it. Those that wait have no size yet.
                 patient = _PART in in_use or (in_use and time.monotonic() < patient_until)
@@ -281,7 +281,7 @@ class ShardCache:
         return excess, in_use
 
     @contextmanager
-    def _alone(self) -> Iterator[None]:
+    def _lock_folder(self) -> Iterator[None]:
         """Keep all others that use the folder from reserving room."""
         descriptor = os.open(self.folder, os.O_RDONLY | os.O_DIRECTORY)
         try:

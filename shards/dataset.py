@@ -122,7 +122,7 @@ class _Revision(Record):
     recut: bool = Field(False, exclude_if=lambda recut: not recut)
     """Whether only the cuts of reviewers have changed, and not the footage."""
 
-    def without(self, rows: set[str]) -> "_Revision":
+    def without_rows(self, rows: set[str]) -> "_Revision":
         """The revision that does not replace these ``rows``."""
         return (
             self.model_copy(update={"replaced": tuple(row for row in self.replaced if row not in rows)})
@@ -207,7 +207,7 @@ class DatasetRecord(SealedRecord):
         return (self.continues[0] if self.continues else self.checksum)[:16]
 
     @property
-    def _before_history(self) -> str | None:
+    def _checksum_before_history(self) -> str | None:
         """The checksum that the dataset had before the first change in ``history``; None without one."""
         return self.continues[-len(self.history) :][0] if self.history and self.continues else None
 
@@ -215,9 +215,9 @@ class DatasetRecord(SealedRecord):
     def _replacements(self) -> list[_Revision]:
         """What does not count: the revisions without the ``restored`` rows, and last the ``unlisted`` rows."""
         back = set(self.restored)
-        return [*(each.without(back) for each in self.revisions), *filter(None, [self.unlisted])]
+        return [*(each.without_rows(back) for each in self.revisions), *filter(None, [self.unlisted])]
 
-    def _succeeding(self, before: "DatasetRecord", cause: _Cause) -> "DatasetRecord":
+    def _with_history_from(self, before: "DatasetRecord", cause: _Cause) -> "DatasetRecord":
         """The same record with the history of ``before``, and with the change since."""
         if not before.complete:
             return self
@@ -244,7 +244,7 @@ class DatasetRecord(SealedRecord):
         """Write ``root/dataset.json`` atomically."""
         self.write(location(root) / name)
 
-    def _give_way(self, root: Path) -> None:
+    def _commit_prepared_files(self, root: Path) -> None:
         """Replace this record and other files of ``root`` by the prepared ones. From the first write on, these count."""
         self.model_copy(update={"has_next": True}).save(root)
         put_in_place(root, RECORD_NAME)

@@ -49,7 +49,7 @@ def resume(state: Mapping[str, Any], plan: Plan) -> int:
     ``plan`` gets the windows that the run began with, so give this very object to the :class:`Loader`. Raises
     :class:`UserError` if it does not continue the run, because of other datasets, other weights or another seed.
     """
-    plan._follow(state["digest"])
+    plan._adopt_window_mode(state["digest"])
     changed = (
         ", because other datasets are given, or clips were added, left out or taken down (to go on after that, give the "
         "state to ShardedDataset as `resuming`)"
@@ -105,13 +105,13 @@ class Loader:
         self._check_fields(datasets)
         self._arrays = _list_filled(datasets)[0].arrays
         self._datasets = tuple(datasets)
-        self._left_out = {base: parts for each in datasets for base, parts in each._left_out().items()}
+        self._left_out = {base: parts for each in datasets for base, parts in each._serialise_left_out().items()}
         self._plan = plan
         self._global_batch = global_batch
         self._rank = rank
         self._world = world
         self._positions = rank_positions(consumed, global_batch, rank, world)
-        self._gaps = self._look()
+        self._gaps = self._poll_gaps()
         """What was taken down when the pending batches were begun."""
         self._emptied: set[int] = set()
         """The datasets whose samples were all taken down."""
@@ -138,10 +138,10 @@ class Loader:
         try:
             while True:
                 while len(self._pending) <= self._ahead:
-                    self._pending.append(self._start(next(self._positions)))
+                    self._pending.append(self._submit_batch(next(self._positions)))
                 pending = self._pending.popleft()
                 damages = [messages for row in pending.rows if (messages := row.result())]
-                if self._gaps == self._look():  # last, because a batch may have waited for any time
+                if self._gaps == self._poll_gaps():  # last, because a batch may have waited for any time
                     break
                 self._rewind(self._consumed)
             self._limit.count(len(pending.rows), damages)
@@ -202,19 +202,19 @@ class Loader:
     def _estimate_sample_nbytes(self) -> int:
         return max(dataset.sample_nbytes for dataset in self._datasets)
 
-    def _look(self) -> list[Gaps]:
-        return [dataset._look() for dataset in self._datasets]
+    def _poll_gaps(self) -> list[Gaps]:
+        return [dataset._poll_gaps() for dataset in self._datasets]
 
     def _rewind(self, consumed: int) -> None:
         """Drop what was read ahead, and go on after ``consumed`` positions."""
         while self._pending:
             for row in self._pending.pop().rows:
                 row.cancel()
-        self._gaps = self._look()
+        self._gaps = self._poll_gaps()
         self._consumed = consumed
         self._positions = rank_positions(consumed, self._global_batch, self._rank, self._world)
 
-    def _start(self, positions: range) -> "_Pending":
+    def _submit_batch(self, positions: range) -> "_Pending":
         """Let the threads read the samples at ``positions``, each into its row of a new batch."""
         assert self._pool is not None
         batch: dict[str, Any] = {
@@ -243,10 +243,10 @@ class Loader:
         for step in range(len(self._datasets)):  # another dataset helps out only if takedowns have emptied this one
             if (number := (own.dataset + step) % len(self._datasets)) in self._emptied:
                 continue
-            for draw in chain([] if step else [own], self._plan._draw_others(position, number)):
+            for draw in chain([] if step else [own], self._plan._draw_replacements(position, number)):
                 dataset = self._datasets[draw.dataset]
                 try:
-                    dataset._read_exactly(draw.sample, partial(self._read_row, dataset, batch, rows, row))
+                    dataset._read_without_fallback(draw.sample, partial(self._read_row, dataset, batch, rows, row))
                     return damages
                 except TakenDown:
                     continue
@@ -265,7 +265,7 @@ class Loader:
         self, dataset: ShardedDataset, batch: dict[str, Any], rows: Mapping[str, Any], row: int, sample: int, /
     ) -> None:
         batch["__key__"][row] = dataset.key(sample)
-        with dataset._fetching(sample):
+        with dataset._prefetch_sample(sample):
             for name in dataset.fields:
                 if name in rows:
                     dataset.read_into(sample, name, rows[name][row])

@@ -95,7 +95,7 @@ class Plan:
     def __reduce__(self) -> tuple[type["Plan"], tuple[tuple[DatasetShape, ...], int, bool]]:
         return Plan, (self.datasets, self.seed, self._fixed_windows)
 
-    def _follow(self, digest: str | None) -> None:
+    def _adopt_window_mode(self, digest: str | None) -> None:
         """Take the other kind of windows if the run with this ``digest`` began with them."""
         other = Plan(self.datasets, self.seed, not self._fixed_windows)
         if other.digest == digest:
@@ -133,9 +133,9 @@ class Plan:
         total = len(self._orders[damaged.dataset])
         if not 1 <= attempt < total:
             raise LookupError(f"position {position}: {total} samples leave no replacement number {attempt}")
-        return next(islice(self._draw_others(position, damaged.dataset), attempt - 1, None))
+        return next(islice(self._draw_replacements(position, damaged.dataset), attempt - 1, None))
 
-    def _draw_others(self, position: int, dataset: int) -> Iterator[Draw]:
+    def _draw_replacements(self, position: int, dataset: int) -> Iterator[Draw]:
         """All samples of ``dataset`` but the one at ``position``, in the order in which they replace it."""
         own = self.at(position)
         but = own.sample if own.dataset == dataset else None

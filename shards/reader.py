@@ -121,15 +121,15 @@ class ShardedDataset:
         self._join = join.without(skipped.to_skip(join, leave_out=leave_out, begun=begun))
         self._is_named = leave_out or join.has_history
         warn_of_missing_steps(files.root, join.latest)
-        self._begin()
+        self._initialise_reading()
 
-    def _begin(self) -> None:
+    def _initialise_reading(self) -> None:
         self._ends = list(accumulate(self.shard_sizes))
         self._thread = threading.local()
-        self._forget_files()
+        self._reset_open_files()
         if self.excluded_count:
             self._report_excluded()
-        self.arrays, self.sample_nbytes = self._watch.guard(lambda _: self._look_at_first_shard())
+        self.arrays, self.sample_nbytes = self._watch.read_with_retry(lambda _: self._look_at_first_shard())
 
     arrays: Mapping[str, tuple[torch.dtype, tuple[int, ...]]]
     """The dtype and shape of each field that is an array, taken from the first shard."""
@@ -170,7 +170,7 @@ class ShardedDataset:
         """The samples that are left out: clip id and layer. Raises :class:`DamageError` if an index cannot be read."""
         return self._join.excluded()
 
-    def _left_out(self) -> skipped.Stored:
+    def _serialise_left_out(self) -> skipped.Stored:
         """What ``resuming`` needs; empty if it needs nothing, see :data:`UNNAMED`."""
         by_part = {part.base.part: part.skipped for part in self._join.parts if part.skipped}
         return skipped.stored(self._join.base, by_part) if by_part or self._is_named else {}
@@ -189,11 +189,11 @@ class ShardedDataset:
         Raises ``IndexError``, and :class:`DamageError` that names file and member if any byte is not as it was written.
         Raises :class:`UserError` if all samples were taken down.
         """
-        return self._read_or_other(i, self._read_sample)
+        return self._read_with_fallback(i, self._read_sample)
 
     def _read_sample(self, i: int) -> dict[str, Any]:
         sample: dict[str, Any] = {"__key__": self.key(i)}
-        with self._fetching(i):
+        with self._prefetch_sample(i):
             for field in self._fields:
                 shape = self.shape(i, field)
                 if shape is None:
@@ -205,12 +205,12 @@ class ShardedDataset:
 
     def key(self, i: int) -> str:
         """The clip id of sample ``i``. Raises :class:`DamageError` if its shard cannot be opened."""
-        shard, row = self._read_or_other(i, self._locate)
+        shard, row = self._read_with_fallback(i, self._locate)
         return shard.keys[row]
 
     def shape(self, i: int, field: str) -> tuple[int, ...] | None:
         """The shape of an array of sample ``i``; ``None`` for other files. Raises :class:`DamageError` like :meth:`key`."""
-        shard, row = self._read_or_other(i, self._locate)
+        shard, row = self._read_with_fallback(i, self._locate)
         return shard.fields[field].shape(row)
 
     def read_into(self, i: int, field: str, out: torch.Tensor | memoryview | npt.NDArray[Any]) -> None:
@@ -222,47 +222,47 @@ class ShardedDataset:
         if isinstance(out, torch.Tensor):
             out = out.view(-1).view(torch.uint8).numpy()
         target = np.frombuffer(out, np.uint8)
-        self._read_or_other(i, lambda number: self._read(number, field, target))
+        self._read_with_fallback(i, lambda number: self._read(number, field, target))
 
     def read_file(self, i: int, field: str) -> Any:
         """A field of sample ``i`` that is not an array: JSON decoded, other files as bytes.
 
         Raises :class:`DamageError` that names file and member.
         """
-        return self._read_or_other(i, lambda number: self._read_file(number, field))
+        return self._read_with_fallback(i, lambda number: self._read_file(number, field))
 
-    def _read_or_other(self, i: int, read: Callable[[int], _T]) -> _T:
+    def _read_with_fallback(self, i: int, read: Callable[[int], _T]) -> _T:
         """``read(i)``, or the same of the sample that stands in for it. Calls within ``read`` stay with that sample."""
         if hasattr(self._thread, "is_reading"):
             return read(i)
         for number in chain([i], self._draw_stand_ins(i)):
             with contextlib.suppress(TakenDown):
-                return self._read_exactly(number, read)
+                return self._read_without_fallback(number, read)
         raise _all_taken_down([self])
 
     def _draw_stand_ins(self, i: int) -> Iterator[int]:
         own = int(i) % len(self)
         yield from _draw_numbers(len(self), own, "stand-in", own)
 
-    def _read_exactly(self, i: int, read: Callable[[int], _T]) -> _T:
+    def _read_without_fallback(self, i: int, read: Callable[[int], _T]) -> _T:
         """``read(i)``, even if a takedown replaces the files meanwhile. Raises :class:`TakenDown` if it has hit ``i``."""
         self._thread.is_reading = True
         try:
-            return self._watch.guard(lambda _: read(i))
+            return self._watch.read_with_retry(lambda _: read(i))
         finally:
             del self._thread.is_reading
 
-    def _look(self) -> Gaps:
+    def _poll_gaps(self) -> Gaps:
         """What takedowns have removed. It is another object if what was read before may be out of date."""
-        self._watch.look()
-        return self._follow().gaps
+        self._watch.poll_gaps()
+        return self._refresh_join().gaps
 
-    def _follow(self) -> Join:
+    def _refresh_join(self) -> Join:
         """Let go of the files from before a fork or a takedown. Returns the join that counts now."""
         if os.getpid() != self._process:
             with _AFTER_FORK:  # the parent's threads, which may hold the other locks, are not in this process
                 if os.getpid() != self._process:
-                    self._forget_files()
+                    self._reset_open_files()
         if self._join.gaps is not self._watch.gaps:
             with self._lock:
                 if self._join.gaps is not (gaps := self._watch.gaps):
@@ -285,7 +285,7 @@ class ShardedDataset:
         return shard.fields[field].read(row, target, lambda buffers, _: _copy(fetched[field], buffers))
 
     @contextlib.contextmanager
-    def _fetching(self, i: int) -> Iterator[None]:
+    def _prefetch_sample(self, i: int) -> Iterator[None]:
         """For a thread that reads all fields of sample ``i`` in the block: remote ones are fetched together."""
         key = (threading.get_ident(), i)
         if self._is_remote:
@@ -330,7 +330,7 @@ class ShardedDataset:
 
     def _shard(self, number: int) -> "_OpenShard":
         """The shard, which is opened if necessary. A damaged one is remembered and always raises the same error."""
-        self._follow()
+        self._refresh_join()
         with self._lock:
             if number in self._damaged:
                 raise DamageError(self._damaged[number])
@@ -373,7 +373,9 @@ class ShardedDataset:
             field: _OpenField(tars[name.layer], rows[name.layer].fields[name.field], keys, places[name.layer])
             for field, name in self._names.items()
         }
-        shard = _OpenShard(number, keys, fields, {}, {}, {row for row, key in enumerate(keys) if join.gaps.has(key)})
+        shard = _OpenShard(
+            number, keys, fields, {}, {}, {row for row, key in enumerate(keys) if join.gaps.is_removed(key)}
+        )
         for layer, file in part.files.items():
             now = join.gaps.locate(file)
             if files.cache is None:
@@ -424,7 +426,7 @@ class ShardedDataset:
             raise failure
         return {}, 0
 
-    def _forget_files(self) -> None:
+    def _reset_open_files(self) -> None:
         """Start with no open files. The descriptors of a shard are closed when nobody reads it any more."""
         self._lock = threading.Lock()
         self._opening = [threading.Lock() for _ in range(_OPENING_LOCKS)]
@@ -447,7 +449,7 @@ class ShardedDataset:
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         self.__dict__.update(state, _thread=threading.local())
-        self._forget_files()
+        self._reset_open_files()
 
 
 def _all_taken_down(datasets: Sequence[ShardedDataset]) -> UserError:

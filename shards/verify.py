@@ -147,20 +147,20 @@ class _Layer:
     done: str
     remedy: str
 
-    def fragment(self, part: int) -> Path:
+    def fragment_path(self, part: int) -> Path:
         if self.name == BASE_LAYER:
             return ledger_path(self.root, part)
         return layer_ledger_path(self.root, self.name, part)
 
     def fragment_file(self, part: int) -> str:
-        return str(self.fragment(part).relative_to(self.root))
+        return str(self.fragment_path(part).relative_to(self.root))
 
     def known_files(self, blocks: int) -> set[Path]:
         """All files that belong to the layer: its ledger fragments, and the tars and indexes of its parts.
 
         Parts are those that the record lists or, as long as it lists none, those that a fragment commits.
         """
-        known = {self.fragment(part) for part in range(blocks)}
+        known = {self.fragment_path(part) for part in range(blocks)}
         parts = {file.part for file in self.record.shards}
         if not self.record.complete:
             parts |= {
@@ -171,7 +171,7 @@ class _Layer:
         return known
 
     def _has_fragment(self, part: int) -> bool:
-        return _exists(self.fragment(part))
+        return _exists(self.fragment_path(part))
 
     def check_record(self, blocks: int) -> Iterator[Problem]:
         """A finished record lists the tar of every part exactly once, and every ledger fragment."""
@@ -211,7 +211,7 @@ class _Layer:
         return fragment, problems
 
     def _read_fragment(self, part: int) -> tuple[_Fragment | None, list[Problem]]:
-        path = self.fragment(part)
+        path = self.fragment_path(part)
         file = self.fragment_file(part)
         if not _exists(path):
             return None, [Problem(file, None, f"the ledger fragment of block {part} is missing; {self.remedy}")]

@@ -40,7 +40,7 @@ def install() -> None:
     """Networks that are loaded from now on keep their answers in the temporary folder of the run."""
     folder = Path(tempfile.gettempdir()) / "answers"
     folder.mkdir(exist_ok=True)
-    _load_on_demand(Dino, "describe")
+    _load_on_demand(Dino, "extract_patch_features")
     for kind, name in _METHODS.items():
         _remember(kind, name, folder)
 

@@ -26,7 +26,7 @@ class LeftOut:
     note: str | None = None
 
     @classmethod
-    def of(cls, job: Job) -> "LeftOut":
+    def from_job(cls, job: Job) -> "LeftOut":
         """What the run in ``job.out`` has stored, or else what its datasets say now. Raises :class:`UserError`."""
         held_out = [] if job.held_out is None else [job.held_out]
         if not job.resume or RECORD not in file_names(job.out):
@@ -39,7 +39,7 @@ class LeftOut:
         is_same = all(each.checksum in held or find_earlier(each, held) for each in records)
         return cls(data, held if is_same else _now(job, held_out), _note(job, data))
 
-    def record(self) -> dict[str, dict[str, Stored]]:
+    def to_record(self) -> dict[str, dict[str, Stored]]:
         """Its part of ``run.json``."""
         return {KEY: {"data": self.data, "held_out": self.held_out}}
 
@@ -62,7 +62,7 @@ def _note(job: Job, begun: Stored) -> str | None:
             then = find_earlier(record, begun) or record.checksum
             blocks = record.grown_from.get(then, record.manifest.blocks)
             later = _ids(now.get(record.checksum, {}), blocks) - _ids(begun.get(then, {}), blocks)
-            since += len(later) - sum(map(Gaps.find(record, then).has, later))
+            since += len(later) - sum(map(Gaps.find(record, then).is_removed, later))
             has_grown |= blocks < record.manifest.blocks
     except UserError:  # the run needs none of these files
         return None

@@ -53,7 +53,7 @@ def check_room(
     ahead = sizes[position.stage + (position.stage_step == config.stages[position.stage].steps) :]
     if not ahead:
         return
-    hosts = checkpoints._agree(socket.gethostname)
+    hosts = checkpoints._gather_results(socket.gethostname)
     if checkpoints._scratch is None:
         folder = checkpoints._folder
         remedy = "make room"
@@ -127,7 +127,7 @@ class Saver:
         return deadline
 
     def _is_past(self, deadline: float) -> bool:
-        return any(self._checkpoints._agree(lambda: time.monotonic() >= deadline))
+        return any(self._checkpoints._gather_results(lambda: time.monotonic() >= deadline))
 
     def _say(self, level: int, line: str) -> None:
         if self._world.first:

@@ -153,8 +153,8 @@ class Checkpoints:
         self._scratch: Scratch | None = None
         """Where files are written before they are uploaded."""
         self._is_quiet = False
-        self._agree(self._clean)
-        self._has_any = self._agree(lambda: self._rank == 0 and bool(_steps(self._folder)))[0]
+        self._gather_results(self._clean)
+        self._has_any = self._gather_results(lambda: self._rank == 0 and bool(_steps(self._folder)))[0]
 
     def due(self, step: int) -> bool:
         """Whether to save after step ``step``."""
@@ -202,7 +202,7 @@ class Checkpoints:
     def latest(self) -> Checkpoint | None:
         """The newest whole checkpoint, the same on all ranks. Newer ones that are damaged are named in a warning."""
         self.wait()
-        return self._agree(lambda: _find_whole(self._list_steps()) if self._rank == 0 else None)[0]
+        return self._gather_results(lambda: _find_whole(self._list_steps()) if self._rank == 0 else None)[0]
 
     def find_resumable(self) -> Checkpoint | None:
         """Like :meth:`latest`, but also skips checkpoints with a wrong checksum. None means that none was ever saved.
@@ -219,7 +219,7 @@ class Checkpoints:
                 self._damaged.add(checkpoint.path)
                 if self._rank == 0:
                     logger.warning(_SKIPPING, error)
-        if self._agree(lambda: self._rank == 0 and bool(_steps(self._folder)))[0]:
+        if self._gather_results(lambda: self._rank == 0 and bool(_steps(self._folder)))[0]:
             raise UserError(
                 f"every checkpoint in {self._folder} is damaged; restore one from a backup, or choose another --out to "
                 "start again"
@@ -292,22 +292,22 @@ class Checkpoints:
         target = self._folder / f"step-{step:08d}"
         written = _temporary(target) if self._scratch is None else self._scratch.file()
         try:
-            if self._agree(lambda: self._begin(written, target, facts))[0]:
+            if self._gather_results(lambda: self._prepare_target(written, target, facts))[0]:
                 return None
             # Copying ahead waits for this thread's current GPU, the first one, wherever the tensors are.
             dcp_save(tensors, storage_writer=_Writer(written, per_thread_copy_ahead=0), process_group=self._group)
             files: dict[str, dict[str, int]] = {}
             writers: dict[str, str] = {}
-            for host, share in self._agree(lambda: (socket.gethostname(), self._hand_over(written, target))):
+            for host, share in self._gather_results(lambda: (socket.gethostname(), self._hand_over(written, target))):
                 files.update(share)
                 writers.update(dict.fromkeys(share, host))
             folder = target if is_remote(target) else written
-            if missing := self._agree(lambda: _wait_for_files(folder, files) if self._rank == 0 else [])[0]:
+            if missing := self._gather_results(lambda: _wait_for_files(folder, files) if self._rank == 0 else [])[0]:
                 return (
                     f"rank 0 does not see all of {missing[0]}, which {writers[missing[0]]} wrote; check that both have "
                     f"the same {self._folder}"
                 )
-            self._agree(lambda: self._commit(written, target, step, facts, files))
+            self._gather_results(lambda: self._commit(written, target, step, facts, files))
         except (Exception, CheckpointException) as error:  # CheckpointException is not an Exception
             # Whatever the error is, the model in memory is worth more than this copy of it.
             return _why(error)
@@ -316,7 +316,7 @@ class Checkpoints:
                 shutil.rmtree(written, ignore_errors=True)
         return None
 
-    def _begin(self, written: Path, target: Path, facts: dict[str, Any]) -> bool:
+    def _prepare_target(self, written: Path, target: Path, facts: dict[str, Any]) -> bool:
         """Make room for ``target``. Returns True if it already exists, as when a run is stopped right after resuming."""
         if self._rank != 0:
             return False
@@ -397,13 +397,13 @@ class Checkpoints:
             names = names[self._rank :: dist.get_world_size()]
         for _ in range(1 + is_copied):  # perhaps only the first copy is damaged
             with ExitStack() as reading:
-                folder = self._agree(partial(self._open, checkpoint, reading))[self._rank]
-                wrong = self._agree(partial(_find_wrong_files, checkpoint, folder, names))
+                folder = self._gather_results(partial(self._open, checkpoint, reading))[self._rank]
+                wrong = self._gather_results(partial(_find_wrong_files, checkpoint, folder, names))
                 if not any(wrong):
                     yield folder
                     return
                 if is_copied:
-                    self._agree(partial(_remove_copies, folder, wrong[self._rank]))
+                    self._gather_results(partial(_remove_copies, folder, wrong[self._rank]))
         raise _DamagedError(f"{checkpoint.path / max(wrong)[0]} is damaged: its checksum does not match")
 
     def _open(self, checkpoint: Checkpoint, reading: ExitStack) -> Path:
@@ -411,7 +411,7 @@ class Checkpoints:
             return checkpoint.path
         return reading.enter_context(borrowed_folder(str(checkpoint.path), self._copies()))
 
-    def _agree(self, action: Callable[[], T]) -> list[T]:
+    def _gather_results(self, action: Callable[[], T]) -> list[T]:
         """Results of ``action`` by rank. An error on any rank is raised on every rank."""
         mine: tuple[T | None, str | None]
         try:

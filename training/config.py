@@ -124,7 +124,7 @@ class RenderConfig(Section):
         return self.mode in ("first", "animate")
 
     @property
-    def _travels(self) -> bool:
+    def _has_head_translation(self) -> bool:
         return self.mode in ("self", "first")
 
 

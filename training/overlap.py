@@ -53,7 +53,7 @@ class _ClipSet:
         return list_tracks(self.root, self.clips).append_column("clip_id", self.clips["clip_id"])
 
     @cached_property
-    def states(self) -> set[str]:
+    def version_checksums(self) -> set[str]:
         """The checksum prefixes of all versions of this dataset, and of the datasets that it was copied from.
 
         Two datasets that share one come from the same build. The set is empty if the dataset's record is unreadable.
@@ -199,7 +199,7 @@ def _describe_overlap(val_set: _ClipSet, train_sets: Sequence[_ClipSet], train_l
     # Person ids are only comparable within one build. Across builds, compare the face embeddings instead.
     uncompared_names = []
     for train_set, was_compared in zip(train_sets, signatures_compared, strict=True):
-        if val_set.states.isdisjoint(train_set.states):
+        if val_set.version_checksums.isdisjoint(train_set.version_checksums):
             if (matches := find_alike(val_set.root, val_set.tracks, train_set.root, train_set.tracks)) is not None:
                 similar_clip_ids |= matches
             elif not was_compared:
@@ -270,7 +270,11 @@ def _count_shared_people_and_sources(val_set: _ClipSet, train_sets: Sequence[_Cl
         sources = set(val_tracks["source"].to_pylist()).intersection(train_set.tracks["source"].to_pylist())
         # If people were identified before the split, one video may rightly give different people to each side. It then
         # counts as shared only if one of its tracks has no person id.
-        if has_people(val_set.root) and has_people(train_set.root) and val_set.states & train_set.states:
+        if (
+            has_people(val_set.root)
+            and has_people(train_set.root)
+            and val_set.version_checksums & train_set.version_checksums
+        ):
             all_tracks = pa.concat_tables([val_tracks, train_set.tracks])
             sources.intersection_update(all_tracks["source"].filter(all_tracks["person"].is_null()).to_pylist())
         shared_sources |= sources

@@ -73,7 +73,7 @@ def _launch(job: Job, address: str | None, workers: int | None) -> None:
         if not gpus:  # what the ranks print stays on their nodes
             warn_if_large(job.config, cores=ranks)
         sources = list_sources([*job.data, job.held_out], find_pending_start(job))
-        with making_folder(job.out), needing(Need.of("output", job.out), *sources.values()), showing_warnings():
+        with making_folder(job.out), needing(Need.from_path("output", job.out), *sources.values()), showing_warnings():
             _run_to_the_end(job, ranks, "GPU" if gpus else "CPU")
     finally:
         ray.shutdown()

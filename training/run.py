@@ -109,9 +109,9 @@ def train(job: Job) -> bool:
             job = _rehearsal.shortened(job, world.world)
             run_on_first(world, partial(_rehearsal.clear, job.out))
         check_ranks(job, world, cleanup)
-        run = _Run(_fit_to_gpus(job, world), world, state.fail)
+        run = _Run(_fit_to_gpus(job, world), world, state.record_failure)
         state.renew()  # a new run has its folder only now
-        return run.go()
+        return run.run_stages()
 
 
 class _Run:
@@ -128,7 +128,7 @@ class _Run:
         self._world = world
         self._launcher = job._launcher or detect_launcher(world.world)
         # One rank decides, since a reviewer may drop a clip while the ranks start.
-        self._left_out = run_on_first(world, partial(LeftOut.of, job))
+        self._left_out = run_on_first(world, partial(LeftOut.from_job, job))
         if drawn := split.drawn if split else None:
             self._left_out = replace(self._left_out, data=drawn.data, held_out=drawn.held_out)
         self._begun = run_on_first(world, partial(_find_begun_order, job))
@@ -141,7 +141,7 @@ class _Run:
         self._digest = data.plan.digest
         self._drawings = data.drawings
         self._tokens = run_on_first(world, partial(check_towers, job))
-        self._course = run_on_first(world, lambda: set_course(job, self._record(), data.plan))
+        self._course = run_on_first(world, lambda: set_course(job, self._build_record(), data.plan))
         run_on_first(world, partial(record_run, job.out, job.data, is_new=job.rehearsal or not job.resume))
         self._split_notes = drawn.notes if drawn else ()
         if drawn and job.held_out and not job.rehearsal:
@@ -151,7 +151,7 @@ class _Run:
         self._sharding_note = _describe_sharding(job.config, world)
         self._upload: Callable[[], None] = lambda: None
 
-    def go(self) -> bool:
+    def run_stages(self) -> bool:
         """Train the remaining stages. Returns whether the run is complete."""
         if not self._world.first:  # which alone writes files that grow
             return self._train(self._job.out)
@@ -261,7 +261,7 @@ class _Run:
             stopping = False
             until = position.stage_step + 1 if self._job.rehearsal else at.steps
             while position.stage_step < until and not stopping:
-                watched = self._watched(batches, reporter, metrics, heartbeat, position.step)
+                watched = self._iter_timed_batches(batches, reporter, metrics, heartbeat, position.step)
                 with self._telling_remedy(position.stage, choice):
                     result = stage.step(watched, position.stage_step)
                 position = position.after_step(config.batch.size)
@@ -307,7 +307,7 @@ class _Run:
                 remedy = f"resume with less: {suggest_resume(self._job.out, less, launcher=self._launcher)}"
             raise UserError(f"{told}; {remedy}") from error
 
-    def _watched(
+    def _iter_timed_batches(
         self, batches: Batches, reporter: Reporter, metrics: Metrics, heartbeat: Heartbeat, step: int
     ) -> Iterator[Prepared]:
         """Yields the ``batches`` of a step, measures how long each one is waited for, and reports progress."""
@@ -356,7 +356,7 @@ class _Run:
         def open_clips() -> tuple[Validation, dict[int, int]]:
             held_out = (ShuffledHeldOut if self._split else HeldOut)(root, data.recipe, self._left_out.held_out)
             found = find_strangers(root, held_out, config.samples) if self._world.first else {}
-            guard.meet()
+            guard.sync_failures()
             strangers = run_on_first(self._world, lambda: found)
             if "face" in taught and not strangers:
                 metrics.say("note: the held-out data seems to show one person, so the use of face tokens is unchecked")
@@ -421,10 +421,10 @@ class _Run:
             seed=config.seed,
         )
         data = TrainingData(self._job.data, recipe, self._left_out.data)
-        data.plan._follow(self._begun)
+        data.plan._adopt_window_mode(self._begun)
         return data
 
-    def _record(self) -> dict[str, Any]:
+    def _build_record(self) -> dict[str, Any]:
         """The record that :func:`faceloom.training.run_folder.claim` takes."""
         job = self._job
         config = self._config
@@ -437,8 +437,8 @@ class _Run:
             LAUNCHER: asdict(self._launcher),
             "data": [str(root.absolute()) for root in job.data],
             "held_out": None if job.held_out is None else str(job.held_out.absolute()),
-            **self._left_out.record(),
-            **(self._split.record() if self._split else {}),
+            **self._left_out.to_record(),
+            **(self._split.to_record() if self._split else {}),
             **({_rehearsal.MARK: True} if job.rehearsal else {}),
         }
 

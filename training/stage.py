@@ -134,7 +134,7 @@ class Stage:
         weights: list[tuple[float, float]] = []
         suspects: list[tuple[str, ...]] = []
         for micro in range(micro_batches):
-            prepared = self._move(next(batches))
+            prepared = self._move_to_device(next(batches))
             inputs, target, weight = model_inputs(prepared, self._schedule, self._encoder, self.dtype)
             with accumulation(self.model, last=micro == micro_batches - 1):
                 of_samples = velocity_loss(self.model(**inputs), target, weight)
@@ -155,12 +155,12 @@ class Stage:
             if self.ema is not None:
                 self.ema.update()
         else:
-            self._skip(number, found, [clip for clips in suspects for clip in clips])
+            self._record_skipped_step(number, found, [clip for clips in suspects for clip in clips])
         self._optimizer.zero_grad(set_to_none=True)
         mean_weight, above_1 = (sum(values) / micro_batches for values in zip(*weights, strict=True))
         return StepResult(found, mean_weight, above_1, grad_norm, rate)
 
-    def _move(self, batch: Prepared) -> Prepared:
+    def _move_to_device(self, batch: Prepared) -> Prepared:
         """Move ``batch`` to the device. Drawings for a frozen guider stay on the host, where its cache compares them."""
         if self._guider_cache is None:
             return batch.to(self._world.device)
@@ -176,7 +176,7 @@ class Stage:
             "of trainable, or, for the guider, set landmarks: rendered"
         )
 
-    def _skip(self, number: int, losses: list[float], clips: list[str]) -> None:
+    def _record_skipped_step(self, number: int, losses: list[float], clips: list[str]) -> None:
         self._skipped += 1
         bad = [clip for clip, loss in zip(clips, losses, strict=True) if not math.isfinite(loss)]
         of = f"the loss of {', '.join(bad)}" if bad else "the gradient, though not the loss of any clip on this rank,"

@@ -38,9 +38,9 @@ def growing_files(
     uploads = _Uploads(folder, out, every_s)
     uploads.start()
     try:
-        yield folder, uploads.now
+        yield folder, uploads.upload_changes
     finally:
-        uploads.end()
+        uploads.finish()
         shutil.rmtree(scratch, ignore_errors=True)
 
 
@@ -59,9 +59,9 @@ class _Uploads(threading.Thread):
 
     def run(self) -> None:
         while not self._ended.wait(self._every_s):
-            self.now()
+            self.upload_changes()
 
-    def now(self) -> None:
+    def upload_changes(self) -> None:
         """Upload what has changed."""
         with self._one_at_a_time:
             for path in files_below(self._folder):
@@ -79,8 +79,8 @@ class _Uploads(threading.Thread):
                         logger.warning("%s cannot be uploaded: %s; training continues", path.name, error)
                     return
 
-    def end(self) -> None:
+    def finish(self) -> None:
         """Upload the rest."""
         self._ended.set()
         self.join()
-        self.now()
+        self.upload_changes()

@@ -82,16 +82,16 @@ class Validation:
         others = tuple(_INPUTS) if count > 1 else ()
         found = torch.zeros(count, len(timesteps), 1 + len(others), dtype=torch.float64, device=self._world.device)
         with _evaluating(model):
-            for number, own in self._turns(count):
-                neighbour = self._inputs((number + 1) % count, timesteps[0]).arguments
+            for number, own in self._iter_rank_clips(count):
+                neighbour = self._build_inputs((number + 1) % count, timesteps[0]).arguments
                 for column, timestep in enumerate(timesteps):
-                    inputs = self._inputs(number, timestep)
+                    inputs = self._build_inputs(number, timestep)
                     given = [inputs.arguments, *(_exchanged(inputs.arguments, neighbour, name) for name in others)]
                     for kind, arguments in enumerate(given):
                         loss = velocity_loss(model(**arguments), inputs.target, inputs.weight)
                         if own:
                             found[number, column, kind] = loss[0]
-        self._guard.meet()
+        self._guard.sync_failures()
         # Each entry comes from one rank and is 0 on all others, so the sum is exact.
         dist.all_reduce(found)
         means = found.cpu().mean(dim=(0, 1)).tolist()
@@ -119,7 +119,7 @@ class Validation:
             "the validation videos": lambda: self._score_videos(model, step, strangers) if self._config.videos else {},
         }
         values: dict[str, float] = {}
-        with self._guard.watching(model):
+        with self._guard.watch_model(model):
             for part, measure in parts.items():
                 values |= self._guard.attempt(f"{part} of step {step}", measure) or {}
         return values
@@ -130,7 +130,7 @@ class Validation:
         redrawer = Redrawer(self._held_out)
         found = torch.zeros(count, len(INPUTS), 2, dtype=torch.float64, device=self._world.device)
         with _evaluating(model):
-            for number, own in self._turns(count):
+            for number, own in self._iter_rank_clips(count):
                 fields = self._held_out._read_landmarks(number)
                 frozen, masks = (
                     self._freeze(fields, redrawer),
@@ -138,17 +138,17 @@ class Validation:
                 )
                 face = self._held_out.prepared([strangers[number]], 0).face_tokens if number in strangers else None
                 for timestep in list_noisy_timesteps(self._config):
-                    losses = compare_losses(model, self._inputs(number, timestep), frozen, face, masks)
+                    losses = compare_losses(model, self._build_inputs(number, timestep), frozen, face, masks)
                     if own:
                         found[number] += losses
-        self._guard.meet()
+        self._guard.sync_failures()
         dist.all_reduce(found)
         return summarise_ratios((found[..., 1] / found[..., 0]).cpu().numpy())
 
     def _freeze(self, fields: Mapping[str, Any], redrawer: Redrawer) -> tuple[Tensor, Tensor] | None:
         frozen = self._frozen.get(fields["__key__"])
         with self._doing_without("uses_head and uses_lips"):
-            frozen = frozen or redrawer.freeze(fields)
+            frozen = frozen or redrawer.draw_frozen_landmarks(fields)
             if self._held_out.recipe.landmarks == "cached":  # latents are small, and slow to make
                 self._frozen[fields["__key__"]] = frozen
         return frozen
@@ -168,7 +168,7 @@ class Validation:
                 scores = score_video(made[driven], true[driven], reference[0])
                 mine.append({f"{'self' if 'truth' in panels else 'cross'}/{name}": scores[name] for name in scores})
         ranks: list[Any] = [None] * self._world.world
-        self._guard.meet()
+        self._guard.sync_failures()
         dist.all_gather_object(ranks, mine)
         return average_scores([video for rank in ranks for video in rank])
 
@@ -181,7 +181,7 @@ class Validation:
         folder = self._out / "validation" / f"step-{step:08d}"
         codec = None
         with _evaluating(model):
-            for turn, own in self._turns(len(pairs)):
+            for turn, own in self._iter_rank_clips(len(pairs)):
                 number, driver = pairs[turn]
                 prepared = self._held_out.prepared([number], _NOTHING_BUT_NOISE).to(self._world.device)
                 arguments = model_inputs(prepared, self._schedule, None, self._dtype).arguments
@@ -223,13 +223,13 @@ class Validation:
             config = config.model_copy(update={"tiling": True})
         return load_codec(config)
 
-    def _turns(self, count: int) -> Iterator[tuple[int, bool]]:
+    def _iter_rank_clips(self, count: int) -> Iterator[tuple[int, bool]]:
         """Numbers of this rank's clips out of ``count``, equally many on each rank; False marks repeats, to be discarded."""
         for begin in range(0, count, self._world.world):
             number = begin + self._world.rank
             yield number % count, number < count
 
-    def _inputs(self, number: int, timestep: int) -> Inputs:
+    def _build_inputs(self, number: int, timestep: int) -> Inputs:
         prepared = self._held_out.prepared([number], timestep).to(self._world.device)
         return model_inputs(prepared, self._schedule, None, self._dtype)
 

@@ -115,18 +115,20 @@ def main() -> None:
         audio = read_sound(str(file), start_s, length_s, False, SOUND_RATE, 1)
         if audio is None:
             parser.error(f"{file} has no audio")
-        said = Recording.of(audio[0], 0.0, tools).said(0, length_s)
+        said = Recording.from_audio(audio[0], 0.0, tools).transcribe(0, length_s)
         clips += scored(file.parent.name, file.with_suffix(".txt").read_text("utf-8-sig"), said)
         seconds += length_s
     print(f"{len(files)} files, {seconds:.0f} s; words are quoted from a confidence of {LEAST_CONFIDENCE}\n")
     print(f"| confidence | clips | errors | wrong |\n{'|---' * 4}|")
     for low, high in pairwise(_BANDS):
-        band = [c for c in clips if c.said.is_whole and c.said.words and low < (c.said.confidence or 0) <= high]
+        band = [
+            c for c in clips if c.said.covers_all_speech and c.said.words and low < (c.said.confidence or 0) <= high
+        ]
         print(f"| {low} to {high} | {cells(band)} |")
     print(f"\n| group | clips | quoted before | errors | wrong | quoted | errors | wrong |\n{'|---' * 8}|")
     for group in [*dict.fromkeys(c.group for c in clips), None]:
         own = [c for c in clips if group in (None, c.group)]
-        before, now = [c for c in own if c.said.complete and c.said.words], [c for c in own if c.said.understood]
+        before, now = [c for c in own if c.said.complete and c.said.words], [c for c in own if c.said.reliable_text]
         print(f"| {group or 'all'} | {len(own)} | {cells(before)} | {cells(now)} |")
 
 

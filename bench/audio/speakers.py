@@ -226,7 +226,7 @@ def score(mixture: Mixture, seen: Sequence[Lips], finder: SpeechFinder) -> Count
 def passing(kind: str, made: Iterable[Mixture], finder: SpeechFinder) -> Iterator[tuple[bool, bool]]:
     """For each window in a person's own turn, whether it passes the rules of `build`, and the same by the whole shot."""
     with tempfile.TemporaryDirectory() as folder:
-        config, file = Recipe("ltx2").settings(), Path(folder) / "sound.wav"
+        config, file = Recipe("ltx2").make_config(), Path(folder) / "sound.wav"
         tools = SoundTools(finder, LipSync.read())
         by_turn, by_shot = (
             Ready(config.sound.model_copy(update={"own_turns": each}).using(tools)) for each in (True, False)

@@ -199,7 +199,9 @@ def main() -> None:
     for model in arguments.models:
         measure = Transcription(model=model)
         tools, began = measure.load("cpu"), time.process_time()
-        found = [Recording.of(each.audio, 0.0, tools).said(0, len(each.audio) / SOUND_RATE) for each in spoken]
+        found = [
+            Recording.from_audio(each.audio, 0.0, tools).transcribe(0, len(each.audio) / SOUND_RATE) for each in spoken
+        ]
         cpu, pairs = (time.process_time() - began) / seconds, list(zip(spoken, found, strict=True))
         wrong = sum(errors(true.said.text, said.text) for true, said in pairs)
         in_clips = sum(
@@ -209,14 +211,16 @@ def main() -> None:
         )
         off_ms = 1000 * np.abs([s for true, said in pairs for s in start_errors_s(true.said.words, said.words)])
         free = [all(not w.start_s < at < w.end_s for w in said.words) for true, said in pairs for at in true.pauses_s]
-        invented = sum(len(Recording.of(audio, 0.0, tools).said(0, _WITHOUT_S).words) for audio in without)
+        invented = sum(
+            len(Recording.from_audio(audio, 0.0, tools).transcribe(0, _WITHOUT_S).words) for audio in without
+        )
         print(
             f"| {model} | {wrong / words:.1%} | {in_clips / words:.1%} | {np.median(off_ms):.0f} ms, "
             f"{np.percentile(off_ms, 95):.0f} ms | {np.mean(free):.0%} | {cpu:.2f} | {invented} |",
             flush=True,
         )
         if not arguments.no_plain:
-            plain, began = plain_whisper(measure._folder()), time.process_time()
+            plain, began = plain_whisper(measure._fetch_model_folder()), time.process_time()
             wrong = sum(errors(each.said.text, plain(each.audio)) for each in spoken)
             cpu, invented = (time.process_time() - began) / seconds, sum(len(plain_words(plain(a))) for a in without)
             print(f"| plain | {wrong / words:.1%} | | | | {cpu:.2f} | {invented} |", flush=True)

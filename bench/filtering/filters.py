@@ -125,7 +125,9 @@ def settings_of(source: str | None, *, curate: bool) -> CurationConfig:
     """The config ``source`` on top of the defaults of ``curate``, or else of the recipe with all of its windows."""
     if curate:
         return with_measures(config.load(CurationConfig, source))
-    return Recipe(config=source, overrides=[f"window.most={Recipe().settings().window.most}", KEEP_REPLAYS]).settings()
+    return Recipe(
+        config=source, overrides=[f"window.most={Recipe().make_config().window.most}", KEEP_REPLAYS]
+    ).make_config()
 
 
 def list_videos(root: Path | None, settings: CurationConfig) -> list[Footage]:

@@ -76,7 +76,7 @@ def follow(
     poses: Poses, picture: np.ndarray, face: Box, shifts: np.ndarray, fps: float, noise: float
 ) -> tuple[np.ndarray, np.ndarray, int, float]:
     """Follow ``picture``, moved right by ``shifts[T]`` px: raw points, final points, frames per look, and CPU seconds."""
-    follower, grain, seconds = poses.follow(fps), np.empty(picture.shape, np.int16), 0.0
+    follower, grain, seconds = poses.start_tracking(fps), np.empty(picture.shape, np.int16), 0.0
     cv2.setRNGSeed(0)
     for shift in shifts:
         moved = cv2.warpAffine(
@@ -88,8 +88,8 @@ def follow(
         follower.add(frame, (face.x0 + shift, face.y0, face.x1 + shift, face.y1))
         seconds += time.process_time() - began
     began = time.process_time()
-    points = follower.points()
-    return follower._tracker.skeletons(), points, follower._every, seconds + time.process_time() - began
+    points = follower.compute_points()
+    return follower._tracker.build_skeletons(), points, follower._every, seconds + time.process_time() - began
 
 
 def jitter(points: np.ndarray) -> float:

@@ -36,7 +36,7 @@ def edits_table(talkers: Sequence[Talker], folder: Path) -> Table:
     """The edits that are found, by kind, and the false cuts in the talkers' own footage. Videos are written to ``folder``."""
     config = Recipe(
         overrides=["character.silhouettes=false", "overlays.find=false", "window.min_frames=12", KEEP_REPLAYS]
-    ).settings()
+    ).make_config()
     tools = FaceTools.load(model_path("face_landmarker", "bench.yields"), config)
     finders: dict[str, Callable[[Path], list[float]]] = {
         "faceloom build": partial(_boundaries_s, tools=tools, config=config),
@@ -77,10 +77,10 @@ def _boundaries_s(path: Path, tools: FaceTools, config: CurationConfig) -> list[
     (part,) = parts_of(clip, probe(clip.path), config.video)
     analyst = Analyst(clip, Footage(part, Store(clip.clip_id), tools, config, clock), tools.canonical, config, clock)
     found = set()
-    for shot in analyst.by_shot():
-        found.add(min(lane.time_s(0) for lane in shot.lanes))
+    for shot in analyst.analyse_shots():
+        found.add(min(lane.frame_time_s(0) for lane in shot.lanes))
         for lane in (lane for lane in shot.lanes if lane.followed is not None):
-            found |= {lane.time_s(int(at)) for at in np.flatnonzero(lane.followed.track.starts)}
+            found |= {lane.frame_time_s(int(at)) for at in np.flatnonzero(lane.followed.track.starts)}
     return sorted(found - {0.0})
 
 

@@ -72,7 +72,7 @@ def faults_table(talkers: Sequence[Talker], folder: Path, kinds: Sequence[str], 
     Wide pictures are taken first, because they leave a crop a choice. There must be two talkers.
     """
     configs = {
-        name: Recipe("musubi", overrides=[KEEP_REPLAYS, *more]).settings()
+        name: Recipe("musubi", overrides=[KEEP_REPLAYS, *more]).make_config()
         for name, more in (("on", ()), ("off", CHECKS_OFF))
     }
     tools = FaceTools.load(model_path("face_landmarker", "bench.yields"), configs["on"])
@@ -110,8 +110,8 @@ def count_clips(
     clip, analysis = Clip("bench", "a", str(written(path, frames, fps))), None
     for name, config in configs.items():
         store = Store(clip.clip_id, clip.path, analysis)
-        selection = ClipPipeline(clip, tools, config, StepClock(), store).decide(probe(clip.path))
-        analysis = store.tables()
+        selection = ClipPipeline(clip, tools, config, StepClock(), store).select_windows(probe(clip.path))
+        analysis = store.to_tables()
         for each in selection.chosen:
             first, last = each.lane.sampling.indices[[each.window.start, each.window.stop - 1]]
             tallies[name].shares.append(largest_share(truth[first : last + 1], each.window.crop))

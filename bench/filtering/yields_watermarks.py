@@ -48,15 +48,17 @@ _OFF_CENTRE = 0.3  # in the same
 
 def tabulate_watermarks(talkers: Sequence[Talker], fonts: Sequence[Path], folder: Path) -> Table:
     """The verdicts on the marked videos, which are written to ``folder``, with each search and without one."""
-    configs = {name: Recipe("musubi", 33, overrides=[*_SETTINGS, *more]).settings() for name, more in _SEARCHES.items()}
+    configs = {
+        name: Recipe("musubi", 33, overrides=[*_SETTINGS, *more]).make_config() for name, more in _SEARCHES.items()
+    }
     tools = FaceTools.load(model_path("face_landmarker", "bench.yields"), configs["today"])
 
     def judge(path: Path) -> list[str]:
         clip, analysis, verdicts = Clip("bench", "a", str(path)), None, []
         for config in configs.values():
             store = Store(clip.clip_id, clip.path, analysis)
-            selection = ClipPipeline(clip, tools, config, StepClock(), store).decide(probe(clip.path))
-            analysis = store.tables()
+            selection = ClipPipeline(clip, tools, config, StepClock(), store).select_windows(probe(clip.path))
+            analysis = store.to_tables()
             verdicts.append(selection.rejected.rule if selection.rejected else "kept")
         return verdicts
 

@@ -57,7 +57,7 @@ def fit(groups: list[list[Portrait]], finder: CoverFinder, drawings: int = _DRAW
             picture, opacity = draw_cover(picture, points, others[0][0], random)
         if random.random() < 0.6:
             picture = wear(picture, random)
-        seen.append(finder.describe(picture, points + random.normal(0, 2, 2)))
+        seen.append(finder.extract_landmark_features(picture, points + random.normal(0, 2, 2)))
         hidden.append(scipy.ndimage.map_coordinates(opacity, points.T[::-1], order=1))
     return {
         part: _regress(np.concatenate([each[part] for each in seen]), np.array(hidden)[:, at].ravel())

@@ -74,14 +74,14 @@ def read_take(path: Path, tools: FaceTools, config: CurationConfig) -> Take:
     size, pts_s = (probed.width, probed.height), probed.pts_s
     footage = Footage(parts_of(clip, probed, config.video)[0], Store(clip.clip_id), tools, config, clock)
     faces = np.full((len(pts_s), 4), np.nan)
-    for shot in Analyst(clip, footage, tools.canonical, config, clock).by_shot():
+    for shot in Analyst(clip, footage, tools.canonical, config, clock).analyse_shots():
         for lane in sorted(shot.lanes, key=lambda lane: lane.statistics.get("face_height_px", 0)):
             if lane.followed is not None:
                 every = np.arange(lane.sampling.indices[0], lane.sampling.indices[-1] + 1)
                 faces[every] = lane.followed._per_frame.boxes[lane.sampling.indices.searchsorted(every)]
     greys: list[np.ndarray] = []
     ends, shape = np.array([0, len(pts_s) - 1]), ChangeFinder(size).shape
-    deque(FrameReader(probed)._frames_watched(ends, shape, lambda _, grey: greys.append(grey)), maxlen=0)
+    deque(FrameReader(probed)._iter_watched_frames(ends, shape, lambda _, grey: greys.append(grey)), maxlen=0)
     return Take(size, pts_s - pts_s[0], np.stack(greys), faces)
 
 
@@ -199,7 +199,7 @@ def main() -> None:
     parser.add_argument("--write", action="store_true", help="store the fit as a new version of the weights")
     add_source_option(parser)
     given = parser.parse_args()
-    config = Recipe(overrides=["character.silhouettes=false", "overlays.find=false", "edits.find=false"]).settings()
+    config = Recipe(overrides=["character.silhouettes=false", "overlays.find=false", "edits.find=false"]).make_config()
     tools = FaceTools.load(model_path("face_landmarker", "bench.jump_cuts"), config)
     paths = {file_sha256(path): path for path in given.footage.rglob("*") if path.is_file()}
     used = [

@@ -49,7 +49,7 @@ def read_lines(path: Path, video: Video, tools: FaceTools) -> Iterator[tuple[boo
     for shot_s in (each for each in np.split(times_s, times_s.searchsorted(video.cuts)) if len(each) >= 6):
         frames = list(FrameReader(probed).frames(pts_s.searchsorted(shot_s)))
         faces = [[face.box for face in tools.finder.census(frame)] for frame in frames]
-        for start, _, views in search.view(frames, faces) if any(faces) else ():
+        for start, _, views in search.iter_frame_batches(frames, faces) if any(faces) else ():
             yield from label_lines(views, search.find_lines(views), shot_s[start:], video)
 
 

@@ -85,13 +85,13 @@ def plan_build(out: Path, *, decides: bool) -> None:
     for name in ("list_footage", "compare_sources", "Neighbours"):
         setattr(_setup, name, partial(take, getattr(_setup, name)))
     end("start")
-    with setup.listing() as manifest:
+    with setup.temporary_manifest() as manifest:
         plan = take(setup.prepare_plan, setup.config, manifest)
         relisting = take(Relisting, request, plan, setup.sources.seen)
         plan, _ = take(setup.fit_plan, manifest, plan)
         take(_keep_listing, setup, plan, relisting.seen)
         print(f"before curation: {times_s[-1] - times_s[0]:.2f} s")
-        take(plan._seconds)
+        take(plan._clip_seconds_by_block)
         end(f"{sum(1 for _ in plan.blocks())} blocks")
         if decides and not plan.done:
             decide(plan)

@@ -82,7 +82,7 @@ def main() -> None:
     template = given.folder / "template.pickle"
     if given.phase == "analyse":
         template.parent.mkdir(parents=True, exist_ok=True)
-        template.write_bytes(pickle.dumps(analyse(request.recipe.settings(), whole=bool(given.stills))))
+        template.write_bytes(pickle.dumps(analyse(request.recipe.make_config(), whole=bool(given.stills))))
     elif given.phase == "drop":
         print(_drop(request.dataset))
     else:
@@ -91,7 +91,7 @@ def main() -> None:
         run.FaceWorker = run.FlowWorker = ray.remote(worker)
         stills._run_task = search_without_pixels
         if given.by_block:
-            run.Runner._decide_blocks = lambda runner: _run_by_block(runner, worker)
+            run.Runner._process_blocks = lambda runner: _run_by_block(runner, worker)
             aside._MOST_BYTES, sorting.run_aside, card.run_aside = 0, _time_aside, _time_aside
             if given.target and not given.stills:
                 update.update_stills = _only_cast
@@ -153,7 +153,7 @@ def _write_videos(folder: Path, count: int) -> None:
 
 
 def _build(request: Request, meter: Meter) -> dict[str, object]:
-    announce, decide = StepDisplay.announce, run.Runner._decide_blocks
+    announce, decide = StepDisplay.announce, run.Runner._process_blocks
 
     def announce_step(display: StepDisplay, step: Step) -> None:
         meter.begin("plan" if step is Step.CURATE else step.name.lower())
@@ -164,7 +164,7 @@ def _build(request: Request, meter: Meter) -> dict[str, object]:
         decide(runner)
         meter.begin("seal")
 
-    StepDisplay.announce, run.Runner._decide_blocks = announce_step, decide_blocks
+    StepDisplay.announce, run.Runner._process_blocks = announce_step, decide_blocks
     with request.out.with_name("output.txt").open("a") as output:
         result = Build(request, Console(file=output)).run()
     meter.begin("")

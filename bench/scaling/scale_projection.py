@@ -64,11 +64,11 @@ def _find_costs(small: Run, large: Run, dealt: Run, requests: dict[str, float], 
 
 def _project_time(request: Request, hours: int, nodes: int) -> Generator[str, None, overhead.Load]:
     hardware, files = described(f"{_NODE},nodes={nodes}"), hours * 3600 // _FILE_S
-    config, footage = request.recipe.settings(hardware), Footage(hours * 3600, files, _FILE_S, PIXELS_OF_720P)
+    config, footage = request.recipe.make_config(hardware), Footage(hours * 3600, files, _FILE_S, PIXELS_OF_720P)
     sizes = pool_sizes(config.run, {kind: hardware.total(kind) for kind in hardware.nodes[0]}, config)
     work = curation_work(footage, config, gpu_of(hardware), COSTS)
     if request.target:
-        work = with_export(work, target_of(request.target, None), request.export_options(config), COSTS)
+        work = with_export(work, target_of(request.target, None), request.make_export_options(config), COSTS)
     fetched = footage.seconds * PIXELS_OF_720P * overhead.SOURCE_BYTES_PER_PIXEL
     counts = files, files, files, work.samples, overhead.count_blocks(hours, tokens=not request.target)
     more = {"remote_out": True, "prompts_s": work.closing_s, "clips": work.clips, "is_precut": True}

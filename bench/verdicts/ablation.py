@@ -55,7 +55,7 @@ _SEARCHES = {
     "shapes": _Search(overlay_search, "find_graphics"),
     "strips": _Search(overlay_search, "find_strips"),
     "pop-ups": _Search(footage, "find_pop_ups", OVERLAYS.name, lambda *_: Overlays([], [])),
-    "emblems": _Search(EmblemFinder, "emblems", EMBLEMS.name, lambda _: Overlays([], [])),
+    "emblems": _Search(EmblemFinder, "find_emblems", EMBLEMS.name, lambda _: Overlays([], [])),
     "dark heads": _Search(footage, "dark_foreground", OVERLAYS.name, lambda *_: None),
     "own picture": _Search(footage, "own_picture", PANELS.name, lambda _edges, _face, panel, _content: panel),
 }
@@ -82,7 +82,7 @@ def _load_tools() -> FaceTools:
 
 @cache
 def _configure(changes: tuple[str, ...]) -> CurationConfig:
-    return Recipe("musubi", "auto", overrides=("run.face.kept_mib=6000", *changes)).settings()
+    return Recipe("musubi", "auto", overrides=("run.face.kept_mib=6000", *changes)).make_config()
 
 
 @contextmanager
@@ -106,10 +106,12 @@ def _remembering() -> Iterator[None]:
         return result
 
     with ExitStack() as stack:
-        stack.enter_context(remember(OverlaySearch, "view", lambda _, frames, faces: digest([frames[0][::16], faces])))
-        viewed = OverlaySearch.view
+        stack.enter_context(
+            remember(OverlaySearch, "iter_frame_batches", lambda _, frames, faces: digest([frames[0][::16], faces]))
+        )
+        viewed = OverlaySearch.iter_frame_batches
         for each in (
-            patch.object(OverlaySearch, "view", view),
+            patch.object(OverlaySearch, "iter_frame_batches", view),
             remember(OverlaySearch, "find_lines", lambda _, views: id(views)),
             remember(overlay_search, "find_laid_text", lambda views, *_: id(views)),
             remember(overlay_search, "find_graphics", id),
@@ -159,9 +161,9 @@ def judge_video(path: Path, out: Path, settings: Mapping[str, Sequence[str]]) ->
     def select(*changes: str) -> Verdicts:
         pipeline = ClipPipeline(clip, _load_tools(), _configure(changes), StepClock(), store)
         if parts:  # looking for damage again would decode the video
-            return _read_verdicts(pipeline.decide_parts(parts), probed)
-        with patch.object(pipeline, "decide_parts", wraps=pipeline.decide_parts) as deciding:
-            selection = pipeline.decide(probed)
+            return _read_verdicts(pipeline.select_from_segments(parts), probed)
+        with patch.object(pipeline, "select_from_segments", wraps=pipeline.select_from_segments) as deciding:
+            selection = pipeline.select_windows(probed)
         parts.extend(deciding.call_args.args[0])
         return _read_verdicts(selection, probed)
 

@@ -34,11 +34,11 @@ def read_build(dataset: Path) -> dict[Path, Verdicts]:
     doubts = _read_doubts(dataset)
     for part, rows in fragments(dataset, COLUMNS):
         index, analysis = read_index(index_path(dataset, part)), BlockAnalysis(dataset, part)
-        for row in moves.follow(replaced.without(rows)).to_pylist():
+        for row in moves.update_paths(replaced.drop_replaced(rows)).to_pylist():
             if row["of_clip"] or row["duplicate_of"]:
                 continue
             verdicts, clip = found[Path(row["path"])], Clip(**{name: row[name] for name in _CLIP if name in row})
-            verdicts.cuts_s += _find_cuts_s(clip, analysis.of_clip(row["clip_id"]), config)
+            verdicts.cuts_s += _find_cuts_s(clip, analysis.read_clip_tables(row["clip_id"]), config)
             for each in row["stretches"] or ():
                 span = each["t0_s"], each["t1_s"]
                 if each["outcome"] == "kept":
@@ -66,13 +66,13 @@ def _find_cuts_s(clip: Clip, tables: Tables, config: CurationConfig) -> Iterator
     """The starts of shots, and the places where the largest face's track begins again."""
     for source, part in results_in(tables, PARTS):
         store = Store(clip.clip_id, source, tables, footage=False)
-        shots = ClipPipeline(clip, _canonical(), config, StepClock(), store)._create_analyst(part).by_shot()
+        shots = ClipPipeline(clip, _canonical(), config, StepClock(), store)._create_analyser(part).analyse_shots()
         for number, shot in enumerate(shots):
             if number:
-                yield min(lane.time_s(0) for lane in shot.lanes)
+                yield min(lane.frame_time_s(0) for lane in shot.lanes)
             if followed := [lane for lane in shot.lanes if lane.followed is not None]:
                 lane = max(followed, key=lambda each: each.statistics["face_height_px"])
-                yield from map(lane.time_s, 1 + np.flatnonzero(lane.followed.track.starts[1:]))
+                yield from map(lane.frame_time_s, 1 + np.flatnonzero(lane.followed.track.starts[1:]))
 
 
 def cut_by_scenes(path: Path) -> Verdicts:

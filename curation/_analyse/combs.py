@@ -60,7 +60,7 @@ def decide_decombed(
     ``watched`` says that it reads every frame. The ``store`` forgets what came from other pixels.
     ``kept_mib`` is the worker's memory for frames. With more of it, a late suspicion decodes fewer frames again.
     """
-    earlier = [part.statistics.get(_SHARE) for _, part in store.earlier(PARTS)]
+    earlier = [part.statistics.get(_SHARE) for _, part in store.list_earlier_results(PARTS)]
     if decomb:
         recent_bytes = max(_RECENT_BYTES, _RECENT_SHARE * kept_mib * 2**20)
         lookouts = [_Lookout(part, recent_bytes) for part in parts]
@@ -68,10 +68,10 @@ def decide_decombed(
         if is_known_clean or (watched and not earlier):
             with suppress(_Combed):
                 return decide([lookout.watched_part() for lookout in lookouts])
-            store.forget()
+            store.clear()
         parts = [lookout.decombed_part() for lookout in lookouts]
     if [*filter(None, earlier)] != [*filter(None, (part.statistics.get(_SHARE) for part in parts))]:
-        store.forget()
+        store.clear()
     return decide(parts)
 
 
@@ -85,7 +85,7 @@ def decombed(probed: Probe, indices: Sequence[int] | np.ndarray) -> Probe:
 
 def _stored_frames(probed: Probe, span: range) -> Iterator[tuple[int, av.VideoFrame]]:
     """The frames of ``span`` that can be decoded, with their fields as they are."""
-    return FrameReader(probed)._thoroughly([*span], {*span}, as_stored=True)
+    return FrameReader(probed)._decode_sequentially([*span], {*span}, as_stored=True)
 
 
 class _Lookout:
@@ -107,7 +107,7 @@ class _Lookout:
 
     def watched_part(self) -> Part:
         """The part, whose analysis raises :class:`_Combed` if it is combed."""
-        return replace(self._part, probed=replace(self._part.probed, _lookout=self._look, _lend=self._lend))
+        return replace(self._part, probed=replace(self._part.probed, _lookout=self._inspect_frame, _lend=self._lend))
 
     def decombed_part(self) -> Part:
         """The part with its combing. Frames that were not watched yet are decoded for this."""
@@ -115,12 +115,12 @@ class _Lookout:
         sampling = self._part.sampling
         unseen = range(max(self._span.start, self._seen + 1), sampling.indices[-1] + 1)
         with suppress(_Combed):
-            for index, frame in FrameReader(probed)._thoroughly([*unseen], {*unseen}) if unseen else ():
-                self._look(index, frame)
+            for index, frame in FrameReader(probed)._decode_sequentially([*unseen], {*unseen}) if unseen else ():
+                self._inspect_frame(index, frame)
         if not self._letters.strip("."):
             return self._part
         combing = Combing(self._span.start, self._letters)
-        indices = combing.respace(sampling.indices, probed.pts_s, sampling.fps)
+        indices = combing.resample_telecine(sampling.indices, probed.pts_s, sampling.fps)
         return replace(
             self._part,
             probed=replace(probed, _combing=combing),
@@ -139,7 +139,7 @@ class _Lookout:
         self._lent = frames if probed.timed else None
         return None if frames is None else map(check, frames)
 
-    def _look(self, index: int, frame: av.VideoFrame) -> None:
+    def _inspect_frame(self, index: int, frame: av.VideoFrame) -> None:
         if index <= self._seen:
             return
         self._seen = index
@@ -165,7 +165,9 @@ class _Lookout:
             self._recent.clear()
             if self._finder:
                 unwatched = range(index + 1, self._span.stop)
-                for at, later in FrameReader(probed)._chosen(chain([frame], rest), [*unwatched], {*unwatched}):
+                for at, later in FrameReader(probed)._select_wanted_frames(
+                    chain([frame], rest), [*unwatched], {*unwatched}
+                ):
                     self._finder.add(at, take_columns(later))
                 self._conclude(self._finder.choose())
 

@@ -44,26 +44,26 @@ def decide_salvaged(
             )
         assert probed._packets is not None
         stored = store.peek(DAMAGE, inputs)
-        spans = probed._packets.find_spans() if stored is None else stored
+        spans = probed._packets.find_damaged_spans() if stored is None else stored
         whole, damaged = _split(clip, probed, spans, config)
     if stored is None and whole and clip.duplicate_of is None:
         frames = in_span(probed.pts_s, clip.t0_s, clip.t1_s)
         inspection = Inspection(probed, int(frames[0]), int(frames[-1]))
-        if len(whole) == 1 and not damaged and not store.earlier(PARTS):
+        if len(whole) == 1 and not damaged and not store.list_earlier_results(PARTS):
             with suppress(VideoError):  # the borrowed frames end at the damage
                 result = decide([replace(whole[0], probed=replace(whole[0].probed, _lend=inspection.lend_frames))], [])
                 with clock.step("probe"):
                     inspection.finish()
-                if not inspection.has_found:
-                    store.note(DAMAGE, inputs, [])
+                if not inspection.has_found_damage:
+                    store.record_result(DAMAGE, inputs, [])
                     return result
-            store.forget()
+            store.clear()
         with clock.step("probe"):
             spans = inspection.finish()
             whole, damaged = _split(clip, probed, spans, config)
     result = decide(whole, damaged)
     if clip.duplicate_of is None:
-        store.note(DAMAGE, inputs, _clamp(spans, clip, probed))
+        store.record_result(DAMAGE, inputs, _clamp(spans, clip, probed))
     return result
 
 

@@ -48,12 +48,12 @@ class FollowedClip:
     overlays: Overlays | None = None
 
     @cached_property
-    def _shapes(self) -> dict[Span, tuple[int, int]]:
+    def _crop_size_by_shot(self) -> dict[Span, tuple[int, int]]:
         """The size of each shot's crops, once it is chosen."""
         return {}
 
     @cached_property
-    def _probed(self) -> Overlays:
+    def _probed_overlays(self) -> Overlays:
         """What the patch probe has found in the crops so far."""
         return Overlays([], [])
 
@@ -71,12 +71,12 @@ class FollowedClip:
     def _passers(self) -> list[TimedBox]:
         if self.changes is None:
             return []
-        changes, place = self.changes._cut_out(self.census._panel)
+        changes, place = self.changes._crop_to_panel(self.census._panel)
         faces = self._per_frame.boxes - place[:2] * 2 if place else self._per_frame.boxes
         return move_back(find_passers(changes, self.sampling.times_s, faces), place)
 
     @cached_property
-    def _held_s(self) -> np.ndarray | None:
+    def _freeze_durations_s(self) -> np.ndarray | None:
         if self.changes is None:
             return None
         return measure_holds(self.changes, self.sampling.times_s, self._per_frame.boxes)

@@ -94,22 +94,22 @@ class Footage:
         self._pictures = Pictures()
 
     @property
-    def transparent(self) -> bool:
+    def has_transparency(self) -> bool:
         """Whether the reader has met transparent parts."""
         return self.reader.transparent
 
-    def shots(self) -> list[tuple[int, int]]:
+    def detect_shots(self) -> list[tuple[int, int]]:
         """The spans of the sampled frames between cuts."""
         sampling = self.part.sampling
         config = self._config.shots
 
         def find() -> list[tuple[int, int]]:
             self._plan_census(sampling)
-            frames = self._watched() if self._watches else self.reader.frames(sampling.indices)
+            frames = self._iter_watched_frames() if self._watches else self.reader.frames(sampling.indices)
             return find_shots(frames, sampling.fps, config, self._pictures)
 
         with self._clock.step("shots"):
-            spans = self.store.get(SHOTS, [self._shown(sampling), config.model_dump(mode="json")], find)
+            spans = self.store.get(SHOTS, [self._get_sampling_key(sampling), config.model_dump(mode="json")], find)
         # Each frame of a dissolve is a span, and changes too little to be confirmed.
         cuts = [at for (start, at), (_, stop) in pairwise(spans) if min(at - start, stop - at) > 1]
         refuted = self._refute(cuts, sampling)
@@ -127,9 +127,9 @@ class Footage:
 
     @cached_property
     def _emblems(self) -> Overlays:
-        return self._of_every_frame(EMBLEMS, self._corners.emblems)
+        return self._of_every_frame(EMBLEMS, self._corners.find_emblems)
 
-    def looks(self, sampling: Sampling, *, of_everybody: bool, of_crowd: bool = False) -> tuple[Looks, Borders]:
+    def run_census(self, sampling: Sampling, *, of_everybody: bool, of_crowd: bool = False) -> tuple[Looks, Borders]:
         """The census frames of ``sampling``. A census ``of_everybody`` may look for silhouettes.
 
         It ends at a crowd, unless it is ``of_crowd``.
@@ -156,7 +156,7 @@ class Footage:
         def usable(looks: Looks) -> bool:
             """A search that ended at a crowd serves only while that still is one."""
             ended = len(looks.faces) < len(times_s) or (silhouettes and not _has_silhouettes(looks))
-            return not ended or looks.people(character) > most
+            return not ended or looks.count_people(character) > most
 
         @cache
         def seen_edges() -> InsetFinder:
@@ -175,20 +175,24 @@ class Footage:
             return self.store.get(PANELS, [shown, face, others, content, *unwrapped], find)
 
         shown = digest([times_s, self._size])
-        inputs: list[object] = [shown, self._networks(), config.census.model_dump(mode="json", exclude={"fps", "rest"})]
+        inputs: list[object] = [
+            shown,
+            self._get_census_model_key(),
+            config.census.model_dump(mode="json", exclude={"fps", "rest"}),
+        ]
         if silhouettes:
             reach = character.min_face_window_share, character.second_face_area, character.second_face_frame_share
             inputs += [reach, [*map(sha256_of, _silhouette_weights(config))]]
         return self.store.get(CENSUS, inputs, look, usable), borders
 
-    def mishaps(self, looks: Looks, panel: Region | None = None) -> dict[str, float]:
+    def detect_conversion_errors(self, looks: Looks, panel: Region | None = None) -> dict[str, float]:
         """The statistics of ``video.vet`` for the shot of ``looks``; none if they need footage that is not there.
 
         The faces in a ``panel`` are asked again if the shot has a mishap.
         """
         if not self._config.video.vet:
             return {}
-        if panel and any(self.mishaps(looks).values()):
+        if panel and any(self.detect_conversion_errors(looks).values()):
             looks = replace(looks, faces=[[one for one in each if is_inside(one.box, panel)] for each in looks.faces])
         chosen = choose_looks(looks.faces)
         times_s = looks.times_s[chosen]
@@ -201,7 +205,7 @@ class Footage:
 
         boxes = [[face.box for face in present] for present in faces]
         try:
-            return self.store.get(MISHAPS, [times_s, self._size, boxes, self._networks()], find)
+            return self.store.get(MISHAPS, [times_s, self._size, boxes, self._get_census_model_key()], find)
         except NotAnalysed:
             return {}
 
@@ -237,11 +241,11 @@ class Footage:
         return replace(person, silhouettes=lasting(found, panel))
 
     @property
-    def embeds(self) -> bool:
+    def computes_embeddings(self) -> bool:
         """Whether lanes get embeddings."""
         return self._config.people.find and (self._tools is None or self._tools._embedder is not None)
 
-    def embeddings(self, lanes: Sequence[LaneViews]) -> list[LaneEmbedding | None]:
+    def compute_embeddings(self, lanes: Sequence[LaneViews]) -> list[LaneEmbedding | None]:
         """Those of the ``lanes`` of a shot. None for one that is not stored, without footage: selecting does not need it."""
         model = self._config.people.model
         pts_s = self.part.probed.pts_s
@@ -265,17 +269,17 @@ class Footage:
 
         return [one(at) for at in range(len(lanes))]
 
-    def photo_distance(self, lane: LaneEmbedding) -> float | None:
+    def measure_photo_distance(self, lane: LaneEmbedding) -> float | None:
         """How far ``lane`` is from the nearest of ``people.photos``. Without the photos, None unless it is stored."""
         people = self._config.people
         seen = [each for each in (lane.embedding, lane.stranger) if each is not None]
         if not people._faces:
             stored = self.store.peek(PHOTO_DISTANCES, [people.photos, seen])
-            return None if stored is None else self.store.note(PHOTO_DISTANCES, [people.photos, seen], stored)
+            return None if stored is None else self.store.record_result(PHOTO_DISTANCES, [people.photos, seen], stored)
         distance = np.linalg.norm(np.array(seen)[:, None] - np.array(people._faces), axis=2).min()
-        return self.store.note(PHOTO_DISTANCES, [people.photos, seen], round(float(distance), 4))
+        return self.store.record_result(PHOTO_DISTANCES, [people.photos, seen], round(float(distance), 4))
 
-    def overlays(self, sampling: Sampling, looks: Looks, panel: Region | None = None) -> Overlays | None:
+    def detect_overlays(self, sampling: Sampling, looks: Looks, panel: Region | None = None) -> Overlays | None:
         """Those of the shot ``sampling``, whose census frames are ``looks``; None if they are not searched for.
 
         A ``panel`` is cut out first: while another one moves, all that stands still in it would look like a logo.
@@ -318,7 +322,7 @@ class Footage:
             assert self._tools is not None
             times_s = sampling.times_s
             search = self._tools._overlays if thorough else None
-            cells, of_cells = changes._cut_out(panel)
+            cells, of_cells = changes._crop_to_panel(panel)
             seen_in = panel if search else of_cells  # the quick search compares its lines with the cells
             everybody = move_into((box for present in faces for box in present), of_cells)
             at = choose_views(times_s) if search else look_positions(times_s, cells, everybody)
@@ -345,18 +349,23 @@ class Footage:
             sure, doubtful = (move_back(a, seen_in) + move_back(b, of_cells) for a, b in zip(seen, popped, strict=True))
             return Overlays(sure, doubtful + move_back(unlit, seen_in))
 
-        inputs = [self._shown(sampling), faces, CHANGES.revision, [*map(sha256_of, _overlay_weights(self._config))]]
+        inputs = [
+            self._get_sampling_key(sampling),
+            faces,
+            CHANGES.revision,
+            [*map(sha256_of, _overlay_weights(self._config))],
+        ]
         of_marks = inputs if former else [*inputs, "no eyes"]
         # Today's search finds a part of what the former one found, so a shot without a find is not decoded again.
         if seeks_marks and not former and (earlier := self.store.peek(WATERMARKS, inputs)) and not earlier.sure:
-            self.store.note(WATERMARKS, of_marks, earlier)
+            self.store.record_result(WATERMARKS, of_marks, earlier)
         with self._clock.step("overlays"):
             found = self.store.get(OVERLAYS, [*inputs, *thorough, *(panel or ())], find)
             marks = self.store.get(WATERMARKS, of_marks, find_marks).sure if seeks_marks else []
         sure, doubtful = ([each for each in kind if is_inside(each.box, panel)] for kind in self._emblems)
         return Overlays(found.sure + marks + sure, found.doubtful + doubtful)
 
-    def sightings(
+    def track_face(
         self, sampling: Sampling, cast: Cast, *, one_shot: bool, panel: Region | None = None, recognise: bool = True
     ) -> Sightings:
         """The main face of ``cast`` in the frames of ``sampling``. See :func:`sight` for the other arguments."""
@@ -372,13 +381,13 @@ class Footage:
             frames = self.reader.frames(sampling.indices)
             assert tools is not None
             given = frames, sampling.times_s, sampling.fps, cast, tools.finder, tools.canonical, self._size, config
-            whole = self._pictures.take(self.part.sampling.indices, sampling.indices)
+            whole = self._pictures.select_frames(self.part.sampling.indices, sampling.indices)
             return sight(*given, one_shot, tools.recogniser if recognise else None, panel, whole)
 
         inputs = {
-            "frames": self._shown(sampling),
+            "frames": self._get_sampling_key(sampling),
             "census": [cast.times_s, [face and [face.box, face.enlarged] for face in cast.main]],
-            "networks": [self._networks(), network and file_sha256(user_path(network.file, MODEL_KEY))],
+            "networks": [self._get_census_model_key(), network and file_sha256(user_path(network.file, MODEL_KEY))],
             "rest": config.census.rest,
             "shots": None if one_shot else config.shots.model_dump(mode="json"),
             "panel": panel,
@@ -407,28 +416,28 @@ class Footage:
         limits = config.character.max_passer_share, config.quality.repeat_fps, config.quality.max_held_s
         return config.edits.find or config.edits.replays or config.overlays.find or set(limits) != {None}
 
-    def _watched(self) -> Iterator[np.ndarray]:
+    def _iter_watched_frames(self) -> Iterator[np.ndarray]:
         def watch(time_s: float, grey: np.ndarray) -> None:
             self._watcher.add(time_s, grey)
             if self._stepper is not None:
                 self._stepper.add(grey, is_key=self.reader._watches_key)
             self._corners.add(time_s, grey)
 
-        return self.reader._frames_watched(self.part.sampling.indices, self._watcher.shape, watch)
+        return self.reader._iter_watched_frames(self.part.sampling.indices, self._watcher.shape, watch)
 
     def _of_every_frame(self, table: Table[T], result: Callable[[], T]) -> T:
         def find() -> T:
             if not len(self._watcher):  # else the search for shots has seen them
-                deque(self._watched(), maxlen=0)
+                deque(self._iter_watched_frames(), maxlen=0)
             return result()
 
         with self._clock.step("shots"):
-            return self.store.get(table, self._shown(self.part.sampling), find)
+            return self.store.get(table, self._get_sampling_key(self.part.sampling), find)
 
-    def _shown(self, sampling: Sampling) -> list[Any]:
+    def _get_sampling_key(self, sampling: Sampling) -> list[Any]:
         return [sampling.times_s, sampling.fps, self._size]
 
-    def _networks(self) -> list[str]:
+    def _get_census_model_key(self) -> list[str]:
         return [self._config.landmarks.runtime, *map(sha256_of, census_weights(self._config))]
 
     def _plan_census(self, sampling: Sampling) -> None:

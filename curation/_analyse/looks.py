@@ -35,7 +35,7 @@ class Looks:
     content: Region
     beside: Mapping[int, Sequence[Box]] | None
 
-    def people(self, config: CharacterConfig) -> int:
+    def count_people(self, config: CharacterConfig) -> int:
         """The most characters that are seen at once, up to the first crowd."""
         counts: list[int] = []
         for faces in self.faces:
@@ -70,7 +70,7 @@ def look_at(
 
     def add_silhouettes(frame: np.ndarray, present: list[Face]) -> None:
         if silhouettes is not None:
-            beside.update(silhouettes.beside(frame, _characters(present, size, config)))
+            beside.update(silhouettes.find_other_people(frame, _characters(present, size, config)))
 
     alone = skim
     skipped = None
@@ -79,19 +79,19 @@ def look_at(
         if edges is not None:
             edges.add(frame)
         size, trusted = (frame.shape[1], frame.shape[0]), _find_steady(faces)
-        faces.append(finder._glance(frame, trusted) if skim else finder.census(frame))
+        faces.append(finder._detect_large_faces(frame, trusted) if skim else finder.census(frame))
         if alone and look % 2 and look < len(times_s) - 1 and len(faces[-1]) == 1:
             skipped = frame
             beside[id(faces[-1][0])] = []
             continue
         if skim:
-            faces[-1] = finder._complete(frame, faces[-1], trusted)
+            faces[-1] = finder._complete_census(frame, faces[-1], trusted)
         if not has_crowd():
             add_silhouettes(frame, faces[-1])
         alone = alone and len(faces[-1]) <= 1 and not any(beside.get(id(face)) for face in faces[-1])
         if skipped is not None and not alone:  # the other may have come there already
             del beside[id(faces[-2][0])]
-            faces[-2] = finder._complete(skipped, faces[-2])
+            faces[-2] = finder._complete_census(skipped, faces[-2])
             add_silhouettes(skipped, faces[-2])
         skipped = None
         if has_crowd():

@@ -80,7 +80,7 @@ def onlookers(
         own = Cast(cast.times_s, [track.get(look) for look in range(len(cast.main))], [[] for _ in cast.main])
         frames = replace(sampling, indices=sampling.indices[seen], times_s=sampling.times_s[seen])
         with suppress(NotAnalysed):  # the measures that would hear them are then guessed
-            record = footage.sightings(frames, own, one_shot=True, recognise=False).record
+            record = footage.track_face(frames, own, one_shot=True, recognise=False).record
             return Shot(probed, frames.times_s, sampling.fps, record, canonical)
         return None
 

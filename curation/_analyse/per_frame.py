@@ -77,7 +77,7 @@ class PerFrame:
         contrast = np.full(len(colours), np.nan) if views is None else measure_contrast(colours, views)
         return measure_clipping(colours), contrast, measure_colour_jumps(colours)
 
-    def facing(self, crop: CropWindow, window: Span) -> tuple[np.ndarray, np.ndarray]:
+    def estimate_pose_in_crop(self, crop: CropWindow, window: Span) -> tuple[np.ndarray, np.ndarray]:
         """The poses ``[n, 4, 4]`` and lip gaps ``[n]`` in cm of a window, for a camera that looks at the middle of ``crop``.
 
         To the camera of the whole frame, a face at its side seems turned by 12°.
@@ -94,7 +94,7 @@ class PerFrame:
         self._fit, part = fit, slice(start - fit.start, stop - fit.start)
         return fit.pose[part], fit.lip_gaps_cm[part]
 
-    def identity(self, window: Span, shot: Span) -> dict[str, float]:
+    def compute_identity_statistics(self, window: Span, shot: Span) -> dict[str, float]:
         """The statistics that say whether ``window`` and its ``shot`` show one person. NaN if that is not known."""
         embeddings = self._track.embeddings
         if shot not in self._shots:

@@ -65,7 +65,7 @@ def analyse_photo(
     )
     (faces,) = store.get(CENSUS, [PHOTO, networks, settings], look).faces
     part = Part(probed, Sampling(np.zeros(1, np.int64), probed.pts_s, 1 / PHOTO_S, 0.0), {"source_fps": 1 / PHOTO_S})
-    store.note(PARTS, PHOTO, (store.source or "", part))
+    store.record_result(PARTS, PHOTO, (store.source or "", part))
     if clip.box and faces:
         faces = [track[0] for track in _chosen([{0: face} for face in faces], clip.box, size)]
     faces = sorted(faces, key=lambda face: face.box.centre)
@@ -83,7 +83,7 @@ def _look_at(copy: np.ndarray, size: tuple[int, int], tools: FaceTools) -> Looks
     faces = [replace(face, box=_scale(face.box, scale), _sighting=None) for face in found]
     beside = None
     if tools._silhouettes is not None:
-        boxes = tools._silhouettes.beside(copy, found).values()
+        boxes = tools._silhouettes.find_other_people(copy, found).values()
         beside = {id(face): [_scale(box, scale) for box in own] for face, own in zip(faces, boxes, strict=True)}
     content = np.multiply(content_of([copy]), size * 2) // (copy.shape[1::-1] * 2) if faces else np.array([0, 0, *size])
     return Looks(np.zeros(1), [faces], size, tuple(content.tolist()), beside)
@@ -117,7 +117,7 @@ def _find_faces(picture: np.ndarray, finder: FaceFinder) -> list[Face]:
             points = (face.points * (sides + 2 * margin) - (margin, margin, 0)) / sides
             box = Box(*(side - margin for side in astuple(face.box)))
             faces.append(replace(face, points=points.astype(np.float32), box=box))
-    return finder._add_small(picture, faces)
+    return finder._add_small_faces(picture, faces)
 
 
 def _scale(box: Box, factor: float) -> Box:

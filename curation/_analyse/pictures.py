@@ -23,7 +23,7 @@ class Pictures:
         self.changes.append(math.inf if self._last is None else picture_change(self._last, grey))
         self._last = grey
 
-    def take(self, added: np.ndarray, wanted: np.ndarray) -> "Pictures | None":
+    def select_frames(self, added: np.ndarray, wanted: np.ndarray) -> "Pictures | None":
         """Those of the source frames ``wanted[T]``; None unless they follow each other among the ``added[N]`` ones."""
         start = int(added.searchsorted(wanted[0]))
         stop = start + len(wanted)

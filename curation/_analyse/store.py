@@ -85,7 +85,7 @@ class Store:
         Raises :class:`NotAnalysed`, and whatever ``compute`` raises.
         """
         if self.source is None:
-            return self.note(table, inputs, compute())
+            return self.record_result(table, inputs, compute())
         key = self._key(table, inputs, self.compact)
         row = self._noted.get(table.name, {}).get(key)
         if row is None:
@@ -97,9 +97,9 @@ class Store:
         if not self.footage:
             raise NotAnalysed(table.name)
         self.computed += 1
-        return self.note(table, inputs, compute())
+        return self.record_result(table, inputs, compute())
 
-    def note(self, table: Table[T], inputs: object, result: T) -> T:
+    def record_result(self, table: Table[T], inputs: object, result: T) -> T:
         """Store a ``result`` that costs little with the footage at hand, for those who have none. Returns it as stored."""
         result = self._round(table, result)
         if self.source is not None:
@@ -112,13 +112,13 @@ class Store:
         row = self._find_earlier(table, inputs, self._key(table, inputs, self.compact))
         return None if row is None else table.decode(_cells(row))
 
-    def earlier(self, table: Table[T]) -> list[T]:
+    def list_earlier_results(self, table: Table[T]) -> list[T]:
         """All results of one kind that the earlier build has stored, whatever their inputs were."""
         if table.name not in self._decoded:
             self._decoded[table.name] = [*results_in(self._earlier, table)]
         return self._decoded[table.name]
 
-    def forget(self) -> None:
+    def clear(self) -> None:
         """Drop all results, also the earlier build's: they came from other pixels than the source gives now."""
         self._earlier = {}
         self._places = {}
@@ -126,7 +126,7 @@ class Store:
         self._decoded = {}
         self.reused = self.computed = 0
 
-    def tables(self) -> dict[str, pa.Table]:
+    def to_tables(self) -> dict[str, pa.Table]:
         """All that was asked for, in that order."""
         return {name: pa.concat_tables(rows.values()).combine_chunks() for name, rows in self._noted.items()}
 

@@ -225,7 +225,7 @@ def _search(
     if known is not None and not known.enlarged and (previous is None or known.box.continues(previous)):
         return known, previous is not None
     if previous is not None:
-        face = (before and finder._in_place(frame, before)) or finder.follow(frame, previous)
+        face = (before and finder._track_without_detector(frame, before)) or finder.follow(frame, previous)
         if face is not None:
             return face, True
     expected = cast.expected(time_s)

@@ -53,7 +53,7 @@ class Channels:
     power: np.ndarray
 
     @classmethod
-    def of(cls, blocks: Iterable[np.ndarray], finder: SpeechFinder) -> "Channels":
+    def from_audio(cls, blocks: Iterable[np.ndarray], finder: SpeechFinder) -> "Channels":
         """Of audio in blocks float32 ``[1 or 2, n]`` at 16 kHz."""
         spoken = [np.zeros((2, 0), bool)]
         power = [np.zeros((2, 0))]
@@ -71,7 +71,7 @@ class Channels:
         return cls(np.concatenate(spoken, axis=1), np.concatenate(power, axis=1))
 
     @property
-    def seconds(self) -> float:
+    def speech_s(self) -> float:
         """How long there is speech on any channel; 0 if that is too little to be sure."""
         seconds = float(self.spoken.any(axis=0).sum()) * FRAME_S
         return seconds if seconds >= _LEAST_SPEECH_S else 0.0
@@ -86,7 +86,7 @@ class Channels:
         """The one that has the voice alone, or ``both`` if each has its own. None for ordinary stereo."""
         drowned = self.spoken[::-1] & (self.power < _CROSSTALK * self.power[::-1])
         left, right = carried = self.spoken & ~drowned
-        if not self.seconds or (left & right).sum() >= _SHARED * (left | right).sum():
+        if not self.speech_s or (left & right).sum() >= _SHARED * (left | right).sum():
             return None
         own_s = (carried & ~carried[::-1] & (self.power > self.power[::-1])).sum(axis=1) * FRAME_S
         if own_s.min() >= _LEAST_OWN_S:
@@ -110,12 +110,12 @@ def find_voice(probed: Probe, start_s: float, duration_s: float, config: VoiceCo
     found = {}
     for hearing in tracks:
         with suppress(av.FFmpegError, ValueError):  # as when the sample's own audio is read
-            if (speech := Channels.of(blocks(hearing), finder)).seconds:
+            if (speech := Channels.from_audio(blocks(hearing), finder)).speech_s:
                 found[hearing] = speech
     if not found:
         return Hearing(from_file=bool(tracks) and tracks[0].from_file)
-    most_s = max(speech.seconds for speech in found.values())
-    found = {hearing: speech for hearing, speech in found.items() if speech.seconds >= _ALMOST * most_s}
+    most_s = max(speech.speech_s for speech in found.values())
+    found = {hearing: speech for hearing, speech in found.items() if speech.speech_s >= _ALMOST * most_s}
     loudest_db = max(speech.level_db for speech in found.values())
     hearing, speech = next(each for each in found.items() if each[1].level_db >= loudest_db - _BLEED_DB)
     hearing = replace(hearing, channel=speech.channel)

@@ -37,7 +37,7 @@ class Speech:
     level_db: np.ndarray
 
     @classmethod
-    def of(cls, sound: Iterable[np.ndarray], finder: SpeechFinder) -> "Speech":
+    def from_audio(cls, sound: Iterable[np.ndarray], finder: SpeechFinder) -> "Speech":
         """``sound`` comes in blocks float32 ``[1, n]`` at 16 kHz, which are not kept."""
         powers = [np.zeros(0, np.float32)]
 
@@ -69,7 +69,7 @@ class Speech:
         runs = np.array(runs_of(voiced)).reshape(-1, 2) * _TICK_S
         return cls(_joined(runs, _LEAST_PAUSE_S), level_db)
 
-    def pieces(self) -> np.ndarray:
+    def split_into_chunks(self) -> np.ndarray:
         """Spans of less than 30 s that hold all speech and do not overlap. They end in the longest pause that is near."""
         found: list[tuple[float, float]] = []
         for start, end in _joined(self.runs, _LONG_PAUSE_S):
@@ -80,7 +80,7 @@ class Speech:
             found += pairwise([*cuts, min(end + _MARGIN_S, len(self.level_db) * _TICK_S)])
         return np.array(found).reshape(-1, 2)
 
-    def within(self, start_s: float, end_s: float) -> np.ndarray:
+    def get_runs_between(self, start_s: float, end_s: float) -> np.ndarray:
         """The parts of the runs in this time."""
         runs = self.runs.clip(start_s, end_s)
         return np.asarray(runs[runs[:, 1] > runs[:, 0]])

@@ -60,7 +60,7 @@ class Transcript:
         return fmean(self.probabilities) if self.probabilities else None
 
     @property
-    def is_whole(self) -> bool:
+    def covers_all_speech(self) -> bool:
         """Whether the words account for the speech that is heard."""
         spans = [word[1:] for word in self.words]
         heard_s = _lengths_s(spans if self.speech is None else self.speech, self.span_s)
@@ -68,12 +68,12 @@ class Transcript:
         return self.complete and sum(heard_s) - sum(worded_s) < MISSED_S
 
     @property
-    def understood(self) -> str | None:
+    def reliable_text(self) -> str | None:
         """The words if they can be relied on, and empty if it is known that nobody speaks. Else None."""
         if not self.words:
             return "" if self.complete and self.speech == () else None
         sure = self.confidence is None or self.confidence >= LEAST_CONFIDENCE
-        return self.text if sure and self.is_whole else None
+        return self.text if sure and self.covers_all_speech else None
 
     def between(self, start_s: float, end_s: float) -> "Transcript":
         """The words of which at least half is heard from ``start_s`` to ``end_s``."""

@@ -46,12 +46,12 @@ class Recording:
         self._tools = tools
         self.start_s = start_s
         self.end_s = end_s
-        self._speech = Speech.of(read(start_s, end_s - start_s), tools.finder)
-        self._spans = self._speech.pieces()
+        self._speech = Speech.from_audio(read(start_s, end_s - start_s), tools.finder)
+        self._spans = self._speech.split_into_chunks()
         self._pieces: dict[int, _Piece] = {}
 
     @classmethod
-    def of(cls, audio: np.ndarray, start_s: float, tools: Tools) -> "Recording":
+    def from_audio(cls, audio: np.ndarray, start_s: float, tools: Tools) -> "Recording":
         """Of ``audio``, float32 ``[N]`` at 16 kHz, which begins at ``start_s``."""
 
         def read(at_s: float, duration_s: float) -> list[np.ndarray]:
@@ -61,11 +61,11 @@ class Recording:
         return cls(read, start_s, start_s + len(audio) / SOUND_RATE, tools)
 
     @property
-    def runs(self) -> np.ndarray:
+    def speech_runs(self) -> np.ndarray:
         """Start and end of each run of speech between two pauses, ``[N, 2]``. This needs no Whisper."""
         return self._speech.runs + self.start_s
 
-    def said(self, start_s: float, end_s: float) -> Transcript:
+    def transcribe(self, start_s: float, end_s: float) -> Transcript:
         """The words that reach into this span, and the language of most of them."""
         found = self._words(start_s, end_s)
         spoken = Counter(language for _, _, language in found).most_common(1)
@@ -75,7 +75,7 @@ class Recording:
             tuple(word for word, _, _ in found),
             (start_s, end_s),
             missed=tuple(missed),
-            speech=tuple((a, b) for a, b in self.runs.tolist() if a < end_s and start_s < b),
+            speech=tuple((a, b) for a, b in self.speech_runs.tolist() if a < end_s and start_s < b),
             probabilities=tuple(probability for _, probability, _ in found) or None,
         )
 
@@ -97,35 +97,39 @@ class Recording:
 
     def _transcribe(self, start_s: float, end_s: float) -> _Piece:
         """Times are from the beginning of the recording here, and on its clock in the result."""
-        heard, words = self._hear(start_s, end_s, self._tools.language)
+        heard, words = self._run_whisper(start_s, end_s, self._tools.language)
         if heard.no_speech:
             return _Piece(heard.language, [], [])
         # Whisper sometimes skips a sentence, stops early or falls into a loop. It rarely does so again on that part alone.
         language = self._tools.language or heard.language  # the setting may also name a script
-        for first_s, last_s in self._missed(start_s, end_s, words)[:_MOST_RETRIES] if words else ():
-            more = self._hear(max(start_s, first_s - _MARGIN_S), min(end_s, last_s + _MARGIN_S), language)[1]
+        for first_s, last_s in self._find_missed_speech(start_s, end_s, words)[:_MOST_RETRIES] if words else ():
+            more = self._run_whisper(max(start_s, first_s - _MARGIN_S), min(end_s, last_s + _MARGIN_S), language)[1]
             more = [(Word(w.text, *np.clip(w[1:], first_s, last_s).tolist()), sure) for w, sure in more]
             words = sorted([*words, *more], key=lambda each: each[0].start_s + each[0].end_s)
         zero = self.start_s
         return _Piece(
             heard.language,
             [(Word(w.text, round(w.start_s + zero, 3), round(w.end_s + zero, 3)), sure) for w, sure in words],
-            [(a + zero, b + zero) for a, b in self._missed(start_s, end_s, words)],
+            [(a + zero, b + zero) for a, b in self._find_missed_speech(start_s, end_s, words)],
         )
 
-    def _hear(self, start_s: float, end_s: float, language: str | None) -> tuple[Heard, list[tuple[Word, float]]]:
+    def _run_whisper(
+        self, start_s: float, end_s: float, language: str | None
+    ) -> tuple[Heard, list[tuple[Word, float]]]:
         blocks = list(self._read(self.start_s + start_s, end_s - start_s))
         if not blocks:
             return Heard((language or "").partition("-")[0]), []
         heard = self._tools.whisper(np.concatenate(blocks, axis=1)[0], language)
-        spans = fitted(_spans(heard.words) + start_s, self._speech.within(start_s, end_s))
+        spans = fitted(_spans(heard.words) + start_s, self._speech.get_runs_between(start_s, end_s))
         found = zip(heard.words, spans.tolist(), heard.probabilities, strict=True)
         return heard, [(Word(word.text, *span), sure) for word, span, sure in found if not np.isnan(span[0])]
 
-    def _missed(self, start_s: float, end_s: float, words: list[tuple[Word, float]]) -> list[tuple[float, float]]:
+    def _find_missed_speech(
+        self, start_s: float, end_s: float, words: list[tuple[Word, float]]
+    ) -> list[tuple[float, float]]:
         """The speech between two words, wherever there is much of it; all speech, if there is no word."""
         spans = _spans(word for word, _ in words)
-        parts = uncovered(self._speech.within(start_s, end_s), spans)
+        parts = uncovered(self._speech.get_runs_between(start_s, end_s), spans)
         after = np.searchsorted(spans[:, 1], parts[:, 0], side="right")
         groups = (parts[after == word] for word in np.unique(after))
         return [(float(g[0, 0]), float(g[-1, 1])) for g in groups if not words or np.diff(g).sum() >= MISSED_S]

@@ -47,7 +47,7 @@ class Turns:
         found = []
         for number in range(first // _PIECE, math.ceil(end / _PIECE)):
             if number not in self._pieces:
-                self._pieces[number] = self._decide(number * _PIECE)
+                self._pieces[number] = self._classify_chunk(number * _PIECE)
             if (piece := self._pieces[number]) is None:
                 return None
             found.append(piece)
@@ -60,7 +60,7 @@ class Turns:
             seconds(found.listening) > MOST_LISTENING_S or seconds(found.overlap) > MOST_OVERLAP_S
         )
 
-    def turn(self, start_s: float, stop_s: float, reach_s: float) -> tuple[float, float]:
+    def extend_within_turn(self, start_s: float, stop_s: float, reach_s: float) -> tuple[float, float]:
         """These times, widened by up to ``reach_s`` on each side, until another voice is heard."""
 
         def free_s(found: Voices | None, step: int) -> float:
@@ -77,7 +77,7 @@ class Turns:
     def _moment(self, time_s: float) -> int:
         return min(max(0, round((time_s - self._start_s) / MOMENT_S)), self._moments)
 
-    def _decide(self, first: int) -> np.ndarray | None:
+    def _classify_chunk(self, first: int) -> np.ndarray | None:
         """The fields of :class:`Voices` for the piece that begins at the moment ``first``."""
         begin = max(0, first - _CONTEXT)
         end = min(self._moments, first + _PIECE + _CONTEXT)

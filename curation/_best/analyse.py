@@ -24,26 +24,28 @@ def analyse_whole(analyst: Analyst, all_statistics: bool = False) -> Iterator[Sh
     def judged(lane: Lane) -> Lane:
         return replace(lane, ended=first_failure(lane.statistics, config))
 
-    lane = judged(analyst._lane((0, len(sampling.indices)), part.statistics))
+    lane = judged(analyst._create_lane((0, len(sampling.indices)), part.statistics))
     yield ShotAnalysis([lane])
     if lane.ended and (not all_statistics or part.statistics.get("damaged")):
         return
     with analyst.clock.step("census"):
-        looks, borders = analyst.footage.looks(sampling, of_everybody=False)
+        looks, borders = analyst.footage.run_census(sampling, of_everybody=False)
         census = whole_census(looks, borders, analyst.canonical, config)
-        if analyst.footage.transparent:  # the ground beside a person who was cut out is no bar
+        if analyst.footage.has_transparency:  # the ground beside a person who was cut out is no bar
             census = replace(census, content=(0, 0, *census.size))
         clear = clear_of_others(census, sampling.times_s, config)
         statistics = {**lane.statistics, **census_statistics(census, clear, sampling.fps, config)}
-        statistics |= analyst.footage.mishaps(looks)
+        statistics |= analyst.footage.detect_conversion_errors(looks)
     lane = judged(replace(lane, census=census, statistics=statistics))
     yield ShotAnalysis([lane])
     if (lane.ended and not all_statistics) or statistics["face_run_s"] == 0:
         return
-    seen = analyst.footage.sightings(sampling, census.cast, one_shot=analyst.clip.single_shot is True)
+    seen = analyst.footage.track_face(sampling, census.cast, one_shot=analyst.clip.single_shot is True)
     with analyst.clock.step("landmarks"):
         track = track_of(seen, analyst.canonical, config)
-    followed = analyst._split(FollowedClip(analyst.clip.clip_id, sampling, census, clear, track, analyst.canonical))
+    followed = analyst._split_at_edits(
+        FollowedClip(analyst.clip.clip_id, sampling, census, clear, track, analyst.canonical)
+    )
     hopeless = not all_statistics and first_failure(track_statistics(followed, 1, config), config)
     others = [] if hopeless else onlookers([census], sampling, analyst.footage, analyst.canonical, config)
     for follow in others if not config.analysis.defer_others else ():

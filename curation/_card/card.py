@@ -162,7 +162,7 @@ def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterato
     parts = range(record.manifest.blocks)
 
     def read_ledger() -> Iterator[pa.Table]:
-        for table in map(replaced.without, _read_volumes(root, record)):
+        for table in map(replaced.drop_replaced, _read_volumes(root, record)):
             kept = table.filter(pc.equal(table["outcome"], "kept"))
             downloads.update(_count_downloads(kept))
             for row in () if record.repacked else _sum_rejected(table):

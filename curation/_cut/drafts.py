@@ -70,7 +70,7 @@ def cut_draft(
     """
     with clock.step("crop"):
         inputs = video_inputs(window, probed, sampling, config)
-        earlier = None if videos is None else videos.earlier(inputs)
+        earlier = None if videos is None else videos.load_earlier_sample(inputs)
         window, shown = _sample_part(window), sample_frames(window)
         at = shown - window.start
         crop = _sample_crop(window)
@@ -91,7 +91,7 @@ def cut_draft(
             draft = _with_video(clip, probed, sampling, window, shown, fields["video.mp4"], audio, record, config)
             draft = replace(draft, _earlier=fields)
         if videos is not None:
-            videos.note(inputs, clip.clip_id, draft.fields["video.mp4"], draft.meta["audio"])
+            videos.record_video(inputs, clip.clip_id, draft.fields["video.mp4"], draft.meta["audio"])
     if reader.transparent:
         draft.meta["source_transparent"] = True
     if panel is not None:
@@ -112,7 +112,7 @@ def video_inputs(window: Candidate, probed: Probe, sampling: Sampling, config: C
         "size": [probed.width, probed.height],
         "crop": _sample_crop(window),
         "audio_moved_ms": late_ms(window, config),
-        **window._hearing.as_meta(),
+        **window._hearing.to_meta(),
         **_combing_meta(probed, *sampling.times_s[shown[[0, -1]]]),
         "settings": config.sample_video.model_dump(mode="json"),
         **({"yuv": True} if config.crop.yuv else {}),
@@ -223,7 +223,7 @@ def _with_video(
         "found": record.found.tolist(),
         "landmark_backend": config.landmarks.backend,
         "audio": audio,
-        **best._hearing.as_meta(),
+        **best._hearing.to_meta(),
     }
     if config.face.open_eyes:
         opening = measure_opening(dequantise(quantise(record.points)), (probed.width, probed.height))  # as stored
@@ -269,7 +269,7 @@ def _with_video(
 
 
 def _combing_meta(probed: Probe, first_s: float, last_s: float) -> dict[str, Any]:
-    return probed._combing.as_meta(probed.pts_s, first_s, last_s) if probed._combing else {}
+    return probed._combing.to_meta(probed.pts_s, first_s, last_s) if probed._combing else {}
 
 
 def _sample_part(window: Candidate) -> Candidate:

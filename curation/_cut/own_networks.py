@@ -23,7 +23,7 @@ class OwnFlow(FlowEstimator):
         self._quick = False
         self._network = network
 
-    def _of_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:
+    def _run_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:
         for pair in pairwise(frames):
             yield _run_network(self._network, pair, (*frames.shape[1:3], 2), np.float32)
 

@@ -28,7 +28,7 @@ def with_tokens(
     tools = cache(lambda: FlowTools.for_worker(without_flow, planned))
     tokens = SharedTokens(fetch, lambda: tools().encoder)
     for key in keys:
-        yield key, tokens.complete(key, fetch(key))
+        yield key, tokens.add_tokens(key, fetch(key))
 
 
 class SharedTokens:
@@ -41,7 +41,7 @@ class SharedTokens:
         self._stand_ins: dict[str, tuple[str, bytes]] = {}
         self._eyes_open: dict[str, bool] = {}  # of each lender's stand-in
 
-    def complete(self, key: str, fields: Fields) -> Fields:
+    def add_tokens(self, key: str, fields: Fields) -> Fields:
         """Add the tokens that the sample ``key`` borrows."""
         meta = decode_field("meta.json", fields["meta.json"])
         if (lender := meta.get(_TOKENS_FROM)) is None:

@@ -46,7 +46,7 @@ class Videos:
         """Whether the earlier build has made this video. It may be lost since."""
         return self.store.peek(VIDEOS, [ENCODERS, inputs]) is not None
 
-    def earlier(self, inputs: object) -> tuple[Mapping[str, bytes], str] | None:
+    def load_earlier_sample(self, inputs: object) -> tuple[Mapping[str, bytes], str] | None:
         """The fields of the earlier sample with this video, and its ``audio``; None if there is none to be trusted."""
         video = self.store.peek(VIDEOS, [ENCODERS, inputs])
         if video is None or self.fields_of is None:
@@ -54,9 +54,9 @@ class Videos:
         fields = self.fields_of(video.sample)
         return (fields, video.audio) if _sha256(fields.get("video.mp4", b"")) == video.sha256 else None
 
-    def note(self, inputs: object, sample: str, video: bytes, audio: str) -> None:
+    def record_video(self, inputs: object, sample: str, video: bytes, audio: str) -> None:
         """Tell later builds that ``sample`` has this ``video``."""
-        self.store.note(VIDEOS, [ENCODERS, inputs], Video(sample, _sha256(video), audio))
+        self.store.record_result(VIDEOS, [ENCODERS, inputs], Video(sample, _sha256(video), audio))
 
 
 def _sha256(data: bytes) -> str:

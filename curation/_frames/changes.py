@@ -40,7 +40,7 @@ class Changes:
         """The width and height of a cell in source px."""
         return self.size[0] / self.change.shape[2], self.size[1] / self.change.shape[1]
 
-    def box_of(self, cells: np.ndarray) -> Box:
+    def cells_to_box(self, cells: np.ndarray) -> Box:
         """The box in source px around ``cells[R, C]``, of which one must be True."""
         rows, columns = np.nonzero(cells)
         corners = np.array([columns.min(), rows.min(), columns.max() + 1, rows.max() + 1])
@@ -54,17 +54,17 @@ class Changes:
         change[:1] = surprise[:1] = 0
         return replace(self, times_s=self.times_s[part], change=change, surprise=surprise)
 
-    def cells(self, box: Box) -> tuple[slice, slice]:
+    def box_to_cells(self, box: Box) -> tuple[slice, slice]:
         """The rows and columns that ``box`` (source px) touches; at least one cell."""
         (width, height), (_, rows, columns) = self.size, self.change.shape
         return _touched(box.y0, box.y1, rows, height), _touched(box.x0, box.x1, columns, width)
 
-    def _cut_out(self, panel: Region | None) -> tuple["Changes", Region | None]:
+    def _crop_to_panel(self, panel: Region | None) -> tuple["Changes", Region | None]:
         """The cells that are wholly in ``panel``, as a picture of their own, and where that is in source px."""
         if panel is None:
             return self, None
         (x, y, width, height), (wide, tall) = panel, self.cell_px
-        rows, columns = self.cells(Box(x + wide - 1, y + tall - 1, x + width - wide + 1, y + height - tall + 1))
+        rows, columns = self.box_to_cells(Box(x + wide - 1, y + tall - 1, x + width - wide + 1, y + height - tall + 1))
         change = self.change[:, rows, columns]
         surprise = self.surprise[:, rows, columns]
         size = round(change.shape[2] * wide), round(change.shape[1] * tall)

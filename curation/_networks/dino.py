@@ -39,7 +39,7 @@ class Dino:
                 tokens = layers.transform(tokens, f"encoder.layer.{block}.")
         return graph.pack(layers.standardise(tokens, 1e-5))
 
-    def describe(self, picture: np.ndarray) -> np.ndarray:
+    def extract_patch_features(self, picture: np.ndarray) -> np.ndarray:
         """The patches of ``picture`` (uint8 RGB ``[H, W, 3]``): float32 ``[H / 14, W / 14, 384]``, each standardised."""
         (rows, columns), pixels = self._grid, (picture / np.float32(255) - _MEAN) / _DEVIATION
         patches = pixels.reshape(rows, _PATCH_PX, columns, _PATCH_PX, 3).transpose(0, 2, 4, 1, 3)

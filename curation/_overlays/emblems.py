@@ -47,7 +47,7 @@ class EmblemFinder:
             del self._times_s[1::2], self._frames[1::2]
             self._step_s *= 2
 
-    def emblems(self) -> Overlays:
+    def find_emblems(self) -> Overlays:
         """Those of all frames that were added, of which there must be one."""
         frames = np.stack(self._frames)
         times_s = np.array(self._times_s)

@@ -76,7 +76,7 @@ class _Span:
 
     def find_floating(self) -> Iterator[Mark]:
         """What stands while the room moves."""
-        path = self._views.path[self._part]
+        path = self._views.background_shift[self._part]
         if np.median(np.linalg.norm(path - np.median(path, axis=0), axis=1)) < _MOVED_PX:
             return
         for shape in self._split(self._standing):

@@ -63,8 +63,8 @@ class InsetFinder:
             return 0.0
         x0, y0, x1, y1 = (round(v * self._scale) for v in (face.x0, face.y0, face.x1, face.y1))
         cx, cy, cw, ch = (round(v * self._scale) for v in content)
-        columns = self._standing(self._across, 1)
-        rows = self._standing(self._along, 0).T
+        columns = self._find_static_edges(self._across, 1)
+        rows = self._find_static_edges(self._along, 0).T
         margin_x = max(2, round(_MARGIN * cw))
         margin_y = max(2, round(_MARGIN * ch))
         left = _candidates(columns, range(cx + margin_x, min(x0, columns.shape[1])), y0, y1)
@@ -80,7 +80,7 @@ class InsetFinder:
             best = max(best, float(min(sides)))
         return best
 
-    def _standing(self, steps: NDArray[np.int32], axis: int) -> NDArray[np.int64]:
+    def _find_static_edges(self, steps: NDArray[np.int32], axis: int) -> NDArray[np.int64]:
         """Where an edge stands still, to within one px on either side; 0/1."""
         often = (steps >= _SEEN * self._looks).astype(np.uint8)
         kernel = np.ones((1, 3) if axis == 1 else (3, 1), np.uint8)

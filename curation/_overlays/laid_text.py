@@ -79,7 +79,9 @@ def measure_cues(views: Views, at: int, line: Line) -> Cues:
     # A sign vanishes, too: behind a person, or when the editor zooms into a picture that stood still.
     change = np.array([views.measure_change(at, other) for other in others])
     found[(covered[others] > on_person + 0.2) | (change > _ZOOM * (change.min() + 1))] = 1
-    behind = np.clip(np.linalg.norm(views.path[others] - views.path[at], axis=1) / 2, on_person, 1)
+    behind = np.clip(
+        np.linalg.norm(views.background_shift[others] - views.background_shift[at], axis=1) / 2, on_person, 1
+    )
     off_centre = np.abs(np.divide(box.centre, shape[::-1]) - 0.5)
     return Cues(
         long=np.clip(np.log(box.width / box.height) / np.log(6), 0, 1),

@@ -58,7 +58,7 @@ class OverlaySearch:
         # An overlay may come just after the view before its first, and stay until the view after its last.
         bounds_s = np.concatenate([times_s[:1], times_s, times_s[-1:]]).tolist()
         sure, likely, halos, possible = (list[TimedBox]() for _ in range(4))
-        for start, scale, views in self.view(frames, faces):
+        for start, scale, views in self.iter_frame_batches(frames, faces):
             short, ends_s = min(views.greys[0].shape), (bounds_s[start], bounds_s[start + len(views.greys) + 1])
             zones = []
             text = [*find_laid_text(views, self.find_lines(views), self._fitted)]
@@ -78,7 +78,9 @@ class OverlaySearch:
             possible += [TimedBox(scale_box(strip, scale), *ends_s) for strip in strips]
         return Overlays(sure, likely + halos + possible)
 
-    def view(self, frames: Iterable[np.ndarray], faces: Sequence[Sequence[Box]]) -> Iterator[tuple[int, float, Views]]:
+    def iter_frame_batches(
+        self, frames: Iterable[np.ndarray], faces: Sequence[Sequence[Box]]
+    ) -> Iterator[tuple[int, float, Views]]:
         """``frames`` in even parts: the position of each, its source px per px, and its views."""
         shrunk = ((frame.shape[1], shrink_to(frame, _PIXELS)) for frame in frames)
         for start, stop in pairwise(np.linspace(0, len(faces), 1 - (-len(faces) // _MOST_VIEWS), dtype=int).tolist()):

@@ -163,7 +163,7 @@ class _Events:
             return False
         for looks in ([before, line.first], [line.last, after]):
             frames = slice(*self._changes.times_s.searchsorted(self._looks_s[looks], "right"))
-            own = levels(self._changes.change[(frames, *self._changes.cells(line.box))])
+            own = levels(self._changes.change[(frames, *self._changes.box_to_cells(line.box))])
             if (own >= _POP_LEVELS).any(axis=(0, 1)).mean() >= 0.8 and self._still[frames].mean() >= 0.9:
                 return True
         return False
@@ -177,7 +177,7 @@ class _Events:
             count, labels = cv2.connectedComponents(strong.astype(np.uint8))
             parts = (labels == label for label in range(1, count))
             pictures = (part for part in parts if part.sum() >= _PICTURE_CELLS and self._rests(part, at))
-            pops += [(self._changes.box_of(part), float(times_s[at])) for part in pictures]
+            pops += [(self._changes.cells_to_box(part), float(times_s[at])) for part in pictures]
         found = Overlays([], [])
         for number, (box, time_s) in enumerate(pops):
             later = (at_s for other, at_s in pops[number + 1 :] if other.iou(box) >= 0.5 and at_s < time_s + _SHOWN_S)
@@ -188,7 +188,7 @@ class _Events:
     def _pops(self, line: Lettering, start_s: float, stop_s: float) -> Iterator[float]:
         changes = self._changes
         for at in range(*changes.times_s.searchsorted([start_s, stop_s], "right")):
-            if self._popped[at][changes.cells(line.box)].any(axis=0).mean() >= 0.5 and self._is_local(at):
+            if self._popped[at][changes.box_to_cells(line.box)].any(axis=0).mean() >= 0.5 and self._is_local(at):
                 yield float(changes.times_s[at])
 
     def _rests(self, cells: np.ndarray, at: int) -> bool:
@@ -205,7 +205,8 @@ class _Events:
         changes = self._changes
         faces = self._faces[int(np.abs(self._looks_s - changes.times_s[at]).argmin())]
         return all(
-            cells.mean() < _CUT for cells in (self._popped[at], *(self._popped[at][changes.cells(f)] for f in faces))
+            cells.mean() < _CUT
+            for cells in (self._popped[at], *(self._popped[at][changes.box_to_cells(f)] for f in faces))
         )
 
 
@@ -224,7 +225,7 @@ def _beside(changes: Changes, boxes: Sequence[Box]) -> np.ndarray:
     """The cells that none of the ``boxes`` touches; bool ``[R, C]``."""
     free = np.ones(changes.change.shape[1:], bool)
     for box in boxes:
-        free[changes.cells(box)] = False
+        free[changes.box_to_cells(box)] = False
     return free
 
 

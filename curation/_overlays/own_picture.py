@@ -28,8 +28,8 @@ def own_picture(edges: InsetFinder, face: Box, panel: Region, content: Region) -
     most = np.repeat(edges._grey.shape[::-1], 2)
     start, outer = (np.minimum(np.round(each * edges._scale), most).astype(int) for each in (whole, frame))
     own = np.round(np.array([face.x0, face.x1, face.y0, face.y1]) * edges._scale).astype(int)
-    columns = edges._standing(edges._across, 1)
-    rows = edges._standing(edges._along, 0).T
+    columns = edges._find_static_edges(edges._across, 1)
+    rows = edges._find_static_edges(edges._along, 0).T
     detail = (edges._across + edges._along) / edges._looks
     left, right, top, bottom = outer.tolist()  # the panel may end at some of the seams
     left, right = _between_filler(columns[top:bottom], detail[top:bottom], left, right, own[:2])

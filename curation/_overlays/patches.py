@@ -45,7 +45,7 @@ def _load_network(file: Path) -> Callable[[bytes], np.ndarray]:
     @lru_cache(maxsize=4)
     def describe(pixels: bytes) -> np.ndarray:
         with lock:
-            return network.describe(np.frombuffer(pixels, np.uint8).reshape(*_SIZE, 3)).copy()
+            return network.extract_patch_features(np.frombuffer(pixels, np.uint8).reshape(*_SIZE, 3)).copy()
 
     return describe
 

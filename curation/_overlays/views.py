@@ -66,7 +66,7 @@ class Views:
         return np.stack([cv2.dilate(each.view(np.uint8), np.ones((13, 13), np.uint8)) > 0 for each in self.people])
 
     @cached_property
-    def path(self) -> np.ndarray:
+    def background_shift(self) -> np.ndarray:
         """How far the room has moved since the first picture, in small px; ``[N, 2]``. A bare wall stands still."""
         steps = np.zeros((len(self.small), 2))
         for at, (before, after) in enumerate(pairwise(self.small)):

@@ -33,7 +33,7 @@ def find_aliased_clips(manifest: Manifest, asked: NDArray[np.bool_], taken_down:
     found = np.zeros(len(asked), bool)
     if asked.any() and taken_down.knows("size"):
         with surveying():
-            for place, batch in manifest._rows(len(asked), _FILE):
+            for place, batch in manifest._iter_row_batches(len(asked), _FILE):
                 clips = pa.table(batch.filter(asked[place]))
                 files = with_columns(clips, size=read_stamps(clips["path"].to_pylist())["size"])
                 found[place][asked[place]] = find_aliases(files, taken_down, Contents())

@@ -251,7 +251,7 @@ class _Sources:
                 return f"{checksum}+{self._open_audio(clip, clip.audio_path).read_checksum(clock)}"
         return checksum
 
-    def identity(self, probed: Probe) -> str:
+    def get_combined_checksum(self, probed: Probe) -> str:
         """The checksums of the files that ``probed`` reads. An audio file that is not used is left out."""
         return "+".join(_look_at(file.path)[1] for file in (probed, probed._audio_file) if file is not None)
 
@@ -260,7 +260,7 @@ class _Sources:
         for source in filter(None, (self._last, self._audio)):
             source.refuse_changed()
 
-    def told(self, text: str) -> str:
+    def scrub_message(self, text: str) -> str:
         """As :meth:`LocalSource.told`."""
         return scrubbed(text) if self._last is None else self._last.told(text)
 

@@ -106,7 +106,7 @@ class Finder:
     def find(self, rows: Sequence[Mapping[str, Any]], parts: Sequence[int | None]) -> list[Judged]:
         """The source of each of these ``rows`` of the ledger, which are in the blocks ``parts``."""
         table = pa.Table.from_pylist(rows, pa.schema(dict.fromkeys(COLUMNS, pa.string())))
-        return list(map(self.describe, self.moves.follow(table).to_pylist(), parts))
+        return list(map(self.describe, self.moves.update_paths(table).to_pylist(), parts))
 
     def describe(self, row: Mapping[str, Any], part: int | None) -> Judged:
         """The same for one row that has followed the ``moves`` already."""
@@ -138,9 +138,9 @@ class Duplicates:
     def _paths(self) -> dict[tuple[str, str], set[str]]:
         paths = defaultdict(set)
         moves = Moves(self._root)
-        for _, rows in ClipTable(self._root).blocks(["dataset", "source_key", "path", "duplicate_of"]):
+        for _, rows in ClipTable(self._root).iter_blocks(["dataset", "source_key", "path", "duplicate_of"]):
             if "duplicate_of" in rows.column_names:
-                for row in moves.follow(rows.filter(rows["duplicate_of"].is_valid())).to_pylist():
+                for row in moves.update_paths(rows.filter(rows["duplicate_of"].is_valid())).to_pylist():
                     paths[row["dataset"], row["duplicate_of"]].add(row["path"])
         return paths
 
@@ -165,7 +165,7 @@ class Opener:
         try:
             yield judged.probe(sources, StepClock()), sources
         except VideoError as error:
-            error.args = (sources.told(str(error)),)
+            error.args = (sources.scrub_message(str(error)),)
             raise
         finally:
             sources.refuse_changed()

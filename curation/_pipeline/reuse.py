@@ -61,7 +61,7 @@ class Earlier:
     """Further builds, for the clips that this one lacks."""
 
     @classmethod
-    def of(cls, dataset: Path, *others: Path) -> "Earlier":
+    def from_datasets(cls, dataset: Path, *others: Path) -> "Earlier":
         """Reads the ids in its ledger. Raises :class:`UserError` if a fragment cannot be read."""
         parts = sorted(set(analysed_parts(dataset)).intersection(committed_parts(dataset)))
         record = DatasetRecord.load(dataset)
@@ -85,11 +85,11 @@ class Earlier:
             dict(record.fingerprints),
             indexes,
             revised,
-            others=tuple(map(cls.of, others)),
+            others=tuple(map(cls.from_datasets, others)),
         )
 
     @classmethod
-    def of_cuts(cls, cuts: Mapping[str, Sequence[Decision]]) -> "Earlier":
+    def from_cuts(cls, cuts: Mapping[str, Sequence[Decision]]) -> "Earlier":
         """For a run that makes these ``cuts``, and reuses no analysis."""
         return cls("", np.empty(0, np.uint64), np.empty(0, np.int32), {}, {}, {}, cuts=cuts)
 
@@ -98,11 +98,13 @@ class Earlier:
         alike = frozenset(group for group, _ in fingerprints.items() & self.fingerprints.items())
         return replace(self, alike=alike, others=tuple(each.for_build(fingerprints) for each in self.others))
 
-    def choose(self, clip: Clip) -> "Earlier":
+    def choose_build(self, clip: Clip) -> "Earlier":
         """The first build that has analysed ``clip``, or else this one."""
-        return next((each for each in (self, *self.others) if each.part_of(each.id_of(clip)) is not None), self)
+        return next(
+            (each for each in (self, *self.others) if each.part_of(each.get_latest_clip_id(clip)) is not None), self
+        )
 
-    def id_of(self, clip: Clip) -> str:
+    def get_latest_clip_id(self, clip: Clip) -> str:
         """The id under which ``clip`` was decided last, if it was."""
         first = replace(clip, revision=None).clip_id
         return self.revised.get(first, first)
@@ -115,9 +117,9 @@ class Earlier:
 
     def find(self, clip: Clip, source: str) -> tuple[Tables, Reuse]:
         """The analysis of a clip whose file has the identity ``source``. Without one, the second result may say why."""
-        part = self.part_of(clip_id := self.id_of(clip))
+        part = self.part_of(clip_id := self.get_latest_clip_id(clip))
         try:
-            tables = {} if part is None else _block(self, part).of_clip(clip_id)
+            tables = {} if part is None else _block(self, part).read_clip_tables(clip_id)
         except AnalysisError as error:
             return {}, Reuse(damage=str(error))
         if PARTS.name in tables and set(tables[PARTS.name]["source"].to_pylist()) != {source}:
@@ -127,7 +129,7 @@ class Earlier:
         }
         return renamed, Reuse()
 
-    def fields_of(self, clip_id: str, storage: StorageConfig, sample: str) -> dict[str, bytes]:
+    def read_reusable_fields(self, clip_id: str, storage: StorageConfig, sample: str) -> dict[str, bytes]:
         """The fields of a ``sample`` of that clip which the new build can use. What cannot be read is left out."""
         part = self.part_of(clip_id)
         fields = {}

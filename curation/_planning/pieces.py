@@ -107,7 +107,7 @@ def cut(
     asked = missing & (missing.cumsum() <= reading.most)
     reader = LengthReader(config.storage, _UNCUT * step_s, config.run.face.deadline_s)
     with closing(reader):
-        table[asked] = read_lengths(manifest._chosen(asked), table["clip"][asked], reader, reading)
+        table[asked] = read_lengths(manifest._iter_chosen_clips(asked), table["clip"][asked], reader, reading)
     # A copy stays whole, also when its original has left the manifest.
     lengths = merged(known, table[asked | (copies & (table["seconds"] == 0))])
     made, seconds = _split(manifest, table["seconds"], step_s)
@@ -123,7 +123,7 @@ def _look_up(
     table = np.zeros(manifest.count(limit), LENGTH)
     copies = np.zeros(len(table), bool)
     spans_s = np.zeros(len(table))
-    for place, rows in manifest._rows(limit, ["clip_id", "t0_s", "t1_s", "duplicate_of"]):
+    for place, rows in manifest._iter_row_batches(limit, ["clip_id", "t0_s", "t1_s", "duplicate_of"]):
         table["clip"][place] = _parse_ids(rows["clip_id"])
         copies[place] = np.asarray(rows["duplicate_of"].is_valid())
         spans_s[place] = np.asarray(pc.subtract(rows["t1_s"], rows["t0_s"]).fill_null(math.inf))
@@ -148,7 +148,7 @@ def _split(manifest: Manifest, seconds: NDArray[np.float64], step_s: float) -> t
     file = current().scratch.file(".parquet")
     ids = []
     with pq.ParquetWriter(file, SCHEMA) as writer:
-        for place, rows in manifest._rows(len(seconds)):
+        for place, rows in manifest._iter_row_batches(len(seconds)):
             is_long = counts[place] > 1
             pieces = _cut_rows(rows.filter(is_long), counts[place][is_long], step_s)
             order = np.repeat(np.arange(len(rows)), counts[place])
@@ -187,7 +187,7 @@ def _cut_rows(rows: pa.RecordBatch, counts: NDArray[np.int64], step_s: float) ->
 def _only(manifest: Manifest, wanted: NDArray[np.bool_]) -> Manifest:
     file = current().scratch.file(".parquet")
     with pq.ParquetWriter(file, SCHEMA) as writer:
-        for place, rows in manifest._rows():
+        for place, rows in manifest._iter_row_batches():
             writer.write_batch(rows.filter(wanted[place]))
     manifest.file.unlink()
     return replace(manifest, file=file, clips=int(wanted.sum()))

@@ -104,7 +104,9 @@ def _owners(rows: pa.Table) -> pa.ChunkedArray:
 
 def hash_listed(manifest: Manifest, limit: int | None = None) -> Hashes:
     """The source of each of the first ``limit`` clips."""
-    return np.concatenate([hash_sources(rows) for _, rows in manifest._rows(limit, ["dataset", "source_key"])])
+    return np.concatenate(
+        [hash_sources(rows) for _, rows in manifest._iter_row_batches(limit, ["dataset", "source_key"])]
+    )
 
 
 def find_failed(out: Path, manifest: Manifest, limit: int | None, only: pa.ChunkedArray | None = None) -> list[Clip]:
@@ -124,7 +126,7 @@ def find_failed(out: Path, manifest: Manifest, limit: int | None, only: pa.Chunk
                 failed[source].add(Clip(**row))
     sources = hash_listed(manifest, limit)
     has_failed = np.isin(sources, np.fromiter(failed, np.uint64))
-    listed = list(manifest._chosen(has_failed))
+    listed = list(manifest._iter_chosen_clips(has_failed))
     sizes = read_stamps(clip.path for clip in listed)["size"]
     found = set[Clip]()
     for whole, source, size in zip(listed, sources[has_failed].tolist(), sizes, strict=True):
@@ -161,13 +163,13 @@ class Numbers:
         self._sources = {int(name, 16): number for number, each in numbered for name in each.sources}
         self._clips = {int(name, 16): number for number, each in numbered for name in each.clips}
 
-    def of_sources(self, sources: Hashes) -> NDArray[np.int32]:
+    def get_source_revisions(self, sources: Hashes) -> NDArray[np.int32]:
         """For the hashes of sources."""
         return _look_up(self._sources, sources)
 
     def of_rows(self, rows: pa.RecordBatch) -> NDArray[np.int32]:
         """For rows of a manifest. A piece has the revision of its clip at least."""
-        numbers = np.maximum(np.asarray(rows["revision"].fill_null(0)), self.of_sources(hash_sources(rows)))
+        numbers = np.maximum(np.asarray(rows["revision"].fill_null(0)), self.get_source_revisions(hash_sources(rows)))
         if self._clips:
             numbers = np.maximum(numbers, _look_up(self._clips, _parse_ids(_make_ids(rows[n] for n in _UNREVISED))))
         return np.asarray(numbers, np.int32)
@@ -184,7 +186,7 @@ def revise(manifest: Manifest, revisions: Sequence[_Revision]) -> Manifest:
     file = current().scratch.file(".parquet")
     numbers = Numbers(revisions)
     with pq.ParquetWriter(file, SCHEMA) as writer:
-        for _, rows in manifest._rows():
+        for _, rows in manifest._iter_row_batches():
             found, columns = numbers.of_rows(rows), {name: rows[name] for name in SCHEMA.names}
             columns["revision"] = pa.array(found, mask=found == 0)
             writer.write_batch(_with_ids(columns) if found.any() else pa.record_batch(columns, schema=SCHEMA))
@@ -195,4 +197,4 @@ def revise(manifest: Manifest, revisions: Sequence[_Revision]) -> Manifest:
 
 def has_revised(manifest: Manifest) -> bool:
     """Whether any of its clips has a revision."""
-    return any(rows["revision"].null_count < len(rows) for _, rows in manifest._rows(None, ["revision"]))
+    return any(rows["revision"].null_count < len(rows) for _, rows in manifest._iter_row_batches(None, ["revision"]))

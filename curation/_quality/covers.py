@@ -32,15 +32,15 @@ class CoverFinder:
 
     def estimate(self, picture: np.ndarray, points: np.ndarray) -> dict[str, float]:
         """The hidden share of each of :data:`PARTS`. ``picture`` is uint8 RGB ``[H, W, 3]``, ``points[478, 2]`` are in px."""
-        described = self.describe(picture, points)
+        described = self.extract_landmark_features(picture, points)
         hidden = {part: scipy.special.expit(described[part] @ self._fit[part]) for part in PARTS}
         spots = np.minimum(self._fit.get("spots", 0) * _measure_spots(points, **hidden), 1)
         return {part: float(max(hidden[part].mean(), spot)) for part, spot in zip(PARTS, spots, strict=True)}
 
-    def describe(self, picture: np.ndarray, points: np.ndarray) -> dict[str, np.ndarray]:
+    def extract_landmark_features(self, picture: np.ndarray, points: np.ndarray) -> dict[str, np.ndarray]:
         """What :meth:`estimate` sees at the P landmarks of each part: ``[P, 385]``. The last number is 1, for the bias."""
         face, places = _cut_upright(picture, points)
-        patches = self._network.describe(face)
+        patches = self._network.extract_patch_features(face)
         cells = np.clip(places * len(patches) - 0.5, 0, len(patches) - 1)
         nearness = np.maximum(1 - np.abs(cells.T[..., None] - np.arange(len(patches))), 0)  # bilinear
         patches = np.dstack([patches, np.ones(patches.shape[:2])])

@@ -52,7 +52,7 @@ def _is_turned(frame: np.ndarray, faces: Sequence[Face], finder: FaceFinder) -> 
         if (turned := turned + 1) == 4:
             return False
         shown = cv2.rotate(shown, cv2.ROTATE_90_COUNTERCLOCKWISE)
-        faces = finder.census(shown) if turned == 2 else finder._glance(shown)
+        faces = finder.census(shown) if turned == 2 else finder._detect_large_faces(shown)
     squares = (face.box.square(_AROUND, shown.shape[1], shown.shape[0]) for face in faces[:2])
     crops = [cv2.resize(shown[y : y + h, x : x + w], (_SIDE_PX,) * 2) for x, y, w, h in squares]
 

@@ -58,12 +58,12 @@ class Block:
             if cuts:
                 yield replace(clip, revision=None).clip_id, cuts
 
-    def name_missing(self) -> set[str]:
+    def find_missing_sources(self) -> set[str]:
         """The sources that are known to be lacking before any work is done."""
         sampled = [clip for clip in self.clips if clip.clip_id in self.remains.sampled]
         return {clip.source_key for clip in _select_missing(sampled)}
 
-    def name_lacking(self, made: pa.Table, seen: pa.Table) -> set[str]:
+    def find_sources_with_lost_samples(self, made: pa.Table, seen: pa.Table) -> set[str]:
         """The sources for whose sake the rows ``made`` lack samples. ``seen`` is the dataset's ``sources.parquet``."""
         sizes = seen["size"].take(pc.index_in(pa.array(hash_sources(made)), seen["source"])).to_pylist()
         rows = made.to_pylist()
@@ -104,7 +104,7 @@ def find_blocks(
     blocks = {}
     for part in parts:
         remains = read_remains(root, record, part)
-        rows = [] if remains.rows is None else moves.follow(manifest_rows(remains.rows)).to_pylist()
+        rows = [] if remains.rows is None else moves.update_paths(manifest_rows(remains.rows)).to_pylist()
         clips = [Clip(**{each.name: row[each.name] for each in fields(Clip) if each.name in row}) for row in rows]
         samples = record.shards[part].samples - len(replaced if remains.samples is None else replaced & remains.samples)
         blocks[part] = Block(remains, record.manifest.block_rows(part), samples, replaced, clips)
@@ -118,8 +118,12 @@ def find_blocks(
             ).manifest
         else:
             manifest = revise(manifest, record.revisions)
-        is_lost = [np.asarray(elsewhere.find(ids[0]).is_null()) for _, ids in manifest._rows(None, ["clip_id"])]
-        listed = (clip for clip in manifest._chosen(np.concatenate(is_lost)) if not stays_out(clip, taken_down))
+        is_lost = [
+            np.asarray(elsewhere.find(ids[0]).is_null()) for _, ids in manifest._iter_row_batches(None, ["clip_id"])
+        ]
+        listed = (
+            clip for clip in manifest._iter_chosen_clips(np.concatenate(is_lost)) if not stays_out(clip, taken_down)
+        )
         _assign(blocks.values(), {clip.clip_id: clip for clip in listed}, manifest.sha256 == record.manifest.sha256)
     for block in blocks.values():
         block.clips = [

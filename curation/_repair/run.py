@@ -54,7 +54,7 @@ def repair_blocks(
     if _fingerprints(config) != record.fingerprints:
         raise UserError(f"{root} is damaged, and was made with other settings; run the command that made it")
     blocks = find_blocks(root, parts, config, manifests)
-    _refuse_lacking(root, {name for block in blocks.values() for name in block.name_missing()})
+    _refuse_lacking(root, {name for block in blocks.values() for name in block.find_missing_sources()})
     if any(block.clips for block in blocks.values()):
         bring_to_node(weights(config))
         write_manifest(
@@ -98,13 +98,13 @@ class _Replayer(Runner):
         self, plan: CurationPlan, sizes: PoolSizes, report: Callable[[Progress], None], blocks: Mapping[int, Block]
     ) -> None:
         cuts = dict(chain.from_iterable(each.list_cuts(plan.out) for each in blocks.values()))
-        super().__init__(plan, sizes, report, Earlier.of_cuts(cuts) if cuts else None)
+        super().__init__(plan, sizes, report, Earlier.from_cuts(cuts) if cuts else None)
         self._root = plan.out
         self._damaged = blocks
         self._plan = replace(plan, out=plan.out / NEXT_FOLDER)
 
     def _run(self) -> None:
-        _replace(self._root, self._plan.record, self._damaged, self._decide_blocks)
+        _replace(self._root, self._plan.record, self._damaged, self._process_blocks)
 
     def _blocks(self) -> Iterator[tuple[int, list[Clip]]]:
         return ((part, block.clips) for part, block in self._damaged.items() if block.clips)
@@ -117,7 +117,9 @@ def _replace(root: Path, record: DatasetRecord, blocks: Mapping[int, Block], dec
     decide()
     seen = read_sources(root)
     if lacking := {
-        name for part, each in blocks.items() for name in each.name_lacking(read_prepared(root, part), seen)
+        name
+        for part, each in blocks.items()
+        for name in each.find_sources_with_lost_samples(read_prepared(root, part), seen)
     }:
         discard_prepared(root)
     _refuse_lacking(root, lacking)

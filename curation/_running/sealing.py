@@ -33,7 +33,9 @@ def seal(plan: CurationPlan, written: Mapping[int, Written]) -> None:
     }
     sealed = plan.record.model_copy(update={"complete": True, **listed})
     revisions = sealed.revisions[len(before.revisions) :]
-    sealed = sealed._succeeding(before, "growth" if not revisions else "cut" if revisions[-1].recut else "revision")
+    sealed = sealed._with_history_from(
+        before, "growth" if not revisions else "cut" if revisions[-1].recut else "revision"
+    )
     # These come first, because no run comes back to a complete dataset.
     if len(blocks) >= LEAST_BLOCKS:
         Catalogue(plan.out, sealed).update([LEDGER], map_tasks)
@@ -46,7 +48,8 @@ def seal(plan: CurationPlan, written: Mapping[int, Written]) -> None:
 def _list_sealed(root: Path, before: DatasetRecord) -> dict[int, Written]:
     """The blocks that are still as the last record lists them. A run deletes the volume of a block that it writes again."""
     return {
-        part: Written(before.shards[part], before.ledger[part]) for part in Catalogue(root, before).stored_parts(LEDGER)
+        part: Written(before.shards[part], before.ledger[part])
+        for part in Catalogue(root, before).list_stored_parts(LEDGER)
     }
 
 

@@ -88,7 +88,7 @@ def _candidate(clip: FollowedClip, trial: Trial, config: CurationConfig) -> Cand
         _overlays=around.overlays or (),
         _signs=around.signs,
         _passers=around.passers or (),
-        _pictures_per_s=trial.pictures_per_s if config.quality.judge_exports else inf,
+        _pictures_per_s=trial.effective_fps if config.quality.judge_exports else inf,
     )
 
 

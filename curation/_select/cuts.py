@@ -48,8 +48,8 @@ class Cutter:
 
     def touches(self, lane: Lane) -> bool:
         """Whether a cut lies in the time of ``lane``."""
-        first_s = lane.time_s(0)
-        end_s = lane.time_s(len(lane.sampling.indices))
+        first_s = lane.frame_time_s(0)
+        end_s = lane.frame_time_s(len(lane.sampling.indices))
         return any(first_s <= sum(cut.places[0].span_s) / 2 < end_s for cut in self._cuts)
 
     def apply(self, shot: ShotAnalysis, lanes: list[Tiled], analyst: Analyst, judge_of: _JudgeOf) -> list[Tiled]:
@@ -81,8 +81,8 @@ def _find_lane(lanes: Sequence[Tiled], cut: Decision) -> int | None:
     (left, top, right, bottom) = cut.crop or (0, 0, 1, 1)
     ranks = {}
     for at, lane in enumerate(each.lane for each in lanes):
-        first_s = lane.time_s(0)
-        end_s = lane.time_s(len(lane.sampling.indices))
+        first_s = lane.frame_time_s(0)
+        end_s = lane.frame_time_s(len(lane.sampling.indices))
         if first_s <= sum(place.span_s) / 2 < end_s and is_same_face(lane.face, place.face):
             x0, y0, x1, y1 = lane.face or (0, 0, 0, 0)
             stays = first_s - SLACK_S <= place.span_s[0] and place.span_s[1] <= end_s + SLACK_S
@@ -95,7 +95,7 @@ def _follow(lane: Lane, analyst: Analyst) -> Iterator[Tiled]:
     assert lane.ended is not None
     if lane.number is None and lane.ended.rule in HOPELESS:
         raise UserError(HOPELESS[lane.ended.rule])
-    for each in analyst.follow_anyway(lane):
+    for each in analyst.force_tracking(lane):
         yield Tiled(each, Tiling([Loss(lane.ended, lane.cause)] * len(each.sampling.indices)))
 
 
@@ -105,7 +105,7 @@ def _make_window(
     """It is measured like any other. Raises :class:`UserError` if there can be none."""
     assert lane.followed is not None
     clip, record = lane.followed, lane.followed.track.record
-    room = Room.of(lane.time_s(0), lane.time_s(len(record)), config)
+    room = Room.from_span(lane.frame_time_s(0), lane.frame_time_s(len(record)), config)
     start, stop = _find_frames(lane, room, cut.places[0], config)
     if record.found[start:stop][:FRAMES].sum() < _LEAST_FOUND:
         raise UserError(NOBODY)
@@ -115,7 +115,7 @@ def _make_window(
     crop = None if cut.crop is None else fit_crop(cut.crop, (record.width, record.height), room.sizes)
     window = _candidate(clip, Trial(clip, shot, (start, stop), config, crop), config)
     window = replace(window, record=interpolate_missing(window.record, stop - start))
-    window = judge_of(replace(lane, followed=clip), others).complete(window)
+    window = judge_of(replace(lane, followed=clip), others).measure_and_reframe(window)
     return replace(window, texts={**window.texts, CUT: cut.id})
 
 
@@ -141,13 +141,13 @@ def _with_window(tiled: Tiled, window: Candidate, cut: Decision) -> Tiled:
     lane = tiled.lane
     assert lane.followed is not None
     # A window is a little longer than its clip, which must not cost a neighbour.
-    start_s = lane.time_s(window.start)
+    start_s = lane.frame_time_s(window.start)
     (t0_s, t1_s) = cut.places[0].span_s
-    own_s = start_s, min(lane.time_s(window.stop), max(start_s + t1_s - t0_s, lane.time_s(window.stop - 2)))
+    own_s = start_s, min(lane.frame_time_s(window.stop), max(start_s + t1_s - t0_s, lane.frame_time_s(window.stop - 2)))
 
     def is_in_way(other: Candidate) -> bool:
-        first_s = lane.time_s(other.start)
-        end_s = lane.time_s(other.stop)
+        first_s = lane.frame_time_s(other.start)
+        end_s = lane.frame_time_s(other.stop)
         own, *replaced = (min(end_s, b) - max(first_s, a) for a, b in (own_s, *(each.span_s for each in cut.others)))
         return own > SLACK_S or max(replaced, default=0.0) > (end_s - first_s) / 2
 

@@ -50,12 +50,12 @@ def tile_shot(
         judge = judge_of(lane, shot.list_others(lane))
         with judge.clock.step("motion"):
             tiling = tile(judge, brief)
-            tiling.windows = [judge.with_longer(window) for window in tiling.windows]
+            tiling.windows = [judge.attach_longer_window(window) for window in tiling.windows]
         track = judge.clip.track
         likeness = None
         if tiling.windows and not brief:
             likeness = signature(track.hashes, track.record, lane.sampling.times_s, track.embeddings)
-        yield Tiled(lane, tiling, likeness, judge.unseen)
+        yield Tiled(lane, tiling, likeness, judge.unmeasured_spans)
 
 
 def select_every_second(clip: Clip, lanes: Sequence[Tiled], config: CurationConfig) -> Selection:
@@ -99,13 +99,13 @@ def _within_limits(lanes: Sequence[Tiled], config: CurationConfig) -> list[tuple
     per_minute: Counter[int] = Counter()
     taken: list[tuple[Tiled, Candidate]] = []
     for tiled, window in sorted(passed, key=lambda each: -each[1].statistics["motion_score"]):
-        minute = int((tiled.lane.time_s(window.start) - lanes[0].lane.time_s(0)) // 60)
+        minute = int((tiled.lane.frame_time_s(window.start) - lanes[0].lane.frame_time_s(0)) // 60)
         if len(taken) < config.window.most and per_minute[minute] < (config.window.per_minute or len(passed)):
             per_minute[minute] += 1
             taken.append((tiled, window))
     taken = [(tiled, window) for tiled, window in taken if window.start not in tiled.displaced]
     taken += [(tiled, window) for tiled in lanes for window in tiled.cuts]
-    return sorted(taken, key=lambda each: (each[0].lane.time_s(each[1].start), each[0].lane.number))
+    return sorted(taken, key=lambda each: (each[0].lane.frame_time_s(each[1].start), each[0].lane.number))
 
 
 def _costliest(lanes: Sequence[Tiled]) -> tuple[Lane, Loss]:
@@ -135,7 +135,7 @@ def _stretches(lanes: Sequence[Tiled], samples: Mapping[tuple[Lane, int], str]) 
         for _, run in itertools.groupby(causes, lambda each: each.rule.rule if isinstance(each, Loss) else id(each)):
             frames = list(run)
             cause = frames[len(frames) // 2]
-            when = (lane.number, lane.time_s(at), lane.time_s(at + len(frames)))
+            when = (lane.number, lane.frame_time_s(at), lane.frame_time_s(at + len(frames)))
             at += len(frames)
             if isinstance(cause, Candidate):
                 stretch = Stretch(*when, "kept", sample=samples[lane, cause.start], face=lane.face)

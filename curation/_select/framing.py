@@ -29,9 +29,9 @@ def frame_window(clip: FollowedClip, shot: Span, window: Span, config: CurationC
     """Frame a ``window`` in a ``shot`` of ``clip``."""
     export = config.export
     if export.framing == "auto" and len(export.sizes) > 1:
-        if shot not in clip._shapes:
-            clip._shapes[shot] = _shape_of(clip, shot, config)
-        export = export.with_sizes(clip._shapes[shot])
+        if shot not in clip._crop_size_by_shot:
+            clip._crop_size_by_shot[shot] = _shape_of(clip, shot, config)
+        export = export.with_sizes(clip._crop_size_by_shot[shot])
     return blame_enlargement(_framed(clip, window, export, config), config.export, config)
 
 
@@ -53,7 +53,7 @@ def _shape_of(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[i
         alone = own.with_sizes(size)
         tried = [_framed(clip, window, alone, config) for window in windows]
         good = [each for each in tried if first_failure(each.statistics, config) is None]
-        blemishes = sum(each.around.blemishes(each.crop, clip.census.content) for each in good)
+        blemishes = sum(each.around.count_blemishes(each.crop, clip.census.content) for each in good)
         if not config.crop.search:
             return len(good), -blemishes, chosen.count(size)
         whole = (sum(shows_head(each.crop, each.subject, config.crop) for each in some) for some in (good, tried))
@@ -70,7 +70,9 @@ def _framed(clip: FollowedClip, window: Span, export: ExportConfig, config: Cura
         clip, (float(clip.sampling.times_s[part][0]), float(clip.sampling.times_s[part][-1])), config
     )
     found = clip.track.record.found[part]
-    subject = around.subject(frames.boxes[part][found], median(frames.heights_px[part][found]), clip.census.content)
+    subject = around.make_subject(
+        frames.boxes[part][found], median(frames.heights_px[part][found]), clip.census.content
+    )
     return frame_subject(clip.clip_id, subject, around, export, config)
 
 
@@ -86,7 +88,7 @@ def find_people_around(
     if neighbours is None:
         return Surroundings(aside)
     looks_s = census.cast.times_s
-    heads = [(each.large, head) for each in neighbours if (head := each.head(looks_s, *span_s))]
+    heads = [(each.large, head) for each in neighbours if (head := each.get_head_box(looks_s, *span_s))]
     large, small = ([head for size, head in heads if size is wanted] for wanted in (True, False))
     if config.bystanders.allow_large:
         small = small + aside["poster"]
@@ -101,8 +103,8 @@ def _surroundings(clip: FollowedClip, span_s: tuple[float, float], config: Curat
     if clip.neighbours is None:
         return around
     boxes_of = _list_during if around.searched else during
-    overlays = None if clip.overlays is None else boxes_of(clip._probed.sure + clip.overlays.sure, *span_s)
-    signs = [] if clip.overlays is None else boxes_of(clip._probed.doubtful + clip.overlays.doubtful, *span_s)
+    overlays = None if clip.overlays is None else boxes_of(clip._probed_overlays.sure + clip.overlays.sure, *span_s)
+    signs = [] if clip.overlays is None else boxes_of(clip._probed_overlays.doubtful + clip.overlays.doubtful, *span_s)
     passers = None if config.character.max_passer_share is None else during(clip._passers, *span_s)
     return replace(around, overlays=overlays, signs=signs, passers=passers)
 

@@ -91,7 +91,7 @@ def _estimate(
     (first_s, last_s) = census.cast.times_s[looks[[0, -1]]]
     around = find_people_around(census, person.neighbours, person.silhouettes, (first_s, last_s), config)
     face_px = float(np.median(face_height_px(points, *census.size)))
-    subject = around.subject(corners([face.box for face in faces]), face_px, census.content)
+    subject = around.make_subject(corners([face.box for face in faces]), face_px, census.content)
 
     def measure(crop: CropWindow) -> dict[str, float]:
         (width, height), (_, _, w, h) = census.size, census.content

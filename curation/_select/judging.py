@@ -40,7 +40,7 @@ class WindowMeasure(Protocol):
     def __call__(self, window: SourceWindow) -> dict[str, float]:
         """Its statistics, by ledger column."""
 
-    def spoken(self, shot: Shot) -> np.ndarray | None:
+    def find_word_spans(self, shot: Shot) -> np.ndarray | None:
         """When the words of ``shot`` begin and end, ``[N, 2]``; None if it does not know."""
 
 
@@ -81,28 +81,28 @@ class Judge:
         self._notes: dict[tuple[int, int], tuple[list[float] | None, dict[str, str]]] = {}
 
     @property
-    def unseen(self) -> list[Unseen]:
+    def unmeasured_spans(self) -> list[Unseen]:
         """Where a measure was only guessed so far."""
         checks = (each for each in (*self._measures, self._prober) if isinstance(each, StoredMeasure | Prober))
         return [each for check in checks for each in check.unseen]
 
-    def broken(self, window: Candidate) -> Rejected | None:
+    def find_failed_rule(self, window: Candidate) -> Rejected | None:
         """The first rule that ``window`` breaks, as far as it is measured."""
         return first_failure({**self.statistics, **window.statistics}, self.config)
 
-    def clip_s(self, window: Candidate) -> float:
+    def export_duration_s(self, window: Candidate) -> float:
         """The seconds of the clip that is exported from ``window``; 0 if that is not known."""
         if len(self.config.export.frames) < 2:
             return self.config.export.seconds
         span_s = self.clip.sampling._span_s(window.start, window.stop, self.statistics["source_fps"])
         return clip_s(window.stop - window.start, span_s, self.config)
 
-    def measured(self, window: Candidate) -> dict[str, float]:
+    def run_measures(self, window: Candidate) -> dict[str, float]:
         """The statistics of the window that take long."""
         with self.clock.step("sound") if self.config.voice.find else nullcontext():
             config = self.config
-            view = self._shots.view(window, self._reader)
-        view.clip_s, view.longer_s, view.others = self.clip_s(window), config.window.longer_s, self._others()
+            view = self._shots.get_source_window(window, self._reader)
+        view.clip_s, view.longer_s, view.others = self.export_duration_s(window), config.window.longer_s, self._others()
         late: dict[str, float] = {}
         if config.voice.find and config.sound.required:
             late["no_audio"] = float(not view.shot.probed.has_audio)
@@ -118,42 +118,47 @@ class Judge:
         self._notes[window.start, window.stop] = view.text_boxes, view.texts
         return late
 
-    def noted(self, window: Candidate) -> Candidate:
+    def attach_annotations(self, window: Candidate) -> Candidate:
         """A window that was measured, with what the measures found besides numbers."""
         text_boxes, texts = self._notes[window.start, window.stop]
-        return replace(window, text_boxes=text_boxes, texts=texts, _hearing=self._shots.around(window)[0]._hearing)
+        return replace(
+            window, text_boxes=text_boxes, texts=texts, _hearing=self._shots.locate_window(window)[0]._hearing
+        )
 
-    def complete(self, window: Candidate) -> Candidate:
+    def measure_and_reframe(self, window: Candidate) -> Candidate:
         """``window`` with all that the measures find. If it passes, the probe checks its crop, and may move it."""
         window = self._add_measures(window)
-        if self._prober is None or self.broken(window):
+        if self._prober is None or self.find_failed_rule(window):
             return window
         with self.clock.step("overlays"):
             moved = self._prober.reframe(window)
-        return moved if moved is window or self.broken(moved) else self._add_measures(moved)
+        return moved if moved is window or self.find_failed_rule(moved) else self._add_measures(moved)
 
     def _add_measures(self, window: Candidate) -> Candidate:
-        return self.noted(replace(window, statistics=window.statistics | self.measured(window)))
+        return self.attach_annotations(replace(window, statistics=window.statistics | self.run_measures(window)))
 
-    def passed(self, window: Candidate) -> Candidate | None:
+    def accept_if_passing(self, window: Candidate) -> Candidate | None:
         """``window``, complete, if it breaks no rule."""
-        if self.broken(window) is None and self.broken(window := self.complete(window)) is None:
+        if (
+            self.find_failed_rule(window) is None
+            and self.find_failed_rule(window := self.measure_and_reframe(window)) is None
+        ):
             return window
         return None
 
-    def spoken(self, window: Candidate) -> np.ndarray | None:
+    def get_word_spans(self, window: Candidate) -> np.ndarray | None:
         """When the words around a complete ``window`` are heard in its sample: ``[N, 2]``. None if that is not known."""
         if other_voice(window.statistics):
             return None
         for measure in self._measures:
             with self.clock.step(measure.name):
-                if (words := measure.spoken(self._shots.around(window)[0])) is not None:
+                if (words := measure.find_word_spans(self._shots.locate_window(window)[0])) is not None:
                     return words + late_ms(window, self.config) / 1000
         return None
 
-    def with_longer(self, window: Candidate) -> Candidate:
+    def attach_longer_window(self, window: Candidate) -> Candidate:
         """``window`` with the first of the longer ones around it that passes, if ``window.longer_s`` asks for that."""
         if not self.config.window.longer_s:
             return window
-        passing = filter(None, map(self.passed, longer_candidates(self.clip, window, self.config)))
+        passing = filter(None, map(self.accept_if_passing, longer_candidates(self.clip, window, self.config)))
         return replace(window, longer=next(passing, None))

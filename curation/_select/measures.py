@@ -147,11 +147,11 @@ class StoredMeasure:
         def measure() -> Result:
             assert self.ready is not None
             boxes = window.text_boxes
-            numbers, texts = self.ready.results(window)
+            numbers, texts = self.ready.compute_results(window)
             return Result(self.name, *where, numbers, texts, None if window.text_boxes is boxes else window.text_boxes)
 
         try:
-            result = self.store.get(MEASURES, [self.kind.identity, self._seen(window)], measure)
+            result = self.store.get(MEASURES, [self.kind.identity, self._get_window_key(window)], measure)
         except NotAnalysed:
             if self.kind.decides:
                 self.unseen.append(Unseen(self.name, *where[:2]))
@@ -162,13 +162,13 @@ class StoredMeasure:
             window.text_boxes = result.text_boxes
         return dict(result.numbers)
 
-    def spoken(self, shot: Shot) -> np.ndarray | None:
-        """As :meth:`Ready.spoken`."""
+    def find_word_spans(self, shot: Shot) -> np.ndarray | None:
+        """As :meth:`Ready.find_word_spans`."""
         if not self._transcribes:
-            return None if self.ready is None else self.ready.spoken(shot)
+            return None if self.ready is None else self.ready.find_word_spans(shot)
         inputs = [self.kind.identity, shot.times_s, shot.fps, *_how_heard(shot)]
         if self._listener is not None:
-            return self.store.note(SPEECH, inputs, self._listener.spoken(shot))
+            return self.store.record_result(SPEECH, inputs, self._listener.find_word_spans(shot))
         try:
             return self.store.get(SPEECH, inputs, lambda: None)
         except NotAnalysed:
@@ -191,7 +191,7 @@ class StoredMeasure:
 
         return replace(self.ready, measure=self.ready.measure.using(replace(tools, whisper=hear)))
 
-    def _seen(self, window: SourceWindow) -> list[object]:
+    def _get_window_key(self, window: SourceWindow) -> list[object]:
         """All of ``window`` that the measure can see. Those that ignore the crop serve every size and framing."""
         frames = [_digest_of(window.shot), window.start, window.length]
         if self.kind.is_ours and self.name in ("hands", "backlight", "cover", "picture"):
@@ -209,7 +209,7 @@ class StoredMeasure:
 
     @cached_property
     def _earlier(self) -> list[Result]:
-        return [each for each in self.store.earlier(MEASURES) if each.measure == self.name]
+        return [each for each in self.store.list_earlier_results(MEASURES) if each.measure == self.name]
 
     def _guess(self, t0_s: float, t1_s: float, nose: list[float]) -> Result:
         def shared_s(each: Result) -> float:
@@ -263,7 +263,7 @@ def _weights(kind: type[Measure], settings: str, versions: WeightsConfig) -> lis
 
 def _how_heard(shot: Shot) -> list[object]:
     """Nothing for audio that is heard as it is, so that what earlier versions stored of it still serves."""
-    return [how] if (how := shot._hearing.as_meta()) else []
+    return [how] if (how := shot._hearing.to_meta()) else []
 
 
 def _digest_of(shot: Shot) -> str:

@@ -43,10 +43,10 @@ class Prober:
         for moves in range(_MOST_MOVES + 1):
             if not any(found := self._find(window)):
                 break
-            clip._probed.sure.extend(found.sure)
-            clip._probed.doubtful.extend(found.doubtful)
-            if found.sure and shot in clip._shapes and shot not in self._settled:
-                clip._shapes[shot] = _shape_of(clip, span, config)
+            clip._probed_overlays.sure.extend(found.sure)
+            clip._probed_overlays.doubtful.extend(found.doubtful)
+            if found.sure and shot in clip._crop_size_by_shot and shot not in self._settled:
+                clip._crop_size_by_shot[shot] = _shape_of(clip, span, config)
             kept = window.crop if moves == _MOST_MOVES else None  # no crop passes unchecked
             before = window
             window = _candidate(clip, Trial(clip, shot, span, config, kept), config)
@@ -63,7 +63,7 @@ class Prober:
         crop = window.crop
         times_s = sampling.times_s[part]
         indices = sampling.indices[part]
-        how = {"is_edited": bool(window._overlays), "is_strict": bool(self.clip._probed.sure)}
+        how = {"is_edited": bool(window._overlays), "is_strict": bool(self.clip._probed_overlays.sure)}
         bare = replace(crop, x=crop._region[0], w=crop._region[2])  # our own bars are no surround
 
         def show(at: np.ndarray) -> Iterable[np.ndarray]:
@@ -77,5 +77,5 @@ class Prober:
             return self.store.get(PATCHES, [times_s, crop, how, self.config.weights.hash_refits("patches")], find)
         except NotAnalysed:
             self.unseen.append(Unseen(PATCHES.name, float(times_s[0]), float(times_s[-1]) + 1 / sampling.fps))
-            stored = {box: None for each in self.store.earlier(PATCHES) for box in each.sure}
-            return Overlays([box for box in stored if box not in self.clip._probed.sure], [])
+            stored = {box: None for each in self.store.list_earlier_results(PATCHES) for box in each.sure}
+            return Overlays([box for box in stored if box not in self.clip._probed_overlays.sure], [])

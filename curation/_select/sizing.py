@@ -37,7 +37,7 @@ def crop_of(
             )
         return narrow_bars(crop, subject, config.crop) if config.history.fixes else crop
 
-    return around.crop(subject, choose, config.crop)
+    return around.choose_crop(subject, choose, config.crop)
 
 
 def frame_subject(
@@ -64,7 +64,11 @@ def blame_enlargement(framed: Framed, export: ExportConfig, config: CurationConf
     subject = framed.subject
     most = config.crop.max_upscale
     # The head itself may keep every crop of a size within the limit.
-    sizes = [(w, h) for w, h in export.all_sizes if w > most * subject._core.width and h > most * subject._core.height]
+    sizes = [
+        (w, h)
+        for w, h in export.all_sizes
+        if w > most * subject._core_box.width and h > most * subject._core_box.height
+    ]
 
     @cache
     def search(factor: float) -> Framed | None:

@@ -36,7 +36,7 @@ class Room:
     sizes: tuple[Size, ...]
 
     @classmethod
-    def of(cls, t0_s: float, t1_s: float, config: CurationConfig, *, whole: bool = True) -> "Room":
+    def from_span(cls, t0_s: float, t1_s: float, config: CurationConfig, *, whole: bool = True) -> "Room":
         """Raises :class:`UserError` if no clip fits. Unless it is the ``whole`` piece, it ends with an analysed frame."""
         export = config.export
         window = config._fit_to_take(t1_s - t0_s).window
@@ -68,14 +68,14 @@ def find_room(root: Path, place: Place, config: CurationConfig, part: int | None
     if own["lane"] is None:
         if own["rule"] in HOPELESS:
             raise UserError(HOPELESS[own["rule"]])
-        return Room.of(own["t0_s"], own["t1_s"], config)
+        return Room.from_span(own["t0_s"], own["t1_s"], config)
 
     def is_of_lane(stretch: Row) -> bool:
         return (stretch["lane"], stretch["face"]) == (own["lane"], own["face"])
 
     first, last = ([*takewhile(is_of_lane, side)][-1] for side in (stretches[at::-1], stretches[at:]))
     whole = all(first["t0_s"] <= each["t0_s"] and each["t1_s"] <= last["t1_s"] for each in stretches)
-    return Room.of(first["t0_s"], last["t1_s"], config, whole=whole)
+    return Room.from_span(first["t0_s"], last["t1_s"], config, whole=whole)
 
 
 def snap(cut: Decision, room: Room) -> Decision:

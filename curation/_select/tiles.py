@@ -310,8 +310,8 @@ def _shorten_window(judge: Judge, shot: Span, rejected_span: Span, lengths: Iter
 
 def _run_measures(judge: Judge, window: Candidate) -> Candidate | Loss:
     """Run the measures on ``window``. Return it with their statistics added, or the loss if a rule fails."""
-    window = judge.complete(window)
-    failed_rule = judge.broken(window)
+    window = judge.measure_and_reframe(window)
+    failed_rule = judge.find_failed_rule(window)
     return window if failed_rule is None else _make_window_loss(judge, failed_rule, window)
 
 
@@ -330,10 +330,10 @@ def _check_cheap_rules(judge: Judge, shot: Span, span: Span, brief: bool) -> Can
 
     # A trial computes statistics lazily, so a brief check can stop at the first rule that fails.
     trial = Trial(clip, shot, span, config)
-    if brief and (failed_rule := trial.broken(judge.statistics)):
+    if brief and (failed_rule := trial.find_failed_rule(judge.statistics)):
         return Loss(failed_rule, {})
     window = _candidate(clip, trial, config)
-    failed_rule = judge.broken(window)
+    failed_rule = judge.find_failed_rule(window)
     return window if failed_rule is None else _make_window_loss(judge, failed_rule, window)
 
 
@@ -351,14 +351,14 @@ def _shift_to_pause(judge: Judge, shot: Span, window: Candidate, max_shift: int)
     """
     sampling = judge.clip.sampling
     max_shift = min(max_shift, round(_MAX_PAUSE_SHIFT_S * sampling.fps), shot[1] - window.stop)
-    if not (judge.config.export.seconds and max_shift) or (word_times := judge.spoken(window)) is None:
+    if not (judge.config.export.seconds and max_shift) or (word_times := judge.get_word_spans(window)) is None:
         return window
     start_times_s = sampling.times_s[window.start : window.start + max_shift + 1]
-    shift = int(words_cut(start_times_s, judge.clip_s(window), word_times).argmin())
+    shift = int(words_cut(start_times_s, judge.export_duration_s(window), word_times).argmin())
     shifted = (
         _check_cheap_rules(judge, shot, (window.start + shift, window.stop + shift), brief=True) if shift else None
     )
-    return (judge.passed(shifted) if isinstance(shifted, Candidate) else None) or window
+    return (judge.accept_if_passing(shifted) if isinstance(shifted, Candidate) else None) or window
 
 
 def _shift_past_fault(
@@ -380,7 +380,7 @@ def _shift_past_fault(
         shifted = _find_first_passing(
             judge, shot, window.start + _STEP, [window.stop] if length - _STEP >= min_length else []
         )
-        return (shifted and judge.passed(shifted)) or window
+        return (shifted and judge.accept_if_passing(shifted)) or window
 
     # Delaying this window also delays the run of equally long windows after it, so find where that run ends.
     run_stop = window.stop
@@ -401,10 +401,10 @@ def _shift_past_fault(
         ]
 
     # Discard shifts that would cut through more words than the window does now.
-    if shifts and judge.config.export.seconds and (word_times := judge.spoken(window)) is not None:
+    if shifts and judge.config.export.seconds and (word_times := judge.get_word_spans(window)) is not None:
         num_words_cut = words_cut(
-            judge.clip.sampling.times_s[window.start :][: shifts[0] + 1], judge.clip_s(window), word_times
+            judge.clip.sampling.times_s[window.start :][: shifts[0] + 1], judge.export_duration_s(window), word_times
         )
         shifts = [shift for shift in shifts if num_words_cut[shift] <= num_words_cut[0]]
     shifted = _find_first_passing(judge, shot, window.start + shifts[0], [window.stop + shifts[0]]) if shifts else None
-    return (shifted and judge.passed(shifted)) or window
+    return (shifted and judge.accept_if_passing(shifted)) or window

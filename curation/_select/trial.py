@@ -68,12 +68,12 @@ class Trial:
         """All statistics of the window."""
         return {name: group[name] for name in _GROUPS if name in (group := getattr(self, _GROUPS[name]))}
 
-    def broken(self, statistics: Mapping[str, float]) -> Rejected | None:
+    def find_failed_rule(self, statistics: Mapping[str, float]) -> Rejected | None:
         """The first rule that the window breaks in a clip with these ``statistics``. Computes no more than that takes."""
         return first_failure(_OnDemand(self, statistics), self._config)
 
     @property
-    def picture(self) -> Region:
+    def judged_region(self) -> Region:
         """The part of the source that the rules judge, in px."""
         return self.crop._region if self._judged_in_crop else self._framed.subject.content
 
@@ -107,8 +107,8 @@ class Trial:
         clip = self._clip
         part = self._part
         found = {}
-        if self._config.quality.max_held_s is not None and clip._held_s is not None:
-            found["held_s"] = float(clip._held_s[part].max())
+        if self._config.quality.max_held_s is not None and clip._freeze_durations_s is not None:
+            found["held_s"] = float(clip._freeze_durations_s[part].max())
         if self._config.edits.replays and clip._shown_before_s is not None:
             found["replayed_share"] = float(np.mean(clip._shown_before_s[part] >= clip.sampling.times_s[part.start]))
         return found
@@ -127,7 +127,7 @@ class Trial:
         }
 
     @cached_property
-    def pictures_per_s(self) -> float:
+    def effective_fps(self) -> float:
         """The rate of new pictures in the source; infinite if that is not known."""
         if (changes := self._clip.changes) is None:
             return inf
@@ -142,11 +142,11 @@ class Trial:
     def _repeats(self) -> dict[str, float]:
         if self._clip.changes is None or (fps := self._config.quality.repeat_fps) is None:
             return {}
-        return {"repeated_share": repeated_share(self.pictures_per_s, fps)}
+        return {"repeated_share": repeated_share(self.effective_fps, fps)}
 
     @cached_property
     def _identity(self) -> dict[str, float]:
-        statistics = self._clip._per_frame.identity(self.window, self._shot)
+        statistics = self._clip._per_frame.compute_identity_statistics(self.window, self._shot)
         return {name: value for name, value in statistics.items() if not isnan(value)}
 
     @cached_property
@@ -154,7 +154,7 @@ class Trial:
         """The poses ``[T, 4, 4]`` and the lip gaps ``[T]`` in cm, in the picture that is judged."""
         clip = self._clip
         if self._judged_in_crop:
-            return clip._per_frame.facing(self.crop, self.window)
+            return clip._per_frame.estimate_pose_in_crop(self.crop, self.window)
         return clip.track.record.pose[self._part], clip._per_frame.lip_gaps_cm[self._part]
 
     @cached_property
@@ -167,7 +167,7 @@ class Trial:
         moved = statistics_of_motion(pose, aspects, lip_gaps_cm, blendshapes, clip.sampling.fps)
         if self._config.motion.max_held_yaw_deg is not None:
             moved["yaw_p10_deg"] = measure_held_yaw_deg(pose)
-        if self._config._has_strength:
+        if self._config._has_expression_strength:
             moved["expression_strength"] = measure_expression_strength(blendshapes)
         if not self._config.motion.own:
             return moved

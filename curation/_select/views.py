@@ -21,7 +21,7 @@ class Shots:
         self._spans = clip.shots(max_gap)
         self._made: dict[int, Shot] = {}
 
-    def around(self, window: Candidate) -> tuple[Shot, int]:
+    def locate_window(self, window: Candidate) -> tuple[Shot, int]:
         """The shot of ``window``, the same object for all its windows, and the frame of it at which the window begins."""
         first, end = next((a, b) for a, b in self._spans if a <= window.start and window.stop <= b)
         if first not in self._made:
@@ -45,7 +45,7 @@ class Shots:
             )
         return self._made[first], window.start - first
 
-    def view(self, window: Candidate, reader: FrameReader) -> SourceWindow:
+    def get_source_window(self, window: Candidate, reader: FrameReader) -> SourceWindow:
         """What measures see of ``window``."""
         indices = self._clip.sampling.indices[window.start : window.stop]
-        return SourceWindow(*self.around(window), reader, indices, window.record, window.crop)
+        return SourceWindow(*self.locate_window(window), reader, indices, window.record, window.crop)

@@ -78,7 +78,9 @@ def jump_scores(changes: Changes, faces: np.ndarray, span_s: float = 0.0) -> np.
     for part, sudden in excess(changes):
         found = np.asarray(cv2.dilate(sudden.reshape(len(sudden), -1), span)).reshape(sudden.shape)
         for at in part.start + np.flatnonzero(np.isfinite(faces[part, 0])):
-            head, body = (found[at - part.start][changes.cells(Box(*boxes[at]))].mean() for boxes in (heads, bodies))
+            head, body = (
+                found[at - part.start][changes.box_to_cells(Box(*boxes[at]))].mean() for boxes in (heads, bodies)
+            )
             scores[at] = min(body, _BODY_OVER_HEAD * head)
     # With neighbours on one side only, ordinary motion scores up to twice as high.
     near += len(span) // 2
@@ -111,7 +113,7 @@ def wide_change(changes: Changes, picture: Region, _pace: Pace | None = None) ->
     With a ``_pace``, only new pictures count for the rate, and a repeat has the change that brought its picture.
     """
     x, y, width, height = picture
-    rows, columns = changes.cells(Box(x, y, x + width, y + height))
+    rows, columns = changes.box_to_cells(Box(x, y, x + width, y + height))
     wide = levels(np.quantile(changes.change[:, rows, columns], 1 / 3, axis=(1, 2)))
     pace = _pace or Pace.assume_new(changes)
     return np.asarray(wide[pace.first] * np.maximum(1.0, changes.fps * pace.new_share / 30).astype(wide.dtype))

@@ -45,7 +45,7 @@ def describe_suspects(changes: Changes, steps: Steps, faces: np.ndarray) -> dict
         for at, sudden in enumerate(block, part.start):
             if at and changes.times_s[at] in suspects and np.isfinite(face := faces[at]).all():
                 size = np.tile(face[2:] - face[:2], 2)
-                regions = [changes.cells(Box(*(face + size * reach))) for reach in (_FACE, _BODY)]
+                regions = [changes.box_to_cells(Box(*(face + size * reach))) for reach in (_FACE, _BODY)]
                 maps = steps.maps[suspects[changes.times_s[at]]].astype(np.float64)
                 found[at] = _describe(maps, sudden, regions, size[1] / changes.cell_px[1])
     return found

@@ -49,7 +49,7 @@ class Recheck:
         # Somewhere in a third of the rows, because a person is taller than a caption.
         if np.quantile(np.quantile(change, 0.9, axis=1), 2 / 3) < _LEAST_CUT:
             return False
-        maps = self.steps.between(changes.times_s[1], after_s)
+        maps = self.steps.get_maps_between(changes.times_s[1], after_s)
         if self._exceeds_camera(maps, pace.new_share[around.times_s.searchsorted(changes.times_s[1])]):
             return True
         # What the flow explains least stands in for the face.
@@ -68,7 +68,7 @@ class Recheck:
 
         def read_maps(start: int, stop: int) -> np.ndarray:
             near_s = changes.times_s[max(1, start - _near(changes)) : stop + _near(changes)]
-            return self.steps.between(near_s[0], near_s[-1])
+            return self.steps.get_maps_between(near_s[0], near_s[-1])
 
         odds = rate_jumps(changes, self.steps, faces, self.weights.locate("jumps"))
         found = odds > LEAST_ODDS
@@ -86,7 +86,7 @@ class Recheck:
             effects[start:stop] |= self._exceeds_camera(read_maps(start, stop), pace.new_share[start])
         found |= effects & pace.is_new
         for start, stop in runs_of(_wipes(changes, faces, config)):
-            found[start:stop] |= _is_replaced(read_maps(start, stop)[:, :, *changes.cells(Box(*faces[start]))])
+            found[start:stop] |= _is_replaced(read_maps(start, stop)[:, :, *changes.box_to_cells(Box(*faces[start]))])
         return _mark_following(changes.times_s[found], times_s)
 
     @cached_property
@@ -96,7 +96,7 @@ class Recheck:
     @cached_property
     def _cells(self) -> tuple[slice, slice]:
         x, y, width, height = self.picture
-        return self.changes.cells(Box(x, y, x + width, y + height))
+        return self.changes.box_to_cells(Box(x, y, x + width, y + height))
 
     def _measure_pace(self, changes: Changes) -> Pace:
         return Pace.measure(changes, self.picture) if self.paced else Pace.assume_new(changes)
@@ -112,7 +112,7 @@ class Recheck:
         found = np.zeros(len(mean), bool)
         is_new = pace.is_new
         for at in 1 + np.flatnonzero(np.isin(changes.times_s[1:], self.steps.times_s)):
-            (step,) = self.steps.between(changes.times_s[at], changes.times_s[at])
+            (step,) = self.steps.get_maps_between(changes.times_s[at], changes.times_s[at])
             if self._compare_with_camera(step, pace.new_share[at])[:2].max() > _PLAINLY:
                 first = max(0, int(at) - near)
                 for start, stop in runs_of(mean[first : at + near + 1] >= mean[at] / 2):

@@ -54,7 +54,9 @@ class Pace:
     def measure(cls, changes: Changes, picture: Region) -> "Pace":
         """Find the repeats of the ``picture`` (source px). A few do not count: a flash or a blink holds still, too."""
         x, y, width, height = picture
-        cells = changes.change[:, *changes.cells(Box(x, y, x + width, y + height))].reshape(len(changes.times_s), -1)
+        cells = changes.change[:, *changes.box_to_cells(Box(x, y, x + width, y + height))].reshape(
+            len(changes.times_s), -1
+        )
         count = min(cells.shape[1], max(_LEAST_CELLS, round(_LIVELIEST * cells.shape[1])))
         motion = levels(np.sort(cells, kind="stable")[:, -count:]).mean(axis=1)
         held, moving = _find_held(motion, max(1, round(changes.fps / _SLOWEST_FPS) - 1))
@@ -88,7 +90,7 @@ def picture_rate(changes: Changes, part: Box | None = None, span_s: tuple[float,
     if times_s[-1] <= times_s[0]:
         return inf
     frames_per_s = (len(times_s) - 1) / float(times_s[-1] - times_s[0])
-    cells = changes.change[first + 1 : stop, *(() if part is None else changes.cells(part))]
+    cells = changes.change[first + 1 : stop, *(() if part is None else changes.box_to_cells(part))]
     return frames_per_s * (1 - _held_share(_motion(cells), max(1, round(_LONGEST_S * frames_per_s))))
 
 
@@ -98,7 +100,7 @@ def measure_holds(changes: Changes, times_s: np.ndarray, faces: np.ndarray) -> n
     ``faces[T, 4]`` are its boxes in source px, or NaN. Somebody who keeps still comes to rest slowly, and is not frozen.
     """
     changes = changes.between(times_s[0], times_s[-1])
-    cells = [changes.cells(Box(*face)) if face[0] < inf else np.s_[:, :] for face in faces.tolist()]
+    cells = [changes.box_to_cells(Box(*face)) if face[0] < inf else np.s_[:, :] for face in faces.tolist()]
     nearest = zip(changes.change, times_s.searchsorted(changes.times_s), strict=True)
     motion = levels(np.array([change[cells[at]].max() for change, at in nearest]))
     runs = runs_of(motion <= _LEAST_MOTION)

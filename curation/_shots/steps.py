@@ -38,7 +38,7 @@ class Steps:
     suspects: np.ndarray
     keys: np.ndarray
 
-    def between(self, start_s: float, stop_s: float) -> np.ndarray:
+    def get_maps_between(self, start_s: float, stop_s: float) -> np.ndarray:
         """The maps of the steps from ``start_s`` to ``stop_s``, with both; float32 ``[k, 6, R, C]``."""
         part = slice(self.times_s.searchsorted(start_s), self.times_s.searchsorted(stop_s, "right"))
         return self.maps[part].astype(np.float32)

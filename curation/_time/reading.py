@@ -28,11 +28,11 @@ def stretch_batches(dataset: Path, surveyed: tuple[ClipTable, Sources] | None = 
     if surveyed is None:
         clip_table = ClipTable(dataset)
         survey = SourceSurvey()
-        for batch in clip_table.batches(KEYS):
+        for batch in clip_table.iter_batches(KEYS):
             survey.add(batch)
         surveyed = clip_table, survey.finish()
     clip_table, sources = surveyed
-    for _, stretches in rows_and_stretches(dataset, sources, clip_table.batches(COLUMNS)):
+    for _, stretches in rows_and_stretches(dataset, sources, clip_table.iter_batches(COLUMNS)):
         yield stretches
 
 
@@ -55,7 +55,7 @@ def rows_and_stretches(
                 left -= len(clips)
             yield batch
 
-    for rows in sources.whole(looked_up()):
+    for rows in sources.regroup_by_source(looked_up()):
         yield rows, stretch_table(rows, frames, placed)
 
 

@@ -65,7 +65,7 @@ class Sources:
     def __len__(self) -> int:
         return len(self._due)
 
-    def whole(self, batches: Iterable[pa.Table]) -> Iterator[pa.Table]:
+    def regroup_by_source(self, batches: Iterable[pa.Table]) -> Iterator[pa.Table]:
         """The rows of the surveyed ``batches``, in tables that each have whole sources, with the column :data:`SOURCE`.
 
         Rows of spread sources wait in a temporary file. Raises :class:`UserError` if that cannot be written.

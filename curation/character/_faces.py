@@ -117,26 +117,26 @@ class FaceFinder:
 
     def census(self, frame: np.ndarray) -> list[Face]:
         """Every verified face of ``frame`` (uint8 RGB ``[H, W, 3]``), largest first."""
-        return self._complete(frame, self._glance(frame))
+        return self._complete_census(frame, self._detect_large_faces(frame))
 
-    def _glance(self, frame: np.ndarray, trusted: Sequence[Box] = ()) -> list[Face]:
+    def _detect_large_faces(self, frame: np.ndarray, trusted: Sequence[Box] = ()) -> list[Face]:
         """The first part of a census, which finds large faces. Those in ``trusted`` places need no mirror image."""
         faces: list[Face] = []
         if self._config.detector != "mtcnn":
             self._confirm(frame, self._on_tiles(frame), faces, trusted=trusted)
         return faces
 
-    def _complete(self, frame: np.ndarray, known: list[Face], trusted: Sequence[Box] = ()) -> list[Face]:
+    def _complete_census(self, frame: np.ndarray, known: list[Face], trusted: Sequence[Box] = ()) -> list[Face]:
         """The rest of the census, after a glance has found the ``known`` faces."""
         faces = [*known]
         if self._full_range is not None:
-            self._confirm(frame, self._in_squares(frame, self._full_range), faces, unsure=True, trusted=trusted)
+            self._confirm(frame, self._detect_in_squares(frame, self._full_range), faces, unsure=True, trusted=trusted)
         if self._mtcnn is not None and not any(self._is_large(face, frame) for face in faces):
             least = self._config.mtcnn_min_share * len(frame)
             self._confirm(frame, self._mtcnn.detect(frame, least, self._config.mtcnn_min_confidence), faces)
         return sorted(faces, key=lambda face: -face.box.area)
 
-    def _add_small(self, photo: np.ndarray, known: list[Face]) -> list[Face]:
+    def _add_small_faces(self, photo: np.ndarray, known: list[Face]) -> list[Face]:
         """The ``known`` faces and much smaller ones, largest first. In a photo, these may still have many pixels."""
         faces = [*known]
         regions = tile_regions(photo.shape[1], photo.shape[0], _PHOTO_TILES, TILE_OVERLAP)
@@ -179,7 +179,7 @@ class FaceFinder:
             regions += tile_regions(width, height, self._config.tiles, self._config.overlap)
         return _detected(self._landmarker.detector, frame, regions, self._config.min_confidence)
 
-    def _in_squares(self, frame: np.ndarray, detector: FaceDetector) -> list[tuple[float, Box]]:
+    def _detect_in_squares(self, frame: np.ndarray, detector: FaceDetector) -> list[tuple[float, Box]]:
         """The same for BlazeFace's full-range network, in squares of the shorter side."""
         height, width = frame.shape[:2]
         # The network sees a square at this size. What it skips would make it miss faces.
@@ -191,9 +191,9 @@ class FaceFinder:
         """The face in ``frame`` that continues ``expected``, or None."""
         return self._landmarker.follow(frame, expected)
 
-    def _in_place(self, frame: np.ndarray, before: Face) -> Face | None:
+    def _track_without_detector(self, frame: np.ndarray, before: Face) -> Face | None:
         """The face ``before`` in the next ``frame``, without the detector; None if it has moved too far for that."""
-        return self._landmarker._in_place(frame, before)
+        return self._landmarker._track_without_detector(frame, before)
 
     def _same_in_mirror_image(self, frame: np.ndarray, face: Face) -> bool:
         """Whether the mirror image of the picture around ``face`` has the mirror image of its landmarks."""

@@ -39,7 +39,7 @@ def find_passers(changes: Changes, times_s: np.ndarray, faces: np.ndarray) -> li
     sizes = faces[:, 2:] - faces[:, :2]
     own = faces + np.tile(sizes, 2) * _OWN
     for at in np.flatnonzero(moving.any(axis=(1, 2))):
-        moving[at][changes.cells(Box(*own[at]))] = False
+        moving[at][changes.box_to_cells(Box(*own[at]))] = False
     moving[1:] |= moving[:-1].copy()  # over frames that repeat
     labels, _ = scipy.ndimage.label(moving, np.ones((3, 3, 3)))
     sweeps = []
@@ -83,7 +83,7 @@ def _sweep(cells: np.ndarray, times_s: np.ndarray, face: Box, own: Box, changes:
     columns = np.flatnonzero(weights.any(axis=0))
     crossed_s = times_s @ weights[:, columns] / weights[:, columns].sum(axis=0)
     steady = float(np.corrcoef(columns, crossed_s)[0, 1]) if len(columns) > 2 and np.ptp(crossed_s) else 0.0
-    boxes = [changes.box_of(frame) for frame in cells[large]]
+    boxes = [changes.cells_to_box(frame) for frame in cells[large]]
     is_brief = large.sum() < _LEAST_S * changes.fps
     if abs(steady) < (_BRIEF if is_brief else _STEADY) or np.median([box.y0 for box in boxes]) > face.y1:
         return None
@@ -106,7 +106,7 @@ def _way(
     found = []
     step = max(1, round(_STEP_S * changes.fps))
     for first in range(0, len(cells), step):
-        box = changes.box_of(cells[first : first + step].max(axis=0))
+        box = changes.cells_to_box(cells[first : first + step].max(axis=0))
         (t0_s, t1_s) = times_s[first:][:step][[0, -1]]
         found.append(TimedBox(box, float(t0_s) - _STEP_S, float(t1_s) + _STEP_S))
         gap = max(box.x0 - own.x1, own.x0 - box.x1)

@@ -41,21 +41,21 @@ class SilhouetteFinder:
         self._network = load(model_path(SEGMENTATION_FILE, "character.silhouettes").read_bytes())
         self._share = max(config.min_face_window_share, 0.01)
 
-    def beside(self, frame: np.ndarray, faces: Sequence[Face]) -> dict[int, list[Box]]:
+    def find_other_people(self, frame: np.ndarray, faces: Sequence[Face]) -> dict[int, list[Box]]:
         """The other people that a crop might show, by the ``id`` of each face in ``frame`` (uint8 RGB ``[H, W, 3]``)."""
         mask_of = cache(lambda region: self._mask(frame, region))  # large faces share the whole frame
         found = {}
         for face in faces:
-            region = self._reach(face.box, (0, 0, frame.shape[1], frame.shape[0]))
+            region = self._get_search_region(face.box, (0, 0, frame.shape[1], frame.shape[0]))
             found[id(face)] = others_in(mask_of(region), region, face.box)
         return found
 
     def search_panel(self, frame: np.ndarray, face: Box, panel: Region) -> list[Box]:
-        """As :meth:`beside`, for one ``face``. The network sees nothing outside the ``panel``."""
-        region = self._reach(face, panel)
+        """As :meth:`find_other_people`, for one ``face``. The network sees nothing outside the ``panel``."""
+        region = self._get_search_region(face, panel)
         return others_in(self._mask(frame, region), region, face)
 
-    def _reach(self, face: Box, picture: Region) -> Region:
+    def _get_search_region(self, face: Box, picture: Region) -> Region:
         """The network misses people who are small in its input, so it sees no more than a crop can."""
         size = np.minimum(np.multiply(_REACH, face.height / self._share).round(), picture[2:])
         corner = np.clip(face.centre - size * (0.5, 0.35), picture[:2], np.add(picture[:2], picture[2:]) - size)

@@ -99,7 +99,7 @@ class Subject:
     content: Region
     avoid: Sequence[Box] = ()
 
-    def avoiding(self, avoid: Sequence[Box]) -> "Subject":
+    def with_avoided_heads(self, avoid: Sequence[Box]) -> "Subject":
         """The same face, with other heads to ``avoid``. Its place is not computed again."""
         other = replace(self, avoid=avoid)
         vars(other)["place"] = self.place
@@ -113,7 +113,7 @@ class Subject:
         return Place(face, _within(head, self.content), head, middle_y(self.boxes))
 
     @cached_property
-    def _core(self) -> Box:
+    def _core_box(self) -> Box:
         """What no crop should cut, as far as it is in the picture: the face, and the usual place of hair, ears and chin."""
         usual = np.median(self.boxes, axis=0)
         head = Box(*(usual + np.tile(usual[2:] - usual[:2], 2) * _CORE).tolist())

@@ -24,7 +24,7 @@ class Neighbour:
     faces: Mapping[int, Face]
     large: bool
 
-    def head(self, looks_s: np.ndarray, start_s: float, stop_s: float) -> Box | None:
+    def get_head_box(self, looks_s: np.ndarray, start_s: float, stop_s: float) -> Box | None:
         """Where the head may be between two times, in source px; None if it is gone. ``looks_s`` are the census times."""
         looks, heads = self._heads
         # A face that enters or leaves is missed at first.
@@ -61,14 +61,14 @@ def crop_apart(
     the ``small`` heads. A body that has none of the ``large`` heads is worth bars, if more than a face's area of it shows.
     """
     avoid = [*subject.avoid, *large]
-    best = plain = choose(subject.avoiding(avoid))
+    best = plain = choose(subject.with_avoided_heads(avoid))
     face = subject.place.face
     head = subject.place.head
     halves = [_beyond_middle(face, other) for other in large]
     wishes = [(halves, False), *(([body], not any(body.holds(other.centre) for other in large)) for body in bodies)]
     for wished, faceless in (*wishes, (small, False)):
         if any(map(best.part_inside, wished)):
-            crop = choose(subject.avoiding([*avoid, *wished]))
+            crop = choose(subject.with_avoided_heads([*avoid, *wished]))
             worth_bars = faceless and covered(best, wished) * best.w * best.h >= subject.face_px**2
             if (
                 crop.pad_share > max(best.pad_share, limits.max_pad_share * worth_bars)

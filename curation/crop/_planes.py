@@ -44,14 +44,14 @@ class Cropper:
 
     def read(self, indices: Sequence[int] | np.ndarray) -> Iterator[Picture]:
         """The crops of the frames at ascending ``indices``, which may repeat. Raises like :meth:`FrameReader.frames`."""
-        return (self.render(frame, index) for index, frame in self._reader._stored(indices))
+        return (self.render(frame, index) for index, frame in self._reader._iter_raw_frames(indices))
 
     def render(self, frame: av.VideoFrame, index: int) -> Picture:
         """The crop of the source's frame with this ``index``."""
         window = self._window
         if not self._is_plain(frame):
             return render_window(self._rgb.convert(frame, index), window, self._quick)
-        luma, *colours = (self._reader._upright(_as_array(plane)) for plane in frame.planes)
+        luma, *colours = (self._reader._orient_upright(_as_array(plane)) for plane in frame.planes)
         moved = _LEFT[self._probed.rotation_deg]
         if self._probed.codec in _CENTRED or frame.planes[1].width == frame.width:
             moved = 0.0, 0.0

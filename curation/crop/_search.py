@@ -34,11 +34,11 @@ def search_crop(
     subject: Subject, around: Surroundings, export: ExportConfig, limits: CropConfig, min_face_share: float
 ) -> CropWindow:
     """The crop of least cost in one of ``export.sizes``. It never cuts the head to leave something out."""
-    ideal = choose_frame(subject.avoiding(()), export, limits.max_upscale * _SPARING, min_face_share)
+    ideal = choose_frame(subject.with_avoided_heads(()), export, limits.max_upscale * _SPARING, min_face_share)
     large = around.large or ()
     forbidden = [*subject.avoid, *large, *(around.overlays or ()), *(around.passers or ())]
     people = [*(around.bodies or ()), *around.small, *(box for head in large for box in _guess_body(head, subject))]
-    signs = [sign for sign in around.signs if not sign.iou(subject._core)]
+    signs = [sign for sign in around.signs if not sign.iou(subject._core_box)]
     boxes = [*forbidden, *people, *signs]
     is_good = shows_head(ideal, subject, limits) and not faults_of(ideal, subject.boxes, limits)
     if is_good and not any(map(ideal.part_inside, boxes)):
@@ -53,7 +53,7 @@ def search_crop(
 def shows_head(crop: CropWindow, subject: Subject, limits: CropConfig) -> bool:
     """Whether ``crop`` has hair, ears and chin as far as the source has them, not too low and not enlarged too much."""
     is_low = subject.place.head.y0 - crop.y > (limits.max_above_head or np.inf) * crop.h
-    return not is_low and crop.upscale <= limits.max_upscale and crop.part_inside(subject._core) >= _WHOLE
+    return not is_low and crop.upscale <= limits.max_upscale and crop.part_inside(subject._core_box) >= _WHOLE
 
 
 def _guess_body(head: Box, subject: Subject) -> list[Box]:
@@ -82,7 +82,7 @@ class _Search:
 
     def find_best(self, size: tuple[int, int]) -> tuple[float, CropWindow]:
         """The least cost in ``size``, and its crop."""
-        (face, head, *_), core, aspect = self.subject.place, self.subject._core, size[0] / size[1]
+        (face, head, *_), core, aspect = self.subject.place, self.subject._core_box, size[0] / size[1]
         _, _, width, height = self.subject.content
         most = max(2, int(min(height, width / aspect, self.tallest)))
         least = min(most, np.ceil(max(size[1] / self.limits.max_upscale, core.height, core.width / aspect)))
@@ -99,7 +99,7 @@ class _Search:
 
     def _place(self, axis: int, lengths: np.ndarray, wanted: np.ndarray) -> np.ndarray:
         """Where crops of ``lengths[S, 1, 1]`` may begin along ``axis``, ``[S, N, 1]``: as ``wanted``, or against a box."""
-        (low, high), (edge, extent) = corners([self.subject._core])[0, axis::2], self.subject.content[axis::2]
+        (low, high), (edge, extent) = corners([self.subject._core_box])[0, axis::2], self.subject.content[axis::2]
         starts = np.unique(np.floor(self.boxes[:, axis]))
         stops = np.unique(np.ceil(self.boxes[:, axis + 2]))
         edges = starts[starts >= high], stops[stops <= low][::-1]  # the nearest to the head first
@@ -129,7 +129,7 @@ class _Search:
         x0, y0, x1, y1 = subject.boxes.T
         at_edge = np.percentile(np.abs((x0 + x1 - w) / 2 - x) / w, 90, axis=2)[..., None] > self.limits.max_off_centre
         at_top = np.median((y0[:, None] - y) / (y1 - y0)[:, None], axis=1)[:, None] < self.limits.min_headroom
-        whole = share_inside(subject._core)
+        whole = share_inside(subject._core_box)
         bust = share_inside(Box(head.x0, head.y0, head.x1, head.y1 + _SHOULDERS * subject.face_px))
         alike = share_inside(Box(ideal.x, ideal.y, ideal.x + ideal.w, ideal.y + ideal.h))
         return np.asarray(

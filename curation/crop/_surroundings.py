@@ -40,16 +40,16 @@ class Surroundings:
     passers: Sequence[Box] | None = None
     searched: bool = False
 
-    def subject(self, boxes: np.ndarray, face_px: float, content: Region) -> Subject:
+    def make_subject(self, boxes: np.ndarray, face_px: float, content: Region) -> Subject:
         """The face at ``boxes[T, 4]`` that has these surroundings. The arguments are those of :class:`Subject`."""
         return Subject(boxes, face_px, content, [head for kind in ASIDE for head in self.aside[kind]])
 
-    def crop(self, subject: Subject, choose: Callable[[Subject], CropWindow], limits: CropConfig) -> CropWindow:
+    def choose_crop(self, subject: Subject, choose: Callable[[Subject], CropWindow], limits: CropConfig) -> CropWindow:
         """What ``choose`` makes of ``subject``, apart from the neighbours if they are known.
 
         It leaves out overlays and passers if a crop can that has the head and is valid, and each sign if that costs nothing.
         """
-        best = plain = self._apart(subject, choose, limits)
+        best = plain = self._avoid_neighbours(subject, choose, limits)
         head = subject.place.head
         avoid = list(subject.avoid)
         wishes = [(self.overlays or (), True), (self.passers or (), True)]
@@ -57,7 +57,7 @@ class Surroundings:
         wishes += [([sign], False) for sign in signs[:_MOST_SIGNS]]
         for wished, needed in wishes:
             if any(map(best.part_inside, wished)):
-                crop = self._apart(subject.avoiding([*avoid, *wished]), choose, limits)
+                crop = self._avoid_neighbours(subject.with_avoided_heads([*avoid, *wished]), choose, limits)
                 if (
                     crop.pad_share > max(best.pad_share, limits.max_pad_share * needed)
                     or crop.part_inside(head) < plain.part_inside(head) - (_HAIR if needed else 0.02)
@@ -84,13 +84,15 @@ class Surroundings:
             "pad_share": crop.pad_share,
         }
 
-    def blemishes(self, crop: CropWindow, content: Region) -> int:
+    def count_blemishes(self, crop: CropWindow, content: Region) -> int:
         """How many of these ``crop`` shows, which no rule forbids: a sign, one in a corner, and part of somebody else."""
         shown = [_outwardness(sign, content) for sign in self.signs if crop.part_inside(sign)]
         signs = len(shown) if self.searched else bool(shown)
         return signs + (max(shown, default=0) >= _CORNER) + (covered(crop, self.bodies or ()) > _SLIVER)
 
-    def _apart(self, subject: Subject, choose: Callable[[Subject], CropWindow], limits: CropConfig) -> CropWindow:
+    def _avoid_neighbours(
+        self, subject: Subject, choose: Callable[[Subject], CropWindow], limits: CropConfig
+    ) -> CropWindow:
         if self.large is None:
             return choose(subject)
         return crop_apart(subject, self.large, self.small, choose, limits, self.bodies or ())

@@ -26,7 +26,7 @@ def narrow_bars(crop: CropWindow, subject: Subject, config: CropConfig) -> CropW
     bottom = subject.place.face.y1 + room
     if height < max(bottom - top, HEIGHT / config.max_upscale):
         return crop
-    y = _clipped(subject._core.centre[1] - height / 2, bottom - height, top)
+    y = _clipped(subject._core_box.centre[1] - height / 2, bottom - height, top)
     crop_width = height * WIDTH // HEIGHT
     x = _inside(subject.place.whole_head.centre[0] - crop_width / 2, crop_width, left, width)
     return replace(crop, x=x, y=_inside(y, height, crop.y, crop.h), w=crop_width, h=height)

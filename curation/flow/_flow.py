@@ -166,18 +166,18 @@ class FlowEstimator:
         if self.config.every > 1:
             flows = self._refined(frames, cameras)
         else:
-            both = zip(self._of_raft(frames), cameras, strict=True)
+            both = zip(self._run_raft(frames), cameras, strict=True)
             flows = (flow if camera is None else flow - camera for flow, camera in both)
         for flow, camera in zip(flows, cameras, strict=True):
             yield flow if camera is None else clear_rim(flow, camera), camera
 
     def _refined(self, frames: np.ndarray, cameras: Sequence[np.ndarray | None]) -> Iterator[np.ndarray]:
-        """As :meth:`_of_raft` minus ``cameras``, but RAFT sees only some frames. No step spans two latent frames."""
+        """As :meth:`_run_raft` minus ``cameras``, but RAFT sees only some frames. No step spans two latent frames."""
         last = len(frames) - 1
         seen = [at for at in range(last + 1) if at in (0, last) or (at - 1) % STRIDE % self.config.every == 0]
         height, width = frames.shape[1:3]
         greys = [cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY) for frame in frames]
-        flows = self._of_raft(np.stack([_pad(frames[at]) for at in seen]))
+        flows = self._run_raft(np.stack([_pad(frames[at]) for at in seen]))
         for (start, stop), flow in zip(pairwise(seen), flows, strict=True):
             own = flow
             steadied = greys[start + 1 : stop + 1]
@@ -190,7 +190,7 @@ class FlowEstimator:
             for each in pair_flows(own, step, [*map(_pad, steadied)], coarse=self.config.coarse):
                 yield each[:height, :width]
 
-    def _of_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:
+    def _run_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:
         """The flow of each pair of ``frames``, at their size."""
         import torch
 
@@ -200,7 +200,7 @@ class FlowEstimator:
         batch = max(self.config.batch_pairs, least)
         for start in range(0, len(frames) - 1, batch):
             with repeatable_inference(tf32=self.dtype == "tf32"):
-                images = self._images(frames[start : start + batch + 1])
+                images = self._preprocess_frames(frames[start : start + batch + 1])
                 # Each frame is the second of one pair and the first of the next. Its features are computed once.
                 fresh = self._raft.feature_encoder(images if carried is None else images[1:])
                 features = fresh if carried is None else torch.cat([carried, fresh])
@@ -210,7 +210,7 @@ class FlowEstimator:
                 array = flow[:, :, :height, :width].permute(0, 2, 3, 1).cpu().numpy()
             yield from array
 
-    def _images(self, frames: np.ndarray) -> "torch.Tensor":
+    def _preprocess_frames(self, frames: np.ndarray) -> "torch.Tensor":
         """Frames as input for RAFT: float32 [T, 3, H', W'] in [−1, 1], with edges repeated up to a valid size."""
         import torch
 

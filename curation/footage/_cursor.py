@@ -19,13 +19,13 @@ class Cursor:
         coming = needed if probed._combing else [*every]  # repairing a frame costs more than decoding it
         self._coming = {*coming}
         self._needless = set[int]()
-        self._frames = FrameReader(probed)._decoded(coming, self._coming, self._needless)
+        self._frames = FrameReader(probed)._decode_frames(coming, self._coming, self._needless)
 
     def can_reach(self, index: int) -> bool:
         """Whether that frame is still to come."""
         return index >= self.position and index in self._coming
 
-    def spare_others(self, needed: list[int]) -> None:
+    def skip_unneeded_frames(self, needed: list[int]) -> None:
         """Up to the last of the ascending ``needed`` frames, decode only those others that they are made of."""
         self._needless.clear()
         self._needless |= {*range(self.position, needed[-1])}.difference(needed)

@@ -21,7 +21,7 @@ class ExactRgb:
 
     def read(self, indices: Sequence[int] | np.ndarray) -> Iterator[np.ndarray]:
         """As :meth:`FrameReader.frames`."""
-        return (self.convert(frame, index) for index, frame in self._reader._stored(indices))
+        return (self.convert(frame, index) for index, frame in self._reader._iter_raw_frames(indices))
 
     def convert(self, frame: av.VideoFrame, index: int) -> np.ndarray:
         """The source's frame with this ``index``."""
@@ -30,4 +30,4 @@ class ExactRgb:
             frame.colorspace = _matrix_of(frame)
             wanted = "rgba" if len(form.components) in (2, 4) else "rgb24"
             frame = self._converter.reformat(frame, format=wanted, interpolation=_EXACT, threads=1)
-        return self._reader._pixels(frame, index)
+        return self._reader._to_display_rgb(frame, index)

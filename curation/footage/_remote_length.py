@@ -70,7 +70,7 @@ def _of_member(where: Any, storage: StorageConfig, trusted_below_s: float, shelf
         if file.has_failed:
             return None
         if shelf is not None:
-            shelf.offer(member)
+            shelf.keep_if_costly(member)
         return seconds
 
 

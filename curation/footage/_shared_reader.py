@@ -36,7 +36,7 @@ class SharedReader(FrameReader):
 
     def plan_span(self, sampled: np.ndarray, first: Indices) -> None:
         """Keep the ``sampled`` frames, and for an export those between them. If not all fit, prefer the ``first`` ones."""
-        if self._has(sampled):
+        if self._has_cached(sampled):
             return
         # From the end, because a second pass is most likely to find a key frame at the start.
         between = range(sampled[-1], sampled[0], -1) if self._export_fps else ()
@@ -46,9 +46,9 @@ class SharedReader(FrameReader):
         """Keep what samples and exports show of the ``windows``, each given by its sampled frames."""
         self._memory.plan(*(frames for window in windows for frames in (window, self._list_exported(window))))
 
-    def _stored(self, indices: Indices, keep: Indices = ()) -> Iterator[tuple[int, av.VideoFrame]]:
+    def _iter_raw_frames(self, indices: Indices, keep: Indices = ()) -> Iterator[tuple[int, av.VideoFrame]]:
         """The frames at ``keep`` are those of a window."""
-        if not self._has(keep):
+        if not self._has_cached(keep):
             self.plan_windows(keep)
         wanted = [*map(int, indices)]
         distinct = self._read(sorted({*wanted}))
@@ -75,13 +75,13 @@ class SharedReader(FrameReader):
                 before = cursor
                 cursor = self._find_cursor(index, needed)
                 if cursor is not before:
-                    cursor.spare_others(needed)
+                    cursor.skip_unneeded_frames(needed)
                 for own, passing in cursor.advance(index):
                     self._memory.offer(own, passing)
                     frame = passing if own == index else None
             if frame is None:  # it was spared, or it is damaged, which this reports
                 self._cursor = None
-                yield from (frame for _, frame in self._decoded(wanted[at:], set()))
+                yield from (frame for _, frame in self._decode_frames(wanted[at:], set()))
                 return
             yield frame
 

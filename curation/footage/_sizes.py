@@ -71,7 +71,7 @@ class SizeWatch:
             self._header = header
         elif renewed or header not in (None, self._header):
             self._header = header
-            if size := self._decoded(packet, self._extradata):
+            if size := self._decode_size(packet, self._extradata):
                 self._changes.append((number, size))
         elif self._changes and self._header and not header:
             self.seekable = False
@@ -79,7 +79,7 @@ class SizeWatch:
     def sizes(self, container: av.container.InputContainer) -> list[tuple[int, Stored]]:
         """Each size with the number of its first packet."""
         stated = read_aspect(self._stream)
-        first = self._decoded(*self._first) if self._first and self._changes else None
+        first = self._decode_size(*self._first) if self._first and self._changes else None
         first = first or (self._stream.codec_context.width, self._stream.codec_context.height, stated)
         sizes: list[tuple[int, Stored]] = []
         for number, (width, height, aspect) in [(0, first), *self._changes]:
@@ -90,7 +90,7 @@ class SizeWatch:
                 sizes.append((number, size))
         return sizes
 
-    def _decoded(self, packet: "av.Packet[Any]", extradata: bytes | None) -> Stored | None:
+    def _decode_size(self, packet: "av.Packet[Any]", extradata: bytes | None) -> Stored | None:
         decoder = _new_decoder(self._stream.codec_context.name)
         decoder.extradata = extradata
         try:

@@ -75,7 +75,7 @@ class _Track:
         heard = np.minimum(self._stops[near], after.start) - np.maximum(self._starts[near], before.stop)
         return bool(heard.clip(0).sum() > (after.start - before.stop) / 2)
 
-    def switch(self, before: _Run, after: _Run, since: int) -> int:
+    def find_switch_byte(self, before: _Run, after: _Run, since: int) -> int:
         """The byte at which the sound of ``after`` begins. That of ``before`` began at ``since``.
 
         Sound may be stored ahead of its pictures or behind them, so a jump of its own is the better sign.
@@ -108,7 +108,7 @@ def find_recordings(packets: Iterable["av.Packet[Any]"], leading: int) -> dict[i
         edges.append(after.start + shifts[-1])
         positions[leading].append(after.first_byte)
         for index, track in tracks.items():
-            positions[index].append(track.switch(before, after, positions[index][-1]))
+            positions[index].append(track.find_switch_byte(before, after, positions[index][-1]))
     return {index: list(map(Recording, at, shifts, edges, [*edges[1:], math.inf])) for index, at in positions.items()}
 
 

@@ -34,7 +34,7 @@ class SampleVideoConfig(Section):
     better."""
 
     @property
-    def _options(self) -> dict[str, Any]:
+    def _writer_options(self) -> dict[str, Any]:
         """For :class:`Mp4Writer`."""
         return {"crf": self.crf, "preset": self.preset, "quick": self.quick, "_constant_qp": self.constant_qp}
 
@@ -49,7 +49,7 @@ def encode_sample(
     """
     buffer = io.BytesIO()
     blocks = iter(() if sound is None else (sound,))
-    with Mp4Writer(buffer, fps, blocks, **config._options) as writer:
+    with Mp4Writer(buffer, fps, blocks, **config._writer_options) as writer:
         for frame in frames:
             writer.add(frame)
     return buffer.getvalue()

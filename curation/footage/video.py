@@ -306,7 +306,7 @@ def _probe(container: av.container.InputContainer, path: str, log: Lines | None 
     # Nor are those before the first that can be decoded, where a broadcast was not recorded from its start.
     begin = None if container.format.name == "avi" else first.pts
     if damage and begin is not None:
-        begin = damage.find_begin(begin)
+        begin = damage.find_first_tick(begin)
     shown = [
         packet
         for packet in packets
@@ -504,27 +504,27 @@ class FrameReader:
             yield from [self._probe._photo((self._probe.width, self._probe.height))] * len(wanted)
             return
         last = None
-        for index, frame in self._stored(wanted, keep):
+        for index, frame in self._iter_raw_frames(wanted, keep):
             if index != last:
                 last = index
-                pixels = self._pixels(frame, index)
+                pixels = self._to_display_rgb(frame, index)
             yield pixels
 
-    def _stored(
+    def _iter_raw_frames(
         self, indices: Sequence[int] | np.ndarray, keep: Sequence[int] | np.ndarray = ()
     ) -> Iterator[tuple[int, av.VideoFrame]]:
         """As :meth:`frames` for a video, but each frame is as the decoder gives it, and comes after its index."""
         wanted = [int(i) for i in indices]
-        if not self._has(wanted):
+        if not self._has_cached(wanted):
             later = {int(i) for i in keep}
             if not self._can_keep(len(later | self._kept.keys())):
                 later = set()
-            yield from self._decode(wanted, later)
+            yield from self._decode_and_cache(wanted, later)
             return
         for index in wanted:
             yield index, self._kept[index]
 
-    def _frames_watched(
+    def _iter_watched_frames(
         self, indices: np.ndarray, size: tuple[int, int], watch: Callable[[float, np.ndarray], None]
     ) -> Iterator[np.ndarray]:
         """As :meth:`frames`. ``watch`` gets every frame from the first of them to the last.
@@ -539,18 +539,20 @@ class FrameReader:
         lend = self._probe._lend
         lent = lend() if lend and not (self._probe._combing or self._probe.interlaced) else None
         for index, frame in (
-            self._chosen(deinterlaced(lent), every, optional) if lent else self._decoded(every, optional)
+            self._select_wanted_frames(deinterlaced(lent), every, optional)
+            if lent
+            else self._decode_frames(every, optional)
         ):
             if self._probe._lookout is not None:
                 self._probe._lookout(index, frame)
             small = shrinker.reformat(frame, width, height, "gray", interpolation="AREA", threads=1)
             self._watches_key = bool(frame.key_frame)
-            watch(float(self._probe.pts_s[index]), self._upright(small.to_ndarray()))
+            watch(float(self._probe.pts_s[index]), self._orient_upright(small.to_ndarray()))
             self._note_watched(index, frame)
             if index in repeats:
-                yield from [self._pixels(frame, index)] * repeats[index]
+                yield from [self._to_display_rgb(frame, index)] * repeats[index]
 
-    def _has(self, indices: Sequence[int] | np.ndarray) -> bool:
+    def _has_cached(self, indices: Sequence[int] | np.ndarray) -> bool:
         return all(index in self._kept for index in indices)
 
     def _note_watched(self, index: int, frame: av.VideoFrame) -> None:
@@ -560,29 +562,29 @@ class FrameReader:
         room_mib = (KEPT_MIB if self._kept_mib is None else self._kept_mib) - self._taken_mib
         return frames * self._probe.width * self._probe.height * self._bytes_per_px <= room_mib * 2**20
 
-    def _decode(self, wanted: list[int], keep: set[int]) -> Iterator[tuple[int, av.VideoFrame]]:
-        """As :meth:`_stored`. The frames at ``keep`` are kept."""
+    def _decode_and_cache(self, wanted: list[int], keep: set[int]) -> Iterator[tuple[int, av.VideoFrame]]:
+        """As :meth:`_iter_raw_frames`. The frames at ``keep`` are kept."""
         repeats = Counter(wanted)
-        for index, frame in self._decoded(sorted(repeats.keys() | keep), keep - repeats.keys()):
+        for index, frame in self._decode_frames(sorted(repeats.keys() | keep), keep - repeats.keys()):
             if index in keep:
                 self._kept[index] = frame
             yield from [(index, frame)] * repeats[index]
 
-    def _pixels(self, frame: av.VideoFrame, index: int) -> np.ndarray:
-        pixels = self._upright(self._in_rgb(frame))
+    def _to_display_rgb(self, frame: av.VideoFrame, index: int) -> np.ndarray:
+        pixels = self._orient_upright(self._in_rgb(frame))
         shown = size = self._probe.width, self._probe.height
         if self._probe.parts:
             shown = _displayed(frame.width, frame.height, _part_at(self._probe, index).aspect, self._probe.rotation_deg)
         return fitted(pixels, shown, size)
 
-    def _upright(self, pixels: np.ndarray) -> np.ndarray:
+    def _orient_upright(self, pixels: np.ndarray) -> np.ndarray:
         if self._probe.mirrored:
             pixels = pixels[::-1]
         if self._probe.mirrored or self._probe.rotation_deg:
             pixels = np.ascontiguousarray(np.rot90(pixels, self._probe.rotation_deg // 90))
         return pixels
 
-    def _decoded(
+    def _decode_frames(
         self, wanted: list[int], optional: set[int], needless: Container[int] = ()
     ) -> Iterator[tuple[int, av.VideoFrame]]:
         """The frames at ``wanted``, ascending and without repeats, each with its index.
@@ -597,16 +599,20 @@ class FrameReader:
         for is_inside, group in groupby(wanted, combing.span.__contains__):
             indices = [*group]
             if is_inside:
-                needed = {at for index in indices for at in combing.needs(index)}
-                required = {at for index in indices if index not in optional for at in combing.needs(index)}
-                yield from combing.repair(self._thoroughly(sorted(needed), needed - required, as_stored=True), indices)
+                needed = {at for index in indices for at in combing.list_needed_frames(index)}
+                required = {
+                    at for index in indices if index not in optional for at in combing.list_needed_frames(index)
+                }
+                yield from combing.repair(
+                    self._decode_sequentially(sorted(needed), needed - required, as_stored=True), indices
+                )
             else:
                 yield from self._as_flagged(indices, optional)
 
     def _as_flagged(
         self, wanted: list[int], optional: set[int], needless: Container[int] = ()
     ) -> Iterator[tuple[int, av.VideoFrame]]:
-        """As :meth:`_decoded`, where the file's flags say what is interlaced."""
+        """As :meth:`_decode_frames`, where the file's flags say what is interlaced."""
         given = 0
         if (
             self._probe.codec == SPARING_CODEC
@@ -617,7 +623,7 @@ class FrameReader:
                 yield index, frame
                 given = bisect_right(wanted, index)
         if given < len(wanted):
-            yield from self._thoroughly(wanted[given:], optional)
+            yield from self._decode_sequentially(wanted[given:], optional)
 
     def _sparingly(self, wanted: list[int], needless: Container[int]) -> Iterator[tuple[int, av.VideoFrame]]:
         """The frames at ``wanted``, at most up to the first that is not as expected. Few others are decoded."""
@@ -630,10 +636,10 @@ class FrameReader:
                 container, stream, dict(zip(wanted, ticks, strict=True)), needless, seek=wanted[0] > 0
             )
 
-    def _thoroughly(
+    def _decode_sequentially(
         self, wanted: list[int], optional: set[int], *, as_stored: bool = False
     ) -> Iterator[tuple[int, av.VideoFrame]]:
-        """As :meth:`_decoded`. Where a frame is not there, the next one may take its place."""
+        """As :meth:`_decode_frames`. Where a frame is not there, the next one may take its place."""
         begin = wanted[0] - self._probe.interlaced  # an interlaced frame is completed from the ones around it
         if self._probe.timed and begin > 0 and not self._probe.joined:
             with self._probe._open() as container:
@@ -641,17 +647,17 @@ class FrameReader:
                 assert stream is not None
                 decoded = frames_from(container, stream, self._probe.pts_s, begin, as_stored=as_stored)
                 if decoded is not None:
-                    yield from self._chosen(decoded, wanted, optional)
+                    yield from self._select_wanted_frames(decoded, wanted, optional)
                     return
         with self._probe._open() as container:
             stream = _pictures(container)
             assert stream is not None
-            yield from self._chosen(frames_of(container, stream, as_stored=as_stored), wanted, optional)
+            yield from self._select_wanted_frames(frames_of(container, stream, as_stored=as_stored), wanted, optional)
 
-    def _chosen(
+    def _select_wanted_frames(
         self, decoded: Iterator[av.VideoFrame], wanted: list[int], optional: set[int]
     ) -> Iterator[tuple[int, av.VideoFrame]]:
-        """As :meth:`_decoded`, taken from the frames ``decoded`` in order of presentation."""
+        """As :meth:`_decode_frames`, taken from the frames ``decoded`` in order of presentation."""
         times = self._probe.pts_s[wanted]
         pending = 0
         reason = ""

@@ -38,7 +38,7 @@ class _Name:
     role: str
 
     @classmethod
-    def of(cls, path: str) -> "_Name":
+    def from_path(cls, path: str) -> "_Name":
         folder, _, name = unicodedata.normalize("NFC", path).rpartition("/")
         stem = base = (name.rpartition(".")[0] if "." in name else name).casefold()
         format_ = UNMERGED.search(stem)
@@ -72,11 +72,11 @@ class Pairs:
     several: dict[str, list[str]] = field(default_factory=dict)
 
     @property
-    def not_videos(self) -> set[str]:
+    def audio_only_files(self) -> set[str]:
         """The paired files that surely have no pictures. ``talk_audio.mp4`` may also be a video with audio."""
-        return {path for path in self.audio.values() if is_audio(path) or _Name.of(path).is_audio_format}
+        return {path for path in self.audio.values() if is_audio(path) or _Name.from_path(path).is_audio_format}
 
-    def reported(self, passed_over: Iterable[LeftOut | Ignored]) -> Iterator[Entry]:
+    def adjust_report(self, passed_over: Iterable[LeftOut | Ignored]) -> Iterator[Entry]:
         """``passed_over`` without the files that are paired, and a notice about the videos with several."""
         used = Counter(PurePosixPath(path).suffix.lower() for path in {*self.audio.values()} if is_audio(path))
         for entry in passed_over:
@@ -101,9 +101,9 @@ def is_audio(name: str) -> bool:
 
 def audio_beside(video: Path) -> tuple[str, ...]:
     """The names of the files in the folder of ``video`` that may be its audio; none if that cannot be listed."""
-    base = _Name.of(video.name).base
+    base = _Name.from_path(video.name).base
     try:
-        names = [path.name for path in video.parent.iterdir() if _Name.of(path.name).base == base]
+        names = [path.name for path in video.parent.iterdir() if _Name.from_path(path.name).base == base]
     except (OSError, NotImplementedError):  # a web server need not list its files
         return ()
     return tuple(
@@ -113,7 +113,7 @@ def audio_beside(video: Path) -> tuple[str, ...]:
 
 def _says_audio(path: str) -> bool:
     folded = path.casefold()  # few names have a format or this role, and taking one apart is slow
-    return (".f" in folded or "audio" in folded) and _Name.of(path).says_audio
+    return (".f" in folded or "audio" in folded) and _Name.from_path(path).says_audio
 
 
 def pairs_of(videos: Sequence[str], audio_files: Iterable[str]) -> Pairs:
@@ -121,11 +121,11 @@ def pairs_of(videos: Sequence[str], audio_files: Iterable[str]) -> Pairs:
     by_base: defaultdict[str, list[tuple[str, _Name]]] = defaultdict(list)
     marked = {video for video in videos if _says_audio(video)}
     for path in sorted({*audio_files, *marked}):
-        name = _Name.of(path)
+        name = _Name.from_path(path)
         by_base[name.base].append((path, name))
     pairs = Pairs()
     for video in videos if by_base else ():
-        name = _Name.of(video)
+        name = _Name.from_path(video)
         found = {
             path: name.likeness(other)
             for path, other in by_base.get(name.base, ())

@@ -26,7 +26,7 @@ def read_stamps(paths: Iterable[str]) -> NDArray[Any]:
 def _stamp_each(paths: Iterator[str]) -> Iterator[Stamp]:
     survey = current_survey()
     while group := list(islice(paths, _AT_ONCE)):
-        survey.open_archives_of(group)
+        survey.open_containing_archives(group)
         stamps = {}
         for path in dict.fromkeys(group):
             if is_composite(path):

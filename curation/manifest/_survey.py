@@ -125,12 +125,12 @@ class Survey:
                 own = (name for name in folder.names if self._spelled.get(f"{path}/{name}") in (None, listing.as_shown))
                 yield path, [*own] if self._spelled else folder.names
 
-    def respell(self, path: str) -> str:
+    def match_stored_unicode(self, path: str) -> str:
         """``path`` with each part in the Unicode form in which it is stored, as far as it exists."""
         above, slash, name = path.rpartition("/")
         if not slash or normalize("NFC", path) == normalize("NFD", path):
             return path
-        above = self.respell(above)
+        above = self.match_stored_unicode(above)
         stem = name.removesuffix("!")
         if not name.isascii() and above not in self._composed:
             folder = self.list_folder(above or "/") or Folder()
@@ -154,7 +154,7 @@ class Survey:
                     self._spelled |= {f"{archive}!/{former}": False, f"{archive}!/{name}": True}
                 self._add_tree(f"{archive}!", files)
 
-    def open_archives_of(self, paths: Iterable[str]) -> None:
+    def open_containing_archives(self, paths: Iterable[str]) -> None:
         """Open the archives of the members among ``paths`` side by side, and not each when it is first needed."""
         self.open_archives(dict.fromkeys(inside[0] for inside in map(split_member, paths) if inside))
 
@@ -206,8 +206,8 @@ class Survey:
         for each, size in sizes.items():
             if size > large and _is_url(each) and not _COMPRESSED.search(each):
                 read = partial(_list_members, spread=self._spread_scouts)
-                yield from self.answers.ask(read, {each: others.pop(each)}, "archive")
-        yield from self.answers.ask(_list_members, others, "archive", is_much)
+                yield from self.answers.read_cached(read, {each: others.pop(each)}, "archive")
+        yield from self.answers.read_cached(_list_members, others, "archive", is_much)
 
     def _spread_scouts(self, scout: Callable[[int], Reads], starts: Sequence[int]) -> Iterator[Reads]:
         if are_many := len(starts) >= _CLUSTER_SCOUTS:

@@ -19,7 +19,7 @@ def decided_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) -> li
     That is the first box of a span, as later ones were dropped as repeats. If a span with several boxes gave no sample, all
     are new. ``fragments`` have ``clip_id`` and ``outcome``; they are read only if the manifest has a box.
     """
-    if all(rows["box"].null_count == len(rows) for _, rows in manifest._rows(None, ["box"])):
+    if all(rows["box"].null_count == len(rows) for _, rows in manifest._iter_row_batches(None, ["box"])):
         return []
     if not (tables := list(fragments)):
         return []
@@ -27,7 +27,7 @@ def decided_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) -> li
         pa.table({"clip_id": rows["clip_id"], "span": _make_ids(rows[name] for name in _IDENTITY[:4])}).filter(
             rows["revision"].is_null()
         )
-        for _, rows in manifest._rows(None, ["clip_id", *_IDENTITY])
+        for _, rows in manifest._iter_row_batches(None, ["clip_id", *_IDENTITY])
     )
     ledger = pa.concat_tables(tables, promote_options="default")
     ledger = ledger.filter(pc.is_in(ledger["clip_id"], listed["span"]))
@@ -50,5 +50,5 @@ def find_taken_down(manifest: Manifest, asked: NDArray[np.bool_], taken_down: Ke
     """Which of the clips of ``manifest`` that are ``asked`` for stay out."""
     found = np.zeros(len(asked), bool)
     if taken_down:
-        found[asked] = [stays_out(clip, taken_down) for clip in manifest._chosen(asked)]
+        found[asked] = [stays_out(clip, taken_down) for clip in manifest._iter_chosen_clips(asked)]
     return found

@@ -188,7 +188,7 @@ class Manifest:
         """How many clips there are among the first ``limit``; None for all."""
         return self.clips if limit is None else min(limit, self.clips)
 
-    def _rows(
+    def _iter_row_batches(
         self, limit: int | None = None, columns: Sequence[str] = SCHEMA.names
     ) -> Iterator[tuple[slice, pa.RecordBatch]]:
         """The first ``limit`` rows in batches, each with its place among them."""
@@ -201,13 +201,16 @@ class Manifest:
                 yield slice(at, min(stop, at + len(batch))), batch.slice(0, stop - at)
                 at += len(batch)
 
-    def _chosen(self, wanted: NDArray[np.bool_]) -> Iterator[Clip]:
+    def _iter_chosen_clips(self, wanted: NDArray[np.bool_]) -> Iterator[Clip]:
         """The clips that are ``wanted``, of as many as that has flags. The others cost no Python object."""
-        for place, batch in self._rows(len(wanted), _CLIP_COLUMNS) if wanted.any() else ():
+        for place, batch in self._iter_row_batches(len(wanted), _CLIP_COLUMNS) if wanted.any() else ():
             yield from (Clip(**row) for row in batch.filter(wanted[place]).to_pylist())
 
     def _has_urls(self) -> bool:
-        return any(pc.any(pc.match_substring(rows["path"], "://")).as_py() for _, rows in self._rows(None, ["path"]))
+        return any(
+            pc.any(pc.match_substring(rows["path"], "://")).as_py()
+            for _, rows in self._iter_row_batches(None, ["path"])
+        )
 
     def blocks(self, size: int, limit: int | None = None) -> Iterator[list[Clip]]:
         """The first ``limit`` clips (by default all) in order, ``size`` at a time."""

@@ -163,7 +163,7 @@ def _ingest(
                 remedies.insert(0, ASK_FOR_PHOTOS)
             if not tally.ignored.keys().isdisjoint(RAW_SUFFIXES):
                 remedies.insert(0, RAW_ADVICE)
-            raise UserError(f"{where} ({tally.seen()}); {'; '.join(remedies)}")
+            raise UserError(f"{where} ({tally.describe_found_files()}); {'; '.join(remedies)}")
         equal = duplicates(spool.candidates())
         _write(out, "--out", lambda: write_batches(spool.batches(equal), out))
     return Report(
@@ -182,7 +182,7 @@ class _Tally:
     ignored: dict[str, int] = field(default_factory=dict)
     notices: list[str] = field(default_factory=list)
 
-    def seen(self) -> str:
+    def describe_found_files(self) -> str:
         """What was found instead of clips, for an error message."""
         files = ", ".join(f"{count} {suffix or 'without suffix'}" for suffix, count in sorted(self.ignored.items()))
         reasons = "".join(f"; {r.count} left out, such as {r.first[0]}: {r.reason}" for r in self.reasons.values())

@@ -83,7 +83,7 @@ class VisionTower:
         self._size: int = model.config.vision_config.image_size
         self._vision = model.vision_model.to(self._device)
 
-    def tokens(self, image: np.ndarray) -> np.ndarray:
+    def encode_image(self, image: np.ndarray) -> np.ndarray:
         """uint8 RGB ``[H, W, 3]`` → float16 ``[tokens, width]``, as a sample stores them."""
         import torch
 
@@ -91,7 +91,7 @@ class VisionTower:
         with repeatable_inference():
             return np.asarray(self._vision(pixels[None]).last_hidden_state[0].cpu().numpy(), np.float16)
 
-    def pooled(self, tokens: np.ndarray) -> np.ndarray:
+    def pool_tokens(self, tokens: np.ndarray) -> np.ndarray:
         """The image's embedding, of length 1."""
         import torch
 

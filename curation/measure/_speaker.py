@@ -58,12 +58,12 @@ class Speaker(Measure):
         """Without audio, all is None. A stored sample shows nobody else, so its overlap is None."""
         if isinstance(window, SourceWindow):
             return judge_window(window, self.loaded, self._own_versions.lip_sync)
-        return judged(self._of_sample(window).between(0.0, window.length / window.fps)) | {"overlap_s": None}
+        return judged(self._find_sample_turns(window).between(0.0, window.length / window.fps)) | {"overlap_s": None}
 
     def _read_fit(self) -> LipSync:
         return LipSync.read(version=self._own_versions.lip_sync)
 
-    def _of_sample(self, window: Window) -> Turns:
+    def _find_sample_turns(self, window: Window) -> Turns:
         audio = window.audio()
         points = window.landmarks(None)
         eyes_px = np.linalg.norm(points[:, _EYE_CORNERS[0]] - points[:, _EYE_CORNERS[1]], axis=1)

@@ -58,30 +58,30 @@ class Transcription(Measure):
     @property
     def memory_gib(self) -> float:  # type: ignore[override]
         """PyTorch, and the weights as float32 beside the file that they are read from."""
-        return round(0.75 + 6.5 * self._parameters() / 2**30, 1)
+        return round(0.75 + 6.5 * self._count_parameters() / 2**30, 1)
 
     @property
     def window_s(self) -> float:  # type: ignore[override]
         """Three pieces of 30 s on one slow core."""
-        return round(30 + self._parameters() / 1e6)
+        return round(30 + self._count_parameters() / 1e6)
 
     def fetch(self) -> None:
         """Whisper; the default has 1 GB."""
-        self._folder()
+        self._fetch_model_folder()
 
     def weight_hashes(self) -> list[str]:
         """A model that Faceloom knows by its revision need not be downloaded for this."""
         if row := hub.recorded(self.model):
             return [*super().weight_hashes(), row.revision]
-        folder = self._folder()
+        folder = self._fetch_model_folder()
         files = (*sorted(folder.glob("*.safetensors")), *whisper_folder.files(folder))
         return [*super().weight_hashes(), *map(file_sha256, files)]
 
     def load(self, device: str) -> Tools:
         """The speech detector and Whisper."""
-        return self._tools(Whisper(self._folder(), device, keep_signs=self.keep_signs))
+        return self._make_tools(Whisper(self._fetch_model_folder(), device, keep_signs=self.keep_signs))
 
-    def _tools(self, whisper: Callable[[np.ndarray, str | None], Heard]) -> Tools:
+    def _make_tools(self, whisper: Callable[[np.ndarray, str | None], Heard]) -> Tools:
         return Tools(SpeechFinder(model_path(SPEECH_FILE, "measures.transcript")), whisper, self.language)
 
     def __call__(self, window: Window) -> dict[str, Any]:
@@ -97,27 +97,27 @@ class Transcription(Measure):
             around = start_s - more_s, max(clip[1], around[1] + more_s)
         else:
             audio = None if other_voice(window._statistics) else window.audio()
-            recording = None if audio is None else Recording.of(audio, start_s, self.loaded)
+            recording = None if audio is None else Recording.from_audio(audio, start_s, self.loaded)
         if recording is None:
             return dict.fromkeys([*self.statistics, *self.text_columns])
-        stored = recording.said(max(around[0], recording.start_s), min(around[1], recording.end_s))
+        stored = recording.transcribe(max(around[0], recording.start_s), min(around[1], recording.end_s))
         said = stored.between(*clip)
-        touched = recording.said(*clip)
+        touched = recording.transcribe(*clip)
         return {
-            "confidence": touched.confidence if said.is_whole else 0.0,
+            "confidence": touched.confidence if said.covers_all_speech else 0.0,
             "text": said.text,
             "language": touched.language or stored.language or None,
             "words": stored.to_json(),
         }
 
-    def _spoken(self, shot: Shot) -> np.ndarray | None:
+    def _find_word_spans(self, shot: Shot) -> np.ndarray | None:
         """In a long shot, each run of words between two pauses counts as one word, which needs no Whisper."""
         recording = self._recording(shot)
         if recording is None:
             return None
         if recording.end_s - recording.start_s > _WHOLE_S:
-            return recording.runs
-        said = recording.said(recording.start_s, recording.end_s)
+            return recording.speech_runs
+        said = recording.transcribe(recording.start_s, recording.end_s)
         return np.array(sorted([*(word[1:] for word in said.words), *said.missed]), float).reshape(-1, 2)
 
     def _recording(self, shot: Shot) -> Recording | None:
@@ -136,11 +136,11 @@ class Transcription(Measure):
         recording: Recording | None = shot.memo[self.name]
         return recording
 
-    def _parameters(self) -> float:
+    def _count_parameters(self) -> float:
         if self.model in _PARAMETERS:
             return _PARAMETERS[self.model]
         count = 0
-        for file in hub.weights_in(self._folder()):
+        for file in hub.weights_in(self._fetch_model_folder()):
             try:
                 with safe_open(file, "np") as stored:
                     count += sum(math.prod(stored.get_slice(name).get_shape()) for name in stored.keys())  # noqa: SIM118
@@ -148,7 +148,7 @@ class Transcription(Measure):
                 raise UserError(f"{MODEL_KEY}: {file} is damaged ({error}); download it again") from None
         return count
 
-    def _folder(self) -> Path:
+    def _fetch_model_folder(self) -> Path:
         folder = hub.fetch(self.model, wanted_by=MODEL_KEY) or Path(self.model)
         remedy = f"give a folder with Whisper in the format of transformers, or an id such as {CPU_MODEL}"
         lacking = [file.name for file in whisper_folder.files(folder) if not file.is_file()]

@@ -88,7 +88,7 @@ class Measure(Section):
         """
         raise NotImplementedError(f"{type(self).__name__} has no __call__(self, window)")
 
-    def _spoken(self, shot: "Shot") -> "np.ndarray | None":
+    def _find_word_spans(self, shot: "Shot") -> "np.ndarray | None":
         """When the words of ``shot`` begin and end: ``[N, 2]``, on the clock of its ``times_s``. None if unknown."""
         return None
 

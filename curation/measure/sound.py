@@ -237,7 +237,7 @@ def _turn_statistics(window: SourceWindow, tools: SoundTools, version: int) -> d
     if heard is None:
         return {}
     shared = turns.has_other_voice(*window_s)
-    turn_s = window_s if shared else turns.turn(*window_s, _COMPARED_S)
+    turn_s = window_s if shared else turns.extend_within_turn(*window_s, _COMPARED_S)
     frames = slice(*(round((time_s - shot.times_s[0]) / FRAME_S) for time_s in turn_s))
     speech = {"speech_share": float(heard.speech[frames].mean())}
     if shared:

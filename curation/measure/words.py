@@ -110,9 +110,9 @@ class Words(Measure):
         siglip: _Siglip = self.loaded
         once = window.fps / window.length
         stored = window.face_tokens(siglip.fingerprint)
-        images = {"face": siglip.pooled(siglip.tokens(window.faces(once)[0]) if stored is None else stored)}
+        images = {"face": siglip.pool_tokens(siglip.encode_image(window.faces(once)[0]) if stored is None else stored)}
         if any(phrase.of == "frame" for phrase in self.phrases.values()):
-            images["frame"] = siglip.pooled(siglip.tokens(window.frames(once)[0]))
+            images["frame"] = siglip.pool_tokens(siglip.encode_image(window.frames(once)[0]))
         return {name: siglip.score(images[each.of], each) for name, each in {"drawn": _DRAWN, **self.phrases}.items()}
 
 

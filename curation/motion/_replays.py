@@ -77,7 +77,7 @@ def _find_turns(forth: np.ndarray, back: np.ndarray, fps: float, share: float = 
 
 def _locate_change(changes: Changes, face: np.ndarray) -> np.ndarray:
     """Which cells around ``face[4]`` change more than they usually do, as unit vectors ``[N, cells]``."""
-    cells = changes.change[:, *changes.cells(Box(*face + np.tile(face[2:] - face[:2], 2) * _BODY))]
+    cells = changes.change[:, *changes.box_to_cells(Box(*face + np.tile(face[2:] - face[:2], 2) * _BODY))]
     # An encoder gives frames more or fewer bits in a cycle, which is no loop.
     spread = _normalise(cv2.blur(np.sqrt(cells.reshape(len(cells), -1), dtype=np.float32), (1, 3)), 1.0)
     return _normalise(spread - cv2.blur(spread, (1, int(_USUAL_S * changes.fps) | 1)))

@@ -42,10 +42,10 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
     is_searched = config.crop.search and export.framing == "auto" and bool(export.sizes)
     return {
         "with window.tile or character.each, as in a build": (
-            config._every_second,
+            config._fills_shots,
             ("window.stride", "window.avoid_extremes"),
         ),
-        "without window.tile or character.each, except on clips with a box": (not config._every_second, _OF_TILING),
+        "without window.tile or character.each, except on clips with a box": (not config._fills_shots, _OF_TILING),
         "on curation with character.each, which crops other people out; character.each=false rejects their time": (
             config.character.each,
             "character.max_contested_",
@@ -55,7 +55,7 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
         "on curation without export.sizes": (not export.sizes, ("export.small_size", "crop.search")),
         "without export.framing=auto": (export.framing != "auto", ("crop.search", *_OF_COMPOSITION)),
         "on curation without export.sizes, window.tile or character.each, except on clips with a box": (
-            not (export.sizes or config._every_second),
+            not (export.sizes or config._fills_shots),
             ("export.framing", *_OF_COMPOSITION),
         ),
         "on curation without crop.search, export.sizes and export.framing=auto": (not is_searched, "crop.max_above_"),
@@ -70,7 +70,7 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
         "with census.detector=blazeface": (config.census.detector == "blazeface", "census.mtcnn_"),
         "with identity_check.model=none": (config.identity_check.model == "none", "identity_check.min_similarity"),
         "without edits.find": (not config.edits.find, ("edits.min_", "edits.recheck")),
-        "without overlays.find": (config._every_second and not config.overlays.find, "overlays."),
+        "without overlays.find": (config._fills_shots and not config.overlays.find, "overlays."),
         "without occlusion.hands": (not config.occlusion.hands, ("occlusion.max_hand_share", "occlusion.skim")),
         "without people.find": (not config.people.find, ("people.max_distance", "people.strict", "people.model")),
         "without voice.find": (not config.voice.find, "voice."),

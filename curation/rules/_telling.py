@@ -49,7 +49,7 @@ class Told:
     at_zero: str = ""
 
     @classmethod
-    def of(cls, limit: Limit, unit: str, prefix: str) -> "Told":
+    def from_limit(cls, limit: Limit, unit: str, prefix: str) -> "Told":
         """For a measure's ``limit`` on a statistic in this ``unit``. The measure's columns begin with ``prefix``."""
         label = limit.label or find_label(prefix + limit.rule) or f"{limit.rule.replace('_', ' ')} ({prefix[:-1]})"
         return cls(label, limit.says or f"{prefix}{limit.statistic} is {{}}", _SHOWN_UNITS.get(unit, unit))

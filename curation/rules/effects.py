@@ -79,9 +79,9 @@ def _effects_of(section: str, measure: Measure) -> Iterator[Effect]:
 def _own_effects(config: CurationConfig | None) -> Iterator[Effect]:
     """A setting that a limit reads is a threshold. Any other makes all statistics of its measure stale."""
     for declared in declarations(config):
-        yield Effect(tuple(map(declared.key, declared.thresholds)), "threshold", _LIMIT)
+        yield Effect(tuple(map(declared.setting_key, declared.thresholds)), "threshold", _LIMIT)
         why = f"changes what the measure {declared.name} computes"
-        stale = frozenset([*map(declared.column, declared.statistics), *declared.texts])
+        stale = frozenset([*map(declared.column_name, declared.statistics), *declared.text_column_meanings])
         yield Effect((f"measures.{declared.name}",), "measurement", why, stale)
         for name in () if declared.code else list_used_by(declared.name):
             shared = SoundConfig.statistics if name in list_used_by(SoundConfig.name) else ()

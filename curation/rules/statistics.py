@@ -195,7 +195,7 @@ STATISTICS: dict[str, Statistic] = {statistic.name: statistic for statistic in _
 def own_statistics(config: CurationConfig | None) -> list[Statistic]:
     """The statistics of the measures that were added to ``config``."""
     return [
-        Statistic(declared.column(name), unit, "window", meaning)
+        Statistic(declared.column_name(name), unit, "window", meaning)
         for declared in declarations(config)
         for name, (unit, meaning) in declared.statistics.items()
     ]
@@ -208,4 +208,6 @@ def statistics_under(config: CurationConfig | None) -> dict[str, Statistic]:
 
 def own_texts(config: CurationConfig | None) -> dict[str, str]:
     """The meaning of each text column of the added measures, by its name."""
-    return {name: meaning for declared in declarations(config) for name, meaning in declared.texts.items()}
+    return {
+        name: meaning for declared in declarations(config) for name, meaning in declared.text_column_meanings.items()
+    }

@@ -91,7 +91,9 @@ def _rule_of(limit: Limit, unit: str, section: str, prefix: str = "", *, allow_s
     if allow_silent and prefix + limit.statistic == LISTENING_COLUMN:
         value = where(Measured(SPEAKING_COLUMN) < LISTENER_SPEAKS_S, 0, value)
     value = abs(value) if limit.absolute else value
-    return Rule(prefix + limit.rule, "window", value, threshold, bool(limit.at_most), Told.of(limit, unit, prefix))
+    return Rule(
+        prefix + limit.rule, "window", value, threshold, bool(limit.at_most), Told.from_limit(limit, unit, prefix)
+    )
 
 
 # The shortest useful stretch in seconds: ``min_frames`` at the nominal rate.
@@ -628,7 +630,7 @@ def rules_under(config: CurationConfig | None) -> tuple[Rule, ...]:
             limit,
             declared.statistics[limit.statistic][0],
             f"measures.{declared.name}",
-            declared.column(""),
+            declared.column_name(""),
             allow_silent=allow_silent,
         )
         for declared in ordered

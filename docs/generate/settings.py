@@ -85,7 +85,7 @@ def _value(value: Any) -> str:
 
 def _of_curation(meanings: _Meanings) -> Iterator[str]:
     """The blocks of a user's choices, and last the table of the appendix."""
-    builds = (Recipe().settings(Hardware([node])) for node in (_NODE, _NODE | {"GPU": 1.0}))
+    builds = (Recipe().make_config(Hardware([node])) for node in (_NODE, _NODE | {"GPU": 1.0}))
     on_cpus, on_gpus = (FIXED | {each.key: each.value for each in settings_of(build)} for build in builds)
 
     def row(setting: Setting) -> tuple[str, ...]:
@@ -112,7 +112,7 @@ def _of_curation(meanings: _Meanings) -> Iterator[str]:
 
 
 def _of_targets() -> str:
-    plain, *others = (leaves(values(Recipe(target).settings())) for target in (None, *_TARGETS))
+    plain, *others = (leaves(values(Recipe(target).make_config())) for target in (None, *_TARGETS))
     keys = dict.fromkeys(key for other in others for key in other if other[key] != plain.get(key))
     rows = ((f"`{key}`", *(_value(each.get(key)) for each in (plain, *others))) for key in keys)
     return table(("setting", "plain", *(f"`--for {target}`" for target in _TARGETS)), rows)

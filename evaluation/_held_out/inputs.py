@@ -57,7 +57,7 @@ def write_inputs(
         resuming = None if skipped is None else {KEY: skipped}
         samples = ShardedDataset(dataset, ["video.mp4", "meta.json"], cache=cache, leave_out=True, resuming=resuming)
         numbers = {samples.key(number): number for number in range(len(samples))}
-        dropped = set(SampleTable(dataset).left_out("not_dropped")["clip_id"].to_pylist() if skipped else ())
+        dropped = set(SampleTable(dataset).read_left_out("not_dropped")["clip_id"].to_pylist() if skipped else ())
         chosen = {name: numbers[name] for name in heapq.nsmallest(most + _SPARE, numbers.keys() - dropped)}
         if not chosen:
             raise UserError(f"{dataset} holds no samples to evaluate on; choose another --held-out")

@@ -81,11 +81,11 @@ class Dataset:
     ) -> pa.RecordBatchReader:
         """Like :meth:`samples`, some rows at a time, for tables that do not fit into memory."""
         table = self._read_table()
-        table.left_out(scope)  # refuses an unknown scope
+        table.read_left_out(scope)  # refuses an unknown scope
         if columns is None:
             columns = [name for name in (*_FIRST, *table.schema.names) if name in table.schema.names]
         schema = table.read([columns] if isinstance(columns, str) else columns, scope, ()).schema
-        tables = table.batches([*schema.names, "clip_id"], scope)
+        tables = table.iter_batches([*schema.names, "clip_id"], scope)
         if (ids := _select(table, where, scope)) is not None:
             tables = (rows.filter(pc.is_in(rows["clip_id"], ids)) for rows in tables)
         batches = (batch for rows in tables for batch in rows.select(schema.names).to_batches())
@@ -276,9 +276,9 @@ class Dataset:
     def _repr_html_(self) -> str:
         table = SampleTable(self.path)
         record = table.record
-        left_out = table.left_out()
+        left_out = table.read_left_out()
         lanes = table.sources.people
-        people = table.sources.replaced.without(lanes.rename_columns({"track": "clip_id"}))["person"].unique()
+        people = table.sources.replaced.drop_replaced(lanes.rename_columns({"track": "clip_id"}))["person"].unique()
         size = f"{sum(file.bytes for file in record.shards) / 1e9:,.2f} GB" if record.complete else "unfinished"
         summary = {
             "dataset": self.path,
@@ -309,5 +309,5 @@ def _select(table: SampleTable, where: str | None, scope: Scope) -> pa.Array | N
 
 
 def _no_samples(table: SampleTable, where: str | None = None) -> UserError:
-    why = f"none meets: {where}" if where else table.training_note() or "no clip was kept"
+    why = f"none meets: {where}" if where else table.describe_training_subset() or "no clip was kept"
     return NothingFound(f"{table.root} has no samples to read: {why}")

@@ -47,17 +47,17 @@ class Export(Dataset):
 
     def __init__(self, path: Path) -> None:
         self.path = path.absolute()
-        self._list()
+        self._read_shard_list()
 
     def count(self, scope: Scope = "training") -> int:
         """The number of samples."""
-        return sum(shard.samples for shard in self._list(scope).shards)
+        return sum(shard.samples for shard in self._read_shard_list(scope).shards)
 
     def batches(
         self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
     ) -> pa.RecordBatchReader:
         """The rows of :meth:`samples`, in the order of :meth:`torch`."""
-        table = ExportTable(self.path, self._list(scope))
+        table = ExportTable(self.path, self._read_shard_list(scope))
         return table.read([columns] if isinstance(columns, str) else columns, where).to_reader()
 
     def sample(self, which: int | str = 0, *, scope: Scope = "training") -> Sample:
@@ -65,7 +65,7 @@ class Export(Dataset):
         row = self.samples("clip_id")[0].index(which).as_py() if isinstance(which, str) else which
         if isinstance(which, str) and row < 0:
             raise NothingFound(f"{self.path} has no sample {which!r}; samples(['clip_id']) lists them")
-        sample = self.torch(self._list(scope).fields)[row]
+        sample = self.torch(self._read_shard_list(scope).fields)[row]
         return Sample({name: value.numpy() if name.endswith(".npy") else value for name, value in sample.items()})
 
     def _select_samples(self, *_: Any, **__: Any) -> NoReturn:
@@ -94,14 +94,14 @@ class Export(Dataset):
             from faceloom._opening.decoding import Decoder
             from faceloom._opening.packed import PackedDataset, Run, restore_runs
 
-        table = ExportTable(self.path, listed := self._list(scope))
+        table = ExportTable(self.path, listed := self._read_shard_list(scope))
         runs = restore_runs(state) if state else None
         if not state and where is not None:
-            runs = [Run(*each) for each in table.group(where)]
+            runs = [Run(*each) for each in table.iter_shard_runs(where)]
         if not state and (runs == [] or not listed.shards):
             raise NothingFound(f"{self.path} has no samples to read" + f": none meets: {where}" * bool(where))
         members = {"audio", *listed.fields, *(name.partition(".")[0] for name in listed.fields)}
-        keys = {} if members.issuperset(fields) else dict.fromkeys(table.keys)
+        keys = {} if members.issuperset(fields) else dict.fromkeys(table.meta_keys)
         decoder = Decoder(self.path, fields, listed.fields, keys, audio_rate)
         cache = cache or (shared_cache() if is_remote(self.path) else None)
         reader = PackedDataset(self.path, listed, runs, decoder.stored, cache)
@@ -112,15 +112,15 @@ class Export(Dataset):
         return Clips(reader, reader.shapes, decoder)
 
     def _read_checksum(self) -> str:
-        return self._list().checksum
+        return self._read_shard_list().checksum
 
-    def _list(self, scope: Scope = "training") -> ClipShards:
+    def _read_shard_list(self, scope: Scope = "training") -> ClipShards:
         if scope != "training":
             raise UserError(f"an export has only what training gets; for the scope {scope!r}, open its build")
         return read_clip_shards(self.path)
 
     def _repr_html_(self) -> str:
-        listed = self._list()
+        listed = self._read_shard_list()
         counts = sum((Counter(dict(shard.shapes)) for shard in listed.shards), Counter[Shape]())
         shapes = {f"clips of {w}×{h}, {t} frames": f"{count:,}" for (t, h, w), count in sorted(counts.items())}
         return html_table({"export": self.path, **shapes, "fps": listed.fps, "fields": ", ".join(listed.fields)})

@@ -41,7 +41,7 @@ class ExportTable:
         self._shards = {Path(each.file).stem: each for each in listed.shards}
 
     @cached_property
-    def keys(self) -> list[str]:
+    def meta_keys(self) -> list[str]:
         """Of every ``meta.json``."""
         return next((list(meta) for shard in self._shards.values() for meta in self._read_metas(shard)), [])
 
@@ -49,14 +49,14 @@ class ExportTable:
         """The samples that meet the condition, sorted by shape."""
         columns = list(dict.fromkeys(_LISTED.names if columns is None else columns))
         dataset = SampleTable(self._root.parent / DATASET_FOLDER) if is_build(self._root.parent) else None
-        own = dict.fromkeys([*_LISTED.names, *self.keys])
+        own = dict.fromkeys([*_LISTED.names, *self.meta_keys])
         known = own | dict.fromkeys(dataset.schema.names if dataset else ())
         hint = f"{self._root} has the columns {', '.join(own)}, and inside its build those of the dataset"
         if unknown := [name for name in columns if name not in known]:
             raise UserError(f"there is no column {unknown[0]!r}; {hint}")
         named = [name for name in known if name in (*columns, *_ORDER) or mentions(where or "", [name])]
         rows = self._read_contents([name for name in named if name in _LISTED.names])
-        if keys := [name for name in named if name in self.keys and name not in rows.column_names]:
+        if keys := [name for name in named if name in self.meta_keys and name not in rows.column_names]:
             tables = map_ahead(partial(self._read_keys, ["clip_id", *keys]), self._shards.values())
             rows = _join(rows, pa.concat_tables(tables, promote_options="permissive"))
         if dataset and (others := [name for name in named if name not in rows.column_names]):
@@ -73,7 +73,7 @@ class ExportTable:
                 raise UserError(f"where {where}: {str(error).splitlines()[0]}; {hint}") from None
         return rows.sort_by([(name, "ascending") for name in _ORDER]).select(columns)
 
-    def group(self, where: str) -> Iterator[tuple[Shape, str, str, int, str]]:
+    def iter_shard_runs(self, where: str) -> Iterator[tuple[Shape, str, str, int, str]]:
         """The fields of each :class:`Run` of the samples that meet the condition."""
         groups = self.read(_ORDER, where).group_by(_ORDER[:-1], use_threads=False).aggregate([("clip_id", "list")])
         texts = pc.binary_join(groups["clip_id_list"], " ").to_pylist()
@@ -100,7 +100,7 @@ class ExportTable:
         return pa.Table.from_pylist([{key: meta.get(key) for key in keys} for meta in self._read_metas(shard)])
 
     def _read_metas(self, shard: ClipShard) -> Iterator[dict[str, Any]]:
-        entries = (each for each in read_index(self._root / shard.index).entries if each.field == "meta.json")
+        entries = (each for each in read_index(self._root / shard.index_file).entries if each.field == "meta.json")
         return (json.loads(read_field(self._root / shard.file, entry)) for entry in entries)
 
 

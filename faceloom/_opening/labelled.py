@@ -53,7 +53,7 @@ def open_clips(
 ) -> Clips:
     """The samples in ``scope``, or only the ones among ``ids``. With a loader's ``state``, those that it began with."""
     if not state:
-        unwanted = table.left_out(scope)
+        unwanted = table.read_left_out(scope)
         if ids is not None:
             rows = table.read(["clip_id", "part"], "stored")
             wanted = pc.and_not(is_among(rows["clip_id"], ids), is_among(rows["clip_id"], unwanted["clip_id"]))
@@ -95,14 +95,19 @@ class _LabelledDataset(ShardedDataset):
     ) -> None:
         self._table = table
         self._connected = os.getpid()
-        self._columns = ["clip_id", *IN_META, *table.corrected, *(key for key in decoder.keys if key not in _OF_META)]
+        self._columns = [
+            "clip_id",
+            *IN_META,
+            *table.corrected_meta_keys,
+            *(key for key in decoder.keys if key not in _OF_META),
+        ]
         super().__init__(str(table.root), decoder.stored, cache=cache, resuming=begun)
         if META in decoder.stored:
             # This loads the people, decisions and receipts once, for all workers and all copies of the table.
             table.read(self._columns, "stored", ())
             _ = table.sources.tracks, table.sources.captions
 
-    def _forget_files(self) -> None:
+    def _reset_open_files(self) -> None:
         if self._connected != os.getpid() and is_remote(self._table.root):
             # The connections of fsspec do not survive a fork. A copied path makes new ones.
             large = (each for each in vars(self._table.sources).values() if isinstance(each, pa.Table | IdIndex))
@@ -119,14 +124,14 @@ class _LabelledDataset(ShardedDataset):
             return source.read(columns, "stored", [part])
 
         self._read_labels = read_labels
-        super()._forget_files()
+        super()._reset_open_files()
 
     def __getstate__(self) -> dict[str, Any]:
         return super().__getstate__() | {name: vars(self)[name] for name in ("_table", "_connected", "_columns")}
 
-    def _left_out(self) -> skipped.Stored:
+    def _serialise_left_out(self) -> skipped.Stored:
         # The checksum alone lets the run resume after the dataset has grown.
-        return super()._left_out() or skipped.stored(self._join.base, {})
+        return super()._serialise_left_out() or skipped.stored(self._join.base, {})
 
     def _read_file(self, i: int, field: str) -> Any:
         value = super()._read_file(i, field)

@@ -61,7 +61,7 @@ class ClipLoader(Loader):
         self._decodes = has_shapes or any(each.is_needed for each in self._decoders.values())
         self._places = dict(zip(self._decoders, clips._places, strict=True)) if isinstance(clips, MixedClips) else {}
         listed = clips._listed if isinstance(clips, MixedClips) else ()
-        self._states = [None if each is None else {skipped.KEY: each._reader._left_out()} for each in listed]
+        self._states = [None if each is None else {skipped.KEY: each._reader._serialise_left_out()} for each in listed]
         rank, world = find_rank(*self._given)
         super().__init__(
             list(self._decoders),
@@ -119,9 +119,9 @@ class ClipLoader(Loader):
         per_pixel = sum(_BYTES_PER_PIXEL.get(field, 0) for field in self._clips._members[0]._decoder.fields)
         return super()._estimate_sample_nbytes() + per_pixel * max(map(math.prod, self._clips.shapes))
 
-    def _start(self, positions: range) -> _Pending:
+    def _submit_batch(self, positions: range) -> _Pending:
         if not self._decodes:
-            return super()._start(positions)
+            return super()._submit_batch(positions)
         assert self._pool is not None
         batch = {"__position__": torch.arange(positions.start, positions.stop), _ROWS: [None] * len(positions)}
         return _Pending(batch, [self._pool.submit(self._fill_row, batch, {}, *each) for each in enumerate(positions)])
@@ -143,7 +143,7 @@ class ClipLoader(Loader):
         try:
             stacked = collate_clips(clips)
         except UserError:
-            if self._gaps == self._look():
+            if self._gaps == self._poll_gaps():
                 raise
             return  # a takedown has emptied the shape meanwhile, and the batch is read again
         for field, value in stacked.items():

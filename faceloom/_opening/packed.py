@@ -89,7 +89,7 @@ class PackedDataset(ShardedDataset):
         self._watch = _Watch(files.root, "", seen=listed.checksum, gaps=today, looked=time.time(), cache=cache)
         self._watch.forget({run.sha256 for run in runs})
         self._is_named = True
-        self._begin()
+        self._initialise_reading()
 
     @property
     def shapes(self) -> dict[Shape, tuple[int, ...]]:
@@ -97,7 +97,7 @@ class PackedDataset(ShardedDataset):
         groups = groupby(self._join.runs, lambda run: run.shape)
         return {shape: tuple(run.samples for run in runs) for shape, runs in groups}
 
-    def _left_out(self) -> skipped.Stored:
+    def _serialise_left_out(self) -> skipped.Stored:
         return {CLIP_LAYER: {"runs": json.dumps(self._join.runs)}}
 
     def _draw_stand_ins(self, i: int) -> Iterator[int]:
@@ -129,7 +129,7 @@ class _Today(Gaps):
         self.shards = {each.file: each for each in listed.shards}
         self.is_complete = listed.complete
 
-    def has(self, key: str) -> bool:
+    def is_removed(self, key: str) -> bool:
         return key == GAP
 
     def locate(self, file: LayerFile) -> tuple[LayerFile, ...]:
@@ -170,17 +170,17 @@ class _Runs(Join):
 class _Watch(Watch):
     gaps: _Today
 
-    def guard(self, read: Callable[[Gaps], _T]) -> _T:
+    def read_with_retry(self, read: Callable[[Gaps], _T]) -> _T:
         """A rewritten tar is listed only when the whole update has ended, so a failed read waits for that."""
         for _ in range(_PATIENCE_S // _PAUSE_S):
             today = self.gaps
             try:
-                return super().guard(read)
+                return super().read_with_retry(read)
             except DamageError:
                 if today is self.gaps and today.is_complete:
                     raise
             time.sleep(_PAUSE_S)
-            self._look_unless_since(time.time() - _PAUSE_S)
+            self._refresh_if_stale(time.time() - _PAUSE_S)
         raise UserError(f"the shards of {self._root} are unfinished; wait for the export's command, or run it again")
 
     def forget(self, tars: set[str]) -> None:

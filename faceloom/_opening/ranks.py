@@ -31,7 +31,7 @@ class Caller(NamedTuple):
     is_prepared: bool = False
     """Whether Accelerate has prepared the loader. It adds no splitter if all ranks are to share each batch."""
 
-    def find_share(self, rank: int | None, world: int | None, *, reads: bool = False) -> tuple[int, int]:
+    def find_effective_rank(self, rank: int | None, world: int | None, *, reads: bool = False) -> tuple[int, int]:
         """As :func:`find_rank`, but the whole where the framework decides who gets what."""
         return (0, 1) if self.splits or (self.is_prepared and world is None) else find_rank(rank, world, reads=reads)
 

@@ -54,7 +54,7 @@ def read_best(
     table: SampleTable, scores: pa.Table, columns: Sequence[str], scope: Scope, limit: int | None
 ) -> pa.Table:
     """The ``columns`` and the score of the best samples in ``scope``. Only their blocks are read."""
-    scores = scores.filter(pc.invert(pc.is_in(scores["clip_id"], table.left_out(scope)["clip_id"])))
+    scores = scores.filter(pc.invert(pc.is_in(scores["clip_id"], table.read_left_out(scope)["clip_id"])))
     if limit is not None and limit < len(scores):
         scores = scores.filter(pc.field(SCORE) >= np.partition(scores[SCORE].to_numpy(), -limit)[-limit])
     best = scores.take(np.argsort(-np.asarray(scores[SCORE]), kind="stable")[:limit])
@@ -67,7 +67,7 @@ def read_best(
 def _load_record(root: Path) -> MeasureRecord:
     if (record := find_vectors(root)) is None:
         raise UserError(f"this dataset cannot be searched yet; run: faceloom add {quote_path(root)} search")
-    if why := record.shortfall(DatasetRecord.load(root)):
+    if why := record.explain_unusable(DatasetRecord.load(root)):
         raise UserError(why)
     return record
 

@@ -60,7 +60,7 @@ class Selection:
         base = record.checksum
         self._watch = Watch(str(self.root), base, seen=base, gaps=Gaps(), looked=time.time())
         self.sizes = Counter({file.part: file.samples for file in record.shards})
-        self.sizes -= _count_parts(table.left_out(scope))
+        self.sizes -= _count_parts(table.read_left_out(scope))
         self._chosen = None
         if ids is not None:
             rows = table.read(["clip_id", "part"], scope)
@@ -69,7 +69,7 @@ class Selection:
         # This loads the receipts now. A worker that starts during a takedown would miss the one that is on its way.
         table.read(["clip_id"], "stored", ())
         self._files = {BASE_LAYER: {file.part: file for file in record.shards}}
-        self._fields = self._resolve(fields) if self.sizes else {}
+        self._fields = self._resolve_fields(fields) if self.sizes else {}
         for layer in {name.layer for name in self._fields.values()} - {BASE_LAYER}:
             if not (made := LayerRecord.load(self.root, layer, record)).complete:
                 raise unfinished(self.root, layer)
@@ -94,36 +94,38 @@ class Selection:
         So is one that was taken down. Raises :class:`DamageError` if a byte is not as it was written.
         """
         reads = self._plan_reads(spans, random)
-        guard = self._watch.guard
+        guard = self._watch.read_with_retry
         for sample in map_ahead(guard, reads) if is_remote(self.root) else map(guard, reads):
-            if sample is not None and not self._watch.look().has(sample["__key__"]):
+            if sample is not None and not self._watch.poll_gaps().is_removed(sample["__key__"]):
                 yield sample
 
     def _plan_reads(self, spans: Sequence[Span], random: Random | None) -> Iterator[Callable[[Gaps], Sample | None]]:
         # One part at a time: for several scattered ones, the table would read a volume of the catalogue for each.
         for part, start, stop in spans:
-            rows = self._table.read(["clip_id", *IN_META, *self._table.corrected], "stored", [part]).to_pylist()
+            rows = self._table.read(
+                ["clip_id", *IN_META, *self._table.corrected_meta_keys], "stored", [part]
+            ).to_pylist()
             labels = {row.pop("clip_id"): row for row in rows}
             indexes = lru_cache(1)(partial(self._read_indexes, part))
-            keys = self._watch.guard(partial(self._list_samples, part, indexes))[start:stop]
+            keys = self._watch.read_with_retry(partial(self._list_samples, part, indexes))[start:stop]
             if random is not None:
                 random.shuffle(keys)
-            yield from (partial(self._sample, part, key, labels[key], indexes) for key in keys if key in labels)
+            yield from (partial(self._read_sample, part, key, labels[key], indexes) for key in keys if key in labels)
 
     def _list_samples(self, part: int, indexes: Callable[[Gaps], dict[str, _Index]], gaps: Gaps) -> list[str]:
         """The selected samples of ``part``, with gaps, so that a takedown moves none to another worker."""
-        keys = gaps.restore(self._files[BASE_LAYER][part], indexes(gaps)[BASE_LAYER])
-        rows = self._table.left_out(self._scope) if self._chosen is None else self._chosen
+        keys = gaps.restore_keys(self._files[BASE_LAYER][part], indexes(gaps)[BASE_LAYER])
+        rows = self._table.read_left_out(self._scope) if self._chosen is None else self._chosen
         named = find_among(keys, rows["clip_id"].filter(pc.equal(rows["part"], part)).to_pylist())
         return [key for key in keys if (key in named) == (self._chosen is not None)]
 
     def _read_indexes(self, part: int, gaps: Gaps) -> dict[str, _Index]:
-        return {layer: read_first(gaps.locate(files[part]), self._index) for layer, files in self._files.items()}
+        return {layer: read_first(gaps.locate(files[part]), self._read_index) for layer, files in self._files.items()}
 
-    def _resolve(self, fields: Sequence[str] | None) -> dict[str, FieldName]:
+    def _resolve_fields(self, fields: Sequence[str] | None) -> dict[str, FieldName]:
         """Where each field is read from. The layers of ``faceloom add`` override the base."""
         added = [layer for layer in ADDED_LAYERS if has_file(self.root, f"{LAYERS_FOLDER}/{layer}.json")]
-        stored = list(next(iter(self._index(self._files[BASE_LAYER][min(self.sizes)]).values())))
+        stored = list(next(iter(self._read_index(self._files[BASE_LAYER][min(self.sizes)]).values())))
         stored += [field for layer in added for field in ADDED_LAYERS[layer] if field not in (*stored, _FLOW_META)]
         names = {}
         for field in stored if fields is None else [*fields, _META]:
@@ -134,7 +136,7 @@ class Selection:
             names[_FLOW_META] = FieldName(FLOW_LAYER, _FLOW_META)
         return names
 
-    def _index(self, file: LayerFile) -> _Index:
+    def _read_index(self, file: LayerFile) -> _Index:
         try:
             data = _read_listed(path := self.root / index_of(file), file.index_sha256)
         except DamageError as error:
@@ -144,7 +146,7 @@ class Selection:
             entries.setdefault(entry.key, {})[entry.field] = entry
         return entries
 
-    def _sample(
+    def _read_sample(
         self, part: int, key: str, row: dict[str, Any], indexes: Callable[[Gaps], dict[str, _Index]], gaps: Gaps
     ) -> Sample | None:
         entries = {layer: index.get(key, {}) for layer, index in indexes(gaps).items()}
@@ -172,7 +174,7 @@ class Selection:
             except FileNotFoundError:
                 raise DamageError(f"{tar}: missing") from None
             for member, data in found.items():
-                if not member.matches(data):
+                if not member.matches_checksum(data):
                     raise DamageError(
                         f"{tar}: {members[member].member} is damaged or cut short; run: "
                         f"faceloom verify {quote_path(self.root)}"

@@ -80,7 +80,7 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
         self._seed = seed
         self._given = (rank, world)
         self._counts = [self._divide(len(order), batch_size) for order in _make_orders(groups, seed)[0]]
-        self._count_steps(find_caller().find_share(rank, world)[1])  # refuses early what it can
+        self._count_steps(find_caller().find_effective_rank(rank, world)[1])  # refuses early what it can
         self._has_split = False
         self._told_all: bool | None = None
         """Whether a script has got the length for all ranks or for one, if it has asked since the last pass began."""
@@ -101,7 +101,7 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
     epoch = property(lambda self: self._epochs.upcoming, set_epoch)
 
     def __len__(self) -> int:
-        _, world = find_caller().find_share(*self._given)
+        _, world = find_caller().find_effective_rank(*self._given)
         if world > 1 and is_asked_by_script():
             # Accelerate's scripts size their schedule before `prepare`, and it then takes a step for each rank.
             self._told_all = has_accelerator() and self._given == (None, None) and not self._has_split
@@ -119,7 +119,7 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
 
     def __iter__(self) -> Iterator[list[int]]:
         epoch = self._epochs.begin(caller := find_caller())
-        rank, world = caller.find_share(*self._given, reads=True)
+        rank, world = caller.find_effective_rank(*self._given, reads=True)
         self._has_split = world > 1
         if self._told_all and self._has_split:
             warnings.warn(_TOO_LONG, stacklevel=2)
@@ -170,7 +170,7 @@ class ShapePlan(Plan):
         epoch, sample = self._shapes[shape].at(turn * self._batch + position % self._batch)
         return epoch, self._starts[shape] + sample
 
-    def _draw_others(self, position: int, dataset: int) -> Iterator[Draw]:
+    def _draw_replacements(self, position: int, dataset: int) -> Iterator[Draw]:
         own = self.at(position)
         for sample in draw_alike(self._starts, own.sample, "replacement", self.seed, position):
             yield Draw(dataset, sample, own.epoch)

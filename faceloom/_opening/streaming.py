@@ -71,10 +71,12 @@ class _Share:
 
     def __call__(self) -> Iterator[Sample]:
         worker = torch.utils.data.get_worker_info()
-        rank, world = self._reader.find_share(*self._given, reads=True)
+        rank, world = self._reader.find_effective_rank(*self._given, reads=True)
         # A rank with a step more than the others would wait for them until the timeout.
         pads = world > 1 and (self._has_group or has_group())
-        share = self._find_share(rank, world, *((worker.id, worker.num_workers) if worker else (0, 1)), pads=pads)
+        share = self._find_worker_range(
+            rank, world, *((worker.id, worker.num_workers) if worker else (0, 1)), pads=pads
+        )
         if self._process != os.getpid() and is_remote(self._selection.root):
             # The connections of fsspec do not survive a fork. A copied path makes new ones.
             self._selection, self._process = copy.deepcopy(self._selection), os.getpid()
@@ -98,7 +100,7 @@ class _Share:
         random.shuffle(spans)
         return self._selection.read(spans, random)
 
-    def _find_share(self, rank: int, world: int, worker: int, workers: int, *, pads: bool) -> range:
+    def _find_worker_range(self, rank: int, world: int, worker: int, workers: int, *, pads: bool) -> range:
         samples = range(len(self._selection))
         # All ranks use equally many workers, so that `with_epoch` gives them equally many samples.
         if not (workers := min(workers, len(samples) // world)):
@@ -109,7 +111,7 @@ class _Share:
     def __getstate__(self) -> dict[str, Any]:
         """A spawned worker has neither the process group nor the stack."""
         caller = find_caller()
-        found = caller.find_share(*self._given)
+        found = caller.find_effective_rank(*self._given)
         known = {"_given": found, "_has_group": has_group()} if found[1] > 1 else {}
         return vars(self) | known | {"_caller": caller}
 

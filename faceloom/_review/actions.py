@@ -90,7 +90,7 @@ def _make(state: State, wish: Wish) -> Iterator[Decision]:
         raise UserError(f"the text has {len(wish.text):,} characters; shorten it to {MOST_CHARACTERS:,}")
     try:
         if wish.action == "cut" and wish.of in ("clip", "stretch"):
-            yield from Subject.find(state, str(wish.of), wish.target).decide(wish.cut)
+            yield from Subject.find(state, str(wish.of), wish.target).make_decisions(wish.cut)
         elif wish.action in ("keep", "drop") and wish.of == "stretch":
             yield from mark_stretch(state, wish.target, wish.action == "keep")
         else:
@@ -104,11 +104,15 @@ def _details(state: State, wish: Wish) -> dict[str, Any]:
         return _of_still(state, wish)
     if wish.of == "person":
         return _of_person(state, wish)
-    row = state.clips.row_of(wish.target)
+    row = state.clips.find_row(wish.target)
     if wish.of == "shot":
         return {"places": _shot(state, row, wish)}
-    if wish.action == "caption" and wish.was is not None and state.caption(row) not in (wish.was, wish.text.strip()):
-        raise Conflict(state.caption(row))
+    if (
+        wish.action == "caption"
+        and wish.was is not None
+        and state.get_caption(row) not in (wish.was, wish.text.strip())
+    ):
+        raise Conflict(state.get_caption(row))
     (sample,) = state.clips.samples.slice(row, 1).to_pylist()
     return {"places": [place_of(sample, wish.target)], "text": wish.text.strip() or None}
 
@@ -118,7 +122,7 @@ def _shot(state: State, row: int, wish: Wish) -> list[Place]:
     if wish.target in state.clips.replaced.restored:
         raise UserError("the video of this clip was overwritten; keep or drop its clips one by one")
     dropped = [place for each in state.verdicts.drops.get(row, ()) if each.of == "shot" for place in each.places]
-    return dropped if dropped and wish.action == "keep" else state.people.shot_of(row)
+    return dropped if dropped and wish.action == "keep" else state.people.find_shot_spans(row)
 
 
 def _of_still(state: State, wish: Wish) -> dict[str, Any]:
@@ -135,7 +139,7 @@ def _of_still(state: State, wish: Wish) -> dict[str, Any]:
 
 def _find_person(state: State, wish: Wish) -> int:
     people = state.people
-    return int(people.of_lane[people.lane_row(wish.lane)]) if wish.lane else people.row_of(wish.target)
+    return int(people.of_lane[people.find_lane_row(wish.lane)]) if wish.lane else people.find_row(wish.target)
 
 
 def _drop_others(state: State, person: int) -> Iterator[Decision]:
@@ -146,22 +150,22 @@ def _drop_others(state: State, person: int) -> Iterator[Decision]:
     if len(others) > _MOST_OTHERS:
         raise UserError(f"there are over {_MOST_OTHERS:,} others; give build --person {people.ids[person]} instead")
     for row in others:
-        yield Decision(action="drop", of="person", places=anchors(people.lanes.take(people.lanes_of(row))))
+        yield Decision(action="drop", of="person", places=anchors(people.lanes.take(people.find_person_lanes(row))))
 
 
 def _of_person(state: State, wish: Wish) -> dict[str, Any]:
     people = state.people
     row = _find_person(state, wish)
-    lanes = people.lanes.take(people.lanes_of(row))
+    lanes = people.lanes.take(people.find_person_lanes(row))
     if wish.action == "name":
         return {"places": anchors(lanes), "text": check_name(wish.text) or None}
     if wish.action == "merge":
-        other = people.row_of(wish.other)
+        other = people.find_row(wish.other)
         if other == row:
             raise UserError("choose another person to merge with")
         # The first keeps its name and id.
         first, second = sorted((row, other), key=lambda at: (not people.names[at].is_valid, -people.seen_s[at]))
-        places, others = (anchors(people.lanes.take(people.lanes_of(at))) for at in (first, second))
+        places, others = (anchors(people.lanes.take(people.find_person_lanes(at))) for at in (first, second))
         return {"places": places, "others": others}
     if wish.action == "split":
         leaves = pc.field("lane_id").isin(wish.lanes or [""])

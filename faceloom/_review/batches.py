@@ -89,7 +89,7 @@ def _replace(state: State, batch: Batch, rows: list[int]) -> dict[int, tuple[str
     if batch.find and batch.query.view == "clips":
         state.clips.texts.fetch(rows)
     for row in rows if batch.find else ():
-        before = (state.stills.kept[row]["caption"] or "") if batch.query.view == "stills" else state.caption(row)
+        before = (state.stills.kept[row]["caption"] or "") if batch.query.view == "stills" else state.get_caption(row)
         if (after := batch.text.join(pattern.split(before)).strip()) == before.strip():
             continue
         if not after:  # that would bring the dataset's caption back

@@ -12,7 +12,7 @@ from faceloom.host._plural import counted
 
 def note_on(state: State) -> str | None:
     """None if the export is up to date, or if there is none."""
-    counts = {"clip": state.unexported(), "still": len(state.stills.behind)}
+    counts = {"clip": state.count_unexported(), "still": len(state.stills.behind)}
     if not (behind := " and ".join(counted(count, noun) for noun, count in counts.items() if count)):
         return None
     command = format_command("review", state.dataset.parent, "--update-export")
@@ -23,6 +23,6 @@ def note_on_export(export: Path) -> str | None:
     """The same for a folder that may be the export of a build."""
     dataset = export.parent / "dataset"
     with suppress(UserError):  # an export is valid without its dataset
-        if Beside.of(dataset).export == export:
+        if Beside.from_dataset(dataset).export == export:
             return note_on(State(dataset, export))
     return None

@@ -35,7 +35,7 @@ def summary(state: State) -> Card:
     """The counts in the page's header."""
     counts = np.bincount(state.status[~state.only_exported], minlength=len(STATUSES))
     record = state.exported and state.exported.record
-    behind = state.unexported() + len(state.stills.behind)
+    behind = state.count_unexported() + len(state.stills.behind)
     return {
         "edition": state.edition,
         "revision": state.revision,
@@ -51,13 +51,13 @@ def summary(state: State) -> Card:
 def choices(state: State) -> Card:
     """What the filters suggest: the columns, and the people and sources with most clips."""
     people = state.people
-    clips = people.clips_among(np.ones(len(state.status), bool)) + people.aligned(state.stills.found)
+    clips = people.count_clips_per_person(np.ones(len(state.status), bool)) + people.align_counts(state.stills.found)
     largest = np.argsort(-clips, kind="stable")[: min(_MOST_SUGGESTIONS, np.count_nonzero(clips))]
     sources = pc.value_counts(state.clips.samples["source_key"])
     commonest = pc.array_sort_indices(sources.field("counts"), order="descending")[:_MOST_SUGGESTIONS]
     return {
-        "columns": state.columns.listed(),
-        "people": [people.label(person) for person in largest.tolist()],
+        "columns": state.columns.list_columns(),
+        "people": [people.get_label(person) for person in largest.tolist()],
         "sources": sorted(sources.field("values").take(commonest).to_pylist()),
     }
 
@@ -67,7 +67,7 @@ def cards(state: State, query: Query, rows: Rows) -> list[Card]:
     if query.view == "people":
         return _people(state, rows)
     if query.view == "stills":
-        return [_still(state, state.stills.row(row)) for row in rows.tolist()]
+        return [_still(state, state.stills.get_row(row)) for row in rows.tolist()]
     if query.view == "rejected":
         return [_stretch(state, row) for row in rows.tolist()]
     state.clips.texts.fetch(rows.tolist())
@@ -90,7 +90,7 @@ def cards(state: State, query: Query, rows: Rows) -> list[Card]:
 def faces(state: State, person_id: str, start: int) -> Card:
     """Some lanes of a person from ``start`` on, the most doubtful first, and the people whom they resemble most."""
     people = state.people
-    rows = people.lanes_of(person := people.row_of(person_id))[::-1]
+    rows = people.find_person_lanes(person := people.find_row(person_id))[::-1]
     others, counts = np.unique(people.doubts[people.doubts[:, 0] == person, 1], return_counts=True)
     lanes = people.lanes.take(rows[start : start + FACES_AT_ONCE]).to_pylist()
     return {
@@ -104,7 +104,7 @@ def _clip(state: State, row: int, sample: Mapping[str, Any], lane: int) -> Card:
     people = state.people
     exported = state.exported
     person = -1 if lane < 0 else int(people.of_lane[lane])
-    caption = state.caption(row)
+    caption = state.get_caption(row)
     cut = state.cuts.describe("clip", sample)
     return {
         "id": sample["clip_id"],
@@ -115,11 +115,11 @@ def _clip(state: State, row: int, sample: Mapping[str, Any], lane: int) -> Card:
         "difference": _describe_difference(state, row),
         "caption": caption,
         "prompt": exported.rows[row].get("caption") if exported and exported.listed[row] else None,
-        "behind": bool(state.behind()[row]),
+        "behind": bool(state.get_unexported_mask()[row]),
         "cut": cut,
         "words": state.clips.texts.read(row)[1],
         "person": None if person < 0 else _person(state, person) | {"lane": people.lanes["lane_id"][lane].as_py()},
-        "doubt": None if cut else state.clips.doubts.words(row),  # no limit holds for a cut
+        "doubt": None if cut else state.clips.doubts.describe_sample(row),  # no limit holds for a cut
         "values": [],
         **_where(sample),
     }
@@ -153,15 +153,15 @@ def _still(state: State, still: Mapping[str, Any]) -> Card:
 
 def _people(state: State, rows: Rows) -> list[Card]:
     people = state.people
-    used = people.clips_among(np.isin(state.status, (NEW, KEPT)))
-    unused = people.clips_among(np.isin(state.status, (DROPPED, LEFT_OUT)))
+    used = people.count_clips_per_person(np.isin(state.status, (NEW, KEPT)))
+    unused = people.count_clips_per_person(np.isin(state.status, (DROPPED, LEFT_OUT)))
     return [
         _person(state, row)
         | {
-            "lane": people.lanes["lane_id"][people.lanes_of(row)[0]].as_py(),
+            "lane": people.lanes["lane_id"][people.find_person_lanes(row)[0]].as_py(),
             "clips": int(used[row]),
             "stills": state.stills.used[people.ids[row].as_py()],
-            "faces": len(people.lanes_of(row)),
+            "faces": len(people.find_person_lanes(row)),
             "unused": int(unused[row]),
             "seen": clock(people.seen_s[row]) if people.seen_s[row] >= _LEAST_SEEN_S else None,
         }
@@ -175,7 +175,7 @@ def _person(state: State, row: int) -> Card:
 
 
 def _stretch(state: State, number: int) -> Card:
-    row = state.rejected.row(number)
+    row = state.rejected.get_row(number)
     config = state.clips.config
     return {
         "id": str(number),

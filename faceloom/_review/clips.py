@@ -37,14 +37,14 @@ class Clips:
         """Of a table with a row for each stored sample, those of :attr:`samples`."""
         return stored if len(stored) == len(self._rows) else stored.take(self._rows).combine_chunks()
 
-    def row_of(self, clip_id: str) -> int:
+    def find_row(self, clip_id: str) -> int:
         """Raises :class:`UserError` if there is no such sample."""
         row: int = pc.index(self.samples["clip_id"], clip_id).as_py()
         if row < 0:
             raise UserError("this clip is no longer in the dataset; reload the page")
         return row
 
-    def aligned(self, rows: pa.Table) -> list[pa.Array]:
+    def align_columns(self, rows: pa.Table) -> list[pa.Array]:
         """For each column of ``rows`` after ``clip_id``, the value of each sample; null if it has none."""
         at = pc.index_in(self.samples["clip_id"], rows["clip_id"]).combine_chunks()
         return [column.combine_chunks().take(at) for column in rows.columns[1:]]

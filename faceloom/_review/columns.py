@@ -53,7 +53,7 @@ class Columns:
         )
         return {field.name: "text" if field.type in (pa.string(), pa.bool_()) else "number" for field in fields}
 
-    def listed(self) -> list[dict[str, Any]]:
+    def list_columns(self) -> list[dict[str, Any]]:
         """The name of each, with its meaning and unit if it is a statistic. The usual ones are first, with a ``label``."""
         known = statistics_under(self._clips.config)
         return [
@@ -66,7 +66,7 @@ class Columns:
             if name in self.kinds
         ]
 
-    def values(self, name: str) -> pa.Array:
+    def read_column(self, name: str) -> pa.Array:
         """A text, a float or null for each sample. Raises :class:`UserError` if there is no such column."""
         if name not in self.kinds:
             raise UserError(f"the dataset has no column {name!r}")
@@ -76,7 +76,7 @@ class Columns:
             values = null_where(pc.is_null(values, nan_is_null=True), values)
             if len(self._read) == _REMEMBERED:
                 del self._read[next(iter(self._read))]
-            (self._read[name],) = self._clips.aligned(pa.table({"clip_id": rows["clip_id"], "value": values}))
+            (self._read[name],) = self._clips.align_columns(pa.table({"clip_id": rows["clip_id"], "value": values}))
         self._read[name] = self._read.pop(name)  # the last to be forgotten
         return self._read[name]
 
@@ -86,11 +86,11 @@ class Columns:
         if (rule := find_rule(name, config)) is None:
             raise UserError(f"the dataset has no rule {name!r}")
         read = statistics_in(rule.value) & self.kinds.keys()
-        columns = {each: self.values(each).to_numpy(zero_copy_only=False) for each in read}
+        columns = {each: self.read_column(each).to_numpy(zero_copy_only=False) for each in read}
         values = np.full(len(self._clips.samples), evaluate(rule.value, columns, config), np.float64)
         return pa.array(values, from_pandas=True), float(evaluate(rule.threshold, {}, config))
 
-    def of_clip(self, row: int) -> dict[str, Any]:
+    def read_clip_values(self, row: int) -> dict[str, Any]:
         """The values that the sample ``row`` has, by column."""
         part, clip_id = (self._clips.samples[name][row].as_py() for name in ("part", "clip_id"))
         rows = SampleTable(self._dataset).read(sorted(self.kinds), "stored", [part])

@@ -33,7 +33,7 @@ async def answer_editor(
         return Subject.find(state, path["of"], path["id"])
 
     subject = await with_state(find)
-    item = subject.surround(asked.at)
+    item = subject.get_surrounding_footage(asked.at)
     if path["form"] == "video":
-        return web.FileResponse(await media.footage(item), headers={"Content-Type": "video/mp4"})
-    return web.json_response(subject.describe(await media.scene(item)))
+        return web.FileResponse(await media.get_editor_video(item), headers={"Content-Type": "video/mp4"})
+    return web.json_response(subject.describe(await media.get_scene(item)))

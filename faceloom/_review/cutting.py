@@ -48,11 +48,11 @@ class Subject:
         samples = state.clips.samples
         config = state.clips.config
         is_clip = of == "clip"
-        row = samples.slice(state.clips.row_of(name), 1).to_pylist()[0] if is_clip else state.rejected.find(name)
+        row = samples.slice(state.clips.find_row(name), 1).to_pylist()[0] if is_clip else state.rejected.find(name)
         room = find_room(state.dataset, place_of(row, row["clip_id"]), config, row["part"])
         is_near = (pc.field("part") == row["part"]) & (pc.field("source_key") == row["source_key"])
         is_near &= (pc.field("t1_s") > room.t0_s) & (pc.field("t0_s") < room.t1_s) & (pc.field("clip_id") != name)
-        unmade = state.cuts.find_unmade(of, row)
+        unmade = state.cuts.find_pending_cut(of, row)
         waiting = [cut for cut in state.cuts.waiting if cut is not unmade]
         moved = {place.sample for cut in waiting for place in cut.others}
         near = [place_of(each) for each in samples.filter(is_near).to_pylist() if each["clip_id"] not in moved]
@@ -60,7 +60,7 @@ class Subject:
         others = [place.span_s for place in near if is_same_face(place.face, row["face"])]
         return cls(is_clip, row, room, 1 / config.video.fps, unmade, others)
 
-    def surround(self, at_s: float | None) -> Item:
+    def get_surrounding_footage(self, at_s: float | None) -> Item:
         """The footage around the second ``at_s``, or around the cut that the editor begins with."""
         room = self.room
         (start_s, frames) = self._propose()
@@ -95,7 +95,7 @@ class Subject:
             "cut": {"start": start_s, "frames": frames, "crop": crop},
         }
 
-    def decide(self, cut: Cut | None) -> Iterator[Decision]:
+    def make_decisions(self, cut: Cut | None) -> Iterator[Decision]:
         """The decision for ``cut``, which takes the place of an unmade one.
 
         Without ``cut``, it is for the proposed clip. Raises :class:`UserError` if that would cost another.
@@ -109,7 +109,7 @@ class Subject:
             action="cut",
             of="clip" if self.is_clip else "stretch",
             rule=self.row.get("rule"),
-            places=(self._place(cut.t0_s, cut.t1_s),),
+            places=(self._make_face_span(cut.t0_s, cut.t1_s),),
             others=(place_of(self.row, self.row["clip_id"]),) if self.is_clip else (),
             crop=cut.crop,
         )
@@ -126,11 +126,11 @@ class Subject:
         middle_s = (t0_s + t1_s) / 2
         low_s = max((end_s for _, end_s in self.others if end_s <= middle_s), default=self.room.t0_s)
         high_s = min((start_s for start_s, _ in self.others if start_s >= middle_s), default=self.room.t1_s)
-        half_s = self.room.fit(self._place(max(t0_s, low_s), min(t1_s, high_s)))[1] / self.room.fps / 2
+        half_s = self.room.fit(self._make_face_span(max(t0_s, low_s), min(t1_s, high_s)))[1] / self.room.fps / 2
         middle_s = max(low_s + half_s, min(middle_s, high_s - half_s))  # a short stretch grows away from its neighbours
-        return self.room.fit(self._place(middle_s - half_s, middle_s + half_s))
+        return self.room.fit(self._make_face_span(middle_s - half_s, middle_s + half_s))
 
-    def _place(self, t0_s: float, t1_s: float) -> Place:
+    def _make_face_span(self, t0_s: float, t1_s: float) -> Place:
         return place_of({**self.row, "t0_s": t0_s, "t1_s": t1_s})
 
 
@@ -141,10 +141,10 @@ def mark_stretch(state: State, name: str, keep: bool) -> Iterator[Decision]:
     """
     row = state.rejected.find(name)
     why = None
-    unmade = state.cuts.find_unmade("stretch", row)
+    unmade = state.cuts.find_pending_cut("stretch", row)
     if keep and not unmade:
         try:
-            yield from Subject.find(state, "stretch", name).decide(None)
+            yield from Subject.find(state, "stretch", name).make_decisions(None)
         except UserError as error:
             if row["outcome"] != "rejected":
                 raise

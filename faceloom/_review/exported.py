@@ -18,7 +18,7 @@ class Exported:
     """
 
     def __init__(self, export: Path, record: ExportRecord, clips: Clips) -> None:
-        fates = clips.select(clips.overview.read_fates(export, record))
+        fates = clips.select(clips.overview.read_export_outcomes(export, record))
         self.record = record
         self.listed = flags(fates["listed"])
         self.unfit = fates["unfit"].combine_chunks()

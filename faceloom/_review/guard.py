@@ -38,7 +38,7 @@ class Proxy:
     prefix: str
 
     @classmethod
-    def at(cls, address: str) -> Self:
+    def from_url(cls, address: str) -> Self:
         """Raises :class:`UserError` unless ``address`` is that of one site."""
         if not (found := _ADDRESS.fullmatch(address.strip())):
             raise UserError(

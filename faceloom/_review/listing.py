@@ -95,7 +95,7 @@ def column_of(state: State, name: str) -> pa.Array:
     """A column for each sample. Captions are as on the page, and ``near:RULE`` has that rule's values."""
     if name.startswith(NEAR):
         return state.columns.apply_rule(name.removeprefix(NEAR))[0]
-    return state.captions() if name == "caption" else state.columns.values(name)
+    return state.get_all_captions() if name == "caption" else state.columns.read_column(name)
 
 
 def count_filters(state: State, query: Query) -> dict[str, int]:
@@ -119,11 +119,11 @@ def _filter_clips(state: State, query: Query) -> dict[str, Flags]:
         shown &= state.not_exported
     passing = {"status": shown}
     if query.person:
-        passing["person"] = flags(people.by_clip(pa.array(_named(state, query.person))))
+        passing["person"] = flags(people.broadcast_to_clips(pa.array(_named(state, query.person))))
     if query.source:
         passing["source"] = _has(samples["source_key"], query.source)
     if query.text:
-        found = _has(state.captions(), query.text) | _has(state.clips.texts.read_all()["words"], query.text)
+        found = _has(state.get_all_captions(), query.text) | _has(state.clips.texts.read_all()["words"], query.text)
         passing["text"] = found | flags(pc.equal(samples["clip_id"], query.text.strip()))
     conditions = enumerate(query.list_conditions())
     return passing | {str(at): _meets(column_of(state, each.column), each) for at, each in conditions}
@@ -148,7 +148,7 @@ def _clips(state: State, query: Query) -> Rows:
 
 def _people(state: State, query: Query) -> Rows:
     people = state.people
-    clips = people.clips_among(np.ones(len(state.status), bool)) + people.aligned(state.stills.found)
+    clips = people.count_clips_per_person(np.ones(len(state.status), bool)) + people.align_counts(state.stills.found)
     shown = _named(state, query.person) if query.person else np.ones(len(clips), bool)
     if query.status == STATUSES[DROPPED]:
         shown &= flags(pc.is_in(people.ids, pa.array(state.dropped_people, pa.string())))

@@ -28,7 +28,7 @@ class Matches:
         scores = score_samples(self._dataset, find_direction(self._dataset, phrase or None, like or None))
         if scores["clip_id"].equals(self._clips.samples["clip_id"]):
             return scores[SCORE].combine_chunks()
-        return self._clips.aligned(scores.select(["clip_id", SCORE]))[0]
+        return self._clips.align_columns(scores.select(["clip_id", SCORE]))[0]
 
     def rank(self, scores: pa.Array, shown: Flags, *, by_source: bool, reverse: bool) -> Rows:
         """The rows that are ``shown``, best first, and those without a score last. A source goes where its first is."""

@@ -20,7 +20,7 @@ class OwnCuts:
         self.waiting = [cut for cut in self.in_force if cut.id in self._cuts.waiting]
         self._unmade = [cut for cut in self.in_force if cut.id in self._cuts.waiting or cut.id in self._cuts.refused]
 
-    def find_unmade(self, of: str, row: Mapping[str, Any]) -> Decision | None:
+    def find_pending_cut(self, of: str, row: Mapping[str, Any]) -> Decision | None:
         """The newest cut of the clip or stretch ``row`` that waits, or was refused."""
         own = place_of(row, row["clip_id"])
         for cut in reversed(self._unmade):
@@ -35,7 +35,7 @@ class OwnCuts:
 
     def describe(self, of: str, row: Mapping[str, Any]) -> dict[str, str] | None:
         """The ``id``, the ``state`` and a ``note`` of the cut of the clip or stretch ``row``, if it has one."""
-        unmade = self.find_unmade(of, row)
+        unmade = self.find_pending_cut(of, row)
         made = self._cuts.samples.get(row["clip_id"]) if of == "clip" else None
         if (name := unmade.id if unmade else made) is None:
             return None

@@ -28,7 +28,7 @@ class People:
     def __init__(self, stored: pa.Table, clips: Clips) -> None:
         self.stored = stored
         """With the replaced lanes, by which a decision may give a person."""
-        self.lanes = clips.replaced.without(self.stored)
+        self.lanes = clips.replaced.drop_replaced(self.stored)
         self._clips = clips
         self.edition = secrets.token_hex(4)
         coded = self.lanes["person"].combine_chunks().dictionary_encode()
@@ -41,7 +41,7 @@ class People:
         self.seen_s = np.bincount(self.of_lane, self._lane_s, len(self.ids))
 
     @cached_property
-    def of_clip(self) -> Rows:
+    def clip_person_rows(self) -> Rows:
         """``[N]``."""
         return np.append(self.of_lane, [-1])[self.find_lanes(self._clips.samples["track"])]
 
@@ -68,52 +68,55 @@ class People:
         pairs = np.column_stack([own, np.asarray(other.drop_null(), np.intp)])
         return np.concatenate([pairs, pairs[:, ::-1]])
 
-    def row_of(self, person: str) -> int:
+    def find_row(self, person: str) -> int:
         """Raises :class:`UserError` if there is nobody with this id."""
         row: int = pc.index(self.ids, person).as_py()
         if row < 0:
             raise UserError(f"there is no person {person} any more; reload the page")
         return row
 
-    def lane_row(self, lane_id: str) -> int:
+    def find_lane_row(self, lane_id: str) -> int:
         """Raises :class:`UserError` if there is no such lane."""
         row: int = pc.index(self.lanes["lane_id"], lane_id).as_py()
         if row < 0:
             raise UserError("this face is no longer in the dataset; reload the page")
         return row
 
-    def lane(self, row: int) -> dict[str, Any]:
+    def get_lane(self, row: int) -> dict[str, Any]:
         """That row of the lanes."""
         return dict(self.lanes.slice(row, 1).to_pylist()[0])
 
-    def lanes_of(self, person: int) -> Rows:
+    def find_person_lanes(self, person: int) -> Rows:
         """The lanes of a person, from the most typical to the most doubtful."""
         rows = np.flatnonzero(self.of_lane == person)
         own = self.lanes.select(["sure", "track"]).take(rows)
         return rows[np.lexsort((-self._lane_s[rows], np.asarray(own["track"].is_null()), ~np.asarray(own["sure"])))]
 
-    def label(self, person: int) -> str:
+    def get_label(self, person: int) -> str:
         """The name, or else the id."""
         return str(self.names[person].as_py() or self.ids[person].as_py())
 
-    def clips_among(self, clips: NDArray[np.bool_]) -> Rows:
+    def count_clips_per_person(self, clips: NDArray[np.bool_]) -> Rows:
         """``[P]``: how many of the ``clips``, a flag for each sample, show each person."""
-        return np.bincount(self.of_clip[clips & (self.of_clip >= 0)], minlength=len(self.ids))
+        return np.bincount(self.clip_person_rows[clips & (self.clip_person_rows >= 0)], minlength=len(self.ids))
 
-    def aligned(self, counts: Counter[str]) -> Rows:
+    def align_counts(self, counts: Counter[str]) -> Rows:
         """``[P]``: the ``counts`` of their ids."""
         return np.array([counts[person] for person in self.ids.to_pylist()], np.intp)
 
-    def by_clip(self, values: pa.Array) -> pa.Array:
+    def broadcast_to_clips(self, values: pa.Array) -> pa.Array:
         """For each sample, the one of ``values[P]`` that its person has, or null."""
-        return values.take(pa.array(self.of_clip, mask=self.of_clip < 0))
+        return values.take(pa.array(self.clip_person_rows, mask=self.clip_person_rows < 0))
 
-    def shot_of(self, row: int) -> list[Place]:
+    def find_shot_spans(self, row: int) -> list[Place]:
         """Where the shot of the sample ``row`` lies, with everybody in it."""
         samples = self._clips.samples
         if (lane := int(self.find_lanes(samples["track"][row : row + 1])[0])) >= 0 and samples["t0_s"][row].is_valid:
-            own = self.lane(lane)
-            span = {"t0_s": self._last(lane, "t0_s")["t0_s"], "t1_s": self._last(lane, "t1_s")["t1_s"]}
+            own = self.get_lane(lane)
+            span = {
+                "t0_s": self._find_boundary_lane(lane, "t0_s")["t0_s"],
+                "t1_s": self._find_boundary_lane(lane, "t1_s")["t1_s"],
+            }
             return [place_of(own | span | {"face": None})]
         track = samples.filter(pc.equal(samples["track"], samples["track"][row]))
         if track["t0_s"].null_count:
@@ -121,17 +124,17 @@ class People:
         span = {"t0_s": pc.min(track["t0_s"]).as_py(), "t1_s": pc.max(track["t1_s"]).as_py()}
         return [place_of(track.slice(0, 1).to_pylist()[0] | span | {"face": None})]
 
-    def _last(self, row: int, end: str) -> dict[str, Any]:
+    def _find_boundary_lane(self, row: int, end: str) -> dict[str, Any]:
         """The lane at this ``end`` of the shot of the lane ``row``. A shot goes on in the next piece of a long source."""
         start = {"t0_s": "t1_s", "t1_s": "t0_s"}[end]
         passed = set()
-        lane = self.lane(row)
+        lane = self.get_lane(row)
         while True:
             passed.add(lane["clip_id"])
             around = place_of(lane | {"t0_s": lane[end] - 1, "t1_s": lane[end] + 1})
             following = [
                 each
-                for each in self.lanes.take(self.places.at(around)).to_pylist()
+                for each in self.lanes.take(self.places.find_overlapping(around)).to_pylist()
                 if each["clip_id"] not in passed
                 and each["person"] == lane["person"]
                 and abs(each[start] - lane[end]) < _BORDER_S

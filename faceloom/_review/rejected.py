@@ -28,13 +28,13 @@ class Rejected:
             shown = (pc.field("outcome") != "kept") & (pc.field("t1_s") - pc.field("t0_s") >= SHORTEST_PLAYED_S)
             found.append(batch.filter(shown & ~pc.field("rule").isin([TAKEN_DOWN])))
         rows = pa.concat_tables(found).combine_chunks()
-        clips = dict(ClipTable(dataset).blocks(["clip_id"]))
+        clips = dict(ClipTable(dataset).iter_blocks(["clip_id"]))
         parts = np.repeat(list(clips), [len(each) for each in clips.values()]).astype(np.int32)
         ids = pa.chunked_array([each["clip_id"].combine_chunks() for each in clips.values()], pa.string())
         rows = rows.append_column("part", pa.array(parts).take(pc.index_in(rows["clip_id"], ids)))
         self.rows = rows.append_column("doubt", [narrowness(rows)])
 
-    def row(self, number: int) -> dict[str, Any]:
+    def get_row(self, number: int) -> dict[str, Any]:
         """Raises :class:`UserError` if there is no such stretch."""
         if not 0 <= number < len(self.rows):
             raise UserError("this stretch is no longer in the dataset; reload the page")
@@ -42,9 +42,9 @@ class Rejected:
 
     def find(self, name: str) -> dict[str, Any]:
         """The same for the id of a card."""
-        return self.row(int(name) if name.isdecimal() and len(name) < 12 else -1)
+        return self.get_row(int(name) if name.isdecimal() and len(name) < 12 else -1)
 
-    def reasons(self) -> list[dict[str, Any]]:
+    def list_reasons(self) -> list[dict[str, Any]]:
         """Each rule with its words and its number of stretches, the costliest first."""
         rows = self.rows.append_column("full", count_in_full(self.rows))
         sums = rows.group_by("rule").aggregate([("full", "sum"), ("outcome", "min"), ([], "count_all")])

@@ -79,7 +79,7 @@ class Routes:
         self._update: asyncio.subprocess.Process | None = None
         self._updating = asyncio.Lock()
 
-    def table(self, base: str) -> list[web.RouteDef]:
+    def list_routes(self, base: str) -> list[web.RouteDef]:
         """All routes, below the path ``base``."""
         return [
             web.get(base, self._to_page),
@@ -128,7 +128,7 @@ class Routes:
         notice = self._read_only
         try:
             # Between the steps of an update, nobody holds a lease, but new clips are not exported yet.
-            if (writer := state.writer()) is None and not self._updating.locked():
+            if (writer := state.find_writer()) is None and not self._updating.locked():
                 state.refresh()
             elif not self._updating.locked():
                 notice = f"{writer} is changing the dataset; your decisions are saved, and the page follows when it has ended"
@@ -143,12 +143,12 @@ class Routes:
         return web.json_response(await self._with_state(cards.list_signals))
 
     async def _reasons(self, _: web.Request) -> web.Response:
-        return web.json_response(await self._with_state(lambda state: state.rejected.reasons()))
+        return web.json_response(await self._with_state(lambda state: state.rejected.list_reasons()))
 
     async def _columns(self, request: web.Request) -> web.Response:
         clip_id = request.match_info["id"]
         return web.json_response(
-            await self._with_state(lambda state: state.columns.of_clip(state.clips.row_of(clip_id)))
+            await self._with_state(lambda state: state.columns.read_clip_values(state.clips.find_row(clip_id)))
         )
 
     async def _faces(self, request: web.Request) -> web.Response:
@@ -165,13 +165,13 @@ class Routes:
             await asyncio.shield(before.close())
         if form != "still":
             signal = None if form == "video" else cast(Signal, form)
-            return web.FileResponse(await self._media.video(item, signal), headers={"Content-Type": "video/mp4"})
-        picture = await (self._media.portrait(item) if kind == "face" else self._media.still(item))
+            return web.FileResponse(await self._media.get_video(item, signal), headers={"Content-Type": "video/mp4"})
+        picture = await (self._media.get_portrait(item) if kind == "face" else self._media.get_thumbnail(item))
         return web.Response(body=picture, content_type="image/jpeg", headers={"Cache-Control": "private, max-age=600"})
 
     async def _still(self, request: web.Request) -> web.Response:
         item = await self._with_state(lambda state: state.stills.find_item(request.match_info["id"]))
-        picture = await self._media.picture(item, "large" if request.match_info["size"] == "large" else "small")
+        picture = await self._media.get_image(item, "large" if request.match_info["size"] == "large" else "small")
         return web.Response(body=picture, content_type="image/jpeg", headers={"Cache-Control": "private, max-age=600"})
 
     async def _cut(self, request: web.Request) -> web.StreamResponse:
@@ -272,6 +272,6 @@ async def as_messages(request: web.Request, handler: Handler) -> web.StreamRespo
 def _item(state: State, kind: str, name: str) -> Item:
     """Only what the dataset lists can be asked for, and no request names a file."""
     if kind == "clip":
-        return Item(state.clips.samples["part"][state.clips.row_of(name)].as_py(), name)
-    row = state.people.lane(state.people.lane_row(name)) if kind == "face" else state.rejected.find(name)
+        return Item(state.clips.samples["part"][state.clips.find_row(name)].as_py(), name)
+    row = state.people.get_lane(state.people.find_lane_row(name)) if kind == "face" else state.rejected.find(name)
     return Item(row["part"], row["clip_id"], row["t0_s"], row["t1_s"], row["face"] and tuple(row["face"]))

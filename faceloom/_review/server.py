@@ -48,7 +48,7 @@ def open_folder(folder: Path) -> tuple[Path, Path | None]:
     is_build = not (folder / RECORD_NAME).exists() and (folder / "dataset").is_dir()
     dataset = (folder / "dataset" if is_build else folder).absolute()
     writer = writer_of(dataset, None)
-    export = None if writer else Beside.of(dataset).export
+    export = None if writer else Beside.from_dataset(dataset).export
     if writer := writer or writer_of(dataset, export):
         raise UserError(
             f"{folder} is still being written by {writer}; review it when that has ended "
@@ -72,7 +72,7 @@ def review(
     A proxy may show the page at the address ``origin``, and reach the server at ``host``.
     Raises :class:`UserError` if the dataset cannot be read, is being written or reviewed, or if the port is taken.
     """
-    proxy = None if origin is None else Proxy.at(origin)
+    proxy = None if origin is None else Proxy.from_url(origin)
     if host != HOST and proxy is None:
         raise UserError("--host is for a proxy on another machine; name its address with --origin")
     dataset, export = open_folder(folder)
@@ -140,7 +140,7 @@ def _update_card(dataset: Path, say: Callable[[str], None]) -> None:
     try:
         with writing(dataset, "review", "card"):
             update_card(dataset)
-        refresh_cards(dataset, Beside.of(dataset).export)
+        refresh_cards(dataset, Beside.from_dataset(dataset).export)
     except UserError as error:
         say(f"note: the card was not updated: {error}")
 
@@ -150,7 +150,7 @@ def _update_page(dataset: Path, say: Callable[[str], None]) -> None:
     from faceloom.building._finishing.audit_page import update_page  # imports the decoders
 
     try:
-        if (page := Beside.of(dataset).audit) and not _shows_checks(page, dataset):
+        if (page := Beside.from_dataset(dataset).audit) and not _shows_checks(page, dataset):
             say(f"Updating the spot check in {page}")
             update_page(dataset, page)
     except UserError as error:
@@ -183,7 +183,7 @@ async def _serve(
         if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
             asyncio.get_running_loop().add_signal_handler(number, stopped.set)
     application = web.Application(middlewares=[guard(token, proxy), as_messages])
-    application.add_routes(routes.table(f"/{{prefix:.*}}{token}"))  # the guard has checked the prefix
+    application.add_routes(routes.list_routes(f"/{{prefix:.*}}{token}"))  # the guard has checked the prefix
     application.on_response_prepare.append(add_headers)
     # The paths have the token, so they are not logged. A picture that was scrolled past is not made.
     runner = web.AppRunner(application, access_log=None, handler_cancellation=True, shutdown_timeout=_LAST_REQUESTS_S)

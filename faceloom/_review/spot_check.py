@@ -59,9 +59,9 @@ class SpotRoutes:
         self._media = Media(dataset, export)
         self._busy = asyncio.Lock()
         self._media.start()
-        self._read()
+        self._load_check()
 
-    def table(self, base: str) -> list[web.RouteDef]:
+    def list_routes(self, base: str) -> list[web.RouteDef]:
         """All routes, below the path ``base``."""
         return [
             web.get(base, self._to_page),
@@ -93,9 +93,9 @@ class SpotRoutes:
         question = items[at].question
         clip = items[at].line.places[0].sample or ""
         if is_crop:
-            video = await self._media.video(Item(question.part, clip))
+            video = await self._media.get_video(Item(question.part, clip))
         elif question.shown_s:  # without a box, which only footage with a face would have
-            video = await self._media.footage(Item(question.part, clip, *question.shown_s))
+            video = await self._media.get_editor_video(Item(question.part, clip, *question.shown_s))
         else:
             raise UserError("the ledger does not say where this lies in its source")
         return web.FileResponse(video, headers={"Content-Type": "video/mp4"})
@@ -111,7 +111,7 @@ class SpotRoutes:
         # A tab that is closed at once must not take its mark along.
         return web.json_response(await asyncio.shield(answer()))
 
-    def _read(self) -> None:
+    def _load_check(self) -> None:
         self._decisions = read_decisions(self._dataset)
         self._check = list_checks(self._decisions)[-1]
 
@@ -131,7 +131,7 @@ class SpotRoutes:
         if press.action == "drop":
             drops = self._list_drops()
             write_decisions(self._dataset, [*read_decisions(self._dataset), *drops])
-            self._read()
+            self._load_check()
             return f"dropped {counted(len(drops), 'clip')}; the figure stays as it is"
         if press.action == "undo":
             if check.is_finished and self._decisions[-1].action == "drop":

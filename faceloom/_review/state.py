@@ -89,7 +89,7 @@ class State:
             find_people(self.dataset, "review")
             self._unsorted = False
         if self.export is None and (self.dataset.with_name("export") / RECORD).exists():
-            self.export = Beside.of(self.dataset).export
+            self.export = Beside.from_dataset(self.dataset).export
         self._read()
 
     @reading_once()
@@ -129,7 +129,9 @@ class State:
         stills.apply(in_force(decisions))
         if scope:
             cuts = read_cut_samples(self.dataset, clips.replaced)
-            self._others, self._instead = clips.aligned(scope.result()[1].select(["clip_id", "reason", "instead"]))
+            self._others, self._instead = clips.align_columns(
+                scope.result()[1].select(["clip_id", "reason", "instead"])
+            )
             self._judge = Judge(
                 clips.samples, people.stored, clips.replaced.read_samples(), cuts, clips.replaced.restored
             )
@@ -150,7 +152,7 @@ class State:
             self._stands_in = exported.listed & np.asarray(self._instead.is_valid())
             self.left_out = null_where(self._stands_in, self._others)
         self._stamps = stamps
-        self._apply()
+        self._apply_decisions()
 
     def add(self, *decisions: Decision) -> None:
         """Save all ``decisions`` or none, and apply them; people follow with :meth:`refresh`. Raises ``OSError``."""
@@ -163,10 +165,10 @@ class State:
         self.decisions.extend(decisions)
         if known:
             self._stamps["decisions"] = [self.stamps.read([path])[path]]
-        self._apply()
+        self._apply_decisions()
         self._unsorted |= any(each.action in _ABOUT_PEOPLE for each in decisions)
 
-    def writer(self) -> Holder | None:
+    def find_writer(self) -> Holder | None:
         """See :func:`writer_of`."""
         if writer := writer_of(self.dataset, self.export):
             self.stamps.forget()
@@ -186,12 +188,12 @@ class State:
             self._cuts = OwnCuts(self.dataset, self.decisions)
         return self._cuts
 
-    def caption(self, row: int) -> str:
+    def get_caption(self, row: int) -> str:
         """What the sample ``row`` has now."""
         return self.verdicts.captions.get(row) or self.clips.texts.read(row)[0]
 
-    def captions(self) -> pa.Array:
-        """:meth:`caption` of all samples."""
+    def get_all_captions(self) -> pa.Array:
+        """:meth:`get_caption` of all samples."""
         rows = sorted(self.verdicts.captions)
         edited = np.zeros(len(self.status), bool)
         own = [self.verdicts.captions[row] for row in rows]
@@ -199,35 +201,37 @@ class State:
         stored = self.clips.texts.read_all()["caption"].combine_chunks()
         return pc.replace_with_mask(stored, pa.array(edited), pa.array(own, stored.type))
 
-    def unexported(self) -> int:
+    def count_unexported(self) -> int:
         """The number of clips that must leave the export, enter it, get another prompt, or be cut anew."""
-        return int(self.behind().sum()) + (self.cuts.behind if self.exported else 0)
+        return int(self.get_unexported_mask().sum()) + (self.cuts.behind if self.exported else 0)
 
-    def behind(self) -> Flags:
-        """For each sample, whether it is one of :meth:`unexported`, apart from cuts."""
+    def get_unexported_mask(self) -> Flags:
+        """For each sample, whether it is one of :meth:`count_unexported`, apart from cuts."""
         if self._behind is None:
             self._behind = (
-                np.zeros(len(self.clips.samples), np.bool_) if self.exported is None else self._compare(self.exported)
+                np.zeros(len(self.clips.samples), np.bool_)
+                if self.exported is None
+                else self._compare_with_export(self.exported)
             )
         return self._behind
 
-    def _compare(self, exported: Exported) -> Flags:
+    def _compare_with_export(self, exported: Exported) -> Flags:
         behind: Flags = exported.listed != ((self.status <= KEPT) & np.asarray(exported.unfit.is_null()))
         ever = [each for each in self.decisions if each.action == "caption" and each.text]
-        rows = [row for row in self._judge.verdicts(ever).captions if exported.listed[row]]
+        rows = [row for row in self._judge.resolve(ever).captions if exported.listed[row]]
         exported.rows.fetch(rows)
         self.clips.texts.fetch([row for row in rows if row not in self.verdicts.captions])
         for row in rows:
-            behind[row] |= not exported.has_caption(row, with_trigger(self.caption(row), self.clips.texts.trigger))
+            behind[row] |= not exported.has_caption(row, with_trigger(self.get_caption(row), self.clips.texts.trigger))
         return behind
 
-    def _apply(self) -> None:
+    def _apply_decisions(self) -> None:
         self._behind = None
         self.in_force = in_force(self.decisions)
         if self._cuts is not None and self._cuts.in_force != list_cuts(self.in_force):
             self._cuts = None
         self.stills.apply(self.in_force)
-        self.verdicts = self._judge.verdicts(self.in_force)
+        self.verdicts = self._judge.resolve(self.in_force)
         self.status: NDArray[np.int8] = np.full(len(self.clips.samples), NEW, np.int8)
         self.status[list(self.verdicts.kept)] = KEPT
         self.status[np.asarray(self.left_out.is_valid())] = LEFT_OUT
@@ -236,7 +240,7 @@ class State:
         kept = np.array(list(self.verdicts.kept), np.intp)
         for row in kept[np.asarray(self._instead.take(kept).is_valid())].tolist():
             # A copy that a reviewer keeps takes the place of a better one that was dropped.
-            if any(self.status[self.clips.row_of(each)] == DROPPED for each in self._instead[row].as_py()):
+            if any(self.status[self.clips.find_row(each)] == DROPPED for each in self._instead[row].as_py()):
                 self.status[row] = KEPT
                 self.only_exported[row] = False
         self.not_exported: Flags = (self.status <= KEPT) & (~self.exported.listed if self.exported else False)
@@ -249,4 +253,4 @@ class State:
 
 def _read_scope(dataset: Path) -> tuple[pa.Table, pa.Table]:
     """The people, and the samples that are left out without any decision. Decisions are applied key by key."""
-    return read_people(dataset).combine_chunks(), SampleTable(dataset, reviewed=False).left_out()
+    return read_people(dataset).combine_chunks(), SampleTable(dataset, reviewed=False).read_left_out()

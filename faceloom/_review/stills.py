@@ -97,7 +97,7 @@ class Stills:
         photos = self._table.filter(pc.field("time_s").is_null() & (pc.field("outcome") != UNUSED))
         tries = {row["lane_id"]: row for row in photos.to_pylist()}
         found = []
-        for part, rows in ClipTable(self._dataset).blocks(_OF_LEDGER):
+        for part, rows in ClipTable(self._dataset).iter_blocks(_OF_LEDGER):
             for row in rows.filter(are_photos(rows["source_key"])).to_pylist():
                 faces = sorted(lanes.get(row["clip_id"], ()), key=lambda lane: not lane["chosen"])
                 tried = [tries[lane["lane_id"]] for lane in faces if lane["lane_id"] in tries]
@@ -122,7 +122,7 @@ class Stills:
         """For each row."""
         return pa.array([still["still_id"] for still in self.kept + self.rejected], pa.string())
 
-    def row(self, number: int) -> Still:
+    def get_row(self, number: int) -> Still:
         """That still, or rejected photo or frame."""
         return self.kept[number] if number < len(self.kept) else self.rejected[number - len(self.kept)]
 
@@ -130,7 +130,7 @@ class Stills:
         """Raises :class:`UserError` if no row has this id."""
         if (number := pc.index(self.ids, still_id).as_py()) < 0:
             raise UserError("this still is no longer in the dataset; reload the page")
-        return self.row(number)
+        return self.get_row(number)
 
     def find_item(self, still_id: str) -> Item:
         """What shows that row. Raises like :meth:`find`."""

@@ -40,8 +40,8 @@ class Texts:
         """``caption`` and ``words``, or null, for each sample. They stay in memory."""
         if self._all is None:
             tables = [_SCHEMA.empty_table()]
-            for rows in self._table.batches(self._columns, None):
-                captions = list(map(self._choose, *(rows[name].to_pylist() for name in COLUMNS)))
+            for rows in self._table.iter_batches(self._columns, None):
+                captions = list(map(self._choose_caption, *(rows[name].to_pylist() for name in COLUMNS)))
                 words = rows[_WORDS] if _WORDS in self._columns else pa.nulls(len(rows))
                 tables.append(pa.table([rows["clip_id"], captions, words], _SCHEMA))
             found = pa.concat_tables(tables)
@@ -60,7 +60,7 @@ class Texts:
         if self._all is not None:
             return self._all["caption"][row].as_py() or self.default, self._all["words"][row].as_py()
         own = self._details[row]
-        return self._choose(own.get("caption"), own.get("caption_from", "")), own.get(_WORDS)
+        return self._choose_caption(own.get("caption"), own.get("caption_from", "")), own.get(_WORDS)
 
-    def _choose(self, text: str | None, source: str) -> str:
+    def _choose_caption(self, text: str | None, source: str) -> str:
         return choose_caption(text, source, self.default) if text else self.default

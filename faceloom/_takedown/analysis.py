@@ -147,6 +147,6 @@ def _prepare_block(
     except AnalysisError:
         return False
     remove_files([table_path(root, name, part) for name in tables - block.record.tables.keys()])
-    left_of = {EMBEDDINGS_TABLE: lost.embeddings_left if lost else lambda rows: rows}
+    left_of = {EMBEDDINGS_TABLE: lost.filter_embeddings if lost else lambda rows: rows}
     block.write_without(clips, prepared, read_bytes(ledger_path(prepared, part)) if has_new_fragment else None, left_of)
     return True

@@ -47,10 +47,10 @@ class Beside:
     sheet: Path | None = None
     """The faces among which ``build --person`` could not decide."""
     unexplained: list[str] = field(default_factory=list, compare=False)
-    """After :meth:`clear`: the ids in the names of the export's files that nothing accounts for."""
+    """After :meth:`remove_taken_down`: the ids in the names of the export's files that nothing accounts for."""
 
     @classmethod
-    def of(cls, dataset: Path) -> "Beside":
+    def from_dataset(cls, dataset: Path) -> "Beside":
         """Look for them. Raises :class:`UserError` if there is no dataset."""
         record = DatasetRecord.load(dataset)
         # A link may lead to the dataset, or the build's own folder may be a link to another disk.
@@ -73,7 +73,7 @@ class Beside:
         return [path for path in (self.manifest, self.audit, self.export, self.sheet) if path is not None]
 
     @contextmanager
-    def reserved(self) -> Iterator[None]:
+    def lease_export(self) -> Iterator[None]:
         """Keeps runs away from the export. Entering raises :class:`UserError` if one is at work."""
         if self.export is None:
             yield
@@ -86,7 +86,7 @@ class Beside:
                 raise unwritable(self.export, error) from None
             yield
 
-    def clear(self, *, changed: bool) -> Iterator[str]:
+    def remove_taken_down(self, *, changed: bool) -> Iterator[str]:
         """Remove what the dataset's receipts name, and yield a line for each change. Raises :class:`UserError`.
 
         ``changed`` says that the dataset has just lost clips. Without it, this finishes an interrupted takedown.
@@ -124,7 +124,7 @@ class Beside:
             yield f"{export}: {counted(followed.set_aside, 'doubtful clip')} set aside"
         if followed.mending:
             yield f"{export}: {counted(followed.mending, 'clip')} set aside, until the next export brings other references"
-        yield from Followed(copies=followed.copies).notes(read_record(export).target)
+        yield from Followed(copies=followed.copies).iter_notes(read_record(export).target)
 
     def _is_outdated(self, page: Path) -> bool:
         receipts = (self.dataset / RECEIPTS_FOLDER / each.name for each in read_receipts(self.dataset) if each.files)
@@ -147,7 +147,7 @@ def _staying(manifest: Manifest, taken_down: KeptOut) -> Iterator[pa.RecordBatch
 
 def _is_export_of(folder: Path, record: DatasetRecord) -> bool:
     try:
-        return read_record(folder)._is_of(record)
+        return read_record(folder)._is_from_dataset(record)
     except (UserError, FileNotFoundError, PermissionError):
         return False
     except OSError as error:

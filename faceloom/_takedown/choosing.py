@@ -48,7 +48,7 @@ class Choice:
         """The own rows of clips that lose a lane."""
         self._archives: set[str] = set()
 
-    def listed_tracks(self, persons: Sequence[str]) -> pa.Array:
+    def find_listed_tracks(self, persons: Sequence[str]) -> pa.Array:
         """The tracks that have one of these names in the user's list."""
         names = pa.array(persons, pa.string())
         columns = self._ledger["person_id"], qualify(self._ledger, "person_id")
@@ -171,7 +171,7 @@ class Choice:
         unlicensed = sharing(qualify(self._ledger, "source_key"), self.why == "licence")
         self._add(unlicensed & self._ledger["replaced"].to_numpy(), "licence")
 
-    def keys(self, request: Request) -> frozenset[str]:
+    def collect_keys(self, request: Request) -> frozenset[str]:
         """By what the chosen clips are recognised if they come again."""
         sources = qualify(self._ledger, "source_key")
         found = {key_of("licence", name) for name in request.licences}
@@ -193,14 +193,16 @@ class Choice:
         found.update(list_track_keys(self._ledger, alone & ~(whole & self._taken_before)))
         unlicensed = _name_clips(self._ledger.filter((self.why == "licence") & are_kept(self._ledger)))
         found |= {key_of("unlicensed", clip) for clip in unlicensed.unique().to_pylist()}
-        closed = self._closed() | self._same_bytes((self.why == _RECOGNISED) | (self._with_lanes & (self.why == "")))
+        closed = self._find_closed_rows() | self._same_bytes(
+            (self.why == _RECOGNISED) | (self._with_lanes & (self.why == ""))
+        )
         # Another build of the footage has other ids for these rows.
         closed |= gone & ~whole & self._ledger["revision"].is_valid().to_numpy()
         found |= {key_of("closed", name) for name in sources.filter(pa.array(closed)).unique().to_pylist()}
         clips = self._ledger["clip_id"].filter(pa.array(gone & ~whole & ~alone)).to_pylist()
         return frozenset(found | {key_of("clip", clip) for clip in clips})
 
-    def content_keys(self, surveys: Sequence[Survey]) -> set[str]:
+    def collect_content_keys(self, surveys: Sequence[Survey]) -> set[str]:
         """By what their videos are recognised under other names. Footage may come back with another licence."""
         ledger = self._ledger
         losing = self._losing() & (self.why != "licence")
@@ -210,27 +212,27 @@ class Choice:
             ledger = add_stored_checksums(ledger, number, survey, survey.unchanged.intersection(parts))
         return set(list_content_keys(ledger, losing, losing & self._of_whole_sources(), self._of_whole_files()))
 
-    def other_tracks(self) -> pa.Table:
+    def list_other_tracks(self) -> pa.Table:
         """``root`` and ``track`` of the tracks with samples that stay in closed sources."""
-        stay = self._closed() & (self.why == "") & are_kept(self._ledger)
+        stay = self._find_closed_rows() & (self.why == "") & are_kept(self._ledger)
         rows = pa.table({"root": self._ledger["root"], "track": track_of(self._ledger)}).filter(pa.array(stay))
         return rows.group_by(rows.column_names).aggregate([])
 
-    def of_named_sources(self) -> pa.Table:
+    def get_named_source_rows(self) -> pa.Table:
         """All rows of the sources that were named, or that lose a track."""
-        return self._ledger.filter(pa.array((self.why == "source") | self._closed()))
+        return self._ledger.filter(pa.array((self.why == "source") | self._find_closed_rows()))
 
-    def staying(self, root: int) -> pa.Table:
+    def get_remaining_rows(self, root: int) -> pa.Table:
         """The rows that stay in one dataset."""
         own = self._roots == root
         return self._ledger.filter(own).filter(self.why[own] == "")
 
-    def staying_beside(self) -> pa.Table:
+    def get_neighbouring_samples(self) -> pa.Table:
         """The rows of the samples that stay in sources from which a person goes."""
         losing = self._same_bytes(self._losing() & (self.why != "licence"))
         return self._ledger.filter(pa.array(losing & (self.why == "") & are_kept(self._ledger)))
 
-    def of_losing_sources(self, keys: frozenset[str]) -> pa.Table:
+    def get_affected_source_rows(self, keys: frozenset[str]) -> pa.Table:
         """All rows of the files that lose any row, or have lost one by ``keys``, and of files with the same bytes."""
         losing = self._losing()
         for column, key in (
@@ -259,7 +261,7 @@ class Choice:
         sources = qualify(self._ledger, "source_key")
         if not rows.any() and (first := equal(sources, _FIRST.sub("", name))).any():
             return first
-        if not rows.any() and (inside := self._inside(name)).any():
+        if not rows.any() and (inside := self._match_container(name)).any():
             return inside
         at_path = equal(ledger["path_now"], str(Path(name).absolute())) | equal(
             ledger["path_now"], os.path.realpath(name)
@@ -281,10 +283,10 @@ class Choice:
         names = (pc.replace_substring_regex(self._ledger[each], "(?s)^.*/", "") for each in ("source_key", "path_now"))
         return np.asarray(pc.not_equal(*names).fill_null(False), bool)
 
-    def _inside(self, name: str) -> npt.NDArray[np.bool_]:
+    def _match_container(self, name: str) -> npt.NDArray[np.bool_]:
         """The rows from the archive, or the folder of frames, whose path is or ends with ``name``."""
         name = name.rstrip("!/")
-        holders = self._holders
+        holders = self._container_paths
         known = {path for column in holders for path in column.unique().drop_null().to_pylist()}
         found = known & {name, str(Path(name).absolute()), os.path.realpath(name)}
         found = found or {path for path in known if path.endswith(f"/{name}")}
@@ -295,7 +297,7 @@ class Choice:
         return np.asarray(rows, bool)
 
     @cached_property
-    def _holders(self) -> list[pa.Array]:
+    def _container_paths(self) -> list[pa.Array]:
         """:func:`_find_holder` of each row, as it was decided and today."""
         coded = (self._ledger[name].combine_chunks().dictionary_encode() for name in _PATHS)
         return [
@@ -310,7 +312,7 @@ class Choice:
         of_track = pc.is_valid(self._ledger["track"]).to_numpy()
         return np.asarray(of_track & (self._taken_before | np.isin(self.why, ("track", "copy", _RECOGNISED))), bool)
 
-    def _closed(self) -> npt.NDArray[np.bool_]:
+    def _find_closed_rows(self) -> npt.NDArray[np.bool_]:
         """The rows of files that lose a face whose other tracks are not known."""
         return self._same_bytes((self.why == "track") | (self._single_tracks() & (self.why == "copy")))
 

@@ -73,7 +73,7 @@ def decisions_left(
     left = []
     for _, fragment in fragments(root, _OF_LEDGER, sorted(parts | {lane.part for lane in lanes})):
         blanked, heirs = without_tracks(fragment, gone, lost.spans)
-        lost.note(blanked, heirs)
+        lost.record_fragment(blanked, heirs)
         stay = pc.and_not(pc.is_in(blanked["source_key"], keys), pc.is_in(blanked["clip_id"], gone))
         left += blanked.filter(stay).to_pylist()
     replaced = set(rows["clip_id"].filter(rows["replaced"]).to_pylist())
@@ -88,13 +88,13 @@ def decisions_left(
             stays = tuple(place for place in each.places if _source(place) not in affected or place.sample in stills)
             now = each.model_copy(update={"places": stays}) if stays else None
         else:
-            now = people.left_of(each) if each.of == "person" else staying.left_of(each)
+            now = people.rewrite_decision(each) if each.of == "person" else staying.left_of(each)
         if now is None or now.id != each.id or each.undoes in removed:
             removed[each.id] = None
         if now is not None and each.undoes not in removed:
             after.append(now)
     count = len(set(before) - set(after))
-    return DecisionsLeft(*people.restored([*after, *added]), tuple(filter(None, removed)), count)
+    return DecisionsLeft(*people.restore_names([*after, *added]), tuple(filter(None, removed)), count)
 
 
 def _has_lost(place: Place, taken_down: KeptOut) -> bool:
@@ -140,7 +140,7 @@ class _Staying:
             return True
         if place.t0_s is None or place.t1_s is None:
             return place.sample in self._ids
-        rows = self._at(place)
+        rows = self._find_rows_at(place)
         if place.face is None:
             return bool(len(rows))
         shared_s = np.minimum(self._places.t1_s[rows], place.t1_s) - np.maximum(self._places.t0_s[rows], place.t0_s)
@@ -148,13 +148,13 @@ class _Staying:
 
     def left_of(self, decision: Decision) -> Decision | None:
         """A ``decision`` that is not about a person, with the same effect on the samples that stay. None if it goes."""
-        places = [left for place in decision.places for left in self._left_of(place, decision)]
+        places = [left for place in decision.places for left in self._iter_remaining_spans(place, decision)]
         if decision.places and not places:
             return None
-        others = tuple(left for place in decision.others for left in self._left_of(place, decision))
+        others = tuple(left for place in decision.others for left in self._iter_remaining_spans(place, decision))
         return decision.model_copy(update={"places": tuple(places), "others": others})
 
-    def _left_of(self, place: Place, decision: Decision) -> Iterator[Place]:
+    def _iter_remaining_spans(self, place: Place, decision: Decision) -> Iterator[Place]:
         if _source(place) not in self._affected:
             yield place
         elif place.file:
@@ -167,15 +167,17 @@ class _Staying:
             # It held for all new samples of the source.
             new = (row for row in self._rows if (row["dataset"], row["source_key"]) == _source(place))
             yield from (place.model_copy(update={"sample": row["clip_id"]}) for row in new if decision.action == "drop")
-        elif self.has(place) or (decision.of == "stretch" and place.face is None and len(self._places.at(place))):
+        elif self.has(place) or (
+            decision.of == "stretch" and place.face is None and len(self._places.find_overlapping(place))
+        ):
             if place.sample is None or place.sample in self._ids:
                 yield place
             elif place.face is not None or decision.action != "caption":  # else nothing says whom it describes
                 yield place.model_copy(update={"sample": None})
         elif decision.action == "drop" and decision.of != "stretch":  # it takes every sample that it overlaps
-            overlapped = (self._stretches[row] for row in self._at(place).tolist())
+            overlapped = (self._stretches[row] for row in self._find_rows_at(place).tolist())
             yield from (place_of(each, each["sample"]) for each in overlapped if each["sample"])
 
-    def _at(self, place: Place) -> Rows:
-        rows = self._places.at(place)
+    def _find_rows_at(self, place: Place) -> Rows:
+        rows = self._places.find_overlapping(place)
         return np.asarray(rows[self._is_somebody[rows]], np.intp)

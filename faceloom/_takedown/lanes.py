@@ -41,7 +41,7 @@ def by_clip(lanes: Iterable[Lane]) -> defaultdict[str, list[Span]]:
 
 
 class LostLanes:
-    """The lanes of some ``rows`` of a ledger, and further ``lanes``. Every fragment that changes must go to :meth:`note`.
+    """The lanes of some ``rows`` of a ledger, and further ``lanes``. Every fragment that changes must go to :meth:`record_fragment`.
 
     The ``doubtful`` lanes stay, but lose the embedding of their ``stranger``, who may be the person that goes.
     """
@@ -54,7 +54,7 @@ class LostLanes:
         self._heirs: dict[str, str] = {}
         self.doubtful_parts = {lane.part for lane in doubtful}
 
-    def note(self, fragment: pa.Table, heirs: Mapping[str, str]) -> None:
+    def record_fragment(self, fragment: pa.Table, heirs: Mapping[str, str]) -> None:
         """Take the result of :func:`without_tracks`."""
         self._heirs |= heirs
         if "stretches" not in fragment.column_names:
@@ -63,17 +63,17 @@ class LostLanes:
             if blanked := [each for each in row["stretches"] or () if each["rule"] == TAKEN_DOWN]:
                 self.spans[row["clip_id"]] += blanked
 
-    def embeddings_left(self, embeddings: pa.Table) -> pa.Table:
+    def filter_embeddings(self, embeddings: pa.Table) -> pa.Table:
         """What stays of some rows of that table of the analysis."""
         if "stranger" in embeddings.column_names:
             doubtful = [is_within(row, self._doubtful.get(row["clip_id"], ())) for row in _rows(embeddings)]
             kept = pa.array(np.arange(len(doubtful)), mask=np.array(doubtful, bool))
             embeddings = with_columns(embeddings, stranger=embeddings["stranger"].take(kept))
-        return self._left_of(embeddings)
+        return self._filter_rows(embeddings)
 
-    def people_left(self, people: pa.Table) -> pa.Table:
+    def filter_people(self, people: pa.Table) -> pa.Table:
         """What stays of ``people.parquet``. A lane's id follows that of its clip, so that it finds its embedding again."""
-        people = self._left_of(people)
+        people = self._filter_rows(people)
         moved = pc.is_in(people["clip_id"], pa.array(self._heirs.values(), pa.string())).combine_chunks()
         lanes = people.filter(moved).select(["clip_id", "lane", "t0_s", "face"]).to_pylist()
         ids = pa.array([lane_id(**lane) for lane in lanes], pa.string())
@@ -85,7 +85,7 @@ class LostLanes:
         offsets = pa.array(np.append([0], ends), pa.int32())
         return with_columns(people, may_be=pa.ListArray.from_arrays(offsets, others.filter(stay), lists.type))
 
-    def _left_of(self, table: pa.Table) -> pa.Table:
+    def _filter_rows(self, table: pa.Table) -> pa.Table:
         """The rows that stay. Where the ledger now knows a clip by another id, so do they."""
         ids = pa.array(map(self._clip_of, _rows(table)), pa.string(), size=len(table))
         return with_columns(table.filter(pc.is_valid(ids)), clip_id=ids.drop_null())

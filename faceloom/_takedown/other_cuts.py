@@ -59,11 +59,11 @@ class OtherCuts:
         self.keys = _list_marks(earlier, PERSON_AT, DOUBT_AT, TRACK_AT)
         """All marks so far."""
 
-    def is_due(self, kind: str) -> bool:
+    def needs_search(self, kind: str) -> bool:
         """Whether a dataset has not been searched for some mark of this ``kind``."""
         return any(key.startswith(kind) for had in self._had for key in self.keys - had)
 
-    def follow(self, kind: str, people: Sequence[pa.Table], chosen: _Flags) -> _Grades:
+    def mark_and_match(self, kind: str, people: Sequence[pa.Table], chosen: _Flags) -> _Grades:
         """Mark the ``chosen`` lanes, and grade all by the marks that are new to their dataset; 0 if they meet none.
 
         ``people`` has the lanes of each dataset, with their ``name``. ``chosen`` and the result run through them all.
@@ -74,7 +74,7 @@ class OtherCuts:
         chosen = chosen & ~(repacked & sharing(names, chosen & ~repacked))  # its original makes the better mark
         for number, own in enumerate(split_by(people, chosen)):
             if own.any():
-                made = set(self._mark(kind, number, people[number], own))
+                made = set(self._make_marks(kind, number, people[number], own))
                 self._had[number] |= made
                 self.keys |= made
         marks = {key for key in self.keys if key.startswith(kind)}
@@ -87,7 +87,7 @@ class OtherCuts:
             grades[sharing(names, grades == grade) & (grades < grade)] = grade
         return grades
 
-    def _mark(self, kind: str, number: int, lanes: pa.Table, chosen: _Flags) -> Iterator[str]:
+    def _make_marks(self, kind: str, number: int, lanes: pa.Table, chosen: _Flags) -> Iterator[str]:
         near = sharing(lanes["clip_id"], chosen)
         for row in self._describe(number, lanes.filter(near)).filter(chosen[near]).select(_MARKS.names).to_pylist():
             if row["face"]:

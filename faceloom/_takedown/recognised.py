@@ -40,7 +40,7 @@ class Recognised:
     doubtful: list[Lane]
 
     @property
-    def going(self) -> list[Lane]:
+    def lanes_to_remove(self) -> list[Lane]:
         """A doubtful lane without samples goes, too: there is nothing in it for the user to keep."""
         return [*self.theirs, *(lane for lane in self.doubtful if lane.track is None)]
 
@@ -78,7 +78,7 @@ def recognise(
     theirs = asked | before.among("lane", people["name"])
     # No match has led to a lane that the list names, or that is the only one.
     is_alone = len(people["name"].filter(theirs).unique()) == 1
-    grades = cuts.follow(PERSON_AT, tables, theirs)
+    grades = cuts.mark_and_match(PERSON_AT, tables, theirs)
     theirs |= grades == SURELY
     doubted = before.among("doubtful", people["name"])
     maybe = _sharing(people["person"], theirs | (grades == LIKELY))
@@ -90,7 +90,7 @@ def recognise(
     if named.any() and any(is_strict(DatasetRecord.load(root).config) for root in roots):
         maybe |= _among(people["person"], _find_wholes(people.filter(named)))
     # A lane that matches in part leaves no mark, or the doubt would creep from shot to shot.
-    maybe |= cuts.follow(DOUBT_AT, tables, _sharing(people["name"], maybe) & ~theirs & (grades == 0)) > 0
+    maybe |= cuts.mark_and_match(DOUBT_AT, tables, _sharing(people["name"], maybe) & ~theirs & (grades == 0)) > 0
     maybe = _sharing(people["name"], maybe | doubted | (grades > 0)) & ~theirs
     sure = np.asarray(people["sure"]) | _among(people["track"], listed) | is_alone
     tables = [

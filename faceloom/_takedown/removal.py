@@ -121,7 +121,7 @@ def _replace(root: Path, record: DatasetRecord, new: DatasetRecord, receipt: Rec
     names = ("/".join(path.parts[len(prepared.parts) :]) for path in files_below(prepared))
     receipt = receipt.model_copy(update={"files": tuple(sorted(names))})
     write_receipt(prepared, receipt)
-    record._give_way(root)
+    record._commit_prepared_files(root)
     return receipt
 
 
@@ -154,7 +154,7 @@ def remove_strays(root: Path, survey: Survey | None = None) -> None:
         if survey.thorough:  # a backup may have brought back a volume from before a takedown
             erase_blocks(root, survey.rewritten)
         remove_untrusted(survey)
-        searched = survey.committed - survey.trusted_parts(CAPTIONS_FOLDER)
+        searched = survey.committed - survey.find_trusted_parts(CAPTIONS_FOLDER)
         parts = sorted(searched.intersection(part_numbers(root / CAPTIONS_FOLDER)))
         for part, left in zip(parts, map_small(root, partial(_without_stray_captions, root), parts), strict=True):
             if left is not None:
@@ -199,7 +199,7 @@ class _Changed:
     files: dict[int, LayerFile] = field(default_factory=dict)
     ledger: dict[int, str] = field(default_factory=dict)
 
-    def of(self, record: DatasetRecord | LayerRecord) -> dict[str, object]:
+    def get_record_updates(self, record: DatasetRecord | LayerRecord) -> dict[str, object]:
         """The changed fields of ``record``; none if it lists no files yet."""
         if not record.complete:
             return {}
@@ -239,23 +239,23 @@ class _Removal:
         layers = [LayerRecord.load(self._root, name, record, may_lag=True) for name in layer_names(self._root)]
         changed = self._write_parts(layers)
         update = {
-            **changed[BASE_LAYER].of(record),
-            "manifest": self._summary(record.manifest),
-            "licences": self._licences(record),
+            **changed[BASE_LAYER].get_record_updates(record),
+            "manifest": self._update_summary(record.manifest),
+            "licences": self._list_remaining_licences(record),
             # Parts that keep their files, and the layers made of them, are still valid.
             "continues": (*record.continues, record.checksum) if record.complete else record.continues,
             **self._forget(record),
         }
-        new = record.model_copy(update=update)._succeeding(record, "takedown")
+        new = record.model_copy(update=update)._with_history_from(record, "takedown")
         if record.complete:
             new = new.model_copy(update=self._tell_readers(withheld))
         for layer in layers:
             now = new.checksum if layer.base == record.checksum else layer.base
-            layer.model_copy(update=changed[layer.layer].of(layer) | {"base": now}).save(self._next)
+            layer.model_copy(update=changed[layer.layer].get_record_updates(layer) | {"base": now}).save(self._next)
         if self._in_work is not record:
             continues = (*self._in_work.continues, new.checksum)
             update = {
-                "manifest": self._summary(self._in_work.manifest),
+                "manifest": self._update_summary(self._in_work.manifest),
                 "continues": continues,
                 "grown_from": {**new.grown_from, new.checksum: new.manifest.blocks},
                 **self._forget(self._in_work),
@@ -287,8 +287,8 @@ class _Removal:
         """The history in ``record``, without the rows that go. Revisions keep their numbers, which are part of ids."""
         gone = set(self._rows["clip_id"].to_pylist())
         return {
-            "revisions": tuple(each.without(gone) for each in record.revisions),
-            "unlisted": record.unlisted and record.unlisted.without(gone),
+            "revisions": tuple(each.without_rows(gone) for each in record.revisions),
+            "unlisted": record.unlisted and record.unlisted.without_rows(gone),
             "restored": tuple(clip for clip in record.restored if clip not in gone),
         }
 
@@ -303,7 +303,7 @@ class _Removal:
         )
         changed: defaultdict[str, _Changed] = defaultdict(_Changed)
         for part, made in zip(parts, written, strict=True):
-            self._lost.note(made.stretches, made.heirs)
+            self._lost.record_fragment(made.stretches, made.heirs)
             self._heirs[part] = len(made.heirs)
             self._rewritten += made.rewritten
             for name, file in made.files.items():
@@ -312,7 +312,7 @@ class _Removal:
                 changed[name].ledger[part] = sha256
         return changed
 
-    def _summary(self, manifest: ManifestSummary) -> ManifestSummary:
+    def _update_summary(self, manifest: ManifestSummary) -> ManifestSummary:
         """The summary of a manifest that no longer has these clips: the number of those that stay in each block."""
         of_manifest = self._rows
         if not self._record.repacked:
@@ -324,7 +324,7 @@ class _Removal:
             left[block] = manifest.block_rows(block) - int(removed[block]) + self._heirs.get(block, 0)
         return ManifestSummary.of(manifest.sha256, 0, manifest.block_clips, tuple(left))
 
-    def _licences(self, record: DatasetRecord) -> tuple[str, ...]:
+    def _list_remaining_licences(self, record: DatasetRecord) -> tuple[str, ...]:
         """The licences of the clips that stay. All that there were, if the run has not seen all clips yet."""
         if not record.complete:
             return record.licences
@@ -338,10 +338,10 @@ class _Removal:
 
     def _write_beside(self, new: DatasetRecord, reviewed: DecisionsLeft | None, parts: set[int]) -> None:
         """Prepare the files beside the ledger. Folders of the user's own tables lose these clips, too."""
-        people = self._lost.people_left(as_found(read_people(self._root))) if reviewed is None else reviewed.people
+        people = self._lost.filter_people(as_found(read_people(self._root))) if reviewed is None else reviewed.people
         decisions = None if reviewed is None else reviewed.decisions
         checksums = (self._record.checksum, new.checksum)
-        trusted = self._survey.trusted_parts
+        trusted = self._survey.find_trusted_parts
         loss = Loss(self._root, self._next, self._rows, *checksums, people, decisions, parts, trusted)
         for name in sorted(file_names(self._root) | {DECISIONS_NAME}):  # a doubt may be the first decision
             erase = erase_rows if (kind := find_kind(name)) is None else kind.takedown

@@ -47,8 +47,8 @@ def read_ledger(number: int, survey: Survey) -> pa.Table:
         tables.append(table.append_column("part", pa.array(np.full(len(table), part))))
     ledger = pa.concat_tables([pa.schema([*_COLUMNS.items(), ("part", pa.int64())]).empty_table(), *tables])
     ledger = with_columns(ledger, file_checksum=strip_audio(ledger["file_checksum"]))
-    ledger = ledger.append_column("path_now", Moves(root).follow(ledger)["path"])
-    ledger = ledger.append_column("replaced", [Replaced(root, survey.record.in_work(root)).among(ledger)])
+    ledger = ledger.append_column("path_now", Moves(root).update_paths(ledger)["path"])
+    ledger = ledger.append_column("replaced", [Replaced(root, survey.record.in_work(root)).is_replaced(ledger)])
     ledger = ledger.append_column("root", pa.array(np.full(len(ledger), number)))
     return add_stored_checksums(_add_lanes(root, ledger), number, survey, survey.committed - survey.unchanged)
 

@@ -39,7 +39,7 @@ class People:
         self._found = found
         self._stays_unknown = stays
         self._sorting = Sorting(found)
-        left = lost.people_left(found.append_column("row", [np.arange(len(found))]))
+        left = lost.filter_people(found.append_column("row", [np.arange(len(found))]))
         self.left = left.drop_columns("row")
         self._stay = np.isin(np.arange(len(found)), left["row"].to_numpy())
         self._marks: dict[str, Mark] = {}
@@ -57,33 +57,33 @@ class People:
             elif each.action == "split":
                 self._split(each, applied=each.id in in_force)
             elif each.of == "person":
-                if (person := self._sorting.person_at(each.places)) is not None:
+                if (person := self._sorting.find_person_at(each.places)) is not None:
                     self._marks[each.id] = self._sorting.mark(person)
                 if each.id in in_force:
                     self._sorting.apply(each)
-        now = self._sorting.names()
+        now = self._sorting.list_names()
         person_of = self._sorting.person
         had, have = ({now[each] for each in np.unique(some).tolist()} for some in (person_of, person_of[self._stay]))
         self._gone_names = {*had, *map(tidy_name, names)} - have
 
-    def left_of(self, decision: Decision) -> Decision | None:
+    def rewrite_decision(self, decision: Decision) -> Decision | None:
         """A ``decision`` about a person as it stays; None if it goes."""
         if decision.id in self._rewritten:
             return self._rewritten[decision.id]
         if decision.text and tidy_name(decision.text) in self._gone_names:
             return None
         if (mark := self._marks.get(decision.id)) is None:
-            return _with_places(decision, places=tuple(filter(self._stays, decision.places)))
-        theirs = self._sorting.lanes_of(mark.person)
-        if self._stay[mark.lanes].all() and all(map(self._stays, decision.places)):
+            return _with_places(decision, places=tuple(filter(self._is_remaining, decision.places)))
+        theirs = self._sorting.get_person_lanes(mark.person)
+        if self._stay[mark.lanes].all() and all(map(self._is_remaining, decision.places)):
             return decision
-        meant = self._staying(np.intersect1d(mark.lanes, theirs))
-        return _with_places(decision, places=self._anchors(decision.places, meant if len(meant) else theirs))
+        meant = self._filter_remaining(np.intersect1d(mark.lanes, theirs))
+        return _with_places(decision, places=self._choose_anchors(decision.places, meant if len(meant) else theirs))
 
-    def restored(self, decisions: Sequence[Decision]) -> tuple[list[Decision], pa.Table]:
+    def restore_names(self, decisions: Sequence[Decision]) -> tuple[list[Decision], pa.Table]:
         """All ``decisions`` that stay and the table after them, with any name or choice that came from one who goes."""
         person = self._sorting.person[self._stay]
-        names = self._sorting.names()
+        names = self._sorting.list_names()
         found = self._renamed()
         decisions = list(decisions)
         people = reviewed(found, decisions)
@@ -101,17 +101,17 @@ class People:
                 decisions.append(
                     Decision(time=time, action="name", of="person", text=names[each], places=places, id=made)
                 )
-        chosen = np.array(self._sorting.chosen(), bool)[person]
+        chosen = np.array(self._sorting.list_chosen_flags(), bool)[person]
         if has_choice(self._found) and not np.array_equal(chosen, people["chosen"].to_numpy()):
             people = with_choice(people, people["person"].filter(chosen).unique())
         return decisions, reviewed(people, decisions)
 
     def _merge(self, decision: Decision, *, applied: bool) -> None:
         sorting = self._sorting
-        person = sorting.person_at(decision.places)
-        other = sorting.person_at(decision.others)
-        places = self._anchors(decision.places, sorting.lanes_of(person))
-        others = self._anchors(decision.others, sorting.lanes_of(other))
+        person = sorting.find_person_at(decision.places)
+        other = sorting.find_person_at(decision.others)
+        places = self._choose_anchors(decision.places, sorting.get_person_lanes(person))
+        others = self._choose_anchors(decision.others, sorting.get_person_lanes(other))
         self._rewritten[decision.id] = _with_places(decision, places=places, others=others)
         if applied:
             sorting.apply(decision)
@@ -120,10 +120,10 @@ class People:
 
     def _split(self, decision: Decision, *, applied: bool) -> None:
         sorting = self._sorting
-        lanes = sorting.listed_lanes(decision.places)
-        person = int(sorting.person[lanes[0]]) if len(lanes) else sorting.person_at(decision.others)
-        places = tuple(filter(self._stays, decision.places))
-        others = self._anchors(decision.others, np.setdiff1d(sorting.lanes_of(person), lanes))
+        lanes = sorting.find_all_lanes_at(decision.places)
+        person = int(sorting.person[lanes[0]]) if len(lanes) else sorting.find_person_at(decision.others)
+        places = tuple(filter(self._is_remaining, decision.places))
+        others = self._choose_anchors(decision.others, np.setdiff1d(sorting.get_person_lanes(person), lanes))
         self._rewritten[decision.id] = _with_places(decision, places=places, others=others)
         if applied:
             sorting.apply(decision)
@@ -158,20 +158,24 @@ class People:
             self.left, person=known.take(heirs[found]), person_name=pa.array(names, pa.string()), may_be=may_be
         )
 
-    def _anchors(self, places: Sequence[Place], lanes: Rows) -> tuple[Place, ...]:
+    def _choose_anchors(self, places: Sequence[Place], lanes: Rows) -> tuple[Place, ...]:
         """What gives the person of ``lanes`` from now on: their ``places``, if those can. Nothing if the person goes."""
         if not len(lanes):  # this dataset does not have them
-            return tuple(filter(self._stays, places))
-        staying = self._staying(lanes)
-        if len(staying) and all(map(self._stays, places)) and np.isin(self._sorting.listed_lanes(places), lanes).all():
+            return tuple(filter(self._is_remaining, places))
+        staying = self._filter_remaining(lanes)
+        if (
+            len(staying)
+            and all(map(self._is_remaining, places))
+            and np.isin(self._sorting.find_all_lanes_at(places), lanes).all()
+        ):
             return tuple(places)
         return anchors(self._found.take(staying))
 
-    def _staying(self, lanes: Rows) -> Rows:
+    def _filter_remaining(self, lanes: Rows) -> Rows:
         return lanes[self._stay[lanes]]
 
-    def _stays(self, place: Place) -> bool:
-        lanes = self._sorting.lanes_at(place)
+    def _is_remaining(self, place: Place) -> bool:
+        lanes = self._sorting.find_lanes_at(place)
         return bool(self._stay[lanes].all()) if len(lanes) else self._stays_unknown(place)
 
 

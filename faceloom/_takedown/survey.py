@@ -59,7 +59,7 @@ class Survey:
         self.uncleaned = self.suspect | {part for part, time in newest.items() if time > self._cleaned}
         """The blocks whose analysis may still have a source of an earlier takedown."""
 
-    def trusted_parts(self, folder: str) -> set[int]:
+    def find_trusted_parts(self, folder: str) -> set[int]:
         """The parts whose table in ``folder`` has only clips of their own ledger fragment."""
         is_copied = self.record.repacked or "redecided_from" in self.record.config
         if folder == _TELEMETRY_FOLDER or (folder == SIGNATURE_FOLDER and not is_copied):

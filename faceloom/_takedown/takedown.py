@@ -128,7 +128,7 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     before = _join_keys(earlier := [*chain(done, *former.values())])
     cuts = OtherCuts(surveys, ledger, of_root, earlier)
     taken = [chosen.list_tracks(number, "taken down") for number in range(len(roots))]
-    people, known = recognise(roots, request.persons, chosen.listed_tracks(request.persons), before, taken, cuts)
+    people, known = recognise(roots, request.persons, chosen.find_listed_tracks(request.persons), before, taken, cuts)
     missing = chosen.add_named(request, known | {name for name, found in former.items() if found})
     missing += _choose_more(chosen, request, surveys, people, _derived)
     people = _follow_tracks(roots, people, chosen, "track", cuts)
@@ -139,18 +139,20 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
         raise _explain_missing(surveys, ledger, request, missing)
     rows = ledger.append_column("why", pa.array(chosen.why.tolist(), pa.string()))
     rows = rows.filter(pa.array(chosen.why != ""))
-    others = chosen.other_tracks()
-    named = chosen.of_named_sources()
-    beside = chosen.staying_beside()
-    staying = [chosen.staying(number) for number in range(len(roots))]
+    others = chosen.list_other_tracks()
+    named = chosen.get_named_source_rows()
+    beside = chosen.get_neighbouring_samples()
+    staying = [chosen.get_remaining_rows(number) for number in range(len(roots))]
     samples = (rest.filter(are_kept(rest)) for rest in staying)
     is_new = any(key_of("lane", lane.name) not in before.keys for each in people for lane in each.theirs)
     doubted = withhold(
         roots, [doubts_in(*each, before) for each in zip(roots, people, samples, strict=True)], is_new=is_new
     )
-    keys = chosen.keys(request).union(chosen.content_keys(surveys), taken_before.keys, *(each.keys for each in people))
+    keys = chosen.collect_keys(request).union(
+        chosen.collect_content_keys(surveys), taken_before.keys, *(each.keys for each in people)
+    )
     keys |= cuts.keys | {key_of("beside", each.track.name) for each in chain(*doubted) if each.why == IN_CROP}
-    of_losing_sources = lru_cache(2)(chosen.of_losing_sources)
+    of_losing_sources = lru_cache(2)(chosen.get_affected_source_rows)
     found = []
     for number, (root, survey, rest) in enumerate(zip(roots, surveys, staying, strict=True)):
         own, own_before = pc.field("root") == number, KeptOut.of(of_root[number]).keys
@@ -165,7 +167,7 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
                 losing |= {part: clips for part, clips in more.items() if part in survey.uncleaned}
             analysed = with_analysis(survey, losing)
         lost = rows.filter(own)
-        lanes = tuple(people[number].going)
+        lanes = tuple(people[number].lanes_to_remove)
         doubts = doubted[number]
         own_keys = spare_namesakes(keys, rest)
         drops = [each.drop for each in doubts if each.drop]
@@ -194,7 +196,7 @@ def _choose_more(
     roots = [survey.root for survey in surveys]
     missing = chosen.add_tracks(request.tracks)
     for number, (root, recognised) in enumerate(zip(roots, people, strict=True)):
-        chosen.add_lanes(number, rows_of(root, recognised.theirs), recognised.going)
+        chosen.add_lanes(number, rows_of(root, recognised.theirs), recognised.lanes_to_remove)
         if request.tracks and root not in derived:
             chosen.add_tracks(find_successors(root, request.tracks, of_lane=True), number)
     if request.same_person:
@@ -216,13 +218,13 @@ def _follow_tracks(
 ) -> list[Recognised]:
     """Choose in other cuts the tracks that are ``chosen`` for this reason. Returns ``found`` with new doubts."""
     tracks = [chosen.list_tracks(number, why) for number in range(len(roots))]
-    if not any(map(len, tracks)) and not cuts.is_due(TRACK_AT):
+    if not any(map(len, tracks)) and not cuts.needs_search(TRACK_AT):
         return list(found)
     tables = [each.people or with_names(read_people(root)) for root, each in zip(roots, found, strict=True)]
     own = np.concatenate(
         [np.asarray(pc.is_in(table["track"], some), bool) for table, some in zip(tables, tracks, strict=True)]
     )
-    grades = split_by(tables, cuts.follow(TRACK_AT, tables, own))
+    grades = split_by(tables, cuts.mark_and_match(TRACK_AT, tables, own))
     followed = []
     for number, (each, table, grade) in enumerate(zip(found, tables, grades, strict=True)):
         chosen.add_found_tracks(number, table["track"].filter(grade == SURELY), why)

@@ -59,10 +59,10 @@ def _recall(root: Path, doubts: Sequence[Doubt]) -> Iterator[_Question]:
     decisions = read_decisions(root)
     replaced = read_replaced(root)
     index = Places(samples)
-    out = Judge(samples, None, restored=replaced.restored).verdicts(in_force(decisions)).withheld
+    out = Judge(samples, None, restored=replaced.restored).resolve(in_force(decisions)).withheld
     earlier = ((each.time, place) for each in decisions if each.rule == IN_DOUBT for place in each.places)
-    asked = {row: time for time, place in earlier for row in index.at(place).tolist()}
-    is_replaced = replaced.among(samples)
+    asked = {row: time for time, place in earlier for row in index.find_overlapping(place).tolist()}
+    is_replaced = replaced.is_replaced(samples)
     for doubt in doubts:
         rows = pc.indices_nonzero(pc.equal(samples["track"], doubt.lane.track)).to_pylist()
         lane = place_of(vars(doubt.lane))
@@ -73,6 +73,6 @@ def _recall(root: Path, doubts: Sequence[Doubt]) -> Iterator[_Question]:
             if sample["t0_s"] is None or sample["clip_id"] in replaced.restored:
                 places[Place(dataset=sample["dataset"], source=sample["source_key"], sample=sample["clip_id"])] = None
             else:
-                places[lane if row in index.at(lane) else place_of(sample, sample["clip_id"])] = None
+                places[lane if row in index.find_overlapping(lane) else place_of(sample, sample["clip_id"])] = None
         time = max((asked[row] for row in rows if row in asked), default=None)
         yield _Question(doubt, tuple(places), time, out.issuperset(rows), time is not None and out.isdisjoint(rows))

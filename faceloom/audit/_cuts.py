@@ -39,15 +39,15 @@ class Cut(NamedTuple):
     before: int
     after: int
 
-    def get_time_s(self, at: int) -> float:
+    def frame_time_s(self, at: int) -> float:
         """The time of the frame at position ``at``, counted from the source's first."""
         return round(float(self.part.sampling.times_s[at] - self.part.probed.pts_s[0]), 6)
 
     @property
     def span_s(self) -> tuple[float, float]:
         """When it begins and ends; the same for a cut, which may have one mixed frame."""
-        t0_s = self.get_time_s(self.before + 1)
-        return t0_s, t0_s if self.after - self.before <= 2 else self.get_time_s(self.after)
+        t0_s = self.frame_time_s(self.before + 1)
+        return t0_s, t0_s if self.after - self.before <= 2 else self.frame_time_s(self.after)
 
 
 def find_cuts(shots: _Shots, stretches: Sequence[_Row]) -> list[Cut]:
@@ -69,7 +69,7 @@ def find_cuts(shots: _Shots, stretches: Sequence[_Row]) -> list[Cut]:
     near = {
         cut.span_s: cut
         for cut in cuts
-        if any(t0_s <= cut.get_time_s(cut.after) and cut.get_time_s(cut.before + 1) <= t1_s for t0_s, t1_s in spans)
+        if any(t0_s <= cut.frame_time_s(cut.after) and cut.frame_time_s(cut.before + 1) <= t1_s for t0_s, t1_s in spans)
     }
     return [near[span_s] for span_s in sorted(near)]
 
@@ -80,7 +80,7 @@ def add_cuts(dataset: Path, config: CurationConfig, stretches: Iterable[_Row], c
     ``clips`` are their rows of the ledger, each with its ``part``. Reads no video, and only the blocks that it needs.
     """
     stretches = list(stretches)
-    wanted = {each["clip_id"] for each in stretches if each["rule"] == SHORT_SHOT and config._every_second}
+    wanted = {each["clip_id"] for each in stretches if each["rule"] == SHORT_SHOT and config._fills_shots}
     by_part: defaultdict[int, dict[str, _Row]] = defaultdict(dict)
     for row in clips:
         if row["clip_id"] in wanted:
@@ -109,4 +109,4 @@ def _read_shots(row: _Row, tables: Tables, config: CurationConfig) -> Iterator[S
         own, clock = config._fit_to_take(part.statistics["duration_s"]) if len(stored) == 1 else config, StepClock()
         footage = Footage(part, Store(row["clip_id"], source, tables, footage=False), None, own, clock, None)
         with suppress(NotAnalysed):
-            yield from (shot.lanes for shot in Analyst(clip, footage, _canonical(), own, clock).by_shot())
+            yield from (shot.lanes for shot in Analyst(clip, footage, _canonical(), own, clock).analyse_shots())

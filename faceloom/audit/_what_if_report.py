@@ -35,7 +35,7 @@ def report(dataset: Path, source: str | None, overrides: Sequence[str], limit: i
     config = reconfigured(was, source, overrides)
     clip_table = ClipTable(dataset)
     deciding = _Deciding(was, config, _batches_of(clip_table, was), values=False)
-    time = TimeSurvey(was, config) if was._every_second else None
+    time = TimeSurvey(was, config) if was._fills_shots else None
     first: list[Move] = []
 
     def decide() -> Iterator[Iterator[Move]]:
@@ -52,4 +52,4 @@ def report(dataset: Path, source: str | None, overrides: Sequence[str], limit: i
     else:
         _write_list((move for moves in decide() for move in moves), out)
     result = deciding.finish()
-    return Report(result, first, time.after(clip_table, result) if time else None)
+    return Report(result, first, time.compute_change(clip_table, result) if time else None)

@@ -34,7 +34,7 @@ class TimeAfter:
         """All fields."""
         return {name: round(value, 6) for name, value in asdict(self).items()}
 
-    def lines(self) -> Iterator[str]:
+    def format_lines(self) -> Iterator[str]:
         """The same as text."""
         samples = (self.samples_before, self.samples_now)
         seconds = (self.seconds_before, self.seconds_now)
@@ -59,14 +59,16 @@ class TimeSurvey:
             rule.name for rule in _looser_rules(StatisticColumns(batch, self._was), self._was, self._config)
         }
 
-    def after(self, clip_table: ClipTable, result: WhatIf) -> TimeAfter:
+    def compute_change(self, clip_table: ClipTable, result: WhatIf) -> TimeAfter:
         """The effect of ``result``, which covers all of ``clip_table``. Reads their stretches."""
         before = result.before.outcome == KEPT
         now = result.now.outcome == KEPT
         is_dropped = before & ~now
         looser = pa.array(self._looser, pa.string())
         before_s = now_s = lost_s = 0.0
-        for rows, stretches in rows_and_stretches(clip_table.root, self._sources.finish(), clip_table.batches(COLUMNS)):
+        for rows, stretches in rows_and_stretches(
+            clip_table.root, self._sources.finish(), clip_table.iter_batches(COLUMNS)
+        ):
             dropped = rows["clip_id"].filter(is_dropped[rows[ROW].to_numpy()]).combine_chunks()
             kept = stretches.filter(pc.equal(stretches["outcome"], "kept"))
             left = kept.filter(pc.invert(pc.is_in(kept["sample"], dropped)))

@@ -78,7 +78,7 @@ def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: 
     whole = read_ledger(dataset)
     refuse_put_back(dataset, whole)
     replaced = Replaced(dataset, record)
-    ledger = replaced.without(whole)
+    ledger = replaced.drop_replaced(whole)
     result = what_if(ledger, was, now)
     _refuse(dataset, result)
     decided = redecided(ledger, result)
@@ -88,9 +88,9 @@ def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: 
             "be curated again; run `faceloom what-if` to see why"
         )
     # Written before the dataset: once the dataset exists, the work counts as done.
-    recompute = _write_recompute(Moves(dataset).follow(ledger), result, now, out, kept_out(dataset))
+    recompute = _write_recompute(Moves(dataset).update_paths(ledger), result, now, out, kept_out(dataset))
     if replaced:  # their rows stay as they are, and the new record lists them too
-        decided = pa.concat_tables([decided, whole.filter(replaced.among(whole))])
+        decided = pa.concat_tables([decided, whole.filter(replaced.is_replaced(whole))])
         decided = decided.take(pc.index_in(whole["clip_id"], decided["clip_id"]))
     return Applied(rewrite(dataset, out, decided, _with_changes(record.config, result)), result, recompute)
 

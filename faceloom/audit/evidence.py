@@ -161,7 +161,7 @@ def _of_window(
         case Curve.OUTSIDE:
             boxes = [landmark_box(points, record.width, record.height) for points in record.points[record.found]]
             away = np.zeros(len(frames), bool)
-            away[record.found] = outside(np.array([[b.x0, b.y0, b.x1, b.y1] for b in boxes]), view.picture)
+            away[record.found] = outside(np.array([[b.x0, b.y0, b.x1, b.y1] for b in boxes]), view.judged_region)
             return _flagged(frames, curve, away)
         case Curve.CHANGE:
             change = np.where(np.isfinite(view.change), view.change, np.nan)

@@ -184,7 +184,7 @@ def _find_rows(finder: ClipFinder, dataset: Path, name: str) -> list[dict[str, A
         return same
     # A list may give its videos any key.
     is_named = pc.field("path").isin(["/".join(parts), os.fsencode(real).decode(errors="replace")])
-    blocks = ClipTable(dataset).blocks(["clip_id", "path"])
+    blocks = ClipTable(dataset).iter_blocks(["clip_id", "path"])
     if ids := [clip_id for _, block in blocks for clip_id in block.filter(is_named)["clip_id"].to_pylist()]:
         return list(finder.find_rows(ids, "clip_id").to_pylist())
     longest = max((row["source_key"] for row in near), key=len, default=None)  # the footage may have moved

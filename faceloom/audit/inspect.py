@@ -164,7 +164,7 @@ def _people(dataset: Path, samples: set[str]) -> dict[str, dict[str, Any]]:
     """``person`` and ``person_name`` by clip id, if the dataset knows its people."""
     if not has_people(dataset):
         return {}
-    rows = pa.concat_tables(ClipTable(dataset).samples(["of_clip", "track"]), promote_options="default")
+    rows = pa.concat_tables(ClipTable(dataset).iter_samples(["of_clip", "track"]), promote_options="default")
     rows = rows.filter(pc.is_in(rows["clip_id"], pa.array(samples, pa.string())))
     rows = with_people(rows, read_people(dataset, ["track", *COLUMNS]))
     return {row.pop("clip_id"): row for row in rows.select(["clip_id", *COLUMNS]).to_pylist()}

@@ -205,7 +205,7 @@ def _decide_again(asked: _Asked, probed: Probe) -> Iterator[Seen]:
     clip = Clip(**{name: asked.row[name] for name in _CLIP if name in asked.row})
     pipeline = ClipPipeline(clip, tools, config, StepClock())
     pipeline.on_shots = shots.extend
-    selection = pipeline.decide(probed)
+    selection = pipeline.select_windows(probed)
     lanes = [lane for shot in shots for lane in shot]
     for stretch in asked.stretches:
         row = stretch or asked.row
@@ -216,7 +216,7 @@ def _decide_again(asked: _Asked, probed: Probe) -> Iterator[Seen]:
         if lane is None or (rule := find_rule(row["rule"], config)) is None or rule.name == "damaged":
             yield Seen(_DAMAGED if row["rule"] == "damaged" else _CHANGED)
             continue
-        reader = pipeline.reader_of(lane.part.probed)
+        reader = pipeline.get_reader(lane.part.probed)
         window = try_window(lane, span, config) if span else selection.window
         trace = Trace(reader, lane.sampling, lane.census, lane.followed, window)
         found = evidence(rule.name, row["threshold"], trace, config, tools.hands)
@@ -245,9 +245,11 @@ def _see_cuts(cuts: Sequence[Cut], pipeline: ClipPipeline) -> Seen:
     for cut in cuts[:_MOST_CUTS]:
         sides = {"before": cut.before, "after": cut.after}
         kind = "cut" if len({*cut.span_s}) == 1 else "transition"
-        pictures = pipeline.reader_of(cut.part.probed).frames(cut.part.sampling.indices[[*sides.values()]])
+        pictures = pipeline.get_reader(cut.part.probed).frames(cut.part.sampling.indices[[*sides.values()]])
         for (side, at), picture in zip(sides.items(), pictures, strict=True):
-            frames.append((_marked(picture, at, SHORT_SHOT, Trace()), f"{cut.get_time_s(at):.2f} s, {side} the {kind}"))
+            frames.append(
+                (_marked(picture, at, SHORT_SHOT, Trace()), f"{cut.frame_time_s(at):.2f} s, {side} the {kind}")
+            )
     which = f" of the first {_MOST_CUTS}; `explain --json` has all times" * (len(cuts) > _MOST_CUTS)
     return Seen(f"a frame from each side{which}", None, tuple(frames), [cut.span_s for cut in cuts])
 

@@ -80,7 +80,7 @@ def _execute(dataset: Path, query: str, manifest: Path | None = None) -> Iterato
     if has_people(dataset):
         tables["people"] = _dataset([dataset / people.PEOPLE_NAME], people.SCHEMA)
         if table.sources.replaced and "people" in query.lower():
-            tables["people"] = ds.dataset(table.sources.replaced.without(tables["people"].to_table()))
+            tables["people"] = ds.dataset(table.sources.replaced.drop_replaced(tables["people"].to_table()))
     joined, selects = _join(table, tables, query)
     if "outcomes" in query.lower():
         joined["replaced"] = pa.table({"clip_id": read_replaced(dataset).ids})

@@ -68,7 +68,7 @@ def _join(
     table: SampleTable, tables: Mapping[str, ds.Dataset], query: str = ""
 ) -> tuple[dict[str, Any], dict[str, str]]:
     """DuckDB scans the fragments itself, so that a query over a large ledger needs little memory."""
-    added = [name for name in visible_columns(table, query) if name in table.added]
+    added = [name for name in visible_columns(table, query) if name in table.added_columns]
     stored = tables["ledger"].schema.names
     replaced = ", ".join(f'b."{name}" AS "{name}"' for name in added if name in stored)
     further = "".join(f', b."{name}"' for name in added if name not in stored)

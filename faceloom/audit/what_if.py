@@ -93,27 +93,30 @@ class WhatIf:
 
     def funnel(self, decisions: Decisions) -> dict[Label, int]:
         """The number of clips by outcome and rule: kept, every rule in order, then the other outcomes that occur."""
-        found = np.bincount(self._codes(decisions)[self.clip])
-        counts = {self._label(code): int(found[code]) for code in np.flatnonzero(found)}
+        found = np.bincount(self._encode_decisions(decisions)[self.clip])
+        counts = {self._decode_label(code): int(found[code]) for code in np.flatnonzero(found)}
         rules = [("rejected", rule.name) for rule in rules_under(self.config)]
         rest = [key for key in (("rejected", ""), ("failed", ""), ("unknown", "")) if key in counts]
         return {key: counts.get(key, 0) for key in [("kept", ""), *rules, *rest]}
 
     def moves(self) -> dict[tuple[Label, Label], int]:
         """The number of clips whose decision changes, by old and new label; the largest group first."""
-        was = self._codes(self.before)
-        now = self._codes(self.now)
+        was = self._encode_decisions(self.before)
+        now = self._encode_decisions(self.now)
         moved = self.clip & (was != now)
         pairs, counts = np.unique(was[moved].astype(np.int32) * _CODES + now[moved], return_counts=True)
         largest = np.argsort(-counts, kind="stable")
-        return {(self._label(pairs[i] // _CODES), self._label(pairs[i] % _CODES)): int(counts[i]) for i in largest}
+        return {
+            (self._decode_label(pairs[i] // _CODES), self._decode_label(pairs[i] % _CODES)): int(counts[i])
+            for i in largest
+        }
 
     @staticmethod
-    def _codes(decisions: Decisions) -> npt.NDArray[np.int16]:
+    def _encode_decisions(decisions: Decisions) -> npt.NDArray[np.int16]:
         """Outcome and rule as a single number below ``_CODES``."""
         return decisions.outcome.astype(np.int16) * _RULE_CODES + decisions.rule - NO_RULE
 
-    def _label(self, code: np.integer[Any]) -> Label:
+    def _decode_label(self, code: np.integer[Any]) -> Label:
         outcome, rule = divmod(int(code), _RULE_CODES)
         return OUTCOMES[outcome], rules_under(self.config)[rule + NO_RULE].name if rule else ""
 
@@ -160,7 +163,7 @@ def _batches_of(clip_table: ClipTable, was: CurationConfig, *more: str) -> Itera
     marks = SCHEMA.field("leap_marks")
     # A later version may have resumed the run. Then the earlier rows count as rows without marks.
     last_has_marks = cache(lambda: marks.name in clip_table.list_columns())
-    for batch in clip_table.batches([*ledger_columns(was), *more]):
+    for batch in clip_table.iter_batches([*ledger_columns(was), *more]):
         lacking = marks.name not in batch.column_names and last_has_marks()
         yield batch.append_column(marks, pa.nulls(len(batch), marks.type)) if lacking else batch
 

@@ -45,11 +45,11 @@ def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
     """
     recipe = Recipe()
     if was.export.seconds:
-        if (folder := Beside.of(dataset).export) is None:
+        if (folder := Beside.from_dataset(dataset).export) is None:
             raise UserError(f"{dataset} has no export beside it yet; run the same `faceloom build` again to finish it")
         record = read_record(folder)
         target = target_of(record.trainer, record.fps)
-        usual = Recipe(record.trainer).settings()
+        usual = Recipe(record.trainer).make_config()
         limits = was.measures.get("speaker", {})
         recipe = Recipe(
             record.trainer,
@@ -61,8 +61,8 @@ def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
             control=record.control or None,
             silent_share=record.silent_share,
         )
-    usual = recipe.settings()
-    theirs = tuple(own.declaration.key("") for own in _foreign(was))
+    usual = recipe.make_config()
+    theirs = tuple(own.declaration.setting_key("") for own in _foreign(was))
     usual_values = {key: value for key, value in leaves(values(usual)).items() if not key.startswith(theirs)}
     # The hardware chooses among two flows. Any other is the user's, and needs all its settings to come out the same.
     unchosen = CurationConfig().flow  # in settings that were made before the hardware was known
@@ -104,7 +104,7 @@ def changed(
         unread = "flow.", "face.encoder", "face.siglip_model", "face.device", "face.per"  # by any trainer
         needed = [each for each in recipe.overrides if not each.startswith(unread)]
         of_words = [each for each in needed if each.startswith("measures.transcript.")]
-        if target and of_words == [_NO_SIGNS] and not target_of(target, None)._has_words:
+        if target and of_words == [_NO_SIGNS] and not target_of(target, None)._has_transcripts:
             needed.remove(_NO_SIGNS)  # it would turn transcripts on
         recipe = Recipe(
             target, framing=recipe.framing, config=recipe.config, overrides=needed, measures=recipe.measures
@@ -135,7 +135,7 @@ def settings_of(recipe: Recipe, was: CurationConfig) -> CurationConfig:
     theirs = [each for each in recipe.overrides if each.startswith(tuple(f"measures.{name}." for name in names))]
     config = replace(
         recipe, overrides=[each for each in recipe.overrides if each not in theirs], measures=()
-    ).settings()
+    ).make_config()
     settings = config.measures | {name: reconfigured(was, None, theirs).measures[name] for name in names}
     by_name = {each.declaration.name: each for each in (*own_measures(config), *foreign)}
     own = [by_name[name] for name in sorted(settings)]
@@ -189,7 +189,7 @@ def redirect_request(request: Request, config: CurationConfig) -> str:
     with suppress(UserError):  # there is no export yet that tells the trainer
         begun = recipe_of(request.dataset, config)  # the request need not repeat what the build was begun with
         if asked.config:
-            given = leaves(values(asked.settings()))
+            given = leaves(values(asked.make_config()))
             wanted = leaves(values(config))
             same = tuple(f"{key}=" for key in wanted if given.get(key) == wanted[key])
             # A config with a scale of its own would get the large RAFT.

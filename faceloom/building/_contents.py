@@ -28,9 +28,9 @@ def record_contents(table: SampleTable, *, exported: bool) -> list[str]:
     dataset = table.root
     with writing(dataset, "build", "build"):
         take_inventory(dataset)
-        if is_card_outdated(dataset, table.record, table.left_out()):
+        if is_card_outdated(dataset, table.record, table.read_left_out()):
             update_card(dataset, table.record)
-    if note := table.training_note():
+    if note := table.describe_training_subset():
         note += ", but the plain tars have them all"
     elif not exported and table.count() and has_file(dataset, PROMPTS_NAME):
         note = "the plain tars have no captions"

@@ -37,17 +37,17 @@ def curate(setup: Setup, manifest: Path, begin: Callable[[], None] = lambda: Non
     # Models come before Ray, so that one that cannot be had is reported at once.
     fetch_large_models(setup.config)
     plan = setup.prepare_plan(setup.config, manifest)
-    beyond_limit = plan._listed.clips - plan._listed.count(request.limit)
+    beyond_limit = plan._original_manifest.clips - plan._original_manifest.count(request.limit)
     relisting = Relisting(request, plan, setup.sources)
-    setup.say(relisting.lines())
+    setup.print_lines(relisting.describe_changes())
     if plan.finished:
         _keep_listing(setup, plan, relisting.seen)
         begin()
         relisting.apply()
-        setup.say(f"note: {note}" for note in plan_notes(plan, setup.config))
+        setup.print_lines(f"note: {note}" for note in plan_notes(plan, setup.config))
         work = "do" if request.target is None else "curate"
         which = f"of {request.footage_names}" + (" within --limit" if beyond_limit else "")
-        setup.say([f"nothing to {work}: all clips {which} are decided in {request.dataset}"])
+        setup.print_lines([f"nothing to {work}: all clips {which} are decided in {request.dataset}"])
         return beyond_limit
     setup.wanted.refuse_without_photos(setup.config)
     setup.prompts.check()
@@ -56,19 +56,19 @@ def curate(setup: Setup, manifest: Path, begin: Callable[[], None] = lambda: Non
     if plan.record_name != RECORD_NAME:
         expect_footage(request.dataset)
     # A sentence depends on the words, so it waits for transcripts that come later.
-    view = View.of(request, setup.options, setup.config) if setup.transcripts is None else None
+    view = View.from_request(request, setup.options, setup.config) if setup.transcripts is None else None
     captioning = setup.prompts.prepare(view, plan.done)
     begin()
     log = logs.default_file(request.dataset, "curate")
     with logs.log_file(log, command="curate"), progress_display(setup.console, "curating") as report:
-        earlier = Earlier.of(*setup.reused) if setup.reused else None
+        earlier = Earlier.from_datasets(*setup.reused) if setup.reused else None
         runner = Runner(plan, sizes, report, earlier, captioning, make_precutter(request, setup.options, plan.config))
         runner.run()
     relisting.apply()
     for each in setup.earlier:
         each.register()
     if request.reuse:
-        setup.say(runner._reused.lines(request.origins))
+        setup.print_lines(runner._reused.format_summary(request.reused_build_names))
     return beyond_limit
 
 
@@ -77,13 +77,13 @@ def _keep_listing(setup: Setup, plan: CurationPlan, seen: pa.Table) -> None:
     for each in setup.earlier:
         each.register()
     with writing(plan.out, "build", "build"):
-        setup.sources.store(seen)
+        setup.sources.store_listing(seen)
         if request.footage.absolute() == request.manifest.absolute():
             return
         if taken_down := kept_out(plan.out):
             from faceloom._takedown.beside import write_without
 
-            write_without(plan._listed, taken_down, request.manifest)
+            write_without(plan._original_manifest, taken_down, request.manifest)
             return
-        with plan._listed.file.open("rb") as listed:
+        with plan._original_manifest.file.open("rb") as listed:
             write_atomic(request.manifest, lambda stream: shutil.copyfileobj(listed, stream))

@@ -78,7 +78,7 @@ def export(setup: Setup, count: Callable[[int, int], None]) -> Exported:
     request = setup.request
     options = setup.options
     if request.repair:
-        setup.say(_repair(request.dataset))
+        setup.print_lines(_repair(request.dataset))
     if request.target is None:
         remove_leftovers(request.dataset)
         return Exported(None, [*follow_beside(request.dataset, request.address), *_describe_lag(request)])
@@ -95,7 +95,7 @@ def export(setup: Setup, count: Callable[[int, int], None]) -> Exported:
         if not _finish_without_cutting(plan):
             checksums = _load_checksums(setup)
             if copied := _cut(plan, request.address, setup.console, checksums):
-                setup.say([f"took over {counted(copied, 'exported clip')} from {request.origins}"])
+                setup.print_lines([f"took over {counted(copied, 'exported clip')} from {request.reused_build_names}"])
     remove_leftovers(request.dataset)  # the clips that were left out
     outcomes = Counter[str]()
 
@@ -113,12 +113,12 @@ def export(setup: Setup, count: Callable[[int, int], None]) -> Exported:
 def _repair(dataset: Path) -> list[str]:
     from faceloom._takedown.beside import Beside
 
-    if (out := Beside.of(dataset).export) is None:
+    if (out := Beside.from_dataset(dataset).export) is None:
         return []
     followed = repair_export(dataset, out)
     record = read_record(out)
     found = "all are there" if record.complete else "some clips must be cut"
-    return [f"checked the files of {out}: {found}", *followed.notes(record.target)]
+    return [f"checked the files of {out}: {found}", *followed.iter_notes(record.target)]
 
 
 def _cut(plan: ExportPlan, address: str | None, console: Console, checksums: Checksums | None) -> int:
@@ -134,10 +134,12 @@ def _cut(plan: ExportPlan, address: str | None, console: Console, checksums: Che
 def _load_checksums(setup: Setup) -> Checksums | None:
     """None if this build neither stores an analysis nor reuses one."""
     if not setup.reused:
-        return Checksums.of(setup.request.dataset) if setup.config.run.store_analysis else None
+        return Checksums.load(setup.request.dataset) if setup.config.run.store_analysis else None
     from faceloom._takedown.beside import Beside
 
-    return Checksums.of(setup.request.dataset, {each: out for each in setup.reused if (out := Beside.of(each).export)})
+    return Checksums.load(
+        setup.request.dataset, {each: out for each in setup.reused if (out := Beside.from_dataset(each).export)}
+    )
 
 
 def _was_recut(dataset: Path, base: DatasetRecord, checksum: str) -> bool:
@@ -145,7 +147,7 @@ def _was_recut(dataset: Path, base: DatasetRecord, checksum: str) -> bool:
     later = range(base.grown_from.get(checksum, base.manifest.blocks), base.manifest.blocks)
     return bool(Replaced(dataset, base).recut_parts) and any(
         base.revisions[number - 1].recut
-        for _, rows in ClipTable(dataset, later).blocks(["revision"])
+        for _, rows in ClipTable(dataset, later).iter_blocks(["revision"])
         if "revision" in rows.column_names
         for number in rows["revision"].drop_null().unique().to_pylist()
     )
@@ -155,7 +157,7 @@ def follow_beside(dataset: Path, address: str | None) -> list[str]:
     """What a build without ``--for`` does to the export of an earlier one. It cuts nothing for footage that was added."""
     from faceloom._takedown.beside import Beside
 
-    if (export := Beside.of(dataset).export) is None:
+    if (export := Beside.from_dataset(dataset).export) is None:
         return []
     record = read_record(export)
     base = DatasetRecord.load(dataset)
@@ -168,8 +170,8 @@ def follow_beside(dataset: Path, address: str | None) -> list[str]:
     else:
         with Lease(lease_path(export), "export"):
             followed = _follow(dataset, export, "review")
-        summary = followed.summary()
-        notes = list(followed.notes(record.target))
+        summary = followed.format_summary()
+        notes = list(followed.iter_notes(record.target))
     return [f"{export}: {summary}"] * bool(summary) + notes
 
 
@@ -183,8 +185,8 @@ def finish_export(plan: ExportPlan, address: str | None, unchanged: str) -> list
     tables = read_outcomes(plan.out, plan.parts) if cut else ()
     failed = [row for table in tables for row in table.filter(pc.equal(table["outcome"], "failed")).to_pylist()]
     return [
-        plan._followed.summary(after.count_outside(before), before.count_outside(after)) or unchanged,
-        *plan._followed.notes(plan.target),
+        plan._followed.format_summary(after.count_outside(before), before.count_outside(after)) or unchanged,
+        *plan._followed.iter_notes(plan.target),
         *failure_lines(failed, "source_key"),
         *([] if after or list_stills(plan.out) else empty_note(read_outcomes(plan.out, plan.parts))),
     ]
@@ -202,13 +204,13 @@ def _cut_as_recorded(plan: ExportPlan, address: str | None) -> None:
             f"command that made it again, such as: faceloom export-clips {dataset} --for {record.trainer} --frames "
             f"{as_option(record.lengths)} --pairs PAIRS --out {out}"
         )
-    own = Beside.of(plan.dataset).export
+    own = Beside.from_dataset(plan.dataset).export
     stores = (
         own is not None
         and (own == plan.out or (not is_remote(own) and own.samefile(plan.out)))
         and bool(analysed_parts(plan.dataset))
     )
-    _cut(plan, address, Console(quiet=True, force_terminal=False), Checksums.of(plan.dataset) if stores else None)
+    _cut(plan, address, Console(quiet=True, force_terminal=False), Checksums.load(plan.dataset) if stores else None)
 
 
 def _describe_lag(request: Request) -> list[str]:
@@ -216,7 +218,7 @@ def _describe_lag(request: Request) -> list[str]:
     from faceloom._takedown.beside import Beside
 
     dataset = request.dataset
-    if (folder := Beside.of(dataset).export) is None:
+    if (folder := Beside.from_dataset(dataset).export) is None:
         return []
     record = read_record(folder)
     if record.complete and record.dataset == DatasetRecord.load(dataset).checksum:

@@ -41,7 +41,7 @@ class Hardware:
     gpus: Sequence[machine.Gpu] = ()
 
     @classmethod
-    def of_cluster(cls, address: str | None, *, checked: bool = False) -> "Hardware":
+    def from_cluster(cls, address: str | None, *, checked: bool = False) -> "Hardware":
         """The cluster that a run with ``address`` has, or would have. Starts none.
 
         Barred nodes count, unless only ``checked`` ones are wanted: a passing trouble must not choose a dataset's settings.
@@ -54,7 +54,7 @@ class Hardware:
         """The sum over all nodes."""
         return sum(node.get(resource, 0.0) for node in self.nodes)
 
-    def without(self, cpus: float, gib: float, node_gib: float = 0.0) -> "Hardware":
+    def subtract_reserved(self, cpus: float, gib: float, node_gib: float = 0.0) -> "Hardware":
         """What is left beside workers on the GPUs that take ``cpus`` and ``gib`` in all, and ``node_gib`` on each node.
 
         A node gives at most half of its own.
@@ -142,7 +142,7 @@ def pool_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
     face_gib, flow_gib = worker_gib(config, on_gpus)
     totals = {kind: hardware.total(kind) for node in hardware.nodes for kind in node}
     measuring = _measure_workers(config, totals) if totals.get("GPU") else 0
-    for_faces = hardware.without(0, measuring * measure_gib(config), shared_gib(config, on_gpus))
+    for_faces = hardware.subtract_reserved(0, measuring * measure_gib(config), shared_gib(config, on_gpus))
     sharing = max(_workers_per_gpu(hardware, flow_gib), 2 if config.run.face.gpus or measuring else 1)
     gpus = config.run.flow.gpus or 1 / sharing
     if on_gpus:
@@ -150,7 +150,7 @@ def pool_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
         workers = config.run.flow.workers or max(1, fits(left, gpus))
         # Face workers set the pace, so flow workers wait for a part of their time.
         flow = min(1.0, math.ceil(_FLOW_SHARE * hardware.total("CPU") / workers * 4) / 4) or 1.0
-        for_faces = for_faces.without(workers * flow, workers * flow_gib)
+        for_faces = for_faces.subtract_reserved(workers * flow, workers * flow_gib)
         face = _cpus(face_gib, for_faces.nodes, 1.0)
     else:
         # Pools share a core only if both have real work for it.

@@ -31,5 +31,5 @@ def updating(dataset: Path, export: Path) -> Iterator[None]:
         yield
         return
     with make_job(dataset, export, "review") as job:
-        job.note(step="updating the export")
+        job.update_state(step="updating the export")
         yield

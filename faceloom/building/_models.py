@@ -22,10 +22,10 @@ class BuildModels:
     configs: Sequence[CurationConfig]
 
     @classmethod
-    def of(cls, recipe: Recipe) -> "BuildModels":
+    def from_recipe(cls, recipe: Recipe) -> "BuildModels":
         """Raises :class:`UserError` for options that a build would refuse."""
         # Without hardware, a recipe has the flow of a cluster with GPUs.
-        configs = [recipe.settings(), recipe.settings(Hardware([]))]
+        configs = [recipe.make_config(), recipe.make_config(Hardware([]))]
         # Crops that are chosen again for an export need no other models than those of curation.
         of_export = {} if recipe.target is None else models_of(target_of(recipe.target, None), None)
         return cls([*dict.fromkeys([*(name for config in configs for name in weights(config)), *of_export])], configs)

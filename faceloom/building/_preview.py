@@ -36,19 +36,19 @@ def show_plan(setup: Setup, machine: str | None, hours: float | None) -> None:
 
     other = None if machine is None else described(machine)
     if damaged := find_damaged(setup.request.dataset, thorough=setup.request.repair):
-        setup.say([f"to be repaired first: {name_blocks(damaged)}; the rest can be planned afterwards"])
+        setup.print_lines([f"to be repaired first: {name_blocks(damaged)}; the rest can be planned afterwards"])
         return
     require("folder", setup.request.dataset)
-    with setup.listing(downloads=False) as manifest:
+    with setup.temporary_manifest(downloads=False) as manifest:
         setup.prompts.check(downloads=False)
         plan, sizes = setup.fit_plan(manifest, None, other)
         if is_connected():
             require("source", *plan._list_first_files())
         _print_plan(setup, _add_siglip(plan), sizes, other)
-        setup.say(setup.neighbours.plan_lines())
-        hardware = other or Hardware.of_cluster(setup.request.address)
-        setup.say(forecast_lines(setup.request, setup.options, plan, hardware, sizes, hours))
-        setup.say(f"missing: {model}" for model in plan._lacking)
+        setup.print_lines(setup.neighbours.format_plan_lines())
+        hardware = other or Hardware.from_cluster(setup.request.address)
+        setup.print_lines(forecast_lines(setup.request, setup.options, plan, hardware, sizes, hours))
+        setup.print_lines(f"missing: {model}" for model in plan._lacking)
 
 
 def estimate(setup: Setup, clips: int) -> "Budget":
@@ -58,18 +58,18 @@ def estimate(setup: Setup, clips: int) -> "Budget":
     """
     from faceloom.building.budget import budget
 
-    with setup.listing() as manifest:
+    with setup.temporary_manifest() as manifest:
         fetch_large_models(setup.config)
         setup.prompts.check(downloads=False)
         setup.wanted.refuse_without_photos(setup.config)
         plan, sizes = setup.join_cluster(manifest, setup.prepare_plan(setup.config, manifest, stores=False))
         _print_plan(setup, plan, sizes)
-        earlier = Earlier.of(*setup.reused) if setup.reused else None
+        earlier = Earlier.from_datasets(*setup.reused) if setup.reused else None
         with progress_display(setup.console, "deciding a sample") as report:
             estimated = budget(plan, clips, lambda trial: Runner(trial, sizes, report, earlier).run())
     setup.console.print(estimated.table())
     if setup.request.target is not None:
-        setup.say(["note: the estimate is for the dataset; the export takes more time and space"])
+        setup.print_lines(["note: the estimate is for the dataset; the export takes more time and space"])
     return estimated
 
 
@@ -85,8 +85,8 @@ def _print_plan(setup: Setup, plan: CurationPlan, sizes: PoolSizes, other: Hardw
     table = plan_table(plan, setup.count_resources(other), sizes)
     if plan._before is not None:
         relisting = Relisting(request, plan, setup.sources)
-        setup.say(relisting.lines())
-        for name, counts in {"sources": setup.sources.counts, "rows": relisting.count()}.items():
+        setup.print_lines(relisting.describe_changes())
+        for name, counts in {"sources": setup.sources.counts, "rows": relisting.count_changes()}.items():
             table.add_row(name, ", ".join(f"{count:,} {what}" for what, count in counts.items()))
     if options := setup.options:
         shape = f"; {options.size}, {options.framing}" if options.size else ""
@@ -95,10 +95,10 @@ def _print_plan(setup: Setup, plan: CurationPlan, sizes: PoolSizes, other: Hardw
         table.add_row(
             "export", Text(f"{request.export}: {in_words(options.frames)} frames for {request.target}{shape}")
         )
-    if prompts := setup.prompts.in_words():
+    if prompts := setup.prompts.describe():
         table.add_row("prompts", Text(prompts))
     if request.person:
-        table.add_row("person", Text(setup.wanted.in_words(plan.config)))
+        table.add_row("person", Text(setup.wanted.describe(plan.config)))
     if setup.transcripts is not None:
         table.add_row("words", "samples without a transcript get one")
     setup.console.print(table)

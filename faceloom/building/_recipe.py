@@ -63,7 +63,7 @@ class Recipe:
     control: str | Sequence[str] | None = None
     silent_share: float | None = None
 
-    def settings(self, hardware: Hardware | None = None, begun: Mapping[str, Any] | None = None) -> CurationConfig:
+    def make_config(self, hardware: Hardware | None = None, begun: Mapping[str, Any] | None = None) -> CurationConfig:
         """The settings of a new build, or of one that was ``begun`` with this tree of settings.
 
         Without ``hardware``, flow, devices and pools have the defaults of ``curate``. None of these affects what is selected.
@@ -71,7 +71,7 @@ class Recipe:
         defaults = self._defaults() if begun is None else begun
 
         def complete(*fitted: Mapping[str, Any]) -> CurationConfig:
-            config = self._loaded(defaults, *fitted)
+            config = self._load_config(defaults, *fitted)
             if begun is not None:  # a user's config that extends the packaged one would bring later choices
                 config = _keep_weights(config, _read_weights(begun))
                 if self.config is not None:
@@ -92,12 +92,12 @@ class Recipe:
             asked = complete(networks, measuring)
         return complete(networks, measuring, pool_settings(asked, hardware))
 
-    def turns_on(self, section: str, name: str) -> bool:
+    def is_enabled_by_user(self, section: str, name: str) -> bool:
         """Whether the user's config or overrides turn this setting on, whatever its default is."""
-        config = self._loaded(self._defaults(), {section: {name: False}})
+        config = self._load_config(self._defaults(), {section: {name: False}})
         return bool(getattr(getattr(config, section), name))
 
-    def crops(self, target: Target, known: ExportConfig, lengths: Lengths) -> ExportConfig:
+    def make_crops(self, target: Target, known: ExportConfig, lengths: Lengths) -> ExportConfig:
         """The sizes and the framing of the export; those of ``known`` where none are asked for."""
         crops = crops_of(target, self.size, self.framing or known.framing, known, lengths)
         assert crops is not None  # a build always has the model's own sizes
@@ -111,7 +111,7 @@ class Recipe:
         if self.target is None and (option := next((name for name in given if given[name] is not None), None)):
             raise UserError(f"{option} is for the clips of another trainer; name that with --for, or leave it out")
 
-    def _loaded(self, *defaults: Mapping[str, Any]) -> CurationConfig:
+    def _load_config(self, *defaults: Mapping[str, Any]) -> CurationConfig:
         """The user's settings, on top of the trees ``defaults``."""
         # As the user's config, the recipe would undo what is fitted to trainer and hardware.
         is_recipe = self.config == NAME and not Path(NAME).is_file()
@@ -123,8 +123,8 @@ class Recipe:
         del tree["face"]["per"]  # it depends on the hardware, and so does the rest of the flow
         tree["flow"] = {"subtract_camera": tree["flow"]["subtract_camera"]}
         sound = tree.pop("sound")
-        given = self._loaded(tree, {"sound": {"measure": True}})
-        if not (given.run.store_analysis and given._every_second):
+        given = self._load_config(tree, {"sound": {"measure": True}})
+        if not (given.run.store_analysis and given._fills_shots):
             del tree["people"]  # embeddings belong to lanes, and are kept in the analysis
         if "max_hand_share" in given.occlusion.model_fields_set and given.occlusion.max_hand_share < 1:
             del tree["occlusion"]["hands"]  # the user's limit needs the search
@@ -142,9 +142,9 @@ class Recipe:
     def _for_trainer(self, name: str, tree: dict[str, Any], sound: dict[str, Any]) -> dict[str, Any]:
         """``tree`` with windows as long as the trainer's clips, with its crops, and with ``sound`` if it trains on audio."""
         target = target_of(name, self.fps)
-        given = self._loaded()
+        given = self._load_config()
         lengths = resolve_lengths(target, self.frames or target.usual_frames)
-        crops = self.crops(target, self._loaded({"export": tree["export"]}).export, lengths)
+        crops = self.make_crops(target, self._load_config({"export": tree["export"]}).export, lengths)
         small = None if self.size or given.export.sizes else target._choose_small_size(lengths, crops.sizes)
         if given.export.small_size not in (None, small):
             choices = f"{list(small)} or null" if small else "null with this trainer, length and size"
@@ -152,7 +152,7 @@ class Recipe:
         for frames in lengths:
             target.refuse_length(frames)
             frames_of(name, target, frames, _LONGEST_S)
-        target._trainer.refuse_buckets(lengths, crops.sizes)
+        target._trainer.validate_buckets(lengths, crops.sizes)
         written = [*map(target.written, lengths)]
         fps = given.video.fps
         window = {
@@ -171,12 +171,12 @@ class Recipe:
         tree["window"] |= {key: max(frames, given.window.min_frames) for key, frames in window.items()}
         tree["quality"]["repeat_fps"] = target.fps
         if target.hears:
-            tree["sound"] = sound | {"required": True, **audio_limits(self._loaded({"sound": sound}).sound)}
+            tree["sound"] = sound | {"required": True, **audio_limits(self._load_config({"sound": sound}).sound)}
             tree["sound"]["allow_silent"] = bool(self.silent_share)
             tree["measures"]["acoustics"] = {}
             if not self.other_voices:  # what the export would leave out is not worth encoding
                 tree["measures"]["speaker"] = dict(SPEAKER_RULES)
-        if target._has_words:
+        if target._has_transcripts:
             tree["measures"]["transcript"] = {}
-            tree["measures"] |= transcript_settings(self._loaded(tree)).get("measures", {})
+            tree["measures"] |= transcript_settings(self._load_config(tree)).get("measures", {})
         return tree

@@ -20,14 +20,16 @@ def repair(setup: Setup) -> None:
     request = setup.request
     with attempts(setup.config.storage):
         if parts := find_damaged(request.dataset, thorough=request.repair):
-            config = request.recipe.settings(Hardware.of_cluster(request.address), request.begun_with())
+            config = request.recipe.make_config(Hardware.from_cluster(request.address), request.read_stored_settings())
             if config.people.photos:  # the blocks skipped other people
                 listed = next(_list_manifests(setup), None)
-                wanted = Wanted.of(request, config, listed.file, (), downloads=True) if listed else Wanted(request)
-                wanted.refuse_without_photos(config := wanted.fitted(config))
+                wanted = (
+                    Wanted.from_request(request, config, listed.file, (), downloads=True) if listed else Wanted(request)
+                )
+                wanted.refuse_without_photos(config := wanted.apply_to_config(config))
             with progress_display(setup.console, "repairing") as report:
                 lines = repair_blocks(request.dataset, parts, config, _list_manifests(setup), request.address, report)
-            setup.say(lines)
+            setup.print_lines(lines)
 
 
 def _list_manifests(setup: Setup) -> Iterator[Manifest]:

@@ -115,7 +115,7 @@ class Request:
         return Recipe(**{field.name: getattr(self, field.name) for field in fields(Recipe)})
 
     @property
-    def origins(self) -> str:
+    def reused_build_names(self) -> str:
         """The reused builds, for messages."""
         return " and ".join(map(str, self.reuse))
 
@@ -140,11 +140,11 @@ class Request:
     def export(self) -> Path:
         return self.out / EXPORT_FOLDER
 
-    def begun_with(self) -> dict[str, Any] | None:
+    def read_stored_settings(self) -> dict[str, Any] | None:
         """The settings of the dataset in ``out``, as far as they are not defaults; None if there is none yet."""
         return read_settings(self.dataset)
 
-    def export_options(self, config: CurationConfig) -> ExportOptions | None:
+    def make_export_options(self, config: CurationConfig) -> ExportOptions | None:
         """What is exported from a dataset with ``config``; None without a target.
 
         Raises :class:`UserError` for all that would stop the export, so that nobody learns of it after days of curation.
@@ -182,8 +182,8 @@ class Request:
             seconds = min(seconds, config.export.seconds - 0.5 / target.fps)
         wanted = self.frames or (before and before.lengths) or None
         frames = _lengths_in(self.target, target, wanted, config, window_seconds(config) if wanted else seconds)
-        crops = self.recipe.crops(target, (before and before.crops) or config.export, frames)
-        target._trainer.refuse_buckets(frames, crops.sizes)
+        crops = self.recipe.make_crops(target, (before and before.crops) or config.export, frames)
+        target._trainer.validate_buckets(frames, crops.sizes)
         if before is not None and before.crops is None and not (self.size or self.framing):
             options = ExportOptions(frames, None, None)
         else:
@@ -196,7 +196,7 @@ class Request:
             had = f"with {before.selection}" if before.selection else "without caps or --take"
             raise _OtherRunError(f"{self.export} holds an export {had}; move it away, or choose another --out")
         if selection := before.selection if before else self.selection:
-            selection.refuse_shorter(target.written(frames[-1]) / target.fps)
+            selection.check_fits_one_sample(target.written(frames[-1]) / target.fps)
         if self.voice_references:
             refuse_voices(self.target, self.dataset, config)
             if before is not None and not before.voice_references:
@@ -234,7 +234,7 @@ class Request:
         if not (self.other_voices and target.hears):
             return before is not None and before.other_voices
         limits = config.measures.get("speaker", {})
-        if self.begun_with() is not None and all(limits.get(name) is not None for name in SPEAKER_RULES):
+        if self.read_stored_settings() is not None and all(limits.get(name) is not None for name in SPEAKER_RULES):
             raise _OtherRunError(f"--other-voices: {self.dataset} was begun without them; choose another --out")
         if before is not None and not before.other_voices:
             raise _OtherRunError(
@@ -244,7 +244,7 @@ class Request:
 
 
 def read_settings(dataset: Path) -> dict[str, Any] | None:
-    """As :meth:`Request.begun_with`, for any ``dataset``."""
+    """As :meth:`Request.read_stored_settings`, for any ``dataset``."""
     if not (dataset / RECORD_NAME).exists():
         return None
     tree = other_than_default(recorded_config(DatasetRecord.load(dataset).in_work(dataset).config))

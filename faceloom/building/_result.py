@@ -128,7 +128,7 @@ def _count_outcomes(root: Path) -> dict[str, Any]:
     examples = dict[str, tuple[str, str]]()
     clips = Counter[str]()
     failures = dict[str, str]()
-    for batch in ClipTable(root).batches(_COLUMNS):
+    for batch in ClipTable(root).iter_batches(_COLUMNS):
         counts = pc.value_counts(manifest_rows(batch)["outcome"]).to_pylist()
         clips.update({each["values"]: each["counts"] for each in counts})
         of_photos = pc.and_(are_photos(batch["path"]), pc.not_equal(batch["outcome"], "kept"))

@@ -42,7 +42,7 @@ class EarlierBuild:
     new: Path
 
     @classmethod
-    def at(cls, given: Path, new: Path) -> "EarlierBuild":
+    def from_path(cls, given: Path, new: Path) -> "EarlierBuild":
         """``given`` is the folder of a build, or its dataset. Raises :class:`UserError` if it is neither, or the new one."""
         dataset = find_dataset(given)
         if RECORD_NAME not in file_names(dataset):
@@ -67,7 +67,7 @@ class EarlierBuild:
         read_decisions(dataset)  # a bad line is refused now, and not after the curation
         return cls(dataset, new)
 
-    def overrides(self, config: CurationConfig) -> list[str]:
+    def list_required_overrides(self, config: CurationConfig) -> list[str]:
         """What a new build with ``config`` must set so that its clips are those that were analysed."""
         return same_pieces(self.dataset, config) if analysed_parts(self.dataset) else []
 
@@ -76,7 +76,7 @@ class EarlierBuild:
         if not analysed_parts(self.dataset):
             return []
         config = recorded_config(DatasetRecord.load(self.dataset).config)
-        asked = recipe.settings()
+        asked = recipe.make_config()
         is_reused = {
             "analysis": True,
             "samples": not (recipe.target or asked.sample_video.model_fields_set),
@@ -89,10 +89,10 @@ class EarlierBuild:
             row.override
             for row in HISTORY
             if row.inherited_with and is_reused[row.inherited_with] and was[row.key] == row.value
-            if not (row.value is False and recipe.turns_on(*row.key.split(".")))
+            if not (row.value is False and recipe.is_enabled_by_user(*row.key.split(".")))
         ]
 
-    def taken_down(self) -> KeptOut:
+    def read_takedowns(self) -> KeptOut:
         """What was taken down from the earlier dataset, and so stays out of the new one. Writes nothing.
 
         Raises :class:`UserError` if the new one may have such clips already.
@@ -127,8 +127,8 @@ class EarlierBuild:
                 )
 
     def pass_on_takedowns(self) -> None:
-        """Give the new dataset the receipts of the earlier one. Raises :class:`UserError` like :meth:`taken_down`."""
-        if not kept_out(self.new).find_lacking(self.taken_down().keys):
+        """Give the new dataset the receipts of the earlier one. Raises :class:`UserError` like :meth:`read_takedowns`."""
+        if not kept_out(self.new).find_lacking(self.read_takedowns().keys):
             return
         make_folder(self.new)
         with writing(self.new, "build", "build"):
@@ -142,10 +142,10 @@ class EarlierBuild:
         """Tell each dataset of the other: before the new one's first block, and again once it has an id."""
         record = DatasetRecord.load(self.new) if RECORD_NAME in file_names(self.new) else None
         new_id = record._id if record and record.complete else None
-        register(self.dataset, Derivative.at(self.dataset, "second cut", self.new, new_id))
+        register(self.dataset, Derivative.from_output(self.dataset, "second cut", self.new, new_id))
         record_origin(self.new, self.dataset)
 
-    def notes(self) -> list[str]:
+    def list_notes(self) -> list[str]:
         """What the user should know before the run."""
         notes = []
         if not analysed_parts(self.dataset):
@@ -155,7 +155,7 @@ class EarlierBuild:
             notes.append(f"what was taken down from {self.dataset} stays out of this build{whole}")
         return notes
 
-    def notes_on_left(self) -> list[str]:
+    def describe_uninherited(self) -> list[str]:
         """What was chosen in the earlier dataset or added to it, and is missing in the new one."""
         notes = []
         if has_choice(read_people(self.dataset, ["chosen"])) and not has_choice(read_people(self.new, ["chosen"])):

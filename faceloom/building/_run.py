@@ -81,13 +81,15 @@ class Build:
         steps = StepDisplay(console, hidden=_list_unasked_steps(setup), job=job)
         check_contents(request.dataset, cuts_stills=request.stills is not None)
         repair(setup)
-        setup.say(resume_cuts(request.dataset, request))
+        setup.print_lines(resume_cuts(request.dataset, request))
         steps.announce(Step.LIST)
-        with showing_counts(steps.count), setup.listing() as manifest:
+        with showing_counts(steps.report_progress), setup.temporary_manifest() as manifest:
             beyond_limit = steps.run(Step.CURATE, curate, setup, manifest, self._log.open)
             job.begin_last_steps()
             steps.run(Step.CATALOGUE, update_catalogue, request.dataset, setup.sources.reads_analysis)
-            updated = take_steps(request.dataset, request, setup, steps, setup.say, lambda: export(setup, steps.count))
+            updated = take_steps(
+                request.dataset, request, setup, steps, setup.print_lines, lambda: export(setup, steps.report_progress)
+            )
             job.end_last_steps()
             if request.target is not None:
                 settle_job(job_path(request.export, EXPORT))
@@ -97,7 +99,7 @@ class Build:
             advice = steps.run(Step.ADVICE, _try_other_settings, setup, totals.result)
             notes = steps.run(Step.NOTES, inspect_samples, setup)
             summary = summarise(setup, beyond_limit, updated, totals, advice, notes)
-        setup.say(["", *summary])
+        setup.print_lines(["", *summary])
         return self._conclude(totals, updated.exported)
 
     def _conclude(self, totals: Totals, exported: Exported) -> BuildResult:

@@ -71,15 +71,15 @@ class Setup:
         self.console = console
         self.said: list[str] = []
         self._parts: list[Part] = []
-        self._begun = request.begun_with()
-        found = (EarlierBuild.at(given, request.dataset) for given in request.reuse)
+        self._begun = request.read_stored_settings()
+        found = (EarlierBuild.from_path(given, request.dataset) for given in request.reuse)
         self.earlier = list({resolve(each.dataset): each for each in found}.values())
         self.reused = [each.dataset for each in self.earlier]
-        self._notes = [note for each in self.earlier for note in each.notes()]
+        self._notes = [note for each in self.earlier for note in each.list_notes()]
         if self.earlier and self._begun is None:
             first = self.earlier[0]
             name = request.reuse[0]
-            if pieces := first.overrides(request.recipe.settings()):
+            if pieces := first.list_required_overrides(request.recipe.make_config()):
                 request = replace(request, overrides=[*pieces, *request.overrides])
                 self._notes.append(f"long videos are cut into the same pieces as in {name} (--set {pieces[0]})")
             if kept := first.inherit_settings(request.recipe):
@@ -88,12 +88,12 @@ class Setup:
         self.request = recall_stills(request, self.reused, is_begun=self._begun is not None)
         if self.request.stills and self._begun is None:
             self.request = replace(self.request, overrides=["people.short_shots=true", *request.overrides])
-        self.config = self.request.recipe.settings(begun=self._begun)
-        self.say(tell_idle(self.config))
+        self.config = self.request.recipe.make_config(begun=self._begun)
+        self.print_lines(tell_idle(self.config))
         if request.target is None and self._begun is None and self.config.landmarks.backend != "smirk":
-            self.say([_NOT_SMIRK])
+            self.print_lines([_NOT_SMIRK])
         with self._offering_second_cut():
-            self.options = request.export_options(self.config)
+            self.options = request.make_export_options(self.config)
         refuse_stills(request, self.config)
         self.prompts = Prompts(request, self.reused, new=self._begun is None)
         if self.transcripts is not None:
@@ -104,7 +104,7 @@ class Setup:
             refuse_foreign(request.manifest, is_manifest)
 
     @contextmanager
-    def listing(self, *, downloads: bool = True) -> Iterator[Path]:
+    def temporary_manifest(self, *, downloads: bool = True) -> Iterator[Path]:
         """Yield a temporary manifest of the footage. Errors in the block name the footage in its place.
 
         Sets ``sources``, ``neighbours`` and ``wanted``, and adds the photos of ``--person`` to ``config``. The photos are
@@ -122,7 +122,7 @@ class Setup:
                 self.sources = compare_sources(
                     self.request, manifest, self.reused, self._join_running_cluster, self._parts
                 )
-                self.say(self.sources.lines)
+                self.print_lines(self.sources.lines)
                 for each in self.earlier:
                     each.refuse_renamed(manifest)
                 given = is_given_manifest(footage, self.request.columns)
@@ -135,10 +135,10 @@ class Setup:
                     dataset=self.request.dataset,
                     join=self._join_running_cluster,
                 )
-                self.say(advise_ingest(self.neighbours.corpora))
-                self.wanted = Wanted.of(self.request, self.config, manifest, self.reused, downloads=downloads)
-                self.config = self.wanted.fitted(self.config)
-                self.say(self.wanted.notes)
+                self.print_lines(advise_ingest(self.neighbours.corpora))
+                self.wanted = Wanted.from_request(self.request, self.config, manifest, self.reused, downloads=downloads)
+                self.config = self.wanted.apply_to_config(self.config)
+                self.print_lines(self.wanted.notes)
                 yield manifest
             except UserError as error:
                 raise UserError(str(error).replace(str(manifest), self.request.footage_names)) from None
@@ -164,10 +164,10 @@ class Setup:
 
     def _list_footage(self, manifest: Path) -> None:
         try:
-            self.say(self.write_listing(manifest))
+            self.print_lines(self.write_listing(manifest))
         except UserError:
             if self._begun is not None:
-                self.say(name_missing(self.request))
+                self.print_lines(name_missing(self.request))
             raise
 
     def prepare_plan(
@@ -187,7 +187,7 @@ class Setup:
         request = self.request
         reading = Reading(most_read, request.dataset if stores else None, self._join_running_cluster)
         inherited = KeptOut(
-            frozenset().union(*(each.taken_down().keys for each in self.earlier))
+            frozenset().union(*(each.read_takedowns().keys for each in self.earlier))
         )  # a plan gets no receipts
         with self.console.status("reading the lengths of the clips"), self._offering_second_cut():
             plan = _prepare(
@@ -238,20 +238,20 @@ class Setup:
         Without an ``earlier`` plan, this one is only to be shown.
         """
         resources = self.count_resources(other)
-        hardware = other or Hardware.of_cluster(self.request.address)
+        hardware = other or Hardware.from_cluster(self.request.address)
         begun = self._begun is not None
-        config = self.wanted.fitted(self.request.recipe.settings(hardware, self._begun))
+        config = self.wanted.apply_to_config(self.request.recipe.make_config(hardware, self._begun))
         most_read = math.inf if earlier else _PLANNED_FILES
         plan = self.prepare_plan(config, manifest, earlier, most_read, stores=False, is_shown=earlier is None)
         sizes = pool_sizes(config.run, resources, config)
-        working = other or Hardware.of_cluster(self.request.address, checked=True)
-        self.say(choice_lines(plan.config, working, sizes, begun=begun))
+        working = other or Hardware.from_cluster(self.request.address, checked=True)
+        self.print_lines(choice_lines(plan.config, working, sizes, begun=begun))
         notes = [*self._notes, *plan_notes(plan, config), memory_note(config, hardware), large_block(plan.config)]
         notes += [
             whisper_note(config, hardware),
             None if _cuda_fault(hardware) else measures_on_cpus(config, resources),
         ]
-        self.say(f"note: {note}" for note in [*notes, *inside_noise(config.motion)] if note)
+        self.print_lines(f"note: {note}" for note in [*notes, *inside_noise(config.motion)] if note)
         return plan, sizes
 
     def join_cluster(self, manifest: Path, plan: CurationPlan) -> tuple[CurationPlan, PoolSizes]:
@@ -262,13 +262,13 @@ class Setup:
         connect(self.request.address)
         if is_checking():
             require("source", *plan._list_first_files())
-        if self.request.target is not None and plan.config.storage.kept_mib and plan._listed._has_urls():
+        if self.request.target is not None and plan.config.storage.kept_mib and plan._original_manifest._has_urls():
             self._until_the_end.enter_context(keeping_sources(plan.config.storage))
         plan, sizes = self.fit_plan(manifest, plan)
         bring_to_node(flow_weights(plan.config))
         return plan, sizes
 
-    def say(self, lines: Iterable[str]) -> None:
+    def print_lines(self, lines: Iterable[str]) -> None:
         """Print ``lines`` without wrapping them."""
         for line in filter_advice(lines):
             self.said.append(line)

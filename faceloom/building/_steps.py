@@ -62,7 +62,7 @@ class StepDisplay:
         """Say that ``step`` begins."""
         self._name, self._throttle, self._spinner = step.value, Throttle(), None
         if self._job is not None:
-            self._job.note(step=step.value)
+            self._job.update_state(step=step.value)
         if step in self._shown:
             self._print(f"step {self._shown.index(step) + 1} of {len(self._shown)}: {step.value}")
             logger.info("step started: %s", step.value, extra={"step": step.value})
@@ -77,7 +77,7 @@ class StepDisplay:
         with self._console.status(step.value) as self._spinner:
             return work(*args, **kwargs)
 
-    def count(self, done: int, total: int | None, unit: str = "block") -> None:
+    def report_progress(self, done: int, total: int | None, unit: str = "block") -> None:
         """Show how far the current step is: in the log every 10 s, and beside its spinner or else as a line."""
         now = time.monotonic()
         is_due = self._throttle.is_due(done)

@@ -37,12 +37,12 @@ class LateTranscripts:
     @classmethod
     def split_off(cls, request: Request) -> tuple[Request, "LateTranscripts | None"]:
         """The request for curation, which would refuse settings of a measure that it began without, and what is left."""
-        begun = request.begun_with()
+        begun = request.read_stored_settings()
         if begun is None or TRANSCRIPT in begun.get("measures", {}):
             return request, None
         target = None if request.target is None else target_of(request.target, None)
         is_off = any(each.replace(" ", "").lower() == f"measures.{TRANSCRIPT}=false" for each in request.overrides)
-        needed = target is not None and target._has_words and not (target._packed and is_off)
+        needed = target is not None and target._has_transcripts and not (target._packed and is_off)
         if not needed and _stored(request.dataset) is None:
             return request, None
         own = [each for each in request.overrides if each.strip().startswith(f"measures.{TRANSCRIPT}.")]
@@ -55,13 +55,13 @@ class LateTranscripts:
         if self.overrides:
             self._settings(config)
 
-    def add(self, config: CurationConfig, console: Console, address: str | None) -> None:
+    def transcribe_missing(self, config: CurationConfig, console: Console, address: str | None) -> None:
         """Transcribe the samples that have not been yet, on the workers of ``config``.
 
         Raises :class:`UserError`; if the words are not needed, it only says what went wrong.
         """
         before = _stored(self.dataset)
-        whole = before is not None and not before.shortfall(DatasetRecord.load(self.dataset))
+        whole = before is not None and not before.explain_unusable(DatasetRecord.load(self.dataset))
         if whole and not self.overrides:
             return
         try:

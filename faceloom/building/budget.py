@@ -126,7 +126,7 @@ def budget(plan: CurationPlan, count: int, decide: Callable[[CurationPlan], obje
 def _analysis_bytes(trial: Path, clips: int) -> npt.NDArray[np.float64]:
     """The bytes of the stored analysis of each of the ``clips`` of a trial, in any order."""
     blocks = (BlockAnalysis(trial, part) for part in analysed_parts(trial))
-    sizes = [block.stored_bytes(clip_id) for block in blocks for clip_id in block.clip_ids]
+    sizes = [block.count_stored_bytes(clip_id) for block in blocks for clip_id in block.clip_ids]
     return np.array([*sizes, *[0] * (clips - len(sizes))], np.float64)
 
 

@@ -97,7 +97,7 @@ def _add(
     @cache
     def find_hardware() -> Hardware:
         require("folder", dataset)
-        return Hardware.of_cluster(address)
+        return Hardware.from_cluster(address)
 
     console = text_console()
     say = partial(console.print, highlight=False, soft_wrap=True)

@@ -229,15 +229,15 @@ def what_if(
         if found:
             answer |= {**what_if_as_json(found.result), "moved_clips": list(map(_as_json, found.first))}
         if found and found.time:
-            answer["time"] = found.time.as_json() | (cut.report.time() if cut else {})
+            answer["time"] = found.time.as_json() | (cut.report.get_exact_totals() if cut else {})
         print_json(answer | ({"selection": cut.report.as_json() | {"command": cut.command}} if cut else {}))
     elif cut:
-        for line in cut.lines():
+        for line in cut.format_lines():
             text_console().print(line, highlight=False, soft_wrap=True)
     elif found:
         for part in what_if_tables(found.result):
             text_console().print(part, highlight=False)
-        for line in found.time.lines() if found.time else ():
+        for line in found.time.format_lines() if found.time else ():
             text_console().print(line, highlight=False, soft_wrap=True)
         if found.first:
             text_console().print(moves_table(found.first, moved, found.result.config), highlight=False)

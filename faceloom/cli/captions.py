@@ -111,7 +111,7 @@ def captions(
                 report=lambda done, of: status.update(f"writing captions: {done} of {of} parts"),
             )
     missing = found.pop("")
-    (changed, notes) = matched.judge() if matched else (0, [])
+    (changed, notes) = matched.summarise_effect() if matched else (0, [])
     if as_json:
         print_json({"captions": dict(found), "missing": missing} | ({"changed": changed} if matched else {}))
     else:

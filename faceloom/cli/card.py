@@ -25,5 +25,5 @@ def card(dataset: DatasetFolder) -> None:
         if not update_card(dataset):
             raise UserError(f"the card of {dataset} was not written")
     typer.echo(dataset / CARD_NAME)
-    if (export := Beside.of(dataset).export) and refresh_cards(dataset, export):
+    if (export := Beside.from_dataset(dataset).export) and refresh_cards(dataset, export):
         typer.echo(export / CARD_NAME)

@@ -234,7 +234,9 @@ def goes_on(manifest: Path, dataset: Path, settings: str, curating: list[str], e
     try:
         # The first build chose this setting by the hardware, and the next one keeps it.
         per = (read_settings(dataset) or {}).get("face", {}).get("per", "sample")
-        plan = prepare(Recipe(config=settings, overrides=[f"face.per={per}", *curating]).settings(), manifest, dataset)
+        plan = prepare(
+            Recipe(config=settings, overrides=[f"face.per={per}", *curating]).make_config(), manifest, dataset
+        )
         if plan.finished:
             prepare_encoding(config.load(EncodeConfig, "demo", encoding), dataset)
     except UserError:

@@ -82,7 +82,7 @@ def measure(
         replace=replace,
         plan=plan,
     )
-    typer.echo("\n".join(joined.lines("would add" if plan else "added")))
+    typer.echo("\n".join(joined.format_lines("would add" if plan else "added")))
     if joined.has_changed and not plan:
         for note in describe_old_choices(dataset, [column.name for column in joined.record.columns]):
             typer.echo(f"note: {note}", err=True)

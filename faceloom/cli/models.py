@@ -137,14 +137,14 @@ def _fetch_for_run(asked: str | None, source: str | None, overrides: Sequence[st
     from faceloom.exports.targets import TARGETS
 
     if asked is None or asked in TARGETS or source is not None:
-        needed = BuildModels.of(Recipe(asked, config=source, overrides=overrides, measures=measures))
+        needed = BuildModels.from_recipe(Recipe(asked, config=source, overrides=overrides, measures=measures))
         _fetch(needed.files)
         needed.fetch_large()
         return
     files = models_of(asked, overrides)
     # Only warnings: images are built with this command where the hub's cache, or the code of a measure, comes only later.
     try:
-        needed = BuildModels.of(Recipe(config=asked, overrides=overrides, measures=measures))
+        needed = BuildModels.from_recipe(Recipe(config=asked, overrides=overrides, measures=measures))
         files += needed.files
         needed.fetch_large()
     except UserError as error:

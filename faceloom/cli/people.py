@@ -47,7 +47,7 @@ def people(
             )
         replaced = Replaced(dataset, record)
         samples = read_traits(dataset, record)
-        current = replaced.without(lanes)
+        current = replaced.drop_replaced(lanes)
         kept_s = (samples.track.names.take(samples.track.codes), samples.seconds)
         found = list_people(current, *kept_s)
         # They are still in the tars, and a takedown needs their ids.

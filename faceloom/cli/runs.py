@@ -223,7 +223,7 @@ def _encode_layer(
         refuse_outside(address)
         fetch_vae(settings.codec)
     prepared = _prepare(settings, dataset, layer, is_shown=plan)
-    if note := SampleTable(dataset, prepared.base).training_note():
+    if note := SampleTable(dataset, prepared.base).describe_training_subset():
         advise(f"{note}; all are encoded, since that can change")
     for note in _describe_kept(prepared, settings):
         advise(note)

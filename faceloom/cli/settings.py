@@ -68,7 +68,7 @@ def settings(
         recipe = Recipe(target, frames, size, framing, other_voices, source, overrides or (), measures or ())
         recipe = replace(recipe, fps=fps, silent_share=silent_share)
         recipe.refuse_export_options()
-        loaded: config.Section = recipe.settings(Hardware.of_cluster(address))
+        loaded: config.Section = recipe.make_config(Hardware.from_cluster(address))
     else:
         given = {"--for": target, "--frames": frames, "--size": size, "--framing": framing, "--address": address}
         more = {"--other-voices": other_voices, "--fps": fps, "--silent-share": silent_share}

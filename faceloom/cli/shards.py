@@ -83,7 +83,7 @@ def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
         for name, nbytes in analysis.tables.items():
             table.add_row(f"  {name}", f"{nbytes / 1e6:.1f}")
         console.print(table)
-    if note := SampleTable(dataset).training_note():
+    if note := SampleTable(dataset).describe_training_subset():
         console.print(f"note: {note}", highlight=False, soft_wrap=True)
 
 
@@ -114,7 +114,7 @@ def shards_composition(
     record = DatasetRecord.load(dataset)
     table = SampleTable(dataset, record)
     traits = read_traits(dataset, record)
-    dropped = traits.among(table.left_out("not_dropped")["clip_id"])
+    dropped = traits.mask_clips(table.read_left_out("not_dropped")["clip_id"])
     shown = allowed = samples_meeting(table, traits, where) & ~dropped
     told: tuple[str, ...] = ()
     if selection is not None:
@@ -122,8 +122,8 @@ def shards_composition(
         told = choice_lines(traits, selection, allowed, shown)
     made = composition(traits.take(shown), top)
     if dropped.any():
-        made["notes"].append(f"not counted: {describe_barred(table.left_out('not_dropped'))}")
-    if note := table.training_note(traits.clip_id.filter(shown)):
+        made["notes"].append(f"not counted: {describe_barred(table.read_left_out('not_dropped'))}")
+    if note := table.describe_training_subset(traits.clip_id.filter(shown)):
         made["notes"].append(note)
     if not record.complete:
         made["notes"].append("the dataset is unfinished; these are the samples so far")

@@ -146,7 +146,7 @@ def _as_json(planned: "Takedown", found: "Found", receipt: str | None) -> dict[s
         "runs": [str(run.path) for run in planned.runs if run.origin == found.root],
         "left": [{"path": str(each.path), "kind": each.entry.kind, "problem": each.problem} for each in planned.left],
         "unexplained": [{"path": str(path), "problem": problem} for path, problem in planned.unexplained.items()],
-        "complete": not planned.count_left(),
+        "complete": not planned.count_unresolved(),
     }
 
 
@@ -182,10 +182,10 @@ def _verdict_lines(planned: "Takedown", *, plan: bool) -> Iterator[str]:
             whose = f"an origin of {each.origin}" if each.entry.through else each.origin
             yield f"  {each.path}: {each.problem or f'{each.entry.kind} of {whose}'}"
     yield from (f"warning: {path}: {problem}" for path, problem in planned.unexplained.items())
-    if "unsearched" in planned.count_left():
+    if "unsearched" in planned.count_unresolved():
         yield "if you have looked through what was not searched, and it is not there, add --checked"
     verb = "would be" if plan else "is"
-    left = ", ".join(counted(count, _LEFT[name]) for name, count in planned.count_left().items())
+    left = ", ".join(counted(count, _LEFT[name]) for name, count in planned.count_unresolved().items())
     yield (
         f"the takedown {verb} incomplete: {left}" if left else f"the takedown {verb} complete for all that is recorded"
     )

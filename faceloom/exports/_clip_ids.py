@@ -20,7 +20,7 @@ class ClipIds:
         at = int(np.searchsorted(self._sorted, key := clip.encode()))
         return at < len(self) and bool(self._sorted[at] == key)
 
-    def skip(self, files: Iterator[tuple[str, str]]) -> Iterator[tuple[str, str]]:
+    def exclude_files(self, files: Iterator[tuple[str, str]]) -> Iterator[tuple[str, str]]:
         """Those ``files``, each a clip id and a path, whose ids are not among them."""
         while some := list(islice(files, 65_536)):
             keys = np.array([clip for clip, _ in some], "S16")

@@ -31,7 +31,7 @@ def find_export_jobs(out: Path) -> list[JobStatus] | None:
         return None
     # A build, a review or an earlier release may be its writer.
     if (found := sighting(lease_path(out))) is not None and found.at_work:
-        return [JobStatus.of(EXPORT, found)]
+        return [JobStatus.from_lease(EXPORT, found)]
     if read_record(out).complete:
         return []
-    return [JobStatus.of(EXPORT, found) if found else JobStatus(EXPORT, EXPORT, "stopped")]
+    return [JobStatus.from_lease(EXPORT, found) if found else JobStatus(EXPORT, EXPORT, "stopped")]

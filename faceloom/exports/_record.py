@@ -68,20 +68,20 @@ class ExportRecord(SealedRecord):
     shards: tuple[str, ...] = Field((), exclude_if=lambda shards: not shards)
     """A hash for each of the dataset's tars. They stay the same if its record is lost and made again."""
 
-    def _is_of(self, base: DatasetRecord) -> bool:
+    def _is_from_dataset(self, base: DatasetRecord) -> bool:
         """Whether this export was made of the dataset ``base``: as it is, as it was, or before a backup was restored."""
         if self.dataset in (base.checksum, *base.continues) or self.dataset_id == base._id:
             return True
-        return bool(self.shards) and not self._find_stale(base)
+        return bool(self.shards) and not self._find_stale_parts(base)
 
-    def _find_stale(self, base: DatasetRecord) -> list[int]:
+    def _find_stale_parts(self, base: DatasetRecord) -> list[int]:
         """The parts that were made in another history of the dataset, from blocks that it does not have."""
         if self.dataset in (base.checksum, *base.continues):
             return []
         now = dict(enumerate(_hash_shards(base)))
         return [part for part, then in enumerate(self.shards) if then != now.get(part)]
 
-    def _following(self, base: DatasetRecord) -> "ExportRecord":
+    def _with_dataset_state(self, base: DatasetRecord) -> "ExportRecord":
         """The record for the present state of its dataset."""
         if self.dataset == base.checksum:
             return self

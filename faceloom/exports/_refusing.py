@@ -54,7 +54,7 @@ def _remove_files(dataset: Path, out: Path) -> bool:
         for folder in () if is_remote(out) else sorted(filter(Path.is_dir, out.rglob("*")), reverse=True):
             folder.rmdir()
         remove_files([record])  # last: without it, what lies in the folder is somebody else's
-    entry = dataset / DERIVATIVES_FOLDER / Derivative.at(dataset, "export", out).name
+    entry = dataset / DERIVATIVES_FOLDER / Derivative.from_output(dataset, "export", out).name
     with suppress(OSError):  # the dataset may be read-only, or have other derivatives
         remove_files([entry])
         if not is_remote(dataset):

@@ -340,7 +340,7 @@ def _of_other(
         if heard.seconds < needed - 0.001:
             what = f"{column} lasts {heard.seconds:.2f} s, not {needed:.2f}"
             yield Fault(what, loader.short_sound, "use the audio of the whole video")
-        if fault := heard.fault(column):
+        if fault := heard.find_level_fault(column):
             yield fault
         else:
             yield from of_voice(path, column, least / listing.fps)
@@ -371,7 +371,7 @@ def _of_other(
 def _of_control(column: str, path: Path, video: _Video | None, listing: Listing) -> Iterator[Fault]:
     """Faults of a control video or mask, whose frames are paired with those of ``video`` by their numbers."""
     loader = listing.target.loader
-    if listing.target._trainer.takes_as_control(path) and path.exists():
+    if listing.target._trainer.is_control_substitute(path) and path.exists():
         return
     control = _Video(column, path)
     if video is None:

@@ -124,7 +124,7 @@ class ClipCutter:
         self._compression = _USUAL if shapes is None else shapes.wanted.video
         self._even = shapes is not None and shapes.config.export.even_steps
         bring_to_node(models_of(target, shapes))
-        self._reframer = None if shapes is None or shapes.stored else Reframer(shapes)
+        self._reframer = None if shapes is None or shapes.matches_curation else Reframer(shapes)
         self._poses = Poses() if _has_skeleton(target) else None
         self._measured = sorted(target.parts & MEASURED)
         self._taker = Taker(self._root, storage, shapes, self._reframer)
@@ -134,7 +134,7 @@ class ClipCutter:
         """Write all files of the clip. There is no payload."""
         if kept.unfit:
             return Cut(kept, unfit=kept.unfit), None
-        names = self._target._files(kept.clip_id)
+        names = self._target._list_clip_files(kept.clip_id)
         try:
             with self._attempts.in_use():
                 return self._cut(kept, names), None
@@ -158,15 +158,15 @@ class ClipCutter:
             return Cut(kept, unfit=str(error))
         except Exception as error:
             of_item = isinstance(error, VideoError | DamageError | FetchError)
-            message = self._sources.told(message_of(error))
+            message = self._sources.scrub_message(message_of(error))
             return Cut(kept, Failure.of(error, clock.current, message, of_item=of_item))
 
     def _write_files(self, kept: KeptClip, names: list[str], clock: StepClock) -> Cut:
         target = self._target
         with clock.step("read"):
-            sample = self._field(kept, "meta.json")
+            sample = self._load_field(kept, "meta.json")
         try:
-            take = self._take(kept, sample, clock)
+            take = self._prepare_cut(kept, sample, clock)
         except (VideoError, FetchError):
             if not (mended := self._mend(kept, sample)):
                 raise
@@ -175,10 +175,10 @@ class ClipCutter:
         for name in names:
             make_folder((self._out / name).parent)
         with clock.step("sound"):
-            track = self._track(take)
+            track = self._read_audio_track(take)
             if "sound" in target.parts:
                 self._write_sound(take)
-            voice = self._voice(kept, take.sound_start_s, take.frames)
+            voice = self._find_voice_reference(kept, take.sound_start_s, take.frames)
         with clock.step("driver"):
             if target.paired:
                 self._write_driver(take, clock)
@@ -189,7 +189,7 @@ class ClipCutter:
                 origins["reference"] = origin
             if voice is not None:
                 sound, rate, origins["voice"] = voice
-                _write_wav(self._path("voice", kept), sound, rate)
+                _write_wav(self._output_path("voice", kept), sound, rate)
             kept = self._with_prompt(kept, take.sound_start_s, take.frames, has_voice=voice is not None)
             self._write_caption(kept, replace(take, kept=kept).describe(target.fps, origins) if target.together else {})
         return Cut(kept, None, None, take.crop.size, written, take.frames, origins, take.kept.caption)
@@ -206,21 +206,21 @@ class ClipCutter:
         meta = long_enough(sample, target.fps, self._lengths[-1])
         prompted = _judge_voices(kept, meta)
         start_s = sound_start_s(meta)
-        voice = self._voice(kept, start_s, frames)
-        for name in target._files(kept.clip_id):
+        voice = self._find_voice_reference(kept, start_s, frames)
+        for name in target._list_clip_files(kept.clip_id):
             make_folder((self._out / name).parent)
         for name, data in files.items():
             write_atomic(self._out / name, data)
         origins: dict[Kind, Origin] = {}
         if "reference" in target.parts:
-            found = self._taker.image(kept.clip_id, candidates, size, target.fps) if candidates else None
-            image, origin = found or take_own_frame(self._path("video", kept), kept, sample, meta["pts_s"][0])
-            _write_image(self._path("reference", kept), image)
+            found = self._taker.extract_image(kept.clip_id, candidates, size, target.fps) if candidates else None
+            image, origin = found or take_own_frame(self._output_path("video", kept), kept, sample, meta["pts_s"][0])
+            _write_image(self._output_path("reference", kept), image)
             if candidates:
                 origins["reference"] = origin
         if voice is not None:
             sound, rate, origins["voice"] = voice
-            _write_wav(self._path("voice", kept), sound, rate)
+            _write_wav(self._output_path("voice", kept), sound, rate)
         prompted = self._with_prompt(prompted, start_s, frames, has_voice=voice is not None)
         details = json.loads(replace_origins(files.get(target.file("caption", kept.clip_id), b"{}"), origins))
         self._write_caption(prompted, details | {"caption": prompted.caption})
@@ -232,7 +232,7 @@ class ClipCutter:
             return None
         if (precut := Stored.find(self._precut_path(sample, kept._judged.checksum if kept._judged else None))) is None:
             return None
-        written = precut.put_all(lambda part: self._path(part, kept))
+        written = precut.place_all_files(lambda part: self._output_path(part, kept))
         remove_precuts([precut.path], self._measured)
         return written
 
@@ -270,30 +270,30 @@ class ClipCutter:
         self._taker.close()
         self._attempts.close()
 
-    def _path(self, part: Part, kept: KeptClip) -> Path:
+    def _output_path(self, part: Part, kept: KeptClip) -> Path:
         return self._out / self._target.file(part, kept.clip_id)
 
-    def _video(
+    def _open_video_writer(
         self, part: Part, kept: KeptClip, sound: NDArray[np.float32] | None = None, rate: int = AUDIO_RATE
     ) -> AbstractContextManager[Mp4Writer]:
-        return _video(self._path(part, kept), self._target.fps, self._compression, sound, rate)
+        return _video(self._output_path(part, kept), self._target.fps, self._compression, sound, rate)
 
-    def _bytes(self, kept: KeptClip, name: str) -> bytes:
+    def _read_field_bytes(self, kept: KeptClip, name: str) -> bytes:
         return read_field(tar_path(self._root, kept.part), kept.entries[name])
 
-    def _field(self, kept: KeptClip, name: str) -> Any:
-        return decode_field(name, self._bytes(kept, name))
+    def _load_field(self, kept: KeptClip, name: str) -> Any:
+        return decode_field(name, self._read_field_bytes(kept, name))
 
-    def _take(self, kept: KeptClip, sample: dict[str, Any], clock: StepClock) -> Take:
-        """Open the source, and do :meth:`_choose`."""
+    def _prepare_cut(self, kept: KeptClip, sample: dict[str, Any], clock: StepClock) -> Take:
+        """Open the source, and do :meth:`_choose_frames_and_crop`."""
         with clock.step("read"):
-            landmarks = self._field(kept, "landmarks.u16.npy")
+            landmarks = self._load_field(kept, "landmarks.u16.npy")
             if self._shapes is None:  # black bars are refused without fetching anything
                 window_of(long_enough(sample, self._target.fps, self._lengths[-1]))
         probed = self._duplicates.probe(kept._judged or Judged(kept.clip), self._sources, clock)
-        return self._choose(kept, sample, landmarks, probed, clock)
+        return self._choose_frames_and_crop(kept, sample, landmarks, probed, clock)
 
-    def _choose(
+    def _choose_frames_and_crop(
         self, kept: KeptClip, sample: dict[str, Any], landmarks: NDArray[np.uint16], probed: Probe, clock: StepClock
     ) -> Take:
         """Choose frames and crop. Raises :class:`UnfitError` if there are none that the model can use."""
@@ -301,7 +301,7 @@ class ClipCutter:
         meta = long_enough(sample, target.fps, self._lengths[-1])
         crop = window_of(meta) if self._shapes is None else None
         with clock.step("probe"):
-            if Hearing.of_meta(meta).from_file and (target.track is not None or "sound" in target.parts):
+            if Hearing.from_meta(meta).from_file and (target.track is not None or "sound" in target.parts):
                 probed = with_audio(self._sources, kept.clip, probed, meta["audio_file_bytes"], clock)
             sample, meta = on_timeline(sample, probed), on_timeline(meta, probed)
             probed = as_curated(probed, meta)
@@ -314,7 +314,9 @@ class ClipCutter:
             landmarks = landmarks[: sample["n_valid"]]
         with clock.step("frame"):
             if self._reframer is not None:
-                crop, unfit = self._reframer.frame(probed, shown, target.fps, dequantise(landmarks), landmarks_s, meta)
+                crop, unfit = self._reframer.choose_crop(
+                    probed, shown, target.fps, dequantise(landmarks), landmarks_s, meta
+                )
                 if unfit and not kept._cut:
                     raise UnfitError(unfit)
         return Take(kept, meta, probed, shown, frames, crop or stored_frame(meta), landmarks, landmarks_s)
@@ -326,7 +328,7 @@ class ClipCutter:
             written = self._copy_or_write_videos(take, track, watch)
             self._judge_written(take, watch)
         except (UnfitError, VideoError):
-            for name in self._target._files(take.kept.clip_id):
+            for name in self._target._list_clip_files(take.kept.clip_id):
                 (self._out / name).unlink(missing_ok=True)
             raise
         return written
@@ -341,7 +343,7 @@ class ClipCutter:
         most = self._max_repeated_share
         if most is None or take.kept._cut or watch.is_far_below(most):
             return
-        self._judge_repeats(share_in(self._path("video", take.kept), take.frames, self._target.fps))
+        self._judge_repeats(share_in(self._output_path("video", take.kept), take.frames, self._target.fps))
 
     def _copy_or_write_videos(
         self, take: Take, track: NDArray[np.float32] | None, watch: RepeatWatch
@@ -354,7 +356,13 @@ class ClipCutter:
         probed = take.probed
         parts = {"video", *self._measured} | (target.parts & ({"face", "pose", "points"} if self._poses else {"face"}))
         inputs = {
-            "frames": [self._sources.identity(probed), probed.width, probed.height, take.shown, take.frames],
+            "frames": [
+                self._sources.get_combined_checksum(probed),
+                probed.width,
+                probed.height,
+                take.shown,
+                take.frames,
+            ],
             "target": [sorted(parts), target.fps, target.delay, target.track],
             "video": [take.crop, self._compression.model_dump(mode="json"), track],
             "face": [take.landmarks, take.landmarks_s, take.meta["source_wh"]] if len(parts) > 1 else None,
@@ -364,7 +372,7 @@ class ClipCutter:
             **({"even_steps": True} if self._even else {}),
             **({"measured": [*map(sha256_of, FACE_MODELS), bool(take.kept._cut)]} if self._measured else {}),
         }
-        paths: dict[str, Path] = {part: self._path(part, take.kept) for part in parts}
+        paths: dict[str, Path] = {part: self._output_path(part, take.kept) for part in parts}
         return copy_or_write(self._earlier, inputs, paths, lambda: self._write_videos(take, track, watch))
 
     def _write_videos(self, take: Take, track: NDArray[np.float32] | None, watch: RepeatWatch) -> None:
@@ -372,7 +380,7 @@ class ClipCutter:
         target = self._target
         kept = take.kept
         meta = take.meta
-        body = None if self._poses is None else self._poses.follow(target.fps)
+        body = None if self._poses is None else self._poses.start_tracking(target.fps)
         follower = FaceFollower(take, target.fps, in_full="landmarks" in target.parts) if self._measured else None
         if needs_rgb := body is not None or "face" in target.parts:
             known = take.landmarks, meta["source_wh"], take.landmarks_s, take.probed.pts_s[take.shown]
@@ -380,9 +388,9 @@ class ClipCutter:
             whole = _mesh_boxes(*known)
         with ExitStack() as stack:
             rate = AUDIO_RATE if target.track is None else target.track[0]
-            video = stack.enter_context(self._video("video", kept, track, rate))
-            face = stack.enter_context(self._video("face", kept)) if "face" in target.parts else None
-            faces = Counter(take.list_delayed(target.delay))
+            video = stack.enter_context(self._open_video_writer("video", kept, track, rate))
+            face = stack.enter_context(self._open_video_writer("face", kept)) if "face" in target.parts else None
+            faces = Counter(take.list_delayed_frames(target.delay))
             pictures = take.read(target.fps, even=self._even, quick=self._compression.quick, needs_rgb=needs_rgb)
             for number, (picture, frame) in enumerate(pictures):
                 if number < take.frames:
@@ -401,17 +409,17 @@ class ClipCutter:
         if follower is not None:
             record = follower.finish()
             for part in self._measured:
-                write_measured(self._path(part, kept), part, record, target.fps, target._thickness)
+                write_measured(self._output_path(part, kept), part, record, target.fps, target._thickness)
         if body is not None:
-            self._write_skeleton(take, body.points()[take.list_delayed(target.delay)])
+            self._write_skeleton(take, body.compute_points()[take.list_delayed_frames(target.delay)])
 
     def _write_skeleton(self, take: Take, points: NDArray[np.float32]) -> None:
         crop = take.crop
         points = in_crop(points, (crop.x, crop.y, crop.w, crop.h), crop.size)
         if "points" in self._target.parts:
-            write_atomic(self._path("points", take.kept), points_file(points))
+            write_atomic(self._output_path("points", take.kept), points_file(points))
         if "pose" in self._target.parts:
-            with self._video("pose", take.kept) as video:
+            with self._open_video_writer("pose", take.kept) as video:
                 for each in points:
                     video.add(draw(each, crop.size))
 
@@ -429,20 +437,22 @@ class ClipCutter:
             raise UnfitError("goes on after the end of its pair")
         with clock.step("probe"):
             checksum = self._drivers.open(replace(kept.clip, path=driver.path)).read_checksum(clock)
-            driver._refuse_others(checksum, kept.clip.path, self._sources.identity(probed).partition("+")[0])
+            driver._verify_checksums(
+                checksum, kept.clip.path, self._sources.get_combined_checksum(probed).partition("+")[0]
+            )
             other = self._drivers.probe(driver.path)
         window = window_around(driver, begin_s, end_s, (other.width, other.height), take.crop.size)
         if window is None:
             raise UnfitError("the other video of its pair shows no face then")
         frames = same_moments(other, probed, shown[: take.frames], self._target.fps)
-        with self._video("driver", kept) as video:
+        with self._open_video_writer("driver", kept) as video:
             for picture in Cropper(FrameReader(other), window, self._compression.quick).read(frames):
                 video.add(picture)
 
-    def _track(self, take: Take) -> NDArray[np.float32] | None:
-        return None if self._target.track is None else self._sound(take, 0, *self._target.track)
+    def _read_audio_track(self, take: Take) -> NDArray[np.float32] | None:
+        return None if self._target.track is None else self._read_sound(take, 0, *self._target.track)
 
-    def _sound(self, take: Take, delay: int, rate: int, channels: int) -> NDArray[np.float32] | None:
+    def _read_sound(self, take: Take, delay: int, rate: int, channels: int) -> NDArray[np.float32] | None:
         """The audio ``[channels, N]`` from ``delay`` frames after the video's start, exactly as long as the video.
 
         Raises :class:`UnfitError` if there is none, but the model needs it.
@@ -455,7 +465,7 @@ class ClipCutter:
         if audio == "kept" or (audio == "none" and probed.has_audio and "longer" in take.meta):
             start_s = take.sound_start_s + delay / fps
             most = cast(Literal[1, 2], channels)
-            sound = heard(probed, Hearing.of_meta(take.meta), start_s, take.frames / fps, rate, most)
+            sound = heard(probed, Hearing.from_meta(take.meta), start_s, take.frames / fps, rate, most)
         if sound is None or peak(sound) <= SILENCE:
             if not (self._target.hears or take.kept._silence):  # a muted track proves no silence
                 return None
@@ -464,10 +474,12 @@ class ClipCutter:
 
     def _write_sound(self, take: Take) -> None:
         """Write the audio as mono at 16 kHz, if there is any."""
-        if (sound := self._sound(take, self._target.delay, SOUND_RATE, 1)) is not None:
-            _write_wav(self._path("sound", take.kept), sound, SOUND_RATE)
+        if (sound := self._read_sound(take, self._target.delay, SOUND_RATE, 1)) is not None:
+            _write_wav(self._output_path("sound", take.kept), sound, SOUND_RATE)
 
-    def _voice(self, kept: KeptClip, start_s: float, frames: int) -> tuple[NDArray[np.float32], int, Origin] | None:
+    def _find_voice_reference(
+        self, kept: KeptClip, start_s: float, frames: int
+    ) -> tuple[NDArray[np.float32], int, Origin] | None:
         """The voice from another clip and its rate. Raises :class:`UnfitError` if the trainer needs one in vain."""
         target = self._target
         candidates = kept._candidates
@@ -475,7 +487,7 @@ class ClipCutter:
             return None
         own_s = (start_s, start_s + frames / target.fps)
         rate = target.track[0]
-        found = self._taker.voice(kept.clip, own_s, candidates, rate)
+        found = self._taker.extract_voice(kept.clip, own_s, candidates, rate)
         if found is None and not target.names_references:
             raise UnfitError("no other clip has the person's voice alone, without other voices or music")
         return found and (found[0], rate, found[1])
@@ -483,43 +495,45 @@ class ClipCutter:
     def _write_reference(self, take: Take) -> Origin | None:
         """Returns where it is from, if the export is to say that."""
         kept = take.kept
-        path = self._path("reference", take.kept)
-        found = kept._candidates and self._taker.image(kept.clip_id, kept._candidates, take.crop.size, self._target.fps)
+        path = self._output_path("reference", take.kept)
+        found = kept._candidates and self._taker.extract_image(
+            kept.clip_id, kept._candidates, take.crop.size, self._target.fps
+        )
         if found is None and self._shapes is None:
-            data = self._bytes(kept, "reference.jpg")
+            data = self._read_field_bytes(kept, "reference.jpg")
             if path.suffix == ".png":
                 data = cv2.imencode(".png", cv2.imdecode(np.frombuffer(data, np.uint8), cv2.IMREAD_COLOR))[1].tobytes()
             write_atomic(path, data)
             if kept._candidates is None:
                 return None
             other = self._near(kept)
-            return take.name_origin(other, _reference_at(other, take.probed))
-        image, origin = found or self._reference(take)
+            return take.make_reference_origin(other, _reference_at(other, take.probed))
+        image, origin = found or self._read_reference_image(take)
         _write_image(path, image)
         return origin if kept._candidates else None
 
     def _near(self, kept: KeptClip) -> Any:
-        return decode_field("meta.json", self._bytes(kept, _REFERENCE_META))
+        return decode_field("meta.json", self._read_field_bytes(kept, _REFERENCE_META))
 
-    def _reference(self, take: Take) -> tuple[NDArray[np.uint8], Origin]:
+    def _read_reference_image(self, take: Take) -> tuple[NDArray[np.uint8], Origin]:
         """The reference frame of another sample of the track, if its crop has the clip's size; else the clip's own."""
         other = self._near(take.kept)
         only_own_open = take.meta.get(_EYES_OPEN) and not other.get(_EYES_OPEN, True)
         crop = stored_frame(other) if self._reframer is None and not only_own_open else None
         if crop is None or crop.size != take.crop.size or other["source_wh"] != take.meta["source_wh"]:
-            other = self._field(take.kept, "meta.json")
+            other = self._load_field(take.kept, "meta.json")
             crop = take.crop
         at = _reference_at(other, take.probed)
         if crop is take.crop and not take.shown[0] <= at <= take.shown[-1]:
             if _EYES_OPEN in other:
                 at = self._find_open_eyes(take, other)
             at = int(np.clip(at, take.shown[0], take.shown[-1]))  # the crop was judged only there
-        probed = replace(take.probed, _combing=Combing.of_meta(other, take.probed.pts_s))
-        return render_window(next(FrameReader(probed).frames([at])), crop), take.name_origin(other, at)
+        probed = replace(take.probed, _combing=Combing.from_meta(other, take.probed.pts_s))
+        return render_window(next(FrameReader(probed).frames([at])), crop), take.make_reference_origin(other, at)
 
     def _find_open_eyes(self, take: Take, meta: dict[str, Any]) -> int:
         """The source frame in which the clip has the widest eyes. ``meta`` is that of its own sample."""
-        opening = measure_opening(dequantise(self._field(take.kept, "landmarks.u16.npy")), meta["source_wh"])
+        opening = measure_opening(dequantise(self._load_field(take.kept, "landmarks.u16.npy")), meta["source_wh"])
         times_s = on_timeline(meta, take.probed)["pts_s"]
         frames = np.array([np.abs(take.probed.pts_s - time_s).argmin() for time_s in times_s])
         usable = (take.shown[0] <= frames) & (frames <= take.shown[-1]) & np.array(meta["found"])
@@ -528,7 +542,7 @@ class ClipCutter:
     def _write_caption(self, kept: KeptClip, details: Mapping[str, Any]) -> None:
         """Write the file beside the video, if the trainer reads one. As JSON, it also has the ``details``."""
         if self._target.loader.beside:
-            path = self._path("caption", kept)
+            path = self._output_path("caption", kept)
             known = {"caption": kept.caption, **details}
             text = json.dumps(known, ensure_ascii=False) if path.suffix == ".json" else kept.caption
             write_atomic(path, text.encode())
@@ -573,7 +587,7 @@ def _video(
     blocks = iter(() if sound is None else (sound,))
     with (
         replacement(path) as stream,
-        Mp4Writer(stream, fps, blocks, sound_rate=rate, **how._options) as writer,
+        Mp4Writer(stream, fps, blocks, sound_rate=rate, **how._writer_options) as writer,
     ):
         yield writer
 

@@ -29,9 +29,9 @@ class DecordTrial:
         import_decord()
         self._broken = broken
         self._child: Child | None = None
-        self.fault = lru_cache(maxsize=256)(self._fault)  # many rows may share a video
+        self.fault = lru_cache(maxsize=256)(self._find_fault)  # many rows may share a video
 
-    def _fault(self, path: str, frames: int) -> Fault | None:
+    def _find_fault(self, path: str, frames: int) -> Fault | None:
         """What goes wrong with the video at the absolute ``path``, of which players show ``frames``."""
         self._child = self._child or Child(_serve, self._broken)
         connection = self._child.connection

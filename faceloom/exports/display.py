@@ -72,7 +72,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     if stills := len(plan.target._list_stills(plan.out)):
         told = f"{counted(stills, 'still')} and {told if counts else 'no clips'}"
     yield f"{plan.out}: {told}"
-    yield from (f"  {note}" for note in (plan._followed.summary(), *plan.notes) if note)
+    yield from (f"  {note}" for note in (plan._followed.format_summary(), *plan.notes) if note)
     if lengths:
         yield "  frames: " + ", ".join(f"{lengths[each]} of {each}" for each in sorted(lengths, reverse=True))
     if sizes:
@@ -95,7 +95,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     elif failed:
         folder = fragment_path(plan.out, 0).parent
         yield f"to try these clips again, delete their fragments in {folder} and run the same command again"
-    yield from plan._followed.notes(plan.target)
+    yield from plan._followed.iter_notes(plan.target)
     has_data = counts["exported"] or stills
     if reasons[DROPPED] and not has_data:
         yield _EMPTY

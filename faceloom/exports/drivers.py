@@ -35,7 +35,7 @@ class Driver:
     _compared: tuple[str, str] | None = None
     """The checksums of this file and of its partner when they were compared. Older ledgers have only the sizes."""
 
-    def _refuse_others(self, checksum: str, partner: str, partners_checksum: str) -> None:
+    def _verify_checksums(self, checksum: str, partner: str, partners_checksum: str) -> None:
         """Raise :class:`SourceChangedError` unless the files that have these checksums now were compared."""
         files = (self.path, checksum), (partner, partners_checksum)
         for (path, now), then in zip(files, self._compared or [str(self.size)], strict=False):

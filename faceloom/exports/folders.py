@@ -49,7 +49,7 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
     if target.loader.lists:
         path = _list_in(given, Path(target.listing).stem) if given.is_dir() else given
         target = with_optional(path, _as_named(path, target))
-        listing = Listing._of(listed(path, target), target, usual, target.fps, path.parent)
+        listing = Listing._from_lengths(listed(path, target), target, usual, target.fps, path.parent)
         yield replace(listing, _stills=target.recipe is not None and "voice" not in target.parts)
     elif target.loader.settings and (path := given if given.is_file() else given / reader.configuration).is_file():
         found = list(reader.read_configuration(path, target, asked, move))
@@ -57,10 +57,10 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
         if given.is_dir() and target._list_stills(given) and not any(listing._stills for listing in found):
             yield report_fault(path, target, Fault("names no stills", "leaves them out", f"add {IMAGES}/ as a dataset"))
     elif given.is_dir() and target.together and target._list_stills(given):
-        yield Listing._of(beside(given / target.folder, target), target, usual, target.fps, Path())
+        yield Listing._from_lengths(beside(given / target.folder, target), target, usual, target.fps, Path())
         yield list_images(given / IMAGES, replace(target, loader=replace(target.loader, beside=".txt"), together=False))
     elif given.is_dir():
-        yield Listing._of(find_videos(given, target, named=False), target, usual, target.fps, Path())
+        yield Listing._from_lengths(find_videos(given, target, named=False), target, usual, target.fps, Path())
     else:
         raise UserError(f"{given} is a file, but this trainer reads a folder; give the folder of the videos")
 

@@ -118,7 +118,7 @@ def write_fragment(
             CUT: cut.clip._cut,
             **origins.cells(cut._origins),
             "description": cut._description,
-            "words": cut.clip.said.understood if cut._description is not None and cut.clip.said else None,
+            "words": cut.clip.said.reliable_text if cut._description is not None and cut.clip.said else None,
         }
     numbers = [*_SIZE] * sized + ["frames"] * several
     fields = [*SCHEMA, *((name, pa.int32()) for name in numbers), *origins.FIELDS * traced, *SPOKEN * spoken]

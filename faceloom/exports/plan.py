@@ -128,9 +128,13 @@ class ExportPlan:
         reader = _ClipReader(dataset, self.record.caption, self.drivers, config)
         return _Planner(reader, self.out.absolute(), self._brief_record, config)
 
-    def _ask(self, part: int, hidden: Collection[str] | None = None, *, has_fragment: bool = True) -> "_Asked":
+    def _make_part_request(
+        self, part: int, hidden: Collection[str] | None = None, *, has_fragment: bool = True
+    ) -> "_Asked":
         only = None if self.chosen is None else self.chosen[part]
-        return _Asked(part, only, hidden, self._left_out.of_part(part), self._refused.get(part, set()), has_fragment)
+        return _Asked(
+            part, only, hidden, self._left_out.get_part_reasons(part), self._refused.get(part, set()), has_fragment
+        )
 
     def _plan_blocks(self, *, on_cluster: bool) -> Iterator[tuple[int, list[KeptClip]]]:
         parts = self._parts_left
@@ -140,14 +144,17 @@ class ExportPlan:
             chooser = Chooser(planner.reader.dataset, self.parts, planner.config, self.target, self.chosen)
         committed = set(committed_parts(self.out, self.parts))
         asked = (
-            self._ask(part, chooser.barred(part) if chooser else None, has_fragment=part in committed) for part in parts
+            self._make_part_request(
+                part, chooser.list_barred_samples(part) if chooser else None, has_fragment=part in committed
+            )
+            for part in parts
         )
         planned = map_tasks(planner.plan, asked, None, len(parts)) if on_cluster else map(planner.plan, asked)
         for part, clips in zip(parts, planned, strict=True):
             if chooser is None:
                 yield part, clips
             else:
-                candidates = chooser.candidates(part)
+                candidates = chooser.choose_candidates(part)
                 yield part, [replace(clip, _candidates=candidates.get(clip.clip_id)) for clip in clips]
 
 
@@ -268,10 +275,12 @@ def prepare(
         lengths = (frames_of(trainer, target, None, config.window.longer_s, window_seconds(config)),)
     crops = crops_of(target, size, framing, config.export, lengths)
     if crops is not None:
-        target._trainer.refuse_buckets(lengths, crops.sizes)
+        target._trainer.validate_buckets(lengths, crops.sizes)
     if not caption.strip():
         raise UserError("--caption is empty, and some trainers stop at an empty caption; leave it out, or give a text")
-    record = ExportRecord(dataset="", trainer=trainer, frames=lengths[-1], caption=caption, fps=fps)._following(base)
+    record = ExportRecord(
+        dataset="", trainer=trainer, frames=lengths[-1], caption=caption, fps=fps
+    )._with_dataset_state(base)
     record = record.model_copy(update={"shorter": lengths[:-1], "where": where, "control": control})
     record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & {"pose", "points"})})
     record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.hears})
@@ -308,24 +317,24 @@ def _planned(
             record = _continued(dataset, base, out, record.model_copy(update={"complete": False}))
         chosen, choice = _choose(dataset, base, out, record, config)
         changes = plan_changes(
-            dataset, out, record, "all", chosen, () if is_new else read_record(out)._find_stale(base)
+            dataset, out, record, "all", chosen, () if is_new else read_record(out)._find_stale_parts(base)
         )
         samples = {file.part: file.samples for file in base.shards if file.layer == BASE_LAYER}
         if chosen is not None:
             samples = dict(enumerate(map(len, chosen)))
         parts = base.manifest.blocks
         total = sum(samples.values())
-        done = changes.done
+        done = changes.complete_parts
         if (refused := changes.refused if retry else {}) or len(done) < parts:
             record = record.model_copy(update={"complete": False})
         try:
             if is_new:
-                record = record.model_copy(update={"subfolder_digits": record.target._choose_digits(total)})
+                record = record.model_copy(update={"subfolder_digits": record.target._choose_subfolder_digits(total)})
                 record = record.model_copy(update={"takedowns": len(read_receipts(dataset))})
                 make_folder(out)
                 _store_record(out, record)  # first: without it, what lies in the folder is somebody else's
             if (dataset.name, resolve(out)) != (DATASET_FOLDER, resolve(dataset).parent / "export"):
-                register(dataset, Derivative.at(dataset, "export", out))  # a build's own is found by its place
+                register(dataset, Derivative.from_output(dataset, "export", out))  # a build's own is found by its place
             if choice is not None:
                 choice.save(out)
             for folder in record.target.folders:
@@ -367,9 +376,9 @@ def _meeting(dataset: Path, base: DatasetRecord, where: str, out: Path) -> tuple
     held = read_held(out, committed_parts(out, base.manifest.blocks))
     if not (meet := frozenset(select_ids(table, where, "not_dropped").to_pylist())) and not held:
         raise UserError(f"no kept clip meets: {where}")
-    dropped = frozenset(table.left_out("not_dropped")["clip_id"].to_pylist())
+    dropped = frozenset(table.read_left_out("not_dropped")["clip_id"].to_pylist())
     meet = meet.union(*(clips & dropped for clips in held.values()))
-    blocks = ClipTable(dataset, range(base.manifest.blocks)).samples()
+    blocks = ClipTable(dataset, range(base.manifest.blocks)).iter_samples()
     return tuple(meet.intersection(rows["clip_id"].to_pylist()) for rows in blocks)
 
 
@@ -384,14 +393,14 @@ def _follow(dataset: Path, out: Path, scope: Scope, *, looks: bool = False) -> F
     if record.complete and record.silent_share and (record.where or record.selection):  # only chosen clips count
         held = read_held(out, committed_parts(out, base.manifest.blocks))
         chosen = tuple(held.get(part, frozenset()) for part in range(base.manifest.blocks))
-    stale = record._find_stale(base)
+    stale = record._find_stale_parts(base)
     repairs = looks and scope != "takedowns"
     if looks:  # an older backup may have been copied over it
         stale += [part for part in committed_parts(out, sys.maxsize) if part >= base.manifest.blocks]
     changes = plan_changes(dataset, out, record, scope, chosen, stale, looks=repairs)
     if scope == "takedowns":
         takedowns = max(record.takedowns, len(read_receipts(dataset)))
-        record = record._following(changes.base).model_copy(update={"takedowns": takedowns})
+        record = record._with_dataset_state(changes.base).model_copy(update={"takedowns": takedowns})
     return apply_changes(dataset, out, record, changes, relist=repairs, looks=looks and not repairs)
 
 
@@ -461,12 +470,12 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
     if RECORD not in names:
         raise UserError(f"{out} exists and is not an export; choose another --out")
     before = read_record(out)
-    if not before._is_of(base) and (since := told_of([dataset])):
+    if not before._is_from_dataset(base) and (since := told_of([dataset])):
         raise UserError(
             f"{out} was exported from another state of the dataset, and {since[0]}; delete {out}, which may still hold them, "
             "and export again"
         )
-    if before.takedowns and before._find_stale(base) and before.takedowns > len(read_receipts(dataset)):
+    if before.takedowns and before._find_stale_parts(base) and before.takedowns > len(read_receipts(dataset)):
         raise UserError(
             f"{out} has followed a takedown that {dataset} does not know, as if that were an older backup; take the same "
             "down from it again, or choose another --out"
@@ -474,8 +483,8 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
     before = before.model_copy(update={"caption": record.caption})  # the prompts follow
     if None not in (before.silent_share, record.silent_share):
         before = before.model_copy(update={"silent_share": record.silent_share})  # and so do the clips
-    if before.dataset != base.checksum and before._is_of(base):
-        before = before._following(base).model_copy(update={"complete": False})
+    if before.dataset != base.checksum and before._is_from_dataset(base):
+        before = before._with_dataset_state(base).model_copy(update={"complete": False})
     own = {
         name: getattr(record, name)
         for name in (
@@ -545,7 +554,7 @@ class _ClipReader:
         dataset = self.dataset
         drivers = self._drivers
         taken_down = self._taken_down
-        (ledger,) = ClipTable(dataset, [part]).samples(_COLUMNS, taken_down)
+        (ledger,) = ClipTable(dataset, [part]).iter_samples(_COLUMNS, taken_down)
         # The other video of a pair may be from a corpus that has no sample here.
         every = SampleTable(dataset).read(["dataset"], None, [part]) if drivers and taken_down else ledger
         barred = partial(taken_down.has_file, corpora=every["dataset"].unique().to_pylist())

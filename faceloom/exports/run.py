@@ -74,7 +74,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
         self._checksums = checksums
         self._copied = 0
         self._on_cluster = self._has_cut = False
-        self._watch._needs.append(Need.of("folder", plan.dataset))
+        self._watch._needs.append(Need.from_path("folder", plan.dataset))
         self._losses = 0
         self._mending: set[int] = set()
         dataset = None if checksums is None else checksums.dataset.absolute()
@@ -177,7 +177,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
         """``exported``, ``left out`` or ``failed``."""
         return Verdict("left out", passed=False) if cut.unfit else super().verdict(cut)
 
-    def _failed(self, kept: KeptClip, failure: Failure) -> Cut:
+    def _make_failed_result(self, kept: KeptClip, failure: Failure) -> Cut:
         return Cut(kept, failure)
 
     def committed(self, _block: int, told: Any, /) -> None:
@@ -208,7 +208,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
         def ask() -> Iterator[_Asked]:
             for part in parts:
                 self._watch.check()
-                yield plan._ask(part)
+                yield plan._make_part_request(part)
 
         for placed in filter(None, map(put, ask()) if is_small else map_tasks(put, ask(), None, len(parts))):
             refused.pop(placed.part, None)
@@ -231,7 +231,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
         how = *folders, plan.target, plan.record.lengths, current().config, plan.shapes
         arguments = *how, earlier, plan.max_repeated_share
         blocks = plan._plan_blocks(on_cluster=self._on_cluster)
-        return self._one_pool(
+        return self._make_single_pool_engine(
             "export",
             blocks,
             lambda: place(CutWorker, num_cpus=pool.cpus).remote(*arguments),

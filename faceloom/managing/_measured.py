@@ -19,7 +19,7 @@ def measured_rows(dataset: Path, part: int, measure: str, columns: Sequence[str]
 
     Raises :class:`UserError` if the measuring is unfinished.
     """
-    (table,) = ClipTable(dataset, [part]).samples(columns)
+    (table,) = ClipTable(dataset, [part]).iter_samples(columns)
     if columns[0] not in table.column_names:
         file = f"{MEASURES_FOLDER}/{measure}/{MEASURE_RECORD}"
         if not has_file(dataset, file):
@@ -39,7 +39,7 @@ def measured_rows(dataset: Path, part: int, measure: str, columns: Sequence[str]
 def _load(dataset: Path, measure: str, *_versions: bytes) -> tuple[MeasureRecord | None, str | None]:
     """Both records list every part, so loading them for each part would take quadratic time."""
     record = find_measure(dataset, measure)
-    return record, None if record is None else record.shortfall(DatasetRecord.load(dataset))
+    return record, None if record is None else record.explain_unusable(DatasetRecord.load(dataset))
 
 
 def _read_version(record: Path) -> bytes:

@@ -35,9 +35,9 @@ def samples_with_other_voice(dataset: Path) -> str | None:
     reasons: Counter[str] = Counter()
     columns = [LISTENING_COLUMN, OVERLAP_COLUMN]
     later = find_measure(dataset, MEASURE)
-    shortfall = None if later is None else later.shortfall(DatasetRecord.load(dataset))
+    shortfall = None if later is None else later.explain_unusable(DatasetRecord.load(dataset))
     suspect = (pc.field(LISTENING_COLUMN) > MOST_LISTENING_S) | (pc.field(OVERLAP_COLUMN) > MOST_OVERLAP_S)
-    for batch in ClipTable(dataset).batches(["outcome", *columns, *(["clip_id"] if later else [])]):
+    for batch in ClipTable(dataset).iter_batches(["outcome", *columns, *(["clip_id"] if later else [])]):
         if LISTENING_COLUMN not in batch.column_names:
             if later is None or not set(columns) <= {column.name for column in later.columns}:
                 continue

@@ -164,7 +164,7 @@ def kept_clips(root: AnyPath, *, _select: Callable[[pa.Table], pa.Table] | None 
 
     root = location(root)
     tables = []
-    select = _select or read_replaced(root).without
+    select = _select or read_replaced(root).drop_replaced
     for _, fragment in fragments(root, list(_ASKED)):
         table = select(fragment)
         for name in _ASKED.keys() - set(table.column_names):

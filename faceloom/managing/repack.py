@@ -130,7 +130,7 @@ def repack(
     notes: tuple[str, ...] = ()
     origin: dict[str, Any] = {"base": record.checksum, "samples_per_shard": samples_per_shard}
     origin |= {"shuffle": shuffle, "where": where} | ({"scope": scope} if scope == "training" else {})
-    if checks := inherit_checks(tell_checks(dataset, record, table.left_out)):
+    if checks := inherit_checks(tell_checks(dataset, record, table.read_left_out)):
         origin[CHECKS_KEY] = checks
     before = {name: record.config[name] for name in ("repacked_from",) if name in record.config}
     with ExitStack() as held_open:
@@ -141,7 +141,7 @@ def repack(
             origin["selection"] = selection.model_dump(mode="json")
             traits = read_traits(dataset, record)
             ids = loaded[0].rows["clip_id"].take(pa.array(order))
-            allowed = traits.among(ids)
+            allowed = traits.mask_clips(ids)
             taken = choose(traits, selection, allowed)
             order = order[pc.is_in(ids, traits.clip_id.filter(taken)).to_numpy()]
             notes = choice_lines(traits, selection, allowed, taken)
@@ -177,7 +177,7 @@ def repack(
         notes += (*split.notes, *split.store(dataset))
     samples = len(chosen[out])
     made = _repacked(samples, -(-samples // samples_per_shard), loaded, layers)
-    if note := SampleTable(out).training_note():
+    if note := SampleTable(out).describe_training_subset():
         of_review += (f"note: {note}; --scope training writes only these",)
     return replace(made, held_out=held_out, notes=(*notes, *of_review))
 
@@ -234,7 +234,9 @@ def _repacked(samples: int, shards: int, written: Sequence["StoredLayer"], layer
     root = written[0].root
     base = written[0].record
     assert isinstance(base, DatasetRecord)
-    measures = [f"{MEASURES_FOLDER}/{measure.name}" for measure in read_measures(root) if measure.shortfall(base)]
+    measures = [
+        f"{MEASURES_FOLDER}/{measure.name}" for measure in read_measures(root) if measure.explain_unusable(base)
+    ]
     return Repacked(
         samples=samples,
         shards=shards,
@@ -277,18 +279,18 @@ def _within_scope(
     """The rows ``order`` that are in ``scope``, and a note on the others."""
     ids = base.rows["clip_id"].take(pa.array(order))
     for_training = scope == "training"
-    left_out = table.left_out("training" if for_training else "not_dropped")
+    left_out = table.read_left_out("training" if for_training else "not_dropped")
     outside = pc.is_in(ids, left_out["clip_id"]).to_numpy()
     if not outside.any():
         return order, ()
     if for_training:
-        note = str(table.training_note(ids))
+        note = str(table.describe_training_subset(ids))
         refusal = f"{note}; see why: faceloom review {quote_path(base.root)}"
     else:
         left_out = left_out.filter(pc.is_in(left_out["clip_id"], ids))
         note = f"left out: {describe_barred(left_out)}"
         refusal = f"all selected samples were dropped in review; restore some: faceloom review {quote_path(base.root)}"
-        if table.sources.replaced.among(left_out).any():
+        if table.sources.replaced.is_replaced(left_out).any():
             refusal = f"all selected samples are {note}; select others"
     if outside.all():
         raise UserError(refusal)
@@ -309,9 +311,12 @@ def _write(
     make_folder(out)
     (base, base_parts), *others = layers
     labels = _read_labels(
-        table, base, base_parts, [*((*IN_META, "source_key") if record._has_labels else COLUMNS), *table.corrected]
+        table,
+        base,
+        base_parts,
+        [*((*IN_META, "source_key") if record._has_labels else COLUMNS), *table.corrected_meta_keys],
     )
-    in_meta = record._has_labels or bool(table.corrected)
+    in_meta = record._has_labels or bool(table.corrected_meta_keys)
     listed = copy_parts(base, out, base_parts, record.config_fingerprint, labels, in_meta=in_meta)
     written = record.model_copy(update=listed | {"continues": (), "grown_from": {}, "history": (), "removals": ()})
     for layer, parts in others:

@@ -26,7 +26,7 @@ class Affinity(Generic[JobT]):
         node = self._recent.get(source) or self._kept.get(source)
         return None if node in self._absent else node
 
-    def note(self, source: str, node: str | None) -> None:
+    def record_node(self, source: str, node: str | None) -> None:
         """Remember that ``node`` works on ``source``."""
         self._recent[source] = node
         self._recent.move_to_end(source)
@@ -38,7 +38,7 @@ class Affinity(Generic[JobT]):
         self._queues.setdefault(node, deque()).append((now, job))
         self.waiting += 1
 
-    def take(self, node: str | None) -> JobT | None:
+    def pop_job(self, node: str | None) -> JobT | None:
         """The next job that waits for ``node``."""
         if node is None or not (queue := self._queues.get(node)):
             return None

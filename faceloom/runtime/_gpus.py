@@ -64,11 +64,11 @@ class GpuHealth:
         self._strikes: Counter[GpuPlace | None] = Counter()
         self.fault: str | None = None
 
-    def worked(self, gpu: GpuPlace | None) -> None:
+    def record_success(self, gpu: GpuPlace | None) -> None:
         """A worker has finished an item on ``gpu``."""
         self._strikes.pop(gpu, None)
 
-    def failed(self, gpu: GpuPlace, told: str) -> None:
+    def record_failure(self, gpu: GpuPlace, told: str) -> None:
         """A new worker was lost on ``gpu``."""
         self._strikes[gpu] += 1
         if self._strikes[gpu] == _STRIKES:

@@ -91,13 +91,13 @@ class Job(Lease):
         if error is not None and self._ending is None:
             self._remove_folders()
 
-    def note(self, **state: Any) -> None:
+    def update_state(self, **state: Any) -> None:
         """Add to the state. The next renewal writes it."""
         self.tell({**self._state, **state})
 
-    def store(self, **state: Any) -> None:
+    def save_state(self, **state: Any) -> None:
         """Add to the state, and write it now, so that it outlasts a kill. Raises :class:`UserError` if that fails."""
-        self.note(**state)
+        self.update_state(**state)
         if self._me is None:  # the output may have become writable
             self.__enter__()
         if self._me is not None:
@@ -135,18 +135,18 @@ class Job(Lease):
     def _inherit(self, state: Mapping[str, Any]) -> None:
         """Take over what still holds of the ``state`` of a command that did not finish."""
 
-    def _is_over(self, holder: Holder) -> bool:
+    def _is_holder_dead(self, holder: Holder) -> bool:
         # An earlier call in this process may have been unable to write its end.
         is_held = any(lease._me is not None and lease._me.token == holder.token for lease in _held)
         is_own = holder.process == Holder.this_process("").process
-        return super()._is_over(holder) or (is_own and not is_held)
+        return super()._is_holder_dead(holder) or (is_own and not is_held)
 
     def _tell_of_takeover(self, holder: Holder | None) -> None:
         logger.info("resuming %s", holder or self._doing)
 
-    def _refuse(self, holder: Holder | None) -> NoReturn:
+    def _raise_in_use(self, holder: Holder | None) -> NoReturn:
         self._is_refused = True
-        super()._refuse(holder)
+        super()._raise_in_use(holder)
 
     def _claim(self) -> None:
         """Workers write under the leases of the steps, and need not know of this one."""
@@ -154,7 +154,7 @@ class Job(Lease):
     @unguarded()
     def _release(self) -> None:
         assert self._me is not None
-        with self._no_renewal(), exclusively(self.path):
+        with self._block_renewals(), exclusively(self.path):
             if token_of(read(self.path)) != self._me.token:
                 return
             last = replace(self._me, renewed_at=time.time(), state=self._state)
@@ -207,7 +207,7 @@ class JobStatus:
     holder: Holder | None = field(default=None, repr=False)
 
     @classmethod
-    def of(cls, name: str, found: Sighting) -> "JobStatus":
+    def from_lease(cls, name: str, found: Sighting) -> "JobStatus":
         """Tell it from a lease."""
         holder = found.holder
         step = found.holder.state.get("step")
@@ -242,7 +242,7 @@ def find_jobs(folder: Path) -> list[JobStatus]:
     jobs = []
     for name in sorted(name for name in file_names(folder) if name.endswith(SUFFIX)):
         if (found := sighting(folder / name)) is not None:
-            jobs.append(JobStatus.of(name.removesuffix(SUFFIX), found))
+            jobs.append(JobStatus.from_lease(name.removesuffix(SUFFIX), found))
         elif read(folder / name) is not None:  # a machine that loses power may leave it empty
             jobs.append(JobStatus(name.removesuffix(SUFFIX), name.removesuffix(SUFFIX), "stopped"))
     return [job for job in jobs if job.state != "complete"]

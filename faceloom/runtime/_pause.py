@@ -25,16 +25,16 @@ class Pause:
         self._began = self._until = -math.inf
 
     @property
-    def is_on(self) -> bool:
+    def is_active(self) -> bool:
         """Whether no work has succeeded since the last outage."""
         return self._outage.reason is not None
 
     @property
-    def left_s(self) -> float:
+    def remaining_s(self) -> float:
         """0 if work may start."""
         return max(0.0, self._until - time.monotonic())
 
-    def has_met(self, since: float) -> bool:
+    def has_outage_since(self, since: float) -> bool:
         """Whether there was an outage after this time."""
         return since < self._until
 
@@ -42,9 +42,9 @@ class Pause:
         """Pause if ``error`` is an outage, and say whether it is. Raises :class:`UserError` after ``storage.wait_s``."""
         if not is_outage(error):
             return False
-        if not self.is_on:
+        if not self.is_active:
             self._began = time.monotonic()
-        self._until = time.monotonic() + self._outage.note(error)
+        self._until = time.monotonic() + self._outage.record_failure(error)
         return True
 
     def end(self, since: float = math.inf) -> None:
@@ -65,6 +65,6 @@ def get_patiently(start: Callable[[], ray.ObjectRef]) -> Any:
             except RayTaskError as error:
                 if not (pause.begin(error) or was_misplaced(error, since)):
                     raise
-            time.sleep(pause.left_s)
+            time.sleep(pause.remaining_s)
     finally:
         pause.end()

@@ -52,7 +52,7 @@ class Runner(ABC, Generic[ItemT, ResultT]):
         """The id by which logs name the item."""
 
     @abstractmethod
-    def _failed(self, item: ItemT, failure: Failure, /) -> ResultT:
+    def _make_failed_result(self, item: ItemT, failure: Failure, /) -> ResultT:
         """The result of an item that failed."""
 
     @abstractmethod
@@ -71,7 +71,7 @@ class Runner(ABC, Generic[ItemT, ResultT]):
 
     def given_up(self, item: ItemT, _result: ResultT | None, loss: Loss, /) -> ResultT:
         """The result of an item over which workers were lost."""
-        return self._failed(item, Failure(loss.pool, loss.error, loss.message(self._noun, self._remedies)))
+        return self._make_failed_result(item, Failure(loss.pool, loss.error, loss.message(self._noun, self._remedies)))
 
     def decided(self, item: ItemT, result: ResultT, /) -> None:
         """Log an item that failed."""
@@ -94,7 +94,7 @@ class Runner(ABC, Generic[ItemT, ResultT]):
     def _reopen(self, _block: int, /) -> None:
         """A commit replaces the files of an earlier attempt."""
 
-    def _one_pool(
+    def _make_single_pool_engine(
         self,
         name: str,
         blocks: Iterator[tuple[int, list[ItemT]]],

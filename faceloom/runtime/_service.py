@@ -133,7 +133,7 @@ class Service(Engine[Call, Answer]):
         self._thread.join()
         ray.kill(self.mailbox)
 
-    def add_to(self, progress: Progress) -> None:
+    def add_to_progress(self, progress: Progress) -> None:
         """Show this pool in the ``progress`` of the run. Raises the error that has ended the service, if one has."""
         if self._error is not None:
             raise self._error
@@ -146,15 +146,15 @@ class Service(Engine[Call, Answer]):
         except Exception as error:
             self._error = error
 
-    def _admit(self) -> None:
+    def _admit_blocks(self) -> None:
         """Blocks come by mail, and have no end."""
 
-    def _awaited(self) -> list[ray.ObjectRef]:
-        return [*super()._awaited(), self._mail]
+    def _list_pending_refs(self) -> list[ray.ObjectRef]:
+        return [*super()._list_pending_refs(), self._mail]
 
-    def _came(self, ref: ray.ObjectRef) -> None:
+    def _handle_ready_ref(self, ref: ray.ObjectRef) -> None:
         if ref != self._mail:
-            super()._came(ref)
+            super()._handle_ready_ref(ref)
             return
         try:
             calls = ray.get(ref)
@@ -163,7 +163,7 @@ class Service(Engine[Call, Answer]):
             raise UserError(f"{lost}: {reason(error)}; run the same command again") from None
         self._mail = self.mailbox.take.remote()
         for number, made in calls:
-            self._pools[0].queue.extend(self._jobs(number, [made]))
+            self._pools[0].queue.extend(self._open_block(number, [made]))
 
 
 def _end(_progress: Progress) -> None:

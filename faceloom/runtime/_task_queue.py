@@ -111,7 +111,7 @@ class TaskQueue:
             if told not in list_waiting():
                 getLogger("faceloom.engine").warning(told)
             set_waiting(self, told)
-            self._demand.ask([({"CPU": 1}, 1)], nodes)
+            self._demand.request_nodes([({"CPU": 1}, 1)], nodes)
             time.sleep(_LOOK_S)
         set_waiting(self, None)
 
@@ -143,9 +143,9 @@ class TaskQueue:
         started = self._ended + len(self._running)
         left = max(0, (self._total or 0) - started)
         wanted = min(MOST_AT_ONCE, left, int(left * spent_s / max(1, started) / _WORTH_A_NODE_S))
-        lacking = 0 if self._pause.is_on else wanted - sum(cpus.values())
+        lacking = 0 if self._pause.is_active else wanted - sum(cpus.values())
         # A power of two, so that the request rarely changes.
-        self._demand.ask([({"CPU": 1}, 1 << int(math.log2(lacking)))] if lacking > 0 else [], nodes)
+        self._demand.request_nodes([({"CPU": 1}, 1 << int(math.log2(lacking)))] if lacking > 0 else [], nodes)
 
     def _start(self, task: _Task) -> None:
         _check_held()
@@ -172,7 +172,7 @@ class TaskQueue:
     def _recover(self, task: _Task, error: RayError) -> None:
         """Start ``task`` again, or raise what its ``error`` means."""
         if self._pause.begin(error):
-            time.sleep(self._pause.left_s)
+            time.sleep(self._pause.remaining_s)
             # Else each task that has met the same outage would wait its turn, and pause again.
             again = [each for each in self._in_order if self._has_ended(each) and _met_outage(each)]
         elif was_misplaced(error, task.since):

@@ -205,7 +205,7 @@ class Engine(Generic[ItemT, ResultT]):
         for pool in self._pools:
             pool._kill_idle([worker for worker in pool.idle if worker.node in self._barred])
             if before - self._barred:
-                pool._restart_starting()
+                pool._restart_pending_workers()
         return unfit
 
     def _count_resources(self) -> dict[str, float]:
@@ -241,10 +241,13 @@ class Engine(Generic[ItemT, ResultT]):
 
         Among several nodes, the first pool might take the CPUs of just those that have GPUs.
         """
-        fit = all(amount <= self._resources.get(kind, 0.0) + 1e-6 for kind, amount in self._asked(sizes).items())
+        fit = all(
+            amount <= self._resources.get(kind, 0.0) + 1e-6
+            for kind, amount in self._sum_requested_resources(sizes).items()
+        )
         return fit and self._nodes == 1
 
-    def _asked(self, sizes: Sequence[int]) -> dict[str, float]:
+    def _sum_requested_resources(self, sizes: Sequence[int]) -> dict[str, float]:
         """What pools of these sizes need together, by resource."""
         asked: dict[str, float] = defaultdict(float)
         for spec, size in zip(self._specs, sizes, strict=True):
@@ -254,23 +257,23 @@ class Engine(Generic[ItemT, ResultT]):
 
     def _loop(self) -> None:
         while True:
-            self._admit()
+            self._admit_blocks()
             # Back to front: items that are closest to being written go first, which frees memory soonest.
             self._write_complete()
             for pool in reversed(self._pools):
                 pool.dispatch()
             self._employ_idle()
             if self._is_done():
-                self._show(time.monotonic())
+                self._report_progress(time.monotonic())
                 return
-            ready, others = _wait_for_any(self._awaited())
+            ready, others = _wait_for_any(self._list_pending_refs())
             now = time.monotonic()
             is_due = now - self._ticked >= _TICK_S
             # This loop may have stood still for hours. A call that has ended meanwhile has missed no deadline.
             if ready and others and (is_due or len(others) + 1 >= _MANY_CALLS):
                 ready += ray.wait(others, num_returns=len(others), timeout=0)[0]
             for ref in ready:
-                self._came(ref)
+                self._handle_ready_ref(ref)
             self._write_complete()  # an interruption from here on finishes what is being written
             if is_due:
                 self._ticked = now
@@ -283,33 +286,35 @@ class Engine(Generic[ItemT, ResultT]):
         """Open more blocks for idle workers. Only if that fails do they take the sources of other nodes."""
         first = self._pools[0]
         while first.idle and not first.queue:
-            self._admit()
+            self._admit_blocks()
             if not first.queue:
                 break
             first.dispatch()
         for pool in self._pools:
             pool.share_out()
 
-    def _awaited(self) -> list[ray.ObjectRef]:
+    def _list_pending_refs(self) -> list[ray.ObjectRef]:
         return [*self._writing, *(ref for pool in reversed(self._pools) for ref in pool.refs)]
 
     def _tick(self, now: float) -> None:
         """Do what is due from time to time: check deadlines, follow the cluster, report."""
         for pool in self._pools:
             for worker in pool.overdue(now):
-                if pool._pause.has_met(worker.since):  # the storage may have taken its time
+                if pool._pause.has_outage_since(worker.since):  # the storage may have taken its time
                     pool.replace(worker, worker.job)
                 else:
-                    self._lost(pool, worker, "DeadlineExceeded", f"it took more than {now - worker.since:.0f} s")
+                    self._handle_lost_worker(
+                        pool, worker, "DeadlineExceeded", f"it took more than {now - worker.since:.0f} s"
+                    )
             pool.ask_again()
             pool.release_stranded(now)
         self._staff(now)
-        self._show(now)
+        self._report_progress(now)
 
     def _staff(self, now: float) -> None:
         if now - self._resized >= _RESIZE_S:
             self._resized = now
-            self._unpark(self._judge.rule(self._list_lacks()))
+            self._unpark(self._judge.make_rulings(self._list_full_disk_events()))
             self._follow_cluster()
         self._feed_starved(now)
         self._dismiss_spare()
@@ -334,7 +339,7 @@ class Engine(Generic[ItemT, ResultT]):
             pool.keep(worker)
         return True
 
-    def _list_lacks(self) -> list[Lack]:
+    def _list_full_disk_events(self) -> list[Lack]:
         lacks = []
         for job, node, since in self._parked:
             spec = self._specs[job.pool]
@@ -407,10 +412,10 @@ class Engine(Generic[ItemT, ResultT]):
                 self._starved.pop(name, None)
                 continue
             since = self._starved.setdefault(name, now)
-            lacking = describe_barred(pool.spec.needs) or self._lacking(pool)
+            lacking = describe_barred(pool.spec.needs) or self._describe_shortage(pool)
             told = pool.gpus.fault or lacking or _LOADING
             if pool.gpus.fault or lacking or now - since >= _SLOW_START_S:
-                self._say_waiting(name, told, before)
+                self._report_waiting(name, told, before)
             if now - since >= self._wait_s:
                 raise UserError(
                     f"no {name} worker could start within {self._wait_s:g} s: {told}; fix this, then run the same "
@@ -423,14 +428,14 @@ class Engine(Generic[ItemT, ResultT]):
                 donor.resize(donor.living - 1)
                 self._starved[name] = now
 
-    def _say_waiting(self, pool: str, told: str, before: Mapping[str, str]) -> None:
+    def _report_waiting(self, pool: str, told: str, before: Mapping[str, str]) -> None:
         self._progress.waiting[pool] = told
         if told != before.get(pool):
             logger.info("no %s worker yet: %s", pool, told, extra={"stage": pool})
 
-    def _lacking(self, starved: Pool[ItemT, ResultT]) -> str | None:
+    def _describe_shortage(self, starved: Pool[ItemT, ResultT]) -> str | None:
         """Say which resource is too scarce for one worker beside those of the other pools. None if there is enough."""
-        asked = self._asked([1 if pool is starved else pool.size for pool in self._pools])
+        asked = self._sum_requested_resources([1 if pool is starved else pool.size for pool in self._pools])
         for kind, amount in starved.spec.needs.items():
             total = self._resources.get(kind, 0.0)
             if total < amount:
@@ -439,7 +444,7 @@ class Engine(Generic[ItemT, ResultT]):
                 return f"it needs {amount:g} {kind}, but other workers occupy the cluster's {total:g}"
         return None
 
-    def _admit(self) -> None:
+    def _admit_blocks(self) -> None:
         """Open blocks while memory allows, until an item is waiting, and one for each worker that is still to come.
 
         If no block is open, the next one is always opened.
@@ -450,16 +455,16 @@ class Engine(Generic[ItemT, ResultT]):
             if following is None:
                 self._all_opened = True
                 return
-            first.queue.extend(self._jobs(*following))
+            first.queue.extend(self._open_block(*following))
 
     def _has_room(self) -> bool:
         # Blocks without payloads would pile up for hours.
-        if (self._pause.is_on and self._complete) or len(self._parked) >= _MOST_PARKED:
+        if (self._pause.is_active and self._complete) or len(self._parked) >= _MOST_PARKED:
             return False
         held = sum(block.held for block in [*self._open.values(), *self._writing.values()])
         return not self._open or held * self._item_mib < self._held_mib
 
-    def _jobs(self, number: int, items: list[ItemT]) -> list[Job[ItemT, ResultT]]:
+    def _open_block(self, number: int, items: list[ItemT]) -> list[Job[ItemT, ResultT]]:
         """Open a block and return its jobs."""
         block: Block[ItemT, ResultT] = Block.of(number, items, self._specs[0].most or 1)
         self._open[number] = block
@@ -467,9 +472,9 @@ class Engine(Generic[ItemT, ResultT]):
             self._complete.append(block)
         return [Job(block, case) for case in block.cases]
 
-    def _came(self, ref: ray.ObjectRef) -> None:
+    def _handle_ready_ref(self, ref: ray.ObjectRef) -> None:
         if ref in self._writing:
-            self._written(ref)
+            self._handle_finished_write(ref)
             return
         for pool in self._pools:
             if ref in pool.busy:
@@ -517,13 +522,13 @@ class Engine(Generic[ItemT, ResultT]):
         if job.stale:
             return
         for part, result, verdict, payload in zip(
-            self._parts(job, len(results)), results, verdicts, payloads, strict=False
+            self._split_job(job, len(results)), results, verdicts, payloads, strict=False
         ):
             if verdict.passed and part.pool + 1 < len(self._pools):
                 part.advance(result, payload)
                 self._pools[part.pool].queue.append(part)
             else:
-                self._decide(part, result, payload if verdict.passed else None)
+                self._record_result(part, result, payload if verdict.passed else None)
 
     def _moves_elsewhere(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], errors: set[str]) -> bool:
         """If the worker's node is barred, or has caused one of ``errors``, queue its job again, and say so."""
@@ -542,7 +547,7 @@ class Engine(Generic[ItemT, ResultT]):
     def _collect(self, worker: Worker[ItemT, ResultT], ref: ray.ObjectRef) -> Any:
         return worker.returned(ref)
 
-    def _parts(self, job: Job[ItemT, ResultT], count: int) -> list[Job[ItemT, ResultT]]:
+    def _split_job(self, job: Job[ItemT, ResultT], count: int) -> list[Job[ItemT, ResultT]]:
         """Return the jobs that continue from a result: this one and, after the first pool, one for each further part."""
         if job.case.parts is not None:
             return [job]
@@ -565,11 +570,11 @@ class Engine(Generic[ItemT, ResultT]):
             if time.monotonic() < worker.until:
                 pool.doubt(worker, worker.until)
             else:
-                self._lost(pool, worker, "NodeLost", f"it did not respond for {_DOUBT_S:g} s")
+                self._handle_lost_worker(pool, worker, "NodeLost", f"it did not respond for {_DOUBT_S:g} s")
         except RayError as error:
             self._died(pool, worker, error)
         else:
-            self._lost(pool, worker, "NodeLost", "the connection to it broke")
+            self._handle_lost_worker(pool, worker, "NodeLost", "the connection to it broke")
 
     def _died(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error: RayError) -> None:
         """Handle a worker that is gone, or that raised an error."""
@@ -584,9 +589,11 @@ class Engine(Generic[ItemT, ResultT]):
             kind = "NodeLost" if error.preempted or worker.node not in list_nodes() else kind
         is_parked = isinstance(error, RayTaskError) and self._park(pool, worker, told)
         if not is_parked and not self._moves_elsewhere(pool, worker, {kind}):
-            self._lost(pool, worker, kind, told)
+            self._handle_lost_worker(pool, worker, kind, told)
 
-    def _lost(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error: str, told: str) -> None:
+    def _handle_lost_worker(
+        self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error: str, told: str
+    ) -> None:
         """Handle the loss of a worker. Its job is tried again, or given up if the item is likely to blame."""
         job = worker.job
         name = pool.spec.name
@@ -624,8 +631,8 @@ class Engine(Generic[ItemT, ResultT]):
             self._give_up(job, Loss(name, job.losses, error, told))
 
     def _give_up(self, job: Job[ItemT, ResultT], loss: Loss) -> None:
-        self._parts(job, 1)
-        self._decide(job, self._procedure.given_up(job.case.item, job.result, loss), None)
+        self._split_job(job, 1)
+        self._record_result(job, self._procedure.given_up(job.case.item, job.result, loss), None)
 
     def _retry(self, job: Job[ItemT, ResultT], pool: Pool[ItemT, ResultT], cause: str) -> None:
         name = pool.spec.name
@@ -644,7 +651,7 @@ class Engine(Generic[ItemT, ResultT]):
             "cause": cause,
         }
 
-    def _decide(self, job: Job[ItemT, ResultT], result: ResultT, payload: ray.ObjectRef | None) -> None:
+    def _record_result(self, job: Job[ItemT, ResultT], result: ResultT, payload: ray.ObjectRef | None) -> None:
         block = job.block
         case = job.case
         block.decide(case, job.part, result, payload)
@@ -661,7 +668,7 @@ class Engine(Generic[ItemT, ResultT]):
         return self._procedure.verdict(case.results[0]).label
 
     def _may_write(self) -> bool:
-        return len(self._writing) < _WRITERS_PER_NODE * self._nodes and not self._pause.left_s
+        return len(self._writing) < _WRITERS_PER_NODE * self._nodes and not self._pause.remaining_s
 
     def _write_complete(self) -> None:
         while self._complete and self._may_write():
@@ -674,7 +681,7 @@ class Engine(Generic[ItemT, ResultT]):
             else:
                 self._committed(block.number, None)
 
-    def _written(self, ref: ray.ObjectRef) -> None:
+    def _handle_finished_write(self, ref: ray.ObjectRef) -> None:
         block = self._writing.pop(ref)
         began = self._write_began.pop(block.number)
         try:
@@ -693,7 +700,9 @@ class Engine(Generic[ItemT, ResultT]):
             self._progress.decided -= len(block.cases)
             for case in block.cases:
                 self._progress.outcomes[self._label(case)] -= 1
-            self._pools[0].queue.extendleft(reversed(self._jobs(block.number, [case.item for case in block.cases])))
+            self._pools[0].queue.extendleft(
+                reversed(self._open_block(block.number, [case.item for case in block.cases]))
+            )
             return
         self._pause.end(began)
         self._committed(block.number, told)
@@ -703,7 +712,7 @@ class Engine(Generic[ItemT, ResultT]):
         self._progress.blocks_committed += 1
         self._procedure.committed(block, told)
 
-    def _show(self, now: float) -> None:
+    def _report_progress(self, now: float) -> None:
         progress = self._progress
         busy = [(worker, pool.spec.name) for pool in self._pools for worker in pool.busy.values()]
         oldest, where = min(busy, key=lambda one: one[0].since, default=(None, ""))

@@ -96,7 +96,7 @@ class Lease:
             driver.check_leases()
         try:
             # After an outage, the watch begins anew, because the holder could not renew either.
-            current()._repeat(f"writing {self.path}", lambda: self._take(me), only_in_run=True)
+            current()._retry(f"writing {self.path}", lambda: self._acquire(me), only_in_run=True)
         except UserError:
             raise
         except Exception as error:  # every fsspec backend has exceptions of its own
@@ -107,7 +107,7 @@ class Lease:
         self._me = me
         self._claim()
         _held.append(self)
-        threading.Thread(target=self._renew_on, name="lease", daemon=True).start()
+        threading.Thread(target=self._run_renewal_loop, name="lease", daemon=True).start()
         return self
 
     def __exit__(
@@ -117,7 +117,7 @@ class Lease:
         _held.remove(self)
         try:
             if _error is None:  # the next step of the run may need this lease again
-                self._wait_for(self._release)
+                self._retry_during_outage(self._release)
             else:
                 self._release()
         except Exception as error:  # every fsspec backend has exceptions of its own
@@ -136,7 +136,7 @@ class Lease:
         """
         if self._is_in_doubt() or self._has_news:
             try:
-                self._wait_for(self._confirm)
+                self._retry_during_outage(self._confirm)
             except Exception as error:  # every fsspec backend has exceptions of its own
                 raise UserError(
                     f"cannot renew {self.path} ({error}), so another driver may take over; fix this, then run the same "
@@ -153,7 +153,7 @@ class Lease:
         can_wait = self._has_failed and is_remote(self.path) and find_driver() is not None
         return self._taken_over_by is None and (can_wait or clock() - self._renewed > self._expiry_s / 2)
 
-    def _wait_for(self, step: Callable[[], None]) -> None:
+    def _retry_during_outage(self, step: Callable[[], None]) -> None:
         driver = find_driver() if is_remote(self.path) else None
         while True:
             try:
@@ -165,7 +165,7 @@ class Lease:
                     raise
                 driver.pause("lease", f"renewing {self.path}", error)
         if driver:
-            driver.go_on("lease")
+            driver.end_pause("lease")
 
     def _claim(self) -> None:
         assert self._me is not None
@@ -177,7 +177,7 @@ class Lease:
             )
 
     @unguarded()
-    def _take(self, me: Holder) -> None:
+    def _acquire(self, me: Holder) -> None:
         watched: bytes | None = None
         begun = 0.0
         while True:
@@ -188,7 +188,7 @@ class Lease:
                 holder = parse(found)
                 is_mine = holder is not None and holder.token == me.token  # the answer to a write was lost
                 expired = found is not None and found == watched and clock() - begun >= self._expiry_s
-                free = found is None or is_mine or expired or (holder is not None and self._is_over(holder))
+                free = found is None or is_mine or expired or (holder is not None and self._is_holder_dead(holder))
                 if free:
                     me = self._succeed(me, holder)
                 if found is None:
@@ -209,7 +209,7 @@ class Lease:
                     return
                 continue
             if (holder is not None and holder.alive) or (watched is not None and found != watched):
-                self._refuse(holder)
+                self._raise_in_use(holder)
             if watched is None:
                 watched = found
                 begun = clock()
@@ -224,7 +224,7 @@ class Lease:
                 )
             time.sleep(self._renew_s / 10)
 
-    def _is_over(self, holder: Holder) -> bool:
+    def _is_holder_dead(self, holder: Holder) -> bool:
         return holder.alive is False
 
     def _succeed(self, me: Holder, _earlier: Holder | None) -> Holder:
@@ -234,18 +234,18 @@ class Lease:
     def _tell_of_takeover(self, holder: Holder | None) -> None:
         logger.warning("taking over %s from a dead driver: %s", self.path, holder or "unknown")
 
-    def _refuse(self, holder: Holder | None) -> NoReturn:
+    def _raise_in_use(self, holder: Holder | None) -> NoReturn:
         who = str(holder) if holder is not None else "another driver"
         stop = f"stop it there (kill {holder.pid})" if holder is not None else "stop it"
         raise UserError(
             f"{self.path.parent} is in use: {who}; let it finish, or {stop}, then run the same command again"
         )
 
-    def _renew_on(self) -> None:
+    def _run_renewal_loop(self) -> None:
         while not self._ended.wait(self._renew_s) and self._taken_over_by is None:
             had_failed = self._has_failed
             try:
-                with self._no_renewal():
+                with self._block_renewals():
                     if not self._ended.is_set():
                         self._renew()
             except Exception as error:  # every fsspec backend has exceptions of its own
@@ -253,7 +253,7 @@ class Lease:
                     logger.warning("could not renew %s, trying again: %s", self.path, reason(error))
 
     @contextmanager
-    def _no_renewal(self) -> Iterator[None]:
+    def _block_renewals(self) -> Iterator[None]:
         """Keep other renewals out during the block. Raises ``TimeoutError`` if one of them hangs."""
         if not self._renewing.acquire(timeout=self._expiry_s):
             raise TimeoutError("the storage does not respond")
@@ -263,7 +263,7 @@ class Lease:
             self._renewing.release()
 
     def _confirm(self) -> None:
-        with self._no_renewal():
+        with self._block_renewals():
             if (self._is_in_doubt() or self._has_news) and not self._is_released:
                 self._renew()
                 self._has_news = False
@@ -303,10 +303,10 @@ class Lease:
         assert self._me is not None
         if is_remote(self.path):
             self._confirm()  # nobody may take over between the reading and the removal
-        with self._no_renewal(), exclusively(self.path):
+        with self._block_renewals(), exclusively(self.path):
             if token_of(read(self.path)) == self._me.token:
                 self._is_released = True
                 remove(self.path)
             if self._taken_over_by is None and (driver := find_driver()):
                 driver.claims.pop(str(self.path), None)
-                driver.post()
+                driver.publish_state()

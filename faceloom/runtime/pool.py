@@ -214,7 +214,7 @@ class Pool(Generic[ItemT, ResultT]):
 
     def dispatch(self) -> None:
         """Give queued jobs to idle workers, and start workers for the other jobs as far as there is room."""
-        if self._pause.left_s:
+        if self._pause.remaining_s:
             return
         if self._affinity.waiting:
             self.idle = [worker for worker in self.idle if not self._take_waiting(worker)]
@@ -289,7 +289,7 @@ class Pool(Generic[ItemT, ResultT]):
             self.replace(worker, worker.job)
             return
         if worker.gpu and fault:
-            self.gpus.failed(worker.gpu, fault)
+            self.gpus.record_failure(worker.gpu, fault)
         if self.gpus.is_bad(worker.gpu):
             self._bench(worker)
             return
@@ -314,7 +314,7 @@ class Pool(Generic[ItemT, ResultT]):
             return
         self._failures_in_row = 0
         self._worked_at = time.monotonic()
-        self.gpus.worked(worker.gpu)
+        self.gpus.record_success(worker.gpu)
         if verdict.worn or worker.served >= (self.spec.recycle_after or math.inf):
             self._close([worker])
             self.recycled += 1
@@ -349,7 +349,7 @@ class Pool(Generic[ItemT, ResultT]):
         others = any(other.gpu != worker.gpu for other in (*self.idle, *self.busy.values()))
         # One hiccup ends all workers that share a GPU. Only their successors show whether it lasts.
         if worker.gpu and worker.served == 1 and (certain or others):
-            self.gpus.failed(worker.gpu, told)
+            self.gpus.record_failure(worker.gpu, told)
 
     def replace(self, worker: Worker[ItemT, ResultT], job: Job[ItemT, ResultT] | None) -> None:
         """Start another worker in place of this one. It gets a suspected ``job`` first, unless it may get the same GPU."""
@@ -404,7 +404,7 @@ class Pool(Generic[ItemT, ResultT]):
     def _list_workers(self) -> list[Worker[ItemT, ResultT]]:
         return [*self.idle, *self.busy.values(), *self.starting.values(), *self.doubted.values(), *self.unheard]
 
-    def _reseat(self, seats: Mapping[str, int], *, insist: bool) -> None:
+    def _set_node_quotas(self, seats: Mapping[str, int], *, insist: bool) -> None:
         """Have up to so many workers for each node, and always one. With ``insist``, there are none elsewhere.
 
         Otherwise a successor may drift to any node with room, because its place is not yet free when it is created.
@@ -428,7 +428,7 @@ class Pool(Generic[ItemT, ResultT]):
         self._close(holding := [worker for worker in self.idle if worker.node == node and worker.served])
         self._kill_idle(holding)
 
-    def _restart_starting(self) -> None:
+    def _restart_pending_workers(self) -> None:
         """A worker that waits for a node would go on avoiding the nodes that were barred when it was created."""
         for worker in [self.starting.pop(ref) for ref in list(self.starting)]:
             self.replace(worker, worker.job)
@@ -438,7 +438,7 @@ class Pool(Generic[ItemT, ResultT]):
 
     def _take_waiting(self, worker: Worker[ItemT, ResultT]) -> bool:
         """Give ``worker`` a job that waits for its node. Returns whether there was one."""
-        while (job := self._affinity.take(worker.node)) is not None:
+        while (job := self._affinity.pop_job(worker.node)) is not None:
             if not job.stale:
                 self._submit(worker, job)
                 return True
@@ -517,7 +517,7 @@ class Pool(Generic[ItemT, ResultT]):
         worker.until = worker.since + spec.deadline_s
         worker.served += 1
         if (source := self._source_of(job)) is not None:
-            self._affinity.note(source, worker.node)
+            self._affinity.record_node(source, worker.node)
         worker.allowance = spec.allow(worker.actor, job.case.item) if spec.allow is not None else None
         called = spec.submit(worker.actor, job.case.item, job.result, job.payload)
         if isinstance(called, ray.ObjectRefGenerator):

@@ -57,14 +57,14 @@ class Pace:
     @property
     def overall(self) -> float | None:
         """Clips per second since the run began. None until some time has passed."""
-        return None if self._first is None else self._since(self._first)
+        return None if self._first is None else self._compute_rate_since(self._first)
 
     @property
     def recent(self) -> float | None:
         """Clips per second over the last five minutes."""
-        return self._since(self._recent[0]) if self._recent else None
+        return self._compute_rate_since(self._recent[0]) if self._recent else None
 
-    def _since(self, point: tuple[float, float]) -> float | None:
+    def _compute_rate_since(self, point: tuple[float, float]) -> float | None:
         seconds = self._last[0] - point[0]
         clips = self._last[1] - point[1]
         return max(0.0, clips / seconds) if seconds > 0 else None

@@ -52,12 +52,12 @@ class _Pool(Generic[ItemT, ResultT]):
                 while wanted not in results:
                     while waiting and len(busy) < workers:
                         worker = idle.pop() if idle else _Worker(self._work, self._start)
-                        worker.give(*waiting.popleft())
+                        worker.send_item(*waiting.popleft())
                         busy.append(worker)
                     answered = wait([worker.connection for worker in busy], _LOOK_S)
                     for worker in list(busy):
                         if worker.connection in answered:
-                            results[worker.number], lives = worker.answer()
+                            results[worker.number], lives = worker.receive_result()
                             (idle if lives else []).append(worker)
                         elif time.monotonic() - worker.since > deadline_s:
                             results[worker.number] = None
@@ -117,12 +117,12 @@ class _Worker(Child, Generic[ItemT, ResultT]):
         with _script_hidden() if is_ours else nullcontext():
             super().__init__(_serve, work, start)
 
-    def give(self, number: int, item: ItemT) -> None:
+    def send_item(self, number: int, item: ItemT) -> None:
         self.number, self.since = number, time.monotonic()
         with suppress(OSError):  # the process is already dead, which `answer` reports
             self.connection.send(item)
 
-    def answer(self) -> tuple[ResultT | None, bool]:
+    def receive_result(self) -> tuple[ResultT | None, bool]:
         """Return the result, and whether the process is still running."""
         try:
             return self.connection.recv(), True

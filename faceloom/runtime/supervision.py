@@ -40,7 +40,7 @@ class Watch:
         self._show = show
         self._progress: Progress | None = None
         self._logged_s = time.monotonic()
-        self._needs = [Need.of("output", output)]
+        self._needs = [Need.from_path("output", output)]
         self._metrics: RunMetrics | None = None
 
     def __enter__(self) -> "Watch":

@@ -138,25 +138,25 @@ class Request:
         if _is_repeated.get():
             return once()
         verb = "reading" if self.name in _READS else "listing" if self.name in _LISTINGS else "writing"
-        return current()._repeat(f"{verb} {self.key}", once, only_in_run=True)
+        return current()._retry(f"{verb} {self.key}", once, only_in_run=True)
 
-    def is_hopeless(self, error: Exception) -> bool:
+    def is_checksum_unsupported(self, error: Exception) -> bool:
         """Whether the store rejects the checksum of a write, and has taken none from this process."""
         return self.name in _UPLOADS and self._bucket not in _written and _rejects_checksum(error)
 
     def can_wait(self) -> bool:
         """Whether a run would wait for this storage."""
-        return (run := find_run()) is not None and run.waits_for(self.storage)
+        return (run := find_run()) is not None and run.can_wait_for(self.storage)
 
     def pause(self, what: str, error: Exception) -> None:
         """Sleep until the next try, or raise :class:`OutageError` in a worker."""
         if run := find_run():
             run.pause(self.storage, what, error)
 
-    def go_on(self) -> None:
+    def end_pause(self) -> None:
         """End the wait."""
         if driver := find_driver():
-            driver.go_on(self.storage)
+            driver.end_pause(self.storage)
 
     def is_outage(self, error: Exception) -> bool:
         """Whether ``error`` is the whole storage's and not this object's. It may take a request for another object."""
@@ -192,7 +192,7 @@ class Request:
             result = self._call_openly(call)
         except Exception as error:
             if run and isinstance(error, FileNotFoundError):
-                run.note_answer(self.storage)
+                run.record_success(self.storage)
             if is_transient(error) or is_refused(error):
                 vars(error)["_failed_request"] = self
                 if (failures := _failures.get()) is not None:
@@ -201,7 +201,7 @@ class Request:
         if self.name in _UPLOADS:
             _written.add(self._bucket)
         if run:
-            run.note_answer(self.storage)
+            run.record_success(self.storage)
             if self.name == "get_file":
                 _last_downloads[self._bucket] = self.key
         return result

@@ -38,9 +38,9 @@ class Outage:
         self._begun = 0.0
         self._logged: dict[bool, float] = {}
         self.reason: str | None = None
-        """What the run waits for, from :meth:`note` until :meth:`end`. ``faceloom status`` shows it."""
+        """What the run waits for, from :meth:`record_failure` until :meth:`end`. ``faceloom status`` shows it."""
 
-    def note(self, error: BaseException) -> float:
+    def record_failure(self, error: BaseException) -> float:
         """Record a failed try, and return the seconds until the next. Raises :class:`UserError` after ``wait_s``."""
         now = time.monotonic()
         told = getattr(error, "cause", None) or error

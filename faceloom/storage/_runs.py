@@ -54,11 +54,11 @@ class Driver:
         self.claims: dict[str, Claim] = {}
         """By URL. A lost lease stays, so that the run writes nothing more."""
 
-    def note_answer(self, storage: str) -> None:
+    def record_success(self, storage: str) -> None:
         """Record that address and credentials of ``storage`` are right."""
         self._worked.add(storage)
 
-    def waits_for(self, storage: str) -> bool:
+    def can_wait_for(self, storage: str) -> bool:
         """Whether ``storage`` has worked in this run."""
         return storage in self._worked or bool(_board.read(f"{self._id}/{storage}"))
 
@@ -66,14 +66,16 @@ class Driver:
         """Sleep until the next try. Ends the run after ``storage.wait_s``, or if it was interrupted."""
         if not self.stopped.is_set():
             try:
-                self.stopped.wait(self._outages.setdefault(storage, Outage(self._wait_s)).note(_as_outage(what, error)))
+                self.stopped.wait(
+                    self._outages.setdefault(storage, Outage(self._wait_s)).record_failure(_as_outage(what, error))
+                )
             except UserError as end:
                 self._gave_up = str(end)
                 self.stopped.set()
         if self.stopped.is_set():
             raise _GaveUp(self._gave_up) if self._gave_up else KeyboardInterrupt
 
-    def go_on(self, storage: str) -> None:
+    def end_pause(self, storage: str) -> None:
         """End the wait that :meth:`pause` began."""
         if (outage := self._outages.get(storage)) and outage.reason and not self.stopped.is_set():
             logger.warning("the storage answers again")
@@ -84,7 +86,7 @@ class Driver:
         for claim in self.claims.copy().values():
             claim.check()
 
-    def post(self) -> None:
+    def publish_state(self) -> None:
         """Tell the workers what has changed."""
         with self._posting, suppress(Exception):  # a cluster that is lost ends the run elsewhere
             leases = [claim[:-1] for claim in self.claims.copy().values()]
@@ -96,7 +98,7 @@ class Driver:
 
     def _post_on(self) -> None:
         while not self.stopped.wait(_POST_EVERY_S):  # the driver may join its cluster at any time
-            self.post()
+            self.publish_state()
 
 
 class Worker:
@@ -117,13 +119,13 @@ class Worker:
             self._read_at = time.time()
         return self._id is not None
 
-    def note_answer(self, storage: str) -> None:
+    def record_success(self, storage: str) -> None:
         """As for the driver. A worker that starts during an outage relies on this."""
         if (name := f"{self._id}/{storage}") not in self._worked:
             self._worked.add(name)
             _board.post(name, True)
 
-    def waits_for(self, _storage: str) -> bool:
+    def can_wait_for(self, _storage: str) -> bool:
         """Whether the driver wants to hear of trouble."""
         return self.refresh()
 
@@ -182,7 +184,7 @@ def driving(wait_s: float) -> Iterator[Driver]:
         return
     _drivers.append(driver := Driver(wait_s))
     try:
-        driver.post()
+        driver.publish_state()
         threading.Thread(target=driver._post_on, name="run", daemon=True).start()
         with _noting_interrupt(driver.stopped):
             yield driver
@@ -193,7 +195,7 @@ def driving(wait_s: float) -> Iterator[Driver]:
         driver.stopped.set()
         for outage in driver._outages.copy().values():
             outage.end()
-        driver.post()
+        driver.publish_state()
 
 
 @contextmanager

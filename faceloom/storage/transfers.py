@@ -68,11 +68,11 @@ class Attempts:
         ``OSError`` that says what to do; all others are raised unchanged. ``what`` names the transfer in the log.
         """
         try:
-            return self._repeat(what, transfer)
+            return self._retry(what, transfer)
         except Exception as error:
             raise _as_os_error(error) from error
 
-    def _repeat(self, what: str, transfer: Callable[[], T], *, only_in_run: bool = False) -> T:
+    def _retry(self, what: str, transfer: Callable[[], T], *, only_in_run: bool = False) -> T:
         """As :meth:`run`, but errors stay as they are. Tries during an outage do not count against the object."""
         failed = 0
         in_outage = 0
@@ -85,7 +85,7 @@ class Attempts:
                     return transfer()
                 except Exception as error:
                     request = _find_request(error)
-                    if request and request.is_hopeless(error):
+                    if request and request.is_checksum_unsupported(error):
                         if (failed := failed + 1) > 1:  # one upload may have been damaged on its way
                             raise
                         continue
@@ -108,7 +108,7 @@ class Attempts:
         finally:
             _is_repeated.reset(token)
             if paused:
-                paused.go_on()
+                paused.end_pause()
 
     def _back_off(self, what: str, error: Exception, failed: int, most: int) -> None:
         self.retries += 1
@@ -276,11 +276,11 @@ def _as_os_error(error: Exception) -> Exception:
 
 class _Request(Protocol):
     def can_wait(self) -> bool: ...
-    def is_hopeless(self, error: Exception) -> bool: ...
+    def is_checksum_unsupported(self, error: Exception) -> bool: ...
     def is_outage(self, error: Exception) -> bool: ...
     def has_new_credentials(self) -> bool: ...
     def pause(self, what: str, error: Exception) -> None: ...
-    def go_on(self) -> None: ...
+    def end_pause(self) -> None: ...
 
 
 def _find_request(error: BaseException) -> _Request | None:

@@ -90,7 +90,7 @@ def carry_receipts(made: Derivation) -> None:
 def carry_measures(made: Derivation) -> None:
     """Only complete ones. A measure has values of samples; a table may describe any clip."""
     for measure in read_measures(made.source):
-        if not measure.shortfall(made.record):
+        if not measure.explain_unusable(made.record):
             parts = (rows if measure.declaration is None else rows.filter(rows["kept"]) for rows in made.parts)
             clips = [rows["clip_id"].combine_chunks() for rows in parts]
             if measure.has_vectors:

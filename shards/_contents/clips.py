@@ -37,7 +37,7 @@ class ClipTable:
         """The rows that do not count."""
         return read_replaced(self.root)
 
-    def blocks(self, columns: Iterable[str] | None = None) -> Iterator[tuple[int, pa.Table]]:
+    def iter_blocks(self, columns: Iterable[str] | None = None) -> Iterator[tuple[int, pa.Table]]:
         """Each part with its current rows. It is an error if their number has changed since an earlier call."""
         names = None if columns is None else list(dict.fromkeys([*columns, *["clip_id"] * bool(self.replaced)]))
         for part, stored in fragments(self.root, names, self.parts):
@@ -45,13 +45,13 @@ class ClipTable:
                 raise UserError(
                     f"{ledger_path(self.root, part)} changed while it was being read; run the command again"
                 )
-            yield part, self.replaced.without(stored)
+            yield part, self.replaced.drop_replaced(stored)
 
-    def batches(self, columns: Iterable[str] | None = None) -> Iterator[pa.Table]:
-        """Whole :meth:`blocks`, a few thousand rows at a time. Every call gives the same batches, and none is empty."""
+    def iter_batches(self, columns: Iterable[str] | None = None) -> Iterator[pa.Table]:
+        """Whole :meth:`iter_blocks`, a few thousand rows at a time. Every call gives the same batches, and none is empty."""
         held: dict[int, pa.Table] = {}
         start = rows = 0
-        for part, block in self.blocks(columns):
+        for part, block in self.iter_blocks(columns):
             held[part] = block
             rows += len(block)
             if rows and (rows >= BATCH_ROWS or len(held) >= _BATCH_BLOCKS or part == self.parts[-1]):
@@ -63,12 +63,12 @@ class ClipTable:
                 yield batch
 
     def read(self, columns: Sequence[str] | None = None) -> pa.Table:
-        """All :meth:`blocks` in one table, with ``clip_id``."""
+        """All :meth:`iter_blocks` in one table, with ``clip_id``."""
         names = None if columns is None else ["clip_id", *columns]
         nothing = pa.schema(dict.fromkeys(names or ["clip_id", "outcome"], pa.string())).empty_table()
-        return pa.concat_tables([rows for _, rows in self.blocks(names)] or [nothing], promote_options="default")
+        return pa.concat_tables([rows for _, rows in self.iter_blocks(names)] or [nothing], promote_options="default")
 
-    def samples(self, columns: Iterable[str] = (), taken_down: KeptOut | None = None) -> Iterator[pa.Table]:
+    def iter_samples(self, columns: Iterable[str] = (), taken_down: KeptOut | None = None) -> Iterator[pa.Table]:
         """For each part, the rows of the samples in its tar, replaced or not. A backup may hold what was ``taken_down``."""
         names = list(dict.fromkeys(["clip_id", *columns, "outcome", *(COLUMNS if taken_down else ())]))
         for _, rows in fragments(self.root, names, self.parts):

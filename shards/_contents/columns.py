@@ -83,7 +83,7 @@ class Sources:
     @property
     def dropped(self) -> pa.Table:
         """The rows of :attr:`barred` that a review has caused."""
-        return self.replaced.without(self.barred)
+        return self.replaced.drop_replaced(self.barred)
 
     @cached_property
     def left_out(self) -> pa.Table:
@@ -126,7 +126,7 @@ def left_out_columns(sources: Sources) -> Iterator[Columns]:
 def measure_columns(sources: Sources) -> Iterator[Columns]:
     """The columns of each complete measure."""
     for measure in sources.measures:
-        if not measure.shortfall(sources.record):
+        if not measure.explain_unusable(sources.record):
             yield Columns(list(measure.arrow_schema)[1:], partial(_read_measure, sources.root, measure), override=True)
 
 
@@ -155,7 +155,7 @@ def _read_relations(sources: Sources, rows: pa.Table) -> pa.Table:
 def _read_left_out(sources: Sources, rows: pa.Table) -> pa.Table:
     reasons = _look_up(rows["clip_id"], sources.left_out.select(["clip_id", "reason"]))["reason"]
     return pa.table(
-        {LEFT_OUT: pc.if_else(sources.replaced.among(rows), explain_replaced(rows, sources.replaced), reasons)}
+        {LEFT_OUT: pc.if_else(sources.replaced.is_replaced(rows), explain_replaced(rows, sources.replaced), reasons)}
     )
 
 

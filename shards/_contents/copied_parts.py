@@ -98,7 +98,7 @@ def _copy(
     captions = {clip: Caption(row["caption"], row["caption_from"]) for clip, row in labels.items() if row["caption"]}
     if captions:
         write_captions(out, job.number, captions)
-    layer = replace(layer, rows=rows if moves is None else moves.follow(rows), part=job.parts)
+    layer = replace(layer, rows=rows if moves is None else moves.update_paths(rows), part=job.parts)
     return layer.write_part(out, job.number, np.arange(len(rows)), run, captions, labels if in_meta else {})
 
 

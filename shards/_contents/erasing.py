@@ -60,14 +60,14 @@ class Loss:
     """For a folder, the parts whose tables have only their own clips."""
 
     @cached_property
-    def gone(self) -> pa.Array:
+    def removed_ids(self) -> pa.Array:
         """The ids of the rows."""
         return self.rows["clip_id"].combine_chunks()
 
     @cached_property
     def with_tracks(self) -> pa.Array:
         """Signatures and relations are stored by track or clip, of which a repacked dataset may lack the first row."""
-        return pa.concat_arrays([self.gone, track_of(self.rows)])
+        return pa.concat_arrays([self.removed_ids, track_of(self.rows)])
 
 
 def erase_relations(loss: Loss, name: str) -> None:
@@ -86,8 +86,8 @@ def erase_copies(loss: Loss, _name: str) -> None:
     before = read_copies(loss.root)
     if (base := base_of(before)) is None:
         return
-    after = without(before, loss.gone)
-    lost = before["footage"].filter(pc.is_in(before["clip_id"], loss.gone)).unique()
+    after = without(before, loss.removed_ids)
+    lost = before["footage"].filter(pc.is_in(before["clip_id"], loss.removed_ids)).unique()
     untouched = before.filter(pc.invert(pc.is_in(before["footage"], lost)))
     write_copies(loss.prepared, after, loss.after if base == loss.before and after.equals(untouched) else "")
 
@@ -117,7 +117,9 @@ def find_stills_left(root: Path, people: pa.Table) -> pa.Table:
     """
     if not len(stills := read_stills(root)):
         return stills
-    before = read_replaced(root).without(read_people(root))  # a replaced lane may show somebody else than its successor
+    before = read_replaced(root).drop_replaced(
+        read_people(root)
+    )  # a replaced lane may show somebody else than its successor
     lost = before.filter(pc.invert(pc.is_in(lane_names(before), lane_names(people))))
     source = ["dataset", "source_key"]
     beside = stills.select([*source, "still_id", "time_s"]).join(
@@ -130,14 +132,14 @@ def find_stills_left(root: Path, people: pa.Table) -> pa.Table:
 
 def erase_measures(loss: Loss, name: str) -> None:
     """Their records get the new checksums."""
-    remove_rows(loss.root, loss.prepared, loss.gone, loss.trusted_parts(name) - loss.parts)
+    remove_rows(loss.root, loss.prepared, loss.removed_ids, loss.trusted_parts(name) - loss.parts)
 
 
 def erase_sources(loss: Loss, name: str) -> None:
     """A source that loses rows keeps the checksums of their files, by which these stay out under other names."""
     if not len(seen := read_sources(loss.root)) or not len(loss.rows):
         return
-    gone = set(loss.gone.to_pylist())
+    gone = set(loss.removed_ids.to_pylist())
     checksums = defaultdict[int, set[str]](set)
     staying = set[int]()
     columns = ["clip_id", "of_clip", "dataset", "source_key", "file_checksum"]

@@ -61,7 +61,7 @@ def building(source: Path, out: Path) -> Iterator[Unfinished]:
         with _explained(out.absolute()), _in_place(out) if is_remote(out) else _beside(out.absolute()) as new:
             yield new
             assert new.record is not None
-            register(source, Derivative.at(source, "repack", out, new.record._id))
+            register(source, Derivative.from_output(source, "repack", out, new.record._id))
     except DamageError as error:
         raise UserError(f"{error}; to see what else is damaged, run: faceloom verify {quote_path(source)}") from None
 

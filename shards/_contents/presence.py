@@ -19,7 +19,7 @@ def find_lost(root: Path, *, listing: bool = True) -> Iterator[tuple[Kind, str]]
     """Each file that ``root`` must have and lacks. Without ``listing``, only the first file of a folder is looked for."""
     inventory = read_inventory(root)
     for kind in _REQUIRED.values():
-        expected = inventory.under(kind.name)
+        expected = inventory.list_files_under(kind.name)
         try:
             unseen = sorted(set(expected) - _list_files(root, kind)) if listing and expected else expected[:1]
             yield from ((kind, file) for file in unseen if not has_file(root, file))

@@ -58,7 +58,7 @@ class StoredLayer:
         ``run``, which the fragment stores, identifies what made the layer. ``captions`` and ``labels``, by clip id, go into
         ``meta.json``. Returns the tar's entry in the record and the fragment's sha256.
         """
-        file = write_layer(out, part, self.name, self._samples(self.with_sample(numbers), captions, labels))
+        file = write_layer(out, part, self.name, self._iter_samples(self.with_sample(numbers), captions, labels))
         return file, self.write_ledger(out, part, numbers, run)
 
     def write_ledger(self, out: Path, part: int, numbers: npt.NDArray[np.int64], run: str) -> str:
@@ -73,7 +73,7 @@ class StoredLayer:
         write_table(path, rows)
         return hashlib.sha256(read_bytes(path)).hexdigest()
 
-    def _samples(
+    def _iter_samples(
         self,
         numbers: npt.NDArray[np.int64],
         captions: Mapping[str, Caption],

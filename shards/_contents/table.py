@@ -50,7 +50,7 @@ class SampleTable:
             parts = range(self.record.manifest.blocks) if self.record.complete else committed_parts(root)
         self.sources = Sources(root, self.record, parts, reviewed)
 
-    def left_out(self, scope: Scope = "training") -> pa.Table:
+    def read_left_out(self, scope: Scope = "training") -> pa.Table:
         """The stored samples that are not in ``scope``, with the columns of :data:`left_out.SCHEMA`."""
         if scope not in get_args(Scope):
             raise UserError(f"there is no scope {scope!r}; give one of {', '.join(get_args(Scope))}")
@@ -61,12 +61,12 @@ class SampleTable:
     def count(self, scope: Scope = "training") -> int:
         """The number of samples in ``scope``."""
         if not self.record.complete:
-            return sum(map(len, self.batches(["clip_id"], scope)))
-        return sum(file.samples for file in self.record.shards) - len(self.left_out(scope))
+            return sum(map(len, self.iter_batches(["clip_id"], scope)))
+        return sum(file.samples for file in self.record.shards) - len(self.read_left_out(scope))
 
-    def training_note(self, among: pa.Array | pa.ChunkedArray | None = None) -> str | None:
+    def describe_training_subset(self, among: pa.Array | pa.ChunkedArray | None = None) -> str | None:
         """How many of the samples ``among``, or of all stored ones, training gets; None if it gets them all."""
-        lacking = self.left_out()
+        lacking = self.read_left_out()
         if among is not None:
             lacking = lacking.filter(pc.is_in(lacking["clip_id"], among))
         if not len(lacking):
@@ -78,12 +78,12 @@ class SampleTable:
         )
 
     @cached_property
-    def corrected(self) -> tuple[str, ...]:
+    def corrected_meta_keys(self) -> tuple[str, ...]:
         """The keys of ``meta.json`` that a list has perhaps corrected since the tars were written."""
         return ("licence", "person_id", "may_show") * any(each.cause == "labels" for each in self.record.history)
 
     @cached_property
-    def added(self) -> dict[str, Columns]:
+    def added_columns(self) -> dict[str, Columns]:
         """The columns that do not come from the ledger, by name."""
         found: dict[str, Columns] = {}
         for columns in (each for kind in KINDS if kind.columns for each in kind.columns(self.sources)):
@@ -95,16 +95,16 @@ class SampleTable:
     @cached_property
     def schema(self) -> pa.Schema:
         """All columns."""
-        added = {name: pa.schema(columns.fields).field(name) for name, columns in self.added.items()}
+        added = {name: pa.schema(columns.fields).field(name) for name, columns in self.added_columns.items()}
         return pa.schema((self._ledger_fields | added).values())
 
     def read(
         self, columns: Sequence[str] | None = None, scope: Scope | None = "training", parts: Iterable[int] | None = None
     ) -> pa.Table:
-        """All :meth:`batches` in one table."""
-        return pa.concat_tables([self._select(columns).empty_table(), *self.batches(columns, scope, parts)])
+        """All :meth:`iter_batches` in one table."""
+        return pa.concat_tables([self._select(columns).empty_table(), *self.iter_batches(columns, scope, parts)])
 
-    def batches(
+    def iter_batches(
         self, columns: Sequence[str] | None = None, scope: Scope | None = "training", parts: Iterable[int] | None = None
     ) -> Iterator[pa.Table]:
         """The samples in ``scope``, in the order of the tars, some whole parts at a time.
@@ -112,28 +112,32 @@ class SampleTable:
         The scope None has every row of the ledger, rejected clips too.
         """
         schema = self._select(columns)
-        unwanted = None if scope is None else self.left_out(scope)["clip_id"]
-        joining = KEYS if self.added.keys() & schema.names else ("clip_id", "outcome")
+        unwanted = None if scope is None else self.read_left_out(scope)["clip_id"]
+        joining = KEYS if self.added_columns.keys() & schema.names else ("clip_id", "outcome")
         keys = [*KEYS, *receipts.COLUMNS] if scope and self._taken_down else joining
-        stored = list(dict.fromkeys([*keys, *(name for name in schema.names if name not in self.added)]))
+        stored = list(dict.fromkeys([*keys, *(name for name in schema.names if name not in self.added_columns)]))
         for rows in self._read_ledger(stored, self.sources.parts if parts is None else parts):
             if unwanted is not None:
                 here = unwanted.filter(pc.is_in(unwanted, rows["clip_id"]))
                 rows = rows.filter(pc.and_not(pc.equal(rows["outcome"], "kept"), pc.is_in(rows["clip_id"], here)))
                 rows = self._taken_down.without(rows)  # they are there only if somebody has put files back
             joined = {
-                each: each.read(rows) for each in {self.added[name] for name in schema.names if name in self.added}
+                each: each.read(rows)
+                for each in {self.added_columns[name] for name in schema.names if name in self.added_columns}
             }
             cells = [
-                _column(joined[self.added[each.name]] if each.name in self.added else rows, each) for each in schema
+                _column(joined[self.added_columns[each.name]] if each.name in self.added_columns else rows, each)
+                for each in schema
             ]
             yield pa.table(cells, schema)
 
-    def refuse_unfinished(self, columns: Iterable[str]) -> None:
+    def require_complete_measures(self, columns: Iterable[str]) -> None:
         """Raise :class:`UserError` if a measure still lacks values of one of ``columns``, in any letter case."""
         names = set(map(str.lower, columns))
         for measure in self.sources.measures:
-            if names & {column.name.lower() for column in measure.columns} and (why := measure.shortfall(self.record)):
+            if names & {column.name.lower() for column in measure.columns} and (
+                why := measure.explain_unusable(self.record)
+            ):
                 raise UserError(why)
 
     def _select(self, columns: Sequence[str] | None) -> pa.Schema:
@@ -141,7 +145,7 @@ class SampleTable:
             return self.schema
         names = self.schema.names
         for name in (name for name in columns if name not in names):
-            self.refuse_unfinished([name])
+            self.require_complete_measures([name])
             near = difflib.get_close_matches(name, names)
             raise UserError(f"{self.root} has no column {name!r}" + f"; did you mean {' or '.join(near)}?" * bool(near))
         return pa.schema(map(self.schema.field, dict.fromkeys(columns)))

@@ -41,7 +41,7 @@ class Pieces:
             wanted = pc.is_in(rows["source_key"], keys)
             for name in {CUT, TRIED_CUTS}.intersection(rows.column_names):
                 wanted = pc.or_(wanted, rows[name].is_valid())
-            return old.without(rows.filter(wanted))
+            return old.drop_replaced(rows.filter(wanted))
 
         narrow = fragments(root, ["clip_id", "source_key", TRIED_CUTS], parts)
         found = fragments(root, [*_COLUMNS, CUT, TRIED_CUTS], [part for part, rows in narrow if len(select(rows))])
@@ -57,7 +57,7 @@ class Pieces:
             found[row["dataset"], row["source_key"]].append(row)
         return found
 
-    def has(self, place: Place) -> bool:
+    def has_source(self, place: Place) -> bool:
         """Whether the dataset has the source of ``place``."""
         return (place.dataset, place.source) in self._by_source
 
@@ -120,9 +120,9 @@ def read_cuts(root: Path, decisions: Sequence[Decision]) -> Cuts:
     }
     known = {name for each in tried.values() for name in each} | {row.get(CUT) for row in pieces.rows}
     for cut in (each for each in cuts if each.id not in known):
-        if not any(map(pieces.has, cut.places)):
+        if not any(map(pieces.has_source, cut.places)):
             found.without_source.append(cut)
-        for place in filter(pieces.has, cut.places):
+        for place in filter(pieces.has_source, cut.places):
             try:
                 row, _ = pieces.find(place)
             except UserError as error:
@@ -191,6 +191,6 @@ def _pair_recut(
     def locate(row: Row) -> tuple[object, ...]:
         return row["dataset"], row["source_key"], tuple(row["face"] or ()), *map(row.get, times)
 
-    for row in replaced.without(rows.filter(pc.is_in(rows["source_key"], old["source_key"]))).to_pylist():
+    for row in replaced.drop_replaced(rows.filter(pc.is_in(rows["source_key"], old["source_key"]))).to_pylist():
         now[locate(row)].append(row)
     return [(row, new) for row in old.to_pylist() for new in now[locate(row)]]

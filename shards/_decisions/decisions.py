@@ -173,7 +173,7 @@ class Decision(BaseModel):
         places, others = (tuple(each for each in side if each.file is None) for side in (self.places, self.others))
         return self.model_copy(update={"places": places, "others": others})
 
-    def line(self) -> bytes:
+    def to_json_line(self) -> bytes:
         """As it stands in the file."""
         written = self.model_dump(mode="json", exclude_none=True)
         return (
@@ -225,7 +225,7 @@ def _parsed(data: bytes) -> tuple[Decision, ...]:
             decision = decision.model_copy(update={"time": ""})
         if "id" not in given or found.get(decision.id, decision) != decision:
             # It was written by hand, or copied and changed. Its id must not depend on the number of its line.
-            made_up = _digest(decision.model_copy(update={"id": ""}).line())
+            made_up = _digest(decision.model_copy(update={"id": ""}).to_json_line())
             while made_up in found:
                 made_up = _digest(made_up.encode())
             decision = decision.model_copy(update={"id": made_up})
@@ -290,7 +290,7 @@ def append_decisions(root: Path, decisions: Iterable[Decision]) -> None:
         write_decisions(root, [*read_decisions(root), *decisions])
         return
     with path.open("ab") as file:
-        file.write(b"".join(decision.line() for decision in decisions))
+        file.write(b"".join(decision.to_json_line() for decision in decisions))
         file.flush()
         os.fsync(file.fileno())
     with suppress(UserError):  # the decisions are saved, so the reviewer must not be told otherwise
@@ -300,7 +300,7 @@ def append_decisions(root: Path, decisions: Iterable[Decision]) -> None:
 
 def write_decisions(root: Path, decisions: Iterable[Decision]) -> None:
     """Replace the file, whole or not at all."""
-    lines = [decision.line() for decision in decisions]
+    lines = [decision.to_json_line() for decision in decisions]
     write_atomic(root / DECISIONS_NAME, b"".join(lines))
     expect_files(root, [DECISIONS_NAME], decisions=len(lines))
 

@@ -117,19 +117,19 @@ class Places:
         self._timed: dict[int, _Source] = {}
         self._named: dict[int, dict[str, list[int]]] = {}
 
-    def expect(self, places: Iterable[Place]) -> None:
+    def index_sources(self, places: Iterable[Place]) -> None:
         """Index only the sources of ``places``. The first question about any other place indexes all, which takes longer."""
         if self._indexed is not None and (new := {place.source for place in places} - self._indexed):
             self._index(np.flatnonzero(pc.is_in(self._keys["source_key"], pa.array(new))))
             self._indexed |= new
 
-    def at(self, place: Place, least_share: float = 0.0) -> Rows:
+    def find_overlapping(self, place: Place, least_share: float = 0.0) -> Rows:
         """The rows that show the face of ``place`` during its time, for more than ``least_share`` of their own. Ascending."""
         found = np.zeros(0, np.intp)
         if (number := self._find(place)) is None:
             return found
         if place.t0_s is None or place.t1_s is None or place.file:
-            return self._of_sample(number, place.sample)
+            return self._find_sample_rows(number, place.sample)
         source = self._source(number)
         rows = source.rows[source.reach_s.searchsorted(place.t0_s) : source.starts_s.searchsorted(place.t1_s)]
         t0_s = self.t0_s[rows]
@@ -140,13 +140,13 @@ class Places:
         if place.face is not None:
             found = found[~_is_elsewhere(self._faces[found], np.reshape(place.face, (2, 2)))]
         if len(source.rows) < len(self._lists[number]):
-            named = self._of_sample(number, place.sample)
+            named = self._find_sample_rows(number, place.sample)
             found = np.append(found, named[np.isnan(self.t0_s[named])])
         return np.sort(found)
 
-    def match(self, place: Place) -> Rows:
+    def match_lanes(self, place: Place) -> Rows:
         """The lane that has this very place. If there is none, as after another analysis, the lanes mostly within it."""
-        rows = self.at(place, _MOST_OF)
+        rows = self.find_overlapping(place, _MOST_OF)
         if len(rows) < 2 or place.t0_s is None or place.t1_s is None:
             return rows
         off = np.maximum(np.abs(self.t0_s[rows] - place.t0_s), np.abs(self.t1_s[rows] - place.t1_s))
@@ -154,7 +154,7 @@ class Places:
             off = np.fmax(off, np.abs(self._faces[rows].reshape(-1, 4) - place.face).max(axis=1))
         return rows[off <= _ROUNDING] if off.min() <= _ROUNDING else rows
 
-    def of_source(self, place: Place) -> Rows:
+    def find_source_rows(self, place: Place) -> Rows:
         """All rows of the source of ``place``."""
         number = self._find(place)
         return np.asarray(() if number is None else self._lists[number].values, np.intp)
@@ -180,7 +180,7 @@ class Places:
             self._timed[number] = _Source(rows, self.t0_s[rows], np.maximum.accumulate(self.t1_s[rows]))
         return self._timed[number]
 
-    def _of_sample(self, number: int, sample: str | None) -> Rows:
+    def _find_sample_rows(self, number: int, sample: str | None) -> Rows:
         if sample is None or self._ids is None:
             return np.zeros(0, np.intp)
         if number not in self._named:

@@ -64,13 +64,13 @@ class Replaced:
             return np.zeros(len(rows), np.int32)
         return np.asarray(self._numbers.take(self._index.find(rows["clip_id"])).fill_null(0), np.int32)
 
-    def among(self, rows: pa.Table) -> NDArray[np.bool_]:
+    def is_replaced(self, rows: pa.Table) -> NDArray[np.bool_]:
         """Which ``rows`` are replaced: of the ledger, or any table with its ``clip_id``, such as lanes and tracks."""
         return self.find_revisions(rows) > 0
 
-    def without(self, rows: pa.Table) -> pa.Table:
+    def drop_replaced(self, rows: pa.Table) -> pa.Table:
         """The ``rows`` that count."""
-        return rows.filter(~found) if (found := self.among(rows)).any() else rows
+        return rows.filter(~found) if (found := self.is_replaced(rows)).any() else rows
 
     def read_samples(self, parts: Iterable[int] | None = None) -> pa.Table:
         """The replaced :data:`SAMPLES` of ``parts``, or of all, without times, and whether each was only ``recut``.
@@ -93,7 +93,7 @@ class Replaced:
         if self:
             wanted = sorted(self._parts.intersection(committed_parts(self._root) if parts is None else parts))
             for part, rows in fragments(self._root, ["clip_id", *columns], wanted):
-                yield part, rows.filter(self.among(rows))
+                yield part, rows.filter(self.is_replaced(rows))
 
     @cached_property
     def _index(self) -> IdIndex:

@@ -73,7 +73,7 @@ class SampleCaptions:
         samples = samples.filter(pc.is_in(samples["source_key"], named))
         sources = set(samples["source_key"].to_pylist())
         here = [each for each in self._decisions if any(place.source in sources for place in each.places)]
-        texts = Judge(samples, None, self._replaced, None, self._restored).verdicts(here).captions if here else {}
+        texts = Judge(samples, None, self._replaced, None, self._restored).resolve(here).captions if here else {}
         return {samples["clip_id"][row].as_py(): text for row, text in texts.items()}
 
 

@@ -155,7 +155,7 @@ def judge_stills(
     lanes = own.take(pc.index_in(kept["lane_id"], own["lane_id"]))
     decisions = in_force(read_decisions(root)) if decisions is None else decisions
     verdicts = judge_lanes(with_columns(lanes, clip_id=kept["still_id"]), people, decisions)
-    replaced = read_replaced(root).among(lanes)
+    replaced = read_replaced(root).is_replaced(lanes)
     wanted = count_wanted(stills)
     taken = Counter[str]()
     rows = kept.append_column("person", lanes["person"]).to_pylist()
@@ -189,4 +189,4 @@ def judge_lanes(lanes: pa.Table, people: pa.Table, decisions: Sequence[Decision]
         return Verdicts(lanes)
     # To the judge, each lane is a track with one sample.
     samples, tracks = (with_columns(each, track=each["lane_id"]) for each in (lanes, people))
-    return Judge(samples, tracks).verdicts(decisions)
+    return Judge(samples, tracks).resolve(decisions)

@@ -71,7 +71,7 @@ def read_verdicts(root: Path, parts: Iterable[int] | None = None, replaced_in: I
     samples = read_samples(root, parts)
     replaced = read_replaced(root)
     cuts = _read_made_cuts(root, samples, decisions)
-    return Judge(samples, people, replaced.read_samples(replaced_in), cuts, replaced.restored).verdicts(decisions)
+    return Judge(samples, people, replaced.read_samples(replaced_in), cuts, replaced.restored).resolve(decisions)
 
 
 def _read_made_cuts(root: Path, samples: pa.Table, decisions: Sequence[Decision]) -> pa.Table | None:
@@ -111,7 +111,7 @@ def find_dropped_and_kept(
         lanes = people.filter(is_near).combine_chunks() if pc.any(is_near).as_py() else people[:1]
         is_dropped |= np.asarray(pc.is_in(samples["track"], _find_dropped_tracks(of_people, lanes, people)))
     cuts = _read_made_cuts(root, named, decisions)
-    verdicts = Judge(named, lanes, replaced, cuts, restored).verdicts(decisions)
+    verdicts = Judge(named, lanes, replaced, cuts, restored).resolve(decisions)
     is_dropped[np.asarray(samples["is_named"], bool)] = np.isin(np.arange(len(named)), list(verdicts.drops))
     return samples.select(IDS).filter(is_dropped), named.select(IDS).take(pa.array(sorted(verdicts.kept), pa.int64()))
 
@@ -135,7 +135,7 @@ def people_at(lanes: Places, person: pa.ChunkedArray | pa.Array, anchors: Iterab
     votes = Counter[str]()
     for place in anchors:
         # Another cut may have made one long lane of several.
-        rows = lanes.match(place).tolist() or lanes.at(place).tolist()
+        rows = lanes.match_lanes(place).tolist() or lanes.find_overlapping(place).tolist()
         votes.update({person[row].as_py() for row in rows})
     return sorted(each for each, count in votes.items() if count == max(votes.values()))
 
@@ -169,7 +169,7 @@ class Judge:
         self._found: dict[str, dict[int, _Spans]] = {}
         self._of_people: dict[str, list[int]] = {}
 
-    def verdicts(self, decisions: Sequence[Decision]) -> Verdicts:
+    def resolve(self, decisions: Sequence[Decision]) -> Verdicts:
         """The outcome of ``decisions`` that are in force, oldest first.
 
         After another cut, a drop takes every sample that overlaps it, since the fault may lie anywhere in the dropped clip.
@@ -181,7 +181,7 @@ class Judge:
         standing: dict[int, list[tuple[Decision, _Spans]]] = {}
         unseen: dict[int, _Spans] = {}
         for decision in filter(_is_about_samples, decisions):
-            for row, spans in self._rows(decision).items():
+            for row, spans in self._find_affected_rows(decision).items():
                 if decision.action == "drop":
                     standing.setdefault(row, []).append((decision, spans))
                     unseen.pop(row, None)
@@ -195,7 +195,7 @@ class Judge:
                     )
                     standing[row] = [(drop, at) for drop, at in left if at]
                     if decision.of == "clip" and self._was_seen(row, decision):
-                        unseen[row] = _minus(unseen.get(row, self._whole(row)), spans)
+                        unseen[row] = _minus(unseen.get(row, self._get_whole_span(row)), spans)
                 elif not self._was_seen(row, decision):
                     continue
                 elif decision.text and decision.text.strip():
@@ -230,22 +230,22 @@ class Judge:
         sample = self._samples["clip_id"][row].as_py()
         return sample == place.sample or not (sample in self._restored or place.sample in self._restored)
 
-    def _rows(self, decision: Decision) -> dict[int, _Spans]:
+    def _find_affected_rows(self, decision: Decision) -> dict[int, _Spans]:
         """The samples that ``decision`` is about, and which of their time."""
         if (found := self._found.get(decision.id)) is not None:
             return found
         if decision.of == "person" and self._people is not None and len(self._people):
             ids = self.find_people(decision)
-            found = {row: self._whole(row) for each in ids for row in self._of_people.get(each, ())}
+            found = {row: self._get_whole_span(row) for each in ids for row in self._of_people.get(each, ())}
         else:  # where nobody has looked for people, all that is known of one are the places
             found = {}
             for place in decision.places:
-                rows = self._places.at(place, _MOST_OF if decision.action == "caption" else 0.0)
+                rows = self._places.find_overlapping(place, _MOST_OF if decision.action == "caption" else 0.0)
                 if place.t0_s is None and place.sample in self._replaced:  # any new sample may be the same footage
-                    rows = self._places.of_source(place)
+                    rows = self._places.find_source_rows(place)
                 for row in rows.tolist():
                     if not self._restored or self._is_same_file(row, place):
-                        found[row] = (*found.get(row, ()), *self._within(row, place))
+                        found[row] = (*found.get(row, ()), *self._get_overlap_span(row, place))
         self._found[decision.id] = found
         return found
 
@@ -256,12 +256,12 @@ class Judge:
 
     def _expect(self, decisions: Sequence[Decision]) -> None:
         """Find the samples of the sources and people that ``decisions`` name, in one pass over all."""
-        self._places.expect(place for each in decisions for place in each.places)
+        self._places.index_sources(place for each in decisions for place in each.places)
         people = self._people
         of_people = [each for each in decisions if each.of == "person"]
         if people is None or not len(people) or not of_people:
             return
-        self._lanes.expect(place for each in of_people for place in each.places)
+        self._lanes.index_sources(place for each in of_people for place in each.places)
         found: dict[str, list[int]] = {person: [] for each in of_people for person in self.find_people(each)}
         tracks = people["track"].filter(pc.is_in(people["person"], pa.array(list(found), pa.string()))).drop_null()
         lanes = people.select(["track", "person"]).filter(pc.is_in(people["track"], tracks))
@@ -272,16 +272,16 @@ class Judge:
                 found[persons[track]].append(row)
         self._of_people |= found
 
-    def _whole(self, row: int) -> _Spans:
+    def _get_whole_span(self, row: int) -> _Spans:
         t0_s = self._places.t0_s.item(row)
         t1_s = self._places.t1_s.item(row)
         return ((0.0, 1.0),) if math.isnan(t0_s) else ((t0_s, t1_s),)
 
-    def _within(self, row: int, place: Place) -> _Spans:
+    def _get_overlap_span(self, row: int, place: Place) -> _Spans:
         t0_s = self._places.t0_s.item(row)
         t1_s = self._places.t1_s.item(row)
         if place.t0_s is None or place.t1_s is None or math.isnan(t0_s):
-            return self._whole(row)
+            return self._get_whole_span(row)
         return ((max(t0_s, place.t0_s), min(t1_s, place.t1_s)),)
 
 

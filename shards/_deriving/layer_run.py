@@ -80,7 +80,7 @@ class LayerRunner(Runner[BaseSample, Encoded], Generic[PlanT]):
         """The sample's clip id."""
         return sample.clip_id
 
-    def _failed(self, sample: BaseSample, failure: Failure) -> Encoded:
+    def _make_failed_result(self, sample: BaseSample, failure: Failure) -> Encoded:
         return Encoded(sample.clip_id, failure)
 
     def _commit(self, part: int, results: list[Encoded], payloads: list[ray.ObjectRef]) -> ray.ObjectRef:

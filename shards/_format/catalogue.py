@@ -161,7 +161,7 @@ class Catalogue:
         tables = map_parts(self._root, lambda at: _read_index(paths[at]), range(len(paths)))
         return pa.concat_tables([key_hashes.SCHEMA.empty_table(), *tables])
 
-    def stored_parts(self, extract: Extract) -> set[int]:
+    def list_stored_parts(self, extract: Extract) -> set[int]:
         """The blocks whose volume of ``extract`` is up to date, from one listing."""
         names = file_names(self._root / CATALOGUE_FOLDER)
         return {part for each in self._list_volumes(extract) if each.path.name in names for part in each.parts}

@@ -31,7 +31,7 @@ class ClipShard(Record):
     """Each shape with its number of samples. They follow each other in the tar in this order."""
 
     @property
-    def index(self) -> str:
+    def index_file(self) -> str:
         """The file for :func:`faceloom.shards.index.read_index`."""
         return self.file.removesuffix(".tar") + ".parquet"
 

@@ -61,7 +61,7 @@ class Inventory:
     untraced: int | None = None
     """The first block of new footage into which the decisions are still to be traced."""
 
-    def under(self, name: str) -> list[str]:
+    def list_files_under(self, name: str) -> list[str]:
         """The file ``name``, or the files in that folder, in order."""
         return list(self._by_name.get(name, ()))
 

@@ -75,7 +75,7 @@ def map_large(
     connect(address or None)
     here = None if all(folder.is_absolute() for folder in local) else Path.cwd()
     try:
-        with needing(*(Need.of("output" if each == out else "folder", each) for each in folders)):
+        with needing(*(Need.from_path("output" if each == out else "folder", each) for each in folders)):
             yield from map_tasks(partial(_work_there, work, here), items, "part", total)
     except _Damage as error:
         raise DamageError(str(error)) from None

@@ -36,22 +36,22 @@ class BuildJob(Job):
 
     def __init__(self, dataset: Path, doing: str, watched: Iterable[Path]) -> None:
         super().__init__(job_path(dataset, BUILD), doing, partial(stamp_files, list(watched)))
-        self.note(whole=None)
+        self.update_state(whole=None)
         with suppress(UserError):
             if (record := DatasetRecord.load(dataset)).complete and not was_left_unfinished(dataset):
-                self.note(whole=record.checksum)
+                self.update_state(whole=record.checksum)
 
     def begin_last_steps(self) -> None:
         """From now on, readers warn."""
-        self.store(whole=None)
+        self.save_state(whole=None)
 
     def end_last_steps(self) -> None:
         """From now on, readers do not warn, because the other steps change nothing that they read."""
-        self.note(whole=_ANY)
+        self.update_state(whole=_ANY)
 
     def _inherit(self, state: Mapping[str, Any]) -> None:
         if state.get("whole") != _ANY:
-            self.note(whole=state.get("whole"))
+            self.update_state(whole=state.get("whole"))
 
 
 def making_layer(dataset: Path, command: str, name: str, record: Path) -> AbstractContextManager[object]:
@@ -70,7 +70,7 @@ def was_left_unfinished(dataset: Path) -> bool:
         if dataset.name != DATASET_FOLDER or has_file(dataset, _COPIES) or not has_file(dataset, _SOURCES):
             return False
         if DatasetRecord.load(dataset).config.get("copies", {}).get("keep") == "best":
-            return _lacks(dataset.parent, AUDIT_NAME) and not read_inventory(dataset).under(_COPIES)
+            return _lacks(dataset.parent, AUDIT_NAME) and not read_inventory(dataset).list_files_under(_COPIES)
     return False
 
 

@@ -123,9 +123,9 @@ class DatasetFiles:
         """Whether ``layer`` has a record, complete or not. Raises :class:`UserError` if the storage does not say."""
         if "://" not in self.root:
             return os.path.exists(layer_record_path(Path(self.root), layer))  # noqa: PTH110 - Path.exists may raise
-        return self._has(str(layer_record_path(Path(), layer)))
+        return self._has_remote_file(str(layer_record_path(Path(), layer)))
 
-    def _has(self, file: str) -> bool:
+    def _has_remote_file(self, file: str) -> bool:
         """Whether the remote dataset has ``file``."""
         system, path = file_system(self.root)
         try:
@@ -144,15 +144,17 @@ class DatasetFiles:
         """
         if not (others or replaced or (dropped and self._may_be_reviewed())):
             return {}
-        rows = SampleTable(location(self.root), reviewed=dropped).left_out("training" if others else "not_dropped")
+        rows = SampleTable(location(self.root), reviewed=dropped).read_left_out("training" if others else "not_dropped")
         return group_by_part(rows)
 
     def _may_be_reviewed(self) -> bool:
         """A remote dataset that was never reviewed is read with fsspec alone, also through chained URLs."""
-        if "://" not in self.root or self._has(DECISIONS_NAME):
+        if "://" not in self.root or self._has_remote_file(DECISIONS_NAME):
             return True
         system, path = file_system(self.root)
-        return self._has(INVENTORY_NAME) and DECISIONS_NAME.encode() in origin.fetch(system, f"{path}/{INVENTORY_NAME}")
+        return self._has_remote_file(INVENTORY_NAME) and DECISIONS_NAME.encode() in origin.fetch(
+            system, f"{path}/{INVENTORY_NAME}"
+        )
 
     def load_records(
         self, layers: list[str], begun: Collection[str] = ()
@@ -175,7 +177,7 @@ def index_of(layer: LayerFile) -> str:
 
 def find_earlier(base: DatasetRecord, begun: Collection[str]) -> str | None:
     """The checksum among ``begun`` from before growth or takedowns. None if ``begun`` has today's, or no such one."""
-    known = [*begun, base._before_history] if UNNAMED in begun else begun
+    known = [*begun, base._checksum_before_history] if UNNAMED in begun else begun
     found = next((checksum for checksum in known if checksum in base.grown_from), None)
     return None if found is None or base.checksum in begun else found
 

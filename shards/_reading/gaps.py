@@ -39,11 +39,11 @@ class Gaps:
         last = record.removals[-1].rewritten if is_moving and record.removals else ()
         return cls(list_removals(record, since), (each.tars[1] for each in last if each.tars))
 
-    def has(self, key: str) -> bool:
+    def is_removed(self, key: str) -> bool:
         """Whether the sample with this clip id, or this gap, is skipped."""
         return bool(self.hashes) and (key.startswith(GAP) or _Takedown.hash_id(key) in self.hashes)
 
-    def undo(self, record: _Listing, layer: str) -> _Listing:
+    def restore_record(self, record: _Listing, layer: str) -> _Listing:
         """The record of ``layer`` with the tars and fragments that it listed before the removals."""
         shards = {file.part: file for file in record.shards}
         ledger = dict(enumerate(record.ledger))
@@ -62,7 +62,7 @@ class Gaps:
             return (file,)
         return file.model_copy(update={"file": f"{NEXT_FOLDER}/{file.file}"}), file
 
-    def restore(self, file: LayerFile, keys: Iterable[str]) -> tuple[str, ...]:
+    def restore_keys(self, file: LayerFile, keys: Iterable[str]) -> tuple[str, ...]:
         """The clip ids of the tar ``file``, with gaps, from the ``keys`` of today's version."""
         steps = []
         restored = list(keys)

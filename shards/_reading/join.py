@@ -129,17 +129,19 @@ class Join:
         checksum = find_earlier(base, begun) or latest
         gaps = Gaps.find(base, checksum, is_moving=is_moving)
         if (blocks := base.grown_from.get(checksum)) is not None:
-            base = gaps.undo(base.model_copy(update={"shards": base.shards[:blocks]}), BASE_LAYER)
+            base = gaps.restore_record(base.model_copy(update={"shards": base.shards[:blocks]}), BASE_LAYER)
             for name, now in others.items():
                 then = {"base": checksum, "shards": now.shards[:blocks], "ledger": now.ledger[:blocks]}
-                others[name] = gaps.undo(now.model_copy(update=then), name)
+                others[name] = gaps.restore_record(now.model_copy(update=then), name)
         parts = tuple(_parts(files, layers, base, others))
         digest = hashlib.sha256(
             json.dumps([checksum, sorted((name, layer.checksum) for name, layer in others.items())]).encode()
         ).hexdigest()
         is_revised = bool(base._replacements)
-        has_history = base._before_history not in (None, checksum)
-        return cls(files, tuple(layers), digest, parts, (), checksum, is_revised, gaps, latest, has_history)._count()
+        has_history = base._checksum_before_history not in (None, checksum)
+        return cls(
+            files, tuple(layers), digest, parts, (), checksum, is_revised, gaps, latest, has_history
+        )._with_part_sizes()
 
     def without(self, skipped: Mapping[int, str]) -> "Join":
         """The join without these samples of the base, which are given by part. If there are any, it has another digest."""
@@ -151,7 +153,7 @@ class Join:
         for part in parts:
             digest.update(b', ["%b"]' % part.skipped.encode().replace(b" ", b'", "') if part.skipped else b", []")
         digest.update(b"]")
-        return replace(self, digest=digest.hexdigest(), parts=parts)._count()
+        return replace(self, digest=digest.hexdigest(), parts=parts)._with_part_sizes()
 
     @property
     def excluded_count(self) -> int:
@@ -165,7 +167,7 @@ class Join:
                 there = {layer: set(self._read_keys(part.files[layer])) for layer in part.partial}
                 for key in part.keep_wanted(self._read_keys(part.base)):
                     lacking = [layer for layer in part.partial if key not in there[layer]]
-                    if lacking and not self.gaps.has(key):
+                    if lacking and not self.gaps.is_removed(key):
                         yield key, lacking[0]
 
     def rows(self, file: LayerFile, fields: Sequence[str] = ()) -> LayerRows:
@@ -190,13 +192,13 @@ class Join:
 
     def list_samples(self, part: Part, rows: Mapping[str, LayerRows]) -> tuple[str, ...]:
         """The wanted clip ids of ``part``, with gaps, that all these layers have."""
-        then = [LayerRows(self.gaps.restore(part.files[layer], each.keys), {}) for layer, each in rows.items()]
+        then = [LayerRows(self.gaps.restore_keys(part.files[layer], each.keys), {}) for layer, each in rows.items()]
         return part.keep_wanted(shared_keys(then))
 
     def _read_keys(self, file: LayerFile) -> tuple[str, ...]:
-        return self.gaps.restore(file, self.rows(file).keys)
+        return self.gaps.restore_keys(file, self.rows(file).keys)
 
-    def _count(self) -> "Join":
+    def _with_part_sizes(self) -> "Join":
         """The join with the ``sizes`` of its parts."""
         sizes = [min(file.samples for file in part.files.values()) - part.skipped_count for part in self.parts]
         unclear = {at: part for at, part in enumerate(self.parts) if len(part.partial) + bool(part.skipped) > 1}

@@ -27,7 +27,7 @@ class Member(NamedTuple):
         """The offset after its last byte."""
         return self.offset + self.nbytes
 
-    def matches(self, data: bytes) -> bool:
+    def matches_checksum(self, data: bytes) -> bool:
         """Whether ``data`` is what was written."""
         return len(data) == self.nbytes and bool(google_crc32c.value(data) == self.crc32c)
 

@@ -28,7 +28,7 @@ class RemoteTar:
         if not self._files.has_ranges:
             return self._fetch_whole(run)
         # The checksums tell what the cache has: a range that nobody has written reads as zeros.
-        if self._keep and _is_sound(found := read_run(partial(self._cache._read_kept, self._file.sha256), run)):
+        if self._keep and _is_sound(found := read_run(partial(self._cache._read_cached_range, self._file.sha256), run)):
             return found
         found = read_run(self._fetch_range, run)
         return found if _is_sound(found) else read_run(self._fetch_range, run)
@@ -37,7 +37,7 @@ class RemoteTar:
         data = self._files.read_range(self._file.file, start, nbytes)
         if self._keep:
             with suppress(OSError):  # a full disk costs only another request in the next epoch
-                self._cache._keep(self._file.sha256, self._file.bytes, start, data)
+                self._cache._cache_range(self._file.sha256, self._file.bytes, start, data)
         return data
 
     def _fetch_whole(self, run: list[Member]) -> dict[Member, bytes]:
@@ -56,4 +56,4 @@ class RemoteTar:
 
 
 def _is_sound(found: dict[Member, bytes]) -> bool:
-    return all(member.matches(data) for member, data in found.items())
+    return all(member.matches_checksum(data) for member, data in found.items())

@@ -24,7 +24,7 @@ def to_skip(join: Join, *, leave_out: bool, begun: Stored | None) -> dict[int, s
     # New blocks, and samples that a takedown has made doubtful, were not left out when it began.
     now = join.files.left_out(dropped=False, others=leave_out)
     parts = (part.base.part for part in join.parts)
-    then = {part: " ".join(filterfalse(join.gaps.has, now.get(part, "").split())) for part in parts}
+    then = {part: " ".join(filterfalse(join.gaps.is_removed, now.get(part, "").split())) for part in parts}
     return {part: clips for part, clips in then.items() if clips}
 
 

@@ -47,21 +47,21 @@ class Watch:
         self._faults: set[str] = set()
         """The errors that no takedown explains."""
 
-    def look(self) -> Gaps:
+    def poll_gaps(self) -> Gaps:
         """The gaps as of at most :data:`LOOK_S` ago."""
         if not 0 <= time() - self._looked < LOOK_S:
-            self._look_unless_since(time() - LOOK_S)
+            self._refresh_if_stale(time() - LOOK_S)
         return self.gaps
 
-    def guard(self, read: Callable[[Gaps], _T]) -> _T:
+    def read_with_retry(self, read: Callable[[Gaps], _T]) -> _T:
         """Call ``read``, and again if it fails because a takedown has replaced its files. Raises its other errors."""
         while True:
-            gaps = self.look()
+            gaps = self.poll_gaps()
             try:
                 return read(gaps)
             except (DamageError, UserError, OSError) as error:
                 if self.gaps is gaps and str(error) not in self._faults:
-                    self._look_unless_since(time())
+                    self._refresh_if_stale(time())
                 with self._locks[os.getpid()]:
                     if self.gaps is gaps:
                         self._faults.add(str(error))
@@ -70,7 +70,7 @@ class Watch:
                 if self.gaps is not gaps:  # this read may have filled the cache after it was cleared
                     clear_cache(self._cache, self.gaps.removals[len(gaps.removals) :])
 
-    def _look_unless_since(self, moment: float) -> None:
+    def _refresh_if_stale(self, moment: float) -> None:
         with self._locks[os.getpid()]:
             if moment < self._looked <= time():
                 return

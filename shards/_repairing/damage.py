@@ -49,7 +49,7 @@ def find_damaged(root: Path, *, thorough: bool = False) -> list[int]:
         and sizes.get(name := file.file.rpartition("/")[2]) == file.bytes
         and sizes.get(name.removesuffix("tar") + "parquet")
     }
-    parts = sorted(whole if thorough else whole - Catalogue(root, record).stored_parts(LEDGER))
+    parts = sorted(whole if thorough else whole - Catalogue(root, record).list_stored_parts(LEDGER))
     if thorough:
         check = partial(_is_intact, root.absolute(), record)
         intact = list(map_large([root], check, parts, len(parts), count_bytes(record, parts)))

@@ -77,7 +77,7 @@ def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> Data
     for part in changed:
         remove_analysis(root, part)
     new.save(prepared)
-    record._give_way(root)
+    record._commit_prepared_files(root)
     return new
 
 
@@ -110,7 +110,7 @@ def _continue(
     grown = {checksum: count for checksum, count in {**old.grown_from, old.checksum: blocks}.items() if count <= same}
     summary = ManifestSummary.of(old.manifest.sha256, 0, old.manifest.block_clips, counts)
     update = {"manifest": summary, "continues": (*old.continues, old.checksum), "grown_from": grown}
-    new = new.model_copy(update=update)._succeeding(old, "repair")
+    new = new.model_copy(update=update)._with_history_from(old, "repair")
     if gaps:
         new = new.model_copy(
             update={"removals": (*old.removals, _Takedown(base=old.checksum, rewritten=tuple(gaps), doubtful=()))}

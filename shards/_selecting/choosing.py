@@ -35,7 +35,7 @@ class _Limit:
     left: _Numbers
 
     @classmethod
-    def of(cls, amount: Amount, seconds: npt.NDArray[np.float64], group: npt.NDArray[np.int32]) -> "_Limit":
+    def from_amount(cls, amount: Amount, seconds: npt.NDArray[np.float64], group: npt.NDArray[np.int32]) -> "_Limit":
         timed = amount.unit == "s"
         cost = np.round(seconds * 1e6).astype(np.int64) if timed else np.ones(len(seconds), np.int64)
         allowed = min(round(amount.value * (1e6 if timed else 1)), int(cost.sum()))
@@ -62,13 +62,13 @@ def choose(traits: Traits, selection: Selection, allowed: _Mask | None = None, b
     held = int(np.count_nonzero(before))
     some = traits.take(rows)
     if not held:
-        selection.refuse_shorter(float(some.seconds.min()))
+        selection.check_fits_one_sample(float(some.seconds.min()))
     groups = (
         (selection.max_per_person, some.categories["person"].codes),
         (selection.max_per_source, some.categories["source"].codes),
         (selection.take, np.zeros(len(some), np.int32)),
     )
-    limits = [_Limit.of(amount, some.seconds, group) for amount, group in groups if amount is not None]
+    limits = [_Limit.from_amount(amount, some.seconds, group) for amount, group in groups if amount is not None]
     taken = np.arange(len(some)) < held
     if selection.take is None:
         _Choice(limits, [], 1, taken).fill()
@@ -115,13 +115,13 @@ class _Choice:
             for start in range(0, len(due), _AT_ONCE):
                 places = due[start : start + _AT_ONCE]
                 rows = waiting[places]
-                self._take(rows[self._fit(rows) & (self._gains(rows) >= threshold)], threshold)
+                self._take_rows(rows[self._fits_limits(rows) & (self._gains(rows) >= threshold)], threshold)
             rows = waiting[due]
-            at_most[due], stays[due] = self._gains(rows), self._fit(rows) & ~self._taken[rows]
+            at_most[due], stays[due] = self._gains(rows), self._fits_limits(rows) & ~self._taken[rows]
             waiting = waiting[stays]
             at_most = at_most[stays]
 
-    def _fit(self, rows: _Numbers) -> _Mask:
+    def _fits_limits(self, rows: _Numbers) -> _Mask:
         return np.asarray(np.logical_and.reduce([limit.fits(rows) for limit in self._limits]))
 
     def _gains(self, rows: _Numbers) -> npt.NDArray[np.float64]:
@@ -130,7 +130,7 @@ class _Choice:
             gains += weight / count[codes[rows]]
         return gains
 
-    def _take(self, rows: _Numbers, threshold: float) -> None:
+    def _take_rows(self, rows: _Numbers, threshold: float) -> None:
         """Take those of ``rows`` that still fit and still reach the threshold when their turn comes."""
         # Memory views, because numpy is slow with single numbers.
         limits = [(limit.cost.data, limit.group.data, limit.left.data) for limit in self._limits]

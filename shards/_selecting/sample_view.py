@@ -47,10 +47,10 @@ def visible_columns(table: SampleTable, sql: str = "") -> list[str]:
 
     ``*`` stays what it was in released versions, so later columns exist only where they are named.
     """
-    table.refuse_unfinished(re.findall(r"\w+", sql))  # a condition would drop every sample that lacks its value
+    table.require_complete_measures(re.findall(r"\w+", sql))  # a condition would drop every sample that lacks its value
     hidden = {name for name in (LEFT_OUT, PROMPT) if not mentions(sql, [name])}
     hidden.update(() if has_people(table.root) else people.COLUMNS)
-    hidden &= {name for name, columns in table.added.items() if not columns.override}
+    hidden &= {name for name, columns in table.added_columns.items() if not columns.override}
     return [name for name in table.schema.names if name not in hidden]
 
 

@@ -48,7 +48,7 @@ class Selection(Record):
     def __str__(self) -> str:
         return " ".join([*(f"{option} {amount}" for option, amount in self.limits.items()), f"--seed {self.seed}"])
 
-    def refuse_shorter(self, seconds: float) -> None:
+    def check_fits_one_sample(self, seconds: float) -> None:
         """Raise :class:`UserError` if a limit has no room for one sample of so many ``seconds``."""
         for option, amount in self.limits.items():
             if amount.unit == "s" and amount.value < round(seconds, 6):

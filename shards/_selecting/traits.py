@@ -58,7 +58,7 @@ class Category:
     names: pa.Array
 
     @classmethod
-    def of(cls, values: pa.Array | pa.ChunkedArray) -> "Category":
+    def from_values(cls, values: pa.Array | pa.ChunkedArray) -> "Category":
         """The category of these texts; null is :data:`UNKNOWN`."""
         texts = values if isinstance(values, pa.ChunkedArray) else pa.chunked_array([values])
         encoded = pc.dictionary_encode(texts.combine_chunks().fill_null(UNKNOWN))
@@ -103,7 +103,7 @@ class Traits:
             self.notes,
         )
 
-    def among(self, clips: pa.Array | pa.ChunkedArray) -> npt.NDArray[np.bool_]:
+    def mask_clips(self, clips: pa.Array | pa.ChunkedArray) -> npt.NDArray[np.bool_]:
         """Which samples have one of these ids."""
         return np.asarray(pc.is_in(self.clip_id, clips).to_numpy(zero_copy_only=False), bool)
 
@@ -137,7 +137,7 @@ def samples_meeting(
         return np.ones(len(traits), bool)
     from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import
 
-    meet = traits.among(select_ids(table, where, "not_dropped")) if len(traits) else np.zeros(0, bool)
+    meet = traits.mask_clips(select_ids(table, where, "not_dropped")) if len(traits) else np.zeros(0, bool)
     if not (meet.any() or may_be_none):
         raise UserError(f"no kept clip meets: {where}")
     return meet
@@ -160,9 +160,9 @@ def traits_of(root: Path, record: DatasetRecord, fragments: Iterable[pa.Table]) 
     return Traits(
         clip_id=samples.rows["clip_id"].combine_chunks(),
         seconds=samples.seconds,
-        categories={"person": Category.of(person), **samples.categories},
+        categories={"person": Category.from_values(person), **samples.categories},
         known=known,
-        track=Category.of(samples.track),
+        track=Category.from_values(samples.track),
         clear_px=np.asarray(samples.rows["picture_clear_px"].to_numpy(), np.float64),
         notes=(*notes, *unfinished),
     )
@@ -187,12 +187,12 @@ def samples_of(
         rows,
         seconds=_seconds(rows, numbers, stretches, config),
         categories={
-            "source": Category.of(source),
+            "source": Category.from_values(source),
             "pose": _pose(numbers["yaw_p95_deg"], numbers["pitch_median_deg"]),
             "expression": _binned(numbers["expression_strength"], *_EXPRESSIONS),
             **({} if _has_strength(config) else {"activity": _binned(numbers["expression_activity"], *_ACTIVITIES)}),
             "framing": _binned(_face_share(numbers, config), *_FRAMINGS),
-            "language": Category.of(language),
+            "language": Category.from_values(language),
         },
         source=source,
         track=pc.coalesce(rows["track"], rows["of_clip"], rows["clip_id"]),
@@ -208,9 +208,9 @@ def language_measures(root: Path, record: DatasetRecord) -> tuple[list[MeasureRe
     for measure in read_measures(root):
         if not any(column.name == _LANGUAGE and column.kind == "text" for column in measure.columns):
             continue
-        if why := measure.shortfall(record):
+        if why := measure.explain_unusable(record):
             notes.append(f"some languages are not known: {why}")
-        if measure.complete and measure.parts and (measure.declaration is None or measure.is_of(record)):
+        if measure.complete and measure.parts and (measure.declaration is None or measure.matches_dataset(record)):
             usable.append(measure)
     return usable, notes
 

@@ -46,7 +46,7 @@ def select_ids(table: SampleTable, where: str, scope: Scope = "training") -> pa.
             found = connection.sql(f"SELECT clip_id FROM {rows} WHERE (\n{expanded}\n)").to_arrow_table()  # noqa: S608
             clips = found["clip_id"].combine_chunks()
             if links and footage.has_copies(links):
-                taken = clips.filter(pc.invert(pc.is_in(clips, table.left_out(scope)["clip_id"])))
+                taken = clips.filter(pc.invert(pc.is_in(clips, table.read_left_out(scope)["clip_id"])))
                 if note := footage.describe_leaks(connection, where, naming, taken):
                     logger.warning("%s", note)
     except (duckdb.Error, KeyError) as error:

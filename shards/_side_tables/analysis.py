@@ -243,12 +243,12 @@ class BlockAnalysis:
         """The clips of the manifest that have rows."""
         return list(self._groups)
 
-    def of_clip(self, clip_id: str) -> Tables:
+    def read_clip_tables(self, clip_id: str) -> Tables:
         """The rows of one clip. Tables without any are left out."""
         groups = self._groups.get(clip_id, {})
         return {name: self._files[name].read_row_groups(own, use_threads=False) for name, own in groups.items()}
 
-    def stored_bytes(self, clip_id: str) -> int:
+    def count_stored_bytes(self, clip_id: str) -> int:
         """The bytes that the rows of one clip take in the files."""
         own = self._groups.get(clip_id, {})
         groups = (self._files[name].metadata.row_group(group) for name in own for group in own[name])

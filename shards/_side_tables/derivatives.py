@@ -45,7 +45,7 @@ class Derivative(SealedRecord):
     """The entry of the origin that this was made from. It counts only when that origin is gone."""
 
     @classmethod
-    def at(
+    def from_output(
         cls, root: Path, kind: Kind, out: Path, dataset_id: str | None = None, blocks: int | None = None
     ) -> "Derivative":
         """Describe ``out``, which was made from the dataset ``root``."""
@@ -64,7 +64,7 @@ class Derivative(SealedRecord):
         )
         return f"{hashlib.sha256(place).hexdigest()[:16]}.json"
 
-    def list_places(self, root: Path) -> list[Path]:
+    def list_candidate_paths(self, root: Path) -> list[Path]:
         """Where it may be today, the likeliest place first."""
         near = [] if self.relative is None or is_remote(root) else [resolve(resolve(root) / self.relative)]
         return [*dict.fromkeys([*near, location(self.path)])]

@@ -155,11 +155,11 @@ class MeasureRecord(SealedRecord):
         sealed.save(root)
         return sealed
 
-    def is_of(self, base: DatasetRecord) -> bool:
+    def matches_dataset(self, base: DatasetRecord) -> bool:
         """Whether the values were made for the samples of ``base``. Clips may have been added or taken down since."""
         return self.base in (base.checksum, *base.continues)
 
-    def shortfall(self, base: DatasetRecord) -> str | None:
+    def explain_unusable(self, base: DatasetRecord) -> str | None:
         """Why the columns cannot be used, and the remedy; None if they can. A table need not have a row for every sample."""
         name = f"{MEASURES_FOLDER}/{self.name}"
         again = "run the same `faceloom measure` command again"
@@ -168,7 +168,7 @@ class MeasureRecord(SealedRecord):
             again = anew = f"run `faceloom add DATASET {SEARCH}` again"
         if not self.complete:
             return f"{name} is unfinished; {again}"
-        if self.declaration is not None and not self.is_of(base):
+        if self.declaration is not None and not self.matches_dataset(base):
             return f"{name} was measured before the dataset was curated again; {anew}"
         if self.declaration is not None and len(self.parts) < base.manifest.blocks:
             return f"{name} lacks the samples that were added to the dataset since; {again}"
@@ -338,7 +338,7 @@ def remove_rows(root: Path, into: Path, gone: pa.Array, others: Container[int] =
         remove_temporaries(folder)
         listed = {f"{part_name(part)}.parquet": part for part in range(len(record.parts))} if record else {}
         parts = list(record.parts) if record else []
-        follows_ledger = record is not None and record.complete and record.is_of(DatasetRecord.load(root))
+        follows_ledger = record is not None and record.complete and record.matches_dataset(DatasetRecord.load(root))
         for path, source in parquet_sources(part_tables(folder, but=others if follows_ledger else ())):
             try:
                 table = pq.read_table(source)
@@ -368,7 +368,7 @@ def check_measures(root: Path, base: DatasetRecord) -> Iterator[Problem]:
         if record is None:
             yield Problem(file, None, f"unexpected: it has no {RECORD_NAME}; {_start_over(folder)}")
             continue
-        if why := record.shortfall(base):
+        if why := record.explain_unusable(base):
             yield Problem(f"{file}/{RECORD_NAME}", None, why)
         there = file_names(folder) - {RECORD_NAME}
         count = len(record.parts) if record.complete else base.manifest.blocks

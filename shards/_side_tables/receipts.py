@@ -224,7 +224,7 @@ def read_receipts(root: Path) -> list[Receipt]:
     """The receipts of a dataset, oldest first. Raises :class:`UserError` that names a lost or damaged one."""
     folder = root / RECEIPTS_FOLDER
     remedy = "restore it from a backup: without it, what was taken down could come back"
-    files = set(read_inventory(root).under(RECEIPTS_FOLDER))
+    files = set(read_inventory(root).list_files_under(RECEIPTS_FOLDER))
     try:
         files |= {f"{RECEIPTS_FOLDER}/{name}" for name in file_names(folder) if fnmatchcase(name, RECEIPT_FILES)}
     except PermissionError:

@@ -89,7 +89,7 @@ class Moves:
         sources = read_sources(root).select(["source", *PATHS])
         self._moved = sources.filter(sources["path"].is_valid()).sort_by("source").combine_chunks()
 
-    def follow(self, rows: pa.Table) -> pa.Table:
+    def update_paths(self, rows: pa.Table) -> pa.Table:
         """``rows`` of the ledger with today's ``path`` and ``audio_path``. They need ``dataset`` and ``source_key``."""
         if not len(self._moved) or not len(rows):
             return rows

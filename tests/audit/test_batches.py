@@ -233,10 +233,10 @@ def test_a_histogram_spans_all_but_the_outermost_values_of_all_batches():
 def test_a_fragment_that_changes_between_two_readings_is_named_and_a_new_one_is_left_out(tmp_path):
     fragments = ClipTable(write_fragments(tmp_path, in_fragments(LEDGER, 300), {}))
     pq.write_table(LEDGER, ledger_path(tmp_path, 2))
-    assert sum(map(len, fragments.batches(["outcome"]))) == 600
+    assert sum(map(len, fragments.iter_batches(["outcome"]))) == 600
     pq.write_table(LEDGER.slice(0, 9), ledger_path(tmp_path, 1))
     with pytest.raises(UserError, match=r"part-00001\.parquet changed"):
-        list(fragments.batches(["outcome"]))
+        list(fragments.iter_batches(["outcome"]))
 
 
 def test_a_full_temporary_folder_is_named():

@@ -77,7 +77,7 @@ def test_reasons_are_those_of_the_whole_table(tmp_path):
     told = {}
     for clip in read_samples(root)["track"].unique().to_pylist():
         told |= {name: reason.partition(" (")[0] for name, reason in explain(root, clip).left_out.items()}
-    assert told == reasons_of(SampleTable(root).left_out())
+    assert told == reasons_of(SampleTable(root).read_left_out())
     assert len(set(told.values())) > 1
 
 

@@ -80,7 +80,7 @@ def test_stills_and_loops_are_those_of_the_export_and_prompts_stay_text(built, r
     assert prompts[0] == PROMPT == found(".gallery li").first.get_attribute("title").split("\n")[1]
     assert found(".opening .all code").inner_text() == f"faceloom review '{request.dataset}'"
 
-    assert "deleted" in next(Beside.of(request.dataset).clear(changed=True))
+    assert "deleted" in next(Beside.from_dataset(request.dataset).remove_taken_down(changed=True))
     assert not request.audit.exists()
 
 

@@ -25,7 +25,7 @@ CPUS = Hardware([{"CPU": 2}])
 
 
 def recorded(recipe):
-    return recorded_config(recipe.settings(CPUS).model_dump(mode="json"))
+    return recorded_config(recipe.make_config(CPUS).model_dump(mode="json"))
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,7 @@ def test_a_build_first_says_what_auto_would_gain_if_its_trainer_takes_that(monke
     monkeypatch.setattr(advice, "estimate_gains", estimate)
     lost = [SimpleNamespace(name=name, seconds=50, full_seconds=50) for name in ("yaw", "shot_too_short")]
     result = SimpleNamespace(seconds_in=100, seconds_out=0, reasons=lost)
-    lines = list(advice._best(request, request.recipe.settings(), result, 1))
+    lines = list(advice._best(request, request.recipe.make_config(), result, 1))
     assert all(line.startswith(f"try:  {words}") for line, words in zip(lines[::2], tried, strict=True))
     assert ("--frames auto" in lines[1]) == (target == "musubi")
 
@@ -76,7 +76,7 @@ def test_a_rule_that_loses_one_of_two_people_is_tried(monkeypatch):
     monkeypatch.setattr(advice, "estimate_gains", lambda *_: {"gains": [[8, 0, 0]]})
     lost = [SimpleNamespace(name="yaw", seconds=0, full_seconds=9)]
     result = SimpleNamespace(seconds_in=9, seconds_out=9, reasons=lost)
-    told, _ = advice._best(request, request.recipe.settings(), result, 1)
+    told, _ = advice._best(request, request.recipe.make_config(), result, 1)
     assert told.endswith("gives about 8.0 s more, with each person counted:")
 
 
@@ -85,9 +85,9 @@ def test_a_dataset_that_lost_short_takes_offers_them(monkeypatch):
     monkeypatch.setattr(advice, "estimate_gains", lambda *_: {"gains": [[0, 8, 0]]})
     lost = [SimpleNamespace(name="too_short", seconds=9, full_seconds=9)]
     result = SimpleNamespace(seconds_in=9, seconds_out=0, reasons=lost)
-    _, command = advice._best(request, Recipe(overrides=["history.fixes=0"]).settings(), result, 1)
+    _, command = advice._best(request, Recipe(overrides=["history.fixes=0"]).make_config(), result, 1)
     assert command.endswith("--reuse old --set window.min_take_frames=17")  # and with today's fixes
-    assert not [*advice._best(request, Recipe(config="skyreels_a1").settings(), result, 1)]
+    assert not [*advice._best(request, Recipe(config="skyreels_a1").make_config(), result, 1)]
 
 
 def test_a_plain_build_whose_export_lacks_samples_offers_a_cut_for_the_trainer(monkeypatch):
@@ -101,13 +101,13 @@ def test_a_plain_build_whose_export_lacks_samples_offers_a_cut_for_the_trainer(m
 def test_advice_that_fails_does_not_fail_the_build(monkeypatch):
     monkeypatch.setattr(advice, "can_reselect", lambda *_: True)
     monkeypatch.setattr(advice, "_best", lambda *_: [1 / 0])
-    (line,) = advice.advice_lines(SimpleNamespace(dataset=None), Recipe().settings(), None)
+    (line,) = advice.advice_lines(SimpleNamespace(dataset=None), Recipe().make_config(), None)
     assert line == "note: no other settings were tried: division by zero"
 
 
 @pytest.mark.parametrize("hardware", [None, Hardware([{"CPU": 16, "GPU": 1, "memory": 64 * 2**30}])])
 def test_the_printed_command_leaves_the_flow_to_the_hardware(hardware):
-    assert not recipe_of(Path("old/dataset"), Recipe().settings(hardware)).overrides
+    assert not recipe_of(Path("old/dataset"), Recipe().make_config(hardware)).overrides
 
 
 @pytest.mark.parametrize(
@@ -116,7 +116,7 @@ def test_the_printed_command_leaves_the_flow_to_the_hardware(hardware):
 def test_a_second_cut_of_an_older_build_adds_no_check_unless_it_asks_for_one(asked, added):
     was = with_measures(load(CurationConfig, str(Path(__file__).parents[1] / "released" / "c807b59b.build.yaml")))
     recipe = changed(recipe_of(Path("old/dataset"), was), overrides=[asked])
-    built = Recipe(overrides=shlex.split(second_cut("talks", Path("old"), recipe))[8::2]).settings()
+    built = Recipe(overrides=shlex.split(second_cut("talks", Path("old"), recipe))[8::2]).make_config()
     assert [*built.measures] == [*added, "speaker"]
     assert built.model_dump() == settings_of(recipe, was).model_dump() | {"history": {"fixes": FIXES}}
 
@@ -128,15 +128,15 @@ def test_a_config_needs_no_search_that_an_older_build_lacks_unless_it_asks_for_o
 
 
 def test_a_build_without_cover_and_company_needs_no_dino():
-    off, usual = ["measures.cover=false", "measures.company=false"], Recipe().settings()
-    assert weights(usual).keys() - weights(Recipe(overrides=off).settings()).keys() == {"dinov2-small"}
+    off, usual = ["measures.cover=false", "measures.company=false"], Recipe().make_config()
+    assert weights(usual).keys() - weights(Recipe(overrides=off).make_config()).keys() == {"dinov2-small"}
     with pytest.raises(UserError, match="only a new run"):
         reconfigured(usual, None, off)
 
 
 @pytest.mark.parametrize(("share", "searched"), [(0.1, True), (0.2, True), (1, False)])
 def test_a_limit_on_hands_turns_their_search_on(share, searched):
-    assert Recipe(overrides=[f"occlusion.max_hand_share={share}"]).settings().occlusion.hands == searched
+    assert Recipe(overrides=[f"occlusion.max_hand_share={share}"]).make_config().occlusion.hands == searched
 
 
 class Picture(Measure):
@@ -150,7 +150,7 @@ class Picture(Measure):
 
 def test_a_users_measure_is_not_taken_for_the_packaged_one_of_its_name():
     recipe = Recipe(overrides=["measures.picture.min_light=40.0"], measures=[Picture])
-    config = recipe.settings()
+    config = recipe.make_config()
     assert recipe_of(Path("old/dataset"), config).overrides == recipe.overrides
     assert [*uncounted(config)] == ["the measure picture"]
     tried = [each.words for each in advice._looser(recipe, config, 1) if each.words.startswith("measures.")]
@@ -165,9 +165,9 @@ def test_the_flow_that_an_older_build_chose_for_cpus_is_left_to_the_hardware():
 
 @pytest.mark.parametrize("given", ["preset=ultrafast", "crf=12", "crf=20 constant_qp=true", "constant_qp=false"])
 def test_the_recipe_of_a_build_gives_its_encoder_again(tmp_path, monkeypatch, given):
-    monkeypatch.setattr(Beside, "of", Beside)
-    was = Recipe(overrides=[f"sample_video.{each}" for each in given.split()]).settings()
-    assert recipe_of(tmp_path, was).settings().sample_video == was.sample_video
+    monkeypatch.setattr(Beside, "from_dataset", Beside)
+    was = Recipe(overrides=[f"sample_video.{each}" for each in given.split()]).make_config()
+    assert recipe_of(tmp_path, was).make_config().sample_video == was.sample_video
 
 
 @pytest.mark.parametrize(("config", "settings"), [(None, 4), ("quick", 5)])

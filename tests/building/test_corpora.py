@@ -185,7 +185,9 @@ def test_a_folder_of_corpora_is_walked_once_and_no_table_is_taken_for_a_caption(
     monkeypatch.setattr(walking, "_walk_local", walk := Mock(wraps=walking._walk_local))
     with surveying():
         list_footage(root, manifest := tmp_path / "m.parquet")
-        lines = [*Neighbours(root, manifest, BesideConfig(captions=True, metadata=True), is_manifest=False).lines()]
+        lines = [
+            *Neighbours(root, manifest, BesideConfig(captions=True, metadata=True), is_manifest=False).format_lines()
+        ]
     assert walk.call_count == 1
     assert [line.split(": ")[1] for line in lines if "rename it" in line] == ["hdtf/notes.txt"]
     assert sum("only `faceloom ingest" in line for line in lines) == 4

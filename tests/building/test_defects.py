@@ -43,7 +43,7 @@ def test_beside_a_sample_only_another_installation_tries_again(studio, monkeypat
     manifest = open_manifest(studio.out / "manifest.parquet")
     outcomes = Kept(), Failed("crop", "KeyError", ""), Failed("probe", "TruncatedVideoError", "")
     decisions = [
-        object.__new__(running.Runner)._note_installation(Decision(*each))
+        object.__new__(running.Runner)._tag_with_installation(Decision(*each))
         for each in zip(*manifest.blocks(3), outcomes, strict=True)
     ]
     write_fragment(tmp_path / "set", 0, decisions, "run")

@@ -23,7 +23,7 @@ def node(cpus, gib, gpus=0):
 
 
 def chosen(hardware, *overrides, **options):
-    config = Recipe(overrides=overrides, **options).settings(hardware)
+    config = Recipe(overrides=overrides, **options).make_config(hardware)
     return config, pool_sizes(config.run, {kind: hardware.total(kind) for kind in ("CPU", "GPU", "memory")}, config)
 
 
@@ -40,7 +40,7 @@ def test_only_a_new_build_subtracts_the_camera_and_not_with_the_papers_recipe(gp
     assert (new.model, new.subtract_camera, new.coarse) == (model, True, not gpus)
     assert chosen(hardware, "flow.model=none")[0].flow.subtract_camera  # for `faceloom add`
     assert not chosen(hardware, config="skyreels_a1")[0].flow.subtract_camera
-    begun = Recipe().settings(hardware, begun={"flow": {"every": 4}}).flow.model_dump()
+    begun = Recipe().make_config(hardware, begun={"flow": {"every": 4}}).flow.model_dump()
     assert begun["model"] == "raft-large"
     assert not begun.keys() & {"subtract_camera", "coarse"}
 
@@ -48,7 +48,7 @@ def test_only_a_new_build_subtracts_the_camera_and_not_with_the_papers_recipe(gp
 def test_only_a_new_build_gets_the_quick_convolutions():
     cpus = Hardware([node(2, 16)])
     assert chosen(cpus)[0].flow.quick
-    assert "quick" not in Recipe().settings(cpus, begun={"flow": {"every": 4}}).flow.model_dump()
+    assert "quick" not in Recipe().make_config(cpus, begun={"flow": {"every": 4}}).flow.model_dump()
 
 
 def test_only_a_new_build_without_gpus_shares_the_tokens_of_siglip():
@@ -56,7 +56,7 @@ def test_only_a_new_build_without_gpus_shares_the_tokens_of_siglip():
     assert chosen(cpus)[0].face.per == "shot"
     assert chosen(cpus, "face.encoder=patches")[0].face.per == "sample"
     assert chosen(Hardware([node(16, 64, 1)], [A800]))[0].face.per == "sample"
-    assert Recipe().settings(cpus, begun={"face": {"encoder": "siglip"}}).face.per == "sample"
+    assert Recipe().make_config(cpus, begun={"face": {"encoder": "siglip"}}).face.per == "sample"
 
 
 @pytest.mark.parametrize(
@@ -86,7 +86,7 @@ def test_gpus_get_tensor_cores_and_half_the_size():
 
 
 def test_a_build_that_began_at_full_size_stays_so():
-    flow = Recipe().settings(Hardware([node(128, 700, 8)]), {"face": {"encoder": "siglip"}}).flow
+    flow = Recipe().make_config(Hardware([node(128, 700, 8)]), {"face": {"encoder": "siglip"}}).flow
     assert (flow.scale, flow.dtype, flow.device) == (1, "auto", "cuda")
 
 

@@ -32,7 +32,7 @@ from tests.curation.ledgers import write_whole_dataset
 from tests.exports.test_exports import dataset_of, export
 from tests.s3 import BUCKET
 
-NEW = Recipe().settings().beside
+NEW = Recipe().make_config().beside
 AWKWARD = '=1+2 "a" \'b\' \\n {x} [red]|</script><img src=x onerror="window.taken=1">\r\n男の人\x1b\x07[2J\u2028# end'
 AS_TEXT = '=1+2 "a" \'b\' \\n {x} [red]|</script><img src=x onerror="window.taken=1"> 男の人 [2J # end'
 
@@ -71,7 +71,7 @@ class Project:
             rows = [Decision(c, copy if c.duplicate_of else Kept(), {"duration_s": seconds}) for c in self.clips]
             write_whole_dataset(self.dataset, [rows])
         neighbours.apply(self.dataset)
-        return "\n".join([*follow_beside(self.dataset, None), *neighbours.lines()])
+        return "\n".join([*follow_beside(self.dataset, None), *neighbours.format_lines()])
 
     @property
     def captions(self):
@@ -161,7 +161,7 @@ def test_a_build_that_began_without_them_reads_none_and_says_so(here):
     here.write({"a.txt": "a man", "a.info.json": '{"license": "CC0"}'})
     list_footage(here.folder, here.manifest)
     listed = here.manifest.read_bytes()
-    told = here.build(config=Recipe().settings(begun={}).beside)
+    told = here.build(config=Recipe().make_config(begun={}).beside)
     assert (here.manifest.read_bytes(), here.captions) == (listed, {})
     assert "not used: a.txt: this build does not read it" in told
     assert "not used: a.info.json: this build does not read it" in told
@@ -337,7 +337,7 @@ def test_unused_files_are_listed_by_kind_in_a_few_lines(here):
     neighbours = here.list()
     paired = pq.read_table(here.manifest).append_column("any", pa.array([str(here.folder / "a.wav")]))
     pq.write_table(paired, here.manifest)
-    assert [line.partition(";")[0] for line in neighbours.lines()] == [
+    assert [line.partition(";")[0] for line in neighbours.format_lines()] == [
         "not used: a.en.srt: subtitles are not read",
         "not used: b.mp4.part: a download that is not complete",
         "not used: lone.WAV: audio that is paired with no video",
@@ -387,7 +387,7 @@ def test_the_chapters_of_a_download_have_its_licence_and_address(here):
         "Talk - 001 Intro [abcdefghijk].mp4", "Talk - 002 Q - 100 [x] [abcdefghijk].mp4", "Talk - 003 End [z].mp4"
     )
     here.write({"Talk [abcdefghijk].info.json": '{"license": "CC0", "webpage_url": "https://example.org/talk"}'})
-    assert not list(here.list().lines())
+    assert not list(here.list().format_lines())
     assert [clip.licence for clip in here.clips] == ["CC0", "CC0", "unknown"]
     assert "https://example.org/talk" in here.clips[0].labels
 

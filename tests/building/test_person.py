@@ -43,7 +43,9 @@ def choose(out, *, photos=(), **named):
     request = Request(Path("footage"), out, person=who)
     folder = {Path("photos"): [Photo(Path(f"{at}.jpg"), str(at), each) for at, each in enumerate(photos)]}
     config = recorded_config(DatasetRecord.load(request.dataset).config)
-    return "\n".join(choose_people(request, Wanted(request, photos=folder if photos else {}, **named), config).lines())
+    return "\n".join(
+        choose_people(request, Wanted(request, photos=folder if photos else {}, **named), config).get_lines_or_raise()
+    )
 
 
 def chosen(out):
@@ -129,7 +131,9 @@ def test_a_reviewers_name_finds_its_person_and_so_do_a_former_name_and_id(tmp_pa
 
     def chosen_by(who):
         request = Request(Path("footage"), out, person=[who])
-        choose_people(request, Wanted.of(request, config, manifest, [], downloads=False), config).lines()
+        choose_people(
+            request, Wanted.from_request(request, config, manifest, [], downloads=False), config
+        ).get_lines_or_raise()
         return chosen(out)
 
     assert chosen_by("Zoe\u0308 [b]") == ["again.mp4", "anna.mp4"]

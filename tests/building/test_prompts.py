@@ -91,7 +91,7 @@ class Built:
         """Returns the last line."""
         prompts = Prompts(Request(self.out, self.out, **options), [reused] if reused else [], new=new)
         prompts.apply(view, Console(quiet=True))
-        return "\n".join(prompts.lines())
+        return "\n".join(prompts.format_lines())
 
     @property
     def texts(self):

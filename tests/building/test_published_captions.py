@@ -28,7 +28,7 @@ from tests.building.test_neighbours import NEW, Project
 from tests.curation.manifest.test_shapes import MP4, write
 from tests.s3 import BUCKET
 
-LISTING, BEGUN = Recipe().settings().listing, NEW.model_copy(update={"metadata": False})
+LISTING, BEGUN = Recipe().make_config().listing, NEW.model_copy(update={"metadata": False})
 A, B = 'A man, who says "hi".', "Une femme âgée"
 CSV = '{}\n{},"A man, who says ""hi""."\n{},Une femme âgée\n'.format
 FLAT, BELOW = {"a.mp4": "a", "b.mp4": "b"}, {"videos/a.mp4": "a", "videos/b.mp4": "b"}

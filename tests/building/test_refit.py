@@ -102,7 +102,7 @@ def opened(monkeypatch):
 
 
 def as_build(out, *more, source=None):
-    return Recipe(config=source, overrides=[*SETTINGS, *more]).settings(begun=read_settings(out))
+    return Recipe(config=source, overrides=[*SETTINGS, *more]).make_config(begun=read_settings(out))
 
 
 def as_build_with_own_config(out, *more):
@@ -143,16 +143,18 @@ def test_old_builds_judge_as_before_and_new_ones_reuse_no_verdict_of_other_weigh
 
     def decide(now, earlier=None):
         store = Store(clip.clip_id, "source", earlier)
-        selection = ClipPipeline(clip, FaceTools.load(task_file, now), now, StepClock(), store).decide(probe(clip.path))
+        selection = ClipPipeline(clip, FaceTools.load(task_file, now), now, StepClock(), store).select_windows(
+            probe(clip.path)
+        )
         assert selection.chosen, selection.stretches
-        return selection.chosen[0].window.statistics, store.tables()
+        return selection.chosen[0].window.statistics, store.to_tables()
 
     lenient = (*lenient, "measures.backlight=false")  # it has no weights, so its results serve every version
     was = as_build(tmp_path, *lenient)
     first, stored = decide(was)
     assert len({each.measure for each in results_in(stored, MEASURES)}) == 6
     refit()
-    begun, new = Recipe().settings(begun=other_than_default(was)), as_build(tmp_path, *lenient)
+    begun, new = Recipe().make_config(begun=other_than_default(was)), as_build(tmp_path, *lenient)
 
     opened.clear()
     faces = {name: stored[name] for name in ("census", "tracks")}  # only to save time

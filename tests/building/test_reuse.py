@@ -45,7 +45,7 @@ def old(footage, tmp_path):
 
 def would_be_sampled(footage, old, out):
     setup = Setup(Request(footage, out, reuse=[old.parent]), Console(quiet=True))
-    with setup.listing() as manifest:
+    with setup.temporary_manifest() as manifest:
         return [clip.source_key for clip in sample(setup.prepare_plan(setup.config, manifest), 9)[0]]
 
 
@@ -75,26 +75,26 @@ def test_an_interrupted_takedown_is_neither_finished_nor_overlooked(old, tmp_pat
             take([old], ANNA)
     before = files(old)
     with pytest.raises(UserError, match="a takedown from it is not finished; finish it first: faceloom status"):
-        EarlierBuild.at(old.parent, tmp_path / "new")
+        EarlierBuild.from_path(old.parent, tmp_path / "new")
     assert files(old) == before
     assert run("status", old)[0] == 0
-    EarlierBuild.at(old.parent, tmp_path / "new").pass_on_takedowns()
+    EarlierBuild.from_path(old.parent, tmp_path / "new").pass_on_takedowns()
     assert kept_out(tmp_path / "new").has({"dataset": "set", "source_key": "anna.mp4"})
 
 
 def test_a_build_that_was_begun_before_a_takedown_goes_on_only_after_the_same(old, tmp_path):
-    earlier = EarlierBuild.at(old, shutil.copytree(old, tmp_path / "new"))
+    earlier = EarlierBuild.from_path(old, shutil.copytree(old, tmp_path / "new"))
     take([old], ANNA)
     with pytest.raises(UserError, match=f"remove them there, too: faceloom takedown {old} {earlier.new}$"):
-        earlier.taken_down()
+        earlier.read_takedowns()
     take([old, earlier.new], takedown.Request())
-    assert earlier.taken_down() == kept_out(earlier.new)
+    assert earlier.read_takedowns() == kept_out(earlier.new)
 
 
 def test_savings_that_would_repeat_earlier_work_stay_off_unless_the_user_sets_them(footage, old, tmp_path):
     def find_savings(*overrides, config=None):
         request = Request(footage, tmp_path / "new", reuse=[old.parent], overrides=overrides, config=config)
-        config = Setup(request, Console(quiet=True)).request.recipe.settings(Hardware([node(2, 16)]))
+        config = Setup(request, Console(quiet=True)).request.recipe.make_config(Hardware([node(2, 16)]))
         analysis = config.analysis
         return config.census.skim, analysis.compact, config.crop.yuv, config.flow.quick, analysis.defer_others
 
@@ -111,13 +111,13 @@ def test_a_second_cut_keeps_the_encoder_of_an_older_build(footage, old, tmp_path
     record.model_copy(update={"config": record.config | {"sample_video": was}}).save(old)
     write_analysis(old, 0, [], ledger_path(old, 0).read_bytes())
     request = Setup(Request(footage, tmp_path / "new", reuse=[old.parent]), Console(quiet=True)).request
-    assert request.recipe.settings().sample_video.model_dump() == was
+    assert request.recipe.make_config().sample_video.model_dump() == was
 
 
 def test_a_second_cut_keeps_the_flow_that_an_older_build_chose_for_cpus(footage, old, tmp_path):
     def find_flow(**options):
         request = Request(footage, tmp_path / "new", reuse=[old.parent], **options)
-        return Setup(request, Console(quiet=True)).request.recipe.settings(Hardware([node(2, 16)])).flow
+        return Setup(request, Console(quiet=True)).request.recipe.make_config(Hardware([node(2, 16)])).flow
 
     was = {"model": "raft-large", "scale": 0.3, "iterations": 3, "every": 4, "quick": True, "batch_pairs": 1}
     record = DatasetRecord.load(old)

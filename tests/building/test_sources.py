@@ -69,7 +69,7 @@ class Studio:
         self.decided, self.read, self.output = [], [], io.StringIO()
         request = Request(footage or self.footage, out or self.out, overrides=[*SETTINGS, *settings], **options)
         setup = _setup.Setup(request, Console(file=self.output))
-        with suppress(Killed), setup.listing() as manifest:
+        with suppress(Killed), setup.temporary_manifest() as manifest:
             curate(setup, manifest)
         return self.decided
 
@@ -93,7 +93,9 @@ class Studio:
     def rows(self, column="source_key"):
         ledger = read_ledger(self.dataset)
         assert len(ledger["clip_id"].unique()) == len(ledger)
-        return sorted(Moves(self.dataset).follow(read_replaced(self.dataset).without(ledger))[column].to_pylist())
+        return sorted(
+            Moves(self.dataset).update_paths(read_replaced(self.dataset).drop_replaced(ledger))[column].to_pylist()
+        )
 
 
 @pytest.fixture

@@ -85,7 +85,7 @@ def test_a_log_gets_a_count_every_ten_seconds(monkeypatch):
 
     def work():
         for clock[0] in (9, 11, 12, 22):
-            steps.count(clock[0], 30)
+            steps.report_progress(clock[0], 30)
 
     steps.run(Step.COPIES, work)
     assert written.getvalue().splitlines()[1:] == [f"looking for copies: {done} of 30 blocks" for done in (11, 22)]
@@ -95,7 +95,7 @@ def test_a_terminal_gets_the_place_and_the_count_at_once(monkeypatch):
     monkeypatch.setenv("TERM", "xterm")
     written = io.StringIO()
     steps = StepDisplay(Console(file=written, force_terminal=True), hidden=set(Step) - {Step.LIST, Step.COPIES})
-    steps.run(Step.COPIES, steps.count, 3, 30)
+    steps.run(Step.COPIES, steps.report_progress, 3, 30)
     assert "step 2 of 2: looking for copies" in written.getvalue()
     assert "looking for copies: 3 of 30 blocks" in written.getvalue()
 

@@ -26,7 +26,7 @@ from faceloom.curation.workers import FaceWork
 from faceloom.landmarks.geometry import read_geometry
 
 SETTINGS = config.load(CurationConfig, "demo")
-RECIPE = Recipe(config="demo", overrides=["window.most=100"]).settings()
+RECIPE = Recipe(config="demo", overrides=["window.most=100"]).make_config()
 # Compression that shows in a still picture of 256 px shows in one of 480 lines no more, once that is shrunk to be compared.
 VIDEO = SampleVideoConfig(crf=4, preset="veryfast")
 

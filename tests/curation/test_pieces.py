@@ -141,8 +141,8 @@ def test_blocks_have_minutes_of_pieces_or_many_short_clips(footage):
     sizes = [len(clips) for _, clips in plan.blocks()]
     assert set(sizes[:29]) == {2}
     assert set(sizes[30:-1]) == {plan.config.run.block_clips} == {21}
-    assert [len(seconds) for seconds in plan._seconds().values()] == sizes
-    assert math.isclose(sum(seconds.sum() for seconds in plan._seconds().values()), 3600 + 640)
+    assert [len(seconds) for seconds in plan._clip_seconds_by_block().values()] == sizes
+    assert math.isclose(sum(seconds.sum() for seconds in plan._clip_seconds_by_block().values()), 3600 + 640)
     whole(plan)
     assert not verify(footage.out)
     assert footage.plan([footage.clip("3600"), *short]).finished
@@ -235,7 +235,7 @@ def long_sources(footage, count):
 
 
 def minutes_of_blocks(plan):
-    return {round(seconds.sum() / 60) for seconds in list(plan._seconds().values())[:-1]}
+    return {round(seconds.sum() / 60) for seconds in list(plan._clip_seconds_by_block().values())[:-1]}
 
 
 def test_a_large_build_has_long_blocks_even_if_it_began_small(footage):
@@ -274,7 +274,7 @@ def test_the_pieces_of_a_plan_are_those_of_released_versions(footage):
         expected += pieces_of(clips[-1], min(seconds, t1_s or seconds) - t0_s, STEP_S)
     plan = footage.plan(clips)
     assert list(zip(to_do(plan), plan._pieces.seconds, strict=True)) == expected
-    stored = [each for _, rows in plan.manifest._rows() for each in rows["clip_id"].to_pylist()]
+    stored = [each for _, rows in plan.manifest._iter_row_batches() for each in rows["clip_id"].to_pylist()]
     assert stored == [piece.clip_id for piece, _ in expected]
 
 

@@ -146,7 +146,7 @@ def test_a_begun_run_keeps_its_steps(demo: Path, tmp_path: Path) -> None:
 
 
 def test_training_gets_neither_half_of_the_split_screen_twice(demo: Path) -> None:
-    assert "2 with a better copy" in SampleTable(demo / "dataset").training_note()
+    assert "2 with a better copy" in SampleTable(demo / "dataset").describe_training_subset()
 
 
 def test_without_the_hub_the_demo_says_that_it_uses_the_stand_in(ended: Demo) -> None:

@@ -29,7 +29,7 @@ pytestmark = pytest.mark.e2e
 
 
 class Listening(ByPitch):
-    def _tools(self, whisper):
+    def _make_tools(self, whisper):
         return Tools(Loudness(), whisper)
 
 

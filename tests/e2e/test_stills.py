@@ -163,12 +163,14 @@ def forget_stills(dataset):
 
 @pytest.mark.parametrize("upgraded", [False, True])
 def test_a_picture_that_raises_or_ends_the_process_is_one_failed_row(out, build, monkeypatch, upgraded):
-    her, check, find = still_of(out, "her.jpg"), Checker.find_room, FrameFinder.find
+    her, check, find = still_of(out, "her.jpg"), Checker.find_clear_region, FrameFinder.find
     forget_stills(out / "dataset")
     (out / f"dataset/stills/{her['still_id']}.txt").write_text("xx")
     with monkeypatch.context() as patch:
         patch.setattr(
-            Checker, "find_room", lambda self, frame, *more: check(self, frame, *more) if frame.time_s else 1 / 0
+            Checker,
+            "find_clear_region",
+            lambda self, frame, *more: check(self, frame, *more) if frame.time_s else 1 / 0,
         )
         patch.setattr(
             FrameFinder, "find", lambda self, lanes: int("") if "dim.mp4" in str(lanes) else find(self, lanes)

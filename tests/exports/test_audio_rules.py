@@ -24,7 +24,7 @@ CHANGES = [{}, {"speech_share": 0.1}, {"still_lips_share": 0.5}, {"sync_gain": 0
 def built(tmp_path, *overrides):
     """A dataset with the settings of a plain build, and a sample for each of ``CHANGES``."""
     request = Request(tmp_path, tmp_path, overrides=overrides)
-    config = values(request.recipe.settings())
+    config = values(request.recipe.make_config())
     write_whole_dataset(request.dataset, [[decided(n, **GOOD | change) for n, change in enumerate(CHANGES)]])
     known = {name: config[name] for name in ("sound", "measures") if name in config}
     DatasetRecord.load(request.dataset).model_copy(update={"config": known}).save(request.dataset)

@@ -94,7 +94,7 @@ def test_a_takedown_leaves_the_rest_chosen_and_no_id_behind(dataset):
 def test_a_build_refuses_before_it_curates_and_goes_on_with_its_selection(dataset, tmp_path):
     def options(target="musubi", **given):
         request = Request(tmp_path, tmp_path, target, selection=selection_of(**given))
-        return request.export_options(request.recipe.settings())
+        return request.make_export_options(request.recipe.make_config())
 
     with pytest.raises(UserError, match=r"name that with --for, or .* shards repack .* --take 1h"):
         options(None, take="1h")

@@ -27,7 +27,7 @@ def export(dataset, out, earlier=(), frames=5, track=(16000, 1)):
     """As a build does, in this process. Returns whether the clip was copied, and the files of clips."""
     plan, checksums = (
         prepare(dataset, out, "musubi", frames, CAPTION),
-        Checksums.of(dataset, dict([earlier] if earlier else [])),
+        Checksums.load(dataset, dict([earlier] if earlier else [])),
     )
     target = replace(plan.target, track=track)
     cutter = cutting.ClipCutter(str(dataset), str(out), target, frames, StorageConfig(), None, checksums.earlier)

@@ -417,13 +417,13 @@ def test_a_later_build_copies_what_is_set_aside_and_what_was_cut_late(tmp_path, 
     dataset, out = dataset_of(tmp_path, footage, samples, with_people=False), tmp_path / "export"
     write_analysis(dataset, 0, [], b"")
     late = decide(dataset, "drop", samples[0].id)
-    InProcess(prepare(dataset, out, "musubi", 9, CAPTION), lambda _: None, Checksums.of(dataset)).run({})
+    InProcess(prepare(dataset, out, "musubi", 9, CAPTION), lambda _: None, Checksums.load(dataset)).run({})
     undo(dataset, late)
     decide(dataset, "drop", samples[1].id)
     assert follow_beside(dataset, None)[0] == f"{out}: 1 clip set aside, 1 cut"
     write_decisions(dataset, [])
     plan = prepare(dataset, tmp_path / "new", "musubi", 9, CAPTION)
-    (runner := InProcess(plan, lambda _: None, Checksums.of(dataset, {dataset: out}))).run({})
+    (runner := InProcess(plan, lambda _: None, Checksums.load(dataset, {dataset: out}))).run({})
     assert runner._copied == 3
 
 

@@ -50,7 +50,7 @@ def built(man, tmp_path_factory):
     """One sample of a rotated source with a variable rate, and its clip as it is cut from there."""
     folder, times = tmp_path_factory.mktemp("landmarks"), [at for at in range(78) if at % 7 != 3]
     source = videos.rotate(videos.write(folder / "man.mp4", np.rot90(man[times], axes=(1, 2)).copy(), times=times), 90)
-    config, root = Recipe("musubi", FRAMES, "176x128", config="demo", overrides=CHEAP).settings(), folder / "dataset"
+    config, root = Recipe("musubi", FRAMES, "176x128", config="demo", overrides=CHEAP).make_config(), folder / "dataset"
     precutter = Precutter(str(folder), TARGET, (FRAMES,), Shapes(config.export, config))
     with patch.object(precutter, "store", wraps=precutter.store) as storing:
         ((decision, draft),) = FaceWork(config, _precutter=precutter).decide(Clip("set", "man", str(source)))

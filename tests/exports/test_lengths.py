@@ -33,7 +33,7 @@ from tests.exports.test_reframing import CHEAP
 
 def built(folder, man, recipe, rate, *counts):
     """A dataset of sources with so many frames."""
-    config, decisions, samples = recipe.settings(), [], {}
+    config, decisions, samples = recipe.make_config(), [], {}
     for count in counts:
         clip = Clip("set", str(count), str(videos.write(folder / f"{count}.mkv", man[:count], rate=rate)))
         ((decision, draft),) = FaceWork(config).decide(clip)
@@ -81,7 +81,7 @@ def test_each_clip_has_the_longest_length_that_fits_and_the_export_remembers_the
     assert "frames: 1 of 53, 1 of 45" in told
     frames, _ = exported_frames(out, "musubi")
     assert [row.faults for row in check(out, TARGETS["musubi"], frames)] == [(), ()]
-    assert "--frames 45,53,81" in second_cut("footage", tmp_path, recipe_of(dataset, recipe.settings()))
+    assert "--frames 45,53,81" in second_cut("footage", tmp_path, recipe_of(dataset, recipe.make_config()))
     with pytest.raises(UserError, match="holds another export: 45, 53 or 81 frames"):
         prepare(dataset, out, "musubi", 81, CAPTION)
     # Together they last 6.125 s. As clips of 81 frames, only one would fit.

@@ -244,7 +244,7 @@ def test_a_later_build_copies_from_the_shards(made, tmp_path):
         write_analysis(dataset, part, [], b"")
     for folder, earlier, copied in ((out, (), 0), (tmp_path / "new", (dataset, out), 3)):
         plan = prepare(dataset, folder, "webdataset", 9, CAPTION, control="lip-mask")
-        (runner := InProcess(plan, lambda _: None, Checksums.of(dataset, dict([earlier] if earlier else [])))).run({})
+        (runner := InProcess(plan, lambda _: None, Checksums.load(dataset, dict([earlier] if earlier else [])))).run({})
         assert (runner._copied, unpack(folder)) == (copied, unpack(out))
 
 

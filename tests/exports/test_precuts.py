@@ -60,7 +60,7 @@ def make(man, tmp_path_factory):
     tone = np.sin(np.arange(3 * videos.SOUND_RATE, dtype=np.float32) ** 1.1 / 40)[None] / 2
     source = videos.write(tmp_path_factory.mktemp("precut") / "man.mp4", man[:75], sound=tone)
     with patch.dict(TARGETS, musubi=SILENT):  # the tone would break the rules for speech
-        config = Recipe("musubi", 45, "176x144", config="demo", overrides=CHEAP).settings()
+        config = Recipe("musubi", 45, "176x144", config="demo", overrides=CHEAP).make_config()
     precutter = Precutter(str(source.parent), TARGET, (45,), Shapes(config.export, config))
     with patch.object(precutter, "store", wraps=precutter.store) as storing:
         ((decision, draft),) = FaceWork(config, _precutter=precutter).decide(Clip("set", "man", str(source)))
@@ -95,7 +95,7 @@ def from_source(make, tmp_path_factory):
 def export(root):
     """How many clips were cut from their source; and videos, captions, rows and checksums."""
     plan, cut = prepare(root, out := root.with_name("export"), "musubi", 45, CAPTION), []
-    runner = run.ExportRunner(plan, lambda _: None, Checksums.of(root))
+    runner = run.ExportRunner(plan, lambda _: None, Checksums.load(root))
     how = plan.target, 45, StorageConfig(), plan.shapes, EARLIER_SCHEMA.empty_table(), plan.max_repeated_share
 
     def cut_the_rest():
@@ -189,14 +189,14 @@ def test_a_block_costs_the_driver_one_call_and_workers_cut_only_the_rest(make, t
     monkeypatch.setattr(run, "_FEW_CLIPS", 0)
     root = make(tmp_path, blocks=3, target=SILENT)
     plan = prepare(root, tmp_path / "export", "musubi", 45, CAPTION)
-    runner, resources = run.ExportRunner(plan, lambda _: None, Checksums.of(root)), connect("local")
+    runner, resources = run.ExportRunner(plan, lambda _: None, Checksums.load(root)), connect("local")
     try:
         with counting_calls() as calls:
             runner.run(resources)
         monkeypatch.setattr(run, "_FEW_PARTS", 0)
         list_waiting(mixed := make(tmp_path / "mixed", target=SILENT))[0].unlink()
         plan = prepare(mixed, mixed.with_name("export"), "musubi", 45, CAPTION)
-        (again := run.ExportRunner(plan, lambda _: None, Checksums.of(mixed))).run(resources)
+        (again := run.ExportRunner(plan, lambda _: None, Checksums.load(mixed))).run(resources)
     finally:
         ray.shutdown()
     assert (calls, runner.progress.outcomes) == ({"tasks": 3}, {"exported": 6})

@@ -422,7 +422,7 @@ def test_a_video_that_is_taken_over_gets_a_reference_of_the_new_build(tmp_path, 
         dataset, out = dataset_of(tmp_path / name, footage, [own, other]), tmp_path / name / "out"
         write_analysis(dataset, 0, [], b"")
         plan = prepare(dataset, out, "folder", 9, CAPTION)
-        runner = InProcess(plan, lambda _: None, Checksums.of(dataset, dict([earlier] if earlier else [])))
+        runner = InProcess(plan, lambda _: None, Checksums.load(dataset, dict([earlier] if earlier else [])))
         runner.run({})
         assert (runner._copied, shown(out / f"clips/{own.id}.png")[0]) == (bool(earlier), other.source)
         earlier = dataset, out
@@ -458,9 +458,9 @@ def test_voices_are_refused_where_they_cannot_be_had(tmp_path, footage):
     for target, words in ((None, "is for the clips of another trainer"), ("musubi", "not musubi")):
         request = BuildRequest(footage, tmp_path / "new", target, voice_references=True)
         with pytest.raises(UserError, match=f"--voice-references.* {words}"):
-            request.export_options(request.recipe.settings())
+            request.make_export_options(request.recipe.make_config())
     request = BuildRequest(footage, tmp_path / "new", "ltx2", voice_references=True)
-    assert request.export_options(request.recipe.settings()).voice_references
+    assert request.make_export_options(request.recipe.make_config()).voice_references
 
 
 def test_check_finds_the_faults_of_references(tmp_path):

@@ -69,7 +69,7 @@ def paper(upright, tmp_path_factory):
 
 def test_a_build_judges_a_window_of_the_targets_length_and_shape_and_exports_it(upright, tmp_path):
     request = Request(tmp_path, tmp_path / "out", "musubi", "demo", CHEAP, size="128x224,224x128")
-    dataset, meta = curated(tmp_path, upright, request.recipe.settings())
+    dataset, meta = curated(tmp_path, upright, request.recipe.make_config())
     assert (meta["n_valid"], meta["framed"]["size"]) == (49, [128, 224])
     assert meta["longer"]["pts_s"][0] == meta["pts_s"][0]
     assert 5 <= np.ptp(meta["longer"]["pts_s"]) < 5.15
@@ -154,7 +154,7 @@ def test_a_measure_gets_the_landmarks_of_the_frames_that_it_sees(upright, task_f
             return {"one": 1}
 
     request = Request(tmp_path, tmp_path / "out", "musubi", "demo", CHEAP, size="128x224")
-    curated(tmp_path, upright, with_measures(request.recipe.settings(), [Look]))
+    curated(tmp_path, upright, with_measures(request.recipe.make_config(), [Look]))
     with np.load(tmp_path / "seen.npz") as seen:
         frame, points = seen.values()
     (face,) = FaceFinder(task_file, CensusConfig()).census(frame)
@@ -170,14 +170,14 @@ class Talk(Measure):
     def __call__(self, window):
         return {"one": 1}
 
-    def _spoken(self, shot):
+    def _find_word_spans(self, shot):
         return np.array([[-1, 0.45], [0.55, 5.5], [5.6, 9]])
 
 
 @pytest.mark.parametrize("settings", [[], ["character.each=false", "window.tile=false"]], ids=["tiles", "best"])
 def test_a_window_moves_so_that_its_clip_begins_and_ends_in_pauses(upright, tmp_path, settings):
     request = Request(tmp_path, tmp_path / "out", "musubi", "demo", [*CHEAP, *settings], size="128x224")
-    _, meta = curated(tmp_path, upright, with_measures(request.recipe.settings(), [Talk]))
+    _, meta = curated(tmp_path, upright, with_measures(request.recipe.make_config(), [Talk]))
     assert meta["pts_s"][0] == pytest.approx(0.5, abs=0.01)
 
 

@@ -116,7 +116,7 @@ def test_the_trainer_finds_it_where_the_summary_says_and_so_does_the_audit_page(
     assert relocate(elsewhere).returncode == 0
     assert [row.faults for row in check(elsewhere, TARGETS["musubi"], 9)] == [()] * 3
     with s3.fault("export.json", error("400 Bad Request", "Odd")), pytest.raises(UserError, match="cannot read"):
-        Beside.of(dataset)
+        Beside.from_dataset(dataset)
     assert f"{OUT}: 1 clip removed" in faceloom("takedown", dataset, "--source", "c", "--reason", "asked").stdout
     options = "--for", "musubi", "--frames", "9", "--out", OUT, "--set", "storage.tries=2"
     assert f"{OUT}: 2 clips of 9 frames" in faceloom("export-clips", dataset, *options).stdout

@@ -34,10 +34,10 @@ def some_frames(name, first, end):
 
 
 def followed(poses, frames, face):
-    follower = poses.follow(24)
+    follower = poses.start_tracking(24)
     for frame in frames:
         follower.add(frame, face)
-    return follower.points()
+    return follower.compute_points()
 
 
 @pytest.mark.parametrize("face", [PRESIDENT, VICE_PRESIDENT])
@@ -79,7 +79,7 @@ def test_a_close_up_has_a_head_and_the_hand_at_it_but_no_hips(poses):
 
 def test_nobody_gives_no_points(poses):
     assert not followed(poses, np.full((3, 90, 160, 3), 128, np.uint8), (60, 20, 90, 60)).any()
-    assert poses.follow(24).points().shape == (0, 62, 3)
+    assert poses.start_tracking(24).compute_points().shape == (0, 62, 3)
 
 
 def test_a_crop_moves_points_and_hides_those_outside():

@@ -15,7 +15,7 @@ from tests.exports.test_exports import export
 from tests.exports.test_reframing import CHEAP, curated
 
 SETTINGS = [*CHEAP, "measures={}", "sound.measure=false", "identity_check.max_shift_cm=9"]
-CONFIG = Recipe(config="demo", overrides=SETTINGS).settings()
+CONFIG = Recipe(config="demo", overrides=SETTINGS).make_config()
 
 
 def slow(man, pictures, rate):

@@ -18,7 +18,7 @@ def frame(config, width, height, caption_y=None):
     overlays = [Box(10, caption_y, width - 10, caption_y + 25)] if caption_y else []
     around = Surroundings({"poster": [], "mirror": []}, [], overlays=overlays, searched=True)
     framed = frame_subject(
-        "a", around.subject(face, 0.36 * width, (0, 0, width, height)), around, config.export, config
+        "a", around.make_subject(face, 0.36 * width, (0, 0, width, height)), around, config.export, config
     )
     framed = blame_enlargement(framed, config.export, config)
     return framed.crop.size, first_failure(framed.statistics, config)
@@ -26,18 +26,18 @@ def frame(config, width, height, caption_y=None):
 
 @pytest.mark.parametrize("source", [(400, 400), (320, 576), (360, 640, 370)])
 def test_the_small_size_is_a_last_resort_and_a_given_size_is_exact(source):
-    usual = Recipe("musubi").settings()
+    usual = Recipe("musubi").make_config()
     assert frame(usual, *source) == ((480, 480), None)
     size, broken = frame(usual, *(2 * each for each in source))
     assert (size in usual.export.sizes, broken) == (True, None)
-    _, broken = frame(Recipe("musubi", size="480p").settings(), *source)
+    _, broken = frame(Recipe("musubi", size="480p").make_config(), *source)
     assert broken.rule == "upscale"
     looser = Recipe("musubi", size="480p", overrides=[f"crop.max_upscale={broken.value + 0.01}"])
-    assert frame(looser.settings(), *source)[1] is None
+    assert frame(looser.make_config(), *source)[1] is None
 
 
 def test_a_caption_on_the_chin_is_not_blamed_on_the_size():
-    assert frame(Recipe("musubi").settings(), 360, 640, 195)[1].rule == "overlay"
+    assert frame(Recipe("musubi").make_config(), 360, 640, 195)[1].rule == "overlay"
 
 
 @pytest.mark.parametrize(
@@ -54,14 +54,14 @@ def test_a_caption_on_the_chin_is_not_blamed_on_the_size():
     ],
 )
 def test_only_a_trainer_that_keeps_it_gets_a_small_size(recipe, small):
-    assert recipe.settings().export.small_size == small
+    assert recipe.make_config().export.small_size == small
 
 
 def test_a_small_clip_is_exported_small_or_not_at_all(man, tmp_path):
     # 144 px are too few for the usual sizes.
     overrides = [*CHEAP, "crop.max_upscale=3.5", "character.min_face_px=36", "measures.picture=false"]
     dataset, _ = curated(
-        tmp_path, man[:90, :, 12:156], Recipe("musubi", 41, config="demo", overrides=overrides).settings()
+        tmp_path, man[:90, :, 12:156], Recipe("musubi", 41, config="demo", overrides=overrides).make_config()
     )
     (row,), _ = export(dataset, tmp_path / "musubi", "musubi", 5)
     assert first_frame(tmp_path / f"musubi/videos/{row['clip_id']}.mp4")[1].shape == (480, 480, 3)

@@ -28,8 +28,8 @@ def test_the_recipe_shows_only_choices_and_a_copy_of_it_still_has_the_fixes(tmp_
 def test_a_begun_build_keeps_its_number_and_a_new_one_takes_the_latest(tmp_path, config):
     (own := tmp_path / "own.yaml").write_text("extends: build")
     recipe = Recipe(config=str(own) if config == "own" else config)
-    assert recipe.settings(begun={"edits": {"find": True}}).history.fixes == 0
-    assert recipe.settings().history.fixes == FIXES
+    assert recipe.make_config(begun={"edits": {"find": True}}).history.fixes == 0
+    assert recipe.make_config().history.fixes == FIXES
 
 
 def test_a_dataset_with_later_fixes_is_refused():

@@ -119,7 +119,8 @@ def test_the_advice_fits_driver_and_gpu(monkeypatch, driver, capability, works, 
     assert re.search(told, str(installation.cuda_fault(driver)))
     hardware = Hardware([{"CPU": 64.0, "GPU": 8.0}], [machine.Gpu("A800", 81920, 81920, driver)])
     assert re.search(
-        told.replace("too old", "core hours.*too old"), str(whisper_note(Recipe("ltx2").settings(hardware), hardware))
+        told.replace("too old", "core hours.*too old"),
+        str(whisper_note(Recipe("ltx2").make_config(hardware), hardware)),
     )
 
 

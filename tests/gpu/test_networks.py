@@ -115,7 +115,9 @@ def test_whisper_waits_for_each_token_and_for_the_attention(tmp_path):
 
 def scoring(folder):
     with pretrained(SiglipModel, folder):
-        return counted(lambda: _Siglip(folder, "", ["a hat"], "cuda"), lambda made: made.pooled(made.tokens(FACE)))
+        return counted(
+            lambda: _Siglip(folder, "", ["a hat"], "cuda"), lambda made: made.pool_tokens(made.encode_image(FACE))
+        )
 
 
 def test_words_are_scored_on_the_gpu(siglip):  # noqa: F811

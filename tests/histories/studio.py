@@ -257,7 +257,11 @@ def _export(runner):
 
 
 def _write_videos(cutter, take, *more):
-    paths = [cutter._path(part, take.kept) for part in ("video", "landmarks", "points") if part in cutter._target.parts]
+    paths = [
+        cutter._output_path(part, take.kept)
+        for part in ("video", "landmarks", "points")
+        if part in cutter._target.parts
+    ]
     if (key := (Path(take.probed.path).read_bytes(), take.shown[0], paths[-1].suffix)) not in _exported:
         ClipCutter._write_videos(cutter, take, *more)
         _exported[key] = [path.read_bytes() for path in paths]
@@ -268,7 +272,7 @@ def _write_videos(cutter, take, *more):
 def _cut(cutter, plan, kept):
     if kept.unfit or kept._aside or plan.target.together or not Path(kept.clip.path).exists():
         return cutter.cut(kept)[0]
-    key = Path(kept.clip.path).read_bytes(), cutter._field(kept, "meta.json")["pts_s"][0], kept._judged.checksum
+    key = Path(kept.clip.path).read_bytes(), cutter._load_field(kept, "meta.json")["pts_s"][0], kept._judged.checksum
     key += (cutter._earlier is None,)
     video = plan.out / plan.target.file("video", kept.clip_id)
     if key not in _exported:

@@ -104,7 +104,7 @@ def test_tasks_find_the_same_people_among_lookalikes(monkeypatch):
     links = Links(groups.NO_PAIRS, np.argsort(person).reshape(-1, 2)[::4], random.integers(-9, 2, 2600).clip(-1))
 
     def find():
-        barred = sort_into_people(embeddings, np.ones(2600, bool), links, LIMIT).of_lanes()
+        barred = sort_into_people(embeddings, np.ones(2600, bool), links, LIMIT).get_lane_clusters()
         return [each.tolist() for each in (barred, *run.grouped(make_lanes(embeddings), LIMIT, strict=True))]
 
     expected = find()

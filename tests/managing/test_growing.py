@@ -102,7 +102,7 @@ def test_adding_lanes_finds_the_true_people_with_a_task_for_each_tree(monkeypatc
     person, good = random.integers(0, 1500, 3300), random.random(3300) < 0.8
     embeddings = scattered(random, 1500, 0.9)[person] + scattered(random, 3300, 0.25)
     known = np.where(np.arange(3300) < 3000, person, -1)
-    grown = add_to_people(embeddings, good, Links(none, none, np.full(3300, -1)), LIMIT, known).of_lanes()
+    grown = add_to_people(embeddings, good, Links(none, none, np.full(3300, -1)), LIMIT, known).get_lane_clusters()
     assert pairs_in(grown) == pairs_in(grown, person) == pairs_in(person)
 
 

@@ -146,7 +146,7 @@ def test_a_reader_is_warned_only_of_copies_that_it_gets(dataset, caplog):
 def test_an_outdated_export_is_named_with_its_command(dataset, tmp_path, run, options):
     export(dataset, **options)
     (tmp_path / "export").rename(out := tmp_path / "clips")
-    register(dataset, Derivative.at(dataset, "export", out))
+    register(dataset, Derivative.from_output(dataset, "export", out))
     path = table(dataset, "video,caption\nother,A man")
     notes = run("captions", dataset, "--table", path)[2]
     assert "has 1 outdated prompt" in notes

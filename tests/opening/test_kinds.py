@@ -181,7 +181,10 @@ def test_a_build_says_what_it_did_not_take_over_and_how_its_tars_differ(made, ru
     assert re.search(r"training gets 1 of 4 samples .* plain tars .* repack again --scope training", said)
     assert "Training gets 1 of 4 samples" in Path("again/dataset/README.md").read_text()
     assert "keeps everybody" not in said
-    assert "keeps everybody" in EarlierBuild.at(Path("reviewed"), Path("finished/dataset")).notes_on_left()[0]
+    assert (
+        "keeps everybody"
+        in EarlierBuild.from_path(Path("reviewed"), Path("finished/dataset")).describe_uninherited()[0]
+    )
 
 
 def test_the_manual_has_a_row_for_each_kind():

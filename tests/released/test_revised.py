@@ -50,7 +50,7 @@ def list_samples(build):
 @pytest.mark.parametrize("name", BUILDS)
 def test_it_is_read_as_the_release_read_it_with_and_without_its_catalogue(answers, name):
     dataset = Path(name, "dataset")
-    assert Catalogue(dataset).stored_parts(LEDGER)
+    assert Catalogue(dataset).list_stored_parts(LEDGER)
     assert read_all_answers(dataset) == answers[name]
     shutil.rmtree(dataset / "catalogue")
     assert read_all_answers(dataset) == answers[name]
@@ -86,7 +86,7 @@ def test_a_clip_in_progress_is_the_video_that_the_release_exported():
     (waiting,) = Path("replacing/dataset/clips-in-progress").iterdir()
     exported = BUILT / f"export/videos/{list_samples(BUILT)['replaced.mp4']['clip_id']}.mp4"
     precut = Stored.find(waiting.parent / waiting.name[:2] / f"{waiting.name}.video")
-    assert precut.put(taken := Path("taken.mp4"))
+    assert precut.place_video(taken := Path("taken.mp4"))
     assert (taken.read_bytes(), precut.frames) == (exported.read_bytes(), 17)
 
 
@@ -123,7 +123,7 @@ def test_it_grows_by_a_video_and_its_cut_is_undone(run, task_file):
     assert (bool(before["cut.mp4"]["review_cut"]), after["cut.mp4"]["review_cut"]) == (True, None)
     assert files(DATASET, "*.tar").items() > shards.items()
     assert files(BUILT / "export/images") == stills != {}
-    assert Catalogue(DATASET).stored_parts(LEDGER) == set(range(5))
+    assert Catalogue(DATASET).list_stored_parts(LEDGER) == set(range(5))
 
 
 def test_a_takedown_reaches_replaced_samples_cuts_and_stills(run, answers):

@@ -416,7 +416,7 @@ def jobs(monkeypatch, temporary):
         await asyncio.sleep(0)
         return media_making.make(job)
 
-    monkeypatch.setattr(media_worker.Worker, "do", do)
+    monkeypatch.setattr(media_worker.Worker, "run_request", do)
     monkeypatch.setattr("faceloom._review.media.media.cores", lambda: 1)
     return done
 
@@ -432,14 +432,14 @@ def test_videos_go_first_nothing_is_made_twice_and_nothing_that_nobody_waits_for
     items = [Item(0, clip_id, start_s, start_s + 0.2) for start_s in (0.0, 1.0, 2.0, 3.0, 4.0)]
 
     async def scenario(media):
-        stills = [asyncio.create_task(media.still(item)) for item in (*items, items[3], items[4])]
-        video = asyncio.create_task(media.video(items[0]))
+        stills = [asyncio.create_task(media.get_thumbnail(item)) for item in (*items, items[3], items[4])]
+        video = asyncio.create_task(media.get_video(items[0]))
         await asyncio.sleep(0)
         for left in (2, 3):  # a second request still waits for the fourth
             stills[left].cancel()
         await asyncio.wait([*stills, video])
-        assert stills[4].result() == stills[6].result() != stills[5].result() == await media.still(items[3])
-        assert await media.video(items[0]) == video.result()
+        assert stills[4].result() == stills[6].result() != stills[5].result() == await media.get_thumbnail(items[3])
+        assert await media.get_video(items[0]) == video.result()
 
     run(tmp_path, scenario)
     assert jobs == [("video", items[0]), *(("still", items[number]) for number in (0, 1, 3, 4))]
@@ -449,15 +449,15 @@ def test_the_cache_follows_the_export_and_takedowns(tmp_path, source, jobs):
     item = write_sample(tmp_path / "dataset", source)
 
     async def scenario(media):
-        assert picture(await media.still(item)).shape == (48, 64, 3)
+        assert picture(await media.get_thumbnail(item)).shape == (48, 64, 3)
         file = exported(tmp_path, item, frames=5)
-        assert picture(await media.still(item)).shape == (267, 400, 3)
+        assert picture(await media.get_thumbnail(item)).shape == (267, 400, 3)
         videos.write(file, [videos.numbered(7)] * 2)
-        assert videos.number_of(picture(await media.still(item))) == 7
-        await media.still(item)
+        assert videos.number_of(picture(await media.get_thumbnail(item))) == 7
+        await media.get_thumbnail(item)
         take_down(tmp_path / "dataset", key_of("clip", item.clip_id))
         with pytest.raises(UserError, match="taken down"):
-            await media.still(item)
+            await media.get_thumbnail(item)
 
     run(tmp_path, scenario)
     assert len(jobs) == 4
@@ -469,12 +469,12 @@ def test_the_cache_is_private_and_keeps_only_what_was_used_last(tmp_path, source
     before = set((tmp_path / "dataset").rglob("*"))
 
     async def scenario(media):
-        paths = [await media.video(Item(0, clip_id, start_s, start_s + 0.1)) for start_s in (1, 2, 1, 3)]
+        paths = [await media.get_video(Item(0, clip_id, start_s, start_s + 0.1)) for start_s in (1, 2, 1, 3)]
         assert [path.exists() for path in paths] == [True, False, True, True]
         assert set(temporary.rglob("*.mp4")) == {paths[0], paths[3]}
         assert not paths[0].parent.stat().st_mode & 0o077
         shutil.rmtree(paths[0].parents[1])  # as when the system clears temporary files
-        assert (await media.video(Item(0, clip_id, 1, 1.1))).is_file()
+        assert (await media.get_video(Item(0, clip_id, 1, 1.1))).is_file()
 
     run(tmp_path, scenario)
     assert set((tmp_path / "dataset").rglob("*")) == before
@@ -497,23 +497,23 @@ def test_a_process_that_hangs_or_dies_costs_one_item_and_none_is_left(tmp_path, 
 
     async def scenario(media):
         assert not processes()
-        task, process = await started(media.still(first))
+        task, process = await started(media.get_thumbnail(first))
         process.kill()
         with pytest.raises(UserError, match="decoder crashed"):
             await task
-        await media.still(first)
+        await media.get_thumbnail(first)
         (process,) = processes()
-        await media.video(first)
+        await media.get_video(first)
         assert processes() == {process}
         os.kill(process.pid, signal.SIGSTOP)
         with monkeypatch.context() as patch:
             patch.setattr(media_worker, "DEADLINE_S", 0.01)
             with pytest.raises(UserError, match="took more than"):
-                await media.still(second)
+                await media.get_thumbnail(second)
         assert not processes()
-        task, _ = await started(media.still(third))
+        task, _ = await started(media.get_thumbnail(third))
         await media.close()
-        for request in (task, media.still(first)):
+        for request in (task, media.get_thumbnail(first)):
             with pytest.raises(UserError, match="has ended"):
                 await request
 

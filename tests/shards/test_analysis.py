@@ -177,7 +177,7 @@ def test_a_source_that_loses_a_row_loses_its_analysis_in_every_block(root, run):
     assert analysed_clips(root) == OTHERS
     for part, name in enumerate("bc"):
         clip_id = decision(name).clip.clip_id
-        kept = BlockAnalysis(root, part).of_clip(clip_id)
+        kept = BlockAnalysis(root, part).read_clip_tables(clip_id)
         assert kept == tables_of(clip_id)
         assert kept["census"].schema.metadata == {b"revision": b"1"}
     changed = {name for name, digest in files(root).items() if before.get(name) != digest}
@@ -232,4 +232,4 @@ def test_stats_have_its_size_and_a_repacked_dataset_has_none(root, tmp_path, run
 def test_the_bytes_of_the_clips_are_all_of_the_files_but_their_footers(built):
     block, paths = BlockAnalysis(built, 1), [built / CENSUS, built / TRACKS]
     bodies = sum(path.stat().st_size - pq.read_metadata(path).serialized_size - 12 for path in paths)
-    assert sum(map(block.stored_bytes, block.clip_ids)) == bodies
+    assert sum(map(block.count_stored_bytes, block.clip_ids)) == bodies

@@ -208,7 +208,7 @@ def test_downloads_wait_for_each_other_where_there_is_no_room_for_all(
         def read(self, *arguments: int) -> bytes:
             time.sleep(0.01)
             found = {}  # by inode: a file that is being renamed may be listed under both names
-            with cache._alone():
+            with cache._lock_folder():
                 for path in folder.iterdir():
                     with contextlib.suppress(FileNotFoundError):
                         found[path.stat().st_ino] = path.stat().st_size

@@ -93,7 +93,7 @@ def test_a_damaged_block_is_not_hidden(tmp_path):
     ledger_path(tmp_path, 1).write_bytes(b"damaged")
     pq.write_table(block(13), ledger_path(tmp_path, 9))
     found.update([LEDGER])
-    assert found.stored_parts(LEDGER) == {4, 5, 6, 7}
+    assert found.list_stored_parts(LEDGER) == {4, 5, 6, 7}
     with pytest.raises(UserError, match=r"part-00001\.parquet cannot be read"):
         read(tmp_path)
     remove_volumes(tmp_path, [6])

@@ -46,16 +46,16 @@ def table(places):
 
 def judged(places, *decisions, people=None):
     samples = table(places)
-    return Judge(samples, people and samples.append_column("person", [people])).verdicts(decisions)
+    return Judge(samples, people and samples.append_column("person", [people])).resolve(decisions)
 
 
 def test_a_kill_at_any_byte_costs_at_most_the_line_that_was_being_written(tmp_path):
     first, second, third = (said("caption", at(-0.5, 1e-7), text=TEXT) for _ in range(3))
-    line = second.line()
+    line = second.to_json_line()
     for length in range(len(line)):
         expect_files(tmp_path, decisions=1)  # a decision is counted after its line is saved
         for zeros in (b"", bytes(9)):
-            (tmp_path / DECISIONS_NAME).write_bytes(first.line() + line[:length] + zeros)
+            (tmp_path / DECISIONS_NAME).write_bytes(first.to_json_line() + line[:length] + zeros)
             whole = [first, second] if length == len(line) - 1 else [first]
             assert read_decisions(tmp_path) == whole
         if length % 40 == 0 or len(whole) == 2:
@@ -72,14 +72,14 @@ def test_a_kill_at_any_byte_costs_at_most_the_line_that_was_being_written(tmp_pa
 @pytest.mark.parametrize(("between", "end"), [("\r\n", "\r\n"), ("\r", "\r"), (" \n\n", "")])
 def test_the_file_may_be_saved_by_any_editor(tmp_path, encoding, between, end):
     *before, later = (said("caption", at(0, 4), text=TEXT) for _ in range(3))
-    text = between.join(each.line().decode().removesuffix("\n") for each in before) + end
+    text = between.join(each.to_json_line().decode().removesuffix("\n") for each in before) + end
     (tmp_path / DECISIONS_NAME).write_bytes(text.encode(encoding))
     assert read_decisions(tmp_path) == before
     append_decisions(tmp_path, [later])
     assert read_decisions(tmp_path) == [*before, later]
 
 
-GOOD = said("caption", at(0, 4), text="café", time="2026-03-14T09:26:53+00:00", id="9d1e4b7a03c2f865").line()
+GOOD = said("caption", at(0, 4), text="café", time="2026-03-14T09:26:53+00:00", id="9d1e4b7a03c2f865").to_json_line()
 
 
 @pytest.mark.parametrize(
@@ -146,7 +146,9 @@ def test_the_index_finds_what_a_search_of_every_second_finds(rows, place):
         faces = [each.face] if each.face else [LEFT, RIGHT]
         return {(each.source, face, second) for face in faces for second in range(int(each.t0_s), int(each.t1_s))}
 
-    assert Places(table(rows)).at(place).tolist() == [n for n, row in enumerate(rows) if seconds(row) & seconds(place)]
+    assert Places(table(rows)).find_overlapping(place).tolist() == [
+        n for n, row in enumerate(rows) if seconds(row) & seconds(place)
+    ]
 
 
 def test_in_another_cut_a_drop_takes_what_overlaps_it_and_a_caption_what_lies_mostly_within():
@@ -196,7 +198,7 @@ def test_only_a_cut_that_was_made_frees_its_clip_of_a_drop():
     assert judged([at(0, 4)], drop, cut).drops == {0: [drop]}
     # Another length may have moved its start.
     made = Judge(table([at(1, 4)]), None, cuts=pa.table({"clip_id": ["0"], CUT: [cut.id]}))
-    assert (made.verdicts([drop, cut]).drops, made.verdicts([cut, drop]).drops) == ({}, {0: [drop]})
+    assert (made.resolve([drop, cut]).drops, made.resolve([cut, drop]).drops) == ({}, {0: [drop]})
 
 
 @pytest.mark.parametrize(

@@ -79,7 +79,7 @@ def test_other_blocks_cost_no_request_and_no_file_is_downloaded_to_be_moved(tmp_
         assert s3.count("list-type") <= 100
     assert verify(after := s3.get_folder("set", tmp_path / "after")) == []
     assert not has_her(after)
-    assert all(Catalogue(after).stored_parts(each) == set(range(9)) for each in (LEDGER, PLACES, CAPTIONS))
+    assert all(Catalogue(after).list_stored_parts(each) == set(range(9)) for each in (LEDGER, PLACES, CAPTIONS))
 
 
 @pytest.mark.parametrize("damage", ["missing record", "another block's table", "another dataset's", "unlisted table"])
@@ -96,7 +96,7 @@ def test_what_a_takedown_has_written_slowly_is_trusted_by_the_next(root, monkeyp
     monkeypatch.setattr(replacing, "move_file", lambda *paths: (time.sleep(0.02), move(*paths)))
     take([root], Request(sources=("8.mp4",)))
     survey = Survey(root, thorough=False)
-    assert survey.trusted_parts("telemetry") == set(range(9))
+    assert survey.find_trusted_parts("telemetry") == set(range(9))
     assert not survey.suspect
 
 
@@ -148,7 +148,7 @@ def test_the_catalogue_keeps_nothing_of_her_and_all_of_the_others(root, monkeypa
     assert not has_her(root)
     census = pa.concat_tables(map(pq.read_table, root.glob("catalogue/census-*")))["clip_id"].to_pylist()
     assert {clip_id("4"), clip_id("8")} <= set(census) <= analysed_clips(root)
-    assert Catalogue(root).stored_parts(LEDGER) == set(range(9))
+    assert Catalogue(root).list_stored_parts(LEDGER) == set(range(9))
     Catalogue(root).update([CENSUS])
     kept = files(root)
     for path in (root / "catalogue").iterdir():

@@ -159,7 +159,7 @@ def test_doubtful_tracks_are_listed_until_the_user_has_decided(tmp_path, run, cr
     for lane in (("carl.mp4", 0, 0), ("crowd.mp4", 0, 1)):
         set_may_be(root, lane, anna)
     block = BlockAnalysis(root, 4)
-    tables = dict(block.of_clip(carl))
+    tables = dict(block.read_clip_tables(carl))
     tables["embeddings"] = pa.Table.from_pylist(
         [row | {"stranger": face("anna", 9)} for row in tables["embeddings"].to_pylist()], tables["embeddings"].schema
     )
@@ -184,7 +184,7 @@ def test_doubtful_tracks_are_listed_until_the_user_has_decided(tmp_path, run, cr
 
     assert {carl, bob, tracks["crowd.mp4", 0, 0]} <= samples(root)
     assert embedded(root, videos) & {("crowd.mp4", 0, 0), ("crowd.mp4", 0, 1)} == {("crowd.mp4", 0, 0)}
-    of_carl = BlockAnalysis(root, 4).of_clip(carl)
+    of_carl = BlockAnalysis(root, 4).read_clip_tables(carl)
     assert (of_carl["embeddings"]["stranger"].to_pylist(), of_carl["census"]) == ([None], tables["census"])
     code, told, _ = run("takedown", root, "--person", anna, "--track", carl)
     assert (code, "1 doubtful track stays" in told, carl in samples(root)) == (0, True, False)

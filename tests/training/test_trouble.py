@@ -285,8 +285,8 @@ def test_a_run_goes_on_and_resumes_when_all_held_out_samples_are_taken_down(data
 
 def test_a_resumed_run_tells_of_added_and_of_replaced_samples(growing, tmp_path):
     run = short_job(growing, tmp_path / "run")
-    claim(run.out, {"config": {}, "deciding": {}, **LeftOut.of(run).record()}, True)
+    claim(run.out, {"config": {}, "deciding": {}, **LeftOut.from_job(run).to_record()}, True)
     test_replaced.grow(growing)
-    added, kept = LeftOut.of(run).note.splitlines()
+    added, kept = LeftOut.from_job(run).note.splitlines()
     assert "samples that were added" in added
     assert "keeps 2 samples" in kept

@@ -58,7 +58,7 @@ def survey_cluster(address: str, job: Job, workers: int | None, out: Path | None
         sources = list_sources([*job.data, job.held_out], job.start)
         survey.card = _ask_for_card()
         count_ranks(job.config, workers, resources)
-        with needing(*([Need.of("folder", out)] if out else []), *sources.values()):
+        with needing(*([Need.from_path("folder", out)] if out else []), *sources.values()):
             select_nodes(job.config, "GPU" if gpus else "CPU", survey.ranks)
     except UserError as error:  # people plan a run before they start its cluster
         survey.fault = str(error)

@@ -24,9 +24,13 @@ _PAUSES_S = (1.0, 3.0)
 
 def list_sources(datasets: Iterable[Path | None], start: Path | None) -> dict[str, Need]:
     """The records of ``datasets`` and of the checkpoint ``start``, by role. A host may have copies of these."""
-    needs = {f"dataset {number}": Need.of("source", root / RECORD_NAME) for number, root in enumerate(datasets) if root}
+    needs = {
+        f"dataset {number}": Need.from_path("source", root / RECORD_NAME)
+        for number, root in enumerate(datasets)
+        if root
+    }
     if start is not None:
-        needs["start"] = Need.of("source", start / CHECKPOINT_RECORD)
+        needs["start"] = Need.from_path("source", start / CHECKPOINT_RECORD)
     return needs
 
 
@@ -56,9 +60,9 @@ def check_ranks(job: Job, world: World, cleanup: ExitStack) -> None:
     code = run_on_first(world, describe_code)
     raise_together(world, _compare(code, []))
     start = run_on_first(world, lambda: find_pending_start(job))
-    needs = {"out": Need.of("output", job.out), **list_sources([*job.data, job.held_out], start)}
+    needs = {"out": Need.from_path("output", job.out), **list_sources([*job.data, job.held_out], start)}
     if not is_remote(job.out):  # another user may be allowed to write to the run, but not to what rank 0 makes in it
-        needs[CHECKPOINTS] = Need.of("output", job.out / CHECKPOINTS)
+        needs[CHECKPOINTS] = Need.from_path("output", job.out / CHECKPOINTS)
     run_on_first(world, lambda: cleanup.enter_context(making_folder(job.out / CHECKPOINTS)))
     sights = run_on_first(world, lambda: {role: take_sight(need) for role, need in needs.items()})
     try:
@@ -77,7 +81,7 @@ def _move_sight(sight: Sight, need: Need) -> Sight:
     if sight.file is None or is_remote(path) != is_remote(location(sight.file)):
         return Sight(need)
     if need.kind == "source":  # the message names the folder that the user gave
-        return Sight(Need.of("source", path.parent), need.path, sight.digest)
+        return Sight(Need.from_path("source", path.parent), need.path, sight.digest)
     return sight._replace(need=need, file=str(path / location(sight.file).name), folder=sight.folder and need.path)
 
 

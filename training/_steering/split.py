@@ -25,7 +25,7 @@ class RunSplit:
     dataset: int
     drawn: InPlace | None = None
 
-    def record(self) -> dict[str, Any]:
+    def to_record(self) -> dict[str, Any]:
         """Its part of ``run.json``."""
         return {SPLIT: {"share": self.share, "by": self.by, "dataset": self.dataset}}
 

@@ -62,13 +62,13 @@ class StateWriter:
             self._is_active = resume or RECORD not in file_names(self._out)
         if self._is_active and self._leads:
             self.renew()
-            threading.Thread(target=self._renew_on, name="state", daemon=True).start()
+            threading.Thread(target=self._renew_loop, name="state", daemon=True).start()
         try:
             yield
         except Exception as error:
             if not _follows_signal(error):
                 is_ours = isinstance(error, UserError | CheckFailed)
-                self.fail(str(error) if is_ours else f"{type(error).__name__}: {error}")
+                self.record_failure(str(error) if is_ours else f"{type(error).__name__}: {error}")
             raise
         finally:
             self._ended.set()
@@ -89,7 +89,7 @@ class StateWriter:
         finally:
             self._writing.release()
 
-    def fail(self, message: str) -> None:
+    def record_failure(self, message: str) -> None:
         """Record why the run fails, unless another rank has done so."""
         with suppress(Exception), unguarded():
             if self._prepare() and lease_file.read(path := self._out / HEARTBEATS / _FAILURE) is None:
@@ -111,7 +111,7 @@ class StateWriter:
             self._has_run = True
         return self._has_run
 
-    def _renew_on(self) -> None:
+    def _renew_loop(self) -> None:
         while not self._ended.wait(lease_file.RENEW_S if self._has_run else 1.0):
             self.renew()
 

@@ -88,7 +88,7 @@ def find_run_towers(run: Path, *, weights: bool = True) -> tuple[Tower, ...]:
         if weights and roots and config.data.face_tokens == "siglip":
             recipe = Recipe(config.data, config.codec, config.reference, config.weight, seed=config.seed)
             plan = TrainingData(roots, recipe, record.get(LEFT_OUT, {}).get("data", {})).plan
-            plan._follow(digest := record["deciding"].get("samples"))
+            plan._adopt_window_mode(digest := record["deciding"].get("samples"))
             if plan.digest == digest:
                 return tuple(dict.fromkeys(filter(None, map(read_dataset_tower, roots))))
     return ()

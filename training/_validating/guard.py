@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 class Guard:
-    """The ranks :meth:`meet` before each collective call. One that has failed comes to the next meeting, and tells them.
+    """The ranks :meth:`sync_failures` before each collective call. One that has failed comes to the next meeting, and tells them.
 
     A ``strict`` guard lets errors pass.
     """
@@ -48,11 +48,11 @@ class Guard:
             why = str(error) if isinstance(error, UserError) else f"{type(error).__name__}: {error}"
             fault = f"{socket.gethostname()} (rank {self._world.rank}): {why}" if self._world.world > 1 else why
         with suppress(_GivenUpError):
-            self.meet(fault)
+            self.sync_failures(fault)
             return result
         return None
 
-    def meet(self, fault: str | None = None) -> None:
+    def sync_failures(self, fault: str | None = None) -> None:
         """Leave the action of :meth:`attempt` if any rank has a ``fault``."""
         if self._strict:
             return
@@ -66,11 +66,11 @@ class Guard:
             raise _GivenUpError
 
     @contextmanager
-    def watching(self, model: nn.Module) -> Iterator[None]:
+    def watch_model(self, model: nn.Module) -> Iterator[None]:
         """Meet before each call of ``model`` if it is sharded, because it then makes collective calls."""
 
         def enter(*_: object) -> None:
-            self.meet()
+            self.sync_failures()
             self._is_in_model = True
 
         def leave(*_: object) -> None:

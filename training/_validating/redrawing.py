@@ -37,7 +37,7 @@ class Redrawer:
         self._recipe = held_out.recipe
         self._origin = held_out._origin
 
-    def freeze(self, fields: Fields) -> tuple[Tensor, Tensor]:
+    def draw_frozen_landmarks(self, fields: Fields) -> tuple[Tensor, Tensor]:
         """The landmarks of a sample with a still head, and with still lips."""
         render = self._origin.landmarks
         points_px = _place_points(fields, self._backend, render)

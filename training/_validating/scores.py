@@ -34,7 +34,7 @@ def score_video(made: np.ndarray, driver: np.ndarray, reference: np.ndarray) -> 
         # No offset is allowed, because a lag would be a fault of training.
         measures = against_driver(face, tracker.track(of_frames(driver, FPS)), 0).measures
         measurer = Measurer(tracker, _load_recogniser(), ["v2"], EvaluateConfig())
-        measures |= measurer._similarities(result, face, reference)
+        measures |= measurer._measure_similarities(result, face, reference)
     if few := [name for name in _METRICS if name in measures and measures[name].frames < LEAST_FRAMES]:
         reasons = dict.fromkeys(measures[name].reason for name in few)
         logger.warning("a validation video has no %s: %s", ", ".join(few), "; ".join(reasons))

@@ -134,7 +134,7 @@ class Batches:
         if self._failure is not None:
             raise self._failure
         while not isinstance(ready := self._ready.get(), BaseException):
-            if self._gaps == self._loader._look():
+            if self._gaps == self._loader._poll_gaps():
                 self._consumed += self._loader._global_batch
                 return ready
             self._stop()
@@ -162,7 +162,7 @@ class Batches:
         self._error: BaseException | None = None
         self._ready: queue.Queue[Prepared | BaseException] = queue.Queue(maxsize=_AHEAD)
         self._closing = threading.Event()
-        self._thread = threading.Thread(target=self._work, name="prepare-batches", daemon=True)
+        self._thread = threading.Thread(target=self._prefetch_loop, name="prepare-batches", daemon=True)
         self._thread.start()
 
     def _stop(self) -> None:
@@ -178,7 +178,7 @@ class Batches:
     def __exit__(self, *_: type[BaseException] | BaseException | TracebackType | None) -> None:
         self.close()
 
-    def _work(self) -> None:
+    def _prefetch_loop(self) -> None:
         try:
             for raw in self._loader:
                 batch = self._prepare(raw)
@@ -221,7 +221,7 @@ class HeldOut:
 
     def prepared(self, numbers: Sequence[int], timestep: int) -> Prepared:
         """These samples, with noise that depends on clip and ``timestep`` and is the same in every run with the same seed."""
-        samples = [self._dataset._read_or_other(number, self._read) for number in numbers]
+        samples = [self._dataset._read_with_fallback(number, self._read) for number in numbers]
         raw: dict[str, Any] = {name: [each[name] for each in samples] for name in ("__key__", *self._fields)}
         raw |= {name: torch.stack(raw[name]) for name in self._fields if name in self._dataset.arrays}
         draws = draw_held_out(self.recipe.seed, raw["__key__"], timestep, self._shapes)
@@ -245,7 +245,7 @@ class HeldOut:
     def _read_landmarks(self, number: int) -> dict[str, Any]:
         """The fields that a sample's drawings are made from."""
         read = functools.partial(self._read, fields=_list_landmark_fields(self._origin.backend))
-        sample = self._dataset._read_or_other(number, read)
+        sample = self._dataset._read_with_fallback(number, read)
         return {name: value.numpy() if torch.is_tensor(value) else value for name, value in sample.items()}
 
     def _read(self, number: int, fields: Sequence[str] = ()) -> dict[str, Any]:

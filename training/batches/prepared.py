@@ -90,13 +90,17 @@ class Preparer:
         samples = [_sample(raw, row) for row in range(len(raw["__key__"]))]
         weights = [sample_weight(sample, recipe.weight, recipe.data.layout) for sample in samples]
         rendered = recipe.landmarks == "rendered"
-        pixels = np.stack([self._picture(sample) for sample in samples]) if recipe.reference.of_pixels else None
+        pixels = (
+            np.stack([self._load_reference_image(sample) for sample in samples]) if recipe.reference.of_pixels else None
+        )
         return Prepared(
             clip_ids=tuple(raw["__key__"]),
-            video=self._latents(raw[layer + "video_moments.safetensors"]),
-            reference=None if pixels is not None else self._latents(raw[layer + "reference_moments.safetensors"]),
+            video=self._shrink_latents(raw[layer + "video_moments.safetensors"]),
+            reference=None
+            if pixels is not None
+            else self._shrink_latents(raw[layer + "reference_moments.safetensors"]),
             reference_pixels=None if pixels is None else torch.from_numpy(pixels),
-            landmarks=None if rendered else self._latents(raw[layer + "landmark_latents.safetensors"]),
+            landmarks=None if rendered else self._shrink_latents(raw[layer + "landmark_latents.safetensors"]),
             renders=torch.from_numpy(np.stack([self._draw(sample) for sample in samples])) if rendered else None,
             face_tokens=raw["face_tokens.npy"],
             weight=functional.avg_pool2d(
@@ -108,7 +112,7 @@ class Preparer:
             above_1=float(np.mean([weight.above_1 for weight in weights])),
         )
 
-    def _latents(self, stored: Tensor) -> Tensor:
+    def _shrink_latents(self, stored: Tensor) -> Tensor:
         """[B, C, F, 60, 90] → [B, C, F, h, w]."""
         return shrunk(stored, self._recipe.data.shrink)
 
@@ -116,7 +120,7 @@ class Preparer:
         assert self._backend is not None
         return draw_landmarks(sample, self._backend, self._render, self._recipe.data.layout)
 
-    def _picture(self, sample: Mapping[str, Any]) -> np.ndarray:
+    def _load_reference_image(self, sample: Mapping[str, Any]) -> np.ndarray:
         """The reference before it is encoded, uint8 [480, 720, 3] RGB."""
         if self._recipe.reference.frame == "stored":
             picture = cv2.imdecode(np.frombuffer(sample["reference.jpg"], np.uint8), cv2.IMREAD_COLOR_RGB)

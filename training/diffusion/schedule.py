@@ -48,20 +48,20 @@ class NoiseSchedule:
 
     def noisy(self, x0: Tensor, noise: Tensor, timestep: Tensor) -> Tensor:
         """√ᾱ·x0 + √(1 − ᾱ)·noise: the latents at ``timestep`` int64 [B], float32 in the shape [B, …] of ``x0``."""
-        signal, sigma = self._roots(timestep, x0)
+        signal, sigma = self._get_signal_noise_scales(timestep, x0)
         return signal * x0.float() + sigma * noise.float()
 
     def velocity(self, x0: Tensor, noise: Tensor, timestep: Tensor) -> Tensor:
         """√ᾱ·noise − √(1 − ᾱ)·x0: the target of the model (Salimans & Ho, 2022), float32 [B, …]."""
-        signal, sigma = self._roots(timestep, x0)
+        signal, sigma = self._get_signal_noise_scales(timestep, x0)
         return signal * noise.float() - sigma * x0.float()
 
     def clean(self, velocity: Tensor, noisy: Tensor, timestep: Tensor) -> Tensor:
         """√ᾱ·noisy − √(1 − ᾱ)·velocity: the clean latents that ``velocity`` implies, float32 [B, …]."""
-        signal, sigma = self._roots(timestep, noisy)
+        signal, sigma = self._get_signal_noise_scales(timestep, noisy)
         return signal * noisy.float() - sigma * velocity.float()
 
-    def _roots(self, timestep: Tensor, like: Tensor) -> tuple[Tensor, Tensor]:
+    def _get_signal_noise_scales(self, timestep: Tensor, like: Tensor) -> tuple[Tensor, Tensor]:
         """√ᾱ and √(1 − ᾱ) at ``timestep`` [B], in a shape that broadcasts over ``like`` [B, …]."""
         shape = (-1, *[1] * (like.dim() - 1))
         return self._signal[timestep].view(shape), self._noise[timestep].view(shape)

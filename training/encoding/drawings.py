@@ -60,10 +60,10 @@ def _place_points(
         raise ValueError(f"landmarks recorded for {meta['landmark_backend']}, the dataset's config says {backend.name}")
     record = record_of(fields)
     frame = _get_reference_frame(meta, config)
-    if driver is None and config._travels:
+    if driver is None and config._has_head_translation:
         return _move_into_crop(backend.own(record), meta)
     points_px = _move_into_crop(backend.onto(driver or record, record.frames(slice(frame, frame + 1))), meta)
-    if driver is not None and config._travels:
+    if driver is not None and config._has_head_translation:
         left, right = meta["valid_x0x1"]
         add_travel(points_px, driver, np.arange(len(driver)), backend, Box(left, 0, right, HEIGHT))
     return points_px

@@ -25,7 +25,7 @@ class EncodeRunner(LayerRunner[EncodePlan]):
         plan = self._plan
         run = self._plan.config.run
         arguments = str(plan.dataset.absolute()), ray.put(plan.config), plan.backend, plan.codec_fingerprint
-        return self._one_pool(
+        return self._make_single_pool_engine(
             "encoder",
             plan.blocks_left(),
             lambda: place(EncodeWorker, num_cpus=run.cpus, num_gpus=run.gpus).remote(*arguments),

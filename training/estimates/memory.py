@@ -45,7 +45,7 @@ def transformer_activations(model: nn.Module, blocks: nn.ModuleList, forward: Ca
     hooks = [block.register_forward_pre_hook(before, with_kwargs=True) for block in blocks]
     hooks += [block.register_forward_hook(after) for block in blocks]
     try:
-        kept = saved.by(forward)
+        kept = saved.count_saved_bytes(forward)
     finally:
         for hook in hooks:
             hook.remove()
@@ -54,7 +54,7 @@ def transformer_activations(model: nn.Module, blocks: nn.ModuleList, forward: Ca
 
 def encoder_activations(encoder: nn.Module, pixels: Tensor) -> int:
     """What autograd keeps of ``encoder(pixels)`` on the meta device. Parameters are not counted."""
-    return _Saved(encoder).by(lambda: encoder(pixels)[0])
+    return _Saved(encoder).count_saved_bytes(lambda: encoder(pixels)[0])
 
 
 def _forward_peak(forward: Callable[[], Tensor]) -> int:
@@ -110,7 +110,7 @@ class _Saved:
         self._seen = {p.untyped_storage()._cdata: p.untyped_storage() for p in module.parameters()}
         self.nbytes = 0
 
-    def by(self, forward: Callable[[], Tensor]) -> int:
+    def count_saved_bytes(self, forward: Callable[[], Tensor]) -> int:
         with torch.autograd.graph.saved_tensors_hooks(self._pack, lambda tensor: tensor), _FusedAttention():
             # Everything that the graph saved lives as long as the graph does.
             output = forward()

@@ -177,8 +177,10 @@ def _plan_stage(
     kept = Kept.from_setting(checkpointing, layers)
     states_bytes = sum(memory.values())
     if checkpointing == "auto" and states_bytes + guiders <= machines.memory:
-        kept = costs.choose(int(config.parallel.memory_share * machines.memory) - states_bytes - caches - least)
-    chosen = least + costs.count(kept)
+        kept = costs.choose_kept_activations(
+            int(config.parallel.memory_share * machines.memory) - states_bytes - caches - least
+        )
+    chosen = least + costs.count_kept_bytes(kept)
     other = most if checkpointing else least
 
     recomputed = flops._count_recomputed(trained.__contains__, kept.attention / layers, kept.everything / layers)
@@ -224,10 +226,10 @@ class _BlockBytes:
         """What one block keeps besides attention."""
         return max(1.0, self.everything / max(1, self.blocks - 1) - self.attention)
 
-    def count(self, kept: Kept) -> int:
+    def count_kept_bytes(self, kept: Kept) -> int:
         return max(0, kept.attention - 1) * self.attention + round(max(0, kept.everything - 1) * self._rest)
 
-    def choose(self, room: int) -> Kept:
+    def choose_kept_activations(self, room: int) -> Kept:
         """Keep as much as fits ``room`` bytes. Attention comes first: per byte, it saves ten times the operations."""
         if room < 0:
             return Kept()

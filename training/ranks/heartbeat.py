@@ -128,7 +128,7 @@ class Heartbeat:
         within = allowance_s or self._timeout_s
         allowed = max(within, self._first_s) if step == self._first_step else within
         earlier = self._told[4] if step == self._told[0] else 0
-        self._told = (step, phase, self._now(), allowed, earlier + 1)
+        self._told = (step, phase, self._elapsed_s(), allowed, earlier + 1)
 
     def __enter__(self) -> "Heartbeat":
         self._write()
@@ -146,7 +146,7 @@ class Heartbeat:
     def _watch(self) -> None:
         while not self._ended.wait(self._every_s):
             # Taken first, so that a rank ends the run only after its record has told the others that it is overdue.
-            now = self._now()
+            now = self._elapsed_s()
             self._write()
             if self._beat().overdue(now):
                 # What this rank itself wrote may still be on its way.
@@ -154,16 +154,16 @@ class Heartbeat:
                 running = [self._beat(), *(b for b in others if b.phase != _DONE)]
                 # A rank that is still within its time may be the one that the others wait for, wherever it is in the step.
                 if all(self._is_stuck(beat) for beat in running):
-                    self._end(min(running, key=lambda b: (not self._is_silent(b), b.progress())), running)
+                    self._abort_hung_run(min(running, key=lambda b: (not self._is_silent(b), b.progress())), running)
 
-    def _now(self) -> float:
+    def _elapsed_s(self) -> float:
         """Seconds since the ranks met."""
         return time.monotonic() - self._met
 
     def _beat(self) -> Beat:
         step, phase, since, allowance_s, reports = self._told
         return Beat(
-            self._rank, socket.gethostname(), os.getpid(), step, phase, since, allowance_s, self._now(), reports
+            self._rank, socket.gethostname(), os.getpid(), step, phase, since, allowance_s, self._elapsed_s(), reports
         )
 
     def _write(self) -> None:
@@ -186,13 +186,13 @@ class Heartbeat:
 
     def _is_stuck(self, beat: Beat) -> bool:
         """Whether a rank was overdue when it last wrote, or has been silent since. A mere record may be out of date."""
-        return beat.overdue(self._now() if self._is_silent(beat) else beat.written)
+        return beat.overdue(self._elapsed_s() if self._is_silent(beat) else beat.written)
 
     def _is_silent(self, beat: Beat) -> bool:
-        return self._now() - beat.written > 3 * self._every_s
+        return self._elapsed_s() - beat.written > 3 * self._every_s
 
-    def _end(self, behind: Beat, running: list[Beat]) -> NoReturn:
-        now = self._now()
+    def _abort_hung_run(self, behind: Beat, running: list[Beat]) -> NoReturn:
+        now = self._elapsed_s()
         if behind.rank == self._rank:
             state = "its stack traces follow:"
         elif self._is_silent(behind):

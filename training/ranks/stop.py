@@ -47,14 +47,14 @@ class Stop:
             # Under `nohup`, a run goes on. But torchrun passes a hang-up on, and then kills the ranks.
             goes_on = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN and "TORCHELASTIC_RUN_ID" not in os.environ
             numbers = _SIGNALS if goes_on else (*_SIGNALS, signal.SIGHUP)
-            self._before = {number: signal.signal(number, self._ask) for number in numbers}
+            self._before = {number: signal.signal(number, self._handle_signal) for number in numbers}
         return self
 
     def __exit__(self, *_: type[BaseException] | BaseException | TracebackType | None) -> None:
         for number, handler in self._before.items():
             signal.signal(number, handler)
 
-    def _ask(self, number: int, _: FrameType | None) -> None:
+    def _handle_signal(self, number: int, _: FrameType | None) -> None:
         self.requested = True
         Stop.received = number
         if number == signal.SIGINT:

@@ -37,7 +37,7 @@ class Combing:
         """The numbers of its frames."""
         return range(self.start, self.start + len(self.letters))
 
-    def as_meta(self, pts_s: np.ndarray, first_s: float, last_s: float) -> dict[str, Any]:
+    def to_meta(self, pts_s: np.ndarray, first_s: float, last_s: float) -> dict[str, Any]:
         """What a ``meta.json`` needs for the frames from ``first_s`` to ``last_s``, of a file with the times ``pts_s[N]``."""
         first, last = (np.searchsorted(pts_s, [first_s, last_s]) - self.start).tolist()
         first = max(0, first - _MARGIN)
@@ -46,12 +46,12 @@ class Combing:
         return {"source_combing": found} if letters.strip(".") else {}
 
     @classmethod
-    def of_meta(cls, meta: dict[str, Any], pts_s: np.ndarray) -> "Combing | None":
-        """Undoes :meth:`as_meta`."""
+    def from_meta(cls, meta: dict[str, Any], pts_s: np.ndarray) -> "Combing | None":
+        """Undoes :meth:`to_meta`."""
         found = meta.get("source_combing")
         return cls(int(np.abs(pts_s - found["from_s"]).argmin()), found["frames"]) if found else None
 
-    def respace(self, chosen: np.ndarray, pts_s: np.ndarray, fps: float) -> np.ndarray:
+    def resample_telecine(self, chosen: np.ndarray, pts_s: np.ndarray, fps: float) -> np.ndarray:
         """The frames ``chosen[T]`` for a video at ``fps``, chosen again among the frames of the film, if it is telecined."""
         if "r" not in self.letters or len(chosen) < 2:
             return chosen
@@ -64,9 +64,9 @@ class Combing:
         nearest = np.searchsorted((times_s[1:] + times_s[:-1]) / 2, times_s[first] + np.arange(len(chosen)) / fps)
         return np.asarray(np.maximum(frames[np.minimum(nearest, last + 1)], chosen[0]))
 
-    def needs(self, index: int) -> list[int]:
+    def list_needed_frames(self, index: int) -> list[int]:
         """The frames that frame ``index`` is made of. None is outside the span, where the file may be damaged."""
-        index, letter = self._shown(index)
+        index, letter = self._get_shown_frame(index)
         return [next(at for at in (index + step, index - step, index) if at in self.span) for step in _NEEDS[letter]]
 
     def repair(
@@ -77,12 +77,12 @@ class Combing:
         near: dict[int, av.VideoFrame] = {}
         for number, frame in stored:
             near = {at: each for at, each in near.items() if at >= number - 2} | {number: frame}
-            while pending and max(needed := self.needs(pending[0])) <= number:
+            while pending and max(needed := self.list_needed_frames(pending[0])) <= number:
                 index = pending.popleft()
                 if all(at in near for at in needed):
-                    yield index, _filter([near[at] for at in needed], self._shown(index)[1])
+                    yield index, _filter([near[at] for at in needed], self._get_shown_frame(index)[1])
 
-    def _shown(self, index: int) -> tuple[int, str]:
+    def _get_shown_frame(self, index: int) -> tuple[int, str]:
         """The number and the letter of the frame that is shown as frame ``index``."""
         if index > self.start and self.letters[index - self.start] == "r":
             index -= 1

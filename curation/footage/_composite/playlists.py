@@ -86,7 +86,7 @@ class Playlist:
             return self._choose_variant(lines)
         return Stream([self._name], _require_pictures(self._parse_segments(self._name, lines)))
 
-    def is_there(self, segment: Segment) -> bool:
+    def has_segment_files(self, segment: Segment) -> bool:
         """Whether the files of ``segment`` exist."""
         return bool(segment.media) and all(self.has(each.name) for each in (segment.header, segment.media) if each)
 
@@ -126,7 +126,7 @@ class Playlist:
         seconds = []
         longest_s = max(sum(each.seconds for each in stream.video) for _, stream in variants)
         for _, stream in variants:
-            there = read_ahead(self.folder, self.is_there, stream.video)
+            there = read_ahead(self.folder, self.has_segment_files, stream.video)
             seconds.append(sum(each.seconds for each in compress(stream.video, there)))
             if seconds[-1] >= 0.9 * longest_s:
                 break
@@ -188,7 +188,7 @@ class Playlist:
             raise Unusable(f"repeats a segment more than {MAX_REPEATS} times")
         if not any(each.header is None or self.has(each.header.name) for each in segments) and segments:
             raise Unusable("lacks the file that its EXT-X-MAP names; download it")
-        if not any(map(self.is_there, segments)):
+        if not any(map(self.has_segment_files, segments)):
             raise Unusable("names no segment that is in its folder; download the segments")
 
     def _resolve(self, playlist: str, uri: str) -> str:

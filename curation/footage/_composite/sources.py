@@ -24,9 +24,9 @@ def measure_length_s(path: str) -> float | None:
             return float((max(list_frames(location(frames[0]))) + 1) / exact_rate(frames[1]))
         playlist = Playlist(location(path))
         segments = playlist.choose_stream().video
-        while not playlist.is_there(segments[-1]):
+        while not playlist.has_segment_files(segments[-1]):
             segments.pop()
-        return sum(each.seconds for each in dropwhile(lambda each: not playlist.is_there(each), segments))
+        return sum(each.seconds for each in dropwhile(lambda each: not playlist.has_segment_files(each), segments))
     except (OSError, Unusable, UserError):
         return None
 
@@ -37,7 +37,7 @@ def read_opening(path: str) -> bytes:
         pattern = location(frames[0])
         return read_file(pattern.parent / list_frames(pattern)[0])
     playlist = Playlist(location(path))
-    first = next(filter(playlist.is_there, playlist.choose_stream().video))
+    first = next(filter(playlist.has_segment_files, playlist.choose_stream().video))
     return read_extent(playlist.folder, first.header) + read_extent(playlist.folder, first.media)
 
 

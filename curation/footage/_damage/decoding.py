@@ -59,7 +59,7 @@ class Inspection:
         self._is_lent = False
 
     @property
-    def has_found(self) -> bool:
+    def has_found_damage(self) -> bool:
         """Whether it has met damage so far."""
         return bool(self._broken)
 
@@ -73,7 +73,7 @@ class Inspection:
         """Decode the rest. Returns all damaged times of the file that are known then."""
         self._is_lent = True
         deque(self._frames, maxlen=0)
-        return self._packets.find_spans(filterfalse(self._is_orphan, self._broken), self._false_keys)
+        return self._packets.find_damaged_spans(filterfalse(self._is_orphan, self._broken), self._false_keys)
 
     def _is_orphan(self, number: int) -> bool:
         """Whether an HEVC frame is shown before its key frame, behind a damaged group. It spoils no later frame."""
@@ -129,7 +129,7 @@ class Inspection:
                 if timed:
                     index = -1 if frame.time is None else int(known.find_frames(frame.time))
                 own = awaited.pop(index, None)
-                if own is not None and self._counts(own):
+                if own is not None and self._is_in_inspected_range(own):
                     if begin and not (given or frame.key_frame or self._broken or known.frames[begin] < 0):
                         return False
                     if frame.is_corrupt:
@@ -143,7 +143,9 @@ class Inspection:
         if begin and not (given or self._broken):
             return False
         if timed and decoder.name in ("h264", "hevc"):  # other codecs have packets that show nothing
-            self._broken.update(own for index, own in awaited.items() if index <= self._last and self._counts(own))
+            self._broken.update(
+                own for index, own in awaited.items() if index <= self._last and self._is_in_inspected_range(own)
+            )
         return True
 
     def _check_packet(self, decode: _Decoding, packet: "av.Packet[Any]", number: int) -> list[av.VideoFrame]:
@@ -154,7 +156,7 @@ class Inspection:
                 raise
             except av.FFmpegError:
                 frames = None
-        if (lines or frames is None) and self._counts(number):
+        if (lines or frames is None) and self._is_in_inspected_range(number):
             text = "".join(line for _, _, line in lines)
             gaps = self._packets.before_gaps
             if frames is None or _DAMAGE.search(text):
@@ -165,7 +167,7 @@ class Inspection:
                 self._broken.update(gaps[(number - _NEARBY <= gaps) & (gaps <= number)].tolist())
         return frames or []
 
-    def _counts(self, number: int) -> bool:
+    def _is_in_inspected_range(self, number: int) -> bool:
         """Whether a packet needs nothing in front of the key frame at which the inspection begins."""
         return bool(number >= self._start and self._packets.times_s[number] >= self._packets.times_s[self._start])
 

@@ -47,7 +47,7 @@ class PacketWatch:
         """Whether only damage has left packets without a time."""
         return self._format == "mpegts" and self._ticks.count(None) <= len(self._flagged) + len(self._zeroed)
 
-    def find_begin(self, decoded: int) -> int:
+    def find_first_tick(self, decoded: int) -> int:
         """The tick of the first key frame, if it is damaged and so earlier than the first frame that was ``decoded``."""
         if "mp4" in self._format and len(entries := self._stream.index_entries):
             self._keys[0] |= entries[0].is_keyframe  # the parser does not recognise what is left of it

@@ -60,7 +60,7 @@ class Packets:
         """The packets after whose frames at least one is missing, if the rate is constant."""
         return np.flatnonzero(np.isin(self.frames, np.flatnonzero(np.diff(self.pts_s) > 1.6 * self.step_s)))
 
-    def find_spans(self, broken: Iterable[int] = (), false_keys: Iterable[int] = ()) -> list[Span]:
+    def find_damaged_spans(self, broken: Iterable[int] = (), false_keys: Iterable[int] = ()) -> list[Span]:
         """The damaged times, ascending, if these packets are ``broken`` too, and ``false_keys`` need earlier frames."""
         numbers = np.arange(len(self.keys))
         keys = self.keys.copy()

@@ -29,13 +29,13 @@ class Hearing:
     """The only one with a voice; ``both`` adds them, because each has its own. The result has one channel."""
     gain_db: float = 0.0
 
-    def as_meta(self) -> dict[str, Any]:
+    def to_meta(self) -> dict[str, Any]:
         """The keys of a sample's ``meta.json``; none for the default."""
         return {f"audio_{name}": value for name, value in vars(self).items() if value != getattr(Hearing, name)}
 
     @classmethod
-    def of_meta(cls, meta: Mapping[str, Any]) -> "Hearing":
-        """Undoes :meth:`as_meta`."""
+    def from_meta(cls, meta: Mapping[str, Any]) -> "Hearing":
+        """Undoes :meth:`to_meta`."""
         return cls(**{name: meta.get(f"audio_{name}", default) for name, default in vars(cls()).items()})
 
 

@@ -35,7 +35,7 @@ class Answers:
         self._join = join
         self._used: dict[bytes, bytes] = {}
 
-    def ask(
+    def read_cached(
         self,
         read: Callable[[str], Any],
         versions: Mapping[str, str | None],

@@ -38,7 +38,7 @@ def find_parquets(survey: Survey, contents: Contents) -> list[str]:
         if (names := [*filter(is_parquet, place.names)]) and not (f"{folder}/".startswith(own) or split_member(folder)):
             tars = {name_stem(name) for name in place.names if is_archive(name)}
             paths += (f"{folder}/{name}" for name in names if name_stem(name) not in tars and not is_hidden(name))
-    answers = survey.answers.ask(_holds_videos, {path: survey.version(path) for path in paths}, "table")
+    answers = survey.answers.read_cached(_holds_videos, {path: survey.version(path) for path in paths}, "table")
     return [path for path, answer in answers if answer is not False]  # opening it names the fault
 
 
@@ -52,7 +52,7 @@ def is_packed(file: Path, listing: ListingConfig) -> bool:
 
 def _holds_videos(path: str) -> bool | None:
     """None if it is damaged. A pointer counts, so that it is explained."""
-    (parts := Parts.find(path)).require_ranges()
+    (parts := Parts.find(path)).require_range_requests()
     try:
         return bool(find_video_columns(parts))
     except FormatError:

@@ -43,7 +43,7 @@ def add_playlists(survey: Survey, contents: Contents) -> None:
 
     used: defaultdict[str, set[str]] = defaultdict(set)
     notes: list[str] = []
-    for top, answers in survey.answers.ask(read, {top: version(top) for top in below}, "playlist"):
+    for top, answers in survey.answers.read_cached(read, {top: version(top) for top in below}, "playlist"):
         if isinstance(answers, ArchiveError):
             contents.leave_out(f"{top}/{keys[top][0]}", str(answers))
             continue

@@ -59,7 +59,7 @@ def drop_animated(survey: Survey, contents: Contents) -> None:
         f"{folder}/{name}" for folder, place in contents.places.items() for name in filter(is_photo, place.sources)
     )
     versions = {path: survey.version(path) for path in paths if "://" not in path}
-    for path, answer in survey.answers.ask(has_animation, versions, "photo"):
+    for path, answer in survey.answers.read_cached(has_animation, versions, "photo"):
         if answer is True:
             contents.leave_out(path, ANIMATED)
             folder, _, name = path.rpartition("/")

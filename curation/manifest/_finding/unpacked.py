@@ -64,7 +64,7 @@ def _find_copies(survey: Survey, pairs: list[tuple[str, str]]) -> set[str]:
             for path, each in zip(pair, files, strict=True):
                 own = [*map(survey.version, each)]
                 versions[path] = str(hash_version(own)) if all(own) else None
-    answers = survey.answers.ask(partial(_checksum_source, survey), versions, "checksum") if versions else ()
+    answers = survey.answers.read_cached(partial(_checksum_source, survey), versions, "checksum") if versions else ()
     sums = {path: answer for path, answer in answers if not isinstance(answer, OSError)}
     return {member for member, other in pairs if member in sums and sums[member] == sums.get(other)}
 

@@ -68,5 +68,5 @@ def _is_first_part(survey: Survey, folder: str, name: str, names: set[str]) -> b
 def _choose_videos(survey: Survey, files: Sequence[tuple[str, str]]) -> list[tuple[str, str]]:
     paths = {path: file for file in files if survey.stamp(path := "/".join(file))[0] != 0}
     versions = {path: survey.version(path) for path in paths}
-    answers = survey.answers.ask(has_video_content, versions, "file", lambda new: len(new) >= _CLUSTER_FILES)
+    answers = survey.answers.read_cached(has_video_content, versions, "file", lambda new: len(new) >= _CLUSTER_FILES)
     return [paths[path] for path, answer in answers if answer is True]

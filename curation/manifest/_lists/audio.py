@@ -22,11 +22,13 @@ def audio_column(layout: Layout, sample: Sample) -> str | None:
     known = [
         heading
         for name in _NAMES
-        for heading in layout.undecided
+        for heading in layout.unassigned_headings
         if plain(heading) == plain(name)
-        and mostly(PurePosixPath(text_of(row, heading)).suffix.lower() in _SUFFIXES for row in sample.filled(heading))
+        and mostly(
+            PurePosixPath(text_of(row, heading)).suffix.lower() in _SUFFIXES for row in sample.get_filled_rows(heading)
+        )
     ]
-    return layout._one("audio", given) or next(iter(known), None)
+    return layout._require_unique("audio", given) or next(iter(known), None)
 
 
 def audio_of(row: Row, heading: str, folder: Path, elsewhere: Elsewhere) -> str | None:

@@ -67,16 +67,16 @@ class BoxColumns:
         order = f" ({', '.join(_ORDERS[self.order])})" if self.order else ""
         return f"{', '.join(map(repr, self.headings))}{order}"
 
-    def of(self, row: Row) -> Box | None:
+    def read_box(self, row: Row) -> Box | None:
         """The row's box; None if it has none. Raises :class:`BadCell`."""
         try:
-            corners = self.corners(row)
+            corners = self.read_corners(row)
             return corners and checked(corners)
         except ValueError as error:
             shown = ", ".join(text_of(row, heading) for heading in self.headings)
             raise BadCell(row.table.path, row.line, ", ".join(self.headings), shown, str(error)) from None
 
-    def corners(self, row: Row) -> Box | None:
+    def read_corners(self, row: Row) -> Box | None:
         """Left, top, right and bottom, whether or not they make a box. Raises ``ValueError``."""
         texts = [text_of(row, heading) for heading in self.headings]
         if not any(texts):
@@ -126,7 +126,9 @@ class Boxes:
             self.columns, self.note = ordered, self._beyond(ordered)
         elif of_manifest and "box" in free:
             self.columns = BoxColumns(("box",), "xyxy")
-        elif found := [each for each in (*_fours(free), *self._cells(free)) if sample.filled(each.headings[0])]:
+        elif found := [
+            each for each in (*_fours(free), *self._cells(free)) if sample.get_filled_rows(each.headings[0])
+        ]:
             self._choose(found)
 
     def _cells(self, headings: Sequence[str]) -> Iterator[BoxColumns]:
@@ -164,7 +166,8 @@ class Boxes:
         possible = {
             tuple(self._box(way, row) for row in rows): way
             for way in reversed(ways)
-            if all(self._box(way, row) and min(way.corners(row) or ()) >= 0 for row in rows) and all(self._fits(way, 1))
+            if all(self._box(way, row) and min(way.read_corners(row) or ()) >= 0 for row in rows)
+            and all(self._fits(way, 1))
         }
         # The rarer orders only raise doubt: a box that overhangs must not be taken for one of them.
         ways = list(possible.values())
@@ -178,19 +181,19 @@ class Boxes:
         )
 
     def _rows(self, columns: BoxColumns) -> list[Row]:
-        return self._sample.filled(columns.headings[0])
+        return self._sample.get_filled_rows(columns.headings[0])
 
     @staticmethod
     def _box(columns: BoxColumns, row: Row) -> Box | None:
         try:
-            return columns.of(row)
+            return columns.read_box(row)
         except BadCell:
             return None
 
     def _sized(self, columns: BoxColumns) -> Iterator[tuple[Row, Box, tuple[float, float] | None]]:
         """The first rows that have a box, each with its corners as written and with the size of the frame in their unit."""
         for row in islice(self._rows(columns), _OPENED):
-            if (box := self._box(columns, row)) and (corners := columns.corners(row)):
+            if (box := self._box(columns, row)) and (corners := columns.read_corners(row)):
                 yield row, corners, (1, 1) if max(box) <= 1 else self._videos.size(row)
 
     def _fits(self, columns: BoxColumns, overhang: float) -> list[bool]:

@@ -112,26 +112,26 @@ class Layout:
         self._choose_times()
 
     @property
-    def undecided(self) -> list[str]:
+    def unassigned_headings(self) -> list[str]:
         """The headings that become labels unless they look like times."""
         used = {*self._origins, *self.named.values(), *(column.heading for column in self.times.values())}
         return [heading for heading in (*self._top, *self._nested) if heading not in used]
 
     @property
-    def complete(self) -> bool:
+    def has_complete_span(self) -> bool:
         """Whether both ends of the span have a column with values."""
-        filled = [part for part, column in self.times.items() if self.sample.filled(column.heading)]
+        filled = [part for part, column in self.times.items() if self.sample.get_filled_rows(column.heading)]
         if "duration" in filled and (heading := self.times["duration"].heading) not in self.given:
-            late = "start" in filled and any(t0 for (t0,) in self.sample.together(self.times["start"].heading))
+            late = "start" in filled and any(t0 for (t0,) in self.sample.get_joint_values(self.times["start"].heading))
             if late and self.sample.is_file_length(heading, self.videos, 0.1):  # it does not say where the clip ends
                 return False
         return "span" in filled or len(filled) == 2
 
     def refuse_misspelt(self) -> None:
         """Refuse a heading that is nearly the name of a column that is missing."""
-        for heading in (each for each in self.undecided if each in self._top):
+        for heading in (each for each in self.unassigned_headings if each in self._top):
             absent = {name: also for name, also in _NAMES.items() if name not in self.named}
-            if not self.complete and self.sample.has_times(heading) and not time_column(heading):
+            if not self.has_complete_span and self.sample.has_times(heading) and not time_column(heading):
                 absent |= {name: also for name, also in _TIMES.items() if name.partition("_")[0] not in self.times}
             if name := looks_like(heading, absent):
                 raise UserError(
@@ -145,7 +145,7 @@ class Layout:
             raise UserError(f"--column: {self.path} has no column {heading!r}; it has {_quoted(headings)}")
         return found[0]
 
-    def _one(self, name: str, found: Sequence[str]) -> str | None:
+    def _require_unique(self, name: str, found: Sequence[str]) -> str | None:
         if len(found) > 1:
             raise UserError(
                 f"{self.path}: the columns {' and '.join(map(repr, found))} could both be {name}; choose one, as in "
@@ -153,29 +153,29 @@ class Layout:
             )
         return found[0] if found else None
 
-    def _called(self, name: str, also: Sequence[str], headings: Sequence[str]) -> str | None:
+    def _find_by_name(self, name: str, also: Sequence[str], headings: Sequence[str]) -> str | None:
         for names in ({plain(name)}, set(map(plain, also))):
             found = [h for h in headings if plain(h) in names or (h in self._nested and plain(_last(h)) in names)]
             if found:
-                return self._one(name, found)
+                return self._require_unique(name, found)
         return None
 
     def _choose_named(self, headings: Sequence[str]) -> None:
         for name, also in _NAMES.items():
-            given = self._one(name, [heading for heading, meaning in self.given.items() if meaning == name])
-            if found := given or self._called(name, also, self._top):
+            given = self._require_unique(name, [heading for heading, meaning in self.given.items() if meaning == name])
+            if found := given or self._find_by_name(name, also, self._top):
                 self.named[name] = found
         for name in _OF_MANIFEST:
-            if found := self._called(name, (), [heading for heading in headings if heading not in self.given]):
+            if found := self._find_by_name(name, (), [heading for heading in headings if heading not in self.given]):
                 self.named[name] = found
         if "path" in self.named:
             return
         # Only a list that nests its videos, or names them by id, is searched for nested persons. Elsewhere they are labels.
         for name, also in _NAMES.items():
-            if name not in self.named and (found := self._called(name, also, self._nested)):
+            if name not in self.named and (found := self._find_by_name(name, also, self._nested)):
                 self.named[name] = found
         for name in _INSTEAD_OF_PATH:
-            if "path" not in self.named and (found := self._called(name, (), [*self._top, *self._nested])):
+            if "path" not in self.named and (found := self._find_by_name(name, (), [*self._top, *self._nested])):
                 self.named["path"] = found
         if "path" not in self.named:
             raise UserError(
@@ -189,8 +189,10 @@ class Layout:
         if heading in self.given or plain(_last(heading)) not in map(plain, _INSTEAD_OF_PATH):
             return
         plural = (each for each in self._top if each != heading and plain(each) in map(plain, OF_SEVERAL))
-        files = next((each for each in plural if any(list_videos(row, each) for row in self.sample.filled(each))), None)
-        if files and not any(map(self.videos.is_found, self.sample.filled(heading))):
+        files = next(
+            (each for each in plural if any(list_videos(row, each) for row in self.sample.get_filled_rows(each))), None
+        )
+        if files and not any(map(self.videos.is_found, self.sample.get_filled_rows(heading))):
             self.named["path"], self.videos = files, Videos(self.path.absolute().parent, files)
 
     def _choose_times(self) -> None:
@@ -199,7 +201,7 @@ class Layout:
             _meant(heading, name)
             for name, also in _TIMES.items()
             if all(column.part != _TIME_MEANINGS[name][0] for column in given)
-            and (heading := self._called(name, also, self._top))
+            and (heading := self._find_by_name(name, also, self._top))
             and not self.sample.has_ranges(heading)
         ]
         if not given and all(column.part == "duration" for column in known):
@@ -216,7 +218,7 @@ class Layout:
         best = {column.part: column for column in reversed(ranked)}
         self.times = {part: best[part] for part in self._parts(best)}
         for part, chosen in self.times.items():
-            self._one(part, [c.heading for c in ranked if c.part == part and rank(c) == rank(chosen)])
+            self._require_unique(part, [c.heading for c in ranked if c.part == part and rank(c) == rank(chosen)])
         self.spare = [column for column in ranked if column not in self.times.values()]
         for column in given:
             if column in self.spare:
@@ -230,8 +232,10 @@ class Layout:
     def _find_origins(self) -> set[str]:
         """The columns that say where videos were cut from: their spans are as long as the files, and lie beyond them."""
         found: set[str] = set()
-        for pair in product(*([h for h in self.undecided if part_in(h) == part] for part in ("start", "end"))):
-            starts, ends = (self.sample.with_lengths(heading, self.videos) for heading in pair)
+        for pair in product(
+            *([h for h in self.unassigned_headings if part_in(h) == part] for part in ("start", "end"))
+        ):
+            starts, ends = (self.sample.pair_with_durations(heading, self.videos) for heading in pair)
             rows = [(t0, t1, length) for (t0, length), (t1, _) in zip(starts, ends, strict=False)]
             if all(abs(t1 - t0 - length) < 0.25 for t0, t1, length in rows) and any(
                 t0 > length for t0, _, length in rows
@@ -242,7 +246,7 @@ class Layout:
     def _infer(self, decided: Sequence[TimeColumn]) -> list[TimeColumn]:
         """The further columns whose words and values both say that they are times."""
         found = []
-        for heading in self.undecided:
+        for heading in self.unassigned_headings:
             if any(column.heading == heading for column in decided):
                 continue
             above = heading.rpartition(".")[0]
@@ -266,7 +270,7 @@ class Layout:
             return False
         rows = (
             [rough(text) or 0 for text in (*span, text_of(row, self.named["fps"]), text_of(row, "num_frames"))]
-            for row in self.sample.filled(heading)
+            for row in self.sample.get_filled_rows(heading)
             for span in ranges(row.cells[heading])
         )
         return mostly(end % 1 == 0 and (end - start) * fps > 2 * frames > 0 for start, end, fps, frames in rows)
@@ -274,7 +278,7 @@ class Layout:
     def _are_pair(self, one: TimeColumn, other: TimeColumn) -> bool:
         start, end = (one, other) if one.part == "start" else (other, one)
         if (start.part, end.part) == ("start", "end"):
-            return mostly(t0 < t1 for t0, t1 in self.sample.together(start.heading, end.heading))
+            return mostly(t0 < t1 for t0, t1 in self.sample.get_joint_values(start.heading, end.heading))
         if (start.part, end.part) != ("start", "duration"):
             return False
         # An offset may be that of the sound. Then it can be negative, and the duration is that of the file.
@@ -296,14 +300,14 @@ class Layout:
                 last = "end" if of_file else "duration"
             elif best["end"].heading in self.inferred and best["duration"].heading not in self.inferred:
                 # Where both agree, the known name wins: the id of a clip depends on the last digit of its end.
-                rows = self.sample.together(*(best[part].heading for part in ("start", "duration", "end")))
+                rows = self.sample.get_joint_values(*(best[part].heading for part in ("start", "duration", "end")))
                 last = "duration" if all(abs(t0 + length - t1) < 0.05 for t0, length, t1 in rows) else "end"
         return [part for part in ("start", last) if part in best]
 
     def _refuse_split_times(self) -> None:
         for spare in self.spare:
             if spare.unit == "min" and (used := self.times.get(spare.part)):
-                rows = self.sample.together(spare.heading, used.heading)
+                rows = self.sample.get_joint_values(spare.heading, used.heading)
                 if all(seconds < 60 for _, seconds in rows) and any(minutes >= 1 for minutes, _ in rows):
                     raise UserError(
                         f"{self.path}: {spare.heading!r} and {used.heading!r} seem to be parts of one time; join them as "
@@ -325,14 +329,14 @@ class Layout:
             if (
                 "mmss" in plain(heading)
                 and heading not in self.given
-                and self.sample.is_bare(heading)
-                and any(value for (value,) in self.sample.together(heading))
+                and self.sample.has_bare_numbers(heading)
+                and any(value for (value,) in self.sample.get_joint_values(heading))
             ):
                 raise UserError(
                     f"{self.path}: the column {heading!r} says minutes and seconds, but holds plain numbers; write mm:ss, "
                     f"or add {option(heading, f'{part}_s')} if they are seconds"
                 )
-            if stated and not column.unit and heading in self.inferred and self.sample.is_bare(heading):
+            if stated and not column.unit and heading in self.inferred and self.sample.has_bare_numbers(heading):
                 raise UserError(
                     f"{self.path}: the column {heading!r} has no unit; give one with "
                     f"{option(heading, f'{part}_{min(stated)}')} or {option(heading, f'{part}_s')}"

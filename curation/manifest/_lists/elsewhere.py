@@ -83,7 +83,7 @@ class Elsewhere:
         text = str(path)
         may_differ = self._survey.listing.as_shown and not text.isascii() and (self._searches or "://" not in text)
         if may_differ and self._survey.stamp(text)[0] == MISSING:
-            stored = self._survey.respell(text)
+            stored = self._survey.match_stored_unicode(text)
             if self._survey.stamp(stored)[0] >= 0:
                 text = stored
                 path = location(stored)
@@ -142,7 +142,7 @@ class Elsewhere:
         if not self._parent or written == path or written.startswith("../"):
             return None
         above = f"{self._parent}/{written}"
-        above = self._survey.respell(above) if self._survey.stamp(above)[0] == MISSING else above
+        above = self._survey.match_stored_unicode(above) if self._survey.stamp(above)[0] == MISSING else above
         return above if self._survey.stamp(above)[0] >= 0 and not os.path.isdir(above) else None  # noqa: PTH112
 
     def _note_twin(self, path: str, found: str) -> None:

@@ -66,35 +66,37 @@ class Sample:
             for heading in row.cells:
                 if text_of(row, heading):
                     self._filled.setdefault(heading, []).append(row)
-        self.top = [h for h in headings if not mostly(isinstance(row.cells[h], dict) for row in self.filled(h))]
+        self.top = [
+            h for h in headings if not mostly(isinstance(row.cells[h], dict) for row in self.get_filled_rows(h))
+        ]
         self.nested = [heading for heading in self._filled if heading not in headings]
 
-    def filled(self, heading: str) -> list[Row]:
+    def get_filled_rows(self, heading: str) -> list[Row]:
         """The rows that have a value in the column."""
         return self._filled.get(heading, [])[:_VALUES]
 
     def texts(self, heading: str) -> list[str]:
         """The values of the column."""
-        return [text_of(row, heading) for row in self.filled(heading)]
+        return [text_of(row, heading) for row in self.get_filled_rows(heading)]
 
     def has_times(self, heading: str) -> bool:
         """Whether the values can be times in a video. Dates cannot, also as 20240131 or as seconds since 1970."""
         most = 1e7 * PER_SECOND.get(unit_in(heading), 1)
         return mostly((value := rough(text)) is not None and value < most for text in self.texts(heading))
 
-    def is_bare(self, heading: str) -> bool:
+    def has_bare_numbers(self, heading: str) -> bool:
         """Whether the values are numbers without a unit."""
         return mostly(map(BARE.fullmatch, self.texts(heading)))
 
     def has_ranges(self, heading: str) -> bool:
         """Whether the cells hold a start and a later end."""
-        found = (ranges(row.cells[heading]) for row in self.filled(heading))
+        found = (ranges(row.cells[heading]) for row in self.get_filled_rows(heading))
         return mostly(any((rough(start) or 0) < (rough(end) or 0) for start, end in each) for each in found)
 
-    def with_lengths(self, heading: str, videos: Videos) -> list[tuple[float, float]]:
+    def pair_with_durations(self, heading: str, videos: Videos) -> list[tuple[float, float]]:
         """The first values, or ends of ranges, each with the length of its video in seconds, where that is known."""
         found = []
-        for row in self.filled(heading)[:_OPENED]:
+        for row in self.get_filled_rows(heading)[:_OPENED]:
             spans = ranges(row.cells[heading])
             value = rough(spans[0][1] if spans else text_of(row, heading))
             if value is not None and (length := videos.header(row).duration_s):
@@ -103,11 +105,11 @@ class Sample:
 
     def is_file_length(self, heading: str, videos: Videos, tolerance_s: float) -> bool:
         """Whether the values are known to be the lengths of the whole videos."""
-        known = self.with_lengths(heading, videos)
+        known = self.pair_with_durations(heading, videos)
         rate = PER_SECOND.get(unit_in(heading), 1)
         return bool(known) and all(abs(value / rate - length) < tolerance_s for value, length in known)
 
-    def together(self, *headings: str) -> list[list[float]]:
+    def get_joint_values(self, *headings: str) -> list[list[float]]:
         """The rough values of these columns in the rows that have all of them."""
-        rows = ([rough(text_of(row, heading)) for heading in headings] for row in self.filled(headings[0]))
+        rows = ([rough(text_of(row, heading)) for heading in headings] for row in self.get_filled_rows(headings[0]))
         return [[value or 0.0 for value in row] for row in rows if None not in row]

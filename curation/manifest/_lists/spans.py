@@ -30,7 +30,7 @@ class Spans:
         self._signs: dict[re.Pattern[str], int] = {}
         """The first line with a decimal comma, and that with a number such as 1.500."""
 
-    def of(self, row: Row) -> list[Span]:
+    def read_spans(self, row: Row) -> list[Span]:
         """The spans of a row. Only a cell with several ranges has more than one. Raises :class:`BadCell`."""
         times = self._layout.times
         if both := times.get("span"):
@@ -42,7 +42,7 @@ class Spans:
             return [self._span(first, both, last, both) for first, last in rows or [[row, row]]]
         return [self._span(row, times.get("start"), row, times.get("end") or times.get("duration"))]
 
-    def doubt(self, sample: Sample) -> str | None:
+    def check_against_videos(self, sample: Sample) -> str | None:
         """A warning if the first rows do not fit their videos. Raises :class:`UserError` if an inferred unit is wrong."""
         layout = self._layout
         if not layout.times:
@@ -57,7 +57,7 @@ class Spans:
         compared = False
         for row in sample.rows[:_CHECKED_ROWS]:
             try:
-                t0_s, t1_s = self.of(row)[-1]
+                t0_s, t1_s = self.read_spans(row)[-1]
             except BadCell:
                 continue
             length = self._videos.header(row).duration_s

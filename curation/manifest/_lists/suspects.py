@@ -28,7 +28,7 @@ _TIMED_LINK = re.compile(r"youtu\.?be\S+[?&#](t|start)=0*[1-9]")
 
 def unread_times(layout: Layout, sample: Sample) -> str | None:
     """Raise :class:`UserError` if an unused column looks like part of a span. Returns a warning for weaker signs."""
-    if layout.complete:
+    if layout.has_complete_span:
         if further := _further_spans(layout, sample):
             raise UserError(
                 f"{layout.path}: {' and '.join(map(repr, further))} may hold further spans; give each span its own row, or "
@@ -36,9 +36,9 @@ def unread_times(layout: Layout, sample: Sample) -> str | None:
             )
         return None
     judge = _Judge(layout, sample)
-    if found := {heading: part for heading in layout.undecided if (part := judge.alone(heading))} | dict(
-        judge.in_pairs()
-    ):
+    if found := {
+        heading: part for heading in layout.unassigned_headings if (part := judge.guess_span_part(heading))
+    } | dict(judge.in_pairs()):
         raise UserError(f"{layout.path}: {_advice(found, sample)}")
     found = judge.possible_pair()
     return f"{layout.path.name}: the labels {_advice(found, sample)}" if found else _timed_link(layout, sample)
@@ -47,7 +47,7 @@ def unread_times(layout: Layout, sample: Sample) -> str | None:
 def _timed_link(layout: Layout, sample: Sample) -> str | None:
     """A warning for a link with ``?t=90``. It is not taken for the start, because browsers add it unasked."""
     path = layout.named["path"]
-    timed = next((row for row in sample.filled(path) if _TIMED_LINK.search(text_of(row, path))), None)
+    timed = next((row for row in sample.get_filled_rows(path) if _TIMED_LINK.search(text_of(row, path))), None)
     if timed is None or "start" in layout.times:
         return None
     return f"{layout.path.name}:{timed.line}: the time in the link is not read; if the clip starts there, add a column start"
@@ -56,7 +56,9 @@ def _timed_link(layout: Layout, sample: Sample) -> str | None:
 def _further_spans(layout: Layout, sample: Sample) -> list[str]:
     """Columns such as ``start2`` beside ``start``."""
     used = [headings.words(column.heading) for column in layout.times.values()]
-    return [h for h in layout.undecided if h[-1:].isdigit() and headings.words(h) in used and sample.has_times(h)]
+    return [
+        h for h in layout.unassigned_headings if h[-1:].isdigit() and headings.words(h) in used and sample.has_times(h)
+    ]
 
 
 def _advice(found: Mapping[str, str], sample: Sample) -> str:
@@ -75,7 +77,7 @@ class _Judge:
         self._sample = sample
         self._missing = "end" if "start" in layout.times else "start"
 
-    def alone(self, heading: str) -> str:
+    def guess_span_part(self, heading: str) -> str:
         """The part of a span that the column may be, whatever stands beside it; "" for none."""
         sample = self._sample
         part = headings.part_in(heading)
@@ -84,13 +86,13 @@ class _Judge:
         if headings.numbers_frames(heading) and mostly(map(SLICE.fullmatch, texts)):
             return "span"
         if mostly(map(_NO_TIME.fullmatch, texts)) and (
-            other or not sample.is_bare(heading) or mostly(map(_DATE.fullmatch, texts))
+            other or not sample.has_bare_numbers(heading) or mostly(map(_DATE.fullmatch, texts))
         ):
             return ""
         if headings.says_no_time(heading):
             return ""
         if sample.has_ranges(heading):
-            ends = [end for row in sample.filled(heading) for _, end in ranges(row.cells[heading])]
+            ends = [end for row in sample.get_filled_rows(heading) for _, end in ranges(row.cells[heading])]
             if not mostly(map(BARE.fullmatch, ends)) or headings.says_time(heading):
                 return "span"
             long = any((rough(end) or 0) > 1 for end in ends)
@@ -107,7 +109,7 @@ class _Judge:
         if part == "duration":
             of_clip = not headings.says_whole_file(heading) and (not other or headings.unit_in(heading))
             return part if self._layout.times and of_clip else ""
-        if sample.is_bare(heading):
+        if sample.has_bare_numbers(heading):
             named = headings.says_time(heading) and (headings.only_says_time(heading) or headings.time_column(heading))
             in_seconds = headings.unit_in(heading) in ("", "s")
             return self._missing if named and not other and (not in_seconds or self._plausible(heading)) else ""
@@ -116,11 +118,13 @@ class _Judge:
     def in_pairs(self) -> Iterator[tuple[str, str]]:
         """Neighbours whose values behave like a start and an end or a duration, in whatever language, with their parts."""
         sample = self._sample
-        undecided = self._layout.undecided
+        undecided = self._layout.unassigned_headings
         used = {column.heading: part for part, column in self._layout.times.items() if part != "duration"}
         numeric = [h for h in (*sample.top, *sample.nested) if (h in undecided or h in used) and sample.has_times(h)]
         for first, second in permutations((heading for heading in numeric if heading not in used), 2):
-            if headings.are_counterparts(first, second) and mostly(a < b for a, b in sample.together(first, second)):
+            if headings.are_counterparts(first, second) and mostly(
+                a < b for a, b in sample.get_joint_values(first, second)
+            ):
                 yield from ((first, "start"), (second, "end"))
         for pair in pairwise(numeric):
             timed = headings.state_one_unit(*pair) or all(map(headings.numbers_frames, pair))
@@ -134,23 +138,25 @@ class _Judge:
 
     def possible_pair(self) -> dict[str, str]:
         """Two labels, anywhere in the row, whose values lie within their videos, as those of two scores might."""
-        unknown = [h for h in self._layout.undecided if not headings.part_in(h) and not self._is_other_thing(h)]
+        unknown = [
+            h for h in self._layout.unassigned_headings if not headings.part_in(h) and not self._is_other_thing(h)
+        ]
         inside = [h for h in unknown if self._sample.has_times(h) and self._fits(h) and not self._is_file_length(h)]
         for first, second in pairwise(inside):
-            rows = self._sample.together(first, second)
+            rows = self._sample.get_joint_values(first, second)
             if any(max(row) > 1 for row in rows):
                 return {first: "start", second: "end" if all(a < b for a, b in rows) else "duration"}
         return {}
 
     def _is_other_thing(self, heading: str) -> bool:
         twin = heading.translate(str.maketrans("xX", "yY"))
-        if twin != heading and self._sample.filled(twin):  # a box; without ymin, xmin is a time, as in Praat
+        if twin != heading and self._sample.get_filled_rows(twin):  # a box; without ymin, xmin is a time, as in Praat
             return True
-        says = headings.says_other_thing if self._sample.is_bare(heading) else headings.says_no_time
+        says = headings.says_other_thing if self._sample.has_bare_numbers(heading) else headings.says_no_time
         return says(heading) or mostly(map(_NO_TIME.fullmatch, self._sample.texts(heading)))
 
     def _second_part(self, first: str, second: str) -> str:
-        rows = self._sample.together(first, second)
+        rows = self._sample.get_joint_values(first, second)
         if not any(b > 1 for _, b in rows) or headings.part_in(first) == "duration" or self._is_file_length(first):
             return ""
         if headings.part_in(second) == "duration":
@@ -162,7 +168,7 @@ class _Judge:
             seen = list(zip(self._with_lengths(first), self._with_lengths(second), strict=False))
             inside = bool(seen) and all(b >= 1 and a + b <= length + 0.5 for (a, length), (b, _) in seen)
             return "duration" if inside or (self._tells_rows_apart(first) and self._fits(second)) else ""
-        marked = all(headings.says_time(h) or not self._sample.is_bare(h) for h in (first, second))
+        marked = all(headings.says_time(h) or not self._sample.has_bare_numbers(h) for h in (first, second))
         # Whole numbers may be frames or milliseconds, if that makes spans of a second or more.
         whole = all(a.is_integer() and b.is_integer() for a, b in rows)
         counted = whole and any(
@@ -172,7 +178,8 @@ class _Judge:
 
     def _is_first_timecode(self, heading: str) -> bool:
         return all(
-            text_of(row, heading) == self._layout.videos.header(row).timecode for row in self._sample.filled(heading)
+            text_of(row, heading) == self._layout.videos.header(row).timecode
+            for row in self._sample.get_filled_rows(heading)
         )
 
     def _plausible(self, heading: str) -> bool:
@@ -181,7 +188,7 @@ class _Judge:
     def _tells_rows_apart(self, heading: str) -> bool:
         """Whether the column differs between rows that would otherwise be the same clip."""
         clip = [self._layout.named["path"], *(column.heading for column in self._layout.times.values())]
-        rows = {tuple(text_of(row, each) for each in (heading, *clip)) for row in self._sample.filled(heading)}
+        rows = {tuple(text_of(row, each) for each in (heading, *clip)) for row in self._sample.get_filled_rows(heading)}
         return len(rows) > len({row[1:] for row in rows})
 
     def _fits(self, heading: str, per_second: float = 1) -> bool:
@@ -193,4 +200,4 @@ class _Judge:
         return self._sample.is_file_length(heading, self._layout.videos, 0.6)  # it may be rounded to seconds
 
     def _with_lengths(self, heading: str) -> list[tuple[float, float]]:
-        return self._sample.with_lengths(heading, self._layout.videos)
+        return self._sample.pair_with_durations(heading, self._layout.videos)

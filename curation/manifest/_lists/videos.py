@@ -55,7 +55,7 @@ class Videos:
         self._size = lru_cache(1024)(_size_of)
         self._section = lru_cache(1024)(read_section)
 
-    def clip(self, row: Row, t0_s: float, t1_s: float | None) -> tuple[Path, float, float | None]:
+    def resolve_clip(self, row: Row, t0_s: float, t1_s: float | None) -> tuple[Path, float, float | None]:
         """The file with this span of the row's video, as the row names it, and the span in it. Raises :class:`BadCell`."""
         if sections := self.list_sections(row):
             for file, section in sections.items():
@@ -63,24 +63,24 @@ class Videos:
                     return file, *span
             have = ", ".join(f"{start:g} to {end:g} s" for start, end in sections.values())
             raise row.bad(self._heading, f"was downloaded only from {have}; download this row's section, too")
-        if path := self._whole(row):
+        if path := self._find_whole_video(row):
             return path, t0_s, t1_s
         youtube = _youtube_id(row.text(self._heading))
         if not youtube:
             raise row.bad(self._heading, self.elsewhere.explain_absence())
-        for path in self._named.get(f"{youtube}/", ()):
+        for path in self._videos_by_name.get(f"{youtube}/", ()):
             start, end = map(float, path.stem.split("_")[-2:])
             if t1_s is not None and max(abs(start - t0_s), abs(end - t1_s)) < 0.002:
                 return path, 0.0, None
         key = str(row.cells.get(KEY))  # CelebV-HQ's script names a clip after its key
-        if key.startswith(youtube) and key in self._named:
-            return self._named[key][0], 0.0, None
+        if key.startswith(youtube) and key in self._videos_by_name:
+            return self._videos_by_name[key][0], 0.0, None
         raise row.bad(self._heading, "has no video; put or link it below the folder of the list, as YOUTUBE_ID.mp4")
 
     def list_sections(self, row: Row) -> dict[Path, Section]:
         """The files with the row's YouTube id, if all are sections of it. A row with a path has the file's own times."""
         youtube = _youtube_id(row.text(self._heading))
-        files = self._named.get(youtube, []) if youtube else []
+        files = self._videos_by_name.get(youtube, []) if youtube else []
         details = {
             file: path for file in files if compose((path := file.with_suffix(_DETAILS)).name) in self._annotations
         }
@@ -94,40 +94,40 @@ class Videos:
     def is_found(self, row: Row) -> bool:
         """Whether the row's video, or a section of it, is there."""
         try:
-            return bool(self.list_sections(row) or self._whole(row))
+            return bool(self.list_sections(row) or self._find_whole_video(row))
         except BadCell:
             return False
 
-    def name_absent(self, row: Row) -> Path | None:
+    def get_missing_path(self, row: Row) -> Path | None:
         """The file that the row names, if that is missing. None for a YouTube id. Raises :class:`BadCell`."""
-        if self._whole(row) or _youtube_id(row.text(self._heading)):
+        if self._find_whole_video(row) or _youtube_id(row.text(self._heading)):
             return None
         return row.read(self._heading, lambda text: file_path(text, self._folder))
 
     def locate(self, path: Path) -> str:
-        """Where the file lies that :meth:`clip` gave."""
+        """Where the file lies that :meth:`resolve_clip` gave."""
         return self._packed.get(path) or self._find(path) or str(path)
 
     def header(self, row: Row) -> Header:
         """The header of the row's video. It is empty if that is remote, missing or broken."""
-        return self._header(path) if (path := self._local(row)) else Header()
+        return self._header(path) if (path := self._find_local_file(row)) else Header()
 
     def size(self, row: Row) -> tuple[float, float] | None:
         """Width and height of the row's video in px, as it is shown; None if it is remote, missing or broken."""
-        return self._size(path) if (path := self._local(row)) else None
+        return self._size(path) if (path := self._find_local_file(row)) else None
 
     def is_cropped(self, row: Row, path: Path) -> bool:
-        """Whether ``path``, which :meth:`clip` gave, was cut by CelebV-HQ's script. That also crops it to the box."""
-        return path.stem == row.cells.get(KEY) and self._whole(row) is None
+        """Whether ``path``, which :meth:`resolve_clip` gave, was cut by CelebV-HQ's script. That also crops it to the box."""
+        return path.stem == row.cells.get(KEY) and self._find_whole_video(row) is None
 
-    def _local(self, row: Row) -> Path | None:
+    def _find_local_file(self, row: Row) -> Path | None:
         try:
-            path = next(iter(self.list_sections(row)), None) or self._whole(row)
+            path = next(iter(self.list_sections(row)), None) or self._find_whole_video(row)
         except BadCell:
             return None
         return None if path is None or is_remote(found := location(self.locate(path))) else found
 
-    def _whole(self, row: Row) -> Path | None:
+    def _find_whole_video(self, row: Row) -> Path | None:
         text = row.text(self._heading)
         if not text:
             raise row.bad(self._heading, "is empty; name the file")
@@ -139,7 +139,7 @@ class Videos:
                 return path if row.read(self._heading, lambda _: self._find(path)) else None
             if self._is_remote_file(youtube, path) if is_remote(path) else os.path.isfile(path):  # noqa: PTH113
                 return path
-        found = self._named.get(youtube or "", [])
+        found = self._videos_by_name.get(youtube or "", [])
         if len(found) > 1:
             raise row.bad(self._heading, "is the YouTube id of several videos; keep one below the folder of the list")
         return found[0] if found else None
@@ -148,7 +148,7 @@ class Videos:
         """Whether a file has this id as its whole name. A list may name a million videos that are gone, so avoid asking."""
         if self._tree is None or not self._tree.videos:
             return path.is_file()
-        return youtube not in self._named and youtube in self._bare_ids
+        return youtube not in self._videos_by_name and youtube in self._bare_ids
 
     @cached_property
     def _tree(self) -> Tree | None:
@@ -166,7 +166,7 @@ class Videos:
         return frozenset(PurePosixPath(key).name for key in self._bare_ids)
 
     @cached_property
-    def _named(self) -> dict[str, list[Path]]:
+    def _videos_by_name(self) -> dict[str, list[Path]]:
         """The videos by name and by YouTube id. Sections of a video are under its id with a slash."""
         named = defaultdict(list)
         if (tree := self._tree) is None:

@@ -68,7 +68,7 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     for part, parallel in (("video", layout.lists.parallel), ("span", of_spans)):
         if parallel:
             yield Notice(f"{path.name}: each {part} of a row has its own item of {', '.join(map(repr, parallel))}")
-    yield from (Notice(warning) for warning in (unread, spans.doubt(sample)) if warning)
+    yield from (Notice(warning) for warning in (unread, spans.check_against_videos(sample)) if warning)
     seen: set[int] = set()
     people: dict[str, str] = {}
     survey = current_survey()
@@ -81,14 +81,14 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
         for at, own in enumerate(split_row(row, len(footage), of_spans)):
             cells = stored | {heading: _label(own, heading) for heading in labels}
             clip = _clip(own, footage[at], layout, captions.relabel(cells, own, row, at, len(footage)), folder, people)
-            clips.append(replace(clip, box=boxes.of(own)) if boxes and not is_cropped else clip)
+            clips.append(replace(clip, box=boxes.read_box(own)) if boxes and not is_cropped else clip)
         return clips
 
     def note_absent(row: Row) -> None:
         """Users delete footage to make room. Its rows still count for the samples that were made of it."""
         with suppress(BadCell):
-            if survey.wants_absent and (file := layout.videos.name_absent(row)):
-                absent.extend(make_clips(row, [(file, *span) for span in spans.of(row)], is_cropped=False))
+            if survey.wants_absent and (file := layout.videos.get_missing_path(row)):
+                absent.extend(make_clips(row, [(file, *span) for span in spans.read_spans(row)], is_cropped=False))
                 if len(absent) >= _ABSENT_ROWS:
                     survey.absent += record_batches(absent)
                     absent.clear()
@@ -108,7 +108,7 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
             yield LeftOut(row.where, row.reason)
             continue
         try:
-            footage = [layout.videos.clip(row, *span) for span in spans.of(row)]
+            footage = [layout.videos.resolve_clip(row, *span) for span in spans.read_spans(row)]
             is_cropped = bool(boxes) and layout.videos.is_cropped(row, Path(layout.videos.locate(footage[0][0])))
             clips = make_clips(row, footage, is_cropped=is_cropped)
             if audio is not None:

@@ -32,9 +32,9 @@ def entries_of_tree(tree: Tree) -> Iterator[Entry]:
         name = name_stem(name.removesuffix("!"))
     yield from map(Notice, tree._notes)
     pairs = pairs_of([*filterfalse(is_photo, tree.videos)], tree._audio)
-    yield from pairs.reported(tree.passed_over)
+    yield from pairs.adjust_report(tree.passed_over)
     if "://" in str(tree.root):
         yield Notice(f"files below {tree.root} were not compared: copies of one video are listed as separate clips")
-    for key in filterfalse(pairs.not_videos.__contains__, tree.videos):
+    for key in filterfalse(pairs.audio_only_files.__contains__, tree.videos):
         audio = tree._locate(pairs.audio[key]) if key in pairs.audio else None
         yield Clip(name, key, tree._locate(key), licence=FOLDER.licence, audio_path=audio)

@@ -48,7 +48,7 @@ class _Subset:
         row = self.rows.get(table, {}).get(name)
         return row[1] if row else None
 
-    def clips(self, video: str) -> int:
+    def count_clips(self, video: str) -> int:
         """How many clips the video has according to ``annotion_time``."""
         return len(self.cells(_TIMES, video) or ())
 
@@ -214,11 +214,11 @@ def _role(key: str, subsets: Mapping[str, _Subset], videos: Mapping[str, Sequenc
     reason = "no video with time spans has its name or YouTube id"
     for name, stem in possible.items():
         subset = subsets[name]
-        if subset.clips(stem):
+        if subset.count_clips(stem):
             roles.append(_Role(name, stem, None))
         cut = _CUT.fullmatch(stem)
-        if cut and subset.clips(cut[1]):
-            if int(cut[2]) < subset.clips(cut[1]):
+        if cut and subset.count_clips(cut[1]):
+            if int(cut[2]) < subset.count_clips(cut[1]):
                 roles.append(_Role(name, cut[1], int(cut[2])))
             else:
                 reason = "its video has fewer clips in annotion_time"

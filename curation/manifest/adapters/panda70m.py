@@ -82,8 +82,8 @@ def entries(root: AnyPath) -> Iterator[Entry]:
     first: Path | None = None
     chosen = True
     for number, row in enumerate(csv_rows(table, table.name, _NEEDED)):
-        yield from disk.before(number)
-        video = disk.take(number)
+        yield from disk.iter_entries_before(number)
+        video = disk.pop_video(number)
         if isinstance(row, LeftOut):
             yield row
             yield from _all_left_out(video, _BAD_ROW)
@@ -100,7 +100,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
         else:
             yield LeftOut(where, _UNCHECKED)
             yield from _all_left_out(video, _UNCHECKED)
-    yield from disk.before(None)
+    yield from disk.iter_entries_before(None)
     if not chosen:
         yield Notice(
             f"{table.name} lacks desirable_filtering or shot_boundary_detection, so clips are listed without that filter; "
@@ -120,7 +120,7 @@ class _Disk:
         self._entries = entries
         self._next: _Video | None = None
 
-    def before(self, row: int | None) -> Iterator[Entry]:
+    def iter_entries_before(self, row: int | None) -> Iterator[Entry]:
         """Entries up to the videos of ``row``; None for all. Videos of earlier rows that were not taken have no row."""
         while self._next is None or row is None or self._next.row < row:
             if self._next is not None:
@@ -134,7 +134,7 @@ class _Disk:
             else:
                 yield entry
 
-    def take(self, row: int) -> "_Video | None":
+    def pop_video(self, row: int) -> "_Video | None":
         """The video of ``row``, if there is one. It is returned only once."""
         if self._next is None or self._next.row != row:
             return None

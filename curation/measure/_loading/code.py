@@ -114,7 +114,7 @@ class Code:
     pickled: bytes
 
     @classmethod
-    def of(cls, measure: Measure) -> "Code":
+    def from_measure(cls, measure: Measure) -> "Code":
         """Raises :class:`UserError` if it cannot be pickled."""
         from ray import cloudpickle
 
@@ -127,7 +127,7 @@ class Code:
                 "load(), or move the class into a file of its own"
             ) from None
 
-    def measure(self) -> Measure:
+    def load_measure(self) -> Measure:
         """The measure again. Raises whatever its modules raise."""
         for source in self.sources:
             source.run()

@@ -69,16 +69,16 @@ class Declaration(BaseModel):
                 )
         return self
 
-    def column(self, name: str) -> str:
+    def column_name(self, name: str) -> str:
         """What the ledger calls one of its statistics or rules."""
         return f"{self.name}_{name}"
 
     @property
-    def texts(self) -> dict[str, str]:
+    def text_column_meanings(self) -> dict[str, str]:
         """The meaning of each of its text columns, by what the ledger calls it. Sorted, as a dataset records them."""
-        return {self.column(name): meaning for name, meaning in sorted(self.text_columns.items())}
+        return {self.column_name(name): meaning for name, meaning in sorted(self.text_columns.items())}
 
-    def key(self, setting: str) -> str:
+    def setting_key(self, setting: str) -> str:
         """What ``--set`` calls one of its settings."""
         return f"measures.{self.name}.{setting}"
 
@@ -138,19 +138,19 @@ class Ready:
         """Whether it could reject a window."""
         return bool(self.measure.limits)
 
-    def spoken(self, shot: Shot) -> np.ndarray | None:
+    def find_word_spans(self, shot: Shot) -> np.ndarray | None:
         """When the words of ``shot`` begin and end, ``[N, 2]``; None if the measure does not know."""
-        return self.measure._spoken(shot)
+        return self.measure._find_word_spans(shot)
 
     def __call__(self, window: Window) -> dict[str, float]:
-        """The statistics of :meth:`results`. A :class:`SourceWindow` gets them too, and the texts."""
-        numbers, texts = self.results(window)
+        """The statistics of :meth:`compute_results`. A :class:`SourceWindow` gets them too, and the texts."""
+        numbers, texts = self.compute_results(window)
         if isinstance(window, SourceWindow):
             window.texts.update(texts)
             window._statistics.update(numbers)
         return numbers
 
-    def results(self, window: Window) -> tuple[dict[str, float], dict[str, str]]:
+    def compute_results(self, window: Window) -> tuple[dict[str, float], dict[str, str]]:
         """The statistics that could be judged, and the texts that are not None, by column.
 
         Raises :class:`MeasureError`, unless footage or machine are to blame.
@@ -168,10 +168,10 @@ class Ready:
             raise MeasureError(f"the measure {self.name} returned {told}, but must return the keys {list(declared)}")
         numbers = {self.prefix + name: self._number(name, found[name]) for name in self.measure.statistics}
         known = [name for name in self.measure.text_columns if found[name] is not None]
-        texts = {self.prefix + name: self._text(name, found[name]) for name in known}
+        texts = {self.prefix + name: self._validate_text(name, found[name]) for name in known}
         return {name: value for name, value in numbers.items() if not math.isnan(value)}, texts
 
-    def _text(self, name: str, value: Any) -> str:
+    def _validate_text(self, name: str, value: Any) -> str:
         if not isinstance(value, str):
             raise MeasureError(f"the measure {self.name} returned a {type(value).__name__} as {name}, not a string")
         if len(value) > _LONGEST_TEXT:
@@ -204,7 +204,7 @@ class Own:
     uses_gpu: bool = False
 
     @classmethod
-    def of(cls, measure: Measure) -> "Own":
+    def from_measure(cls, measure: Measure) -> "Own":
         """Raises :class:`UserError` if the class contradicts itself, or if its weights are missing."""
         name = name_of(measure)
         if not all(isinstance(limit, Limit) for limit in measure.limits):
@@ -228,18 +228,18 @@ class Own:
         except ValidationError as error:
             raise UserError(f"the measure {name}: {_problem(error)}") from None
         needs = measure.memory_gib, measure.window_s, measure.uses_gpu
-        return cls(declaration, Code.of(measure), tuple(measure.models), *needs)
+        return cls(declaration, Code.from_measure(measure), tuple(measure.models), *needs)
 
     def with_versions(self, versions: WeightsConfig) -> "Own":
         """One of Faceloom's measures with these versions of its weights. Any other stays as it is."""
         if self.code is None or self.declaration.code:
             return self
-        return Own.of(self.code.measure()._with_versions(versions))
+        return Own.from_measure(self.code.load_measure()._with_versions(versions))
 
     def fetch(self) -> None:
         """Let it download here, so that the user sees the progress or the error before Ray starts."""
         if self.code is not None:
-            self.code.measure().fetch()
+            self.code.load_measure().fetch()
 
     def open(self, device: str) -> Ready:
         """Load it in a worker. Raises :class:`UserError` if that fails, or if this node has other code or weights."""
@@ -247,7 +247,7 @@ class Own:
         declared = self.declaration
         here = f"the measure {declared.name} on {socket.gethostname()}"
         try:
-            measure = self.code.measure()
+            measure = self.code.load_measure()
             if not set(file_hashes(measure)) <= set(declared.code):
                 raise UserError("its code differs from the driver's; install the same version on every node")
             measure.fetch()
@@ -260,7 +260,7 @@ class Own:
             if "'__main__'" in told:  # such as a function with functools.cache, which is pickled by its name
                 hint = "; move the class and what it uses into a file of its own"
             raise UserError(f"{here} cannot be loaded: {told}{hint}") from error
-        return Ready(measure.using(loaded), declared.column(""))
+        return Ready(measure.using(loaded), declared.column_name(""))
 
 
 def worker_device() -> str:

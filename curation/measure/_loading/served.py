@@ -20,11 +20,11 @@ _Results = tuple[dict[str, float], dict[str, str]]
 def stand_in(own: Own, ask: Ask) -> Ready:
     """``own`` without its network. It gives the same results."""
     assert own.code is not None
-    measure = own.code.measure()
-    prefix = own.declaration.column("")
+    measure = own.code.load_measure()
+    prefix = own.declaration.column_name("")
     there = partial(ask, own.declaration.name)
     if isinstance(measure, Transcription):  # it hears whole shots, through the stored analysis
-        return Ready(measure.using(measure._tools(partial(there, _hear))), prefix)
+        return Ready(measure.using(measure._make_tools(partial(there, _hear))), prefix)
     return _Remote(measure, prefix, there=there)
 
 
@@ -34,7 +34,7 @@ class _Remote(Ready):
 
     there: Callable[..., Any] = field(kw_only=True)
 
-    def results(self, window: Window) -> _Results:
+    def compute_results(self, window: Window) -> _Results:
         sent = _SentWindow(window)
         while True:
             answer: _Results | list[int] = self.there(_measure, sent)
@@ -72,7 +72,7 @@ class _SentWindow(Window):
 
 def _measure(ready: Ready, window: _SentWindow) -> _Results | list[int]:
     try:
-        return ready.results(window)
+        return ready.compute_results(window)
     except _Lacking as lacking:
         return list(lacking.args)
 

@@ -83,7 +83,7 @@ def examine(
     try:
         with clock.step("probe"):
             probed = probed or probe(path or clip.path)
-        pipeline.decide(probed, all_statistics)
+        pipeline.select_windows(probed, all_statistics)
     finally:
         found = pipeline.selection
         findings.statistics |= found.statistics
@@ -93,7 +93,7 @@ def examine(
     lane = found.lane
     findings.stretches = found.stretches
     assert lane is not None
-    reader = pipeline.reader_of(lane.part.probed)
+    reader = pipeline.get_reader(lane.part.probed)
     if trace is not None:
         trace.reader, trace.sampling, trace.census = reader, lane.sampling, lane.census
         trace.followed, trace.window = lane.followed, found.window

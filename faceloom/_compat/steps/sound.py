@@ -16,5 +16,5 @@ class ClipSound:
 
     def statistics(self, window: Candidate) -> dict[str, float]:
         """The statistics of the audio around ``window``. Those that cannot be judged are missing."""
-        shot, start = self._shots.around(window)
+        shot, start = self._shots.locate_window(window)
         return sound_statistics(shot, start, start + window.stop - window.start, self._tools)

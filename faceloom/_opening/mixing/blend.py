@@ -56,7 +56,7 @@ class Blend:
         groups = ([run for run in self._runs if run.shape == shape] for shape in self.shapes)
         return [_Weighted(runs, seed, length) if self.quotas else _Joined(runs, seed) for runs in groups]
 
-    def draw_alike(self, own: int, dataset: int | None, *key: int | str) -> Iterator[tuple[int, int]]:
+    def draw_replacements(self, own: int, dataset: int | None, *key: int | str) -> Iterator[tuple[int, int]]:
         """All samples but ``own``, or all of ``dataset``, as :meth:`locate` gives them.
 
         Samples of its shape come first, beginning with its own dataset. So batches and weights hold while they can.
@@ -129,9 +129,9 @@ class BlendPlan(ShapePlan):
     def _draw(self, position: int) -> tuple[int, int]:
         return super()._draw(position) if len(self._shapes) > 1 else self._shapes[0].at(position)
 
-    def _draw_others(self, position: int, dataset: int) -> Iterator[Draw]:
+    def _draw_replacements(self, position: int, dataset: int) -> Iterator[Draw]:
         """With several shapes, another dataset helps out before another shape does."""
         epoch, own = self._draw(position)
         among = dataset if len(self._shapes) == 1 else None
-        for found in self._blend.draw_alike(own, among, "replacement", self.seed, position):
+        for found in self._blend.draw_replacements(own, among, "replacement", self.seed, position):
             yield Draw(*found, epoch)

@@ -53,10 +53,10 @@ class MixedClips(Clips):
             raise IndexError(f"sample {index} of {len(self)}")
         own = index % len(self)
         blend = self._groups
-        for dataset, sample in chain([blend.locate(own)], blend.draw_alike(own, None, "stand-in", own)):
+        for dataset, sample in chain([blend.locate(own)], blend.draw_replacements(own, None, "stand-in", own)):
             part = self._parts[dataset]
             with suppress(TakenDown):
-                clip = part._decoder(part._reader._read_exactly(sample, part._reader._read_sample))
+                clip = part._decoder(part._reader._read_without_fallback(sample, part._reader._read_sample))
                 clip[DATASET] = self._places[dataset]
                 return clip
         raise _all_taken_down([each._reader for each in self._parts])

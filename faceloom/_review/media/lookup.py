@@ -60,8 +60,8 @@ class Lookup:
         self.versions = dict[Path, Version]()
         root = job.dataset
         item = job.item
-        self._version = self._note(ledger_path(root, item.part))
-        self._takedowns = self._note(root / receipts.RECEIPTS_FOLDER)
+        self._version = self._record_version(ledger_path(root, item.part))
+        self._takedowns = self._record_version(root / receipts.RECEIPTS_FOLDER)
         self._kept_out = _kept_out(root, self._takedowns)
         at = -1
         if self._version is not None:
@@ -84,11 +84,11 @@ class Lookup:
         item = self.job.item
         return (self.row["t0_s"], self.row["t1_s"]) if item.t0_s is None else (item.t0_s, item.t1_s)
 
-    def field(self, name: str, sample: str | None = None) -> bytes:
+    def read_sample_field(self, name: str, sample: str | None = None) -> bytes:
         """A field of the item's sample, or of another ``sample`` of its part. Raises :class:`DamageError`."""
         root = self.job.dataset
         part = self.job.item.part
-        index = _index(index_path(root, part), self._note(index_path(root, part)))
+        index = _index(index_path(root, part), self._record_version(index_path(root, part)))
         try:
             return read_field(tar_path(root, part), index.entry(sample or self.row["clip_id"], name))
         except KeyError:
@@ -96,42 +96,42 @@ class Lookup:
                 f"its sample has no {name}; see what is damaged: faceloom verify {quote_path(root)}"
             ) from None
 
-    def added_field(self, layer: str, name: str) -> bytes:
+    def read_added_field(self, layer: str, name: str) -> bytes:
         """The same from ``layer``, if ``faceloom add`` has made that."""
         root = self.job.dataset
         part = self.job.item.part
-        if (version := self._note(index := index_path(root, part, layer))) is not None:
+        if (version := self._record_version(index := index_path(root, part, layer))) is not None:
             with suppress(KeyError):
                 return read_field(tar_path(root, part, layer), _index(index, version).entry(self.row["clip_id"], name))
-        return self.field(name)
+        return self.read_sample_field(name)
 
-    def sample_file(self) -> Path:
+    def copy_sample_video(self) -> Path:
         """The video of the item's sample, copied into the job's folder."""
         path = self.job.folder / SAMPLE_FILE
-        path.write_bytes(self.field("video.mp4"))
+        path.write_bytes(self.read_sample_field("video.mp4"))
         return path
 
-    def still_file(self, name: str) -> Path:
+    def find_still_file(self, name: str) -> Path:
         """The picture of a still. Raises :class:`UserError` for a name or a link that leads out of the dataset."""
         file = self.job.dataset / STILLS_FOLDER / name
         if is_remote(file):
             if not STILL_FILE.fullmatch(name) or (copy := self._download(file)) is None:
                 raise UserError(f"the dataset has no still {name}; run `build` again, which cuts it anew")
             return copy
-        self._note(file)
+        self._record_version(file)
         if not file.resolve().is_relative_to(self.job.dataset.resolve()):
             raise UserError(f"{file} leads out of the dataset, so it is not shown")
         return file
 
-    def sample_there(self) -> str | None:
+    def find_overlapping_sample(self) -> str | None:
         """A sample that shows the item's face during its time."""
         samples = samples_in(self._kept_out.without(self._rows), self.job.item.part)
         t0_s, t1_s = self.span
         source = {"dataset": self.row["dataset"], "source": self.row["source_key"]}
-        found = Places(samples).at(Place(**source, t0_s=t0_s, t1_s=t1_s, face=self.job.item.face))
+        found = Places(samples).find_overlapping(Place(**source, t0_s=t0_s, t1_s=t1_s, face=self.job.item.face))
         return samples["clip_id"][int(found[len(found) // 2])].as_py() if len(found) else None
 
-    def best_look(self) -> tuple[float, list[float]] | None:
+    def find_best_look(self) -> tuple[float, list[float]] | None:
         """When and where the stored analysis saw the item's face best, if that was during the item's time."""
         item = self.job.item
         (t0_s, t1_s) = self.span
@@ -141,16 +141,16 @@ class Lookup:
                 return lane["best_s"], lane["best_box"]
         return None
 
-    def exported_video(self) -> Path | None:
+    def find_exported_video(self) -> Path | None:
         """The sample's video in the export. Raises :class:`UserError` for a link that leads out of it."""
         return self.find_exported("video")
 
-    def exported_audio(self) -> Path | None:
+    def find_exported_audio(self) -> Path | None:
         """The same for its WAV file."""
         return self.find_exported("sound")
 
-    def source_to_show(self) -> Probe:
-        """As :meth:`source`, unless its frames may show somebody who was taken down."""
+    def open_showable_source(self) -> Probe:
+        """As :meth:`open_source`, unless its frames may show somebody who was taken down."""
         root = self.job.dataset
         name = (self.row["dataset"], self.row["source_key"])
         if (
@@ -159,9 +159,9 @@ class Lookup:
             or name in _with_unnamed_losses(root, self._takedowns)
         ):
             raise UserError(WITHHELD)
-        return self.source(fetch=True)
+        return self.open_source(fetch=True)
 
-    def source(self, *, fetch: bool = False) -> Probe:
+    def open_source(self, *, fetch: bool = False) -> Probe:
         """The item's source. Raises :class:`UserError` if it is gone or remote, :class:`VideoError` if changed or damaged.
 
         A remote dataset can ``fetch`` one from its own kind of storage.
@@ -208,11 +208,11 @@ class Lookup:
         root = self.job.dataset
         if fetch and is_remote(root) and holder.startswith("".join(str(root).partition("://")[:2])):
             return ""
-        self._note(Path(holder))
+        self._record_version(Path(holder))
         return unreadable(path, f"its source {path}")
 
     def find_exported(self, part: Part) -> Path | None:
-        """As :meth:`exported_video`, for any file of the clip."""
+        """As :meth:`find_exported_video`, for any file of the clip."""
         if (export := self.job.export) is None:
             return None
         clip: str = self.row["clip_id"]
@@ -221,19 +221,19 @@ class Lookup:
             return None
         if (file := self._open_exported(export, target, part, clip, self.job.item.part)) is None:
             # The record is written again when clips have been added.
-            twin = _twins(self.job.dataset, export, self._note(export / RECORD)).get(clip)
+            twin = _twins(self.job.dataset, export, self._record_version(export / RECORD)).get(clip)
             return self._open_exported(export, target, part, twin["clip_id"], twin["part"]) if twin else None
         return file
 
     def _open_exported(self, export: Path, target: Target | None, part: Part, clip: str, block: int) -> Path | None:
         if target is not None and target._packed:
-            self._note(export / RECORD)
+            self._record_version(export / RECORD)
             if data := find_video(export, block, clip, part):
                 (copy := self.job.folder / Path(target.file(part, "fetched")).name).write_bytes(data)
                 return copy
         if not is_remote(export):
             file = file_of(export, part, clip)
-            return file and self._inside(export, file)
+            return file and self._resolve_inside_export(export, file)
         if target is None or Path(clip).name != clip:
             return None
         name = target.file(part, clip)
@@ -241,18 +241,18 @@ class Lookup:
 
     def _download(self, file: Path) -> Path | None:
         """A copy in the job's folder, which the server's cache limits; None if there is no such file."""
-        if self._note(file) is None:
+        if self._record_version(file) is None:
             return None
         download(file, copy := self.job.folder / f"fetched-{len(self.versions)}{file.suffix}")
         return copy
 
-    def _inside(self, export: Path, file: Path) -> Path:
-        self._note(file)
+    def _resolve_inside_export(self, export: Path, file: Path) -> Path:
+        self._record_version(file)
         if not (real := file.resolve()).is_relative_to(export.resolve()):
             raise UserError(f"{file} is reached by a link that leads out of the export, so it is not shown")
         return real
 
-    def _note(self, path: Path) -> Version:
+    def _record_version(self, path: Path) -> Version:
         if path not in self.versions:
             self.versions[path] = version_of(path)
         return self.versions[path]

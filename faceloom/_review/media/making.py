@@ -72,9 +72,9 @@ def make(job: Job) -> Made | str:
 
 def _sample_video(lookup: Lookup) -> Path:
     out = lookup.job.folder / "video.mp4"
-    if (exported := lookup.exported_video()) is not None:
+    if (exported := lookup.find_exported_video()) is not None:
         return _playable(exported, out, partial(media_sound.of_export, lookup))
-    return _playable(lookup.sample_file(), out, partial(media_sound.of_sample, lookup))
+    return _playable(lookup.copy_sample_video(), out, partial(media_sound.of_sample, lookup))
 
 
 def _signal_video(lookup: Lookup) -> Path:
@@ -113,7 +113,7 @@ def _playable(video: Path, out: Path, missing_sound: Callable[[float], np.ndarra
 
 
 def _stretch_video(lookup: Lookup, longest_px: int = _LONGEST_PX, most_frames: float = _MOST_FRAMES) -> Path:
-    probed = lookup.source_to_show()
+    probed = lookup.open_showable_source()
     span, middle = _frames_of(probed, *lookup.span)
     times_s = probed.pts_s[span]
     source_fps = probed.fps or 1.0
@@ -125,7 +125,7 @@ def _stretch_video(lookup: Lookup, longest_px: int = _LONGEST_PX, most_frames: f
 
 
 def _describe_scene(lookup: Lookup) -> dict[str, Any]:
-    probed = lookup.source_to_show()
+    probed = lookup.open_showable_source()
     span, middle = _frames_of(probed, *lookup.span)
     part = _part_at(probed, middle)
     frame_s = 1 / (probed.fps or 1.0)
@@ -133,7 +133,7 @@ def _describe_scene(lookup: Lookup) -> dict[str, Any]:
     scene = {"shown_s": [first_s, last_s + frame_s], "source_wh": [part.width, part.height], "frame_s": frame_s}
     if lookup.row["outcome"] != "kept":
         return scene
-    meta = json.loads(lookup.field("meta.json"))
+    meta = json.loads(lookup.read_sample_field("meta.json"))
     if lookup.job.export is not None:
         record = read_record(lookup.job.export)
         meta = long_enough(meta, record.target.fps, record.target.written(record.frames))
@@ -147,16 +147,16 @@ def _describe_scene(lookup: Lookup) -> dict[str, Any]:
 def _still(lookup: Lookup) -> bytes:
     if lookup.is_sample:
         # The first frame needs no other to be decoded.
-        video = lookup.exported_video() or lookup.sample_file()
+        video = lookup.find_exported_video() or lookup.copy_sample_video()
         return small_jpeg(next(FrameReader(probe(str(video))).frames([0])))
-    probed = lookup.source_to_show()
+    probed = lookup.open_showable_source()
     _, middle = _frames_of(probed, *lookup.span)
     return small_jpeg(next(_boxed(lookup, probed, np.array([middle]), middle, _LONGEST_PX)))
 
 
 def _picture(lookup: Lookup) -> bytes:
     file = lookup.job.item.file
-    probed = probe_photo(str(lookup.still_file(file))) if file else lookup.source_to_show()
+    probed = probe_photo(str(lookup.find_still_file(file))) if file else lookup.open_showable_source()
     at = 0 if lookup.job.item.t0_s is None else _frames_of(probed, *lookup.span)[1]
     picture = next(FrameReader(shrink_photo(probed) if probed._photo else _scaled(probed, at, math.inf)).frames([at]))
     if lookup.job.kind == "small":
@@ -167,17 +167,19 @@ def _picture(lookup: Lookup) -> bytes:
 def _portrait(lookup: Lookup) -> bytes:
     if lookup.is_sample:
         return _aligned_face(lookup, lookup.row["clip_id"])
-    if "://" in lookup.row["path"] and (sample := lookup.sample_there()) is not None:  # spares fetching a whole video
+    if (
+        "://" in lookup.row["path"] and (sample := lookup.find_overlapping_sample()) is not None
+    ):  # spares fetching a whole video
         return _aligned_face(lookup, sample)
     # A lane has one box for all its time, and whoever moves is not in it.
-    best = lookup.best_look()
+    best = lookup.find_best_look()
     span, face = ((best[0], best[0]), best[1]) if best else (lookup.span, [*(lookup.job.item.face or (0, 0, 1, 1))])
     try:
-        probed = lookup.source_to_show()
+        probed = lookup.open_showable_source()
         _, middle = _frames_of(probed, *span)
         frame = next(FrameReader(_scaled(probed, middle, math.inf)).frames([middle]))
     except (UserError, VideoError):
-        if (sample := lookup.sample_there()) is None:
+        if (sample := lookup.find_overlapping_sample()) is None:
             raise
         return _aligned_face(lookup, sample)
     size = np.array(frame.shape[1::-1])
@@ -188,7 +190,7 @@ def _portrait(lookup: Lookup) -> bytes:
 
 
 def _aligned_face(lookup: Lookup, sample: str) -> bytes:
-    face = cv2.imdecode(np.frombuffer(lookup.field("face.jpg", sample), np.uint8), cv2.IMREAD_COLOR)
+    face = cv2.imdecode(np.frombuffer(lookup.read_sample_field("face.jpg", sample), np.uint8), cv2.IMREAD_COLOR)
     if face is None:
         raise UserError("the face of its sample is not a valid JPEG")
     return _portrait_jpeg(face)

@@ -52,39 +52,39 @@ class Media:
         for worker in self._workers:
             worker.start()
 
-    async def video(self, item: Item, signal: Signal | None = None) -> Path:
+    async def get_video(self, item: Item, signal: Signal | None = None) -> Path:
         """An MP4 that browsers play and seek, with sound if there is any. Open it soon, because it may be temporary.
 
         A stretch shows the whole frame with a box round its face; of a long one, the middle. A sample may have a ``signal``.
         """
-        return await self._file(signal or "video", item)
+        return await self._get_file(signal or "video", item)
 
-    async def still(self, item: Item) -> bytes:
-        """A JPEG of at most 400 px from :meth:`video`: the first frame of a sample, the middle one of a stretch."""
-        return (await self._file("still", item)).read_bytes()
+    async def get_thumbnail(self, item: Item) -> bytes:
+        """A JPEG of at most 400 px from :meth:`get_video`: the first frame of a sample, the middle one of a stretch."""
+        return (await self._get_file("still", item)).read_bytes()
 
-    async def portrait(self, item: Item) -> bytes:
+    async def get_portrait(self, item: Item) -> bytes:
         """A JPEG of 160×160 px of the item's face: where the stored analysis saw it best, or in the middle of its time.
 
         If the source cannot be shown, the face of a sample stands in.
         """
-        return (await self._file("portrait", item)).read_bytes()
+        return (await self._get_file("portrait", item)).read_bytes()
 
-    async def picture(self, item: Item, size: Literal["small", "large"]) -> bytes:
+    async def get_image(self, item: Item, size: Literal["small", "large"]) -> bytes:
         """A JPEG of the item's file, or else of the photo that is its source."""
-        return (await self._file(size, item)).read_bytes()
+        return (await self._get_file(size, item)).read_bytes()
 
-    async def footage(self, item: Item) -> Path:
-        """As :meth:`video` of a stretch, but to cut a clip from: larger and smoother."""
-        return await self._file("footage", item)
+    async def get_editor_video(self, item: Item) -> Path:
+        """As :meth:`get_video` of a stretch, but to cut a clip from: larger and smoother."""
+        return await self._get_file("footage", item)
 
-    async def scene(self, item: Item) -> dict[str, Any]:
-        """What :meth:`footage` shows: the time ``shown_s``, the size ``source_wh``, and the length of a frame, ``frame_s``.
+    async def get_scene(self, item: Item) -> dict[str, Any]:
+        """What :meth:`get_editor_video` shows: the time ``shown_s``, the size ``source_wh``, and the length of a frame, ``frame_s``.
 
         If the item's row is a sample, ``clip`` has the ``start`` of its exported clip, the ``seconds`` from there to
         the last frame that it may have, and its ``crop``: x, y, width and height in pixels, or None.
         """
-        return dict(json.loads((await self._file("scene", item)).read_bytes()))
+        return dict(json.loads((await self._get_file("scene", item)).read_bytes()))
 
     async def close(self) -> None:
         """End the processes and remove the temporary files. Requests that still wait fail."""
@@ -100,7 +100,7 @@ class Media:
             self._cache.close()
             self._cache = None
 
-    async def _file(self, kind: Kind, item: Item) -> Path:
+    async def _get_file(self, kind: Kind, item: Item) -> Path:
         key = kind, item
         if (known := self._cached(key)) is not None:
             is_current = await asyncio.to_thread(known.is_current)
@@ -111,7 +111,7 @@ class Media:
         cache = self._cache = self._cache or Cache()
         order = self._orders.setdefault(key, _Order())
         if not order.waiting and (idle := next((each for each in self._workers if each not in self._busy), None)):
-            self._busy[idle] = asyncio.create_task(self._work(idle, cache))
+            self._busy[idle] = asyncio.create_task(self._process_queue(idle, cache))
         order.waiting += 1
         try:
             await order.done.wait()
@@ -126,13 +126,13 @@ class Media:
     def _cached(self, key: _Key) -> Made | None:
         return None if self._cache is None else self._cache.get(key)
 
-    async def _work(self, worker: Worker, cache: Cache) -> None:
+    async def _process_queue(self, worker: Worker, cache: Cache) -> None:
         while queue := [key for key, order in self._orders.items() if not order.started]:
             key = min(queue, key=lambda each: each[0] not in ("video", "footage", "scene", *get_args(Signal)))
             order = self._orders[key]
             order.started = True
             try:
-                order.result = await self._made(worker, cache, key)
+                order.result = await self._make_and_cache(worker, cache, key)
             except Exception as error:  # such as a full disk; other requests wait for this worker
                 order.result = f"this machine cannot prepare it ({error})"
             finally:
@@ -140,9 +140,9 @@ class Media:
                 order.done.set()
         del self._busy[worker]
 
-    async def _made(self, worker: Worker, cache: Cache, key: _Key) -> Made | str:
+    async def _make_and_cache(self, worker: Worker, cache: Cache, key: _Key) -> Made | str:
         folder = cache.new_folder()
-        result = await worker.do(Job(self._dataset, self._export, *key, folder))
+        result = await worker.run_request(Job(self._dataset, self._export, *key, folder))
         if isinstance(result, Made):
             cache.put(key, result, folder)
         else:

@@ -34,10 +34,10 @@ def lay_signal(lookup: Lookup, signal: str) -> tuple[Path, Iterator[np.ndarray]]
     That is the exported clip, unless only the sample's own video fits the signal.
     """
     if signal == "flow":
-        flow = decode_field("flow.npy", lookup.added_field(FLOW_LAYER, "flow.npy"))
-        video = lookup.sample_file()
+        flow = decode_field("flow.npy", lookup.read_added_field(FLOW_LAYER, "flow.npy"))
+        video = lookup.copy_sample_video()
         return video, _draw_flow(_decode(video), flow)
-    exported = lookup.exported_video()
+    exported = lookup.find_exported_video()
     if exported and signal == "control" and (control := lookup.find_exported("control")):
         return exported, map(_cover, _decode(exported), _decode(control))
     video, points = _find_points(lookup, exported)
@@ -49,15 +49,17 @@ def _find_points(lookup: Lookup, exported: Path | None) -> tuple[Path, np.ndarra
     if exported and (own := lookup.find_exported("landmarks")):
         with np.load(own, allow_pickle=False) as arrays:
             return exported, arrays["landmarks"][..., :2]
-    meta = json.loads(lookup.field("meta.json"))
-    points = dequantise(decode_field("landmarks.u16.npy", lookup.field("landmarks.u16.npy")))
+    meta = json.loads(lookup.read_sample_field("meta.json"))
+    points = dequantise(decode_field("landmarks.u16.npy", lookup.read_sample_field("landmarks.u16.npy")))
     if exported and lookup.job.export:
         record = read_record(lookup.job.export)
         probed = probe(str(exported))
         clip = long_enough(meta, record.target.fps, record.target.written(record.frames))
         size = (probed.width, probed.height)
         config = recorded_config(DatasetRecord.load(lookup.job.dataset).config)
-        if not record.crops or (Shapes(record.crops, config).is_alike and tuple(clip["framed"]["size"]) == size):
+        if not record.crops or (
+            Shapes(record.crops, config).matches_main_sizes and tuple(clip["framed"]["size"]) == size
+        ):
             known_s = np.array(meta["pts_s"][: meta["n_valid"]])
             at_s = clip["pts_s"][0] + np.arange(len(probed.pts_s)) / record.target.fps
             placed = to_crop(
@@ -66,7 +68,7 @@ def _find_points(lookup: Lookup, exported: Path | None) -> tuple[Path, np.ndarra
             moved = np.apply_along_axis(partial(np.interp, at_s, known_s), 0, placed)
             moved[np.abs(at_s - np.clip(at_s, known_s[0], known_s[-1])) > 1 / meta["fps"]] = np.nan
             return exported, moved
-    return lookup.sample_file(), to_crop(points, meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))
+    return lookup.copy_sample_video(), to_crop(points, meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))
 
 
 def _decode(video: Path) -> Iterator[np.ndarray]:

@@ -37,21 +37,21 @@ def of_export(lookup: Lookup, duration_s: float) -> np.ndarray | None:
     assert lookup.job.export is not None
     record = read_record(lookup.job.export)
     target = record.target
-    if (file := lookup.exported_audio()) is not None:
+    if (file := lookup.find_exported_audio()) is not None:
         return of_file(file, -target.delay / target.fps, duration_s)
     with suppress(*_UNHEARD):
-        sample = json.loads(lookup.field("meta.json"))
+        sample = json.loads(lookup.read_sample_field("meta.json"))
         meta = long_enough(sample, target.fps, target.written(record.frames))
         with suppress(*_UNHEARD):
             return _of_source(lookup, meta, duration_s)
-        return of_file(lookup.sample_file(), sound_start_s(meta) - sound_start_s(sample), duration_s)
+        return of_file(lookup.copy_sample_video(), sound_start_s(meta) - sound_start_s(sample), duration_s)
     return None
 
 
 def of_sample(lookup: Lookup, _duration_s: float) -> np.ndarray | None:
     """For a sample's video without a track. It ends where the padding begins."""
     with suppress(*_UNHEARD):
-        meta = json.loads(lookup.field("meta.json"))
+        meta = json.loads(lookup.read_sample_field("meta.json"))
         return _of_source(lookup, meta, meta["n_valid"] / meta["fps"])
     return None
 
@@ -71,8 +71,8 @@ def of_stretch(lookup: Lookup, probed: Probe, start_s: float, duration_s: float)
 
 
 def _of_source(lookup: Lookup, meta: dict[str, Any], duration_s: float) -> np.ndarray | None:
-    probed = lookup.source()
-    hearing = Hearing.of_meta(meta)
+    probed = lookup.open_source()
+    hearing = Hearing.from_meta(meta)
     meta = on_timeline(meta, probed)
     shown_frames(probed, meta, 1, 1)  # raises if it is another file now
     if hearing.from_file:

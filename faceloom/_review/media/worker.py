@@ -24,12 +24,12 @@ class Worker:
             self._process = _Worker(_make, _prepare)
         return self._process
 
-    async def do(self, job: Job) -> Made | str:
+    async def run_request(self, job: Job) -> Made | str:
         """The result, or why there is none. If this is cancelled, close the worker."""
         process = self.start()
         loop = asyncio.get_running_loop()
         answered = asyncio.Event()
-        process.give(0, job)
+        process.send_item(0, job)
         descriptor = process.connection.fileno()
         loop.add_reader(descriptor, answered.set)
         try:
@@ -40,7 +40,7 @@ class Worker:
         except TimeoutError:
             await self.close()
             return f"reading it took more than {DEADLINE_S:g} s"
-        return process.answer()[0] or "its decoder crashed"
+        return process.receive_result()[0] or "its decoder crashed"
 
     async def close(self) -> None:
         """End the process, whatever it is doing."""

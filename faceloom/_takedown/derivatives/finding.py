@@ -59,7 +59,7 @@ class Made:
             return None
         with suppress(UserError, OSError):
             owner = resolve(location(way) if self.entry.relative is None else resolve(self.path) / way)
-            if owner != resolve(self.origin) and read_record(self.path)._is_of(DatasetRecord.load(owner)):
+            if owner != resolve(self.origin) and read_record(self.path)._is_from_dataset(DatasetRecord.load(owner)):
                 return owner
         return None
 
@@ -86,7 +86,7 @@ def find_made(root: Path, record: DatasetRecord, named: Sequence[Path]) -> Itera
 def record_origin(root: Path, origin: Path) -> None:
     """Tell the second cut ``root`` of ``origin``, and of what was made from that. The user may delete ``origin`` alone."""
     record = DatasetRecord.load(origin)
-    register(root, own := Derivative.at(root, "origin", origin, record._id if record.complete else None))
+    register(root, own := Derivative.from_output(root, "origin", origin, record._id if record.complete else None))
     for made in (*find_own_export(origin, record), *find_made(origin, record, ())):
         entry = made.entry
         # A run keeps its checkpoints in any case.
@@ -96,7 +96,7 @@ def record_origin(root: Path, origin: Path) -> None:
             kind = "evaluation"
             place = place / "validation"
         if made.problem in ("", _ORPHAN) and resolve(place) != resolve(root) and file_names(place):
-            other = Derivative.at(root, kind, place, entry.dataset_id)
+            other = Derivative.from_output(root, kind, place, entry.dataset_id)
             register(root, other.model_copy(update={"through": own.name, "owner": None}))
 
 
@@ -104,11 +104,13 @@ def locate(root: Path, record: DatasetRecord, entry: Derivative, others: Sequenc
     """Look for ``entry`` in its places, and then in ``others``."""
     place = root / DERIVATIVES_FOLDER / entry.name
     try:
-        for place in (*entry.list_places(root), *others):
+        for place in (*entry.list_candidate_paths(root), *others):
             with suppress(FileNotFoundError, NotADirectoryError):
                 if _is_at(place, entry, root, record):
                     is_ahead = (
-                        entry.kind == "export" and not entry.through and bool(read_record(place)._find_stale(record))
+                        entry.kind == "export"
+                        and not entry.through
+                        and bool(read_record(place)._find_stale_parts(record))
                     )
                     return Made(root, entry, place, is_ahead=is_ahead)
     except (UserError, OSError, ValueError) as error:
@@ -118,7 +120,7 @@ def locate(root: Path, record: DatasetRecord, entry: Derivative, others: Sequenc
     return Made(
         root,
         entry,
-        entry.list_places(root)[-1],
+        entry.list_candidate_paths(root)[-1],
         f"it is no longer there, or on another machine; {remedy}",
         is_gone=True,
     )
@@ -128,7 +130,7 @@ def find_own_export(root: Path, record: DatasetRecord) -> Iterator[Made]:
     """The export beside the dataset of a build, which needs no entry."""
     export = root.parent / EXPORT_FOLDER
     if root.name == DATASET_FOLDER and find_kind(export) == "export":
-        made = locate(root, record, Derivative.at(root, "export", export))
+        made = locate(root, record, Derivative.from_output(root, "export", export))
         problem = (
             "it was made from another dataset, or from a state that this one has lost; name that dataset, or delete it"
         )
@@ -180,7 +182,7 @@ def _is_at(place: Path, entry: Derivative, root: Path, record: DatasetRecord) ->
     if resolve(place) == resolve(root):  # a second cut has taken the place of its origin
         return False
     if entry.kind == "export":
-        return read_record(place)._is_of(record) or entry.through is not None
+        return read_record(place)._is_from_dataset(record) or entry.through is not None
     if entry.kind == "evaluation":
         return bool(file_names(place))
     if entry.kind == "run":

@@ -38,10 +38,13 @@ class Reach:
             if kind is not None:
                 self._add_named(
                     folder,
-                    [locate(root, self._load(root), Derivative.at(root, kind, folder)) for root in self.datasets],
+                    [
+                        locate(root, self._load(root), Derivative.from_output(root, kind, folder))
+                        for root in self.datasets
+                    ],
                 )
 
-    def has(self, made: Made) -> bool:
+    def covers(self, made: Made) -> bool:
         """Whether the takedown cleans ``made``."""
         if made.is_dataset:
             return not made.problem and resolve(made.path) in map(resolve, self.datasets)
@@ -51,7 +54,7 @@ class Reach:
     def spare_exports(self, digest: str) -> None:
         """Leave out the unnamed exports that would lose more to a copy than the request with this ``digest``."""
         for at, made in enumerate(self.made):
-            if self.has(made) and resolve(made.path) not in self._places and (owner := made.find_owner()):
+            if self.covers(made) and resolve(made.path) not in self._places and (owner := made.find_owner()):
                 earlier = KeptOut.of(each for each in read_receipts(made.origin) if each.request != digest)
                 if kept_out(owner).find_lacking(earlier.keys):
                     self.made[at] = replace(made, problem=_OF_ORIGINAL.format(owner, made.origin))
@@ -61,7 +64,7 @@ class Reach:
         lags = read_record(made.path).dataset != self._load(made.origin).checksum
         return made.is_ahead, made.find_owner() is not None, lags, len(read_receipts(made.origin))
 
-    def remember(self) -> None:
+    def record_new_locations(self) -> None:
         """Record the new places of what the user has named."""
         for made, before in self._news:
             register(made.origin, made.entry)
@@ -89,13 +92,13 @@ class Reach:
                 self.made.append(replace(made, problem=_AHEAD.format(root)) if is_spared else made)
                 if not made.is_dataset or made.problem:
                     continue
-                if resolve(made.path) not in made.entry.list_places(root):
-                    moved = Derivative.at(root, made.entry.kind, made.path, made.entry.dataset_id)
+                if resolve(made.path) not in made.entry.list_candidate_paths(root):
+                    moved = Derivative.from_output(root, made.entry.kind, made.path, made.entry.dataset_id)
                     self._news.append(
                         (replace(made, entry=moved.model_copy(update={"through": made.entry.through})), made)
                     )
                 waiting.append(made.path)
-                if self._everywhere and root in self.datasets and not made.is_upstream and not self.has(made):
+                if self._everywhere and root in self.datasets and not made.is_upstream and not self.covers(made):
                     self.datasets.append(made.path)
 
     def _add_named(self, folder: Path, tried: Sequence[Made]) -> None:

@@ -64,6 +64,6 @@ def list_showing(folder: Path, record: DatasetRecord, going: pa.Table) -> list[P
     ids = set(going["clip_id"].to_pylist())
 
     def shows(names: list[str]) -> bool:
-        return all(map(CLIP_ID.fullmatch, names)) and any(name in ids or gone.has(name) for name in names)
+        return all(map(CLIP_ID.fullmatch, names)) and any(name in ids or gone.is_removed(name) for name in names)
 
     return [file for file in files_below(folder) if shows(file.stem.split(DRIVEN_BY))]

@@ -36,7 +36,7 @@ class Takedown:
         self._reach = reach
         self._request = request
         self._load = cache(DatasetRecord.load)  # only for the plan; the reach was found before any lease
-        self._shares = {made: self._find_share(made) for made in reach.made if made.entry.kind == "run"}
+        self._shares = {made: self._find_run_samples(made) for made in reach.made if made.entry.kind == "run"}
         if request:
             reach.spare_exports(request.digest)
         self._accepts = checked
@@ -53,11 +53,11 @@ class Takedown:
         self.runs = [made for made in reach.made if made.entry.kind == "run" and self._had_samples(made)]
         """The training runs that had any of the samples."""
         self.videos = [
-            *dict.fromkeys(file for made in filter(reach.has, self.runs) for file in self._list_videos(made))
+            *dict.fromkeys(file for made in filter(reach.covers, self.runs) for file in self._list_videos(made))
         ]
         """Their validation videos that go."""
-        reached = {resolve(made.path) for made in filter(reach.has, reach.made) if made.entry.kind == "export"}
-        left = (made for made in reach.made if not reach.has(made) and resolve(made.path) not in reached)
+        reached = {resolve(made.path) for made in filter(reach.covers, reach.made) if made.entry.kind == "export"}
+        left = (made for made in reach.made if not reach.covers(made) and resolve(made.path) not in reached)
         left_once: dict[Path, Made] = {}
         for made in filter(self._may_hold, left):
             # The build comes first, and its command to forget a run also serves its repacks.
@@ -68,9 +68,11 @@ class Takedown:
             for made in left_once.values()
         ]
         """The derivatives that are not reached, and may hold the footage."""
-        self.left += [replace(made, problem=_NAMES) for made in filter(reach.has, reach.made) if self._is_naming(made)]
+        self.left += [
+            replace(made, problem=_NAMES) for made in filter(reach.covers, reach.made) if self._is_naming(made)
+        ]
 
-    def count_left(self) -> dict[str, int]:
+    def count_unresolved(self) -> dict[str, int]:
         """What keeps the takedown from being complete, as in the receipt."""
         counts = {
             "derivatives": len(self.left),
@@ -88,8 +90,8 @@ class Takedown:
         )
         with ExitStack() as held:
             for outputs in self.outputs:
-                held.enter_context(outputs.reserved())
-            self._reach.remember()
+                held.enter_context(outputs.lease_export())
+            self._reach.record_new_locations()
             for root in self._found:
                 adopt_derivatives(root)
             try:
@@ -113,8 +115,8 @@ class Takedown:
         return dict(self._settle_receipts()) | receipts, lines
 
     def _list_outputs(self) -> list[Beside]:
-        outputs = [Beside.of(root) for root in self._reach.datasets]
-        exports = (made for made in filter(self._reach.has, self._reach.made) if made.entry.kind == "export")
+        outputs = [Beside.from_dataset(root) for root in self._reach.datasets]
+        exports = (made for made in filter(self._reach.covers, self._reach.made) if made.entry.kind == "export")
         for made in sorted(exports, key=self._reach.rank):
             taken = (resolve(each.export) for each in outputs if each.export is not None)
             if resolve(made.path) not in taken:
@@ -123,7 +125,7 @@ class Takedown:
 
     def _clear_outputs(self, roots: Collection[Path]) -> list[str]:
         outputs = (each for each in self.outputs if each.dataset in roots)
-        return [line for each in outputs for line in each.clear(changed=self._found[each.dataset].changes)]
+        return [line for each in outputs for line in each.remove_taken_down(changed=self._found[each.dataset].changes)]
 
     def _find_unexplained(self) -> Iterator[tuple[Path, str]]:
         for root in self._found:
@@ -137,7 +139,7 @@ class Takedown:
                 yield each.export, f"it has {files}; delete them, or look at them and add --checked"
 
     def _settle_receipts(self) -> Iterator[tuple[Path, str]]:
-        left = self.count_left()
+        left = self.count_unresolved()
         unreached = {resolve(made.path) for made in self.left}
         origins = tuple(
             sorted(
@@ -235,7 +237,7 @@ class Takedown:
             return []
         return list_showing(run.path / "validation", self._load(run.origin), self._found[run.origin].rows)
 
-    def _find_share(self, run: Made) -> Share:
+    def _find_run_samples(self, run: Made) -> Share:
         return (None if run.problem else find_share(run.path, run.origin, self._load(run.origin))) or Share()
 
 

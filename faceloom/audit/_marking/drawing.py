@@ -74,7 +74,7 @@ def draw_check(table: SampleTable, clips: int, rng: np.random.Generator) -> list
         moments=len(chosen),
         of_seconds=round(rejected_s, 3),
         dataset=table.record.checksum,
-        left_out=hash_left_out(table.left_out()),
+        left_out=hash_left_out(table.read_left_out()),
     )
     first = Decision(action="check", check=draw)
 
@@ -94,7 +94,7 @@ def draw_check(table: SampleTable, clips: int, rng: np.random.Generator) -> list
 def _draw_samples(table: SampleTable, clips: int, rng: np.random.Generator) -> tuple[pa.Table, int]:
     """The places of so many samples for training, and the number of all."""
     ids = pa.concat_tables(read_places(table.root, None, ["clip_id"]))["clip_id"]
-    ids = ids.filter(pc.invert(pc.is_in(ids, table.left_out()["clip_id"])))
+    ids = ids.filter(pc.invert(pc.is_in(ids, table.read_left_out()["clip_id"])))
     drawn = ids.take(rng.choice(len(ids), min(clips, len(ids)), replace=False))
     places = (rows.filter(pc.is_in(rows["clip_id"], drawn)) for rows in read_places(table.root, None))
     return pa.concat_tables(places), len(ids)

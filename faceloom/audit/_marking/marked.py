@@ -73,13 +73,13 @@ def read_marks(
     marks: dict[int, Mark] = {}
     gone: set[Place] = set()
     for decision, place in decided:
-        if (subject := subjects.at(place, decision.of == "stretch")) is None:
+        if (subject := subjects.find_best_match(place, decision.of == "stretch")) is None:
             gone.add(place)
             continue
         keep = decision.action == "keep"
         rule = decision.rule if not keep and decision.rule in rules else None
         review = Review(place.sample or "", place.source, place.t0_s, place.t1_s, keep, rule, decision.text or "")
-        marks[subjects.shown_for(subject)] = subjects.mark(subject, review, None)
+        marks[subjects.shown_for(subject)] = subjects.make_mark(subject, review, None)
     missing = len(gone)
     for table, own in saved.items():
         if not (found := rows_of_reviews(subjects.rows, own)):
@@ -88,7 +88,7 @@ def read_marks(
             )
         missing += len(own) - len(found)
         for row, review in found.items():
-            mark = subjects.mark(row, review, table)
+            mark = subjects.make_mark(row, review, table)
             shown = subjects.shown_for(row)
             marks[shown] = _agreed(marks[shown], mark, root) if shown in marks else mark
     notes = [f"{counted(missing, 'reviewed clip is', 'reviewed clips are')} not in {root}"] if missing else []
@@ -127,7 +127,7 @@ def _rows_of(root: Path, sources: set[str], clips: set[str], statistics: Iterabl
     """The ledger's rows of these ``sources``, and of the sources of these ``clips``."""
     named, ids = (pa.array(each, pa.string()) for each in (sources, clips))
     found = []
-    for batch in ClipTable(root).batches([*_COLUMNS, *statistics]):
+    for batch in ClipTable(root).iter_batches([*_COLUMNS, *statistics]):
         keys = batch["source_key"].cast(pa.string())
         of_clips = keys.filter(pc.is_in(batch["clip_id"], ids)).combine_chunks()
         found.append(batch.filter(pc.or_(pc.is_in(keys, named), pc.is_in(keys, of_clips))))
@@ -159,9 +159,9 @@ class _Subjects:
         self._table = pa.table(columns)
         self._places = Places(self._table)
 
-    def at(self, place: Place, was_rejected: bool) -> int | None:
+    def find_best_match(self, place: Place, was_rejected: bool) -> int | None:
         """What has most in common with ``place``. After another cut, one decision is still only one mark."""
-        found = self._places.at(place, _MOST_OF)
+        found = self._places.find_overlapping(place, _MOST_OF)
         t0_s = self._places.t0_s[found]
         t1_s = self._places.t1_s[found]
         if place.t0_s is None or place.t1_s is None:
@@ -185,7 +185,7 @@ class _Subjects:
         lengths_s = {at: each["t1_s"] - each["t0_s"] for at, each in enumerate(own, start) if each["rule"] == rule}
         return max(lengths_s, key=lengths_s.__getitem__, default=subject)
 
-    def mark(self, subject: int, review: Review, table: Path | None) -> Mark:
+    def make_mark(self, subject: int, review: Review, table: Path | None) -> Mark:
         """The mark that ``review`` puts on ``subject``."""
         (row,) = self.rows.slice(self._holders[subject], 1).to_pylist()
         place = place_of(self._table.slice(self.shown_for(subject), 1).to_pylist()[0], row["clip_id"])

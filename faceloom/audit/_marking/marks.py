@@ -32,7 +32,7 @@ def take_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] = 
     if others := len(marks) - len(judged):
         notes.append(f"{counted(others, 'reviewed clip is', 'reviewed clips are')} neither kept nor rejected in {root}")
     known = {decision.id for decision in read_decisions(root)}
-    dropped = dropped_ids(SampleTable(root).left_out("not_dropped"))
+    dropped = dropped_ids(SampleTable(root).read_left_out("not_dropped"))
     new = [decision for decision in map(_decision, judged) if decision.id not in known]
     taken = [each for each in new if (each.action, each.of) != ("keep", "clip") or each.places[0].sample not in dropped]
     if others := len(new) - len(taken):

@@ -84,7 +84,7 @@ def reselect(
         if before[0]["t1_s"] == PHOTO_S:
             continue  # no setting gives a photo a window
         clip = Clip(**{name: row[name] for name in _CLIP if name in row})
-        tables = analysis.of_clip(row["clip_id"]) if analysis else {}
+        tables = analysis.read_clip_tables(row["clip_id"]) if analysis else {}
         tried = json.loads(row.get(TRIED_CUTS) or "{}")
         cuts = [each for each in list_cuts(read_decisions(dataset)) if each.id in tried] if tried else []
         for question, (outlook, samples) in zip(questions, answers, strict=True):
@@ -111,7 +111,7 @@ def _selected(clip: Clip, tables: Tables, config: CurationConfig, cuts: Sequence
         return None
     store = Store(clip.clip_id, stored[0][0], tables, footage=False)
     try:
-        return ClipPipeline(clip, _canonical(), config, StepClock(), store, cuts=cuts).decide_parts(parts)
+        return ClipPipeline(clip, _canonical(), config, StepClock(), store, cuts=cuts).select_from_segments(parts)
     except NotAnalysed:
         return None
 

@@ -38,7 +38,7 @@ class Reselected:
 
 def can_reselect(dataset: Path, was: CurationConfig) -> bool:
     """Whether a dataset that was built with ``was`` has an analysis, and has tried every second."""
-    return was._every_second and bool(analysed_parts(dataset))
+    return was._fills_shots and bool(analysed_parts(dataset))
 
 
 def reselect_dataset(

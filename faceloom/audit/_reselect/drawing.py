@@ -53,7 +53,7 @@ def draw_blocks(dataset: Path, parts: Sequence[int], most_s: float) -> dict[int,
     drawn = {}
     seconds = 0.0
     shuffled = ClipTable(dataset, np.random.default_rng(0).permutation(parts).tolist())
-    for part, rows in shuffled.blocks([*COLUMNS, "duration_s"]):
+    for part, rows in shuffled.iter_blocks([*COLUMNS, "duration_s"]):
         if seconds >= most_s:
             break
         drawn[part] = manifest_rows(rows)
@@ -72,4 +72,4 @@ def _spread(rng: np.random.Generator, count: int, length: float) -> np.ndarray:
 
 
 def _read_clips(dataset: Path, parts: Sequence[int], columns: Sequence[str] = COLUMNS) -> dict[int, pa.Table]:
-    return {part: manifest_rows(rows) for part, rows in ClipTable(dataset, parts).blocks([*columns, "duration_s"])}
+    return {part: manifest_rows(rows) for part, rows in ClipTable(dataset, parts).iter_blocks([*columns, "duration_s"])}

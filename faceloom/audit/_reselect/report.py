@@ -38,13 +38,13 @@ class SelectionReport:
         blocks = {"blocks": self.found.blocks, "of_blocks": self.found.of_blocks, "scale": self.found.scale}
         return {**figures, **blocks, "changed_samples": [*map(asdict, self.first)]}
 
-    def time(self) -> dict[str, float]:
+    def get_exact_totals(self) -> dict[str, float]:
         """What corrects the figures that the ledger alone gives; nothing, unless all clips were selected again."""
         (outlook,) = self.found.outlooks
         after = {"samples_now": outlook.samples_after, "seconds_now": round(outlook.seconds_after, 6)}
         return after if self.found.scale == 1 else {}
 
-    def lines(self) -> Iterator[str]:
+    def format_lines(self) -> Iterator[str]:
         """The same as text."""
         found = self.found
         (outlook,), whole_s = found.outlooks, found.outlooks[0].seconds

@@ -42,8 +42,8 @@ class AddedColumns:
 
     def __init__(self, dataset: Path, base: DatasetRecord, scratch: Scratch) -> None:
         records = read_measures(dataset)
-        self.measures = [record for record in records if not record.shortfall(base)]
-        self._dataset, self._notes = dataset, [why for record in records if (why := record.shortfall(base))]
+        self.measures = [record for record in records if not record.explain_unusable(base)]
+        self._dataset, self._notes = dataset, [why for record in records if (why := record.explain_unusable(base))]
         self._columns: list[_Shown] = []
         for record in self.measures:
             for column in record.columns:

@@ -34,7 +34,7 @@ class Gallery:
         self._rows: dict[int, dict[str, Any]] = {}
         self._people: dict[str | None, str] = {}
 
-    def take(self, batch: pa.Table) -> None:
+    def collect_candidates(self, batch: pa.Table) -> None:
         """Note the candidates in the next batch."""
         if len(found := rows_in(batch, self.candidates)):
             taken = batch.select([name for name in _COLUMNS if name in batch.column_names]).take(found)
@@ -46,7 +46,7 @@ class Gallery:
         lanes = lanes_with(dataset, "track", tracks, ["track", "person"]).to_pylist()
         self._people = {lane["track"]: lane["person"] for lane in lanes}
 
-    def chosen(self) -> list[dict[str, Any]]:
+    def choose_rows(self) -> list[dict[str, Any]]:
         """Up to :data:`PICTURES` rows in the order of the ledger, after all batches were taken."""
         seen: Counter[object] = Counter()
         repeats: dict[int, tuple[int, int]] = {}

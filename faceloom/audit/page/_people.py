@@ -78,7 +78,7 @@ class PeopleSurvey:
         scratch = self._scratch
         replaced = read_replaced(self._dataset)
         for lanes in people_batches(self._dataset, [*_LANES, *["clip_id"] * bool(replaced)]):
-            scratch.append("lanes", replaced.without(lanes).select(_LANES))
+            scratch.append("lanes", replaced.drop_replaced(lanes).select(_LANES))
         scratch.run(_TOTALS.format(MOST_PEOPLE))
         (counts,) = scratch.select("SELECT count(*) AS people, count(nullif(samples, 0)) AS with_samples FROM totals")
         shown: dict[str, dict[str, Any]] = {}

@@ -61,7 +61,7 @@ class Rows:
             self._columns.setdefault(name, []).append(column)
         if (kept := decisions.outcome == KEPT).any():
             self._needed.intersection_update(needed_statistics(statistics, kept, self._config))
-        if not self._config._every_second:
+        if not self._config._fills_shots:
             self._otherwise += otherwise_decided(
                 _without_cuts(statistics, batch), decisions.outcome, decisions.rule, self._config
             )
@@ -73,7 +73,7 @@ class Rows:
         decisions = Decisions(outcome, rule, excess, np.broadcast_to(0.0, self.total))
         self._names, positions = _largest(dict(zip(self._datasets, np.bincount(dataset).tolist(), strict=True)))
         # Where every second was tried, rows say nothing about what was lost. The page then only counts them.
-        has_sliders = not self._config._every_second
+        has_sliders = not self._config._fills_shots
         self._strata = stratify(positions[dataset], decisions, further, most_rows if has_sliders else 0)
         hidden = (outcome == KEPT) & ~may_show  # like failed rows, they are no examples
         if has_sliders or review:
@@ -84,11 +84,11 @@ class Rows:
         self._chosen = np.unique(np.concatenate([*shown, *(stratum.rows for stratum in self._strata)]))
         return outcome
 
-    def take(self, batch: pa.Table) -> None:
+    def collect_chosen_rows(self, batch: pa.Table) -> None:
         packed = {"source_key", "t0_s", "t1_s", *ledger_columns(self._config)} - {"leap_marks", CUT}
         taken = batch.select([name for name in batch.column_names if name in packed]).take(rows_in(batch, self._chosen))
         self._taken.append(taken)
-        self.gallery.take(batch)
+        self.gallery.collect_candidates(batch)
         if len(examples := rows_in(batch, self._example_rows)):
             self.shown |= {row[ROW]: row for row in batch.take(examples).to_pylist()}
 
@@ -96,7 +96,7 @@ class Rows:
         taken = joined(self._taken)
         columns = statistic_columns(taken, self._config)
         strata = [replace(stratum, rows=np.searchsorted(self._chosen, stratum.rows)) for stratum in self._strata]
-        pictured = [*(example.row for example in self.examples), *(row[ROW] for row in self.gallery.chosen())]
+        pictured = [*(example.row for example in self.examples), *(row[ROW] for row in self.gallery.choose_rows())]
         shown = np.searchsorted(self._chosen, pictured).tolist()
         needed = sorted(self._needed & columns.keys())
         return {

@@ -31,8 +31,8 @@ class Shown:
 
     def __init__(self, dataset: Path, export: Export | None) -> None:
         table = SampleTable(dataset)
-        self.dropped: set[str] = dropped_ids(table.left_out("not_dropped"))
-        self._note = table.training_note()
+        self.dropped: set[str] = dropped_ids(table.read_left_out("not_dropped"))
+        self._note = table.describe_training_subset()
         self._training = table.count() if export else 0
         self._clips = None if export is None else export.clips
         self._staying: list[npt.NDArray[np.bool_]] = []
@@ -49,7 +49,7 @@ class Shown:
             self._exported.append(staying & pc.is_in(batch["clip_id"], exported).to_numpy())
 
     @property
-    def exported(self) -> int:
+    def num_exported(self) -> int:
         """How many samples are exported, and not dropped."""
         return sum(int(rows.sum()) for rows in self._exported)
 
@@ -58,6 +58,6 @@ class Shown:
         note = self._note and self._note.capitalize()
         return [*filter(None, [note, compare_counts(self._training, exported if self._clips else None)])]
 
-    def rows(self) -> npt.NDArray[np.bool_]:
+    def get_row_mask(self) -> npt.NDArray[np.bool_]:
         """For each row of the ledger, whether it is a sample that may be pictured."""
-        return np.concatenate(self._exported if self.exported else self._staying)
+        return np.concatenate(self._exported if self.num_exported else self._staying)

@@ -119,7 +119,7 @@ def survey(asked: Asked, stored: SampleFields, say: Callable[[str], None], *, on
         decisions = _Decisions(asked, scratch)
         makeup = _Makeup(asked, scratch)
         time = _Time(asked)
-        for batch in clip_table.batches(dict.fromkeys([*decisions.first_columns, *time.first_columns])):
+        for batch in clip_table.iter_batches(dict.fromkeys([*decisions.first_columns, *time.first_columns])):
             decisions.survey(batch)
             time.survey(batch)
             total += len(batch)
@@ -127,7 +127,7 @@ def survey(asked: Asked, stored: SampleFields, say: Callable[[str], None], *, on
         decisions.choose()
 
         def counted() -> Iterator[pa.Table]:
-            for batch in clip_table.batches():
+            for batch in clip_table.iter_batches():
                 values = values_of(asked.dataset, [*decisions.measures, *makeup.measures], batch)
                 decisions.count(batch, values)
                 makeup.count(batch, values)
@@ -153,10 +153,10 @@ def _survey_on_cluster(asked: Asked) -> Survey:
 def _read_decisions(asked: Asked, clip_table: ClipTable) -> Decided:
     with scratch_database() as scratch:
         decisions = _Decisions(asked, scratch)
-        for batch in clip_table.batches(decisions.first_columns):
+        for batch in clip_table.iter_batches(decisions.first_columns):
             decisions.survey(batch)
         decisions.choose()
-        for batch in clip_table.batches():
+        for batch in clip_table.iter_batches():
             decisions.count(batch, values_of(asked.dataset, decisions.measures, batch))
         return decisions.finish()
 
@@ -164,16 +164,16 @@ def _read_decisions(asked: Asked, clip_table: ClipTable) -> Decided:
 def _read_makeup(asked: Asked, clip_table: ClipTable) -> dict[str, Any]:
     with scratch_database() as scratch:
         makeup = _Makeup(asked, scratch)
-        for batch in clip_table.batches(TRAIT_COLUMNS):
+        for batch in clip_table.iter_batches(TRAIT_COLUMNS):
             makeup.count(batch, values_of(asked.dataset, makeup.measures, batch))
         return makeup.finish(SampleFields(asked.dataset))
 
 
 def _read_time(asked: Asked, clip_table: ClipTable) -> Spent:
     time = _Time(asked)
-    for batch in clip_table.batches(time.first_columns):
+    for batch in clip_table.iter_batches(time.first_columns):
         time.survey(batch)
-    return time.count(clip_table.batches(time.columns))
+    return time.count(clip_table.iter_batches(time.columns))
 
 
 class _Decisions:
@@ -182,7 +182,7 @@ class _Decisions:
     def __init__(self, asked: Asked, scratch: Scratch) -> None:
         self._asked = asked
         self._kept_out = receipts.kept_out(asked.dataset)
-        self._charts = None if asked.config._every_second else _Charts(asked.config)
+        self._charts = None if asked.config._fills_shots else _Charts(asked.config)
         self._failures = _Failures()
         self._licences = _Licences()
         self._rows = Rows(asked.config)
@@ -214,12 +214,12 @@ class _Decisions:
                 f"the ledger of {asked.dataset} has no rows yet; run the same `build` or `curate` command until it "
                 "finishes a block"
             )
-        self._outcome = rows.choose(asked.most_rows, asked.review, asked.shown.rows())
+        self._outcome = rows.choose(asked.most_rows, asked.review, asked.shown.get_row_mask())
         self._added.choose(self._outcome == KEPT, [example.row for example in rows.examples], asked.most_rows)
 
     def count(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> None:
         start = batch[ROW][0].as_py()
-        self._rows.take(batch)
+        self._rows.collect_chosen_rows(batch)
         kept = self._outcome[start : start + len(batch)] == KEPT
         if self._charts:
             self._charts.count(statistic_columns(batch, self._asked.config), kept)
@@ -237,7 +237,9 @@ class _Decisions:
         }
         examples = [(example, rows.shown[example.row]) for example in rows.examples]
         failed = int(np.sum(self._outcome == FAILED))
-        return Decided(rows.total, failed, self._asked.shown.exported, contents, examples, rows.gallery.chosen())
+        return Decided(
+            rows.total, failed, self._asked.shown.num_exported, contents, examples, rows.gallery.choose_rows()
+        )
 
 
 class _Makeup:
@@ -260,7 +262,7 @@ class _Time:
     def __init__(self, asked: Asked) -> None:
         self._asked = asked
         self._seen = SourceSurvey()
-        self._rules = RuleSurvey(asked.config, asked.shown.dropped) if asked.config._every_second else None
+        self._rules = RuleSurvey(asked.config, asked.shown.dropped) if asked.config._fills_shots else None
         of_rules = ["outcome", "rule", "value", "threshold", "stretches", *self._rules.columns] if self._rules else []
         self.first_columns = [*KEYS, *of_rules]
         self.columns = list(dict.fromkeys([*SourceSample.COLUMNS, *of_rules]))

@@ -200,7 +200,7 @@ def timelines(
     return {
         **_totals(account, packed.examples, config),
         "listed": pack_json(packed.listed),
-        "kept": _kept(table) if len(videos) == account.sources and not config._every_second else None,
+        "kept": _kept(table) if len(videos) == account.sources and not config._fills_shots else None,
         "chunk": CHUNK,
         "chunks": packed.chunks,
         "pictures": encoded,

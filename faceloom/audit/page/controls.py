@@ -22,7 +22,7 @@ def control(path: str, config: CurationConfig) -> dict[str, Any]:
     made = {"path": path, "value": read_setting(config, path)}
     for declared in declarations(config):
         for setting, kind in declared.thresholds.items():
-            if declared.key(setting) == path:
+            if declared.setting_key(setting) == path:
                 return {**kind, **made}
     section, _, name = path.rpartition(".")
     return made | kind_of(type(read_setting(config, section)).model_fields[name])

@@ -57,7 +57,7 @@ class _Counting:
         self._ends: list[npt.NDArray[np.float64]] = []
         self._seen = self._held = 0
 
-    def show(self, marks: Iterable[float]) -> None:
+    def include_in_range(self, marks: Iterable[float]) -> None:
         ends = sorted(filter(np.isfinite, [*self._shown, *marks]))
         self._shown = ends[:1] + ends[-1:]
         self._whole &= all(each == round(each) for each in ends)
@@ -78,7 +78,7 @@ class _Counting:
     def count(self, values: npt.NDArray[np.float64], kept: npt.NDArray[np.bool_]) -> None:
         if not self._seen:
             return
-        was = self.histogram or self._empty()
+        was = self.histogram or self._make_empty_histogram()
         measured = np.flatnonzero(np.isfinite(values))
         values = values[measured]
         bins = len(was.kept)
@@ -92,7 +92,7 @@ class _Counting:
             above=was.above + int(np.count_nonzero(values >= was.low + bins * was.step)),
         )
 
-    def _empty(self, most: float = np.inf) -> Histogram:
+    def _make_empty_histogram(self, most: float = np.inf) -> Histogram:
         held = np.sort(np.concatenate(self._ends))
         tail = int(_TAIL * self._seen)
         self._ends.clear()

@@ -125,7 +125,7 @@ def write_page(
         time = timelines(stored, record, spent.account, spent.sources, say, makeup["people"], shown.dropped, budget)
         examples = _examples(stored, export, found.examples, withheld, [*own_texts(config)], say, budget)
         by_rule = None
-        if config._every_second:
+        if config._fills_shots:
             by_rule = chart_rules(stored, config, spent.account, spent.tallies, budget, _second_cuts)
     contents: dict[str, Any] = {
         "name": dataset.absolute().name,
@@ -193,7 +193,7 @@ def _shows_checks(page: Path, dataset: Path) -> bool:
 def _describe_checks(dataset: Path, record: DatasetRecord, config: CurationConfig) -> list[list[str]]:
     if not (checks := list_checks(read_decisions(dataset))):
         return []
-    left_out = SampleTable(dataset, record).left_out()
+    left_out = SampleTable(dataset, record).read_left_out()
     return describe_checks(checks, record, left_out, lambda rule: label("rejected", rule, config))
 
 

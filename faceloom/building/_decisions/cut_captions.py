@@ -34,7 +34,7 @@ def carry_captions(dataset: Path, pieces: Sequence[Row], view: View) -> Captioni
     keys = pa.array({row["source_key"] for row in pieces})
     known = defaultdict(list)
     for rows, stored in zip(
-        ClipTable(dataset, parts).samples(_COLUMNS), StoredCaptions(dataset).read(parts), strict=True
+        ClipTable(dataset, parts).iter_samples(_COLUMNS), StoredCaptions(dataset).read(parts), strict=True
     ):
         captions = by_clip(stored)
         for row in rows.filter(pc.is_in(rows["source_key"], keys)).to_pylist():

@@ -92,7 +92,7 @@ def _read_pieces(dataset: Path, ids: Collection[str], parts: Iterable[int]) -> l
     """Their rows, with today's paths."""
     found = ClipTable(dataset, sorted(set(parts))).find(ids, names := dict.fromkeys([*_CLIP, *COLUMNS]))
     pieces = [names | row for row in found.values() if not row.get("of_clip")]
-    return list(Moves(dataset).follow(pa.Table.from_pylist(pieces)).to_pylist())
+    return list(Moves(dataset).update_paths(pa.Table.from_pylist(pieces)).to_pylist())
 
 
 def _as_clip(row: Row) -> Clip:
@@ -116,12 +116,12 @@ def _check_sources(dataset: Path, rows: list[Row]) -> Iterator[str | None]:
 def _decide(dataset: Path, rows: list[Row], revision: _Revision | None, request: Request) -> list[str]:
     """Returns notes on what the new samples lack, and on each row that has failed."""
     resources = connect(request.address)
-    config = request.recipe.settings(Hardware.of_cluster(request.address), read_settings(dataset))
+    config = request.recipe.make_config(Hardware.from_cluster(request.address), read_settings(dataset))
     manifest = current().scratch.file(".parquet")
     write_manifest((replace(_as_clip(row), revision=None) for row in rows), manifest)
     plan = _prepare(config, manifest, dataset, revision=revision, continues=True)
-    earlier = replace(Earlier.of(dataset), cuts=_assign_cuts(dataset, rows))
-    view = View.of(request, request.export_options(config), config)
+    earlier = replace(Earlier.from_datasets(dataset), cuts=_assign_cuts(dataset, rows))
+    view = View.from_request(request, request.make_export_options(config), config)
     captioning = carry_captions(dataset, rows, view)
     with logs.log_file(logs.default_file(dataset, "curate"), command="curate"):
         Runner(plan, pool_sizes(config.run, resources, config), lambda _: None, earlier, captioning).run()
@@ -129,7 +129,7 @@ def _decide(dataset: Path, rows: list[Row], revision: _Revision | None, request:
     new = range(len(plan.record.manifest.earlier), plan.record.manifest.blocks)
     return _describe_lacking(dataset, request) + [
         f"note: {row['source_key']} failed when it was cut again ({row['message']}); run `build` with --retry-failed"
-        for _, table in ClipTable(dataset, new).blocks(["source_key", "outcome", "message"])
+        for _, table in ClipTable(dataset, new).iter_blocks(["source_key", "outcome", "message"])
         for row in table.to_pylist()
         if row["outcome"] == "failed"
     ]

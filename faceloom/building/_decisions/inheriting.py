@@ -62,8 +62,10 @@ def _changed(decision: Decision, change: _Change) -> Decision:
 def _trace(decisions: list[Decision], renaming: Renaming) -> list[Decision]:
     from faceloom.managing._copies.tracing import Tracing, is_about_footage  # imports SciPy
 
-    follow = Tracing(renaming, decisions).follow
-    traced = (follow(each) if is_about_footage(each) else _changed(each, renaming.places) for each in decisions)
+    follow = Tracing(renaming, decisions).trace_decision
+    traced = (
+        follow(each) if is_about_footage(each) else _changed(each, renaming.rename_face_spans) for each in decisions
+    )
     return [each for each in map(Decision.without_overwritten, traced) if each.places or each.undoes]
 
 
@@ -87,11 +89,11 @@ def _without_replaced(earlier: Path, decisions: list[Decision]) -> list[Decision
     people = read_people(earlier)
     samples = set(select_outdated(replaced.read_samples())["clip_id"].to_pylist())
     lanes = Places(people)
-    is_old = replaced.among(people)
-    current = replaced.without(people)
+    is_old = replaced.is_replaced(people)
+    current = replaced.drop_replaced(people)
 
     def staying(places: tuple[Place, ...]) -> tuple[Place, ...]:
-        return tuple(place for place in places if set(is_old[lanes.match(place)]) != {True})
+        return tuple(place for place in places if set(is_old[lanes.match_lanes(place)]) != {True})
 
     def anchored(places: tuple[Place, ...]) -> tuple[Place, ...]:
         if staying(places) == places or len(ids := people_at(lanes, people["person"], places)) != 1:
@@ -133,8 +135,8 @@ def _with_other_anchors(earlier: Path, decisions: list[Decision], renaming: Rena
         if is_here(places) or len(ids := whose(places)) != 1:
             return places
         lanes = people.filter(pc.equal(people["person"], ids[0]))
-        here = [is_here(renaming.places((place_of(lane),))) for lane in lanes.to_pylist()]
-        return places + renaming.places(anchors(lanes.filter(here)))
+        here = [is_here(renaming.rename_face_spans((place_of(lane),))) for lane in lanes.to_pylist()]
+        return places + renaming.rename_face_spans(anchors(lanes.filter(here)))
 
     # The places of a split are the very lanes that leave.
     return [_changed(each, anchored) if each.of == "person" and each.action != "split" else each for each in decisions]
@@ -145,7 +147,7 @@ def _without_taken_down(dataset: Path, decisions: list[Decision]) -> list[Decisi
     shown = Places(read_samples(dataset)), Places(read_people(dataset, OF_PEOPLE))
 
     def still_shown(places: tuple[Place, ...]) -> tuple[Place, ...]:
-        return tuple(place for place in places if any(len(each.at(place)) for each in shown))
+        return tuple(place for place in places if any(len(each.find_overlapping(place)) for each in shown))
 
     return _with_places_left((each, _changed(each, still_shown)) for each in decisions)
 

@@ -63,7 +63,7 @@ def _trace(dataset: Path, since: int, own: list[Decision]) -> list[str]:
     from faceloom.managing._copies.tracing import Tracing  # imports SciPy
 
     Catalogue(dataset).update([FILES_EXTRACT], map_tasks)
-    follow = Tracing(Renaming(dataset, dataset, since), own).follow
+    follow = Tracing(Renaming(dataset, dataset, since), own).trace_decision
     if all(follow(each) == each for each in own):
         return []
     try:

@@ -40,13 +40,13 @@ _IDS = pa.schema([("clip_id", pa.string())])
 
 def export_beside(dataset: Path) -> Export | None:
     """The export of the build that made ``dataset``, if there is one. Raises :class:`UserError` if there is no dataset."""
-    folder = Beside.of(dataset).export
+    folder = Beside.from_dataset(dataset).export
     return None if folder is None else _ExportFiles(dataset, folder).for_page(dataset)
 
 
 def list_second_cuts(dataset: Path, count: int) -> list[str]:
     """``count`` commands that build ``dataset`` again, each in another folder. Empty unless it is a finished build's."""
-    if (manifest := Beside.of(dataset).manifest) is None:
+    if (manifest := Beside.from_dataset(dataset).manifest) is None:
         return []
     try:
         recipe = recipe_of(dataset, recorded_config(DatasetRecord.load(dataset).config))
@@ -74,7 +74,7 @@ def update_page(dataset: Path, page: Path) -> None:
     """Write the ``page`` of ``dataset``, unless it was made from the same files. Raises :class:`UserError`."""
     with writing(dataset, "build", "build"):
         # Before the page reads them: a decision that is made meanwhile must leave it outdated.
-        folder = Beside.of(dataset).export
+        folder = Beside.from_dataset(dataset).export
         ledger = DatasetRecord.load(dataset).ledger
         export = None if folder is None else _ExportFiles(dataset, folder)
         stamp = _stamp(dataset, export)

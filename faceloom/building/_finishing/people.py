@@ -22,7 +22,7 @@ def sort_people(dataset: Path, command: str, reused: Sequence[Path]) -> list[str
     for origin in reused:
         _inherit_sides(dataset, origin, command)
     columns = ["clip_id", "person", "track", "t1_s"]
-    people = read_replaced(dataset).without(find_people(dataset, command, reused, columns))
+    people = read_replaced(dataset).drop_replaced(find_people(dataset, command, reused, columns))
     if not len(people):
         return []
     found = counted(len(people["person"].unique()), "person", "people", grouped=True)

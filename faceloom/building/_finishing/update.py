@@ -68,22 +68,24 @@ def take_steps(
     choice = None
     wishes = Wishes()
     if may_have_grown:
-        config = setup.config if setup else request.recipe.settings(begun=read_settings(dataset))
+        config = setup.config if setup else request.recipe.make_config(begun=read_settings(dataset))
         shown = console or Console(quiet=True)
         if transcripts := setup.transcripts if setup else LateTranscripts.split_off(request)[1]:
-            steps.run(Step.TRANSCRIPTS, transcripts.add, config, shown, request.address)
+            steps.run(Step.TRANSCRIPTS, transcripts.transcribe_missing, config, shown, request.address)
         say(steps.run(Step.SEARCH, extend_vectors, dataset, reused, config, shown, request.address))
         file_notes = steps.run(Step.NEIGHBOURS, _read_neighbours, dataset, config, setup)
     # Also without new samples: a review may have ended between a merge and its effect.
     people = steps.run(Step.PEOPLE, sort_people, dataset, "build" if setup else "export", reused)
     if setup is not None:
         choice = steps.run(Step.CHOICE, choose_people, request, setup.wanted, setup.config)
-        steps.run(Step.PROMPTS, setup.prompts.apply, View.of(request, setup.options, setup.config), setup.console)
+        steps.run(
+            Step.PROMPTS, setup.prompts.apply, View.from_request(request, setup.options, setup.config), setup.console
+        )
         ask_again = request.captioner is not None
         wishes = Wishes(request.stills, setup.neighbours.photo_captions, request.retry_failed, ask_again)
     with _auditing_afterwards(setup, steps) if setup else nullcontext():
         if choice is not None:
-            people += choice.lines()  # raises a refusal, which the page helps to understand
+            people += choice.get_lines_or_raise()  # raises a refusal, which the page helps to understand
         copies = steps.run(Step.COPIES, find_copies, dataset) if may_have_grown else []
         stills = steps.run(Step.STILLS, update_stills, dataset, wishes, request.address, console)
         with allowing_cluster(request.address):  # for packing, if no clip must be cut
@@ -131,10 +133,10 @@ def _inherit(dataset: Path, reused: Sequence[Path]) -> list[str]:
 def _read_neighbours(dataset: Path, config: CurationConfig, setup: Setup | None) -> list[str]:
     if setup is not None:
         setup.neighbours.apply(dataset)
-        return list(setup.neighbours.lines())
+        return list(setup.neighbours.format_lines())
     from faceloom._takedown.beside import Beside
 
-    if config.beside.captions and (listed := Beside.of(dataset).manifest):
+    if config.beside.captions and (listed := Beside.from_dataset(dataset).manifest):
         beside = Neighbours(listed, listed, config.beside, is_manifest=True, dataset=dataset, listing=config.listing)
         beside.add_captions(dataset)
     return []

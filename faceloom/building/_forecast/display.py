@@ -45,7 +45,7 @@ def forecast_lines(
     """What the clips that ``plan`` has left will take on ``hardware``, or so many ``hours`` of such footage."""
     if (footage := footage_left(plan)) is None:
         return [f"no forecast: {'no clip that is left has a known length' if plan.blocks_left else 'no clip is left'}"]
-    footage = footage.lasting(3600 * hours) if hours else footage
+    footage = footage.scale_to_duration(3600 * hours) if hours else footage
     gpu = gpu_of(hardware)
     work = curation_work(footage, plan.config, gpu or A800, COSTS)
     if request.target is not None and options is not None:
@@ -74,7 +74,7 @@ def forecast_lines(
 
 
 def _load_of(plan: CurationPlan, footage: Footage, work: Work, hours: float | None) -> overhead.Load:
-    files: float = plan._listed.clips
+    files: float = plan._original_manifest.clips
     unread: float = footage.unread
     blocks: float = plan.blocks_left
     if hours:
@@ -94,7 +94,7 @@ def _load_of(plan: CurationPlan, footage: Footage, work: Work, hours: float | No
         blocks=blocks,
         dataset_bytes=work.dataset_bytes,
         export_bytes=work.export_bytes,
-        fetched_bytes=source_bytes * plan._listed._has_urls(),
+        fetched_bytes=source_bytes * plan._original_manifest._has_urls(),
         remote_out=is_remote(plan.out),
         prompts_s=work.closing_s,
         clips=work.clips,
@@ -143,7 +143,7 @@ def _uncounted_options(request: Request, options: ExportOptions | None, plan: Cu
     if request.target is not None:
         if plan.done:
             yield "exporting the samples of earlier runs"
-        if target_of(request.target, None)._has_words and "transcript" not in plan.config.measures:
+        if target_of(request.target, None)._has_transcripts and "transcript" not in plan.config.measures:
             yield "transcripts"
     caps = options.selection.limits if options and options.selection else {}
     saving = {"--reuse": request.reuse, "--person": request.person, **caps}

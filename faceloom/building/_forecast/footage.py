@@ -34,7 +34,7 @@ class Footage:
     lengths_s: NDArray[np.float64] | None = field(default=None, compare=False)
     """Of the pieces that were read, which stand for all. None if all are equally long."""
 
-    def lasting(self, seconds: float) -> "Footage":
+    def scale_to_duration(self, seconds: float) -> "Footage":
         """More or less of such footage."""
         pieces = max(1.0, self.pieces * seconds / self.seconds)
         return replace(self, seconds=seconds, pieces=pieces, longest_s=min(self.longest_s, seconds), unread=0)
@@ -47,14 +47,16 @@ def footage_left(plan: CurationPlan) -> Footage | None:
         return None
     known = Footage(known_s, int(np.count_nonzero(seconds)), float(seconds.max()), _pixels_per_s(plan, seconds))
     return replace(
-        known.lasting(known_s + unread * mean_s), unread=unread, clip_s=mean_s, lengths_s=seconds[seconds > 0]
+        known.scale_to_duration(known_s + unread * mean_s), unread=unread, clip_s=mean_s, lengths_s=seconds[seconds > 0]
     )
 
 
 def _lengths(plan: CurationPlan) -> tuple[NDArray[np.float64], int, float]:
     """The seconds of the clips or pieces that are left, the number of unread clips, and the mean seconds of read ones."""
     if plan._pieces is not None:
-        seconds = np.concatenate([np.zeros(0), *(each for at, each in plan._seconds().items() if at not in plan.done)])
+        seconds = np.concatenate(
+            [np.zeros(0), *(each for at, each in plan._clip_seconds_by_block().items() if at not in plan.done)]
+        )
         read = np.nan_to_num(plan._pieces.lengths["seconds"])
         unread = plan._pieces.unread
     else:

@@ -24,7 +24,7 @@ class GpuKind:
     bandwidth: float
     fp32_share: float = _OF_FP32
 
-    def seconds(self, operations: Operations, *, tensor_cores: bool = False) -> float:
+    def estimate_seconds(self, operations: Operations, *, tensor_cores: bool = False) -> float:
         """Only convolutions use the ``tensor_cores``."""
         plain = self.fp32 * self.fp32_share
         convolving = max(plain, self.tf32 * _OF_TF32) if tensor_cores else plain

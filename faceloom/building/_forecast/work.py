@@ -126,12 +126,12 @@ def _finishing(config: CurationConfig, gpu: GpuKind, costs: Costs, given: Yield)
     gpu_s = 0.0
     raft = operations.raft(flow, costs.width, max(2, round(given.filled * costs.frames)))
     if config.run.flow.gpus and flow.device != "cpu":
-        gpu_s += gpu.seconds(raft, tensor_cores=flow.dtype in ("tf32", "bf16"))
+        gpu_s += gpu.estimate_seconds(raft, tensor_cores=flow.dtype in ("tf32", "bf16"))
     else:
         cpu_s += costs.raft_s * raft.flop / 1e12
     faces = (face.encoder == "siglip") * (given.faces if face.per == "shot" else 1.0)
     if config.run.flow.gpus and face.device != "cpu":
-        return cpu_s, gpu_s + faces * gpu.seconds(operations.siglip())
+        return cpu_s, gpu_s + faces * gpu.estimate_seconds(operations.siglip())
     return cpu_s + faces * costs.siglip_s, gpu_s
 
 
@@ -140,5 +140,5 @@ def _transcribing(config: CurationConfig, window_s: float, gpu: GpuKind) -> tupl
     if (model := _whisper_of(config)) is None:
         return 0.0, 0.0
     if config.run.measure.gpus or config.run.face.gpus:
-        return 0.0, gpu.seconds(operations.whisper(model, _TOKENS_PER_S * window_s))
+        return 0.0, gpu.estimate_seconds(operations.whisper(model, _TOKENS_PER_S * window_s))
     return _WHISPER_S[model] * window_s, 0.0

@@ -88,7 +88,7 @@ def give_captions(dataset: Path, files: pa.Table, unused: Unused, readings: Read
         found = list(_map_groups(partial(_list_sources, root), groups, len(groups))) if has_files else []
         asked = _ask(files, found)
         unread = asked.filter(asked["answer"].is_null()).drop_columns("answer")
-        unread = unread.append_column("answer", readings.answer(unread.select(["path", "seconds"])))
+        unread = unread.append_column("answer", readings.read_files(unread.select(["path", "seconds"])))
         asked = pa.concat_tables([asked.drop_null(), unread])
         readings.store()
         shares = (asked.filter(pc.is_in(asked["source"], each["source"])) for each in found)
@@ -100,9 +100,9 @@ def give_captions(dataset: Path, files: pa.Table, unused: Unused, readings: Read
             done.of_long_videos |= some.of_long_videos
             done.of_photos |= some.of_photos
             for path, reason in some.refused.items():
-                unused.refuse(path, reason)
+                unused.mark_refused(path, reason)
             for path, note in some.notes.items():
-                unused.note(path, note)
+                unused.add_note(path, note)
     return done
 
 
@@ -128,7 +128,7 @@ def _follow_files(
             caption = _take(path, answer, done) if path else None
             yield path, seconds, caption, is_listed and not isinstance(answer, OSError)
 
-    ledgers = ClipTable(dataset, parts).blocks([*COLUMNS, "outcome", "rule", "labels"])
+    ledgers = ClipTable(dataset, parts).iter_blocks([*COLUMNS, "outcome", "rule", "labels"])
     for (part, ledger), stored in zip(ledgers, StoredCaptions(dataset).read(parts), strict=True):
         if len(photos := ledger.filter(pc.equal(ledger["rule"], PHOTO))):
             for row, (_, _, caption, is_known) in zip(photos.to_pylist(), look_up(photos), strict=True):
@@ -176,7 +176,7 @@ def _list_sources(dataset: Path, parts: range) -> pa.Table:
     """The :data:`_SOURCES` of these parts, in their order. A source may have several rows."""
     tables = [_SOURCES.empty_table()]
     columns = ["dataset", "source_key", "duplicate_of", "t0_s", "duration_s", "outcome", "rule"]
-    for rows in ClipTable(dataset, parts).batches(columns):
+    for rows in ClipTable(dataset, parts).iter_batches(columns):
         seconds = pc.add(rows["t0_s"], rows["duration_s"].fill_null(0.0))
         sampled = flags(pc.equal(rows["outcome"], "kept")) | flags(pc.equal(rows["rule"], PHOTO))
         own = pa.table([hash_sources(rows), hash_originals(rows), seconds, sampled], _SOURCES)

@@ -44,20 +44,20 @@ def add_details(manifest: Path, folders: Folders, unused: Unused, readings: Read
     sources = []
     with pq.ParquetFile(manifest) as file:
         for batch in file.iter_batches(_ROWS, columns=["dataset", "source_key", "path"]):
-            found = (next(iter(folders.beside(video, DETAILS)), None) for video in batch["path"].to_pylist())
+            found = (next(iter(folders.find_sidecars(video, DETAILS)), None) for video in batch["path"].to_pylist())
             batches.append(pa.array(found, pa.large_string()))
             sources.append(hash_sources(batch.filter(batches[-1].is_valid())))
     files = pa.chunked_array(batches)
-    answers = readings.answer(pa.table({"path": files.drop_null()}))
+    answers = readings.read_files(pa.table({"path": files.drop_null()}))
 
     def list_details() -> Iterator[Details | None]:
         """For each clip."""
         texts = (text for at in range(0, len(answers), _ROWS) for text in answers.slice(at, _ROWS).to_pylist())
         for path in (path for batch in batches for path in batch.to_pylist()):
             if isinstance(answer := path and parse_answer(next(texts)), OSError):
-                unused.refuse(path, f"it cannot be read ({answer.strerror}); fix that")
+                unused.mark_refused(path, f"it cannot be read ({answer.strerror}); fix that")
             elif isinstance(answer, str):
-                unused.refuse(path, answer)
+                unused.mark_refused(path, answer)
             yield Details(*answer) if isinstance(answer, list) and any(answer) else None
 
     if any(list_details()):

@@ -55,7 +55,7 @@ class Folders:
             for folder, place in contents.places.items():
                 self._add(folder, place.names)
 
-    def beside(self, video: str, kind: str) -> list[str]:
+    def find_sidecars(self, video: str, kind: str) -> list[str]:
         """The files of a ``kind`` (``CAPTION``, ``DETAILS`` or ``".srt"``) with the video's name, the nearest name first."""
         if self.root is not None and not self.others:
             return []
@@ -80,10 +80,10 @@ class Folders:
         return [f"{folder}/{file}" for file in files]
 
     def list_names(self, folder: str) -> Sequence[str]:
-        """The files of a folder that :meth:`beside` has looked into, unless all are videos."""
+        """The files of a folder that :meth:`find_sidecars` has looked into, unless all are videos."""
         return self._listed.get(folder, ())
 
-    def shown(self, path: str) -> str:
+    def format_path(self, path: str) -> str:
         """The path as a message names it."""
         short = path.rpartition("/")[2] if self.root is None else path.removeprefix(f"{self.root}/")
         return escape(short).replace("\n", "\\n")

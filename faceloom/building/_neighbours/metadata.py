@@ -69,17 +69,17 @@ class Metadata:
         """Whether a table cannot be read now."""
         for path in (path for path in self._list_tables() if path != own):
             if off:
-                unused.refuse(path, off)
+                unused.mark_refused(path, off)
                 continue
             local = path
             try:
                 most = _MOST_JSON_MIB if path.lower().endswith(".json") else _MOST_MIB
                 if not (size := folders.survey.stamp(path)[0]) or size > most << 20:
-                    unused.refuse(path, f"it has more than {most} MiB; {_AS_LIST}" if size > 0 else "it is empty")
+                    unused.mark_refused(path, f"it has more than {most} MiB; {_AS_LIST}" if size > 0 else "it is empty")
                     continue
                 local = str(copy := _copy_here(location(path)))
                 if partner := find_partner(copy):
-                    unused.use(f"{posixpath.dirname(path)}/{partner.name}")
+                    unused.mark_used(f"{posixpath.dirname(path)}/{partner.name}")
                 self._read(path, CaptionTable(copy, given=False, by_form=by_form))
             except (UserError, OSError) as error:
                 named = error.videos if folders.root and isinstance(error, UnequalLines) else ()
@@ -87,7 +87,7 @@ class Metadata:
                     raise UserError(str(error).replace(local, path)) from None
                 may_be_other = isinstance(error, NoHeader) or path.lower().endswith(".json")
                 if _is_usual(path) or not may_be_other or isinstance(error, OutOfMemory):
-                    unused.refuse(path, str(error).replace(f"{local}, ", "").replace(local, "it"))
+                    unused.mark_refused(path, str(error).replace(f"{local}, ", "").replace(local, "it"))
                     self.is_partial |= not isinstance(error, NoHeader)
 
     def _list_tables(self) -> list[str]:
@@ -136,14 +136,16 @@ class Metadata:
         has_times = any(_is_time(each) for each in table.headings if each not in table.files)
         others = f"{', '.join(map(repr, table.passed_over))}; to choose a column, call it caption"
         if not table.captions:
-            self._unused.refuse(path, f"no captions are recognised in {others}")
+            self._unused.mark_refused(path, f"no captions are recognised in {others}")
         elif has_times and several:
-            self._unused.refuse(path, f"its captions are for parts of videos; {_AS_LIST}")
+            self._unused.mark_refused(path, f"its captions are for parts of videos; {_AS_LIST}")
         elif not found:
-            self._unused.refuse(path, "no row with a caption names one of the videos; write paths from its folder")
+            self._unused.mark_refused(
+                path, "no row with a caption names one of the videos; write paths from its folder"
+            )
         else:
             lost = sum(self.captions.setdefault(v, Described(path, text)).text != text for v, text in found.items())
-            self._unused.use(path)
+            self._unused.mark_used(path)
             for applies, note in (
                 (several, SEVERAL),
                 (has_times, f"its times are not read, so each caption is for a whole video; otherwise {_AS_LIST}"),
@@ -152,7 +154,7 @@ class Metadata:
                 (lost, "its captions are not used where another table has one; keep one table"),
             ):
                 if applies:
-                    self._unused.note(path, note)
+                    self._unused.add_note(path, note)
 
     def _match(self, table: str, cells: dict[str, str]) -> tuple[str | None, int]:
         """The video of a row with these names, and in how many parts at their end the two paths agree."""

@@ -55,7 +55,7 @@ class Readings:
         self._current = _SCHEMA.empty_table()
         self._stored_keys = self._current["key"]
 
-    def answer(self, questions: pa.Table) -> pa.ChunkedArray:
+    def read_files(self, questions: pa.Table) -> pa.ChunkedArray:
         """A text for :func:`parse_answer` for each row, which is a :data:`Question`."""
         stored = _SCHEMA.empty_table()
         if self._dataset is not None and (memo := read_memo(self._dataset, self._name)[0]).schema == _SCHEMA:

@@ -78,7 +78,7 @@ class Neighbours:
             self._detailed = add_details(manifest, self._folders, self._unused, self._details)
         self._manifest = open_manifest(manifest).file if is_manifest else manifest
         if is_manifest:
-            self._folders.survey.open_archives_of(self._videos())
+            self._folders.survey.open_containing_archives(self._videos())
         self._notes: list[str] = []
         self.photo_captions: dict[Source, Caption | None] = {}
         """After :meth:`apply`: from the text file or the list; see :attr:`Captioned.of_photos`."""
@@ -96,19 +96,19 @@ class Neighbours:
 
         def find_caption(video: str, is_labelled: bool) -> tuple[str | None, str | None]:
             """Its ``path`` and ``text`` in :data:`FILES`. Also tells ``unused`` of all files beside the video."""
-            found = {kind: self._folders.beside(video, kind) for kind in refused}
+            found = {kind: self._folders.find_sidecars(video, kind) for kind in refused}
             for path in filterfalse(is_json, apart.get(video, ())):
                 if not listing.all_shapes and not found[CAPTION]:
-                    self._unused.refuse(path, _APART)
+                    self._unused.mark_refused(path, _APART)
                 elif path not in found[CAPTION]:
                     found[CAPTION].append(path)
             found[CAPTION] = [path for path in found[CAPTION] if path != own]  # a list of clips
             for kind, paths in found.items():
                 for number, path in enumerate(paths):
                     if reason := refused[kind] or (_SECOND if number else None):
-                        self._unused.refuse(path, reason)
+                        self._unused.mark_refused(path, reason)
                     else:
-                        self._unused.use(path)
+                        self._unused.mark_used(path)
             more = [path for path in (*keys.find(video), *filter(is_json, apart.get(video, ()))) if path != own]
             table, text = tables.captions.get(video, (None, None))
             if len(more) > 1 and not (off or found[CAPTION] or table or is_labelled) and all(map(is_json, more)):
@@ -118,12 +118,12 @@ class Neighbours:
             best = next(filter(None, [*found[CAPTION], *ranked]), None)
             for path in more:
                 if path == best:
-                    self._unused.use(path)
-                    self._unused.pardon(path)
+                    self._unused.mark_used(path)
+                    self._unused.clear_refusal(path)
                 elif path not in found[CAPTION] and (path not in found[DETAILS] or (off and not best)):
-                    self._unused.refuse(path, off or (_UNREAD if is_json(path) else _ELSEWHERE))
+                    self._unused.mark_refused(path, off or (_UNREAD if is_json(path) else _ELSEWHERE))
             if table and table != best:
-                self._unused.note(table, _OUTRANKED)
+                self._unused.add_note(table, _OUTRANKED)
             if not (best or is_labelled) and is_auxiliary(video.removeprefix(self._folders.root or "")):
                 auxiliary.append(video)
             return best, json.dumps([text, None], ensure_ascii=False) if table and table == best else None
@@ -132,13 +132,13 @@ class Neighbours:
         if not off and files["path"].null_count < len(files):
             for note, paths in ((_AUXILIARY, auxiliary), (_SHARED, keys.shared)):
                 for path in paths:
-                    self._unused.note(path, note)
+                    self._unused.add_note(path, note)
         if tables.is_partial:  # its captions would look deleted
             self._captions = files.filter(pc.or_(files["path"].is_valid(), files["photo"]))
         if is_manifest:
             self._note_labels(own)
 
-    def plan_lines(self) -> Iterator[str]:
+    def format_plan_lines(self) -> Iterator[str]:
         """What can be said before any caption is read."""
         are_photos = np.asarray(self._captions["photo"], bool)
         if photos := are_photos.sum():
@@ -147,7 +147,7 @@ class Neighbours:
         kinds = Counter("photo" if each else "video" for each in captioned)
         for kind, count in kinds.items() if self._config.captions else ():
             yield f"captions: {counted(count, f'{kind} has', f'{kind}s have', grouped=True)} a text file or metadata"
-        yield from self.lines()
+        yield from self.format_lines()
 
     def apply(self, dataset: Path) -> None:
         """Give the complete ``dataset`` the captions as they are now, and what listing has learnt."""
@@ -163,7 +163,7 @@ class Neighbours:
             self._notes.append(f"captions: from text files for {done.from_files:,} of {samples}")
         if done.of_long_videos:
             self._notes.append(
-                f"note: {self._unused.some(done.of_long_videos)}: every sample of a long video gets this caption; "
+                f"note: {self._unused.format_first_paths(done.of_long_videos)}: every sample of a long video gets this caption; "
                 "check that it is true of each"
             )
 
@@ -171,12 +171,12 @@ class Neighbours:
         """Give the captions that are found, and remove none: a build may have searched more folders."""
         give_captions(dataset, self._captions.filter(self._captions["path"].is_valid()), self._unused, self._texts)
 
-    def lines(self) -> Iterator[str]:
+    def format_lines(self) -> Iterator[str]:
         """What was used, and what was not."""
         yield from self._notes
         if unlisted := self._folders.unlisted:
             yield f"note: {min(unlisted)} cannot be listed, so the files beside its videos are not read; fix its permissions"
-        yield from self._unused.lines(self._manifest)
+        yield from self._unused.format_lines(self._manifest)
 
     def _note_labels(self, manifest: str) -> None:
         """Name the captions that the first rows of a manifest have under another label."""
@@ -184,7 +184,7 @@ class Neighbours:
             labels = next(self._batches(["labels"]))["labels"].drop_null()[:100].to_pylist()
             rows = [json.loads(each) for each in labels if not of_table(each)]
             for name in choose_headings(sorted({key for row in rows for key in row}), rows)[0][:1]:
-                self._unused.note(
+                self._unused.add_note(
                     manifest, f"the label {name!r} is not used as the caption; run `faceloom ingest` again"
                 )
 
@@ -214,7 +214,9 @@ class Neighbours:
     def _store_details(self, dataset: Path) -> None:
         """Remember nothing of a video that was taken down."""
         with writing(dataset, "build", "build"):
-            sources = [np.unique(hash_sources(rows)) for rows in ClipTable(dataset).batches(["dataset", "source_key"])]
+            sources = [
+                np.unique(hash_sources(rows)) for rows in ClipTable(dataset).iter_batches(["dataset", "source_key"])
+            ]
             self._details.store(np.isin(self._detailed, np.concatenate([self._detailed[:0], *sources])))
 
 

@@ -56,25 +56,25 @@ class Unused:
         self._refused: dict[str, str] = {}
         self._notes: dict[str, dict[str, None]] = {}
 
-    def use(self, path: str) -> None:
+    def mark_used(self, path: str) -> None:
         """Do not name the file, unless it is refused."""
         self._used.append(hash(path))
 
-    def refuse(self, path: str, reason: str) -> None:
+    def mark_refused(self, path: str, reason: str) -> None:
         """Name the file. ``reason`` has the cause and the fix, and is one of a few texts."""
         self._refused.setdefault(path, reason)
 
-    def pardon(self, path: str) -> None:
+    def clear_refusal(self, path: str) -> None:
         """Forget a refusal, because the file has another use."""
         self._refused.pop(path, None)
 
-    def note(self, path: str, text: str) -> None:
+    def add_note(self, path: str, text: str) -> None:
         """Say something about a file that is used."""
         self._notes.setdefault(text, {})[path] = None
 
-    def lines(self, manifest: Path) -> Iterator[str]:
+    def format_lines(self, manifest: Path) -> Iterator[str]:
         """The list. A file counts as used if any column of the local ``manifest`` names it."""
-        yield from (f"note: {self.some(paths)}: {text}" for text, paths in self._notes.items())
+        yield from (f"note: {self.format_first_paths(paths)}: {text}" for text, paths in self._notes.items())
         is_left = ~np.isin(np.fromiter(map(hash, self.list_files()), np.int64), self._used)
         left = dict.fromkeys(path for path in compress(self.list_files(), is_left) if path not in self._refused)
         for text in _texts(manifest) if left else ():
@@ -94,9 +94,11 @@ class Unused:
             else:
                 others[_ending(path_or_photo)] += 1
         for reason, paths in kinds.items():
-            yield f"not used: {self.some(paths)}: {reason}"
+            yield f"not used: {self.format_first_paths(paths)}: {reason}"
         if others:
-            counts = [f"{count:,} {self._folders.shown(ending)}" for ending, count in others.most_common(_MOST_ENDINGS)]
+            counts = [
+                f"{count:,} {self._folders.format_path(ending)}" for ending, count in others.most_common(_MOST_ENDINGS)
+            ]
             files = counted(others.total(), "other file", grouped=True)
             more = ", …" * (len(others) > _MOST_ENDINGS)
             yield f"not used: {files} ({', '.join(counts)}{more}); if one is a video, give it a video's extension"
@@ -106,11 +108,11 @@ class Unused:
         owner = next((corpus for corpus in self._folders.corpora if corpus.has_table(path)), None)
         return None if owner is None else f"only `faceloom ingest {owner.dataset.name}` reads this corpus's tables"
 
-    def some(self, paths: Iterable[str]) -> str:
+    def format_first_paths(self, paths: Iterable[str]) -> str:
         """The first names, and how many there are."""
         every = list(paths)
         more = f" and {len(every) - _NAMED:,} more" if len(every) > _NAMED else ""
-        return ", ".join(map(self._folders.shown, every[:_NAMED])) + more
+        return ", ".join(map(self._folders.format_path, every[:_NAMED])) + more
 
     def list_files(self) -> Iterator[str]:
         """All but videos, hidden files, what Faceloom has written, and archives, of which the listing tells."""

@@ -41,7 +41,7 @@ class Doubts:
     threshold: Floats
 
     @classmethod
-    def of(cls, statistics: Mapping[str, Floats], samples: int, config: CurationConfig) -> "Doubts":
+    def from_statistics(cls, statistics: Mapping[str, Floats], samples: int, config: CurationConfig) -> "Doubts":
         """Judge so many ``samples`` by their ``statistics``, each ``[N]`` with NaN for what was not measured."""
         found = cls(config, np.zeros(samples), np.zeros(samples, np.int16), np.zeros(samples), np.zeros(samples))
         for number, rule in enumerate(_rules(config)):
@@ -58,7 +58,7 @@ class Doubts:
             found.value[nearer], found.threshold[nearer] = value[nearer], threshold[nearer]
         return found
 
-    def words(self, row: int) -> tuple[str, str] | None:
+    def describe_sample(self, row: int) -> tuple[str, str] | None:
         """The fault that the sample ``row`` comes near, and its value beside the limit; None if it is not near any."""
         if self.share[row] < _WORTH_SAYING:
             return None

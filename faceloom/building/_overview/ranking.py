@@ -22,12 +22,12 @@ def rank_samples(table: SampleTable, samples: pa.Table) -> pa.Table:
     ids = []
     count = 0
     known = {name: np.empty(len(samples)) for name in sorted(statistics_of(config).intersection(table.schema.names))}
-    for batch in table.batches(["clip_id", *known], "not_dropped"):
+    for batch in table.iter_batches(["clip_id", *known], "not_dropped"):
         for name, values in known.items():
             values[count : count + len(batch)] = np.asarray(batch[name], np.float64)
         ids += batch["clip_id"].chunks
         count += len(batch)
-    doubts = Doubts.of({name: known.pop(name)[:count] for name in list(known)}, count, config)
+    doubts = Doubts.from_statistics({name: known.pop(name)[:count] for name in list(known)}, count, config)
     shown = np.ones(len(samples), bool)
     places = samples.select(_BY_TIME)
     if count < len(samples):

@@ -78,7 +78,7 @@ class Overview:
         given = [[each.checksum for each in self.table.sources.measures], sorted(kept_out(self._dataset).keys)]
         return self._remember("review_ranking", given, lambda: rank_samples(self.table, samples()))
 
-    def read_fates(self, export: Path, record: ExportRecord) -> pa.Table:
+    def read_export_outcomes(self, export: Path, record: ExportRecord) -> pa.Table:
         """See :func:`list_fates`."""
         chooses = record.selection is not None or record.where is not None
         given = [chooses, _list_versions(fragment_path(export, 0).parent)]
@@ -116,8 +116,8 @@ def _store(dataset: Path, name: str) -> None:
     overview = Overview(dataset, stores=True)
     if name == "ranking":
         overview.read_ranking(overview.read_samples)
-    elif (export := Beside.of(dataset).export) is not None:
-        overview.read_fates(export, read_record(export))
+    elif (export := Beside.from_dataset(dataset).export) is not None:
+        overview.read_export_outcomes(export, read_record(export))
 
 
 def _count_samples(record: DatasetRecord) -> int:

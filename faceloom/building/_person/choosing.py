@@ -40,7 +40,7 @@ class Choice:
     told: Sequence[str] = ()
     refusal: UserError | None = None
 
-    def lines(self) -> Sequence[str]:
+    def get_lines_or_raise(self) -> Sequence[str]:
         """What is told. Raises the refusal."""
         if self.refusal is not None:
             raise self.refusal
@@ -103,9 +103,9 @@ class _Search:
 
     def everybody(self) -> list[str]:
         """The ids of all who are wanted."""
-        found = [self._called(each, "nobody has this id now") for each in self.wanted.ids]
-        found += [self._called(each, "no clip with this name shows one face alone") for each in self.wanted.names]
-        found += [self._called(each, "nobody in this footage has this name now") for each in self.wanted.given]
+        found = [self._find_by_name(each, "nobody has this id now") for each in self.wanted.ids]
+        found += [self._find_by_name(each, "no clip with this name shows one face alone") for each in self.wanted.names]
+        found += [self._find_by_name(each, "nobody in this footage has this name now") for each in self.wanted.given]
         named = {person for some in found for person in some}
         for some in found:
             self._refuse_skipped(some)
@@ -118,7 +118,7 @@ class _Search:
             found += [self._in_photos(matcher, *each, named) for each in self.wanted.photos.items()]
         return sorted({person for some in found for person in some})
 
-    def _called(self, who: str, why_not: str) -> list[str]:
+    def _find_by_name(self, who: str, why_not: str) -> list[str]:
         if found := people_called(self.people, who):
             return found
         raise UserError(f"--person {who}: {why_not}; give a photo, or {self._listing}")
@@ -152,7 +152,9 @@ class _Search:
         usual = max(votes, key=votes.count, default="")
         if 2 * votes.count(usual) > len(photos):
             strays = [
-                photo for photo, taken in clear if taken and all(matcher.differ(usual, each.person) for each in taken)
+                photo
+                for photo, taken in clear
+                if taken and all(matcher.are_different_people(usual, each.person) for each in taken)
             ]
             self.notes.extend(unused_note(photo, given) for photo in strays)
             photos = [photo for photo in photos if photo not in strays]

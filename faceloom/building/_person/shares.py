@@ -40,12 +40,12 @@ class Shares:
 def shares_of(dataset: Path, people: pa.Table) -> Shares:
     """Count the complete ``dataset``. Raises :class:`UserError` if its ledger cannot be read."""
     clips = ClipTable(dataset, range(DatasetRecord.load(dataset).manifest.blocks))
-    in_photos = clips.replaced.without(people.filter(pc.equal(people["t1_s"], PHOTO_S)))
+    in_photos = clips.replaced.drop_replaced(people.filter(pc.equal(people["t1_s"], PHOTO_S)))
     shares = Shares(Counter(), Counter(), Counter(), {})
     for lane in in_photos.select(["person", "clip_id"]).to_pylist():
         shares.photos.setdefault(lane["person"], []).append(lane["clip_id"])
     people, parts = people.select(["clip_id", "lane", "t0_s", "track", "person"]), people["part"].to_numpy()
-    blocks = (rows for _, rows in clips.blocks(_COLUMNS))
+    blocks = (rows for _, rows in clips.iter_blocks(_COLUMNS))
     for first in range(0, len(clips.parts), VOLUME_BLOCKS):
         ledger = joined(islice(blocks, VOLUME_BLOCKS))
         lanes = people.filter((first <= parts) & (parts < first + VOLUME_BLOCKS))

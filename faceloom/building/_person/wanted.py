@@ -60,14 +60,14 @@ class Wanted:
     """The names that are a reviewer's, and not of the user's list."""
 
     @classmethod
-    def of(
+    def from_request(
         cls, request: Request, config: CurationConfig, manifest: Path, reused: Sequence[Path], *, downloads: bool
     ) -> "Wanted":
         """Look up what ``request`` names: in ``manifest``, among the people of its dataset or the ``reused`` one, or on disk.
 
         Without ``downloads``, photos are read only if the networks are here. Raises :class:`UserError`.
         """
-        is_new = request.begun_with() is None
+        is_new = request.read_stored_settings() is None
         if is_new and config.people.photos:
             raise UserError("people.photos is set by --person; give the photos to that")
         if not request.person:
@@ -96,7 +96,7 @@ class Wanted:
         faces = {photo.sha256: photo.embedding for photo in read}
         return cls(request, ids, names, photos, faces, skips_at, notes, given)
 
-    def fitted(self, config: CurationConfig) -> CurationConfig:
+    def apply_to_config(self, config: CurationConfig) -> CurationConfig:
         """``config`` with the photos of a build that skips other people, if this request has them."""
         begins = {"photos": tuple(sorted(self.faces)), "max_photo_distance": self.skips_at}
         people = config.people.model_copy(update=begins if self.skips_at else {})
@@ -114,7 +114,7 @@ class Wanted:
                 f"give the same to --person again; for somebody else, {start_again(self.request)}"
             )
 
-    def in_words(self, config: CurationConfig) -> str:
+    def describe(self, config: CurationConfig) -> str:
         """For the plan."""
         skipped = "; faces that are far from the photos are skipped" if config.people.photos else ""
         return ", ".join(map(str, self.request.person)) + skipped

@@ -63,7 +63,7 @@ class Asking:
         self._again = again
         self.blocks = DatasetRecord.load_complete(root).manifest.blocks
         self.open: dict[int, dict[str, Caption]] = {}
-        self._unwanted = set(unwanted(SampleTable(root).left_out()).to_pylist())
+        self._unwanted = set(unwanted(SampleTable(root).read_left_out()).to_pylist())
         self._answers: dict[str, str | None] = {}
         self._failures = Failures()
 

@@ -85,7 +85,7 @@ class Captioner:
         self._server: sources.CaptionSource | None = None
 
     @property
-    def must_be_fetched(self) -> bool:
+    def needs_download(self) -> bool:
         """Whether :meth:`check` would download it."""
         return not _is_address(self.given) and hub.is_id(self.given) and hub.cached(self.given) is None
 
@@ -117,7 +117,7 @@ class Captioner:
 
         connect(address)
         with progress_display(console, "asking the captioner") as report:
-            ModelRunner(root, self.given, self.question, None, report).carry_out(work, sizes)
+            ModelRunner(root, self.given, self.question, None, report).run_workload(work, sizes)
 
     @property
     def _url(self) -> str:

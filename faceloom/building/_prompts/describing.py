@@ -40,7 +40,7 @@ def describe(root: Path, part: int, samples: Sequence[Sample], view: View) -> It
     """One result for each of these ``samples``: the error if it is damaged."""
     if not samples:
         return
-    (ledger,) = ClipTable(root, [part]).samples(["of_clip"])
+    (ledger,) = ClipTable(root, [part]).iter_samples(["of_clip"])
     clips = {row["clip_id"]: row.get("of_clip") or row["clip_id"] for row in ledger.to_pylist()}
     analysis = open_analysis(root, part)
     try:
@@ -63,11 +63,11 @@ def describe_fields(
 ) -> Described:
     """Describe the sample with these decoded ``fields``."""
     meta = fields["meta.json"]
-    seconds = view.seconds(meta)
+    seconds = view.get_duration_s(meta)
     crop = view.find_crop(meta)
     motion = find_motion(fields, seconds, fetch_analysis)
     voice = voice_in(meta, seconds, said, motion.lips_hz)
-    shot = None if crop is None else motion.name_shot(meta["statistics"]["face_height_px"], crop)
+    shot = None if crop is None else motion.classify_framing(meta["statistics"]["face_height_px"], crop)
     return Described(sentence(motion, shot, voice), _HEARD[voice], meta)
 
 

@@ -33,11 +33,11 @@ def inherit_captions(dataset: Path, earlier: Path) -> list[str]:
     replaced = read_replaced(earlier)
     if not (given := _read_given(earlier, replaced)):
         return []
-    samples = read_replaced(dataset).without(read_samples(dataset))
+    samples = read_replaced(dataset).drop_replaced(read_samples(dataset))
     renaming = Renaming(earlier, dataset)
     given = [each for each in given if not renaming.is_other_video((each[0]["dataset"], each[0]["source_key"]))]
     found = _match_places(given, samples, renaming)
-    of_sources = _captions_of_sources(given, replaced.without(read_samples(earlier)), renaming)
+    of_sources = _captions_of_sources(given, replaced.drop_replaced(read_samples(earlier)), renaming)
     by_part: dict[int, dict[str, Caption | None]] = defaultdict(dict)
     for number, row in enumerate(samples.select(["clip_id", "part", "dataset", "source_key"]).to_pylist()):
         if (source := (row["dataset"], row["source_key"])) in of_sources:
@@ -71,7 +71,7 @@ def _read_given(earlier: Path, replaced: Replaced) -> _Given:
     for some in (parts[at : at + VOLUME_BLOCKS] for at in range(0, len(parts), VOLUME_BLOCKS)):
         stored = by_clip(captions.read_table(some))
         if own := clean_captions({clip: each for clip, each in stored.items() if not _is_remade(each)}):
-            rows = replaced.without(read_samples(earlier, some)).to_pylist()
+            rows = replaced.drop_replaced(read_samples(earlier, some)).to_pylist()
             given += [(row, own[row["clip_id"]]) for row in rows if row["clip_id"] in own]
     return given
 
@@ -81,8 +81,8 @@ def _match_places(given: _Given, samples: pa.Table, renaming: Renaming) -> dict[
     places = Places(samples)
     best = dict[int, tuple[float, Caption]]()
     for old, caption in given:
-        for place in renaming.places((place_of(old, old["clip_id"]),)):
-            for row in places.at(place).tolist():
+        for place in renaming.rename_face_spans((place_of(old, old["clip_id"]),)):
+            for row in places.find_overlapping(place).tolist():
                 starts, ends = np.array([[place.t0_s, places.t0_s[row]], [place.t1_s, places.t1_s[row]]], float)
                 shared_s = float(
                     np.nan_to_num(ends.min() - starts.max(), nan=np.inf)
@@ -103,6 +103,6 @@ def _captions_of_sources(given: _Given, before: pa.Table, renaming: Renaming) ->
     for source, captions in by_source.items():
         is_whole = len(captions) == sizes[source] > 1 and len(set(captions)) == 1 and captions[0].source == "table"
         found[source] = captions[0] if is_whole else None
-        for name in set(renaming.names(source)) - sizes.keys():
+        for name in set(renaming.get_current_names(source)) - sizes.keys():
             found[name] = found[source]
     return found

@@ -21,7 +21,7 @@ _SHAPES = {"points": (478, 3), "blendshapes": (52,), "pose": (4, 4)}
 def find_motion(fields: Mapping[str, Any], seconds: float, fetch_analysis: Callable[[], Tables]) -> _Motion:
     """The first ``seconds`` from the start of a sample, as far as it and the analysis of its clip know them."""
     meta = fields["meta.json"]
-    own = _Motion.of(fields.__getitem__)
+    own = _Motion.from_fields(fields.__getitem__)
     times_s = np.array(meta["pts_s"][: meta["n_valid"]])
     end_s = times_s[0] + seconds + _SAME_S
     if end_s < times_s[-1] + 1 / own.fps:
@@ -50,7 +50,7 @@ def open_analysis(root: Path, part: int) -> Callable[[str], Tables]:
         except AnalysisError:  # a dataset works without it
             return None
 
-    return lru_cache(maxsize=1)(lambda clip_id: block.of_clip(clip_id) if (block := load()) else {})
+    return lru_cache(maxsize=1)(lambda clip_id: block.read_clip_tables(clip_id) if (block := load()) else {})
 
 
 def _arrays(table: pa.Table, row: int) -> dict[str, np.ndarray]:

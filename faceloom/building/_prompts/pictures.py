@@ -41,7 +41,7 @@ class _Footage:
         with self._lock:
             self._opener = self._opener or Opener(view.storage, _COPIES)
             with self._opener.open(source) as (opened, _):
-                whole = on_timeline(view.extend(meta), opened)
+                whole = on_timeline(view.extend_meta(meta), opened)
                 probed = as_curated(opened, whole)
                 shown = shown_frames(probed, whole, view.fps, view.lengths[0])
                 shown = shown[: max(each for each in view.lengths if each <= len(shown))]
@@ -51,7 +51,7 @@ class _Footage:
                     self._reframer = self._reframer or Reframer(view.shapes)
                     points = dequantise(sample.field("landmarks.u16.npy")[: meta["n_valid"]])
                     times_s = np.array(on_timeline(meta, opened)["pts_s"][: meta["n_valid"]])
-                    crop, _ = self._reframer.frame(probed, shown, view.fps, points, times_s, whole)
+                    crop, _ = self._reframer.choose_crop(probed, shown, view.fps, points, times_s, whole)
                 frames = (render_window(frame, crop) for frame in FrameReader(probed).frames(_spread(shown)))
                 # A local file is decoded after the turn, but a copy may be gone by then.
                 return frames if probed.path == source.clip.path else list(frames)
@@ -80,7 +80,9 @@ def read_pictures(sample: Sample, meta: dict[str, Any], source: Judged, view: Vi
             logger.warning("%s: the captioner sees only the sample: %s", sample.clip_id, error)
         except (FetchError, OSError) as error:
             raise UserError(str(error)) from None
-    frames = int((np.array(meta["pts_s"][: meta["n_valid"]]) - meta["pts_s"][0] <= view.seconds(meta) + 1e-3).sum())
+    frames = int(
+        (np.array(meta["pts_s"][: meta["n_valid"]]) - meta["pts_s"][0] <= view.get_duration_s(meta) + 1e-3).sum()
+    )
     x0, x1 = meta["valid_x0x1"]
     return [Image.fromarray(frame) for frame in _spread(decode_video(sample.field("video.mp4"))[:frames, :, x0:x1])]
 

@@ -62,26 +62,28 @@ class Prompts:
             for option in (each for each in ("caption", "trigger") if each not in given):
                 given[option], *others = {getattr(each, option) for each in records}
                 if others:
-                    raise UserError(f"{request.origins} differ in their --{option}; give one for this build, or `none`")
+                    raise UserError(
+                        f"{request.reused_build_names} differ in their --{option}; give one for this build, or `none`"
+                    )
         self._active = new or before is not None or bool(given)
         self._record = (before or PromptsRecord()).model_copy(update=given)
         name = self._record.captioner
         self._captioner = None if name is None else Captioner(name, trigger=self._record.trigger is not None)
         self._asked = self._captioner.fingerprint if self._captioner else None
 
-    def in_words(self) -> str | None:
+    def describe(self) -> str | None:
         """For the plan."""
         if not self._active:
             return None
         words = "the text of --caption" if self._record.caption else "measured"
         if self._captioner is not None:
-            words = f"from {self._captioner.given}{' (to be downloaded)' * self._captioner.must_be_fetched}"
+            words = f"from {self._captioner.given}{' (to be downloaded)' * self._captioner.needs_download}"
         trigger = f"; trigger: {self._record.trigger}" if self._record.trigger else ""
         return f"{words}, unless you have a caption{trigger}"
 
     def check(self, *, downloads: bool = True) -> None:
         """Refuse a captioner that cannot be used, as far as that is known without ``downloads``."""
-        if self._captioner is not None and (downloads or not self._captioner.must_be_fetched):
+        if self._captioner is not None and (downloads or not self._captioner.needs_download):
             self._captioner.check()
 
     def prepare(self, view: View | None, committed: Collection[int]) -> Captioning | None:
@@ -125,7 +127,7 @@ class Prompts:
                 with writing(self._root, "build", "captions"):
                     catalogue_captions(self._root)
 
-    def lines(self) -> Iterator[str]:
+    def format_lines(self) -> Iterator[str]:
         """Where the prompts are from."""
         if self._active or self._request.target is not None:
             yield from summary_lines(self._root)

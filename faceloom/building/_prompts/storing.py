@@ -58,7 +58,7 @@ def stand_ins(
 
 def find_unsettled(root: Path, parts: Sequence[int], given: str | None) -> Iterator[int]:
     """The parts whose captions :func:`stand_ins` may change, unless it is to redescribe or forget. Reads no sample."""
-    samples = ClipTable(root, parts).samples(["labels"])
+    samples = ClipTable(root, parts).iter_samples(["labels"])
     for part, kept, stored in zip(parts, samples, StoredCaptions(root).read(parts), strict=True):
         captions = NO_CAPTIONS if stored is None else stored
         if not _is_settled(kept, captions.take(pc.index_in(kept["clip_id"], captions["clip_id"])), given):

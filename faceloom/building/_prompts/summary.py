@@ -29,7 +29,7 @@ def summary_lines(root: Path) -> Iterator[str]:
     sources = Counter[str]()
     different = []
     unanswered = 0
-    for batch in table.batches(COLUMNS):
+    for batch in table.iter_batches(COLUMNS):
         different.append(np.fromiter(map(hash, batch["caption"].unique().to_pylist()), np.int64))
         for origin, samples in map(dict.values, batch["caption_from"].value_counts().to_pylist()):
             if origin is None:

@@ -32,7 +32,7 @@ class View:
     storage: StorageConfig = field(default_factory=StorageConfig)
 
     @classmethod
-    def of(cls, request: Request, options: ExportOptions | None, config: CurationConfig) -> "View":
+    def from_request(cls, request: Request, options: ExportOptions | None, config: CurationConfig) -> "View":
         """That of the export that ``request`` asks for with these ``options``, or else of the one that the build has."""
         if request.target is not None and options is not None:
             target = options.make_target(request.target)
@@ -46,28 +46,28 @@ class View:
         else:
             return cls()
         shapes = None if crops is None else Shapes(crops, config)
-        crop = "sample" if shapes is None else "framed" if shapes.stored else None
+        crop = "sample" if shapes is None else "framed" if shapes.matches_curation else None
         return cls(tuple(map(target.written, lengths)), target.fps, crop, None if crop else shapes, config.storage)
 
-    def seconds(self, meta: dict[str, Any]) -> float:
+    def get_duration_s(self, meta: dict[str, Any]) -> float:
         """From the first to the last frame of the clip, for the sample with this ``meta.json``."""
-        own = self.extend(meta)
+        own = self.extend_meta(meta)
         lasts_s = float(own.get("last_pts_s", own["pts_s"][own["n_valid"] - 1]) - own["pts_s"][0])
         spans = [(frames - 1) / self.fps for frames in self.lengths]
         return max((each for each in spans if each <= lasts_s + _SLACK_S), default=lasts_s)
 
     def find_crop(self, meta: dict[str, Any]) -> list[int] | None:
         """x, y, width and height of the clip's crop in the source; None if it is not chosen yet."""
-        own = self.extend(meta)
+        own = self.extend_meta(meta)
         return None if self.crop is None else list((own["framed"] if self.crop == "framed" else own)["crop_xywh"])
 
     def is_in_sample(self, meta: dict[str, Any]) -> bool:
         """Whether the sample's video shows the whole crop and span of the clip."""
-        if self.crop is None or self.extend(meta) is not meta:
+        if self.crop is None or self.extend_meta(meta) is not meta:
             return False
         return self.crop == "sample" or bool(meta["framed"]["crop_xywh"][2] <= meta["crop_xywh"][2])
 
-    def extend(self, meta: dict[str, Any]) -> dict[str, Any]:
+    def extend_meta(self, meta: dict[str, Any]) -> dict[str, Any]:
         """``meta`` with the crop and the times of the window that the clip is cut from."""
         return long_enough(meta, self.fps, self.lengths[-1]) if self.lengths else meta
 
@@ -77,4 +77,4 @@ def _find_export(dataset: Path) -> Path | None:
         return None
     from faceloom._takedown.beside import Beside  # imports DuckDB
 
-    return Beside.of(dataset).export
+    return Beside.from_dataset(dataset).export

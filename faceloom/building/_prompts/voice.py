@@ -25,7 +25,7 @@ def voice_in(meta: dict[str, Any], seconds: float, said: Transcript | None, lips
     lips_talk = lips_hz >= _TALK_HZ
     if said is not None:
         heard_s = start_s - meta.get("audio_moved_ms", 0) / 1000
-        if said.between(heard_s, heard_s + seconds).understood == "":
+        if said.between(heard_s, heard_s + seconds).reliable_text == "":
             return None
     speaking_s = statistics.get("speaker_speaking_s")
     listening_s = statistics.get(LISTENING_COLUMN)

@@ -22,7 +22,7 @@ def audio_lines(dataset: Path) -> Iterator[str]:
     unused: dict[str, str] = {}
     raised = 0
     most = (0.0, "")
-    for batch in ClipTable(dataset).batches(["outcome", "source_key", "audio_unused", "audio_gain_db"]):
+    for batch in ClipTable(dataset).iter_batches(["outcome", "source_key", "audio_unused", "audio_gain_db"]):
         if "audio_unused" not in batch.column_names:
             continue
         for row in batch.filter(pc.is_valid(batch["audio_unused"])).to_pylist():
@@ -52,7 +52,7 @@ def describe_music(dataset: Path, config: CurationConfig) -> list[str]:
 def _count_music(table: SampleTable) -> Iterator[str]:
     if MUSIC_COLUMN not in table.schema.names or not pa.types.is_floating(table.schema.field(MUSIC_COLUMN).type):
         return
-    batches = table.batches([MUSIC_COLUMN], "stored")
+    batches = table.iter_batches([MUSIC_COLUMN], "stored")
     if found := sum(len(batch.filter(pc.field(MUSIC_COLUMN) > LEAST_MUSIC)) for batch in batches):
         yield (
             f"note: music plays in {found:,} of {counted(table.count('stored'), 'sample', grouped=True)}; to leave "

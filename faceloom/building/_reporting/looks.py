@@ -45,7 +45,7 @@ def generated_lines(dataset: Path) -> Iterator[str]:
     samples = 0
     photos = 0
     example = ""
-    for batch in ClipTable(dataset).batches(["outcome", "rule", "source_key", GENERATED]):
+    for batch in ClipTable(dataset).iter_batches(["outcome", "rule", "source_key", GENERATED]):
         if GENERATED in batch.column_names:
             is_used = (pc.field("outcome") == "kept") | (pc.field("rule") == PHOTO)
             if len(found := batch.filter(is_used & (pc.field(GENERATED) == 1))):
@@ -87,7 +87,7 @@ def _count(dataset: Path, column: str, matches: Callable[[np.ndarray], np.ndarra
     count = 0
     samples = 0
     example = ""
-    for batch in ClipTable(dataset).batches(["outcome", "source_key", column]):
+    for batch in ClipTable(dataset).iter_batches(["outcome", "source_key", column]):
         kept = batch.filter(pc.equal(batch["outcome"], "kept"))
         samples += len(kept)
         if column in kept.column_names and len(found := kept.filter(matches(np.asarray(kept[column], float)))):

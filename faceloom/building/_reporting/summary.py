@@ -43,7 +43,7 @@ def count_yield(request: Request, exported: Exported, stills: int = 0, reused: S
     """Count the complete dataset, and bring its inventory and its card up to date."""
     table = SampleTable(request.dataset)
     of_tars = record_contents(table, exported=request.target is not None)
-    old = table.sources.barred.filter(table.sources.replaced.among(table.sources.barred))
+    old = table.sources.barred.filter(table.sources.replaced.is_replaced(table.sources.barred))
     of_old = [f"note: exports and training leave out {describe_barred(old)}"] if len(old) else []
     result = replace(result_of(request, exported.clips), stills=stills)
     retry = ["note: to try the failed clips again, add --retry-failed"] if may_retry(result) else []
@@ -83,8 +83,8 @@ def inspect_samples(setup: Setup) -> SampleNotes:
     picture = [*looks, *drawn_lines(dataset, setup.config)]
     audio = [*audio, *describe_music(dataset, setup.config)]
     picture += remember(dataset, "steps", lambda: [*uneven_lines(dataset, setup.config.export)])
-    not_reused = [note for each in setup.earlier for note in each.notes_on_left()]
-    return SampleNotes(voices, [*picture, *audio], [*setup.prompts.lines(), *not_reused])
+    not_reused = [note for each in setup.earlier for note in each.describe_uninherited()]
+    return SampleNotes(voices, [*picture, *audio], [*setup.prompts.format_lines(), *not_reused])
 
 
 def _count_other_voices(dataset: Path) -> str | None:

@@ -20,9 +20,9 @@ class SecondCut:
     report: SelectionReport
     command: str | None
 
-    def lines(self) -> list[str]:
+    def format_lines(self) -> list[str]:
         """The same as text."""
-        return [*self.report.lines(), *([f"to build it: {self.command}"] if self.command else [])]
+        return [*self.report.format_lines(), *([f"to build it: {self.command}"] if self.command else [])]
 
 
 def foresee(dataset: Path, asked: Recipe, hours: float, limit: int, samples: Path | None) -> SecondCut | None:
@@ -42,7 +42,7 @@ def foresee(dataset: Path, asked: Recipe, hours: float, limit: int, samples: Pat
         return None
     if not (reshaped or asked.config or asked.overrides or samples):
         return None
-    beside = Beside.of(dataset)
+    beside = Beside.from_dataset(dataset)
     recipe = None
     is_build = beside.manifest is not None and (beside.export is not None or not was.export.seconds)
     if reshaped or asked.config or is_build:
@@ -52,7 +52,7 @@ def foresee(dataset: Path, asked: Recipe, hours: float, limit: int, samples: Pat
         recipe = changed(recipe, asked.target, asked.frames, asked.size, asked.framing, asked.overrides)
     config = reconfigured(was, None, asked.overrides) if recipe is None else settings_of(recipe, was)
     same_pieces = config.video.piece_s == was.video.piece_s and config.video.piece_frames in (0, was.video.piece_frames)
-    if not (same_pieces and config._every_second):
+    if not (same_pieces and config._fills_shots):
         if reshaped or samples is not None:
             raise UserError("the stored analysis says nothing about other pieces, or about a clip's best windows")
         return None

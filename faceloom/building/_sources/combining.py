@@ -47,7 +47,7 @@ def combine_manifests(request: Request, out: Path, *, is_new: bool) -> list[Part
             _refuse_shared_sources(first, second)
     for part in parts if is_new else ():
         _refuse_absent_footage(part.manifest)
-    write_batches((rows.cast(SCHEMA) for part in parts for _, rows in part.manifest._rows()), out)
+    write_batches((rows.cast(SCHEMA) for part in parts for _, rows in part.manifest._iter_row_batches()), out)
     return parts
 
 
@@ -76,14 +76,18 @@ def _open_part(path: Path) -> Part:
             )
         raise UserError(f"only manifests can be built together, and {path} is not one; {remedy}")
     manifest = open_manifest(path)
-    datasets = (name for _, rows in manifest._rows(None, ["dataset"]) for name in rows["dataset"].unique().to_pylist())
+    datasets = (
+        name
+        for _, rows in manifest._iter_row_batches(None, ["dataset"])
+        for name in rows["dataset"].unique().to_pylist()
+    )
     return Part(manifest, frozenset(datasets), hash_listed(manifest))
 
 
 def _refuse_shared_sources(first: Part, second: Part) -> None:
     """Two files under one dataset and key would share their ids, decisions and takedowns."""
     if (is_shared := np.isin(second.sources, first.sources)).any():
-        clip = next(second.manifest._chosen(is_shared))
+        clip = next(second.manifest._iter_chosen_clips(is_shared))
         raise UserError(
             f"{first.manifest.path} and {second.manifest.path} both list {_printable(f'{clip.dataset}/{clip.source_key}')}; "
             f"list each video in one manifest, or, if one is another corpus, {_OWN_NAME}"

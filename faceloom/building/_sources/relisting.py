@@ -56,7 +56,7 @@ class Relisting:
         self._was_out = among(self._clips["clip_id"], Replaced(plan.out, plan.record).unlisted_ids)
         self._is_out = self._was_out & ~is_listed
         self._stays = np.zeros(len(is_listed), bool)
-        is_whole = plan._listed.count(request.limit) == plan._listed.clips
+        is_whole = plan._original_manifest.count(request.limit) == plan._original_manifest.clips
         if by_list and is_whole and request.footage.absolute() != request.manifest.absolute():
             present = pa.array(hash_listed(plan.manifest))
             for footage, own in (sources.by_manifest or {request.footage: present}).items():
@@ -69,7 +69,7 @@ class Relisting:
         self._clips = self._clips.filter(differs)
         self._was_out, self._is_out, self._stays = self._was_out[differs], self._is_out[differs], self._stays[differs]
 
-    def count(self) -> dict[str, int]:
+    def count_changes(self) -> dict[str, int]:
         """The numbers of clips, for ``--plan``."""
         return {
             "relabelled": sum(map(len, self._labels.values())),
@@ -77,7 +77,7 @@ class Relisting:
             "listed again": int((self._was_out & ~self._is_out).sum()),
         }
 
-    def lines(self) -> Iterator[str]:
+    def describe_changes(self) -> Iterator[str]:
         """Name the sources of the clips that differ."""
         labels = {clip: new for own in self._labels.values() for clip, new in own.items()}
         relabelled = self._clips.filter(pc.is_in(self._clips["clip_id"], pa.array(list(labels), pa.string())))
@@ -162,7 +162,7 @@ def _read_listed(plan: CurationPlan, *, with_paths: bool) -> pa.Table:
     """The pieces, as far as they are compared: none for a new dataset, and paths only for a list."""
     tables = [CLIPS.empty_table()]
     is_new = plan._before is None and not plan.done
-    for _, batch in () if is_new else plan.manifest._rows(plan.limit, CLIPS.names):
+    for _, batch in () if is_new else plan.manifest._iter_row_batches(plan.limit, CLIPS.names):
         rows = pa.table(batch).select(CLIPS.names).cast(CLIPS)
         tables.append(rows if with_paths else with_columns(rows, path=pa.nulls(len(rows))))
     return pa.concat_tables(tables)

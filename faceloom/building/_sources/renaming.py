@@ -218,4 +218,4 @@ def write_renamed(manifest: Manifest, names: pa.Table, path: Path) -> None:
         table = table.filter(own["source"].is_valid())
         return _with_ids({name: table[name].combine_chunks() for name in SCHEMA.names})
 
-    write_batches((rename(rows) for _, rows in manifest._rows()), path)
+    write_batches((rename(rows) for _, rows in manifest._iter_row_batches()), path)

@@ -74,7 +74,7 @@ class Comparison:
     by_manifest: dict[Path, pa.ChunkedArray]
     """If several manifests are given: the sources of each, as the dataset names them."""
 
-    def store(self, seen: pa.Table) -> None:
+    def store_listing(self, seen: pa.Table) -> None:
         """Remember the listing. The caller holds a lease."""
         if not seen.equals(self.stored):
             write_table(self.dataset / SOURCES_NAME, seen)
@@ -100,7 +100,7 @@ def compare_sources(
     manifest, listed, lines = _rename(path, [*known, (_with_forgotten(request, judged), seen)], receipts, contents)
     was = look_up(judged, listed["source"])
     last = look_up(seen, listed["source"])
-    numbers = Numbers(revisions).of_sources(np.asarray(listed["source"]))
+    numbers = Numbers(revisions).get_source_revisions(np.asarray(listed["source"]))
     counts = np.asarray(listed["row"]) < manifest.count(request.limit)
 
     asked = with_columns(listed, revision=numbers, stamp=null_unless(counts, listed["stamp"]))

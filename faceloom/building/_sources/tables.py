@@ -34,7 +34,9 @@ def list_sources(manifest: Manifest) -> pa.Table:
     The stamp covers the file's name without its folder, and its audio file. It is null if the storage gives no version.
     A list may give the clips of one source several files. Such a path is null, so it is neither compared nor followed.
     """
-    clips = pa.Table.from_batches(batch for _, batch in manifest._rows(None, [*NAMES, *PATHS, "t0_s", "t1_s"]))
+    clips = pa.Table.from_batches(
+        batch for _, batch in manifest._iter_row_batches(None, [*NAMES, *PATHS, "t0_s", "t1_s"])
+    )
     sources = hash_sources(clips)
     first = np.sort(np.unique(sources, return_index=True)[1])
     rows = with_columns(keep_rows(clips, first), source=sources[first], row=first)
@@ -94,7 +96,7 @@ def read_judged(dataset: Path, revisions: Sequence[_Revision]) -> pa.Table:
     each = each.sort_by("row_min")
     first = keep_rows(rows.select([*_OF_SOURCE, "part"]), np.asarray(each["row_min"]))
     originals = pc.index_in(hash_originals(first), each["source"])
-    numbers = pa.array(Numbers(revisions).of_sources(np.asarray(each["source"])))
+    numbers = pa.array(Numbers(revisions).get_source_revisions(np.asarray(each["source"])))
     orphaned = flags(pc.greater(numbers.take(originals), numbers))
     orphaned &= flags(pc.greater(originals, np.arange(len(each))))
     return with_columns(

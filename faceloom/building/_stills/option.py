@@ -36,7 +36,7 @@ def refuse_stills(request: Request, config: CurationConfig) -> None:
         raise UserError("--stills and --control cannot be combined, because a picture has no control video")
     for name, is_on in {"people.find": config.people.find, "run.store_analysis": config.run.store_analysis}.items():
         if not is_on:
-            remedy = "leave that setting on" if request.begun_with() is None else start_again(request)
+            remedy = "leave that setting on" if request.read_stored_settings() is None else start_again(request)
             raise UserError(f"--stills needs {name}=true; {remedy}")
 
 

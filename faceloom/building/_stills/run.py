@@ -105,7 +105,7 @@ class _Update:
         retries = wishes.retry_failed or is_spoilt
         notes = {} if retries or not self._wanted else notes
         self._searched, self._compared = (set(notes.get(key, b"").decode().split()) for key in (_SEARCHED, _COMPARED))
-        current = read_replaced(dataset).without(self._cast.people)
+        current = read_replaced(dataset).drop_replaced(self._cast.people)
         files = file_names(dataset / STILLS_FOLDER)
         self._rows = [
             row
@@ -119,7 +119,7 @@ class _Update:
 
     def search(self, address: str | None) -> None:
         """Try frames and photos for everybody who needs some."""
-        needs = [need for need in self._cast.find_needs(self._table()) if need.stamp not in self._searched]
+        needs = [need for need in self._cast.find_shortfalls(self._table()) if need.stamp not in self._searched]
         if not needs:
             return
         photos = {row["lane_id"]: row for row in self._rows if row["time_s"] is None and not row["file"]}
@@ -136,7 +136,7 @@ class _Update:
             if time.monotonic() - begun_s > due_s:
                 self._save()
                 due_s = _SAVE_GROWTH * (time.monotonic() - begun_s) + _SAVE_EVERY_S
-        self._searched = {need.stamp for need in self._cast.find_needs(self._table())}
+        self._searched = {need.stamp for need in self._cast.find_shortfalls(self._table())}
 
     def reject_alike(self) -> bool:
         """A merge or a new photo brings together stills that no search has compared. Returns whether any had to go."""

@@ -47,7 +47,7 @@ def list_folders(
             yield report_fault(path, target, describe_absence(folder))
         else:
             rows = find_videos(folder, reader)
-            yield Listing._of(rows, reader, asked or found.lengths, target.fps, Path(), found.bucket)
+            yield Listing._from_lengths(rows, reader, asked or found.lengths, target.fps, Path(), found.bucket)
 
 
 def _collect(found: Iterator[Folder | Fault], target: Target) -> list[Folder | Fault]:

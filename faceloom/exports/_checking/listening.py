@@ -43,7 +43,7 @@ class Heard:
         self.energy += float(np.square(sound).sum()) / len(sound)
         self.mixed_energy += float(np.square(sound.mean(axis=0)).sum())
 
-    def fault(self, column: str) -> Fault | None:
+    def find_level_fault(self, column: str) -> Fault | None:
         """What is wrong with its level."""
         if self.peak <= SILENCE:
             return Fault(f"{column} is silent", _MUTE, "use the track with the voice, or delete the row")

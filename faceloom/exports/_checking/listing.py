@@ -36,7 +36,7 @@ class Listing:
     """Whether a row may name an image in place of a video."""
 
     @classmethod
-    def _of(
+    def _from_lengths(
         cls, rows: Iterator[Row], target: Target, lengths: Lengths, fps: float, root: Path, bucket: Bucket | None = None
     ) -> "Listing":
         return cls(rows, target, lengths[0], fps, root, bucket, lengths[1:])

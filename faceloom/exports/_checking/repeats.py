@@ -48,7 +48,7 @@ def share_in(path: Path, frames: int, fps: float) -> float:
     probed = probe(str(path))
     finder = ChangeFinder((probed.width, probed.height))
     ends = np.array([0, min(frames, len(probed.pts_s)) - 1])
-    deque(FrameReader(probed)._frames_watched(ends, finder.shape, finder.add), maxlen=0)
+    deque(FrameReader(probed)._iter_watched_frames(ends, finder.shape, finder.add), maxlen=0)
     share = repeated_share(picture_rate(finder.changes()), fps)
     return round(share, 6)  # 3 of 10 must not exceed 0.3 by a rounding error
 

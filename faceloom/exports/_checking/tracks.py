@@ -48,7 +48,7 @@ def track_faults(
     elif heard.seconds < seconds - _SHORT_S:
         what = f"{name} lasts {heard.seconds:.2f} s, not {seconds:.2f}"
         yield Fault(what, loader.short_sound, "make it as long as the frames")
-    if fault := heard.fault(name):
+    if fault := heard.find_level_fault(name):
         yield fault
     else:
         yield from of_voice(source, name, seconds)

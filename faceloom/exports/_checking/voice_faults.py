@@ -39,13 +39,13 @@ def voice_faults(path: Path, name: str, seconds: float, caption: object, *, ster
         track, *others = tracks_of(container)
         start_s = float((track.start_time or 0) * (track.time_base or 0))
         blocks = padded_blocks(container, track, start_s, round(seconds * SOUND_RATE), False, SOUND_RATE, 2)
-        found = Channels.of(blocks, speech_finder(_OPTION))
+        found = Channels.from_audio(blocks, speech_finder(_OPTION))
         if not found.spoken.any() and NO_SPEECH not in str(caption):
             remedy = "keep only the track with the voice" if others else "add the voice, or remove the clip"
             yield Fault(f"{name} has no speech", "learns a face without its voice", remedy)
         if stereo and found.channel in ("left", "right"):
             what = f"{name} has the voice only on the {found.channel} channel"
             yield Fault(what, "learns a voice in one ear", "copy that channel to both")
-        if found.seconds and found.level_db < QUIET_DB:
+        if found.speech_s and found.level_db < QUIET_DB:
             what = f"{name} has speech at {found.level_db:.0f} dB"
             yield Fault(what, "learns a voice that is hard to hear", f"turn it up to {USUAL_DB:.0f} dB")

@@ -46,7 +46,7 @@ def unfit_audio(dataset: Path, part: int, config: CurationConfig) -> dict[str, s
     """The clips of ``part`` that break a limit, each with the reason. A clip without a statistic passes its limit."""
     if not is_judged_later(config.sound):
         return {}
-    (table,) = ClipTable(dataset, [part]).samples(config.sound.statistics)
+    (table,) = ClipTable(dataset, [part]).iter_samples(config.sound.statistics)
     return judge_audio(table, config)
 
 

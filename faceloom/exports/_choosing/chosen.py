@@ -78,28 +78,28 @@ def select(
     traits = replace(traits, seconds=np.array(seconds)[np.maximum(fitting - 1, 0)])
     table = SampleTable(dataset, base)
     allowed = samples_meeting(table, traits, where, may_be_none=bool(done))
-    ids = [rows["clip_id"].combine_chunks() for rows in ClipTable(dataset, range(base.manifest.blocks)).samples()]
+    ids = [rows["clip_id"].combine_chunks() for rows in ClipTable(dataset, range(base.manifest.blocks)).iter_samples()]
     stored, decided = _read(out) or (pa.table({"clip_id": pa.array([], pa.string())}), 0)
     was_unwanted = was_dropped = np.zeros(len(traits), bool)
     if "chosen" in stored.column_names:
-        was_unwanted = traits.among(stored["clip_id"].filter(pc.invert(stored["chosen"])))
-        was_dropped = traits.among(stored["clip_id"].filter(pc.is_null(stored["chosen"])))
-    before = traits.among(stored["clip_id"]) & ~was_unwanted & ~was_dropped
-    left_out = table.left_out()
-    is_dropped = traits.among(table.sources.dropped["clip_id"])
-    is_unwanted = (traits.among(unwanted(left_out)) & ~is_dropped) | (is_dropped & was_unwanted)
+        was_unwanted = traits.mask_clips(stored["clip_id"].filter(pc.invert(stored["chosen"])))
+        was_dropped = traits.mask_clips(stored["clip_id"].filter(pc.is_null(stored["chosen"])))
+    before = traits.mask_clips(stored["clip_id"]) & ~was_unwanted & ~was_dropped
+    left_out = table.read_left_out()
+    is_dropped = traits.mask_clips(table.sources.dropped["clip_id"])
+    is_unwanted = (traits.mask_clips(unwanted(left_out)) & ~is_dropped) | (is_dropped & was_unwanted)
     allowed = allowed & ~is_unwanted
-    before |= traits.among(
+    before |= traits.mask_clips(
         pa.array(find_successors(dataset, traits.clip_id.filter(before & is_unwanted).to_pylist()), pa.string())
     )
     afresh = not decided or np.any(was_unwanted & allowed)
     new = allowed & ~is_dropped
     if not afresh and not np.any(before & ~allowed):
-        new &= traits.among(pa.chunked_array(ids[decided:], pa.string())) | was_dropped
+        new &= traits.mask_clips(pa.chunked_array(ids[decided:], pa.string())) | was_dropped
     before = np.zeros(len(traits), bool) if afresh else before & allowed
-    before |= allowed & ~is_dropped & traits.among(read_cut_samples(dataset, Replaced(dataset, base))["clip_id"])
+    before |= allowed & ~is_dropped & traits.mask_clips(read_cut_samples(dataset, Replaced(dataset, base))["clip_id"])
     # A worse copy would use up a part of the amounts.
-    new &= ~traits.among(despite(left_out, traits.clip_id.filter(~allowed))["clip_id"])
+    new &= ~traits.mask_clips(despite(left_out, traits.clip_id.filter(~allowed))["clip_id"])
     taken = (
         choose(traits, selection, new, before)
         if new.any() or not (decided or (is_unwanted | is_dropped).any())
@@ -132,7 +132,7 @@ def forget_taken_down(dataset: Path, out: Path) -> None:
         return
     stored = found[0]
     taken_down = kept_out(dataset)
-    left = [rows["clip_id"].combine_chunks() for rows in ClipTable(dataset).samples((), taken_down)]
+    left = [rows["clip_id"].combine_chunks() for rows in ClipTable(dataset).iter_samples((), taken_down)]
     write_table(out / _NAME, stored.filter(pc.is_in(stored["clip_id"], pa.chunked_array(left, pa.string()))))
 
 

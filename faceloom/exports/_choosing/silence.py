@@ -52,7 +52,7 @@ def find_surplus(table: SampleTable, share: float, chosen: Set[str] | None, abse
     """
     others = 0
     found = [SCHEMA.empty_table()]
-    for batch in table.batches(["clip_id", "part", ROLE_COLUMN, SPEAKING_COLUMN], "stored"):
+    for batch in table.iter_batches(["clip_id", "part", ROLE_COLUMN, SPEAKING_COLUMN], "stored"):
         rows = []
         for clip, part, role, speaking_s in zip(*batch.to_pydict().values(), strict=True):
             if clip in absent or (chosen is not None and clip not in chosen):

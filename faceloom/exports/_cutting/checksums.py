@@ -39,7 +39,7 @@ class Checksums:
     earlier: pa.Table
 
     @classmethod
-    def of(cls, dataset: Path, exports: Mapping[Path, Path] | None = None) -> "Checksums":
+    def load(cls, dataset: Path, exports: Mapping[Path, Path] | None = None) -> "Checksums":
         """``exports`` are the earlier ones, by their datasets. What cannot be read of them is left out."""
         parts = [table for each in (exports or {}).items() for table in _files(*each)]
         return cls(dataset, pa.concat_tables([EARLIER_SCHEMA.empty_table(), *parts]).sort_by("key").combine_chunks())

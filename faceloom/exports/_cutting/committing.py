@@ -34,7 +34,7 @@ class Committer:
         target = self.record.target
         with attempts(self.storage):
             if self.dataset is not None:
-                Checksums.of(self.dataset).write(part, cuts, _find_fragment(self.out, part)["clip_id"].to_pylist())
+                Checksums.load(self.dataset).write(part, cuts, _find_fragment(self.out, part)["clip_id"].to_pylist())
             remove_strays(self.out, target, cuts)
             columns = record.crops is not None, bool(record.shorter), record.references, target.speech is not None
             write_fragment(self.out, part, cuts, *columns, silence=record.silent_share is not None)

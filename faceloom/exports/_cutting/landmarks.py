@@ -70,7 +70,7 @@ class FaceFollower:
             picture = self._converter.reformat(picture, format="rgb24", threads=1).to_ndarray()
         nearest = self._faces.get(min(self._faces, key=lambda other: abs(other - number), default=number))
         expected = self._known.get(number, nearest.box if nearest else self._known[self._first])
-        face = nearest and self._landmarker._in_place(picture, nearest)
+        face = nearest and self._landmarker._track_without_detector(picture, nearest)
         if face is None or not face.box.continues(expected):
             face = self._landmarker.follow(picture, expected)
         if face is not None:

@@ -75,7 +75,7 @@ class _PrecutTaker(ClipCutter):
 
     def _put_in_place(self, kept: KeptClip) -> Cut | None:
         try:
-            sample = self._field(kept, "meta.json")
+            sample = self._load_field(kept, "meta.json")
         except (DamageError, OSError):
             return None  # a worker meets the same, and gives it a row
         path = self._precut_path(sample, kept._judged.checksum if kept._judged else None)
@@ -83,7 +83,7 @@ class _PrecutTaker(ClipCutter):
             return None
         meta = long_enough(sample, self._target.fps, self._lengths[-1])
         prompted = self._with_prompt(_judge_voices(kept, meta), sound_start_s(meta), precut.frames, has_voice=False)
-        if (written := precut.put_all(lambda part: self._path(part, kept))) is None:
+        if (written := precut.place_all_files(lambda part: self._output_path(part, kept))) is None:
             return None
         self._write_caption(prompted, {})
         self.taken.append(path)

@@ -29,7 +29,7 @@ class Poses:
         self._faces = Landmarker(files["face_landmarker"])
         self._networks = BodyNetworks(files["pose_landmark"], files["palm_detection"], files["hand_landmark"])
 
-    def follow(self, fps: float) -> "Follower":
+    def start_tracking(self, fps: float) -> "Follower":
         """Begin a clip with ``fps`` frames per second. Clips do not affect each other."""
         return Follower(Tracker(self._networks, self._faces), float(fps))
 
@@ -49,17 +49,17 @@ class Follower:
         """Take the next source frame, uint8 RGB ``[H, W, 3]``, with the box x0, y0, x1, y1 in px of the person's face."""
         if self._frames % self._every == 0:
             face = Box(*map(float, face_box))
-            self._tracker.look(frame, face)
+            self._tracker.track_frame(frame, face)
             self._faces_px.append(max(face.width, face.height, 1))
             self._size = frame.shape[1], frame.shape[0]
         self._frames += 1
 
-    def points(self) -> np.ndarray:
+    def compute_points(self) -> np.ndarray:
         """Float32 ``[T, 62, 3]``: x, y in px of the source, and a confidence of at least 0.5. Hidden points are all zero."""
         if not self._frames:
             return np.zeros((0, POINTS, 3), np.float32)
         face_px = float(np.median(self._faces_px))
-        return steady(self._tracker.skeletons(), self._every, self._frames, self._fps, face_px, self._size)
+        return steady(self._tracker.build_skeletons(), self._every, self._frames, self._fps, face_px, self._size)
 
 
 def in_crop(points: np.ndarray, crop_xywh: Sequence[float], size: tuple[int, int]) -> np.ndarray:

@@ -96,16 +96,16 @@ class Stored:
             note = _read_sealed(_locate_note(path))
         return None if note is None else cls(path, *json.loads(note))
 
-    def put_all(self, locate: Callable[[Part], Path]) -> Written | None:
-        """Do :meth:`put` for each of the clip's files, or for none."""
+    def place_all_files(self, locate: Callable[[Part], Path]) -> Written | None:
+        """Do :meth:`place_video` for each of the clip's files, or for none."""
         files: dict[Part, tuple[str, str | None]] = {**self.others, "video": (self.sha256, self.etag)}
         for done, (part, checks) in enumerate(files.items()):
-            if not Stored(self.path.with_suffix(f".{part}"), self.key, self.frames, *checks).put(locate(part)):
+            if not Stored(self.path.with_suffix(f".{part}"), self.key, self.frames, *checks).place_video(locate(part)):
                 remove_many([*map(locate, files)][:done])
                 return None
         return Written(self.key, {part: sha256 for part, (sha256, _) in files.items()}, copied=False)
 
-    def put(self, target: Path) -> bool:
+    def place_video(self, target: Path) -> bool:
         """Make ``target`` this video, or return False if that is lost or damaged. Raises ``OSError``."""
         if self.etag and is_s3(self.path) and is_s3(target) and copy_unchanged(self.path, target, self.etag):
             return True
@@ -162,13 +162,13 @@ def _locate_note(path: Path) -> Path:
 
 def can_precut(target: Target, shapes: Shapes | None) -> bool:
     """Whether curation knows the crops, and the trainer needs nothing else of a source than the clip."""
-    is_known = shapes is not None and shapes.stored
+    is_known = shapes is not None and shapes.matches_curation
     return is_known and target.parts - MEASURED <= {"video", "caption"} and not target.together
 
 
 def can_precut_videos(target: Target, shapes: Shapes | None) -> bool:
     """Whether a clip with landmarks can be precut but for its reference image, which a worker of the export then adds."""
-    is_known = shapes is not None and shapes.stored
+    is_known = shapes is not None and shapes.matches_curation
     return is_known and bool(target.parts & MEASURED) and target.parts - MEASURED == {"video", "caption", "reference"}
 
 

@@ -70,14 +70,16 @@ class _DraftCutter(ClipCutter):
         """As :meth:`Precutter.cut`, but raises whatever keeps the clip from being exported."""
         self._sources, kept = sources, KeptClip(0, clip, clip.clip_id, {}, "")
         landmarks = decode_field("landmarks.u16.npy", draft.fields["landmarks.u16.npy"])
-        take = self._choose(kept, draft.meta, landmarks, sources.probe(probed.path, self._salvage), StepClock())
+        take = self._choose_frames_and_crop(
+            kept, draft.meta, landmarks, sources.probe(probed.path, self._salvage), StepClock()
+        )
         take = replace(take, reader=reader if _reads_alike(probed, take.probed) else None)
-        for name in self._target._files(kept.clip_id):
+        for name in self._target._list_clip_files(kept.clip_id):
             make_folder((self._out / name).parent)
-        written = self._make_videos(take, self._track(take))
+        written = self._make_videos(take, self._read_audio_track(take))
         assert written is not None
-        others = {part: self._path(part, kept).read_bytes() for part in self._measured}
-        return Precut(self._path("video", kept).read_bytes(), written.key, take.frames, others)
+        others = {part: self._output_path(part, kept).read_bytes() for part in self._measured}
+        return Precut(self._output_path("video", kept).read_bytes(), written.key, take.frames, others)
 
     def locate(self, draft: Draft, checksum: str | None) -> Path:
         """Where the export will look for the clip."""

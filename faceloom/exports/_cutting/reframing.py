@@ -39,12 +39,12 @@ class Shapes:
     config: CurationConfig
 
     @property
-    def stored(self) -> bool:
+    def matches_curation(self) -> bool:
         """Whether curation chose and judged these very crops."""
-        return self.is_alike and self.wanted.small_size == self.config.export.small_size
+        return self.matches_main_sizes and self.wanted.small_size == self.config.export.small_size
 
     @property
-    def is_alike(self) -> bool:
+    def matches_main_sizes(self) -> bool:
         """Whether it did so for all but the small size."""
         return (self.wanted.sizes, self.wanted.framing) == (self.config.export.sizes, self.config.export.framing)
 
@@ -57,7 +57,7 @@ class Shapes:
     def models(self) -> dict[str, str]:
         """What :class:`Reframer` loads, as :func:`bring_to_node` takes it."""
         text = dict.fromkeys(self.config.text.models if self.limits_text else (), "text.max_share")
-        return {} if self.stored else census_weights(self.config) | _silhouette_weights(self.config) | text
+        return {} if self.matches_curation else census_weights(self.config) | _silhouette_weights(self.config) | text
 
 
 def stored_frame(meta: Mapping[str, Any]) -> CropWindow:
@@ -74,7 +74,7 @@ class Reframer:
         bring_to_node(shapes.models)
         self._wanted = shapes.wanted
         self._config = shapes.config
-        self._stored_sizes = shapes.wanted.sizes if shapes.is_alike else ()
+        self._stored_sizes = shapes.wanted.sizes if shapes.matches_main_sizes else ()
         task_file = model_path("face_landmarker", "census")
         self._finder = FaceFinder(task_file, self._config.census, self._config.landmarks.runtime)
         character = self._config.character
@@ -82,7 +82,7 @@ class Reframer:
         self._canonical = read_geometry(task_file)
         self._text = self._config.text.load("cpu") if shapes.limits_text else None
 
-    def frame(
+    def choose_crop(
         self,
         probed: Probe,
         shown: np.ndarray,
@@ -115,7 +115,9 @@ class Reframer:
         cast = _cast(looks_s, looks.faces, known, times_s)
         own = [box for box, inside in zip(known, within, strict=True) if inside]
         boxes = corners(own + [face.box for face in cast.main if face is not None] or known)
-        others = self._others(cast, size, content[2] * content[3], float(np.median([box.area for box in known])))
+        others = self._find_other_heads(
+            cast, size, content[2] * content[3], float(np.median([box.area for box in known]))
+        )
         neighbours, overlays, signs, passers = (
             [Box(*box) for box in meta.get(f"{kind}_xyxy", ())] for kind in ("others", "overlays", "signs", "passers")
         )
@@ -128,7 +130,7 @@ class Reframer:
         around = Surroundings(
             others, people, pictures, _bodies(looks, cast, content), overlays, signs, passers, searched
         )
-        subject = around.subject(boxes, float(np.median(face_height_px(points, *size))), content)
+        subject = around.make_subject(boxes, float(np.median(face_height_px(points, *size))), content)
         framed = blame_enlargement(frame_subject("", subject, around, self._wanted, config), self._wanted, config)
         crop = framed.crop
         statistics = framed.statistics
@@ -145,7 +147,9 @@ class Reframer:
             return crop, None
         return crop, f"{broken.rule}: {in_words(broken.rule, broken.value, broken.threshold, config)}"
 
-    def _others(self, cast: Cast, size: tuple[int, int], frame_area: float, own_area: float) -> dict[str, list[Box]]:
+    def _find_other_heads(
+        self, cast: Cast, size: tuple[int, int], frame_area: float, own_area: float
+    ) -> dict[str, list[Box]]:
         """The heads that no crop may show, by their kind. As in curation, small faces and passers-by are tolerated."""
         character = self._config.character
         aside = bystanders(cast, size, self._canonical, self._config.bystanders)

@@ -84,10 +84,10 @@ class Take:
         reader = self.reader or FrameReader(self.probed)
         cropper = Cropper(reader, self.crop, quick)
         rgb = ExactRgb(reader)
-        for index, frame in reader._stored(self.shown):
+        for index, frame in reader._iter_raw_frames(self.shown):
             yield cropper.render(frame, index), rgb.convert(frame, index) if needs_rgb else None
 
-    def list_delayed(self, delay: int) -> list[int]:
+    def list_delayed_frames(self, delay: int) -> list[int]:
         """Which of the shown frames a file has that begins ``delay`` frames after the video. The last one may repeat."""
         return [min(number + delay, len(self.shown) - 1) for number in range(self.frames)]
 
@@ -110,10 +110,10 @@ class Take:
             "crop_xywh": [crop.x, crop.y, crop.w, crop.h],
             **cells(origins),
             **({"silence": kept._silence} if kept._silence else {}),
-            **({} if kept.said is None else {"transcript": kept.said.understood, "language": kept.said.language}),
+            **({} if kept.said is None else {"transcript": kept.said.reliable_text, "language": kept.said.language}),
         }
 
-    def name_origin(self, meta: dict[str, Any], at: int) -> Origin:
+    def make_reference_origin(self, meta: dict[str, Any], at: int) -> Origin:
         """For a reference from the source's frame ``at``, in the sample with this ``meta``."""
         time_s = float(self.probed.pts_s[at] - self.probed.pts_s[0])
         return Origin(meta["clip_id"], self.kept.clip.source_key, time_s, "the same shot")

@@ -67,7 +67,7 @@ def as_curated(probed: Probe, meta: dict[str, Any]) -> Probe:
 
     Raises :class:`UnfitError` if an earlier version stretched the sample's frames to that size.
     """
-    if (combing := Combing.of_meta(meta, probed.pts_s)) != probed._combing:
+    if (combing := Combing.from_meta(meta, probed.pts_s)) != probed._combing:
         probed = replace(probed, _combing=combing)
     width, height = meta["source_wh"]
     if len(probed.parts) < 2 or (width, height) not in _sizes_of(probed):
@@ -95,7 +95,7 @@ def shown_frames(probed: Probe, meta: dict[str, Any], fps: int, frames: int) -> 
     shown = ends[0] + sample_indices(probed.pts_s[ends[0] : ends[1] + 1], fps)
     if len(shown) < frames:
         raise UnfitError(f"lasts {times[-1] - times[0]:.1f} s; {frames} frames take {(frames - 1) / fps:.1f} s")
-    return probed._combing.respace(shown, probed.pts_s, fps) if probed._combing else np.asarray(shown)
+    return probed._combing.resample_telecine(shown, probed.pts_s, fps) if probed._combing else np.asarray(shown)
 
 
 def read_evenly(probed: Probe, shown: NDArray[np.int64], fps: int) -> Iterator[np.ndarray]:

@@ -90,7 +90,7 @@ def _describe(dataset: Path, listed: ClipShards) -> Iterator[str]:
     yield from format_table(("samples", "GB", "hours"), [(samples, f"{size / 1e9:,.2f}", f"{hours:,.2f}")])
     record = DatasetRecord.load(dataset)
     yield from describe_spot_checks(
-        inherit_checks(tell_checks(dataset, record, lambda: SampleTable(dataset, record).left_out()))
+        inherit_checks(tell_checks(dataset, record, lambda: SampleTable(dataset, record).read_left_out()))
     )
     sources = defaultdict[tuple[str, str], Counter[str]](Counter)
     for source, licence, count in chain.from_iterable(listed.origins.values()):

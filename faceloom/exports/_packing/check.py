@@ -31,7 +31,7 @@ def check_shards(out: Path) -> Iterator[Row]:
 
 def find_faulty(out: Path, shard: ClipShard) -> list[str]:
     """Its tar and its index, unless they are as they were written."""
-    files = {shard.file: shard.sha256, shard.index: shard.index_sha256}
+    files = {shard.file: shard.sha256, shard.index_file: shard.index_sha256}
     return [name for name, sha256 in files.items() if _hash(out / name) != sha256]
 
 

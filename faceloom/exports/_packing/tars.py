@@ -83,7 +83,7 @@ def rewrite_shard(out: Path, target: Target, shard: str) -> tuple[ClipShard | No
                 index_sha256=hashlib.sha256(data).hexdigest(),
                 shapes=tuple(shapes.items()),
             )
-    remove_many([out / name for slot in wanted if not slot.settled for name in target._files(slot.clip_id)])
+    remove_many([out / name for slot in wanted if not slot.settled for name in target._list_clip_files(slot.clip_id)])
     return listed, lost
 
 

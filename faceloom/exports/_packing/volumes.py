@@ -119,7 +119,7 @@ def _list_wanted(dataset: Path, out: Path, record: ExportRecord, volume: Volume)
 def _read_labels(dataset: Path, parts: Collection[int]) -> dict[str, dict[str, Any]]:
     """The person and the origin of each sample."""
     columns = ["of_clip", "track", "dataset", "licence", "labels"]
-    if not (blocks := list(ClipTable(dataset, sorted(parts)).samples(columns))):
+    if not (blocks := list(ClipTable(dataset, sorted(parts)).iter_samples(columns))):
         return {}
     rows = pa.concat_tables(blocks, promote_options="default")
     rows = people.with_people(rows, lanes_with(dataset, "track", track_of(rows), ["track", *people.COLUMNS]))
@@ -153,7 +153,7 @@ def _weigh(out: Path, record: ExportRecord, slots: Sequence[Slot]) -> int:
     """The mean bytes of a clip."""
     some = slots[:: -(-len(slots) // _WEIGHED)]
     target = record.target
-    files = [out / name for slot in some for name in target._files(slot.clip_id)]
+    files = [out / name for slot in some for name in target._list_clip_files(slot.clip_id)]
 
     def measure(at: int) -> int:
         with suppress(FileNotFoundError):

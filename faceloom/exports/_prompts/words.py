@@ -102,7 +102,7 @@ def prompt(
         return caption
     if convention not in ("ltx2", "h3"):
         raise ValueError(f"there is no convention {convention!r} for speech")
-    if loosely and said and said.understood and _has_words(_line(caption), said):
+    if loosely and said and said.reliable_text and _has_words(_line(caption), said):
         said = None
     text = _with_speech(convention, _with_music(_line(caption)) if music else _line(caption), said)
     if convention == "ltx2":
@@ -165,10 +165,10 @@ def _has_words(caption: str, said: Transcript) -> bool:
 
 
 def _with_speech(convention: str, caption: str, said: Transcript | None) -> str:
-    if said is None or said.understood is None:
+    if said is None or said.reliable_text is None:
         return caption
     language = _LANGUAGES.get(said.language)
-    words = _line(said.understood)
+    words = _line(said.reliable_text)
     if words and words.casefold() in caption.casefold() and len(said.words) > 2:
         return caption
     if convention == "ltx2":

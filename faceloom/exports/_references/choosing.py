@@ -52,31 +52,31 @@ class Chooser:
         tables = list(kept_samples(dataset, parts, _COLUMNS))
         self._starts = np.cumsum([0, *map(len, tables)])
         self._finder = judged.Finder(dataset, config)
-        self._samples = samples = self._finder.moves.follow(pa.concat_tables(tables)).combine_chunks()
+        self._samples = samples = self._finder.moves.update_paths(pa.concat_tables(tables)).combine_chunks()
         places = places_of(samples, read_people(dataset, PEOPLE_COLUMNS), read_copies(dataset))
         if target._revision > 1:  # a clip states only its own licence, so a person counts as another under each
             places = replace(places, person=places.person + len(samples) * codes(read_licences(samples)))
         self._places = places
-        self._usable = is_chosen(samples, chosen, SampleTable(dataset).left_out()["clip_id"])
+        self._usable = is_chosen(samples, chosen, SampleTable(dataset).read_left_out()["clip_id"])
         elsewhere = "reference" in target.parts and not target.pose_on_reference
-        self._images = _Pool.of(places, self._usable & elsewhere, _looks(samples))
+        self._images = _Pool.from_groups(places, self._usable & elsewhere, _looks(samples))
         speech_s = np.zeros(len(samples))
         heard = ["clip_id", *_SPEAKER_COLUMNS, *config.sound.statistics]
         for part, ledger in (
-            enumerate(ClipTable(dataset, range(parts)).samples(heard)) if "voice" in target.parts else ()
+            enumerate(ClipTable(dataset, range(parts)).iter_samples(heard)) if "voice" in target.parts else ()
         ):
             clean = _clean_speech_s(dataset, part, ledger, config)
             speech_s[self._rows(part)] = [clean.get(sample, 0) for sample in tables[part]["clip_id"].to_pylist()]
-        self._voices = _Pool.of(places, self._usable & (speech_s >= _LEAST_SPEAKING_S), speech_s)
+        self._voices = _Pool.from_groups(places, self._usable & (speech_s >= _LEAST_SPEAKING_S), speech_s)
         self._whole_windows = not config.window.longer_s
 
-    def barred(self, part: int) -> frozenset[str]:
+    def list_barred_samples(self, part: int) -> frozenset[str]:
         """The samples of ``part`` that the export must not show."""
         return frozenset(self._id(row) for row in self._rows(part) if not self._usable[row])
 
-    def candidates(self, part: int) -> dict[str, Candidates]:
+    def choose_candidates(self, part: int) -> dict[str, Candidates]:
         """Those of each sample of ``part``."""
-        return {self._id(row): self._of(row) for row in self._rows(part)}
+        return {self._id(row): self._choose_for_row(row) for row in self._rows(part)}
 
     def _rows(self, part: int) -> range:
         return range(*self._starts[part : part + 2])
@@ -84,7 +84,7 @@ class Chooser:
     def _id(self, row: int) -> str:
         return str(self._samples["clip_id"][row].as_py())
 
-    def _of(self, row: int) -> Candidates:
+    def _choose_for_row(self, row: int) -> Candidates:
         places = self._places
         sample = self._id(row)
         own = places.person[row], places.video[row], places.shot[row]
@@ -95,10 +95,10 @@ class Chooser:
             for other, place in self._voices.draw(sample, *own)
             if other != row and (place == "another video" or places.source[other] == places.source[row])
         ]
-        named = [tuple(self._named(*each) for each in kind) for kind in (images, voices)]
+        named = [tuple(self._make_candidate(*each) for each in kind) for kind in (images, voices)]
         return Candidates(named[0], named[1], self._whole_windows)
 
-    def _named(self, row: int, place: Place) -> Candidate:
+    def _make_candidate(self, row: int, place: Place) -> Candidate:
         cells = {name: self._samples[name][row].as_py() for name in judged.COLUMNS}
         part = int(np.searchsorted(self._starts, row, "right")) - 1
         return Candidate(cells["clip_id"], part, self._finder.describe(cells, part), place)
@@ -113,21 +113,23 @@ class _Pool:
     merit: NDArray[np.float64]
 
     @classmethod
-    def of(cls, places: Places, wanted: NDArray[np.bool_], merit: NDArray[np.float64]) -> "_Pool":
+    def from_groups(cls, places: Places, wanted: NDArray[np.bool_], merit: NDArray[np.float64]) -> "_Pool":
         rows = np.flatnonzero(wanted)
         rows = rows[np.lexsort((places.shot[rows], _mixed(places.video[rows]), places.person[rows]))]
         return cls(rows, (places.person[rows], _mixed(places.video[rows]), places.shot[rows]), merit)
 
     def draw(self, sample: str, person: np.int64, video: np.int64, shot: np.int64) -> Iterator[tuple[int, Place]]:
         """A few rows of the person from each place, the farthest place first."""
-        of_person = self._within(range(len(self.rows)), 0, person)
-        of_video = self._within(of_person, 1, _mixed(video))
-        of_shot = self._within(of_video, 2, shot)
+        of_person = self._narrow_range(range(len(self.rows)), 0, person)
+        of_video = self._narrow_range(of_person, 1, _mixed(video))
+        of_shot = self._narrow_range(of_video, 2, shot)
         others: list[range] = []  # the videos that follow the clip's own, in a ring
         at = of_video.stop
         left = len(of_person) - len(of_video)
         while left and len(others) < VIDEOS:
-            others.append(self._within(of_person, 1, self.keys[1][at if at < of_person.stop else of_person.start]))
+            others.append(
+                self._narrow_range(of_person, 1, self.keys[1][at if at < of_person.stop else of_person.start])
+            )
             at = others[-1].stop
             left = left - len(others[-1])
         first = drawn(sample, "video", len(others)) if others else 0
@@ -136,7 +138,7 @@ class _Pool:
         yield from ((row, "another shot") for row in self._some(sample, of_video, of_shot))
         yield from ((row, "the same shot") for row in self._some(sample, of_shot, range(of_shot.start, of_shot.start)))
 
-    def _within(self, span: range, level: int, key: Numbers | np.int64) -> range:
+    def _narrow_range(self, span: range, level: int, key: Numbers | np.int64) -> range:
         keys = self.keys[level][span.start : span.stop]
         return range(span.start + int(keys.searchsorted(key)), span.start + int(keys.searchsorted(key, "right")))
 

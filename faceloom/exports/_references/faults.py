@@ -31,7 +31,7 @@ def voice_reference_faults(path: Path, name: str, video: Path | None, of_voice: 
     elif heard.seconds < _LEAST_VOICE_S:
         yield Fault(f"{name} lasts {heard.seconds:.2f} s", _IGNORES, "take a few seconds of speech")
     else:
-        level = heard.fault(name)
+        level = heard.find_level_fault(name)
         yield from (
             replace(each, effect=_IGNORES) for each in ([level] if level else of_voice(path, name, heard.seconds))
         )

@@ -18,7 +18,7 @@ Chosen = Sequence[Collection[str]] | None
 
 def kept_samples(dataset: Path, parts: int, columns: pa.Schema) -> Iterator[pa.Table]:
     """For each part, these ``columns`` of the samples that were not taken down; null where the ledger lacks one."""
-    for rows in ClipTable(dataset, range(parts)).samples(columns.names, kept_out(dataset)):
+    for rows in ClipTable(dataset, range(parts)).iter_samples(columns.names, kept_out(dataset)):
         known = rows.column_names
         yield pa.table(
             [rows[name] if name in known else pa.nulls(len(rows)) for name in columns.names], columns.names

@@ -57,23 +57,27 @@ class Taker:
         self._opener = Opener(storage, _OPEN_SOURCES)
         self._unreadable: set[str] = set()
 
-    def image(
+    def extract_image(
         self, clip_id: str, candidates: Candidates, size: Size, fps: int
     ) -> tuple[NDArray[np.uint8], Origin] | None:
         """An RGB picture of ``size`` for this clip of an export at ``fps``. Samples with shut eyes come last."""
-        return self._first(self._defer_shut_eyes(candidates.images), partial(self._image, clip_id, size, fps))
+        return self._try_candidates(
+            self._defer_shut_eyes(candidates.images), partial(self._read_image, clip_id, size, fps)
+        )
 
-    def voice(
+    def extract_voice(
         self, clip: Clip, own_s: tuple[float, float], candidates: Candidates, rate: int
     ) -> tuple[NDArray[np.float32], Origin] | None:
         """Speech ``[2, N]`` at ``rate``, but none from between the times ``own_s`` on the clock of the source of ``clip``."""
-        return self._first(candidates.voices, partial(self._voice, clip, own_s, candidates.whole_windows, rate))
+        return self._try_candidates(
+            candidates.voices, partial(self._read_voice, clip, own_s, candidates.whole_windows, rate)
+        )
 
     def close(self) -> None:
         """Remove the copies of remote sources."""
         self._opener.close()
 
-    def _first(
+    def _try_candidates(
         self, candidates: Iterable[Candidate], take: Callable[[Clip, Fields, Probe, _Sources], tuple[Taken, float]]
     ) -> tuple[Taken, Origin] | None:
         for each in candidates:
@@ -81,7 +85,7 @@ class Taker:
                 continue
             try:
                 with self._opener.open(each.source) as opened:
-                    taken, time_s = take(clip, self._fields(each), *opened)
+                    taken, time_s = take(clip, self._make_field_reader(each), *opened)
             except _OF_CANDIDATE as error:
                 if _is_of_machine(error):
                     raise
@@ -95,18 +99,18 @@ class Taker:
         shut = []
         for each in candidates:
             with suppress(*_OF_CANDIDATE):  # `_first` meets it again, and judges it
-                if not self._fields(each)("meta.json").get(_EYES_OPEN, True):
+                if not self._make_field_reader(each)("meta.json").get(_EYES_OPEN, True):
                     shut.append(each)
                     continue
             yield each
         yield from shut
 
-    def _fields(self, candidate: Candidate) -> Fields:
+    def _make_field_reader(self, candidate: Candidate) -> Fields:
         index = read_index(index_path(self._root, candidate.part))
         tar = tar_path(self._root, candidate.part)
         return lambda name: decode_field(name, read_field(tar, index.entry(candidate.sample, name)))
 
-    def _image(
+    def _read_image(
         self, clip_id: str, size: Size, fps: int, _clip: Clip, field: Fields, probed: Probe, _sources: _Sources
     ) -> tuple[NDArray[np.uint8], float]:
         meta = on_timeline(field("meta.json"), probed)
@@ -116,7 +120,7 @@ class Taker:
         times_s = np.array(meta["pts_s"][:valid])
         points = dequantise(field("landmarks.u16.npy")[:valid])
         if self._reframer is not None:
-            crop, unfit = self._reframer.frame(probed, shown, fps, points, times_s, meta)
+            crop, unfit = self._reframer.choose_crop(probed, shown, fps, points, times_s, meta)
             if unfit:
                 raise UnfitError(unfit)
         else:
@@ -131,7 +135,7 @@ class Taker:
         at = int(np.abs(probed.pts_s - times_s[frame]).argmin())
         return render_window(next(FrameReader(probed).frames([at])), crop), float(probed.pts_s[at] - probed.pts_s[0])
 
-    def _voice(
+    def _read_voice(
         self,
         own: Clip,
         own_s: tuple[float, float],
@@ -145,7 +149,7 @@ class Taker:
         meta = field("meta.json")
         if whole_window and "longer" in meta:
             meta = meta | {"pts_s": meta["longer"]["pts_s"], "n_valid": len(meta["longer"]["pts_s"])}
-        meta, hearing = on_timeline(meta, probed), Hearing.of_meta(meta)
+        meta, hearing = on_timeline(meta, probed), Hearing.from_meta(meta)
         shown_frames(probed, meta, 1, 1)  # raises if the file has changed
         start_s, end_s = np.array(meta["pts_s"])[[0, meta["n_valid"] - 1]] - meta.get("audio_moved_ms", 0) / 1000
         if clip.path == own.path and start_s < own_s[1] and own_s[0] < end_s:

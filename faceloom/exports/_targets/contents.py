@@ -62,7 +62,7 @@ class Contents:
         return min(1000, math.ceil(self.steps / 4000) * 100)
 
     @property
-    def saves(self) -> int:
+    def num_checkpoints(self) -> int:
         """The checkpoints of a training, with the last."""
         return math.ceil(self.steps / self.save_steps)
 

@@ -83,7 +83,9 @@ def write_all_lists(
                 bucket_of(clip)
         sizes = {size for size, _ in buckets}
         voice = target.file("voice", first[0].clip_id) if first and "voice" in target.parts else None
-        contents = replace(target._contents(out, lengths, sizes, stills, bool(first)), buckets=buckets, voice=voice)
+        contents = replace(
+            target._make_contents(out, lengths, sizes, stills, bool(first)), buckets=buckets, voice=voice
+        )
         contents = replace(contents, samples=next(samples))
         files = _configure(target, contents, sizes)
         named = [name for name in lists if f'/{name}"' in files[DATASET]]
@@ -100,7 +102,7 @@ def write_all_lists(
         remove_files([path for path in find_files(out, apart.pattern) if path.name not in named])
     if files:
         write_script(out)
-    arguments = target._spell_arguments("$EXPORT", contents, sizes)
+    arguments = target._format_arguments("$EXPORT", contents, sizes)
     readme = compose_readme(target._guide, contents, arguments, relocates=bool(files))
     write_settings(out / README, readme, "<!-- {} -->")
     return copies
@@ -142,7 +144,7 @@ def _write_list(target: Target, rows: Iterable[bytes], stream: IO[bytes]) -> Non
 def _configure(target: Target, contents: Contents, sizes: Collection[Size]) -> Mapping[str, str]:
     """The text of each configuration file by its name."""
     is_plain = contents.has_clips and len(contents.lengths) == 1 and not (contents.subfolders or contents.control)
-    if target.settings is not None and target._as_samples(sizes) and is_plain:
+    if target.settings is not None and target._uses_sample_size(sizes) and is_plain:
         places = {"videos": quote(contents.videos), "cache": quote(contents.out / "cache")}
         text = target.settings.format(**places, frames=contents.frames)
         return {DATASET: text + target._trainer.extend_settings(contents)}

@@ -42,7 +42,7 @@ def describe_run(export: Contents, memory: str, options: Mapping[int, str], resu
 
 def describe_disk(export: Contents, each_gb: float | None, more: str = "", saves: int = 0) -> str:
     """The section on the space for checkpoints, which are ``export.saves`` unless given. ``more`` follows the figures."""
-    saves = saves or export.saves
+    saves = saves or export.num_checkpoints
     size = ". Their size is unknown; multiply that of the first."
     if each_gb is not None:
         size = f" of about {each_gb:g} GB, or {math.ceil(saves * each_gb)} GB in all. That is computed, not measured."

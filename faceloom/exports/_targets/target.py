@@ -149,26 +149,26 @@ class Target:
         return self.recipe is not None and self.parts.isdisjoint({"voice", *self._controls})
 
     @property
-    def _has_words(self) -> bool:
+    def _has_transcripts(self) -> bool:
         """Whether prompts or samples have what is said."""
         return self.speech is not None or self._packed
 
     def _list_stills(self, out: Path) -> list[ExportedStill]:
         return list_stills(out) if self._takes_stills else []
 
-    def _choose_digits(self, clips: int) -> int:
+    def _choose_subfolder_digits(self, clips: int) -> int:
         """For a new export. Hubs and file browsers want under 10 000 entries in a folder, and most clips have two files."""
         allowed = self.loader.lists or self.loader.subfolders or self._trainer.bucket_lists
         return 0 if clips < _FLAT_CLIPS or not allowed else 2 if clips < 1_000_000 else 3
 
-    def _files(self, clip_id: str) -> list[str]:
+    def _list_clip_files(self, clip_id: str) -> list[str]:
         """The paths of all files that a clip may have."""
         absent = {"driver_caption": True, "caption": not self.loader.beside, "pose": not self.skeleton}
         return [self.file(part, clip_id) for part in sorted(self.parts) if not absent.get(part)]
 
-    def _own_files(self, clip_id: str) -> set[str]:
+    def _list_own_files(self, clip_id: str) -> set[str]:
         """The same without the files that may come from other footage."""
-        return set(self._files(clip_id)) - {self.file(part, clip_id) for part in self.parts & _BORROWED}
+        return set(self._list_clip_files(clip_id)) - {self.file(part, clip_id) for part in self.parts & _BORROWED}
 
     @property
     def names_references(self) -> bool:
@@ -200,7 +200,7 @@ class Target:
         """A last resort beside ``sizes``; None if the trainer would enlarge it again."""
         small = SMALL_APART if self._trainer.buckets_by_shape else SMALL
         try:
-            self._trainer.refuse_buckets(lengths, (*sizes, small))
+            self._trainer.validate_buckets(lengths, (*sizes, small))
         except UserError:
             return None
         return None if self.loader.one_shape or self.loader.own_buckets else small
@@ -209,12 +209,12 @@ class Target:
         """For ``--frames auto``: from about 2.5 s to the usual length. Without short clips, the trainer gets longer ones."""
         first, last = (self.frames_in(seconds) for seconds in _AUTO_S)
         last = max(last, self.usual_frames) if first else self.frames_in(_LONGEST_S)
-        lengths = tuple(each for each in self._numbers(_LONGEST_S) if first <= each <= last)
+        lengths = tuple(each for each in self._list_frame_counts(_LONGEST_S) if first <= each <= last)
         return tuple(each for each in lengths if self._round_down(each) == each) or lengths
 
     def refuse_length(self, frames: int) -> None:
         """Raise :class:`UserError` if the model cannot be trained on so many frames, or if no clip can be so long."""
-        numbers = self._numbers(_LONGEST_S)
+        numbers = self._list_frame_counts(_LONGEST_S)
         if frames in numbers:
             return
         nearest = [number for number in numbers if number < frames][-1:] + [n for n in numbers if n > frames][:1]
@@ -229,12 +229,12 @@ class Target:
     def printed(self, out: AnyPath, frames: int | Lengths, sizes: Collection[Size]) -> str:
         """The trainer's arguments for the export ``out``, whose clips have these ``sizes``."""
         out = location(out)
-        contents = self._contents(out, parse_frames(frames), sizes, self._list_stills(out), bool(sizes))
-        return self._spell_arguments(shlex.quote(str(contents.out)), contents, sizes)
+        contents = self._make_contents(out, parse_frames(frames), sizes, self._list_stills(out), bool(sizes))
+        return self._format_arguments(shlex.quote(str(contents.out)), contents, sizes)
 
-    def _spell_arguments(self, out: str, contents: Contents, sizes: Collection[Size]) -> str:
+    def _format_arguments(self, out: str, contents: Contents, sizes: Collection[Size]) -> str:
         text = self.arguments + self._trainer.extend_arguments(contents)
-        if self.size_arguments and not self._as_samples(sizes):
+        if self.size_arguments and not self._uses_sample_size(sizes):
             own = self.size_arguments(contents)
             text = text.replace(self.sample_arguments, own) if self.sample_arguments else f"{text} {own}"
         return text.format(out=out, frames=contents.frames)
@@ -243,10 +243,10 @@ class Target:
         """What the user must do besides passing the :meth:`printed` arguments."""
         return list(self._trainer.advise(self, location(out), sizes))
 
-    def _as_samples(self, sizes: Collection[Size]) -> bool:
+    def _uses_sample_size(self, sizes: Collection[Size]) -> bool:
         return self.takes_samples and set(sizes) <= {SAMPLE_SIZE}
 
-    def _contents(
+    def _make_contents(
         self, out: Path, lengths: Lengths, sizes: Collection[Size], stills: Collection[ExportedStill], has_clips: bool
     ) -> Contents:
         # An export without clips still gets valid files.
@@ -328,7 +328,7 @@ class Target:
 
     def frames_in(self, seconds: float) -> int:
         """The same for a video whose last frame is shown so long after its first."""
-        return max(self._numbers(seconds), default=0)
+        return max(self._list_frame_counts(seconds), default=0)
 
     @property
     def usual_frames(self) -> int:
@@ -339,7 +339,7 @@ class Target:
         """Shards take any length, but get 8n + 1 frames unless the user names another. That suits Wan and LTX-2."""
         return frames - (frames - 1) % 8 if self._packed and frames > 8 else frames
 
-    def _numbers(self, seconds: float) -> list[int]:
+    def _list_frame_counts(self, seconds: float) -> list[int]:
         """The numbers of frames that can be exported from so long a video, in order."""
         longest = int(seconds * self.fps) + 1
         last = MOST_FRAMES if self.usual is None and self.remainder is not None else longest

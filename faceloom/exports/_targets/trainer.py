@@ -49,7 +49,7 @@ class Trainer:
         """``target`` with ``--voice-references``; None if it reads no voice."""
         return None
 
-    def refuse_buckets(self, lengths: Lengths, sizes: Collection[Size]) -> None:
+    def validate_buckets(self, lengths: Lengths, sizes: Collection[Size]) -> None:
         """Raise :class:`UserError` if it cannot have a bucket for each of ``sizes`` in each of ``lengths``."""
 
     def extend_arguments(self, export: Contents) -> str:
@@ -74,6 +74,6 @@ class Trainer:
         """What it would read by a configuration that anybody wrote. Only for a loader with ``settings``."""
         return ()
 
-    def takes_as_control(self, path: Path) -> bool:
+    def is_control_substitute(self, path: Path) -> bool:
         """Whether ``path`` is no video, but may stand for a control video."""
         return False

@@ -73,7 +73,7 @@ class _Recipe:
         network, train, model = ("\n        ".join(lines) for lines in (self.network, self.train, self.model))
         # Without it, short clips are stretched to num_frames.
         own_lengths = "\n          auto_frame_count: true" * (len(export.lengths) > 1)
-        keep = f"\n        max_step_saves_to_keep: {export.saves}" * (export.revision > 1)
+        keep = f"\n        max_step_saves_to_keep: {export.num_checkpoints}" * (export.revision > 1)
         clips = f"""
         - folder_path: {quote(export.videos)}
           caption_ext: txt

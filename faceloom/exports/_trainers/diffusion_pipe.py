@@ -32,7 +32,7 @@ from faceloom.storage.location import is_remote
 class _DiffusionPipe(Trainer):
     buckets_by_shape = True
 
-    def refuse_buckets(self, lengths: Lengths, sizes: Collection[Size]) -> None:
+    def validate_buckets(self, lengths: Lengths, sizes: Collection[Size]) -> None:
         if len(lengths) > 1 and not _find_resolution(sizes):
             raise UserError(
                 f"--size {spelled(sizes)}: with several lengths, diffusion-pipe gives all sizes one area, and would "

@@ -76,7 +76,7 @@ class _Ltx2(Trainer):
     def advise_on_cache(self, new_prompts: bool) -> str:
         return "run process_dataset.py again" + ", with --overwrite" * new_prompts
 
-    def takes_as_control(self, path: Path) -> bool:
+    def is_control_substitute(self, path: Path) -> bool:
         return path.suffix.lower() in _IMAGES
 
 

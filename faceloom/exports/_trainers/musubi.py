@@ -91,7 +91,7 @@ class _Musubi(Trainer):
     def read_configuration(self, path: Path, target: Target, asked: Lengths | None, move: Move) -> Iterator[Listing]:
         return _read_datasets(path, target, asked, move)
 
-    def takes_as_control(self, path: Path) -> bool:
+    def is_control_substitute(self, path: Path) -> bool:
         return path.is_dir()  # of frames
 
 
@@ -246,7 +246,7 @@ def _read_datasets(path: Path, target: Target, asked: Lengths | None, move: Move
             # The versions that have MiniMax-H3 also look beside the list.
             first = next((row.cells for row in listed(source, reader, ".jsonl") if row.cells), {})
             root = root if Path(move.follow(str(first.get("video_path")))).exists() else source.parent
-        yield replace(Listing._of(rows, reader, needed, rate, root), _folder=source.parent)
+        yield replace(Listing._from_lengths(rows, reader, needed, rate, root), _folder=source.parent)
 
 
 def _pair_controls(rows: Iterator[Row], folder: Path, target: Target) -> Iterator[Row]:

@@ -41,7 +41,7 @@ class _WithControl(_VideoXFun):
     def add_control(self, target: Target) -> Target:
         return replace(target, _guide=_guide_control)
 
-    def takes_as_control(self, path: Path) -> bool:
+    def is_control_substitute(self, path: Path) -> bool:
         return path.suffix.lower() == ".txt"  # the path of a camera
 
 

@@ -56,7 +56,7 @@ def list_files(root: Path, target: Target) -> Iterator[tuple[str, str]]:
 
 def name_files(root: Path, target: Target, clips: Collection[str]) -> Iterator[tuple[str, str]]:
     """The same for the files that these ``clips`` may have in a remote export. Only the trainer's caches are listed."""
-    yield from ((clip, name) for clip in clips for name in target._files(clip))
+    yield from ((clip, name) for clip in clips for name in target._list_clip_files(clip))
     beside = {target.file("video", clip).rpartition("/")[0] for clip in clips}
     caches = {f"{at}/{name}" if (name := _inner(target, each)) else each for each in target.caches for at in beside}
     yield from (found for found in _with_clips(_walk(root, sorted(caches))) if found[0] in clips)
@@ -108,7 +108,7 @@ def remove_strays(out: Path, target: Target, cuts: Iterable[Cut]) -> None:
     names = []
     for cut in cuts if is_remote(out) else ():
         if cut.failure or cut.unfit:
-            names += target._files(cut.clip.clip_id)
+            names += target._list_clip_files(cut.clip.clip_id)
         elif "voice" in target.parts and "voice" not in cut._origins:
             names.append(target.file("voice", cut.clip.clip_id))
     remove_many([out / name for name in names])
@@ -155,7 +155,7 @@ def follow_rows(
     files = name_files(out, target, changed) if is_remote(out) and changed is not None else look()
     moves: list[Move] = [
         (name, f"{ASIDE}/{name}" if clip in aside and name not in twice and stays(clip, name) else None)
-        for clip, name in listed.skip(files)
+        for clip, name in listed.exclude_files(files)
         if clip in aside or clip in void or is_stray(clip)
     ]
     for name, clip in shelved.items():
@@ -191,10 +191,10 @@ def _read_aside(out: Path, target: Target, shelved: Set[str]) -> tuple[set[str],
 
     def stays(clip: str, name: str) -> bool:
         if clip in bereft:
-            return name in target._own_files(clip)
+            return name in target._list_own_files(clip)
         if clip in voiceless and name == target.file("voice", clip):
             return False
-        return clip not in waiting or name in target._files(clip)  # the trainer's cache has the old reference
+        return clip not in waiting or name in target._list_clip_files(clip)  # the trainer's cache has the old reference
 
     return aside, stays
 
@@ -202,7 +202,7 @@ def _read_aside(out: Path, target: Target, shelved: Set[str]) -> tuple[set[str],
 def remove_mended(out: Path, target: Target, cuts: Iterable[Cut]) -> None:
     """Delete what was set aside of the clips that have new files, and new rows."""
     mended = (cut.clip.clip_id for cut in cuts if cut.clip._aside and not (cut.failure or cut.unfit))
-    remove_many([out / ASIDE / name for clip in mended for name in target._files(clip)])
+    remove_many([out / ASIDE / name for clip in mended for name in target._list_clip_files(clip)])
 
 
 def _inner(target: Target, cache: str) -> str | None:

@@ -39,7 +39,7 @@ def describe_differences(
     if not samples or root.name != DATASET_FOLDER:
         return {}
     try:
-        if not (record := read_record(export := root.with_name(EXPORT_FOLDER)))._is_of(base):
+        if not (record := read_record(export := root.with_name(EXPORT_FOLDER)))._is_from_dataset(base):
             return {}
         rows = {row["clip_id"]: row for row in _find_fragment(export, part).to_pylist()}
         listed = {

@@ -12,13 +12,13 @@ SCHEMA = pa.schema({"clip_id": pa.string(), "part": pa.int32(), "state": pa.stri
 
 
 class LeftOut(Mapping[str, Reason]):
-    """The reason by clip id, for ``rows`` of :data:`SCHEMA`. A look-up makes objects of all: prefer :meth:`of_part`."""
+    """The reason by clip id, for ``rows`` of :data:`SCHEMA`. A look-up makes objects of all: prefer :meth:`get_part_reasons`."""
 
     def __init__(self, rows: pa.Table | None = None) -> None:
         self.rows = SCHEMA.empty_table() if rows is None else rows.combine_chunks().sort_by("part")
         self._parts = np.asarray(self.rows["part"], np.int64)
 
-    def of_part(self, part: int) -> dict[str, Reason]:
+    def get_part_reasons(self, part: int) -> dict[str, Reason]:
         """The same for the samples of one part."""
         first, stop = self._parts.searchsorted([part, part + 1])
         return _list_reasons(self.rows[first:stop]) if first < stop else {}

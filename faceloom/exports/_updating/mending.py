@@ -17,7 +17,7 @@ def read_aside(out: Path, target: Target, clip: str) -> dict[str, bytes] | None:
     """The files that only the clip's source could give, by their paths in the export. None if one is missing."""
     if target.paired:  # the other video needs the times of the source's frames
         return None
-    names = target._own_files(clip) - (set() if target.together else {target.file("caption", clip)})
+    names = target._list_own_files(clip) - (set() if target.together else {target.file("caption", clip)})
     optional = {target.file(target.columns[column], clip) for column in target.nullable}
     files = {name: data for name in sorted(names) if (data := find_bytes(out / ASIDE / name))}
     return files if names - optional <= files.keys() else None

@@ -45,11 +45,11 @@ def _describe(dataset: Path, judge: Callable[[Path, ExportRecord, DatasetRecord]
     own = dataset.parent / EXPORT_FOLDER if dataset.name == DATASET_FOLDER else None
     exports = [[own]] if own else []
     with suppress(UserError, OSError):  # `verify` reports damage, here and below
-        exports += [each.list_places(dataset) for each in read_derivatives(dataset) if each.kind == "export"]
+        exports += [each.list_candidate_paths(dataset) for each in read_derivatives(dataset) if each.kind == "export"]
     for places in exports:
         for out in places:
             with suppress(UserError, OSError):
-                if (record := read_record(out))._is_of(base):
+                if (record := read_record(out))._is_from_dataset(base):
                     if fault := judge(out, record, base):
                         words = _list_words(dataset, base, out, record)
                         if out is own:

@@ -82,7 +82,7 @@ class Changes:
     """The number of rows that do not wait to be cut, after the actions."""
 
     @property
-    def done(self) -> frozenset[int]:
+    def complete_parts(self) -> frozenset[int]:
         """The parts that are whole after the actions."""
         return frozenset(self.parts) - self.lacking
 
@@ -177,7 +177,7 @@ class _Planner:
         rows = (row for part in parts.intersection(self._parts) for row in self._read(part).to_pylist())
         states = {row["clip_id"]: state for row in rows if (state := read_state(row)) in WITH_FILES}
         pairs = [(old["clip_id"], new["clip_id"], new["part"]) for old, new in twins if old["clip_id"] in states]
-        left_out = {clip for part in parts for clip in self._left_out.of_part(part)}
+        left_out = {clip for part in parts for clip in self._left_out.get_part_reasons(part)}
         standing = {}
         for old, new, part in sorted(pairs, key=lambda pair: states[pair[0]] in KEPT_ASIDE):
             is_wanted = new not in left_out and (self._wanted is None or new in self._wanted)
@@ -193,7 +193,7 @@ class _Planner:
     ) -> None:
         """``stored`` has the part's samples, unless they are settled."""
         fragment = self._read(part)
-        left_out = self._left_out.of_part(part)
+        left_out = self._left_out.get_part_reasons(part)
         ids = set(fragment["clip_id"].to_pylist())
         samples = ids if stored is None else set(stored["clip_id"].to_pylist())
         wanted = samples if self._chosen is None else (ids & self._twins).union(self._chosen[part])
@@ -264,7 +264,7 @@ class _Planner:
         """The clips whose reference, voice or other video may be from something that the dataset no longer has."""
         if stored is None:
             return
-        yield from (clip for clip, lender in _list_loans(fragment) if lender not in self._stored)
+        yield from (clip for clip, lender in _list_loans(fragment) if lender not in self._stored_clip_ids)
         if gone and self._is_untraced(fragment):
             rows = fragment.to_pylist()
             sources = {row["source_key"] for row in rows if row["clip_id"] in gone}
@@ -279,7 +279,7 @@ class _Planner:
         """The clips whose reference or voice is from a sample that the export may no longer show."""
         for clip, lender in _list_loans(fragment):
             is_unchosen = self._wanted is not None and lender not in self._wanted
-            if lender in self._hidden or is_unchosen or self._licences.get(lender) != self._licences.get(clip):
+            if lender in self._hidden_clip_ids or is_unchosen or self._licences.get(lender) != self._licences.get(clip):
                 yield clip
         if left_out and self._is_untraced(fragment):
             rows = fragment.to_pylist()
@@ -310,11 +310,11 @@ class _Planner:
         }
         parts = (part for column, part in target.columns.items() if column not in target.nullable)
         names = {part: target.file(part, row["clip_id"]) for part in parts if not absent.get(part)}
-        there = self._exported if row["outcome"] == "exported" else self._aside
+        there = self._exported_files if row["outcome"] == "exported" else self._set_aside_files
         return [
             part
             for part, name in names.items()
-            if name not in there and name not in self._aside and not (self._out / name).is_file()
+            if name not in there and name not in self._set_aside_files and not (self._out / name).is_file()
         ]
 
     @cached_property
@@ -341,25 +341,25 @@ class _Planner:
         return list_withheld(self._dataset)
 
     @cached_property
-    def _aside(self) -> set[str]:
+    def _set_aside_files(self) -> set[str]:
         return {name for _, name in list_files(self._out / ASIDE, self._target)}
 
     @cached_property
-    def _exported(self) -> set[str]:
+    def _exported_files(self) -> set[str]:
         return {name for _, name in list_files(self._out, self._target)}
 
     @cached_property
-    def _hidden(self) -> set[str]:
+    def _hidden_clip_ids(self) -> set[str]:
         clips = unwanted(self._sources.left_out).to_pylist()
         return {clip for clip in clips if self._follows(clip, self._left_out.get(clip))}
 
     @cached_property
-    def _stored(self) -> ClipIds:
+    def _stored_clip_ids(self) -> ClipIds:
         samples = self._read_samples(range(self._base.manifest.blocks))
         return ClipIds(chain.from_iterable(rows["clip_id"].to_pylist() for rows in samples))
 
     def _read_samples(self, parts: Iterable[int]) -> Iterator[pa.Table]:
-        yield from ClipTable(self._dataset, parts).samples(["dataset"], self._taken_down)
+        yield from ClipTable(self._dataset, parts).iter_samples(["dataset"], self._taken_down)
 
 
 def _choose_without_files(row: _Row, state: State, reason: Reason | None, *, lends: bool) -> Action | None:

@@ -87,7 +87,7 @@ def find_outdated(
     trigger = table.sources.captions.trigger
 
     def read_captions(some: Sequence[int]) -> Iterator[tuple[int, str, str]]:
-        for batch in table.batches(columns, "stored", some):
+        for batch in table.iter_batches(columns, "stored", some):
             for part, clip, text, source in zip(*batch.to_pydict().values(), strict=True):
                 yield part, clip, with_trigger(choose_caption(text, source, default), trigger) if text else default
 
@@ -173,7 +173,7 @@ def _renewed(
     for row in rows:
         caption = captions[row["clip_id"]]
         said = None if row.get("silence") else words.get(row["clip_id"])
-        cells = {"description": caption, "words": said and said.understood}
+        cells = {"description": caption, "words": said and said.reliable_text}
         new[row["clip_id"]] = row | cells | {"caption": _prompt(target, row, caption, said, row["clip_id"] in music)}
     return new
 

@@ -52,10 +52,10 @@ def return_recut_texts(dataset: Path, out: Path, target: Target) -> None:
         return
     samples = pa.concat_tables(read_places(dataset, None))
     old = samples.filter(pc.field("clip_id").isin(ids))
-    now = replaced.without(samples.filter(pc.is_in(samples["source_key"], old["source_key"])))
+    now = replaced.drop_replaced(samples.filter(pc.is_in(samples["source_key"], old["source_key"])))
     places = Places(now)
     for before in reversed(old.to_pylist()):
-        heirs = now.take(places.at(place_of(before, before["clip_id"]), 0.5))
+        heirs = now.take(places.find_overlapping(place_of(before, before["clip_id"]), 0.5))
         for row in _read_exported(out, set(heirs["part"].to_pylist()), heirs["clip_id"]):
             if not is_edited(file := out / target.file("caption", row["clip_id"]), row["caption"]):
                 move_file(copies[before["clip_id"]], file)

@@ -33,7 +33,7 @@ def repair_export(dataset: Path, out: Path) -> Followed:
 
 
 def _find_altered(dataset: Path, out: Path) -> list[Path]:
-    files = Checksums.of(dataset, {dataset: out}).earlier
+    files = Checksums.load(dataset, {dataset: out}).earlier
 
     def check(at: int) -> Path | None:
         data = find_bytes(file := location(files["path"][at].as_py()))

@@ -34,7 +34,7 @@ class Followed:
     unexplained: list[str] = field(default_factory=list)
     """These two are the results of :func:`remove_strays`."""
 
-    def summary(self, cut: int = 0, removed: int = 0) -> str:
+    def format_summary(self, cut: int = 0, removed: int = 0) -> str:
         """Such as "3 clips set aside, 1 brought back, 2 prompts changed"; empty if nothing has changed."""
         clips = {"set aside": self.set_aside, "brought back": self.brought_back, "cut": cut}
         clips["removed"] = self.removed + removed
@@ -46,7 +46,7 @@ class Followed:
         told += [f"{counted(number, 'still')} {what}" for what, number in stills.items() if number]
         return ", ".join(told + [f"{counted(self.prompts, 'prompt')} changed"] * bool(self.prompts))
 
-    def notes(self, target: Target) -> Iterator[str]:
+    def iter_notes(self, target: Target) -> Iterator[str]:
         """What is left for the user to do."""
         if self.unknown:
             yield (
@@ -67,5 +67,9 @@ class Followed:
                 f"note: {counted(len(copies), 'file')} that you had edited had to be written again; your version is "
                 f"kept, such as {copies[0]}; {how}"
             )
-        if self.summary() and self.may_have_cache and (remedy := target._trainer.advise_on_cache(bool(self.prompts))):
+        if (
+            self.format_summary()
+            and self.may_have_cache
+            and (remedy := target._trainer.advise_on_cache(bool(self.prompts)))
+        ):
             yield f"note: the trainer does not notice this; if you have made its cache, {remedy}"

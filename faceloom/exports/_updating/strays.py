@@ -57,10 +57,10 @@ def remove_strays(dataset: Path, base: DatasetRecord, out: Path, target: Target)
 
     @cache
     def read_stored() -> ClipIds:
-        return ClipIds(clip for rows in ClipTable(dataset).samples() for clip in rows["clip_id"].to_pylist())
+        return ClipIds(clip for rows in ClipTable(dataset).iter_samples() for clip in rows["clip_id"].to_pylist())
 
     def is_stray(clip: str) -> bool:
-        if not (clip in known or removed.has(clip) or clip in read_stored()):
+        if not (clip in known or removed.is_removed(clip) or clip in read_stored()):
             unexplained.add(clip)
         return clip not in unexplained
 

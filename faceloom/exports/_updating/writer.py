@@ -92,9 +92,9 @@ class _Writer:
             recover(out, target)
             undo_interrupted(out, target)
         if relist or self._changes.actions or (not self._record.complete and scope in ("takedowns", "review")):
-            self._begin()
+            self._begin_change()
         elif not self._record.complete:
-            self._reopen()
+            self._mark_incomplete()
         if self._changes.stale:
             self._discard_stale()
         if scope == "takedowns":
@@ -121,15 +121,15 @@ class _Writer:
         changes = self._changes
         packer = Packer(self._dataset, self._out, record, changes.base.manifest.blocks, admit=record.complete)
         if packer.has_work:
-            self._reopen()
+            self._mark_incomplete()
             if changes.scope == "all" or packer.pack():
                 self._record = record.model_copy(update={"complete": False})
 
-    def _begin(self) -> None:
+    def _begin_change(self) -> None:
         self._has_changed = True
-        self._reopen()
+        self._mark_incomplete()
 
-    def _reopen(self) -> None:
+    def _mark_incomplete(self) -> None:
         """Only the lists of a complete export agree with its rows, so this is the last moment to tell the user's edits."""
         if not self._stored.complete:
             return
@@ -151,7 +151,7 @@ class _Writer:
         self._followed.copies += write_all_lists(self._out, self._target, self._record.lengths, clips, unchanged)
 
     def _discard_stale(self) -> None:
-        self._begin()
+        self._begin_change()
         self._discard(self._changes.stale, lambda _: True)
         if self._changes.scope == "takedowns" and self._erases:
             remove_copies(self._out)
@@ -176,7 +176,7 @@ class _Writer:
         """Delete what else may show or name something that was taken down."""
         out = self._out
         before = self._before
-        remove_taken_down(self._dataset, out, self._target, self._begin)
+        remove_taken_down(self._dataset, out, self._target, self._begin_change)
         forget_taken_down(self._dataset, out)
         if self._erases:
             remove_folder(out / UNKNOWN)
@@ -199,7 +199,7 @@ class _Writer:
             self._dataset, self._changes.base, self._out, self._target
         )
         if followed.strays:
-            self._begin()
+            self._begin_change()
             remove_copies(self._out)
             remove_files(self._out, self._target, set())
 
@@ -233,7 +233,7 @@ class _Writer:
 
     def _change_rows(self, part: int, fragment: pa.Table) -> pa.Table:
         actions = self._changes.actions[part]
-        left_out = self._changes.left_out.of_part(part)
+        left_out = self._changes.left_out.get_part_reasons(part)
         rows = (self._change_row(row, actions.get(row["clip_id"]), left_out) for row in fragment.to_pylist())
         changed = pa.Table.from_pylist([*filter(None, rows)], fragment.schema)
         drivers = drivers_of(fragment)
@@ -269,8 +269,8 @@ class _Writer:
         followed = self._followed
         paths = (self._dataset, self._out)
         if parts := sorted(self._changes.recaptioned):
-            followed.prompts, followed.edited = follow_captions(*paths, record, parts, self._begin)
+            followed.prompts, followed.edited = follow_captions(*paths, record, parts, self._begin_change)
         if record._gets_stills and self._changes.scope != "run":
-            followed.stills = follow_stills(*paths, self._target, self._begin)
+            followed.stills = follow_stills(*paths, self._target, self._begin_change)
             followed.prompts += followed.stills.prompts
             followed.edited += followed.stills.edited

@@ -80,7 +80,7 @@ def compare_rows(
         former.append(batch.select(_START).filter(pc.and_not(is_clip, counts)))
         at = index.find(rows["clip_id"])
         if moves is not None:
-            is_same = pc.equal(moves.follow(rows)["path"], known["path"].take(at))
+            is_same = pc.equal(moves.update_paths(rows)["path"], known["path"].take(at))
             at = null_unless(
                 pc.or_(pc.less(at, len(listed)), pc.and_not(is_same, np.isin(hash_sources(rows), retired))), at
             )
@@ -177,7 +177,7 @@ def _match_spans(root: Path, rows: pa.Table, listed: pa.Table, absent: pa.Table)
     """
     if not len(rows):
         return
-    rows = Moves(root).follow(rows)
+    rows = Moves(root).update_paths(rows)
     taken_down = kept_out(root)
     clips = pa.concat_tables(
         [with_columns(each, absent=pa.repeat(each is absent, len(each))) for each in (listed, absent)]

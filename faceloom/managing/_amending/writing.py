@@ -44,12 +44,12 @@ def amend(root: Path, labels: Mapping[int, Mapping[str, Row]], unlisted: pa.Tabl
             "continues": (*old.continues, old.checksum),
             "grown_from": {**old.grown_from, old.checksum: old.manifest.blocks},
         }
-        new = new.model_copy(update=update)._succeeding(old, "labels" if written else "rows")
+        new = new.model_copy(update=update)._with_history_from(old, "labels" if written else "rows")
         for layer in (LayerRecord.load(root, name, old, may_lag=True) for name in layer_names(root)):
             if layer.complete and layer.base == old.checksum:
                 layer.model_copy(update={"base": new.checksum}).save(prepared)
         new.save(prepared)
-        old._give_way(root)
+        old._commit_prepared_files(root)
         Catalogue(root, new).update([LEDGER])
         update_card(root, new)
 

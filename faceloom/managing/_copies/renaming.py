@@ -89,16 +89,16 @@ class Renaming:
         parts = _select(self._rows, "source_key", keys)["part"].unique().to_pylist()
         return Places(_select(read_samples(self.dataset, parts), "source_key", keys))
 
-    def names(self, source: Source) -> list[Source]:
+    def get_current_names(self, source: Source) -> list[Source]:
         """All names that the video of ``source`` has now."""
         return self._names.get(source, [source])
 
-    def places(self, places: tuple[Place, ...]) -> tuple[Place, ...]:
+    def rename_face_spans(self, places: tuple[Place, ...]) -> tuple[Place, ...]:
         """Each place under all names that its video has now."""
         found = []
         for place in places:
-            names = self.names((place.dataset, place.source))
+            names = self.get_current_names((place.dataset, place.source))
             named = [place.model_copy(update={"dataset": dataset, "source": source}) for dataset, source in names]
             # A list of clips may give one file many names, each for another span.
-            found += [each for each in named if each == place or len(self._samples.at(each))] or named[:1]
+            found += [each for each in named if each == place or len(self._samples.find_overlapping(each))] or named[:1]
         return places if set(found) == set(places) else tuple(dict.fromkeys(found))

@@ -81,7 +81,7 @@ class Search:
             self.tracks = _outline(self._whole, replaced)
         else:
             columns = ["part", *SOURCE, "clip_id", "start_s", "looks"]
-            stripes = list(self._cut(self._parts))
+            stripes = list(self._split_into_stripes(self._parts))
             read = map_tasks(
                 lambda parts: _outline(read_tracks(catalogue, columns, parts), replaced), stripes, "stripe"
             )
@@ -95,8 +95,8 @@ class Search:
             found = to_array(find_alignments(join_signatures(self._whole), sources) if sources.any() else [])
             return Found(np.concatenate([found, mark_recurring(self._whole)]) if self._replays else found)
         done, before = self._recall()
-        old = list(self._cut(self._parts[:done]))
-        new = list(self._cut(self._parts[done:]))
+        old = list(self._split_into_stripes(self._parts[:done]))
+        new = list(self._split_into_stripes(self._parts[done:]))
         starts = self._starts[[each.start for each in old + new]]
         remove_parcels(self._root)
         results = Stripes(self._root, self._catalogue, old + new, starts, len(old), self._replays).find()
@@ -117,7 +117,7 @@ class Search:
             dealt = _deal(self._root, self._whole.take(numbers), wanted)
             return list(map_tasks(lambda job: work(*job), [(rows, given[task]) for task, rows in dealt], "group"))
         jobs = []
-        for stripe in self._cut(self._parts):
+        for stripe in self._split_into_stripes(self._parts):
             ends = self._starts[[stripe.start, stripe.stop]]
             if len(own := np.arange(*numbers.searchsorted(ends))):
                 jobs.append((stripe, numbers[own] - ends[0], wanted.take(own)))
@@ -138,7 +138,7 @@ class Search:
     def _hash(self, blocks: int) -> str:
         return fingerprint(revisions=[_REVISION, EXTRACT.revision], blocks=blocks, versions=self._versions[:blocks])
 
-    def _cut(self, parts: range) -> Iterator[range]:
+    def _split_into_stripes(self, parts: range) -> Iterator[range]:
         start = parts.start
         samples = 0
         size = max(_STRIPE, sum(self._samples.get(part, 0) for part in parts) / MOST_TASKS)
@@ -154,7 +154,7 @@ def _outline(tracks: pa.Table, replaced: Replaced) -> pa.Table:
     texts = {"source": name_sources(tracks), "clip": tracks["clip_id"]}
     hashes = {name: hash_texts(each.unique())[codes(each)] for name, each in texts.items()}
     same = {name: tracks[name] for name in ("part", "start_s", "looks")}
-    return pa.table({**same, **hashes, "replaced": replaced.among(tracks)})
+    return pa.table({**same, **hashes, "replaced": replaced.is_replaced(tracks)})
 
 
 def _fetch(root: Path, catalogue: Catalogue, job: tuple[range, Ints, pa.Table]) -> Addressed:

@@ -65,7 +65,7 @@ class Tracing:
         for place, copy in self._search():
             self._copies[place].append(copy)
 
-    def follow(self, decision: Decision) -> Decision:
+    def trace_decision(self, decision: Decision) -> Decision:
         """``decision`` at all places that show its footage now. Its places in overwritten videos get their ``file``."""
         if not is_about_footage(decision):
             return decision
@@ -107,7 +107,11 @@ class Tracing:
     def _pin(self, place: Place, file: str, decision: Decision) -> Iterator[Place]:
         """It goes on holding for the samples of that file, in case they are restored."""
         samples, index = self._old_samples
-        ids = samples["clip_id"].take(index.at(place, 0.5 if decision.action == "caption" else 0.0)).to_pylist()
+        ids = (
+            samples["clip_id"]
+            .take(index.find_overlapping(place, 0.5 if decision.action == "caption" else 0.0))
+            .to_pylist()
+        )
         for sample in [each for each in ids if self._of_rows.get(each) == file] or [None]:
             yield place.model_copy(update={"sample": sample, "file": file})
 
@@ -131,7 +135,7 @@ class Tracing:
         files = old["file"].to_pylist()
         asked = defaultdict(list)
         for place, file in self._files.items():
-            for row in index.at(place.model_copy(update={"file": None, "sample": None})).tolist():
+            for row in index.find_overlapping(place.model_copy(update={"file": None, "sample": None})).tolist():
                 if files[row] == file:
                     asked[row].append(place)
         for tracks in _read_tracks(renaming.dataset, new) if asked else ():

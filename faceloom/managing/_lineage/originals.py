@@ -54,7 +54,7 @@ def find_linked(root: Path, kind: Kind) -> Datasets:
     """Find the repacks or the originals that ``root`` has recorded, as far as they are still there."""
     found: Datasets = {}
     for entry in read_entries(root, kind):
-        found |= find_datasets(entry.list_places(root), [entry.dataset_id])
+        found |= find_datasets(entry.list_candidate_paths(root), [entry.dataset_id])
     return found
 
 
@@ -76,15 +76,15 @@ def link_repack(root: Path, source: Path) -> None:
     originals = find_originals(source, record)
     for path, original in ({source: record} | originals).items():
         if is_remote(path) or not is_remote(root):  # an upload gets no local path
-            register(root, Derivative.at(root, "original", path, original._id))
+            register(root, Derivative.from_output(root, "original", path, original._id))
     for path in originals:
-        register(path, Derivative.at(path, "repack", root, own_id))
+        register(path, Derivative.from_output(path, "repack", root, own_id))
 
 
 def register_evaluation(root: Path, folder: Path) -> None:
     """Tell the dataset ``root`` and its originals that ``folder`` has copies of its samples."""
     for path in (root, *find_originals(root, DatasetRecord.load(root))):
-        register(path, Derivative.at(path, "evaluation", folder))
+        register(path, Derivative.from_output(path, "evaluation", folder))
 
 
 def _find_beside(root: Path, record: DatasetRecord) -> Iterator[tuple[Path, DatasetRecord]]:

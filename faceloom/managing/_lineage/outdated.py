@@ -35,7 +35,7 @@ def _list_changes(repack: SampleTable, original: SampleTable) -> Iterator[str]:
     theirs = original.read(columns, "stored")
     theirs = theirs.take(pc.index_in(ours["clip_id"], theirs["clip_id"]))
     # A worse copy is rightly in a repack that lacks the better one.
-    unwanted = original.left_out().filter(pc.field("instead").is_null())["clip_id"]
+    unwanted = original.read_left_out().filter(pc.field("instead").is_null())["clip_id"]
     counts = {
         "taken down or lost": theirs["clip_id"].null_count,
         "dropped, replaced or left out": pc.sum(pc.is_in(ours["clip_id"], unwanted)).as_py(),

@@ -39,7 +39,7 @@ def adopt_derivatives(root: Path) -> None:
                 }:
                     link_repack(repack, holder)
                 if holder != family[0]:
-                    register(root, Derivative.at(root, "repack", repack, record._id))
+                    register(root, Derivative.from_output(root, "repack", repack, record._id))
     own = _find_runs(root)
     for run in set().union(*map(_find_runs, family)):
         with suppress(*UNREADABLE):
@@ -59,7 +59,7 @@ def _find_runs(root: Path) -> set[Path]:
     runs = set()
     for entry in read_entries(root, "run"):
         with suppress(*UNREADABLE):
-            runs.update([place for place in entry.list_places(root) if RUN_RECORD in file_names(place)][:1])
+            runs.update([place for place in entry.list_candidate_paths(root) if RUN_RECORD in file_names(place)][:1])
     return runs
 
 
@@ -76,6 +76,6 @@ def _record_run(run: Path, known: Sequence[Path], *, is_training: bool) -> None:
         states = dict.fromkeys([*use.states, *(record._id for record in found.values())])
         uses.append(replace(use, states=tuple(states), places=tuple(dict.fromkeys([*found, *use.places]))))
     for root, record in datasets.items():
-        register(root, Derivative.at(root, "run", run, blocks=record.manifest.blocks), replaces=is_first)
+        register(root, Derivative.from_output(root, "run", run, blocks=record.manifest.blocks), replaces=is_first)
     if uses:
         write_uses(run, uses)

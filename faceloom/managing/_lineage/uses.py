@@ -165,7 +165,7 @@ def _add_samples(use: Use, state: str, skipped: Mapping[str, str], known: Sequen
         blocks = record.grown_from.get(state, record.manifest.blocks)
         stored = [list_removed(list_removals(record, state), blocks)]
         with suppress(*UNREADABLE):
-            for rows in SampleTable(root, record).batches(["clip_id", "outcome"], None, range(blocks)):
+            for rows in SampleTable(root, record).iter_batches(["clip_id", "outcome"], None, range(blocks)):
                 kept = rows["clip_id"].filter(pc.equal(rows["outcome"], "kept"))
                 stored.append(hash_samples(kept.to_pylist()))
             left_out = hash_samples(clip for clips in skipped.values() for clip in clips.split())

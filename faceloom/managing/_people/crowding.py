@@ -19,13 +19,13 @@ _POWER = 16
 
 def narrow_limits(groups: Groups, good: NDArray[np.bool_], limit: float) -> Floats:
     """For each of N lanes, the limit between the sources of its group. Groups without a ``good`` lane are no strangers."""
-    own = groups.of_lanes()
+    own = groups.get_lane_clusters()
     widest = WELL_WITHIN * limit
     people = np.unique(own[good])
     limits = np.full(len(own), widest, np.float32)
     if len(people) > _STRANGERS:
         several = people[groups.sizes[people] > 1]
-        crowd = groups.nearest(several, people, _STRANGERS, widest / _OF_CROWD)[1][:, -1]
+        crowd = groups.find_nearest(several, people, _STRANGERS, widest / _OF_CROWD)[1][:, -1]
         # Among few people, a crowd is more often one person in several guises.
         limits[several] = np.clip(_OF_CROWD * crowd, widest * (_STRANGERS / len(people)) ** (1 / _POWER), widest)
     return np.asarray(limits[own])

@@ -31,11 +31,11 @@ class Doubts(NamedTuple):
 def find_doubts(found: Lanes, good: NDArray[np.bool_], groups: Groups, limit: float) -> Doubts:
     """Those about the lanes ``found``, which were sorted into ``groups`` with this ``limit``."""
     embeddings = found.embeddings
-    own = groups.of_lanes()
-    apart = groups.apart()
+    own = groups.get_lane_clusters()
+    apart = groups.build_apart_matrix()
     people, number = np.unique(own, return_inverse=True)
     # A lane may be within reach of somebody whom its group as a whole is not.
-    rivals = groups.nearest(people, people, _RIVALS, (_REACH + _CLEARLY) * limit)[0]
+    rivals = groups.find_nearest(people, people, _RIVALS, (_REACH + _CLEARLY) * limit)[0]
     firm = np.bincount(own[good], minlength=len(own)) > 0
     from_own = measure_from_own(embeddings, groups)
     clear = good.copy()
@@ -51,7 +51,9 @@ def find_doubts(found: Lanes, good: NDArray[np.bool_], groups: Groups, limit: fl
         mine = own[lane]
         other = rivals[number[lane], column]
         distance = np.sqrt(_square(faces[at], groups, other))
-        unlikely = apart[mine, other] | groups.exclude(mine, other) | (_FRAGMENT * groups.sizes[other] <= sizes[at])
+        unlikely = (
+            apart[mine, other] | groups.are_exclusive(mine, other) | (_FRAGMENT * groups.sizes[other] <= sizes[at])
+        )
         as_near = np.where(sizes[at] > 1, np.minimum(from_own[lane] + _CLEARLY * limit, limit), limit)
         may_be = (distance <= np.where(unlikely, as_near, _REACH * limit)) & (firm[other] | ~good[lane])
         pairs.append(np.column_stack([lane, other])[may_be])
@@ -69,7 +71,7 @@ def find_doubts(found: Lanes, good: NDArray[np.bool_], groups: Groups, limit: fl
 
 def measure_from_own(embeddings: NDArray[np.floating], groups: Groups) -> NDArray[np.float64]:
     """The distance of each of the lanes ``embeddings[N, D]`` from the other lanes of its group; 0 if there are none."""
-    own = groups.of_lanes()
+    own = groups.get_lane_clusters()
     squares = np.zeros(len(embeddings))
     for start in range(0, len(own), _CHUNK):
         some = slice(start, start + _CHUNK)
@@ -88,6 +90,6 @@ def _strangers(found: Lanes, groups: Groups, people: Ints, limit: float) -> Ints
         np.concatenate([groups.means[people], found.strangers]), np.zeros((0, 2), np.int64), np.full(count, -1)
     )
     both.spreads[: len(people)], both.sizes[: len(people)] = groups.spreads[people], groups.sizes[people]
-    near = both.nearest(np.arange(len(people), count), np.arange(len(people)), _RIVALS, _REACH * limit)[0]
+    near = both.find_nearest(np.arange(len(people), count), np.arange(len(people)), _RIVALS, _REACH * limit)[0]
     at, column = np.nonzero(near >= 0)
     return np.column_stack([found.mixed[at], people[near[at, column]]])

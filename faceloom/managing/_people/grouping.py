@@ -38,10 +38,10 @@ def sort_into_people(embeddings: NDArray[np.floating], good: NDArray[np.bool_], 
     """
     groups = Groups(embeddings, links.apart, links.exclusive)
     _connect(groups, links.same)
-    firm = np.unique(groups.of_lanes()[good])
-    poor = np.setdiff1d(groups.of_lanes(), firm)
+    firm = np.unique(groups.get_lane_clusters()[good])
+    poor = np.setdiff1d(groups.get_lane_clusters(), firm)
     _attach(groups, poor, link(groups, firm, limit), limit)
-    link(groups, groups.remaining(poor), _AMONG_POOR * limit)
+    link(groups, groups.filter_remaining(poor), _AMONG_POOR * limit)
     return groups
 
 
@@ -67,13 +67,13 @@ def add_to_people(
     founder = np.full(known.max() + 1, len(known))
     np.minimum.at(founder, known[core], core)
     _connect(groups, np.concatenate([links.same, np.column_stack([founder[known[core]], core])]))
-    groups.carry(carried, founder[known[carried]])
+    groups.assign_lanes(carried, founder[known[carried]])
 
     def list_groups(lanes: NDArray[np.bool_]) -> Ints:
-        return np.flatnonzero(np.bincount(groups.of_lanes()[lanes]))
+        return np.flatnonzero(np.bincount(groups.get_lane_clusters()[lanes]))
 
     def add_near(some: Ints, among: Ints, reach: float) -> Ints:
-        found = groups.nearest(some, among[~np.isin(among, some)], _CHOICES, reach)[0]
+        found = groups.find_nearest(some, among[~np.isin(among, some)], _CHOICES, reach)[0]
         return np.union1d(some, found[found >= 0])
 
     firm = list_groups(good)
@@ -82,9 +82,13 @@ def add_to_people(
     changed = link(groups, add_near(new[np.isin(new, firm)], firm, limit), limit)
     # A poor face may have waited for a good view of its person.
     waiting = np.intersect1d(poor, np.union1d(new, add_near(changed, poor, limit)))
-    _attach(groups, waiting, groups.remaining(firm), limit)
-    link(groups, add_near(groups.remaining(waiting), groups.remaining(poor), _AMONG_POOR * limit), _AMONG_POOR * limit)
-    own = groups.of_lanes()
+    _attach(groups, waiting, groups.filter_remaining(firm), limit)
+    link(
+        groups,
+        add_near(groups.filter_remaining(waiting), groups.filter_remaining(poor), _AMONG_POOR * limit),
+        _AMONG_POOR * limit,
+    )
+    own = groups.get_lane_clusters()
     members = np.concatenate([np.unique(own[carried]), carried])
     merge_all(groups, members, own[members])
     return groups
@@ -99,18 +103,20 @@ def _connect(groups: Groups, pairs: Ints) -> None:
 
 def _attach(groups: Groups, poor: Ints, people: Ints, limit: float) -> None:
     """Let each of the groups ``poor`` join the one of ``people`` that it clearly is."""
-    found, distances = groups.nearest(poor, people, _CHOICES, (1 + _CLEARLY) * limit)
-    apart = groups.apart()
+    found, distances = groups.find_nearest(poor, people, _CHOICES, (1 + _CLEARLY) * limit)
+    apart = groups.build_apart_matrix()
     joined = np.arange(len(groups.sizes))
     named: dict[int, list[int]] = {}
-    has_name = groups.exclude(poor, poor)
+    has_name = groups.are_exclusive(poor, poor)
     # The nearest come first, because two that are seen at once may want the same person.
     for at in np.argsort(distances[:, 0], kind="stable")[: (distances[:, 0] <= limit).sum()].tolist():
         own = poor[at]
         barred = {-1, *joined[apart.indices[apart.indptr[own] : apart.indptr[own + 1]]].tolist()}
         if has_name[at]:
             barred.update(
-                each for each in found[at].tolist() if groups.exclude(own, np.array([each, *named.get(each, ())])).any()
+                each
+                for each in found[at].tolist()
+                if groups.are_exclusive(own, np.array([each, *named.get(each, ())])).any()
             )
         choices = [
             each for each in zip(distances[at].tolist(), found[at].tolist(), strict=True) if each[1] not in barred

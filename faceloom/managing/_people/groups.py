@@ -43,30 +43,30 @@ class Groups:
         self._marks = np.zeros((count, exclusive.max(initial=-1) // 8 + 1), np.uint8)
         self._marks[marked, exclusive[marked] // 8] = 1 << exclusive[marked] % 8
 
-    def of_lanes(self) -> Ints:
+    def get_lane_clusters(self) -> Ints:
         """The group of each lane."""
         while ((further := self._parents[self._parents]) != self._parents).any():
             self._parents = further
         return np.asarray(further, np.int64)
 
-    def remaining(self, groups: Ints) -> Ints:
+    def filter_remaining(self, groups: Ints) -> Ints:
         """Those of ``groups`` that have not gone into another."""
         return np.asarray(groups[self._parents[groups] == groups])
 
-    def apart(self) -> scipy.sparse.csr_array:
+    def build_apart_matrix(self) -> scipy.sparse.csr_array:
         """Which groups have lanes that are ``apart``, as a symmetric matrix."""
-        a, b = self.of_lanes()[np.concatenate([self._apart, self._apart[:, ::-1]])].T
+        a, b = self.get_lane_clusters()[np.concatenate([self._apart, self._apart[:, ::-1]])].T
         return scipy.sparse.csr_array((np.ones(len(a), bool), (a, b)), (len(self.sizes),) * 2)
 
-    def exclude(self, a: Ints, b: Ints) -> NDArray[np.bool_]:
+    def are_exclusive(self, a: Ints, b: Ints) -> NDArray[np.bool_]:
         """Whether these groups have the same number in ``exclusive``. The arguments are broadcast."""
         return np.asarray((self._marks[a] & self._marks[b]).any(axis=-1))
 
-    def squares(self, a: Ints, b: Ints) -> Floats:
+    def compute_squared_distances(self, a: Ints, b: Ints) -> Floats:
         """The squared distances of the groups ``a`` from the groups ``b``: ``[A, B]``."""
         return _square(self.means, self.spreads, a, b)
 
-    def carry(self, lanes: Ints, into: Ints) -> None:
+    def assign_lanes(self, lanes: Ints, into: Ints) -> None:
         """Put single ``lanes`` into groups. They have no effect on distances until they are merged with these."""
         self._parents[lanes] = into
 
@@ -85,19 +85,19 @@ class Groups:
         np.bitwise_or.at(self._marks, into[labels], self._marks[groups])
         return np.asarray(into[labels])
 
-    def take(self, groups: Ints, apart: Ints = NO_PAIRS) -> "Groups":
+    def copy_subset(self, groups: Ints, apart: Ints = NO_PAIRS) -> "Groups":
         """A copy of these ``groups``, numbered by their positions, of which the pairs ``apart[P, 2]`` may not unite."""
         own = Groups(np.empty((len(groups), 0)), apart, np.full(len(groups), -1))
         own.means, own.spreads, own.sizes, own._marks = (each.take(groups, 0) for each in self._list_columns())
         return own
 
     def list_unions(self) -> "Unions":
-        """What has changed in a copy from :meth:`take`."""
-        own = self.of_lanes()
+        """What has changed in a copy from :meth:`copy_subset`."""
+        own = self.get_lane_clusters()
         grown = np.flatnonzero(np.bincount(own) > 1)
-        return own, grown, self.take(grown)
+        return own, grown, self.copy_subset(grown)
 
-    def adopt(self, groups: Ints, unions: "Unions") -> None:
+    def apply_unions(self, groups: Ints, unions: "Unions") -> None:
         """Make the ``unions`` that were made in the copy of ``groups``."""
         own, grown, now = unions
         self._parents[groups] = groups[own]
@@ -107,7 +107,7 @@ class Groups:
     def _list_columns(self) -> tuple[np.ndarray, ...]:
         return self.means, self.spreads, self.sizes, self._marks
 
-    def nearest(self, queries: Ints, targets: Ints, count: int, reach: float) -> tuple[Ints, Floats]:
+    def find_nearest(self, queries: Ints, targets: Ints, count: int, reach: float) -> tuple[Ints, Floats]:
         """For each of ``queries``, the ``count`` nearest other ``targets`` within ``reach``, and their distances.
 
         All are groups, in ascending order. The results are ``[Q, count]``, nearest first, and filled up with -1 and infinity.

@@ -104,7 +104,7 @@ def read_lanes(
     networks = set()
     while some := list(islice(blocks, VOLUME_BLOCKS)):
         stored = pa.concat_tables(some)
-        stored = replaced.without(stored) if skip_replaced else stored
+        stored = replaced.drop_replaced(stored) if skip_replaced else stored
         networks.update(stored["network"].unique().to_pylist())
         if len(networks) > 1:
             raise UserError(
@@ -131,7 +131,7 @@ def read_lanes(
     rows = lanes.select(LANES.names)
     if replaced or replaced.restored:
         # The file may have been replaced because it showed somebody else than the list says.
-        rows = with_columns(rows, person_id=null_where(replaced.among(rows), rows["person_id"]))
+        rows = with_columns(rows, person_id=null_where(replaced.is_replaced(rows), rows["person_id"]))
         # Restored lanes, too, are of another file than the other lanes of their source.
         ever = Replaced(root, record.model_copy(update={"restored": ()})) if replaced.restored else replaced
         rows = rows.append_column(REPLACED_IN, [ever.find_revisions(rows)])

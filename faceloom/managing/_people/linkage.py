@@ -25,12 +25,12 @@ _LARGEST = 256
 def link(groups: Groups, among: Ints, limit: float) -> Ints:
     """Unite those of the groups ``among`` that are at most ``limit`` apart. Returns the groups that remain."""
     if len(among) < 2:
-        return groups.remaining(among)
+        return groups.filter_remaining(among)
     shares = (*_STEPS, *[1.0] * _LAST_TREES)
     for seed, share in enumerate(counting(shares, len(shares), "round") if len(among) > CELL else shares):
         exact = len(among) <= CELL
         _link_tree(groups, among, seed, (share * limit) ** 2)
-        among = groups.remaining(among)
+        among = groups.filter_remaining(among)
         if exact and share == 1:
             return among
     return _gather(groups, among, limit)
@@ -38,7 +38,7 @@ def link(groups: Groups, among: Ints, limit: float) -> Ints:
 
 def _link_tree(groups: Groups, among: Ints, seed: int, most: float) -> None:
     """No cell has an effect on another, so tasks give the same result as one process."""
-    apart = groups.apart()
+    apart = groups.build_apart_matrix()
     tree = cells(groups.means, among, seed)
     if (tasks := count_bundles(len(among))) == 1:
         for cell in tree:
@@ -47,15 +47,15 @@ def _link_tree(groups: Groups, among: Ints, seed: int, most: float) -> None:
 
     def make_job(some: list[Ints]) -> tuple[Groups, Ints, list[Ints]]:
         rows = np.sort(np.concatenate(some))  # in a tie, the order of the numbers decides
-        return groups.take(rows, _find_barred(apart, rows).T), rows, some
+        return groups.copy_subset(rows, _find_barred(apart, rows).T), rows, some
 
     for rows, unions in map_tasks(partial(_link_cells, most), map(make_job, bundle(tree)), None, tasks):
-        groups.adopt(rows, unions)
+        groups.apply_unions(rows, unions)
 
 
 def _link_cells(most: float, job: tuple[Groups, Ints, list[Ints]]) -> tuple[Ints, Unions]:
     own, rows, some = deepcopy(job)  # Ray's arrays cannot be changed
-    apart = own.apart()
+    apart = own.build_apart_matrix()
     for cell in some:
         _link_cell(own, rows.searchsorted(cell), apart, most)
     return rows, own.list_unions()
@@ -64,16 +64,18 @@ def _link_cells(most: float, job: tuple[Groups, Ints, list[Ints]]) -> tuple[Ints
 def _gather(groups: Groups, among: Ints, limit: float) -> Ints:
     """Let the largest groups meet all that are near them. Their videos may fill many cells, but they are in only one."""
     largest = np.sort(among[np.argsort(-groups.sizes[among], kind="stable")[:_LARGEST]])
-    near = np.setdiff1d(among[groups.nearest(among, largest, 1, limit)[0][:, 0] >= 0], largest)
+    near = np.setdiff1d(among[groups.find_nearest(among, largest, 1, limit)[0][:, 0] >= 0], largest)
     rows = np.union1d(largest, near)
-    own = groups.take(rows, _find_barred(groups.apart(), rows).T)
+    own = groups.copy_subset(rows, _find_barred(groups.build_apart_matrix(), rows).T)
     largest = rows.searchsorted(largest)
     for start in range(0, max(1, len(near)), CELL):
-        _link_cell(own, np.union1d(largest, rows.searchsorted(near[start : start + CELL])), own.apart(), limit**2)
+        _link_cell(
+            own, np.union1d(largest, rows.searchsorted(near[start : start + CELL])), own.build_apart_matrix(), limit**2
+        )
         # A group that has gone into another goes on under that one's number.
-        largest = np.unique(own.of_lanes()[largest])
-    groups.adopt(rows, own.list_unions())
-    return groups.remaining(among)
+        largest = np.unique(own.get_lane_clusters()[largest])
+    groups.apply_unions(rows, own.list_unions())
+    return groups.filter_remaining(among)
 
 
 def _find_barred(apart: scipy.sparse.csr_array, rows: Ints) -> Ints:
@@ -88,7 +90,7 @@ def _link_cell(groups: Groups, cell: Ints, apart: scipy.sparse.csr_array, most: 
     """``most`` is the largest squared distance."""
     if len(cell) < 2:
         return
-    squares = groups.squares(cell, cell)
+    squares = groups.compute_squared_distances(cell, cell)
     np.fill_diagonal(squares, np.inf)
     # A union is no nearer to anything than its nearer part. So what has no neighbour now will get none.
     near = np.flatnonzero(squares.min(axis=1) <= most)
@@ -97,9 +99,9 @@ def _link_cell(groups: Groups, cell: Ints, apart: scipy.sparse.csr_array, most: 
         return
     barred = _find_barred(apart, cell)
     while len(cell) > 1:
-        squares = groups.squares(cell, cell).clip(0)
+        squares = groups.compute_squared_distances(cell, cell).clip(0)
         squares[*barred] = 2 * most
-        squares[groups.exclude(cell[:, None], cell)] = 2 * most
+        squares[groups.are_exclusive(cell[:, None], cell)] = 2 * most
         # Complete linkage needs no sizes, and never unites what average linkage or a barred pair forbids.
         tree = scipy.cluster.hierarchy.linkage(scipy.spatial.distance.squareform(squares, checks=False), "complete")
         if not len(joins := tree[tree[:, 2] <= most, :2].astype(int)):

@@ -93,7 +93,7 @@ class Matcher:
             others = [each for each in rest if not any(self._differ(each, other) for other in taken)]
         return Match(*([self._candidate(each, distances) for each in some] for some in (taken, others[:_SHOWN])))
 
-    def differ(self, one: str, other: str) -> bool:
+    def are_different_people(self, one: str, other: str) -> bool:
         """Whether the groups with these ids are known to be two people."""
         return one != other and self._differ(*np.searchsorted(self._ids, [one, other]).tolist())
 

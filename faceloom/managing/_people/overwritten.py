@@ -56,7 +56,7 @@ def _list_sources(rows: pa.Table) -> Iterator[Source]:
 
 def _find_replaced(root: Path, people: pa.Table) -> NDArray[np.bool_]:
     replaced = read_replaced(root)
-    if not (is_replaced := replaced.among(people)).any():
+    if not (is_replaced := replaced.is_replaced(people)).any():
         return is_replaced
     texts = (people[name].cast(pa.large_string()) for name in _SEEN)
     seen = pc.binary_join_element_wise(*texts, pa.scalar("\0", pa.large_string()))

@@ -40,7 +40,7 @@ def part_groups(
     # The other lanes of a piece come along, but have no say.
     parts = Groups(lanes.embeddings, NO_PAIRS, np.full(count, -1))
     merge_all(parts, clear, piece[clear])
-    pieces = parts.remaining(clear)
+    pieces = parts.filter_remaining(clear)
     pieces = pieces[np.argsort(group[pieces], kind="stable")]
     is_small = ~np.isin(piece[pieces], piece[doubts.clear & (lanes.rows["face_height_px"].to_numpy() >= _SMALL_PX)])
     handicap = is_small * (1 - _OF_SMALL**2) * np.square(limits[pieces])
@@ -49,13 +49,13 @@ def part_groups(
     joined = np.arange(count)
     starts = np.flatnonzero(np.diff(group[pieces], prepend=-1, append=-1))
     bundles = map(np.concatenate, bundle(pieces[start:stop] for start, stop in pairwise(starts.tolist())))
-    jobs = ((parts.take(some), group[some], limits[some], piece[some]) for some in bundles)
+    jobs = ((parts.copy_subset(some), group[some], limits[some], piece[some]) for some in bundles)
     for own, into in map_tasks(_join_groups, jobs, None, count_bundles(len(pieces))):
         joined[own] = into
     parts.spreads = spreads
-    members = parts.remaining(np.arange(count))
+    members = parts.filter_remaining(np.arange(count))
     merge_all(parts, members, joined[piece[members]])
-    person = parts.of_lanes()
+    person = parts.get_lane_clusters()
     sure = doubts.clear & (measure_from_own(lanes.embeddings, parts) <= WELL_WITHIN * limit)
     return person, Doubts(sure, _name_parts(person, group, doubts.may_be), doubts.clear)
 
@@ -80,8 +80,8 @@ def _join(parts: Groups, some: Ints, limit: float) -> Ints:
         own = Groups(parts.means[some], NO_PAIRS, np.full(len(some), -1))
         own.spreads[:] = parts.spreads[some]
         link(own, np.arange(len(some)), limit)
-        return own.of_lanes()
-    squares = scipy.spatial.distance.squareform(parts.squares(some, some).clip(0), checks=False)
+        return own.get_lane_clusters()
+    squares = scipy.spatial.distance.squareform(parts.compute_squared_distances(some, some).clip(0), checks=False)
     if squares.max() <= limit**2:
         return np.zeros(len(some), np.int64)
     labels = scipy.cluster.hierarchy.fcluster(scipy.cluster.hierarchy.linkage(squares, "average"), limit**2, "distance")

@@ -33,15 +33,15 @@ def reviewed(people: pa.Table, decisions: Sequence[Decision]) -> pa.Table:
     for step in steps:
         if step.action in _SORTING:
             sorting.apply(step)
-        elif (person := sorting.person_at(step.places)) is not None:
+        elif (person := sorting.find_person_at(step.places)) is not None:
             marks[step.id] = sorting.mark(person)
     ids = pa.array(sorting.ids, pa.string())
     people = with_columns(
         found,
         person=ids.take(sorting.person),
-        person_name=pa.array(sorting.names(), pa.string()).take(sorting.person),
+        person_name=pa.array(sorting.list_names(), pa.string()).take(sorting.person),
         may_be=relinked(found["may_be"].combine_chunks(), ids, _heirs(sorting), sorting.person, sorting.parted),
-        chosen=pa.array(sorting.chosen()).take(sorting.person),
+        chosen=pa.array(sorting.list_chosen_flags()).take(sorting.person),
     )
     for name, kept_as in FOUND.items():
         people = people.append_column(SCHEMA.field(name).with_name(kept_as), found[name])

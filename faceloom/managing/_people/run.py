@@ -206,7 +206,7 @@ def grouped(
         groups = add_to_people(lanes.embeddings, good, links, limit, known, doubted & strict)
     else:
         groups = sort_into_people(lanes.embeddings, good, links, limit)
-    own = groups.of_lanes()
+    own = groups.get_lane_clusters()
     doubts = find_doubts(lanes, good, groups, limit)
     if strict and len(own):
         limits = narrow_limits(groups, good, limit)

@@ -53,16 +53,16 @@ class Sorting:
         self._lanes: dict[int, Rows] = {}
         self._taken = set(self.ids)
 
-    def names(self) -> list[str | None]:
+    def list_names(self) -> list[str | None]:
         """That of each person."""
         return [self._given.get(person, listed) for person, listed in enumerate(self.listed)]
 
-    def chosen(self) -> list[bool]:
+    def list_chosen_flags(self) -> list[bool]:
         """Whether each person is chosen, or has been merged with somebody who is."""
         merged = {mark.person for mark in self._merged_choices}
         return [chosen or person in merged for person, chosen in enumerate(self._chosen)]
 
-    def lanes_of(self, person: int | None) -> Rows:
+    def get_person_lanes(self, person: int | None) -> Rows:
         """Those that ``person`` has now."""
         if person is None:
             return _NO_LANES
@@ -70,48 +70,48 @@ class Sorting:
             self._lanes[person] = np.flatnonzero(self.person == person)
         return self._lanes[person]
 
-    def lanes_at(self, place: Place) -> Rows:
-        """See :meth:`Places.match`."""
-        return self._places.match(place)
+    def find_lanes_at(self, place: Place) -> Rows:
+        """See :meth:`Places.match_lanes`."""
+        return self._places.match_lanes(place)
 
-    def person_at(self, anchors: Iterable[Place]) -> int | None:
+    def find_person_at(self, anchors: Iterable[Place]) -> int | None:
         """Who has most of the ``anchors``; in a tie, the first of them. None if this dataset has none."""
         votes = Counter(each for place in anchors for each in np.unique(self.person[self._showing(place)]).tolist())
         return max(votes, key=votes.__getitem__, default=None)
 
     def mark(self, person: int) -> Mark:
         """Follow ``person`` through the decisions to come."""
-        self._marks[person].append(mark := Mark(person, self.lanes_of(person)))
+        self._marks[person].append(mark := Mark(person, self.get_person_lanes(person)))
         return mark
 
     def apply(self, decision: Decision) -> None:
         """Carry out a name, merge or split, as far as this dataset has its lanes."""
         if decision.action == "split":
-            self._split(self.listed_lanes(decision.places), decision.id)
-        elif (person := self.person_at(decision.places)) is None:
+            self._split(self.find_all_lanes_at(decision.places), decision.id)
+        elif (person := self.find_person_at(decision.places)) is None:
             return
         elif decision.action == "name":
-            self.reviewed[self.lanes_of(person)] = True
+            self.reviewed[self.get_person_lanes(person)] = True
             self._given.pop(person, None)
             if name := tidy_name(decision.text or ""):
                 self._given[person] = name
-        elif (other := self.person_at(decision.others)) is not None:
+        elif (other := self.find_person_at(decision.others)) is not None:
             self._merge(person, other)
 
-    def listed_lanes(self, places: Sequence[Place]) -> Rows:
+    def find_all_lanes_at(self, places: Sequence[Place]) -> Rows:
         """The lanes at all ``places``."""
-        return np.unique(np.concatenate([_NO_LANES, *map(self.lanes_at, places)]))
+        return np.unique(np.concatenate([_NO_LANES, *map(self.find_lanes_at, places)]))
 
     def _showing(self, anchor: Place) -> Rows:
         """The lanes at ``anchor``, or the longer one that another analysis has made of it and its neighbours."""
-        if len(rows := self.lanes_at(anchor)) or anchor.t0_s is None or anchor.t1_s is None:
+        if len(rows := self.find_lanes_at(anchor)) or anchor.t0_s is None or anchor.t1_s is None:
             return rows
-        rows = self._places.at(anchor)
+        rows = self._places.find_overlapping(anchor)
         middle_s = (anchor.t0_s + anchor.t1_s) / 2
         return rows[(self._places.t0_s[rows] <= middle_s) & (middle_s < self._places.t1_s[rows])]
 
     def _merge(self, person: int, other: int) -> None:
-        self.reviewed[self.lanes_of(person)] = self.reviewed[self.lanes_of(other)] = True
+        self.reviewed[self.get_person_lanes(person)] = self.reviewed[self.get_person_lanes(other)] = True
         if other == person:
             return
         if self._chosen[other] and self._has_choice:
@@ -120,7 +120,7 @@ class Sorting:
             self.listed[person] = self.listed[other]
             if other in self._given:
                 self._given[person] = self._given[other]
-        self.person[self.lanes_of(other)] = person
+        self.person[self.get_person_lanes(other)] = person
         del self._lanes[person], self._lanes[other]
         for mark in self._marks.pop(other, ()):
             mark.person = person
@@ -141,10 +141,10 @@ class Sorting:
         names = self._listed_names(lanes)
         for person in left:
             self._lanes.pop(person, None)
-            self.reviewed[self.lanes_of(person)] = True
+            self.reviewed[self.get_person_lanes(person)] = True
             self.parted.append((person, new))
             if names:
-                names -= {self.listed[person], *self._listed_names(self.lanes_of(person))}
+                names -= {self.listed[person], *self._listed_names(self.get_person_lanes(person))}
             for mark in self._marks.pop(person, ()):
                 now = self.person[mark.lanes]
                 if not (now == person).any() and (now == new).any():

@@ -80,7 +80,7 @@ def _list_ids(skipped: Stored, record: DatasetRecord) -> pa.Array:
 
 def _skip(table: SampleTable, rows: pa.Table) -> Stored:
     """List ``rows``, and what training leaves out anyway."""
-    both = pa.concat_tables(each.select(["part", "clip_id"]) for each in (table.left_out(), rows))
+    both = pa.concat_tables(each.select(["part", "clip_id"]) for each in (table.read_left_out(), rows))
     return stored(table.record.checksum, group_by_part(both))
 
 

@@ -90,7 +90,7 @@ class Checker:
         paths = [model_path(*each) for each in files.items()]
         self._search = OverlaySearch(*paths, weights=config.weights) if files else None
 
-    def find_room(
+    def find_clear_region(
         self,
         frame: Frame,
         pictures: Sequence[np.ndarray],
@@ -145,7 +145,7 @@ class Checker:
         least_px = HEIGHT / self._config.crop.max_upscale
         sure = [*(box for box in stickers if is_inside(box, frame.panel)), *(each.box for each in overlays.sure)]
         if self._search is not None and overlays.doubtful:
-            ((_, scale, views),) = self._search.view([picture] * 2, [[face, *frame.others]] * 2)
+            ((_, scale, views),) = self._search.iter_frame_batches([picture] * 2, [[face, *frame.others]] * 2)
             lines = (scale_box(bound_line(line), scale) for line in self._search.find_lines(views)[1])
             sure += [line for line in lines if any(each.box.holds(line.centre) for each in overlays.doubtful)]
         if (free := clear_room(room, face, sure, least_px)) is None or free.area < _LEFT_BY_OVERLAYS * room.area:

@@ -116,19 +116,23 @@ class FrameFinder:
         whole = part.sampling
         within = (looks.times_s[0] <= whole.times_s) & (whole.times_s <= looks.times_s[-1])
         shot = replace(whole, indices=whole.indices[within], times_s=whole.times_s[within])
-        looks, borders = footage.looks(shot, of_everybody=True)
+        looks, borders = footage.run_census(shot, of_everybody=True)
         try:
             people = people_of(looks, borders, self.canonical, self.config, None)
         except NotAnalysed:  # the list of clips has a box for this person
             people = []
         people = [each for each in people if _is_at(lane, each.face, looks)]
         people = people or people_of(looks, borders, self.canonical, self.config, lane["face"])
-        if not people or people[0].aside or any(footage.mishaps(looks, people[0].census._panel).values()):
+        if (
+            not people
+            or people[0].aside
+            or any(footage.detect_conversion_errors(looks, people[0].census._panel).values())
+        ):
             return
         census, overlays, alone = people[0].census, None, footage.separate_bodies(people[0], looks)
         in_panel = {} if alone is people[0] else alone.silhouettes or {}
         with suppress(NotAnalysed):
-            overlays = footage.overlays(shot, looks, census._panel)
+            overlays = footage.detect_overlays(shot, looks, census._panel)
         times_s = (looks.times_s - part.probed.pts_s[0]).round(6).tolist()
         # The ends of a shot may be part of a transition.
         seen = [(at, face) for at, face in enumerate(census.cast.main) if face and 0 < at < len(times_s) - 1]

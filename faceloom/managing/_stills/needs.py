@@ -42,7 +42,7 @@ class Cast:
         self.decisions = in_force(read_decisions(dataset))
         self.approved = list_approved(self.decisions)
         # There may be tens of millions of lanes, so only those of the people who are served are copied and sorted.
-        lanes = read_replaced(dataset).without(self.people)
+        lanes = read_replaced(dataset).drop_replaced(self.people)
         lanes = lanes if pc.all(lanes["chosen"]).as_py() else lanes.filter(lanes["chosen"])
         if dropped := judge_lanes(lanes, self.people, self.decisions).drops:
             lanes = lanes.filter(~np.isin(np.arange(len(lanes)), list(dropped)))
@@ -62,7 +62,7 @@ class Cast:
         """See :func:`judge_stills`."""
         return judge_stills(self._dataset, self.decisions, self.people, stills)
 
-    def find_needs(self, stills: pa.Table) -> Iterator[Need]:
+    def find_shortfalls(self, stills: pa.Table) -> Iterator[Need]:
         """Those who have too few of these ``stills``, or a new or approved photo that would come before one."""
         tried = set(stills.filter(pc.field("outcome") != UNUSED)["lane_id"].to_pylist())
         rejected = stills.filter((pc.field("outcome") == "rejected") & pc.field("still_id").isin([*self.approved, ""]))

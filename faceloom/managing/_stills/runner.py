@@ -200,11 +200,11 @@ class _Search:
     def _fill(self, queue: Queue, held: list[Still]) -> None:
         job = self._job
         for row in (*held, *(each for each in job.tried if each["outcome"] == "failed")):
-            queue.note(row)
+            queue.record_attempt(row)
         for _ in range(max(_FEWEST_TRIES, _TRIES_PER_STILL * job.wanted)):
             if sum(row["still_id"] not in job.dropped for row in held) >= job.wanted or not (frame := queue.pop()):
                 return
-            queue.note(row := self._try(frame, held))
+            queue.record_attempt(row := self._try(frame, held))
             if row["outcome"] == "kept":
                 held.append(row)
 
@@ -246,7 +246,7 @@ class _Search:
         try:
             if any(are_alike(row, other) for other in held):
                 raise Unfit(*ALIKE)
-            room = checker.find_room(frame, pictures, row["statistics"], partial(self._find_stickers, frame))
+            room = checker.find_clear_region(frame, pictures, row["statistics"], partial(self._find_stickers, frame))
             for turn in range(len(held), len(held) + len(FRAMINGS)):
                 crop = checker.crop(frame, picture, room, turn, row["statistics"])
                 if not any(are_alike(row | _describe_crop(crop), other) for other in held):

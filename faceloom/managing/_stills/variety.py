@@ -36,7 +36,7 @@ class Queue:
         self._gain = np.full(len(frames), _FAR + _OTHER_SHOT + _OTHER_SOURCE)
         self._misses = np.zeros(len(frames))
 
-    def note(self, tried: Still) -> None:
+    def record_attempt(self, tried: Still) -> None:
         """Put off the frames that are like a kept still, or in the lane of one that was not kept."""
         same_lane = self._lanes == tried["lane_id"]
         if tried["outcome"] != "kept":

@@ -30,7 +30,7 @@ class AddRunner(LayerRunner[AddPlan]):
         plan = self._plan
         run = self._plan.config.run
         arguments = str(plan.dataset.absolute()), ray.put(plan.config), plan.record.config.get("encoder_fingerprint")
-        return self._one_pool(
+        return self._make_single_pool_engine(
             plan.record.layer,
             plan.blocks_left(),
             lambda: start_worker(AddWorker, run.flow, *arguments),

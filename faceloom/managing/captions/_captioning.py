@@ -186,7 +186,7 @@ def clean_captions(stored: Mapping[str, Caption]) -> dict[str, Caption]:
 
 def kept_samples(root: Path, part: int, taken_down: KeptOut) -> Iterator[tuple[Sample, str | None]]:
     """The kept clips of a part, each with its labels as JSON. They are small enough to be sent to a worker."""
-    rows = next(ClipTable(root, [part]).samples(["source_key", "labels"], taken_down)).to_pylist()
+    rows = next(ClipTable(root, [part]).iter_samples(["source_key", "labels"], taken_down)).to_pylist()
     entries: dict[str, dict[str, Entry]] = {}
     try:
         for entry in read_index(index_path(root, part)).entries:

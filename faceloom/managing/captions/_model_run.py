@@ -57,7 +57,7 @@ class ModelRunner(Runner[Sample, Answer]):
         lease = writing(root, "captions", "captions")
         super().__init__("captions", lease, root, report, Progress(sum(self._samples.values())))
         self._name, self._folder = _find_model(model)
-        self._watch._needs = [Need.of("folder", root)]  # only the driver writes
+        self._watch._needs = [Need.from_path("folder", root)]  # only the driver writes
         self._prompt = prompt
         self._arguments = str(Path(model).absolute()) if Path(model).is_dir() else model, prompt, max_tokens
 
@@ -68,7 +68,7 @@ class ModelRunner(Runner[Sample, Answer]):
             self._ask(work)
             return work.finish()
 
-    def carry_out(self, work: Work, sizes: dict[int, int] | None = None) -> None:
+    def run_workload(self, work: Work, sizes: dict[int, int] | None = None) -> None:
         """Ask about the samples of ``work`` instead. Its parts have these ``sizes``, if they are not the dataset's."""
         if sizes is not None:
             self._samples, self.progress.clips = sizes, sum(sizes.values())
@@ -87,7 +87,9 @@ class ModelRunner(Runner[Sample, Answer]):
 
         size = partial(pool_size, pool, worker="a caption worker", section="run")
         try:
-            self._one_pool("caption", self._blocks(), start, "caption", pool, size, wait_s=pool.wait_s).run()
+            self._make_single_pool_engine(
+                "caption", self._blocks(), start, "caption", pool, size, wait_s=pool.wait_s
+            ).run()
         finally:
             # An answer may take a minute, so an interrupted run keeps those of unfinished parts, too.
             for part in list(work.open):
@@ -101,7 +103,7 @@ class ModelRunner(Runner[Sample, Answer]):
         """Keep the answer."""
         self._work.take(answer)
 
-    def _failed(self, sample: Sample, failure: Failure) -> Answer:
+    def _make_failed_result(self, sample: Sample, failure: Failure) -> Answer:
         return Answer(sample.clip_id, failure=failure)
 
     def _commit(self, part: int, _answers: list[Answer], _payloads: list[ray.ObjectRef]) -> None:

@@ -36,14 +36,14 @@ class Matched:
         """The captions by clip id."""
         return {clip: str(entry.value) for clip, entry in self.entries.items()}
 
-    def judge(self) -> tuple[int, list[str]]:
+    def summarise_effect(self) -> tuple[int, list[str]]:
         """After the captions are stored: how many samples have a new one, and notes on all rows without effect."""
         changed = 0
         trained = set[int]()
         outranked = dict[tuple[str, int], None]()
         unseen: dict[int, str] = {}
         columns = ["clip_id", "source_key", "caption", "caption_from", "left_out"]
-        for rows in SampleTable(self.dataset).batches(columns, "stored"):
+        for rows in SampleTable(self.dataset).iter_batches(columns, "stored"):
             for clip, key, text, source, left_out in zip(*rows.to_pydict().values(), strict=True):
                 if (entry := self.entries.get(clip)) is None:
                     continue

@@ -38,7 +38,7 @@ class _Motion(NamedTuple):
     fps: float
 
     @classmethod
-    def of(cls, field: Callable[[str], Any]) -> "_Motion":
+    def from_fields(cls, field: Callable[[str], Any]) -> "_Motion":
         """That of a sample, without its padding."""
         meta = field("meta.json")
         valid = int(meta["n_valid"])
@@ -61,7 +61,7 @@ class _Motion(NamedTuple):
         eyes = np.linalg.norm(self.points_px[:, _EYES[0]] - self.points_px[:, _EYES[1]], axis=1)
         return float(np.ptp(self.points_px.mean(axis=1), axis=0).max() / max(1.0, float(np.median(eyes))))
 
-    def name_shot(self, face_px: float, crop_xywh: Sequence[int]) -> str | None:
+    def classify_framing(self, face_px: float, crop_xywh: Sequence[int]) -> str | None:
         """The framing of a face of this height in a crop of the source, if it is clear."""
         _, top, _, height = crop_xywh
         return name_shot(face_px / height, (top + height - float(np.median(self.points_px[:, _CHIN, 1]))) / face_px)
@@ -73,7 +73,7 @@ def describe(field: Callable[[str], Any]) -> str:
     Left and right are those of the picture.
     """
     meta: Mapping[str, Any] = field("meta.json")
-    motion = _Motion.of(field)
+    motion = _Motion.from_fields(field)
     statistics = meta["statistics"]
     face = motion.blendshapes
     fps = motion.fps
@@ -88,7 +88,7 @@ def describe(field: Callable[[str], Any]) -> str:
     if motion.travel < _SWAY:
         does += _turn(yaw, "turns the head to the right", "turns the head to the left")
         does += _turn(pitch, "lowers the head", "raises the head")
-    shot = motion.name_shot(statistics["face_height_px"], meta["crop_xywh"])
+    shot = motion.classify_framing(statistics["face_height_px"], meta["crop_xywh"])
     return f"A {shot or 'video'} of a person{' who ' + _listed(does) if does else ''}."
 
 

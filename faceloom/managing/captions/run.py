@@ -36,7 +36,7 @@ def give_captions(
         work = Captioning(root, source.name, source.question, replace=replace)
         _ask(source, work, lease, report)
         found = work.finish()
-    for note in matched.judge()[1] if matched else ():
+    for note in matched.summarise_effect()[1] if matched else ():
         logger.warning("%s", note)
     return found
 

@@ -153,7 +153,7 @@ class Crew(Engine[Any, Any]):
             [self._log.get() for _ in range(self._log.qsize())],
             error,
             self._doubts,
-            self._list_lacks(),
+            self._list_full_disk_events(),
         )
 
     def leave(self) -> None:
@@ -165,12 +165,12 @@ class Crew(Engine[Any, Any]):
         self._has_more, self._held_mib, self._nodes = orders.has_more, orders.held_mib, len(orders.share[0])
         for pool, seats in reversed(list(zip(self._pools, orders.share, strict=True))):
             if seats != pool._seats:
-                pool._reseat(seats, insist=pool is self._pools[0])
+                pool._set_node_quotas(seats, insist=pool is self._pools[0])
         self._unpark(orders.rulings)
         if orders.block is not None:
             if orders.is_redone:
                 self._deputy._reopen(orders.block[0])
-            self._pools[0].queue.extend(self._jobs(*orders.block))
+            self._pools[0].queue.extend(self._open_block(*orders.block))
 
     def _wants_block(self) -> bool:
         # With a single block, all other workers would wait for its last item.
@@ -205,7 +205,7 @@ class Crew(Engine[Any, Any]):
             worker.payloads = [each if (value := ray.get(each)) is None else ray.put(value) for each in worker.payloads]
         return returned
 
-    def _admit(self) -> None:
+    def _admit_blocks(self) -> None:
         """Blocks come with the orders."""
 
     def _staff(self, now: float) -> None:

@@ -105,7 +105,7 @@ class Dealer(Engine[ItemT, ResultT]):
         """As :meth:`Engine.run`."""
         while True:
             if not self._pools and self._can_deal():
-                self._deal()
+                self._schedule_blocks()
                 self._alone_until = time.monotonic() + _PATIENCE_S
             else:
                 self._blocks = self._draw_own()
@@ -118,19 +118,19 @@ class Dealer(Engine[ItemT, ResultT]):
     def _can_deal(self) -> bool:
         if time.monotonic() < self._alone_until:
             return False
-        self._survey()
+        self._survey_cluster()
         return len(self._cluster) > 1 and all(self._seats) and self._deck.count(_FEW_BLOCKS) == _FEW_BLOCKS
 
     def _draw_own(self) -> Iterator[Dealt]:
         """The blocks for the driver's own engine. They end when crews can take over."""
         while self._deck.suspects:
             yield self._deck.suspects.pop()
-        while (block := self._deck.draw()) is not None:
+        while (block := self._deck.pop_block()) is not None:
             yield block
             if self._nodes > 1 and self._can_deal():
                 return
 
-    def _survey(self) -> None:
+    def _survey_cluster(self) -> None:
         """Find the sizes of the pools and their seats, for the cluster as it is now."""
         before = self._cluster or list_nodes()
         self._cluster = list_checked_nodes(*(spec.needs for spec in self._specs), wait_s=self._wait_s)
@@ -142,7 +142,7 @@ class Dealer(Engine[ItemT, ResultT]):
         sizes = [spec.workers for spec in self._specs]
         self._seats = find_seats(self._cluster, needs, sizes)
 
-    def _deal(self) -> None:
+    def _schedule_blocks(self) -> None:
         """Deal until no block is left, or no crew gets its workers."""
         brief = ray.put(Brief(self._deputy(), self._specs, self._item_mib, self._where, current().config))
         now = time.monotonic()
@@ -167,14 +167,14 @@ class Dealer(Engine[ItemT, ResultT]):
                 unstaffed_s += min(time.monotonic() - now, TURN_S)
                 now = time.monotonic()
                 for call in ended + ray.wait(others, num_returns=len(others), timeout=0)[0] if others else ended:
-                    self._hear(call)
+                    self._handle_turn_result(call)
             self._show_crews(0.0)
         finally:
             self._disband()
 
     def _regroup(self, brief: ray.ObjectRef) -> None:
         """Start the crews that can have blocks and workers, and divide the seats among all."""
-        self._survey()
+        self._survey_cluster()
         self._ask_for_lacking()
         for home in self._hands.keys() & list_barred():
             self._give_back(self._hands[home])
@@ -192,7 +192,9 @@ class Dealer(Engine[ItemT, ResultT]):
     def _ask_for_lacking(self) -> None:
         counts = [spec.workers - sum(seats.values()) for spec, seats in zip(self._specs, self._seats, strict=True)]
         lacking = [(spec, count) for spec, count in zip(self._specs, counts, strict=True) if count]
-        self._demand.ask([(spec.needs, count) for spec, count in lacking if self._deck.count(1)], self._cluster)
+        self._demand.request_nodes(
+            [(spec.needs, count) for spec, count in lacking if self._deck.count(1)], self._cluster
+        )
         told = " and ".join(f"{count} of {counted(spec.workers, f'{spec.name} worker')}" for spec, count in lacking)
         shortage = f"asking for nodes: the cluster has no room for {told}" if lacking else None
         if shortage and shortage != self._shortage:
@@ -207,7 +209,7 @@ class Dealer(Engine[ItemT, ResultT]):
     def _give_turns(self) -> None:
         working = set(self._turns.values())
         for hand in [hand for hand in self._hands.values() if hand not in working]:
-            if (block := self._deck.draw() if hand.last and hand.last.wants_block else None) is not None:
+            if (block := self._deck.pop_block() if hand.last and hand.last.wants_block else None) is not None:
                 hand.blocks[block[0]] = block[1]
             has_more = bool(self._deck.count(1))
             if not hand.blocks and not has_more:  # its nodes go to the crews that still have work
@@ -220,7 +222,7 @@ class Dealer(Engine[ItemT, ResultT]):
             hand.called_at = time.monotonic()
             self._turns[hand.actor.take_turn.remote(orders)] = hand
 
-    def _hear(self, call: ray.ObjectRef) -> None:
+    def _handle_turn_result(self, call: ray.ObjectRef) -> None:
         if call in self._leaving:
             ray.kill(self._leaving.pop(call).actor)
             return
@@ -232,7 +234,7 @@ class Dealer(Engine[ItemT, ResultT]):
         except RayError as error:
             self._lose(hand, reason(error))
             return
-        hand.rulings = self._judge.rule(report.lacks)
+        hand.rulings = self._judge.make_rulings(report.lacks)
         is_unfit = any(lack.node in list_barred() for lack in report.lacks)
         is_unfit = is_unfit or any(blame_node(*doubt) for doubt in report.doubts)
         for line in () if is_unfit else report.log:  # it would blame the items
@@ -296,7 +298,7 @@ class Dealer(Engine[ItemT, ResultT]):
     def _remove(self, hand: _Hand) -> _Hand:
         """Forget a crew, and take its blocks back."""
         self._turns = {call: other for call, other in self._turns.items() if other is not hand}
-        self._deck.take_back(hand.blocks.items())
+        self._deck.requeue(hand.blocks.items())
         for block in hand.blocks:
             cast(Delegable, self._procedure)._reopen(block)
         if hand.last is not None:
@@ -330,6 +332,6 @@ class Dealer(Engine[ItemT, ResultT]):
         for spec, seats in zip(self._specs, self._seats, strict=True):
             fewest = min((each.progress.workers[spec.name] for each in reports), default=0)
             if not seats or (unstaffed_s >= _SLOW_START_S and not fewest):
-                self._say_waiting(spec.name, _LOADING if seats else "no node has room for it", before)
+                self._report_waiting(spec.name, _LOADING if seats else "no node has room for it", before)
         set_waiting(self._deck, next((line for report in reports for line in report.waiting), None))
         self._report(progress)

@@ -25,11 +25,11 @@ class Deck:
         self._next.extend(islice(self._blocks, max(0, most - len(self._next))))
         return min(most, len(self._next))
 
-    def draw(self) -> Dealt | None:
+    def pop_block(self) -> Dealt | None:
         """The next block, if there is one."""
         return self._next.popleft() if self.count(1) else None
 
-    def take_back(self, blocks: Iterable[Dealt]) -> None:
+    def requeue(self, blocks: Iterable[Dealt]) -> None:
         """Put the blocks of a lost crew on top."""
         for block in blocks:
             self.losses[block[0]] += 1

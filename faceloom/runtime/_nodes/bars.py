@@ -71,7 +71,7 @@ class Bars(dict[str, Bar]):
         lines = sorted({f"{self[node].host} {self[node].told}" for node in nodes})
         return "\n".join(lines[:_NAMED] + [f"and {len(lines) - _NAMED} more"] * (len(lines) > _NAMED))
 
-    def tell_new(self) -> None:
+    def log_new_bars(self) -> None:
         """Warn once of each bar."""
         for node, bar in self.items():
             if not bar.is_told:

@@ -17,7 +17,7 @@ class Need(NamedTuple):
     path: str
 
     @classmethod
-    def of(cls, kind: Kind, path: str | Path) -> "Need":
+    def from_path(cls, kind: Kind, path: str | Path) -> "Need":
         """With an absolute path, because nodes have other working folders."""
         return cls(kind, str(path if "://" in str(path) else Path(str(path)).absolute()))
 
@@ -67,4 +67,4 @@ def find_wait_s() -> float:
 def require(kind: Kind, *paths: str | Path | None) -> None:
     """Add needs to the block of :func:`needing`, if there is one."""
     if scope := find_scope():
-        scope.needs |= dict.fromkeys(Need.of(kind, path) for path in paths if path is not None)
+        scope.needs |= dict.fromkeys(Need.from_path(kind, path) for path in paths if path is not None)

@@ -82,7 +82,7 @@ class Demand:
         self._asked: object = None
         self._tasks: list[ray.ObjectRef] = []
 
-    def ask(self, lacking: Sequence[tuple[Resources, int]], nodes: Mapping[str, Resources]) -> None:
+    def request_nodes(self, lacking: Sequence[tuple[Resources, int]], nodes: Mapping[str, Resources]) -> None:
         """Ask for room beyond ``nodes``, for so many workers with each of these needs. This replaces the last request."""
         if (asked := (lacking, sorted(nodes))) == self._asked or not can_grow():
             return

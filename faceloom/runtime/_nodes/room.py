@@ -53,7 +53,7 @@ class RoomJudge:
         self._sizes: dict[str, int] = {}
         self._rooms: dict[str, Room | None] = {}
 
-    def rule(self, lacks: Sequence[Lack]) -> list[Ruling]:
+    def make_rulings(self, lacks: Sequence[Lack]) -> list[Ruling]:
         """One ruling for each lack, by the disks as they are now."""
         self._rooms = {}
         return list(map(self._rule_on, lacks))

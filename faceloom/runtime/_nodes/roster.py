@@ -82,7 +82,7 @@ def bar_node(node: str, told: str, *, sights: Sequence[Sight] = (), pause_s: flo
         if (roster := _find_roster()) is None:
             return False
         roster.bar(node, told, sights, pause_s)
-        roster.bars.tell_new()
+        roster.bars.log_new_bars()
         return node in roster.bars
 
 
@@ -201,7 +201,7 @@ class _Roster:
         if tuple(files) in self._unseen:
             return False
         with unguarded():  # the worker has spent the tries
-            sources = [check.take_sight(Need.of("source", file)) for file in files]
+            sources = [check.take_sight(Need.from_path("source", file)) for file in files]
         if not all(sight.digest for sight in sources):
             return False
         folders = {need.path for need in self._needs or () if need.kind != "source" and "://" not in need.path}
@@ -217,7 +217,7 @@ class _Roster:
                     logger.warning("a file fails on every node: %s %s", host, fault.told, extra={"node": node})
                     return False
                 self.bar(node, fault.told, sources)
-                self.bars.tell_new()
+                self.bars.log_new_bars()
                 return True
         except RayError:  # the node is lost
             return not self._recurs((node, *files))
@@ -268,7 +268,7 @@ class _Roster:
             for node, (call, asked) in self._asked.copy().items():
                 if call in ended:
                     del self._asked[node]
-                    self._hear(node, call, asked)
+                    self._handle_check_result(node, call, asked)
                 else:
                     self._count_silence(node, "no process starts there")
             if not (awaited and wait):
@@ -299,7 +299,7 @@ class _Roster:
                 self._asked[node] = _ask(node, [*sights, *(bar.sights if bar else ())]), new
         return bool(self._asked)
 
-    def _hear(self, node: str, call: ray.ObjectRef, asked: Sequence[Need]) -> None:
+    def _handle_check_result(self, node: str, call: ray.ObjectRef, asked: Sequence[Need]) -> None:
         """A node that has neither passed nor is barred afterwards is asked again."""
         try:
             answer = ray.get(call)
@@ -364,7 +364,7 @@ class _Roster:
             if (missed := self.list_missed(needs)) and not self._has_worked(needs):
                 raise UserError(f"no node is left for the work: {self.bars.describe(missed)}")
             self._missed.update(missed)
-        self.bars.tell_new()
+        self.bars.log_new_bars()
 
     def _has_worked(self, needs: Resources) -> bool:
         """Whether the set-up is known to be right: work has begun, or a node with these ``needs`` has passed for all."""

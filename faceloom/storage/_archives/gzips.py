@@ -78,7 +78,7 @@ class Inflater:
             self._zlib.inflateSetDictionary(self._handle, history, len(history))
 
     @property
-    def packed(self) -> int:
+    def compressed_position(self) -> int:
         """The position in the file."""
         return self._cursor.position - len(self._input)
 
@@ -102,7 +102,7 @@ class Inflater:
         stream.avail_out = count
         status = self._zlib.inflate(self._handle, zlib.Z_BLOCK)
         if status == _NO_PROGRESS and not given:
-            raise self._parts.explain_end()
+            raise self._parts.make_truncation_error()
         if status not in (_OK, _STREAM_END, _NO_PROGRESS):  # the end of a block may need no new byte
             raise FormatError(DAMAGED)
         data = ctypes.string_at(self._out, count - stream.avail_out)
@@ -119,7 +119,7 @@ class Inflater:
             self._free -= _BLOCK_COST_BYTES
             self._zlib.inflateGetDictionary(self._handle, self._out, ctypes.byref(length := c_uint()))
             history = ctypes.string_at(self._out, length.value)
-            self.point = Point(self.position, self.packed, stream.data_type & _UNUSED_BITS, history)
+            self.point = Point(self.position, self.compressed_position, stream.data_type & _UNUSED_BITS, history)
         return data
 
     def _begin_next(self) -> None:

@@ -52,13 +52,13 @@ class Index:
         self._file = find_folder() / self.key
         self.kind: str | None
         self.problem: str | None
-        self.kind, self.problem = next(self._ask("SELECT * FROM archive", spread=spread))
+        self.kind, self.problem = next(self._query("SELECT * FROM archive", spread=spread))
 
     def list_members(self, folder: str = "") -> Iterator[Member]:
         """The files at any depth below ``folder``, in the order of their names."""
         # "0" follows "/", and SQLite sorts bytes after all text.
         bounds = (f"{folder}/", f"{folder}0") if folder else ("", b"")
-        rows = self._ask("SELECT * FROM entries WHERE name >= ? AND name < ? ORDER BY name", *bounds)
+        rows = self._query("SELECT * FROM entries WHERE name >= ? AND name < ? ORDER BY name", *bounds)
         return (self.describe(Entry(*row)) for row in rows)
 
     def describe(self, entry: Entry) -> Member:
@@ -71,11 +71,11 @@ class Index:
         query = (
             "SELECT * FROM entries WHERE name IN (?, (SELECT name FROM formers WHERE former = ?)) ORDER BY name != ?"
         )
-        return next((Entry(*row) for row in self._ask(query, name, name, name)), None)
+        return next((Entry(*row) for row in self._query(query, name, name, name)), None)
 
     def read_former_names(self) -> dict[str, str]:
         """Name → the garbled one that released versions gave a zip's member, and begun builds have; "" if they missed it."""
-        return dict(self._ask("SELECT name, coalesce(former, '') FROM formers ORDER BY name"))
+        return dict(self._query("SELECT name, coalesce(former, '') FROM formers ORDER BY name"))
 
     def require(self, name: str) -> Entry:
         """The entry of a file that can be read. Raises :class:`ArchiveError` or ``FileNotFoundError``."""
@@ -89,16 +89,16 @@ class Index:
             raise ArchiveError(self.archive, self.problem)
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), f"{self.archive}!/{name}")
 
-    def find_point(self, position: int) -> Point | None:
+    def find_access_point(self, position: int) -> Point | None:
         """In a .tgz, the last point up to ``position``."""
-        rows = self._ask("SELECT * FROM points WHERE position <= ? ORDER BY position DESC LIMIT 1", position)
+        rows = self._query("SELECT * FROM points WHERE position <= ? ORDER BY position DESC LIMIT 1", position)
         return next((Point(*row) for row in rows), None)
 
     @cached_property
     def _version(self) -> str:
         return _digest([(file.size, file.version) for file in self.parts.files])
 
-    def _ask(self, query: str, *values: object, spread: Spread = map_threads) -> Iterator[Any]:
+    def _query(self, query: str, *values: object, spread: Spread = map_threads) -> Iterator[Any]:
         try:
             try:
                 os.utime(self._file)

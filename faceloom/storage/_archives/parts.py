@@ -57,14 +57,14 @@ class Parts:
         """Whether each read is a request."""
         return is_remote(self.files[0].path)
 
-    def explain_end(self) -> FormatError:
+    def make_truncation_error(self) -> FormatError:
         """The error for an archive that ends too early."""
         last = self.files[-1].path.name
         if following := name_part(last, 1):
             return FormatError(f"is cut off: its part {following} is missing, or {last} is incomplete; download that")
         return FormatError("is cut off; download it again")
 
-    def require_ranges(self) -> None:
+    def require_range_requests(self) -> None:
         """Raise :class:`ArchiveError` if a web server would answer each read with the whole archive."""
         path, size, *_ = self.files[0]
 

@@ -112,7 +112,7 @@ def _read_unchecked(index: Index, entry: Entry, first: int) -> Iterator[bytes]:
         return read_video(index, entry, first)
     stream: Cursor | Inflater
     if index.kind == "tgz":
-        stream = Inflater(index.parts, index.find_point(entry.start + BLOCKSIZE), entry.packed)
+        stream = Inflater(index.parts, index.find_access_point(entry.start + BLOCKSIZE), entry.packed)
         stream.skip(entry.start + BLOCKSIZE - stream.position)
     else:
         stream = _enter(index, entry, first)

@@ -52,7 +52,7 @@ _REFUSED = {
 
 def write_index(parts: Parts, file: Path, spread: Spread) -> None:
     """Write a new index. It records the faults of the archive; errors of the storage are raised."""
-    parts.require_ranges()
+    parts.require_range_requests()
     with closing(sqlite3.connect(file)) as index, index:
         index.executescript(_SCHEMA)
         kind = problem = None
@@ -113,7 +113,7 @@ def _scan(parts: Parts, kind: str, index: sqlite3.Connection, spread: Spread) ->
     try:
         _insert(index, scan_tar(parts, stream, find))
     except FormatError as error:
-        if str(error) not in (EXPANDS, str(parts.explain_end())):
+        if str(error) not in (EXPANDS, str(parts.make_truncation_error())):
             # Damage may show long after the bytes that it spoils, so only a checksum clears a member.
             with suppress(FormatError):
                 stream.skip(sys.maxsize)

@@ -28,7 +28,7 @@ class Shelf(NamedTuple):
     folder: Path
     free_bytes: float
 
-    def offer(self, file: MemberFile) -> None:
+    def keep_if_costly(self, file: MemberFile) -> None:
         """Keep the member if much of it had to be fetched and unpacked."""
         if not file.index.parts.are_remote or file.count_unpacked() <= _WORTH_KEEPING * file.size:
             return

@@ -74,7 +74,7 @@ def _pass_content(parts: Parts, stream: Cursor | Inflater, entry: Entry, *, is_h
         crc = zlib.crc32(content or b"")
         while chunk := stream.read(min(CHUNK_BYTES, stop - stream.position)):
             crc = zlib.crc32(chunk, crc)
-        entry = entry._replace(crc=crc, packed=stream.packed)
+        entry = entry._replace(crc=crc, packed=stream.compressed_position)
     elif stop <= parts.size:
         stream.skip(stop - stream.position)
         if len(spanned := list(parts.locate(start, stop))) > 1:  # only the next header shows that a part is too short
@@ -82,7 +82,7 @@ def _pass_content(parts: Parts, stream: Cursor | Inflater, entry: Entry, *, is_h
             if any(block := parts.read(after, after + BLOCKSIZE)) and not parse_header(block):
                 raise FormatError(f"is damaged: its part {spanned[0][0].name} may be incomplete; download that again")
     if stream.position < stop:
-        raise parts.explain_end()
+        raise parts.make_truncation_error()
     return entry._replace(content=content)
 
 
@@ -108,7 +108,7 @@ def _read_header(parts: Parts, stream: Cursor | Inflater) -> tuple[tarfile.TarIn
             fields.update(_parse_pax(data))
         block = stream.read(BLOCKSIZE)
     if len(block) < BLOCKSIZE:
-        raise parts.explain_end()
+        raise parts.make_truncation_error()
     if info is None or not re.fullmatch(rb"\d{1,18}", size := fields.get(b"size", b"%d" % info.size)):
         raise FormatError(DAMAGED if began else "holds no tar, or is damaged; unpack it first, or download it again")
     if block.startswith(tarfile.GNU_MAGIC, 257):  # `tarfile` takes the times of an incremental backup for a folder

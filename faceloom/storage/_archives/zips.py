@@ -116,7 +116,7 @@ def _find_directory(parts: Parts) -> tuple[int, int, bool]:
         if at >= _END_64.size:
             break
     if at < 0:
-        raise parts.explain_end()
+        raise parts.make_truncation_error()
     disk, size, stated = _END.unpack_from(tail, at)
     if at >= _END_64.size and tail.startswith(b"PK\6\6", at - _END_64.size):
         at -= _END_64.size

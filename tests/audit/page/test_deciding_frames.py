@@ -75,4 +75,4 @@ def test_a_picture_has_the_angle_of_its_label_and_a_cut_both_sides(dataset, task
 )
 def test_what_if_says_why_no_sample_changes(dataset, limit, why):
     config = reconfigured(CONFIG, None, [f"motion.max_roll_deg={limit}"])
-    assert list(report_selection(dataset, config, np.inf, 5).lines())[-1].endswith(why)
+    assert list(report_selection(dataset, config, np.inf, 5).format_lines())[-1].endswith(why)

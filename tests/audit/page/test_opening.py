@@ -174,8 +174,8 @@ def test_the_gallery_shows_every_source_and_person_before_any_twice():
     columns = {"source_key": sources, "dataset": ["set"] * 149, "lane": lanes, ROW: range(149), PART: [0] * 149}
     gallery = Gallery(np.arange(149) < 148)
     for start in (0, 100):
-        gallery.take(pa.table(columns).slice(start, 100))
-    assert [(row["source_key"], row["lane"]) for row in gallery.chosen()] == [
+        gallery.collect_candidates(pa.table(columns).slice(start, 100))
+    assert [(row["source_key"], row["lane"]) for row in gallery.choose_rows()] == [
         *(("long", 0), ("long", 1)),
         *((name, 0) for name in "abcdefgh"),
     ]

@@ -138,7 +138,7 @@ def test_footage_that_cannot_be_read_has_no_forecast(plan, tmp_path):
 @pytest.mark.parametrize("piece_s", [60, 0])
 def test_videos_count_by_their_length_until_they_are_decided(footage, tmp_path, piece_s):
     list_footage(footage, tmp_path / "m.parquet")
-    config = Recipe(overrides=[f"video.piece_s={piece_s}", "run.block_clips=1"]).settings()
+    config = Recipe(overrides=[f"video.piece_s={piece_s}", "run.block_clips=1"]).make_config()
     whole = prepare(config, tmp_path / "m.parquet", tmp_path / "out")
     for done, expected in (((), (8, 6, (3 * SMALL + LARGE) / 4)), ((0,), (2, 2, LARGE))):
         left = footage_left(replace(whole, done=frozenset(done)))

@@ -46,7 +46,7 @@ NODE, WORKSTATION = "cores=128,gpus=8,gpu=A800", "cores=16,gib=64,gpu=RTX 4090"
 
 
 def work_of(*settings, machine="cores=8", target=None, footage=FOOTAGE, costs=COSTS):
-    return curation_work(footage, Recipe(target, overrides=settings).settings(described(machine)), A800, costs)
+    return curation_work(footage, Recipe(target, overrides=settings).make_config(described(machine)), A800, costs)
 
 
 @pytest.mark.parametrize(
@@ -63,7 +63,7 @@ def work_of(*settings, machine="cores=8", target=None, footage=FOOTAGE, costs=CO
 def test_the_model_of_a_node(machine, workers, dtype, scale, hours_per_hour, gpus_busy, bottleneck):
     hardware = described(machine)
     settings = f"flow.dtype={dtype}", f"flow.scale={scale}", f"run.flow.gpus={hardware.total('GPU') / workers[1]}"
-    config = Recipe(overrides=settings).settings(hardware)
+    config = Recipe(overrides=settings).make_config(hardware)
     work = curation_work(FOOTAGE, config, gpu_of(hardware), COSTS)
     pace = pace_of(work, FOOTAGE, hardware, config.run, PoolSizes(*workers), Overhead({}, {}))
     # In that model, even the bottleneck is idle for up to a tenth of the time.
@@ -161,7 +161,7 @@ def test_clips_that_are_too_short_give_nothing():
 def test_short_clips_keep_the_cores_busy_with_3_gib_for_each(machine):
     hardware = described(machine)
     footage = clips_of(3, 4, 5, 6)
-    config = Recipe().settings(hardware)
+    config = Recipe().make_config(hardware)
     sizes = pool_sizes(config.run, {kind: hardware.total(kind) for kind in ("CPU", "memory")}, config)
     work = curation_work(footage, config, A800, MEASURED)
     pace = pace_of(work, footage, hardware, config.run, sizes, Overhead({}, {}))

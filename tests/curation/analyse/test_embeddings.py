@@ -52,12 +52,12 @@ def tools(task_file):
 
 def decide(clip, tools, now, earlier=None):
     pipeline = ClipPipeline(clip, tools, now, StepClock(), Store(clip.clip_id, "one", earlier))
-    pipeline.decide(probe(clip.path))
+    pipeline.select_windows(probe(clip.path))
     return pipeline
 
 
 def rows_of(pipeline):
-    return list(results_in(pipeline.analysis(), EMBEDDINGS))
+    return list(results_in(pipeline.get_analysis_tables(), EMBEDDINGS))
 
 
 def apart(one, other):
@@ -94,8 +94,8 @@ def test_each_lane_of_the_ledger_has_one_row_that_knows_its_man(first):
 
 
 def test_lanes_that_a_rule_ends_have_the_same_rows_and_cost_no_decoding(clip, tools, first, monkeypatch):
-    passes, decoded = [], FrameReader._decoded
-    monkeypatch.setattr(FrameReader, "_decoded", lambda *given: passes.append(given) or decoded(*given))
+    passes, decoded = [], FrameReader._decode_frames
+    monkeypatch.setattr(FrameReader, "_decode_frames", lambda *given: passes.append(given) or decoded(*given))
     ended = decide(clip, tools, settings(TOO_SMALL))
     assert "tracks" not in ended.analysis()
     assert ended.analysis()["embeddings"] == first.analysis()["embeddings"]
@@ -122,7 +122,7 @@ def test_a_photo_skips_the_lanes_of_the_other_man(clip, tools, first):
     skipped = [(each.lane, round(each.t0_s)) for each in selection.stretches if each.rule == "other_person"]
     assert skipped == [(1, 0), (0, 3)]
     assert selection.chosen
-    assert {(each.lane.number, round(each.lane.time_s(0))) for each in selection.chosen} <= {(0, 0), (1, 3)}
+    assert {(each.lane.number, round(each.lane.frame_time_s(0))) for each in selection.chosen} <= {(0, 0), (1, 3)}
 
 
 def test_turning_it_off_drops_the_table_and_changes_nothing_else(first, without):
@@ -150,7 +150,7 @@ def test_selecting_from_an_analysis_without_the_table_leaves_nothing_open(clip, 
     tables = without.analysis()
     store, now = Store(clip.clip_id, "one", tables, footage=False), settings(f"people.model={model}")
     parts = [part for _, part in results_in(tables, PARTS)]
-    selection = ClipPipeline(clip, tools.canonical, now, StepClock(), store).decide_parts(parts)
+    selection = ClipPipeline(clip, tools.canonical, now, StepClock(), store).select_from_segments(parts)
     assert selection.stretches == first.selection.stretches
 
 
@@ -165,7 +165,7 @@ def test_after_a_missed_cut_a_lane_has_the_embeddings_of_both_men_and_not_their_
 
 
 def test_transparent_footage_keeps_its_embeddings_for_a_takedown(clip, tools, first, monkeypatch):
-    monkeypatch.setattr(Footage, "transparent", True)
+    monkeypatch.setattr(Footage, "has_transparency", True)
     assert first.analysis().keys() == {"embeddings"}
 
 

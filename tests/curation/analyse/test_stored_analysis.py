@@ -77,7 +77,7 @@ def decide(clip, tools, now, earlier=None, source="one"):
     tools = replace(tools, own=(*(each for each in tools.own if each.name != "width"), width))
     store = Store(clip.clip_id, source, earlier)
     pipeline = ClipPipeline(clip, tools, now, StepClock(), store)
-    pipeline.decide(probe(clip.path))
+    pipeline.select_windows(probe(clip.path))
     return pipeline, store
 
 
@@ -85,8 +85,8 @@ def stored(pipeline, clip, root):
     """The analysis of ``pipeline`` after its way through the files."""
     ledger_path(root, 0).parent.mkdir(parents=True)
     ledger_path(root, 0).write_bytes(b"a fragment")
-    write_analysis(root, 0, [pipeline.analysis()], b"a fragment")
-    return BlockAnalysis(root, 0).of_clip(clip.clip_id)
+    write_analysis(root, 0, [pipeline.get_analysis_tables()], b"a fragment")
+    return BlockAnalysis(root, 0).read_clip_tables(clip.clip_id)
 
 
 @pytest.fixture(scope="module")
@@ -117,11 +117,11 @@ def told(selection):
 def from_store_alone(clip, tools, now, earlier, cuts=()):
     parts = [part for _, part in results_in(earlier, PARTS)]
     store = Store(clip.clip_id, "one", earlier, footage=False)
-    return ClipPipeline(clip, tools.canonical, now, StepClock(), store, cuts=cuts).decide_parts(parts)
+    return ClipPipeline(clip, tools.canonical, now, StepClock(), store, cuts=cuts).select_from_segments(parts)
 
 
 def test_the_same_settings_decode_nothing_and_store_the_same_again(clip, tools, first, earlier, monkeypatch):
-    monkeypatch.setattr(FrameReader, "_decoded", lambda *_: pytest.fail("a frame was decoded"))
+    monkeypatch.setattr(FrameReader, "_decode_frames", lambda *_: pytest.fail("a frame was decoded"))
     again, store = decide(clip, tools, settings(), earlier)
     assert told(again.selection) == told(first.selection)
     assert store.computed == 0
@@ -238,7 +238,9 @@ def test_a_face_in_a_hopeless_shot_is_not_lost_for_one_miss_of_the_census(clip, 
 @pytest.mark.parametrize("stills", [False, True])
 def test_a_hopeless_shot_is_searched_for_overlays_only_for_stills(clip, tools, earlier, monkeypatch, stills):
     searched = []
-    monkeypatch.setattr("faceloom.curation._analyse.footage.Footage.overlays", lambda *given: searched.append(given))
+    monkeypatch.setattr(
+        "faceloom.curation._analyse.footage.Footage.detect_overlays", lambda *given: searched.append(given)
+    )
     from_store_alone(clip, tools, settings(SKIP, *ENLARGED, f"people.short_shots={stills}"), earlier)
     assert len(searched) == stills
 
@@ -282,7 +284,7 @@ def test_a_hopeless_neighbour_is_followed_only_for_a_window_that_passes(
     def run(defer):
         now = settings(SKIP, "measures.company.max_share=0.5", f"analysis.defer_others={defer}")
         pipeline = ClipPipeline(clip, tools, now, StepClock(), Store(clip.clip_id, "one", earlier))
-        pipeline.decide(probe(clip.path))
+        pipeline.select_windows(probe(clip.path))
         return pipeline
 
     eager, deferring = run(False), run(True)

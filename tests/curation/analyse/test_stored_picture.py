@@ -113,7 +113,7 @@ def test_a_person_who_stalls_is_frozen_although_a_ticker_runs(man, tmp_path):
 
 
 def build_settings(target, *overrides):
-    config = Recipe(target, overrides=overrides).settings()
+    config = Recipe(target, overrides=overrides).make_config()
     return CurationConfig.model_validate(configs.values(config) | {"measures": {}})
 
 
@@ -135,7 +135,7 @@ def test_no_crop_of_a_build_that_passes_breaks_a_rule_on_size(target, overrides)
             Box(*(place - half * scale), *(place + half * scale)) for place, scale in zip(places, (1.5, 3), strict=True)
         )
         around = Surroundings({kind: [] for kind in ASIDE}, [head] * (number % 4 == 1), bodies=[body] * (number % 2))
-        subject = around.subject(boxes, tall, (0, 0, *size.tolist()))
+        subject = around.make_subject(boxes, tall, (0, 0, *size.tolist()))
         crop = crop_of(str(number), subject, around, config.export, config)
         assert tall / crop.h >= 0.15
         statistics = face_in(crop, subject) | around.statistics(crop, subject)

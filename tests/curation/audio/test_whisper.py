@@ -158,7 +158,7 @@ def test_weights_in_another_precision_do_not_count_as_parameters(folder, tmp_pat
     both = shutil.copytree(folder, tmp_path / "both")
     shutil.copy(both / "model.safetensors", both / "model.fp32-00001-of-00001.safetensors")
     loaded = WhisperForConditionalGeneration.from_pretrained(both).num_parameters()
-    assert Transcription(model=str(both))._parameters() == loaded
+    assert Transcription(model=str(both))._count_parameters() == loaded
 
 
 def test_the_decoder_keeps_its_context_when_transformers_renames_the_cache(folder):
@@ -196,12 +196,12 @@ def test_tokens_become_words_with_their_punctuation(folder, language, words):
 def test_only_a_new_build_keeps_signs_with_the_word_before(folder):
     recipe = Recipe(overrides=[f"measures.transcript.model={folder}"])
     stored = {"transcript": {"model": str(folder), "language": None}}
-    begun = recipe.settings(begun={"measures": stored})
+    begun = recipe.make_config(begun={"measures": stored})
     assert begun.measures == stored
     for config, last in (
-        (recipe.settings(), " vous ?"),
+        (recipe.make_config(), " vous ?"),
         (begun, " vous"),
-        (recipe_of(folder, begun).settings(), " vous"),
+        (recipe_of(folder, begun).make_config(), " vous"),
     ):
         whisper = Transcription(**config.measures["transcript"]).load("cpu").whisper
         assert whisper._words(whisper._tokenizer.encode(" Et vous ?").ids, "fr")[-1][0] == last
@@ -241,13 +241,13 @@ def test_the_real_model_is_as_good_as_plain_whisper_and_invents_nothing(monkeypa
     real = hub.cached("openai/whisper-tiny")
     assert real, "get the weights with: faceloom models fetch whisper-tiny"
     tools, spoken = Transcription(model=str(real)).load("cpu"), bench.recordings()
-    found = [Recording.of(each.audio, 0.0, tools).said(0, 60) for each in spoken]
+    found = [Recording.from_audio(each.audio, 0.0, tools).transcribe(0, 60) for each in spoken]
     pairs, plain = list(zip(spoken, found, strict=True)), bench.plain_whisper(real)
     more = sum(bench.errors(s.said.text, f.text) - bench.errors(s.said.text, plain(s.audio)) for s, f in pairs)
     assert more / sum(len(each.said.words) for each in spoken) <= 0.02
     assert {said.language for said in found} == {"en"}
     assert np.percentile(np.abs([s for a, b in pairs for s in bench.start_errors_s(a.said.words, b.words)]), 90) < 0.25
     assert not any(w.start_s < at < w.end_s for true, said in pairs for at in true.pauses_s for w in said.words)
-    assert Recording.of(spoken[2].audio, 0.0, tools).said(0, 60) == found[2]
+    assert Recording.from_audio(spoken[2].audio, 0.0, tools).transcribe(0, 60) == found[2]
     for audio in (np.zeros(160_000, np.float32), bench.noise(160_000), bench.music(160_000)):
-        assert Recording.of(audio, 0.0, tools).said(0, 10).words == ()
+        assert Recording.from_audio(audio, 0.0, tools).transcribe(0, 10).words == ()

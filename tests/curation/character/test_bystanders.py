@@ -186,11 +186,11 @@ def test_real_faces_a_man_is_like_his_flipped_picture_and_less_like_himself_late
 def test_a_large_picture_that_no_crop_leaves_out_may_reject_nothing(heads, main_faces, canonical, allowed):
     faces = [[main, face(heads[1, 0], 560, 330, 0)] for main in main_faces]
     looks = Looks(np.arange(LOOKS) / 2, faces, SIZE, (0, 0, *SIZE), None)
-    config = Recipe("musubi", size="1280x720", overrides=[f"bystanders.allow_large={allowed}"]).settings()
+    config = Recipe("musubi", size="1280x720", overrides=[f"bystanders.allow_large={allowed}"]).make_config()
     (person,) = (
         each for each in people_of(looks, lambda *_: (looks.content, 0), canonical, config, None) if not each.aside
     )
     around = find_people_around(person.census, person.neighbours, None, (0, 3), config)
-    subject = around.subject(corners([each.box for each in main_faces]), person.face.height, looks.content)
+    subject = around.make_subject(corners([each.box for each in main_faces]), person.face.height, looks.content)
     broken = first_failure(frame_subject("", subject, around, config.export, config).statistics, config)
     assert (broken and broken.rule, len(around.small) > 0) == (None if allowed else "poster", allowed)

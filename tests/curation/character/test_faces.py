@@ -159,7 +159,7 @@ def test_skimming_finds_the_same_faces_with_less_work(counts, searches, mirrors,
     looks = look_at(map(shown.get, counts), np.arange(len(counts)), finder, None, CharacterConfig(), skim=True)
 
     assert [[face.box for face in faces] for faces in looks.faces] == [expected[count] for count in counts]
-    assert (finder._in_squares.call_count, finder._same_in_mirror_image.call_count) == (searches, mirrors)
+    assert (finder._detect_in_squares.call_count, finder._same_in_mirror_image.call_count) == (searches, mirrors)
 
 
 def test_skimming_goes_back_for_a_silhouette(finder, man):
@@ -170,4 +170,4 @@ def test_skimming_goes_back_for_a_silhouette(finder, man):
     looks = look_at(frames, np.arange(7), finder, silhouettes, CharacterConfig(), skim=True)
 
     assert [len(looks.beside[id(face)]) for (face,) in looks.faces] == [0, 0, 0, 1, 1, 0, 0]
-    assert silhouettes.beside.call_count == 6
+    assert silhouettes.find_other_people.call_count == 6

@@ -15,7 +15,7 @@ FACE, HEAD = (880, 300, 1040, 500), Box(856, 240, 1064, 520)
 
 def search(sizes=(WIDE, UPRIGHT, SQUARE), face=FACE, picture=(0, 0, 1920, 1080), above=None, **others):
     around = Surroundings({kind: [] for kind in ASIDE}, searched=True, **others)
-    subject = around.subject(np.array([face] * 5, float), face[3] - face[1], picture)
+    subject = around.make_subject(np.array([face] * 5, float), face[3] - face[1], picture)
     limits = CropConfig(max_upscale=1.5, max_above_head=above)
     crop = search_crop(subject, around, ExportConfig(sizes=sizes, framing="auto"), limits, 0.15)
     return crop, around.statistics(crop, subject)

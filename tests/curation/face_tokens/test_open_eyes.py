@@ -48,5 +48,5 @@ def test_only_a_draw_with_shut_eyes_changes_and_all_open_frames_are_as_likely():
 
 @pytest.mark.parametrize("target", [None, "musubi"])
 def test_only_new_builds_ask_for_open_eyes(target):
-    assert Recipe(target).settings().face.open_eyes
-    assert "open_eyes" not in Recipe(target).settings(begun={"face": {"encoder": "none"}}).face.model_dump()
+    assert Recipe(target).make_config().face.open_eyes
+    assert "open_eyes" not in Recipe(target).make_config(begun={"face": {"encoder": "none"}}).face.model_dump()

@@ -54,7 +54,7 @@ def test_frames_show_their_earlier_moment_however_they_are_reached(tmp_path, man
     assert combs(frames, truth) < combs(np.stack(woven), truth) / 3
     assert set(probed._combing.letters) <= set(".krbB" if bottom_first else ".krtT")
     for index in 0, 12, 13, 24, len(frames) - 1:
-        meta = probed._combing.as_meta(probed.pts_s, *probed.pts_s[[index, index]]) | {"source_wh": [176, 144]}
+        meta = probed._combing.to_meta(probed.pts_s, *probed.pts_s[[index, index]]) | {"source_wh": [176, 144]}
         again = as_curated(probe(probed.path), json.loads(json.dumps(meta)))
         np.testing.assert_array_equal(read(again, [index])[0], frames[index])
 
@@ -74,7 +74,7 @@ def test_telecine_is_sampled_evenly_from_any_frame_on(tmp_path, man):
     for first in range(10):
         times_s = part.probed.pts_s[[first, first + 60]]
         meta = {"pts_s": times_s, "n_valid": 2, "source_wh": [176, 144]}
-        meta |= part.probed._combing.as_meta(part.probed.pts_s, *times_s)
+        meta |= part.probed._combing.to_meta(part.probed.pts_s, *times_s)
         shown = shown_frames(as_curated(part.probed, meta), meta, 24, 49)
         assert set(np.diff(pairs[shown, 0])) == {1}
         assert (shown[0], shown[-1] <= first + 60) == (first, True)
@@ -114,7 +114,7 @@ def test_combs_that_are_left_only_on_an_opening_mouth_are_removed(tmp_path, man,
 def test_progressive_pictures_that_are_flagged_stay(tmp_path, man):
     path = write(tmp_path, man, **FLAGGED)  # the motion of half of it is just at the limit for overruling a flag
     with av.open(path) as container:
-        given = FrameReader(found(path))._decoded([*range(len(man))], set())
+        given = FrameReader(found(path))._decode_frames([*range(len(man))], set())
         for (_, frame), stored in zip(given, container.decode(video=0), strict=True):
             assert stored.interlaced_frame
             np.testing.assert_array_equal(frame.to_ndarray(), stored.to_ndarray())

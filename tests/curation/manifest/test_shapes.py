@@ -93,7 +93,7 @@ class Listed:
             self.rows = {row["source_key"]: row for row in pq.read_table(manifest).to_pylist()}
             self.stamps = dict(zip(self.rows, read_stamps(self.column("path").values()).tolist(), strict=True))
             survey.answers.store()
-        self.told = "\n".join([*lines, *neighbours.lines()])
+        self.told = "\n".join([*lines, *neighbours.format_lines()])
         files = dict(zip(*neighbours._captions.select(["source", "path"]).to_pydict().values(), strict=True))
         rows = pq.read_table(manifest)
         paths = zip(rows["source_key"].to_pylist(), map(files.get, hash_sources(rows).tolist()), strict=True)

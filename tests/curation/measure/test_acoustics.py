@@ -72,5 +72,5 @@ def test_a_second_of_anything_gives_numbers(audio):
 
 def test_only_new_builds_for_models_with_audio_measure_it():
     targets = None, "musubi", "ltx2", "diffsynth:s2v"
-    assert ["acoustics" in Recipe(each).settings().measures for each in targets] == [False, False, True, True]
-    assert "acoustics" not in Recipe("ltx2").settings(begun={"measures": {"speaker": {}}}).measures
+    assert ["acoustics" in Recipe(each).make_config().measures for each in targets] == [False, False, True, True]
+    assert "acoustics" not in Recipe("ltx2").make_config(begun={"measures": {"speaker": {}}}).measures

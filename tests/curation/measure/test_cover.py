@@ -47,7 +47,7 @@ def test_the_network_agrees_with_transformers(woman):
     theirs.layernorm = torch.nn.LayerNorm(384)
     pixels = torch.tensor((picture / 255 - [0.485, 0.456, 0.406]) / [0.229, 0.224, 0.225]).float()
     expected = theirs(pixels.permute(2, 0, 1)[None]).last_hidden_state[0, 1:].detach().reshape(5, 7, 384)
-    np.testing.assert_allclose(Dino(file, (98, 70), 2).describe(picture), expected, atol=1e-3)
+    np.testing.assert_allclose(Dino(file, (98, 70), 2).extract_patch_features(picture), expected, atol=1e-3)
 
 
 @pytest.mark.parametrize("light", [1, 0.4])
@@ -82,7 +82,7 @@ def test_a_build_leaves_out_a_real_hand_that_stays_for_half_a_second(woman, tmp_
     frames = [*woman[150:110:-1], *woman[111:162]]  # covered from 37 to 42
     path = videos.write(tmp_path / "hand.mp4", frames, rate=12)
     cheap = "edits.find=false", "overlays.find=false", "people.find=false", "sample_video.preset=ultrafast"
-    config = Recipe("musubi", "auto", overrides=[*cheap, "crop.max_upscale=2", "edits.replays=false"]).settings()
+    config = Recipe("musubi", "auto", overrides=[*cheap, "crop.max_upscale=2", "edits.replays=false"]).make_config()
     decided = FaceWork(config).decide(Clip("set", "hand", str(path)))
     stretches = [each for decision, _ in decided for each in decision.stretches or ()]
     before, after = (each for each in stretches if each.outcome == "kept")
@@ -94,7 +94,9 @@ def test_a_build_leaves_out_a_real_hand_that_stays_for_half_a_second(woman, tmp_
 def test_a_fit_on_drawings_tells_a_real_hand_from_a_smile(finder, woman, points_of):
     smile, other, hand = ((frame, points_of(frame)) for frame in woman[[130, 160, 56]])
     weights = fit([[smile]], finder, drawings=24)["mouth"]
-    assert (finder.describe(*hand)["mouth"] @ weights).mean() > (finder.describe(*other)["mouth"] @ weights).mean() + 1
+    assert (finder.extract_landmark_features(*hand)["mouth"] @ weights).mean() > (
+        finder.extract_landmark_features(*other)["mouth"] @ weights
+    ).mean() + 1
 
 
 class Take:
@@ -138,5 +140,5 @@ def test_a_stored_sample_is_measured_too():
 
 
 def test_a_build_searches_for_hands_only_if_they_have_a_limit():
-    assert not Recipe().settings().occlusion.hands
-    assert Recipe(overrides=["occlusion.max_hand_share=0"]).settings().occlusion.hands
+    assert not Recipe().make_config().occlusion.hands
+    assert Recipe(overrides=["occlusion.max_hand_share=0"]).make_config().occlusion.hands

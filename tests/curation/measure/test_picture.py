@@ -52,7 +52,7 @@ def scale(frame, by):
 
 
 def judge(frame, points):
-    broken = first_failure(PICTURE(Still(frame, points)), Recipe().settings())
+    broken = first_failure(PICTURE(Still(frame, points)), Recipe().make_config())
     return broken and broken.rule
 
 
@@ -126,10 +126,12 @@ def test_an_enlarged_video_is_judged_as_its_original(frames, measure_source, lin
     # At crf 20 the mirror's lead is as small as the threshold, so the encoder's noise would decide.
     found = measure_source(enlarge(frames, lines, method), crf=12)
     assert (found["picture_enlargement"], found["picture_upscale"]) == pytest.approx((720 / lines, 480 / lines), 0.01)
-    broken = first_failure(found, Recipe().settings())
+    broken = first_failure(found, Recipe().make_config())
     assert (broken and broken.rule) == ("picture_enlarged" if lines < 320 else None)
     for allowed in ("crop.max_upscale=3", "measures.picture.max_upscale=null"):
-        assert not first_failure({"picture_upscale": found["picture_upscale"]}, Recipe(overrides=[allowed]).settings())
+        assert not first_failure(
+            {"picture_upscale": found["picture_upscale"]}, Recipe(overrides=[allowed]).make_config()
+        )
 
 
 def test_blur_blocks_and_borders_are_no_enlargement(frames):
@@ -154,7 +156,7 @@ def test_the_same_damage_counts_less_on_a_darker_face(frames, points):
 
 
 def test_blocks_are_named_before_what_other_measures_see_in_them():
-    config = Recipe().settings()
+    config = Recipe().make_config()
     others = {rule.value.name: 99.0 for rule in rules_under(config) if rule.name.startswith(("company_", "cover_"))}
     assert first_failure(others, config)
     assert first_failure(others | {"picture_compression": 0.9}, config).rule == "picture_blocky"

@@ -68,7 +68,7 @@ def scene(folder, seen, unseen=(), audio=True):
 
 
 def role(window):
-    return SPEAKER.results(window)[1].get("speaker_role")
+    return SPEAKER.compute_results(window)[1].get("speaker_role")
 
 
 @pytest.fixture(scope="module")
@@ -76,7 +76,7 @@ def broken(tmp_path_factory):
     """The rule of ``build --for ltx2`` that a window breaks."""
     folder = tmp_path_factory.mktemp("build")
     request = Request(folder, folder, "ltx2")
-    config = request.recipe.settings()
+    config = request.recipe.make_config()
 
     def broken(window):
         found = first_failure(Ready(config.sound.using(TOOLS))(window) | SPEAKER(window), config)
@@ -134,7 +134,7 @@ def test_a_voice_off_screen_and_silence(tmp_path, broken):
 
 
 def test_a_silent_share_lets_silence_and_listening_pass_but_no_mixture_and_no_dubbing(tmp_path):
-    config = Request(tmp_path, tmp_path, "ltx2", silent_share=0.2).recipe.settings()
+    config = Request(tmp_path, tmp_path, "ltx2", silent_share=0.2).recipe.make_config()
 
     def broken(window):
         found = first_failure(Ready(config.sound.using(TOOLS))(window) | SPEAKER(window), config)
@@ -152,7 +152,7 @@ def test_a_silent_share_lets_silence_and_listening_pass_but_no_mixture_and_no_du
 def test_audio_that_is_out_of_sync_is_measured_and_kept_and_makes_no_listener(tmp_path, broken):
     window = scene(tmp_path, [person(0, (0, 10), delay_ms=400), person(1, (10, 20), delay_ms=400)])
     assert (role(window(0, 3)), broken(window(0, 3))) == ("speaking", None)
-    sound = Request(tmp_path, tmp_path, "ltx2").recipe.settings().sound
+    sound = Request(tmp_path, tmp_path, "ltx2").recipe.make_config().sound
     assert Ready(sound.using(TOOLS))(window(0, 3))["sync_offset_ms"] == pytest.approx(400, abs=40)
 
 
@@ -164,7 +164,7 @@ def test_dubbing_is_measured_and_kept_and_makes_no_listener(tmp_path, broken):
 
 
 def test_nothing_is_judged_without_audio_and_a_lost_face_does_not_speak(tmp_path):
-    assert SPEAKER.results(scene(tmp_path, [person(0, (0, 20))], audio=False)(0, 0)) == ({}, {})
+    assert SPEAKER.compute_results(scene(tmp_path, [person(0, (0, 20))], audio=False)(0, 0)) == ({}, {})
     lost = person(1)._replace(lips=np.full((240, 3), np.nan))
     window = scene(tmp_path, [person(0, (0, 20)), lost])(0, 8)
     assert (role(window), SPEAKER(window)["speaker_overlap_s"]) == ("speaking", 0)
@@ -216,7 +216,7 @@ def test_the_user_is_told_how_many_samples_have_another_voice(tmp_path):
     pq.write_table(ledger, ledger_path(tmp_path, 0))
     assert samples_with_other_voice(tmp_path) == f"3 samples with another voice (2 × {OVERLAPS}, 1 × {LISTENS})"
     request = Request(tmp_path, tmp_path, "ltx2")
-    assert label("rejected", "speaker_overlap", request.recipe.settings()) == OVERLAPS
+    assert label("rejected", "speaker_overlap", request.recipe.make_config()) == OVERLAPS
 
 
 def test_even_with_other_voices_no_prompt_quotes_them(tmp_path):
@@ -240,12 +240,12 @@ def test_a_run_that_began_with_other_turns_does_not_go_on(monkeypatch):
     before = [_fingerprints(config)["video"] for config in configs]
     monkeypatch.setattr("faceloom.curation.measure.sound.REVISION", REVISION + 1)
     assert [_fingerprints(config)["video"] == was for config, was in zip(configs, before, strict=True)] == [False, True]
-    assert Own.of(Speaker()).declaration.revision == str(REVISION)
+    assert Own.from_measure(Speaker()).declaration.revision == str(REVISION)
 
 
 def test_a_build_always_says_who_speaks_but_has_limits_only_where_its_export_would_leave_clips_out(tmp_path):
     def limit(target, **options):
         request = Request(tmp_path, tmp_path, target, **options)
-        return request.recipe.settings().measures["speaker"]["max_overlap_s"]
+        return request.recipe.make_config().measures["speaker"]["max_overlap_s"]
 
     assert [limit(None), limit("musubi"), limit("ltx2"), limit("ltx2", other_voices=True)] == [None, None, 0.7, None]

@@ -75,7 +75,7 @@ def text(numbers):
 
 def test_long_speech_is_cut_in_pauses_and_words_leave_these_free():
     spans, listener = sentences(40), Listener()
-    said = Recording.of(talk(spans, 74), 100.0, Tools(Loudness(), listener)).said(100, 174)
+    said = Recording.from_audio(talk(spans, 74), 100.0, Tools(Loudness(), listener)).transcribe(100, 174)
     assert (said.text, said.language, said.missed) == (text(range(120)), "de", ())
     np.testing.assert_allclose([word[1:] for word in said.words], np.array(spans) + 100, atol=0.04)
     assert len(listener.calls) <= 5
@@ -84,23 +84,25 @@ def test_long_speech_is_cut_in_pauses_and_words_leave_these_free():
 
 def test_speech_without_any_pause_is_cut_too():
     listener = Listener()
-    Recording.of(talk([(n / 2, n / 2 + 0.5) for n in range(130)], 65), 0.0, Tools(Loudness(), listener)).said(0, 65)
+    Recording.from_audio(
+        talk([(n / 2, n / 2 + 0.5) for n in range(130)], 65), 0.0, Tools(Loudness(), listener)
+    ).transcribe(0, 65)
     assert max(listener.calls) < 30
     assert sum(listener.calls) == pytest.approx(65, abs=0.01)
 
 
 def test_only_what_is_asked_for_is_transcribed_and_only_once():
     audio, listener = talk(sentences(40), 74), Listener()
-    lazy, whole = (Recording.of(audio, 0.0, Tools(Loudness(), each)) for each in (listener, Listener()))
-    assert (len(lazy.runs), listener.calls) == (40, [])
-    whole.said(0, 74)
-    assert lazy.said(68, 72) == lazy.said(68, 72) == whole.said(68, 72)
+    lazy, whole = (Recording.from_audio(audio, 0.0, Tools(Loudness(), each)) for each in (listener, Listener()))
+    assert (len(lazy.speech_runs), listener.calls) == (40, [])
+    whole.transcribe(0, 74)
+    assert lazy.transcribe(68, 72) == lazy.transcribe(68, 72) == whole.transcribe(68, 72)
     assert len(listener.calls) == 1
 
 
 def test_a_skipped_sentence_is_heard_again_and_a_lost_one_is_marked():
     tools = Tools(Loudness(), Listener(skips=(3, 4, 5), deaf=(9, 10, 11)))
-    said = Recording.of(talk(sentences(5), 10), 0.0, tools).said(0, 10)
+    said = Recording.from_audio(talk(sentences(5), 10), 0.0, tools).transcribe(0, 10)
     assert said.text == text([*range(9), 12, 13, 14])
     np.testing.assert_allclose(said.missed, [(5.9, 7.1)], atol=0.03)
     stored = Transcript.from_json("de", said.to_json())
@@ -124,7 +126,7 @@ def test_speech_that_is_heard_but_not_understood_is_neither_quoted_nor_denied(he
         zero_s = spans[0][0] - 0.3  # where the piece begins
         return replace(heard, words=tuple(Word(text, a - zero_s, b - zero_s) for text, a, b in heard.words))
 
-    said = Recording.of(talk(spans, 10), 0.0, Tools(Loudness(), whisper)).said(0, 10)
+    said = Recording.from_audio(talk(spans, 10), 0.0, Tools(Loudness(), whisper)).transcribe(0, 10)
     stored = Transcript.from_json(said.language, said.to_json())
     assert prompt("ltx2", "A man", stored.between(0, 5)) == f"A man{ending}"
 
@@ -136,7 +138,12 @@ def test_speech_that_is_heard_again_keeps_the_chosen_script():
         asked.append(language)
         return listener(audio, "zh")
 
-    assert Recording.of(talk(sentences(3), 6), 0.0, Tools(Loudness(), whisper, "zh-Hans")).said(0, 6).language == "zh"
+    assert (
+        Recording.from_audio(talk(sentences(3), 6), 0.0, Tools(Loudness(), whisper, "zh-Hans"))
+        .transcribe(0, 6)
+        .language
+        == "zh"
+    )
     assert asked == ["zh-Hans"] * 2
 
 
@@ -144,7 +151,7 @@ def test_speech_that_is_heard_again_keeps_the_chosen_script():
 def test_whisper_is_not_asked_where_silero_hears_no_speech(level):
     listener = Listener()
     audio = np.random.default_rng(0).normal(0, level, 5 * RATE).astype(np.float32)
-    said = Recording.of(audio, 0.0, Tools(SpeechFinder(fetched.model("silero_vad")), listener)).said(0, 5)
+    said = Recording.from_audio(audio, 0.0, Tools(SpeechFinder(fetched.model("silero_vad")), listener)).transcribe(0, 5)
     assert (said, listener.calls) == (Transcript(span_s=(0, 5)), [])
 
 

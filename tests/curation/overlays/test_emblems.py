@@ -21,7 +21,7 @@ def emblems(shots, seconds=2):
     finder = EmblemFinder((1280, 720))
     for at, frame in enumerate(frame for shot in shots for frame in [shot] * seconds * 10):
         finder.add(at / 10, frame)
-    return finder.emblems()
+    return finder.find_emblems()
 
 
 @pytest.mark.parametrize(("x", "y"), [(230, 16), (20, 16), (230, 126), (20, 126)])

@@ -64,9 +64,9 @@ def test_less_memory_costs_few_passes_and_changes_nothing(man, task_file, tmp_pa
         config = configure(mib)
         pipeline = ClipPipeline(clip, tools, config, StepClock(), Store(clip.clip_id, "bytes"), export=export)
         decoded.clear()
-        drafts = [pipeline.cut(chosen, StepClock()) for chosen in pipeline.decide(probed).chosen]
+        drafts = [pipeline.cut(chosen, StepClock()) for chosen in pipeline.select_windows(probed).chosen]
         assert 375 * (passes - 1) < len(decoded) <= 375 * passes
-        results.append((drafts, pipeline.analysis()["videos"]))
+        results.append((drafts, pipeline.get_analysis_tables()["videos"]))
     assert len(drafts) == 3
     assert results[0] == results[1] == results[2]
     assert drafts[2] == export(drafts[2], probed, FrameReader(probed), None)
@@ -81,7 +81,7 @@ def test_a_worker_with_spare_memory_decodes_nothing_again_for_a_late_suspicion_o
     probed, tools = probe(clip.path, salvage=True), FaceTools.load(task_file, configure(0))
     for mib in 8, 64:  # both hold all frames
         decoded.clear()
-        ClipPipeline(clip, tools, configure(mib), StepClock(), Store(clip.clip_id, "bytes")).decide(probed)
+        ClipPipeline(clip, tools, configure(mib), StepClock(), Store(clip.clip_id, "bytes")).select_windows(probed)
         counts.append(len(decoded))
     assert counts[0] > counts[1] == 100
 
@@ -91,7 +91,7 @@ def watch(clip):
 
     def analyse(parts):
         if parts[0].probed._lookout:
-            list(FrameReader(parts[0].probed)._frames_watched(parts[0].sampling.indices, (8, 8), lambda *_: None))
+            list(FrameReader(parts[0].probed)._iter_watched_frames(parts[0].sampling.indices, (8, 8), lambda *_: None))
         return parts[0]
 
     def decomb(parts, _):

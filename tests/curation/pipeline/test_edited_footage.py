@@ -65,10 +65,10 @@ def select(tools, tmp_path):
         """The selection, which the stored analysis alone must give again."""
         clip, now = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", list(frames), rate=FPS))), settings(*more)
         store = Store(clip.clip_id, "source")
-        selection = ClipPipeline(clip, tools, now, StepClock(), store).decide(probe(clip.path))
-        parts = [part for _, part in results_in(store.tables(), PARTS)]
-        stored = Store(clip.clip_id, "source", store.tables(), footage=False)
-        again = ClipPipeline(clip, tools.canonical, now, StepClock(), stored).decide_parts(parts)
+        selection = ClipPipeline(clip, tools, now, StepClock(), store).select_windows(probe(clip.path))
+        parts = [part for _, part in results_in(store.to_tables(), PARTS)]
+        stored = Store(clip.clip_id, "source", store.to_tables(), footage=False)
+        again = ClipPipeline(clip, tools.canonical, now, StepClock(), stored).select_from_segments(parts)
         assert (again.stretches, crops(again)) == (selection.stretches, crops(selection))
         return selection
 
@@ -121,7 +121,7 @@ def test_no_sample_borrows_a_face_from_before_a_jump_cut(tools, talk, tmp_path):
     clip = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", [*talk[-72:], *talk[:40]], rate=FPS)))
     now = settings("face.per=shot", "window.frames=13", "window.min_frames=13", "sample_video.preset=ultrafast")
     pipeline = ClipPipeline(clip, tools, now, StepClock())
-    selection = pipeline.decide(probe(clip.path))
+    selection = pipeline.select_windows(probe(clip.path))
     assert [first >= 72 for first, _ in spans(selection)] == [False, False, True]
     assert len({each.lane for each in selection.chosen}) == 1
     lenders = [pipeline.cut(each, StepClock()).meta.get("face_tokens_from") for each in selection.chosen]
@@ -187,9 +187,11 @@ def test_an_earlier_analysis_needs_only_the_search_for_watermarks(tools, talk, t
     write_faintly(frames, "Sample", 272, 205)
     clip = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", list(frames), rate=FPS)))
     earlier = Store(clip.clip_id, "source")
-    ClipPipeline(clip, tools, settings("overlays.watermarks=false"), StepClock(), earlier).decide(probe(clip.path))
-    store = Store(clip.clip_id, "source", earlier.tables())
-    selection = ClipPipeline(clip, tools, settings(), StepClock(), store).decide(probe(clip.path))
+    ClipPipeline(clip, tools, settings("overlays.watermarks=false"), StepClock(), earlier).select_windows(
+        probe(clip.path)
+    )
+    store = Store(clip.clip_id, "source", earlier.to_tables())
+    selection = ClipPipeline(clip, tools, settings(), StepClock(), store).select_windows(probe(clip.path))
     assert (selection.rejected.rule, store.computed) == ("overlay", 1)
 
 
@@ -201,14 +203,14 @@ def test_of_a_former_analysis_only_the_finds_of_watermarks_are_searched_again(to
     with patch("faceloom.curation._overlays.watermarks._keep_strokes") as second_search:
         second_search.return_value = np.full((224, 256, 3), 128, np.uint8)
         write(second_search.return_value, "GLASSES" * was_found, 75, 95)
-        before = ClipPipeline(clip, tools, former, StepClock(), earlier).decide(probe(clip.path))
-        ClipPipeline(clip, tools, settings(), StepClock(), fresh).decide(probe(clip.path))
+        before = ClipPipeline(clip, tools, former, StepClock(), earlier).select_windows(probe(clip.path))
+        ClipPipeline(clip, tools, settings(), StepClock(), fresh).select_windows(probe(clip.path))
     assert bool(before.chosen) != was_found
 
-    store = Store(clip.clip_id, "source", fresh.tables() | earlier.tables())
-    assert ClipPipeline(clip, tools, settings(), StepClock(), store).decide(probe(clip.path)).chosen
+    store = Store(clip.clip_id, "source", fresh.to_tables() | earlier.to_tables())
+    assert ClipPipeline(clip, tools, settings(), StepClock(), store).select_windows(probe(clip.path)).chosen
     assert store.computed == was_found
-    assert store.tables()["watermarks"] == fresh.tables()["watermarks"]
+    assert store.to_tables()["watermarks"] == fresh.to_tables()["watermarks"]
 
 
 def test_a_crop_leaves_out_a_logo_without_letters(select, talk):
@@ -350,7 +352,9 @@ def test_people_behind_are_sought_only_for_a_face_in_the_same_panel(task_file, t
     def list_shares(frames, *more):
         clip = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", list(frames), rate=FPS)))
         now = with_measures(settings("measures.company.max_share=1", "overlays.find=false", *more), ())
-        selection = ClipPipeline(clip, FaceTools.load(task_file, now), now, StepClock()).decide(probe(clip.path))
+        selection = ClipPipeline(clip, FaceTools.load(task_file, now), now, StepClock()).select_windows(
+            probe(clip.path)
+        )
         return [each.window.statistics.get("company_share", np.nan) for each in selection.chosen]
 
     frames = join(talk[:45], talk[60:105], 2)

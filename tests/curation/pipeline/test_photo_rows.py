@@ -108,9 +108,11 @@ def test_a_given_photo_that_is_in_the_footage_still_finds_the_videos(decided, mo
 def test_a_stored_analysis_serves_again_and_a_box_chooses_its_face(decided, work):
     row, tables = decided[1]["two"], decided[2]["two"]
     store, probed = Store(row.clip.clip_id, row._file_checksum, tables), probe_photo(row.clip.path)
-    again = ClipPipeline(row.clip, work._tools, CONFIG, StepClock(), store).decide(probed)
+    again = ClipPipeline(row.clip, work._tools, CONFIG, StepClock(), store).select_windows(probed)
     assert (again.stretches, store.computed) == (row.stretches, 0)
-    boxed = ClipPipeline(replace(row.clip, box=(0.6, 0, 1, 1)), work._tools, CONFIG, StepClock(), store).decide(probed)
+    boxed = ClipPipeline(replace(row.clip, box=(0.6, 0, 1, 1)), work._tools, CONFIG, StepClock(), store).select_windows(
+        probed
+    )
     assert [each.face for each in boxed.stretches] == [row.stretches[1].face]
 
 

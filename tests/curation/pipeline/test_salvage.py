@@ -32,7 +32,9 @@ def decide():
 
     def decide(clip, config=CONFIG, earlier=None):
         pipeline = ClipPipeline(clip, tools, config, StepClock(), Store(clip.clip_id, "bytes", earlier))
-        return pipeline.decide(video.probe(clip.path, salvage=config.video.salvage)), pipeline.analysis()
+        return pipeline.select_windows(
+            video.probe(clip.path, salvage=config.video.salvage)
+        ), pipeline.get_analysis_tables()
 
     return decide
 
@@ -104,6 +106,6 @@ def test_combs_are_found_on_both_sides_of_damage(decide, man, tmp_path):
     clip, config = save(whole, data), CONFIG.model_copy(update={"video": video.VideoConfig(salvage=True, decomb=True)})
     fresh, analysis = decide(clip, config)
     assert len(list_damaged(fresh.stretches)) == 1
-    parts = Store(clip.clip_id, "bytes", analysis).earlier(PARTS)
+    parts = Store(clip.clip_id, "bytes", analysis).list_earlier_results(PARTS)
     assert [part.statistics["combed_share"] > 0.3 for _, part in parts if not part.statistics["damaged"]] == [True] * 2
     assert decide(clip, config, analysis)[1] == analysis

@@ -81,7 +81,7 @@ def counting():
         patch.setattr(finish, "bring_to_node", lambda _: None)
         patch.setattr(drafts, "encode_sample", counted("encoded", drafts.encode_sample))
         patch.setattr(PatchTokens, "__call__", counted("tokens", PatchTokens.__call__))
-        patch.setattr(FrameReader, "_decoded", counted("passes", FrameReader._decoded))
+        patch.setattr(FrameReader, "_decode_frames", counted("passes", FrameReader._decode_frames))
         yield
 
 
@@ -103,7 +103,7 @@ def cut(clip, *settings, reuse=None):
     config = configs.load(CurationConfig, None, [*SETTINGS, *settings])
     fingerprints = {"face": "one", **flow_fingerprint(config.flow), **tokens_fingerprint(config.face)}
     CALLS.clear()
-    face = workers.FaceWork(config, earlier=reuse and Earlier.of(reuse).for_build(fingerprints))
+    face = workers.FaceWork(config, earlier=reuse and Earlier.from_datasets(reuse).for_build(fingerprints))
     flow, decided = workers.FlowWork(config, reusing=reuse is not None), face.decide(clip)
     assert all(decision.outcome == Kept() for decision, _ in decided), decided[0][0].outcome
     decisions, samples = zip(*(flow.finish(*each) for each in decided), strict=True)
@@ -150,7 +150,7 @@ def test_a_source_that_was_decided_again_lends_its_analysis_but_not_to_other_byt
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(DatasetRecord, "load", lambda _: record.model_copy(update={"revisions": (None,)}))
         anew = cut(first.clip, reuse=root)
-        tables, told = Earlier.of(root).find(first.clip, "1:00000000")
+        tables, told = Earlier.from_datasets(root).find(first.clip, "1:00000000")
     assert anew.content == first.cut.content
     assert again.calls["encoded"] == anew.calls["encoded"] == 0
     assert (tables, told.changed) == ({}, True)
@@ -203,7 +203,7 @@ def test_open_eyes_never_borrow_the_tokens_of_shut_ones(first, monkeypatch, open
 
 def test_face_and_reference_are_from_the_only_open_frame_also_after_a_build_that_ignored_the_eyes(first):
     config = configs.load(CurationConfig, None, [*SETTINGS, "face.open_eyes=true"])
-    face = workers.FaceWork(config, earlier=Earlier.of(first.root).for_build(first.cut.fingerprints))
+    face = workers.FaceWork(config, earlier=Earlier.from_datasets(first.root).for_build(first.cut.fingerprints))
     decision, draft = face.decide(first.clip)[0]
     was = json.loads(first.cut.samples[0]["meta.json"])
     frame = min({0, 1, 2} - {was["face_frame"], was["reference_frame"]})
@@ -307,7 +307,7 @@ def test_a_damaged_field_is_made_again(first, tmp_path, field, calls):
 def test_a_lost_shard_gives_no_fields(first, tmp_path, lose):
     root = shutil.copytree(first.root, tmp_path / "dataset")
     clip_id, storage = first.clip.clip_id, CurationConfig().storage
-    assert Earlier.of(root).fields_of(clip_id, storage, clip_id).keys() == {
+    assert Earlier.from_datasets(root).read_reusable_fields(clip_id, storage, clip_id).keys() == {
         "video.mp4",
         "meta.json",
         "landmarks.u16.npy",
@@ -315,12 +315,12 @@ def test_a_lost_shard_gives_no_fields(first, tmp_path, lose):
 
     lose(root)
 
-    assert Earlier.of(root).fields_of(clip_id, storage, clip_id) == {}
+    assert Earlier.from_datasets(root).read_reusable_fields(clip_id, storage, clip_id) == {}
 
 
 def test_a_window_that_gets_another_id_keeps_its_flow_but_has_the_frames_of_that_id(first):
     config = configs.load(CurationConfig, None, SETTINGS)
-    face = workers.FaceWork(config, earlier=Earlier.of(first.root).for_build(first.cut.fingerprints))
+    face = workers.FaceWork(config, earlier=Earlier.from_datasets(first.root).for_build(first.cut.fingerprints))
     decision, draft = face.decide(first.clip)[1]
     draft = replace(draft, meta=draft.meta | {"clip_id": "0" * 16})
     flow = workers.FlowWork(config, reusing=True)

@@ -175,7 +175,7 @@ def test_remote_audio_is_fetched_and_is_part_of_the_sources_identity(tmp_path, v
         sources = _Sources(StorageConfig())
         probed = sources.with_audio(Clip("set", "a", video, audio_path=url), sources.probe(video), StepClock())
         assert likeness(found(probed)[1], sound) > 0.999
-        identities |= {sources.identity(probed), sources.identity(sources.probe(video))}
+        identities |= {sources.get_combined_checksum(probed), sources.get_combined_checksum(sources.probe(video))}
         sources.close()
     assert len(identities) == 3
 
@@ -189,7 +189,7 @@ def test_a_worker_measures_and_keeps_the_voice_and_names_what_it_cannot_use(tmp_
 
     ((kept, draft),) = work.decide(clip)
     assert kept.outcome == Kept()
-    hearing = Hearing.of_meta(json.loads(json.dumps(draft.meta)))
+    hearing = Hearing.from_meta(json.loads(json.dumps(draft.meta)))
     assert hearing == Hearing(True, 1, "left", kept.statistics["audio_gain_db"])
     (tmp_path / "sample.mp4").write_bytes(draft.fields["video.mp4"])
     assert db(read_sound(str(tmp_path / "sample.mp4"), 0, 4)) == pytest.approx(-23, abs=3)
@@ -212,7 +212,7 @@ def test_an_export_hears_what_the_sample_records(tmp_path, voice):
     quiet = np.pad(0.1 * voice, (0, RATE // 2))
     audio = tmp_path / "a.mka"
     write(audio, [0 * quiet], [0 * quiet, quiet], frames=None)
-    meta = {"audio": "kept", "audio_file_bytes": audio.stat().st_size, **Hearing(True, 1, "right", 20.0).as_meta()}
+    meta = {"audio": "kept", "audio_file_bytes": audio.stat().st_size, **Hearing(True, 1, "right", 20.0).to_meta()}
     meta["framed"] = {"crop_xywh": [0, 0, 96, 64], "size": [96, 64]}
     clip = Clip("set", "talk", str(tmp_path / "source.mp4"), audio_path=str(audio))
     dataset = dataset_of(tmp_path, clips=[clip], more=meta)

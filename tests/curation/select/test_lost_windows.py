@@ -25,4 +25,4 @@ def test_only_the_packaged_cover_skips_a_dark_window(monkeypatch, given, light, 
     cover.name, picture.name = "cover", "picture"
     config = with_measures(CurationConfig(), [given, "picture"])
     judge = judging.Judge(None, None, None, {}, [cover, picture], config, StepClock())
-    assert ("cover_time_s" in judge.measured(MagicMock())) == seen
+    assert ("cover_time_s" in judge.run_measures(MagicMock())) == seen

@@ -71,7 +71,7 @@ def test_a_tag_moves_the_crop_or_else_rejects_and_the_store_knows_it(man, task_f
     store = Store(clip.clip_id, "source")
 
     def decide(*changes):
-        return ClipPipeline(clip, tools, reconfigured(config, None, changes), StepClock(), store).decide(
+        return ClipPipeline(clip, tools, reconfigured(config, None, changes), StepClock(), store).select_windows(
             probe(clip.path)
         )
 
@@ -79,9 +79,9 @@ def test_a_tag_moves_the_crop_or_else_rejects_and_the_store_knows_it(man, task_f
     assert plain.part_inside(tag) > 0.5
     moved = decide().chosen[0].window.crop
     assert not moved.part_inside(tag)
-    again = _selected(clip, store.tables(), config)
+    again = _selected(clip, store.to_tables(), config)
     assert (again.chosen[0].window.crop, again.unseen) == (moved, [])
-    unprobed = {name: rows for name, rows in store.tables().items() if name != "patches"}
+    unprobed = {name: rows for name, rows in store.to_tables().items() if name != "patches"}
     assert "patches" in _selected(clip, unprobed, config).chosen[0].unseen
     stuck = decide("export.sizes=[[640,384]]", f"crop.max_upscale={2.02 * plain.upscale}")
     assert {each.rule for each in stuck.stretches} == {"upscale"}  # only that limit keeps the tag in the crop

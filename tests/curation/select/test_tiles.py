@@ -60,8 +60,8 @@ def judge(clip, **statistics):
         clip=clip,
         config=CONFIG,
         statistics=statistics,
-        broken=broken,
-        complete=lambda each: each,
+        find_failed_rule=broken,
+        measure_and_reframe=lambda each: each,
         on_taken=lambda _: None,
     )
 
@@ -97,7 +97,9 @@ def test_a_window_has_every_statistic_that_is_computed_of_it(clip):
 
 def test_the_poses_of_a_window_do_not_depend_on_the_windows_before_it(clip):
     for x, start in [(100, 0), (100, 3), (100, 6), (100, 33), (100, 20), (104, 23), (104, 200), (104, 229), (104, 270)]:
-        pose, gaps_cm = clip._per_frame.facing(CropWindow(x, 0, 1080, 720, "wide", (0, 1280)), (start, start + 30))
+        pose, gaps_cm = clip._per_frame.estimate_pose_in_crop(
+            CropWindow(x, 0, 1080, 720, "wide", (0, 1280)), (start, start + 30)
+        )
         centred = clip.track.record.points[start : start + 30] - [(x + 540) / 1280, 0.5, 0] + [0.5, 0.5, 0]
         expected = metric_landmarks(centred, *SIZE, CANONICAL)
         np.testing.assert_array_equal(pose, expected.pose)
@@ -108,7 +110,9 @@ def test_a_new_build_judges_motion_by_the_noise_and_not_by_the_skin(clip):
     def head_deg(level, noise_cm=0.0, settings=()):
         noise = np.random.default_rng(0).normal(0, noise_cm, clip.track.rigid.shape)
         track = replace(clip.track, skin=np.full_like(clip.track.skin, level), rigid=clip.track.rigid + noise)
-        tried = trial.Trial(replace(clip, track=track), (0, COUNT), (150, 200), Recipe(overrides=settings).settings())
+        tried = trial.Trial(
+            replace(clip, track=track), (0, COUNT), (150, 200), Recipe(overrides=settings).make_config()
+        )
         return tried.statistics()["head_range_deg"]
 
     assert head_deg(20, 0.015) == head_deg(200) == pytest.approx(12, abs=0.5)
@@ -119,9 +123,9 @@ def test_a_new_build_judges_motion_by_the_noise_and_not_by_the_skin(clip):
 @pytest.mark.parametrize("covered", [4, 7])
 def test_a_window_begins_as_soon_as_a_cover_ends(clip, covered):
     judging = judge(clip)
-    cheap, cover = judging.broken, Rejected("cover_on_face", covered / 12, 0.1)
-    judging.complete = lambda window: replace(window, texts={"measured": ""})
-    judging.broken = lambda window: cover if window.texts and window.start < covered else cheap(window)
+    cheap, cover = judging.find_failed_rule, Rejected("cover_on_face", covered / 12, 0.1)
+    judging.measure_and_reframe = lambda window: replace(window, texts={"measured": ""})
+    judging.find_failed_rule = lambda window: cover if window.texts and window.start < covered else cheap(window)
     assert tile(judging).windows[0].start == covered
 
 
@@ -150,9 +154,11 @@ def filled(monkeypatch):
         made = SimpleNamespace(
             clip=shot, config=config, statistics={"source_fps": 24.0}, faulty=set(faulty), on_taken=lambda _: None
         )
-        made.complete, made.spoken = lambda each: each, lambda _: None
-        made.broken = lambda each: Rejected("hand", 1, 0) if set(measured) & {*range(each.start, each.stop)} else None
-        made.passed = lambda each: None if made.broken(each) else each
+        made.measure_and_reframe, made.get_word_spans = lambda each: each, lambda _: None
+        made.find_failed_rule = lambda each: (
+            Rejected("hand", 1, 0) if set(measured) & {*range(each.start, each.stop)} else None
+        )
+        made.accept_if_passing = lambda each: None if made.find_failed_rule(each) else each
         fill.tiling = tile(made)
         return [(window.start, window.stop) for window in fill.tiling.windows]
 
@@ -168,7 +174,7 @@ def exported_frames(windows, config):
 
 @pytest.mark.parametrize("trainer", BUCKETS)
 def test_auto_exports_four_fifths_of_clean_shots_of_three_seconds_or_more(filled, trainer):
-    config = Recipe(trainer, "auto").settings()
+    config = Recipe(trainer, "auto").make_config()
     shots = range(63 if trainer == "musubi:h3" else 36, 200)  # that trainer takes nothing under 5.2 s
     seconds = np.array([sum(exported_frames(filled(config, frames), config)) / config.export.fps for frames in shots])
     shares = seconds / (np.array(shots) / 12)
@@ -178,7 +184,7 @@ def test_auto_exports_four_fifths_of_clean_shots_of_three_seconds_or_more(filled
 
 @pytest.mark.parametrize("trainer", ["diffsynth:animate1", "diffsynth:animate2"])
 def test_auto_gives_wan_animate_no_less_than_one_length_and_leaves_no_room_for_a_clip(filled, trainer):
-    auto, one = Recipe(trainer, "auto").settings(), Recipe(trainer).settings()
+    auto, one = Recipe(trainer, "auto").make_config(), Recipe(trainer).make_config()
     for frames in range(36, 200):
         windows = filled(auto, frames)
         assert sum(exported_frames(windows, auto)) >= sum(exported_frames(filled(one, frames), one))
@@ -201,7 +207,7 @@ def test_auto_gives_wan_animate_no_less_than_one_length_and_leaves_no_room_for_a
     ],
 )
 def test_a_shot_is_filled_with_the_longest_clips(filled, frames, shot, expected):
-    config = Recipe("musubi", frames).settings()
+    config = Recipe("musubi", frames).make_config()
     windows = filled(config, shot)
     assert exported_frames(windows, config) == expected
     assert all(one[1] <= other[0] for one, other in pairwise(windows))
@@ -209,21 +215,21 @@ def test_a_shot_is_filled_with_the_longest_clips(filled, frames, shot, expected)
 
 @pytest.mark.parametrize("kind", ["faulty", "measured"])
 def test_clips_are_as_long_as_a_fault_allows(filled, kind):
-    config = Recipe("musubi", "auto").settings()
+    config = Recipe("musubi", "auto").make_config()
     assert filled(config, 200, **{kind: range(51, 144)}) == [(0, 50), (147, 200)]
 
 
 def test_the_time_before_a_fault_is_shared_like_that_before_a_cut(filled):
-    config = Recipe("musubi", "auto").settings()
+    config = Recipe("musubi", "auto").make_config()
     assert filled(config, 200, faulty=range(91, 200)) == filled(config, 91) == [(0, 56), (56, 91)]
 
 
-BEGUN = Recipe(overrides=["history.fixes=0"]).settings()
+BEGUN = Recipe(overrides=["history.fixes=0"]).make_config()
 
 
 @pytest.mark.parametrize("frames", [46, 66])
 def test_a_sample_ends_before_the_fault_that_a_measure_finds(filled, frames):
-    assert filled(Recipe().settings(), frames, measured=range(43, 46)) == [(0, 42)]
+    assert filled(Recipe().make_config(), frames, measured=range(43, 46)) == [(0, 42)]
     assert {loss.rule.rule for loss in filled.tiling.losses[42:46]} == {"hand"}
     assert filled(BEGUN, frames, measured=range(43, 46)) == []
 
@@ -242,14 +248,14 @@ def test_a_sample_ends_before_the_fault_that_a_measure_finds(filled, frames):
     ],
 )
 def test_spare_frames_go_between_a_fault_and_the_next_sample(filled, kind, clean, expected):
-    assert filled(Recipe().settings(), 24 + clean, **{kind: range(24)}) == expected
+    assert filled(Recipe().make_config(), 24 + clean, **{kind: range(24)}) == expected
     assert filled(BEGUN, 24 + clean, **{kind: range(24)})[0][0] == 24
 
 
 @pytest.mark.parametrize("frames", [None, 81, "auto"])
 def test_moving_past_a_fault_costs_no_window_and_a_trainer_no_frame(filled, frames):
     random = np.random.default_rng(0)
-    now, begun = (Recipe(frames and "musubi", frames, overrides=[f"history.fixes={n}"]).settings() for n in (1, 0))
+    now, begun = (Recipe(frames and "musubi", frames, overrides=[f"history.fixes={n}"]).make_config() for n in (1, 0))
     moved = 0
     for _ in range(300):
         faulty = [frame for start in random.integers(0, 400, 3) for frame in range(start, start + 8)]

@@ -23,7 +23,7 @@ def recorded(man, path, pictures, frames, crf=23):
 def changes_of(path):
     probed = probe(str(path))
     finder = ChangeFinder((probed.width, probed.height))
-    list(FrameReader(probed)._frames_watched(np.array([0, len(probed.pts_s) - 1]), finder.shape, finder.add))
+    list(FrameReader(probed)._iter_watched_frames(np.array([0, len(probed.pts_s) - 1]), finder.shape, finder.add))
     return finder.changes()
 
 
@@ -58,7 +58,7 @@ def test_only_the_frames_of_a_span_count(man, tmp_path):
 
 def test_a_build_judges_at_its_trainers_rate_and_takes_24_per_second_for_each():
     for name, target in TARGETS.items():
-        config = Recipe(name).settings()
+        config = Recipe(name).make_config()
         assert config.quality.repeat_fps == target.fps
         assert 1 - 23.976 / target.fps < config.video.max_repeated_share
 

@@ -164,9 +164,9 @@ def test_the_cuts_are_those_of_pyscenedetect(content, ratio, man, traffic):
 
 def test_a_track_takes_from_the_search_for_shots_what_it_would_measure_itself(man):
     whole, own, sampled = Pictures(), Pictures(), np.arange(0, 20, 2)
-    assert whole.take(sampled, sampled) is None
+    assert whole.select_frames(sampled, sampled) is None
     find_shots(man[sampled], 12.0, ShotConfig(), whole)
     find_shots(man[sampled[3:7]], 12.0, ShotConfig(), own)
-    taken = whole.take(sampled, sampled[3:7])
+    taken = whole.select_frames(sampled, sampled[3:7])
     np.testing.assert_equal((taken.views, taken.changes), (own.views, own.changes))
-    assert whole.take(sampled, sampled[::2]) is None
+    assert whole.select_frames(sampled, sampled[::2]) is None

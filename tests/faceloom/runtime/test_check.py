@@ -20,7 +20,7 @@ def tell(sight, **options):
 
 
 def test_only_a_network_folder_gets_time_to_show_the_marker(tmp_path, monkeypatch):
-    sight = check.take_sight(Need.of("output", tmp_path))
+    sight = check.take_sight(Need.from_path("output", tmp_path))
     hidden = next(tmp_path.iterdir()).rename(tmp_path / "hidden")
     monkeypatch.setattr(check, "_identify_disk", lambda _: "own disk")
     assert "only another folder of that name" in tell(sight, cache_s=3600)
@@ -33,18 +33,18 @@ def test_only_a_network_folder_gets_time_to_show_the_marker(tmp_path, monkeypatc
 
 def test_an_unfinished_copy_of_a_source_is_noticed(tmp_path):
     (clip := tmp_path / "clip.mp4").write_bytes(bytes(200_000))
-    assert tell(sight := check.take_sight(Need.of("source", clip))) is None
+    assert tell(sight := check.take_sight(Need.from_path("source", clip))) is None
     clip.write_bytes(bytes(100_000))
     assert tell(sight).startswith(f"has another {clip} than the driver")
 
 
 @pytest.mark.parametrize("path", ["/absent/clip.mp4", "unknown://clip.mp4", "a\0b"])
 def test_what_the_driver_lacks_is_asked_of_no_node(path):
-    assert tell(check.take_sight(Need.of("source", path))) is None
+    assert tell(check.take_sight(Need.from_path("source", path))) is None
 
 
 def test_another_user_is_named(tmp_path, monkeypatch):
-    sight = check.take_sight(Need.of("output", tmp_path))
+    sight = check.take_sight(Need.from_path("output", tmp_path))
     monkeypatch.setattr("tempfile.NamedTemporaryFile", Mock(side_effect=OSError(errno.EACCES, "denied")))
     assert tell(sight).startswith(f"may not write to {tmp_path} with uid {os.getuid()}")
 
@@ -53,13 +53,13 @@ def test_only_footage_that_is_copied_needs_room(tmp_path, monkeypatch):
     with tarfile.open(tmp_path / "all.tar", "w") as tar:
         tar.add(__file__, "clip.mp4")
     monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=0, total=1 << 30))
-    assert tell(check.take_sight(Need.of("source", __file__))) is None
-    told = tell(check.take_sight(Need.of("source", f"{tmp_path}/all.tar!/clip.mp4")), scratch=str(tmp_path))
+    assert tell(check.take_sight(Need.from_path("source", __file__))) is None
+    told = tell(check.take_sight(Need.from_path("source", f"{tmp_path}/all.tar!/clip.mp4")), scratch=str(tmp_path))
     assert told == f"has only 0.0 MiB free in its scratch folder {tmp_path}; free some space, or set storage.scratch"
 
 
 def test_a_bucket_takes_two_requests_and_must_be_the_same(s3):
-    sight = check.take_sight(Need.of("output", "s3://footage/out"))
+    sight = check.take_sight(Need.from_path("output", "s3://footage/out"))
     s3.lines.clear()
     assert tell(sight) is None
     assert [line.split()[0] for line in s3.lines] == ["GET", "PUT"]

@@ -45,7 +45,7 @@ def test_an_interruption_that_a_library_turns_into_an_error_is_a_stop(tmp_path):
 def test_a_command_goes_on_where_nothing_can_be_written(tmp_path, monkeypatch):
     monkeypatch.setattr(lease, "create", refuse)
     with changing(tmp_path) as job:
-        job.store(step="reading")
+        job.save_state(step="reading")
     assert list(tmp_path.iterdir()) == []
 
 

@@ -65,7 +65,7 @@ def test_only_the_node_that_shares_the_output_works_and_each_is_asked_once(hosts
     (twin := hosts.root / "w2" / tmp_path.name).mkdir()
     monkeypatch.setattr(bars, "_FIRST_S", 600)
     monkeypatch.setattr(roster, "_ask", asked := Mock(wraps=roster._ask))
-    with needing(Need.of("output", out)):
+    with needing(Need.from_path("output", out)):
         assert list_working() == {"w1"}
         assert (foreseen.resources(None)["CPU"], len(foreseen.list_resting())) == (1, 1)
         assert not [*tmp_path.iterdir(), *twin.iterdir()]
@@ -137,7 +137,7 @@ def test_a_run_waits_for_a_mount_that_comes_back_and_ends_if_it_does_not(hosts, 
 
 def test_a_node_whose_mount_comes_late_works_then(hosts, tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(bars, "_FIRST_S", 0.2)
-    with needing(Need.of("output", hosts.mount(tmp_path, "w1"))):
+    with needing(Need.from_path("output", hosts.mount(tmp_path, "w1"))):
         until = time.monotonic() + 1
         while time.monotonic() < until:
             assert roster.check_nodes() == {hosts.ids["w2"]}
@@ -198,14 +198,14 @@ def test_a_node_that_is_too_small_fails_no_item_and_is_named_once(disks, tmp_pat
 @pytest.mark.parametrize("free", [0, 3])
 def test_disks_that_are_full_for_a_moment_fail_no_item(disks, tmp_path, monkeypatch, free):
     monkeypatch.setattr(bars, "_FIRST_S", 0.5)
-    files, rule = disks(free, free, 5, 5), room.RoomJudge.rule
+    files, rule = disks(free, free, 5, 5), room.RoomJudge.make_rulings
 
     def rule_and_free(judge, lacks):
         if rulings := rule(judge, lacks):
             disks(20, 20)
         return rulings
 
-    monkeypatch.setattr(room.RoomJudge, "rule", rule_and_free)
+    monkeypatch.setattr(room.RoomJudge, "make_rulings", rule_and_free)
     with needing():
         assert read_items(Chain(tmp_path), files, "copy {}") == {"made": 2}
         wait_for(lambda: not roster.check_nodes())
@@ -252,7 +252,7 @@ def test_commands_refuse_a_folder_that_is_not_shared(hosts, tmp_path, request):
 
 def test_a_late_node_works_only_after_its_check(hosts, tmp_path):
     out, task = hosts.mount(tmp_path, "w1", "w2"), ray.remote(num_cpus=0)(roster.refuse_unchecked)
-    with needing(Need.of("output", out)):
+    with needing(Need.from_path("output", out)):
         assert not roster.check_nodes()
         good, bad = hosts.add("good"), hosts.add("bad")
         (hosts.root / "good" / tmp_path.name).symlink_to(tmp_path)

@@ -67,7 +67,7 @@ def running(root, wait_s=60):
 @contextmanager
 def outage(s3, fault, then=lambda: None):
     """All requests fail until the run has said twice what it waits for. ``then`` is called before it tries again."""
-    said, note = [], Outage.note
+    said, note = [], Outage.record_failure
 
     def noting(self, error):
         pause_s = note(self, error)
@@ -78,7 +78,7 @@ def outage(s3, fault, then=lambda: None):
         return pause_s
 
     with ExitStack() as away, pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Outage, "note", noting)
+        patch.setattr(Outage, "record_failure", noting)
         away.enter_context(s3.fault("", fault))
         yield said
     assert said
@@ -285,7 +285,7 @@ def new_worker(monkeypatch):
     @contextmanager
     def work():
         if driver := _runs.find_driver():
-            driver.post()
+            driver.publish_state()
         with monkeypatch.context() as patch:
             patch.setattr(_runs, "_drivers", [])
             patch.setattr(_runs, "_WORKER", _runs.Worker())
@@ -312,11 +312,11 @@ def test_a_key_that_has_never_worked_for_a_worker_ends_the_run(s3, root, new_wor
 
     with running(root):
         with pytest.raises(UserError, match=r"no worker.*AWS_PROFILE"):
-            Outage().note(meet_unknown_key())
+            Outage().record_failure(meet_unknown_key())
         with new_worker():
             read_bytes(root / "a")
         waited = Outage()
-        assert waited.note(meet_unknown_key()) > 0
+        assert waited.record_failure(meet_unknown_key()) > 0
         waited.end()
 
 
@@ -329,7 +329,7 @@ def test_refused_credentials_are_told_at_once_within_another_outage(caplog):
         f"b: expired{_outage.RENEW}",
         "c: SlowDown",
     ):
-        outage.note(OutageError(text))
+        outage.record_failure(OutageError(text))
     outage.end()
     assert ["renew the credentials" in line for line in caplog.messages] == [False, True]
 

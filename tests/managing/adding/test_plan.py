@@ -52,7 +52,7 @@ def test_another_flow_than_that_of_a_build_drops_its_savings_but_still_subtracts
 @pytest.fixture
 def planned(dataset, run, monkeypatch):
     """Returns the settings of ``add --plan`` for a build without flow, and the hardware of that many GPUs."""
-    built = Recipe(overrides=["flow.model=none", "face.encoder=none"]).settings()
+    built = Recipe(overrides=["flow.model=none", "face.encoder=none"]).make_config()
     DatasetRecord.load(dataset).model_copy(update={"config": built.model_dump(mode="json")}).save(dataset)
     plans, show = [], adding.plan_table
     monkeypatch.setattr(adding, "plan_table", lambda plan, *rest: plans.append(plan) or show(plan, *rest))
@@ -81,7 +81,7 @@ def planned(dataset, run, monkeypatch):
 def test_a_new_flow_is_that_of_a_build_on_the_same_hardware(planned, gpus, source, overrides):
     options = [*(["--config", source] if source else []), *(f"--set={each}" for each in overrides)]
     plan, hardware, _ = planned(gpus, "flow", *options)
-    built = Recipe(config=source, overrides=overrides).settings(hardware)
+    built = Recipe(config=source, overrides=overrides).make_config(hardware)
     assert (values(plan.config.flow), plan.config.run.flow.gpus) == (values(built.flow), built.run.flow.gpus)
 
 

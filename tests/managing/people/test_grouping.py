@@ -19,7 +19,7 @@ def grouped(embeddings, same=(), apart=(), good=None):
     pairs = (np.array(each, np.int64).reshape(-1, 2) for each in (same, apart))
     links = Links(*pairs, np.full(len(embeddings), -1))
     good = np.ones(len(embeddings), bool) if good is None else good
-    return sort_into_people(embeddings, good, links, LIMIT).of_lanes()
+    return sort_into_people(embeddings, good, links, LIMIT).get_lane_clusters()
 
 
 def pairs_in(*labels):
@@ -67,13 +67,15 @@ def test_the_distance_of_groups_is_that_over_all_pairs_of_their_lanes():
     groups.merge(np.arange(10), np.array([0, 0, 0, 1, 2, 2, 2, 2, 3, 3]))
     groups.merge(np.array([0, 3, 4, 8]), np.array([0, 0, 1, 1]))
     expected = scipy.spatial.distance.cdist(embeddings[:4], embeddings[4:], "sqeuclidean").mean()
-    np.testing.assert_allclose(groups.squares(np.array([0]), np.array([4])), expected, rtol=1e-5)
+    np.testing.assert_allclose(groups.compute_squared_distances(np.array([0]), np.array([4])), expected, rtol=1e-5)
 
 
 def test_the_index_finds_the_nearest_groups():
     random = np.random.default_rng(4)
     embeddings = np.tile(scattered(random, 1500, 0.8), (2, 1)) + scattered(random, 3000, 0.3)
     everybody = np.arange(3000)
-    found, _ = Groups(embeddings, np.zeros((0, 2), np.int64), np.full(3000, -1)).nearest(everybody, everybody, 2, LIMIT)
+    found, _ = Groups(embeddings, np.zeros((0, 2), np.int64), np.full(3000, -1)).find_nearest(
+        everybody, everybody, 2, LIMIT
+    )
     assert (found[:, 0] == (everybody + 1500) % 3000).mean() > 0.99
     assert (found[:, 1] == -1).all()

@@ -62,7 +62,7 @@ def test_the_most_different_frame_is_next_and_the_same_pose_never():
     queue, order = Queue(frames), []
     while each := queue.pop():
         order.append(each)
-        queue.note({**each.lane, "outcome": "kept", "statistics": each.statistics})
+        queue.record_attempt({**each.lane, "outcome": "kept", "statistics": each.statistics})
     assert order == [first, elsewhere, turned]
 
 
@@ -96,12 +96,14 @@ def test_a_caption_is_cropped_out_and_a_soft_or_covered_face_is_rejected(task_fi
     checker = Checker(load(CurationConfig, "build"))
 
     def crop(shown, *stickers):
-        return checker.crop(photo, shown, checker.find_room(photo, [shown], {}, *stickers), 0, {})
+        return checker.crop(photo, shown, checker.find_clear_region(photo, [shown], {}, *stickers), 0, {})
 
     assert crop(picture)[3] == height
     assert crop(picture, lambda: [Box(0, height - 90, width, height)])[3] == height - 90
 
-    assert checker.find_room(replace(frame(), face=smile, size=(640, 360), content=(0, 0, 640, 360)), [smiling], {})
+    assert checker.find_clear_region(
+        replace(frame(), face=smile, size=(640, 360), content=(0, 0, 640, 360)), [smiling], {}
+    )
 
     captioned, covered = picture.copy(), picture.copy()
     for colour, thickness in (((0, 0, 0), 9), ((255, 255, 255), 3)):

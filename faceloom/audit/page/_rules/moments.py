@@ -143,7 +143,7 @@ class MomentFinder:
         lane, span = found
         if rule.name == SHORT_SHOT and (cuts := find_cuts(shots, [stretch])):
             cut = cuts[-1]  # several short shots have the value of the last
-            sides_s = cut.get_time_s(cut.before), cut.get_time_s(cut.after)
+            sides_s = cut.frame_time_s(cut.before), cut.frame_time_s(cut.after)
             return Placed(Moment("cut", (), cut.span_s[0]), sides_s, (None, None), None, lane.followed is not None)
         window = self._find_window(rule, stretch, lane, span) if rule.scope == "window" else None
         moment = self._choose(rule, stretch, lane, span, window) or guess_moment(rule, sum(span) // 2)
@@ -154,13 +154,13 @@ class MomentFinder:
             w = window.crop.w
             h = window.crop.h
             crop = tuple(np.divide([x, y, x + w, y + h], [window.record.width, window.record.height] * 2).tolist())
-        times_s = map(lane.time_s, moment.frames)
+        times_s = map(lane.frame_time_s, moment.frames)
         faces = (_find_face(lane, at) for at in moment.frames)
         looks = _list_looks(lane, window) if window and rule.name == _COVER else ()
         return Placed(moment, tuple(times_s), tuple(faces), crop, lane.followed is not None, looks)
 
     def _face(self, points: Floats, centre: tuple[float, float], size: Shares, picture: Shares) -> Floats:
-        """The poses for a camera that looks at ``centre``, as in :meth:`PerFrame.facing`. All but ``points`` are in px."""
+        """The poses for a camera that looks at ``centre``, as in :meth:`PerFrame.estimate_pose_in_crop`. All but ``points`` are in px."""
         (width, height), w, h = size, int(picture[2]), int(picture[3])
         centred = (points * [width, height, width] - [*centre, 0]) / [w, h, w] + [0.5, 0.5, 0]
         return np.asarray(metric_landmarks(centred, w, h, _canonical(), only=[0]).pose)
@@ -278,7 +278,7 @@ def _find_edge(found: Flags, span: Span) -> Moment | None:
 
 def _list_looks(lane: Lane, window: Candidate) -> tuple[Look, ...]:
     frames = np.unique(np.linspace(0, len(window.record) - 1, _LOOKS).round().astype(int)).tolist()
-    return tuple(Look(lane.time_s(window.start + at), window.record.points[at]) for at in frames)
+    return tuple(Look(lane.frame_time_s(window.start + at), window.record.points[at]) for at in frames)
 
 
 def _find_face(lane: Lane, frame: int) -> Shares | None:

@@ -163,9 +163,9 @@ class RuleSurvey:
         for name, rule in self._rules.items():
             limit = self._limits[name]
             seen = self._ranges.pop(name)
-            seen.show([limit - abs(limit) / 5, limit if rule.told.unit == "%" else limit + abs(limit) / 5])
+            seen.include_in_range([limit - abs(limit) / 5, limit if rule.told.unit == "%" else limit + abs(limit) / 5])
             most = _WIDEST * limit if limit > 0 and not rule.at_most else np.inf
-            bins = seen._empty(most) if seen._seen and np.isfinite(limit) else None
+            bins = seen._make_empty_histogram(most) if seen._seen and np.isfinite(limit) else None
             if bins and bins.low == limit:  # what passes a maximum of 0 needs a bar on its own side
                 bins = replace(bins, low=limit - bins.step, kept=[0, *bins.kept])
             self.tallies[name] = Tally(limit, bins, at_most=rule.at_most)

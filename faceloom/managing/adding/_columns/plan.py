@@ -151,7 +151,7 @@ def plan_measure(dataset: Path, config: CurationConfig, own: Own, *, replace: bo
     done = set() if before is None else {part for part in parts if record.path(dataset, part).name in there}
     if before is not None and record.has_vectors and before.fingerprint == record.fingerprint:
         record = record.with_phrases(before.phrases)
-        done = done if before.is_of(base) else set()
+        done = done if before.matches_dataset(base) else set()
     if before is not None and done:
         change = _change(before, record, base)
         if replace and (change or before.complete):
@@ -179,15 +179,19 @@ def _record(own: Own, settings: Mapping[str, Any], base: DatasetRecord) -> Measu
     values = leaves(settings)
     declaration = declared.model_dump(mode="json") | {"settings": settings}
     columns = [
-        Column(name=declared.column(name), kind="number", unit=unit, meaning=meaning)
+        Column(name=declared.column_name(name), kind="number", unit=unit, meaning=meaning)
         for name, (unit, meaning) in sorted(declared.statistics.items())  # the fingerprint has no order either
     ]
-    columns += [Column(name=name, kind="text", meaning=meaning) for name, meaning in declared.texts.items()]
-    columns.append(Column(name=declared.column("failure"), kind="text", meaning="why the sample could not be measured"))
+    columns += [
+        Column(name=name, kind="text", meaning=meaning) for name, meaning in declared.text_column_meanings.items()
+    ]
+    columns.append(
+        Column(name=declared.column_name("failure"), kind="text", meaning="why the sample could not be measured")
+    )
     limits = [
         Bound(
-            rule=declared.column(limit.rule),
-            column=declared.column(limit.statistic),
+            rule=declared.column_name(limit.rule),
+            column=declared.column_name(limit.statistic),
             at_most=limit.at_most is not None,
             value=float(values[limit.setting]),
             absolute=limit.absolute,
@@ -223,4 +227,4 @@ def _change(before: MeasureRecord, now: MeasureRecord, base: DatasetRecord) -> s
         changes = [f"its {name} changed" for name in _DECIDING if was.get(name) != given.get(name)]
         changes += differences(was["settings"], given["settings"], f"measures.{now.name}")
         return f"values of another version of the measure {now.name} ({'; '.join(changes)})"
-    return None if before.is_of(base) else f"values of {now.name} from before it was curated again"
+    return None if before.matches_dataset(base) else f"values of {now.name} from before it was curated again"

@@ -68,7 +68,9 @@ class _Measurer:
             with attempts(self._storage):
                 window = StoredWindow(self._root, sample)
                 measure = self._measure.measure
-                statistics, texts = (measure(window), {}) if measure._gives_vector else self._measure.results(window)
+                statistics, texts = (
+                    (measure(window), {}) if measure._gives_vector else self._measure.compute_results(window)
+                )
         except Exception as error:
             # Without the path of the dataset, which changes when the dataset is copied.
             message = message_of(error).replace(f"{self._root}/", "")
@@ -95,7 +97,7 @@ class MeasureRunner(Runner[StoredSample, _Values]):
         )
         self._plan = plan
         if not plan.record.has_vectors:  # only the driver writes
-            self._watch._needs = [Need.of("folder", plan.dataset)]
+            self._watch._needs = [Need.from_path("folder", plan.dataset)]
 
     def run(self) -> MeasureRecord:
         """Measure what is left, and return the sealed record.
@@ -129,7 +131,7 @@ class MeasureRunner(Runner[StoredSample, _Values]):
         """The sample's clip id."""
         return sample.clip_id
 
-    def _failed(self, sample: StoredSample, failure: Failure) -> _Values:
+    def _make_failed_result(self, sample: StoredSample, failure: Failure) -> _Values:
         return _Values(sample.clip_id, failure=failure)
 
     def _commit(self, part: int, results: list[_Values], _payloads: list[ray.ObjectRef]) -> None:
@@ -146,7 +148,7 @@ class MeasureRunner(Runner[StoredSample, _Values]):
         parts = stored_samples(plan.dataset, plan.base, plan.left)
         if plan.skips_other_voices:
             parts = ((part, with_speakers(plan.dataset, part, samples)) for part, samples in parts)
-        return self._one_pool(
+        return self._make_single_pool_engine(
             plan.record.name,
             parts,
             partial(start_worker, _MeasureWorker, pool, *arguments),

@@ -50,7 +50,7 @@ class Joined:
     has_changed: bool
     """Whether it replaces other values."""
 
-    def lines(self, verb: str) -> Iterator[str]:
+    def format_lines(self, verb: str) -> Iterator[str]:
         """What the command prints."""
         columns = ", ".join(f"{column.name} ({column.kind})" for column in self.record.columns)
         yield f"{MEASURES_FOLDER}/{self.record.name}: {verb} {columns}"

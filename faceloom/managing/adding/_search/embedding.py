@@ -47,7 +47,7 @@ class Search(Measure):
     def __call__(self, window: Window) -> dict[str, bytes]:
         """The packed vector."""
         assert isinstance(window, StoredWindow)
-        return {VECTOR.name: pack_vector(self.loaded.pooled(self.loaded.tokens(window.decode_middle())))}
+        return {VECTOR.name: pack_vector(self.loaded.pool_tokens(self.loaded.encode_image(window.decode_middle())))}
 
 
 def recall_model(record: MeasureRecord) -> str:
