@@ -8,9 +8,9 @@ import torch
 from faceloom.animation.checkpoint import REMEDY, SIGLIP, Found, reason
 from faceloom.curation.face_tokens._face_tokens import load_siglip
 from faceloom.errors import UserError
-from faceloom.host._old_gpus import is_old
+from faceloom.host._old_gpus import is_old_gpu
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
-from faceloom.training._lora.base import check_base
+from faceloom.training._lora.base import check_base_model
 from faceloom.training._lora.files import read_adapter
 from faceloom.training._lora.layers import merge_adapter
 from faceloom.training.config import CodecConfig, ModelConfig, ScratchConfig, TrainConfig
@@ -24,7 +24,7 @@ def choose_dtype(device: torch.device) -> torch.dtype:
     """Float32 for the CPU. For a GPU, a type of 16 bits for which it has fused attention."""
     if device.type != "cuda":
         return torch.float32
-    return torch.float16 if is_old(device) else torch.bfloat16
+    return torch.float16 if is_old_gpu(device) else torch.bfloat16
 
 
 def load_model(found: Found, dtype: torch.dtype) -> PortraitModel:
@@ -40,7 +40,7 @@ def _load_adapted(found: Found, adapter: Path) -> PortraitModel:
     record = read_json(adapter / EXPORT_RECORD)
     weights = read_adapter(adapter)
     config = TrainConfig.model_validate(record["config"])
-    check_base(found.folder, record[BASE], config.model.init, adapter)
+    check_base_model(found.folder, record[BASE], config.model.init, adapter)
     model = _load_base(found)
     merge_adapter(model, config.lora, weights, str(adapter))
     return model

@@ -17,7 +17,7 @@ from faceloom.animation.output import find_sound, write_videos
 from faceloom.animation.portrait import Portrait, read_portrait
 from faceloom.animation.stitch import stitch
 from faceloom.animation.windows import Seams
-from faceloom.curation._analyse.driving import describe_start
+from faceloom.curation._analyse.driving import describe_start_pose
 from faceloom.curation.footage.given_files import check_writable
 from faceloom.curation.footage.mp4 import is_video
 from faceloom.errors import UserError
@@ -155,7 +155,7 @@ def prepare(
     points_px, held = drive(portrait, driving, reader.backend, config.motion, inertia, model.robust_pupils, travels)
     notes = [*portrait.notes, *([driving.note] if driving.note else []), *driving._cut_notes]
     if config.motion == "relative":
-        notes += describe_start(pair.driving, driving.record, portrait.record, fps, reader)
+        notes += describe_start_pose(pair.driving, driving.record, portrait.record, fps, reader)
     if held:
         notes.append(
             f"{pair.driving} shows no face in {held} of {len(driving)} frames, in gaps too long to fill; the portrait "

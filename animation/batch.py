@@ -23,8 +23,8 @@ from faceloom.animation.worker import AnimateWorker
 from faceloom.curation.footage.mp4 import is_video
 from faceloom.errors import UserError
 from faceloom.evaluation._held_out.folder import is_sample_file
-from faceloom.runtime._nodes.placing import place
-from faceloom.runtime._runner import Runner
+from faceloom.runtime._nodes.placing import apply_placement
+from faceloom.runtime._runner import SinglePoolRunner
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure, Loss
 from faceloom.runtime.progress import Progress
@@ -125,7 +125,7 @@ def plan_batch(checkpoint: AnyPath, config: AnimateConfig, rows: list[Row], fold
     return plan
 
 
-class BatchRunner(Runner[Row, Outcome]):
+class BatchRunner(SinglePoolRunner[Row, Outcome]):
     """Runs a :class:`BatchPlan` on the Ray cluster that this process is connected to."""
 
     _label = "animated"
@@ -181,7 +181,7 @@ class BatchRunner(Runner[Row, Outcome]):
         return self._make_single_pool_engine(
             "animation",
             blocks,
-            lambda: place(AnimateWorker, num_cpus=batch.cpus, num_gpus=batch.gpus).remote(*arguments),
+            lambda: apply_placement(AnimateWorker, num_cpus=batch.cpus, num_gpus=batch.gpus).remote(*arguments),
             "animate",
             batch,
             size,

@@ -18,18 +18,18 @@ from faceloom.shards.schema import FPS
 from faceloom.storage.location import AnyPath, location
 from faceloom.training._stand_ins.preview import PREVIEW_NOTE
 from faceloom.training.batches._towers import (
-    Tower,
+    TowerIdentity,
     describe_towers,
-    find_folders,
+    find_tower_folders,
     identify_tower,
-    is_among,
+    is_tower_among,
     probe_tower,
     read_towers,
 )
 from faceloom.training.config import Layout, RenderConfig, TrainConfig
 from faceloom.training.encoding.latents import CHANNELS
 from faceloom.training.networks.pretrained import CONFIG, Weights, find_part, read_json
-from faceloom.training.run_folder import _FROM_RELEASE, BASE, CHECKPOINT_RECORD, CHECKPOINTS, EXPORT_RECORD
+from faceloom.training.run_folder import _FROM_RELEASE_KEY, BASE, CHECKPOINT_RECORD, CHECKPOINTS, EXPORT_RECORD
 from faceloom.training.run_folder import RECORD as RUN_RECORD
 from faceloom.weights.models import file_sha256
 
@@ -199,13 +199,13 @@ def _choose_siglip(found: Found, given: str | None) -> str:
         return given or (str(beside[0]) if beside else SIGLIP)
     if given:
         tower = _identify_given(given)
-        if is_among(tower, towers):
+        if is_tower_among(tower, towers):
             return given
         problem = f"load.siglip_model is another SigLIP, {tower}"
     else:
-        places: list[Path | str] = [*beside, *find_folders(tower for each in named for tower in each), SIGLIP]
+        places: list[Path | str] = [*beside, *find_tower_folders(tower for each in named for tower in each), SIGLIP]
         for place in places:
-            if is_among(probe_tower(place), towers):
+            if is_tower_among(probe_tower(place), towers):
                 return str(place)
         problem = "these weights are not there, and the default SigLIP has others"
     raise UserError(
@@ -214,7 +214,7 @@ def _choose_siglip(found: Found, given: str | None) -> str:
     )
 
 
-def _identify_given(model: str) -> Tower:
+def _identify_given(model: str) -> TowerIdentity:
     try:
         if model != SIGLIP:  # whose weights are known without them
             fetch_encoder(FaceConfig(encoder="siglip", siglip_model=model))
@@ -284,7 +284,7 @@ def _read_record(path: Path) -> TrainedOn:
         config = TrainConfig.model_validate(record["config"])
         drawings = dict(record["drawings"])
         backend = drawings.pop("backend")
-        is_like_release = bool(record.get(_FROM_RELEASE)) and drawings.get("mode") != "first"
+        is_like_release = bool(record.get(_FROM_RELEASE_KEY)) and drawings.get("mode") != "first"
         return TrainedOn(
             layout=config.data.layout,
             backend=backend,

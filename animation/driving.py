@@ -10,11 +10,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.animation.portrait import Portrait
-from faceloom.curation._analyse.driving import Casting
+from faceloom.curation._analyse.driving import DrivingFaceSelector
 from faceloom.curation.footage.given_files import naming
 from faceloom.curation.footage.video import FrameReader, Probe, probe, sample_indices
 from faceloom.errors import UserError
-from faceloom.landmarks._travel import add_travel, list_last_seen
+from faceloom.landmarks._travel import add_head_translation, forward_fill_indices
 from faceloom.landmarks.backend import Backend
 from faceloom.landmarks.drawing import draw, draw_clip
 from faceloom.landmarks.face_reader import FaceReader
@@ -105,7 +105,7 @@ def read_driving_video(
                     report(done // 2, len(shown))
                 yield frame
 
-        casting = Casting(frames, fps, reader)
+        casting = DrivingFaceSelector(frames, fps, reader)
         record = casting.read()
     note = next(iter(casting.describe_people(path)), None)
     return DrivingVideo(path, probed, shown, fps, record, note, casting.describe_cuts(path, record))
@@ -138,12 +138,12 @@ def drive(
         points = backend.own(record)
     else:
         points = backend.onto(record, portrait.record)
-    shown = list_last_seen(seen)
+    shown = forward_fill_indices(seen)
     px = np.empty_like(points)
     for piece in pieces(len(points)):
         px[piece] = portrait.in_canvas(points[shown[piece]])
     if travels and motion == "relative":
-        add_travel(px, record, shown, backend, portrait._face_bounds)
+        add_head_translation(px, record, shown, backend, portrait._face_bounds)
     if record.smirk is not None and robust_pupils:
         _place_pupils(px, record, shown)
     return px, int((~seen).sum())

@@ -10,7 +10,7 @@ from faceloom.animation.checkpoint import Found, find_checkpoint
 from faceloom.animation.memory_plan import MemoryPlan, plan_memory, sizes_of
 from faceloom.animation.out_of_memory import telling_remedy
 from faceloom.errors import UserError
-from faceloom.host._old_gpus import is_old
+from faceloom.host._old_gpus import is_old_gpu
 from faceloom.host.device import torch_device
 from faceloom.host.machine import memory_bytes
 
@@ -58,7 +58,7 @@ def plan_loading(found: Found, config: LoadConfig, gpu_share: float = 1.0) -> Me
     if (device := torch_device(config.device, "device")).type == "cpu":
         return MemoryPlan(False, config.tiling is True, sizes, cpu=True, free=memory_bytes())
     free, total = torch.cuda.mem_get_info()
-    dtype = "fp32" if config.dtype == "fp32" else "fp16" if is_old(device) else "bf16"
+    dtype = "fp32" if config.dtype == "fp32" else "fp16" if is_old_gpu(device) else "bf16"
     return plan_memory(min(free, gpu_share * total), sizes, config.offload, config.tiling, dtype)
 
 

@@ -17,8 +17,8 @@ from faceloom.animation.seams import Ties
 from faceloom.animation.windows import MOST_OVERLAP, Seams, Window, joined, window_drawings, windows
 from faceloom.curation.face_tokens._face_tokens import PatchTokens, siglip_pixels
 from faceloom.errors import UserError
-from faceloom.host._cpu_time import LARGE, warn_of_cpus
-from faceloom.host._old_gpus import is_old
+from faceloom.host._cpu_time import LARGE_MODEL_PARAMETERS, warn_about_cpu_time
+from faceloom.host._old_gpus import is_old_gpu
 from faceloom.host.device import Device, repeatable_inference, torch_device
 from faceloom.shards.schema import FACE_SIZE, LATENT_FRAMES
 from faceloom.training._stand_ins.preview.animating import animate_portrait
@@ -314,7 +314,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
 def _check_finite(values: Tensor, source: str) -> None:
     """Refuse NaN and infinity, which would become black or white frames."""
     if not values.isfinite().all():
-        on_old_gpu = "; on this GPU, first try --set load.dtype=fp32" if is_old(values.device) else ""
+        on_old_gpu = "; on this GPU, first try --set load.dtype=fp32" if is_old_gpu(values.device) else ""
         raise UserError(
             f"the {source} computed NaN or infinity, so there is no video; its weights are damaged or its numbers "
             f"overflow: download it again, or export an earlier checkpoint{on_old_gpu}"
@@ -322,8 +322,8 @@ def _check_finite(values: Tensor, source: str) -> None:
 
 
 def _warn_if_large(transformer: Any, passes: int) -> None:
-    if transformer.num_parameters() >= LARGE:
+    if transformer.num_parameters() >= LARGE_MODEL_PARAMETERS:
         sizes = transformer.config
         tokens = LATENT_FRAMES * sizes.sample_height * sizes.sample_width / sizes.patch_size**2
         width = sizes.num_attention_heads * sizes.attention_head_dim
-        warn_of_cpus("this animation", passes * sizes.num_layers * tokens * width * (24 * width + 4 * tokens))
+        warn_about_cpu_time("this animation", passes * sizes.num_layers * tokens * width * (24 * width + 4 * tokens))

@@ -27,7 +27,7 @@ FOREHEAD = 10
 CHIN = 152
 _MAX_SIDE, _MAX_PIXELS = 4096, 36_864 * 256
 """Limits for a video that players can be expected to decode: H.264 level 5.2."""
-_FEATHER = 0.08
+_FEATHER_FRACTION = 0.08
 """Width of the seam, where frame and picture are blended, as a share of the window's height."""
 _ROOMIER, _FACE_Y = 4 / 3, 0.48
 """How much a window grows for the hair, and how far down it the face's centre lies. By default, 0.83 heights of the face
@@ -106,7 +106,7 @@ class Portrait:
         if not (self.stitched and self._keeps_look):
             return Box(left, 0, right, HEIGHT)
         head_px = np.array([0.4, 0.7, 0.4, 0.3]) * face_height_px(self.record) * self.window.upscale
-        margins = (head_px + _FEATHER * HEIGHT) * self._seams
+        margins = (head_px + _FEATHER_FRACTION * HEIGHT) * self._seams
         return Box(*(margins * (1, 1, -1, -1) + (left, 0, right, HEIGHT)).tolist())
 
     def in_canvas(self, points: NDArray[np.floating]) -> NDArray[np.float32]:

@@ -7,7 +7,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.animation.portrait import _FEATHER, Portrait
+from faceloom.animation.portrait import _FEATHER_FRACTION, Portrait
 from faceloom.shards.schema import HEIGHT, WIDTH
 
 _CELLS = (WIDTH // 8, HEIGHT // 8)
@@ -27,7 +27,7 @@ def stitch(frames: Iterable[NDArray[np.uint8]], portrait: Portrait) -> Iterator[
     y0 = window.y
     y1 = window.y + window.h
     left, top, right, bottom = portrait._seams
-    ramp = max(1, round(_FEATHER * window.h))
+    ramp = max(1, round(_FEATHER_FRACTION * window.h))
     weight = np.outer(edge_weight(y1 - y0, ramp, top, bottom), edge_weight(x1 - x0, ramp, left, right))[..., None]
     still = portrait.picture[y0:y1, x0:x1] * (1 - weight)
     method = cv2.INTER_AREA if window.h < HEIGHT else cv2.INTER_CUBIC
@@ -42,7 +42,7 @@ def _match_picture(frames: Iterable[NDArray[np.uint8]], portrait: Portrait) -> I
     """Yield ``frames`` without their bars, in the colours that the picture has along the seam."""
     left, top, right, bottom = portrait._seams
     columns, rows = _CELLS
-    ramp = round(_FEATHER * rows)
+    ramp = round(_FEATHER_FRACTION * rows)
     seam = np.outer(edge_weight(rows, ramp, top, bottom), edge_weight(columns, ramp, left, right)) < 1
     x0, x1 = portrait.window.valid_x0x1
     seam[:, : x0 * columns // WIDTH] = seam[:, x1 * columns // WIDTH :] = False

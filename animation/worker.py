@@ -15,7 +15,7 @@ from faceloom.animation.pairs import Row
 from faceloom.animation.results import Outcome
 from faceloom.errors import UserError
 from faceloom.landmarks.face_reader import FaceReader
-from faceloom.runtime._gpus import gpu_actor
+from faceloom.runtime._gpus import make_gpu_actor
 from faceloom.runtime.failures import Failure
 
 
@@ -64,5 +64,5 @@ class PairAnimator:
             return Outcome(row, None, failure, time.monotonic() - began), None
 
 
-AnimateWorker: Any = gpu_actor(PairAnimator)
+AnimateWorker: Any = make_gpu_actor(PairAnimator)
 """:class:`PairAnimator` as a Ray actor. ``animate`` is called with ``num_returns=2``, as the engine requires."""

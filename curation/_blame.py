@@ -6,8 +6,8 @@ import pyarrow.compute as pc
 from faceloom.curation._pipeline.fetch import FetchError  # this also defines the remaining kinds of VideoError
 from faceloom.curation.footage.video import VideoError
 
-BAD_FILES = frozenset(kind.__name__ for kind in VideoError.__subclasses__())
-_NO_DEFECTS = BAD_FILES | {
+BAD_FILE_ERRORS = frozenset(kind.__name__ for kind in VideoError.__subclasses__())
+_NO_DEFECTS = BAD_FILE_ERRORS | {
     *(VideoError.__name__, FetchError.__name__, "DamageError", "OSError"),
     *("WorkerDied", "NodeLost", "DeadlineExceeded", "MemoryError", "MemoryLimitError", "OutOfMemoryError"),
 }

@@ -4,11 +4,11 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 
 
 @dataclass(frozen=True)
-class Reuse:
+class ClipReuse:
     """How many results of one clip's analysis were ``reused`` and ``computed``.
 
     ``changed`` says that its source has other bytes now. ``damage`` is the message if its analysis could not be trusted.
@@ -26,7 +26,7 @@ class Reuse:
 
 @dataclass
 class ReuseTally:
-    """The :class:`Reuse` of all clips of a run."""
+    """The :class:`ClipReuse` of all clips of a run."""
 
     clips: Counter[str] = field(default_factory=Counter)
     damage: str | None = None
@@ -34,7 +34,7 @@ class ReuseTally:
     videos: int = 0
     """How many of the ``samples`` were taken over."""
 
-    def add(self, reuse: Reuse) -> None:
+    def add(self, reuse: ClipReuse) -> None:
         """Count a clip."""
         self.damage = self.damage or reuse.damage
         if reuse.reused or not reuse.computed:
@@ -42,7 +42,7 @@ class ReuseTally:
         else:
             self.clips["damaged" if reuse.damage else "changed" if reuse.changed else "new"] += 1
 
-    def add_sample(self, reuse: Reuse) -> None:
+    def add_sample(self, reuse: ClipReuse) -> None:
         """Count a sample."""
         self.samples += 1
         self.videos += reuse.video
@@ -56,8 +56,8 @@ class ReuseTally:
 
     def format_summary(self, earlier: object) -> Iterator[str]:
         """The same in words, for the build ``earlier``."""
-        clips = f"{self.clips['known']} of {counted(self.clips.total(), 'clip')}"
-        samples = f"{self.videos} of {counted(self.samples, 'sample')}"
+        clips = f"{self.clips['known']} of {pluralize(self.clips.total(), 'clip')}"
+        samples = f"{self.videos} of {pluralize(self.samples, 'sample')}"
         yield f"reused the analysis of {clips} from {earlier}, and took over {samples}"
         causes = {
             "changed": "the source has changed",
@@ -66,4 +66,4 @@ class ReuseTally:
         }
         for kind, cause in causes.items():
             if self.clips[kind]:
-                yield f"note: analysed {counted(self.clips[kind], 'clip')} again: {cause}"
+                yield f"note: analysed {pluralize(self.clips[kind], 'clip')} again: {cause}"

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Literal
 
-LEFTOVER, LIMIT = "leftover", "limit"
+LEFTOVER_REASON, LIMIT_REASON = "leftover", "limit"
 """Why time that breaks no rule is ``unused``: it is too short for another window, or the user has limited the samples."""
 
 

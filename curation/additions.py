@@ -15,7 +15,7 @@ from faceloom.curation.ledger import committed, manifest_rows, read_fragments
 from faceloom.curation.manifest import _unboxed
 from faceloom.curation.manifest.clips import Clip, Manifest, _parse_ids
 from faceloom.errors import UserError
-from faceloom.shards._decisions.places import committed_parts
+from faceloom.shards._decisions.places import list_committed_parts
 from faceloom.shards._side_tables.receipts import KeptOut, kept_out
 from faceloom.shards.dataset import ManifestSummary, ledger_path
 from faceloom.storage.location import AnyPath, location
@@ -114,7 +114,7 @@ def additions(
 
 def _blocks(out: Path) -> int:
     """The number of blocks up to the last one that is committed."""
-    return max(committed_parts(out), default=-1) + 1
+    return max(list_committed_parts(out), default=-1) + 1
 
 
 def _find(
@@ -134,7 +134,9 @@ def _find(
             duplicates |= {row["clip_id"]: (row["dataset"], row["duplicate_of"]) for row in rejected}
     outcomes = read_fragments(paths, ["clip_id", "outcome"])
     decided = _parse_ids(pa.chunked_array(ids, pa.string()))
-    known = np.sort(np.concatenate([decided, _ids(_unboxed.decided_without_box(manifest, outcomes))]))
+    known = np.sort(
+        np.concatenate([decided, _clip_ids_to_uint64(_unboxed.find_curated_without_box(manifest, outcomes))])
+    )
     is_known, new = _sort_clips(manifest, limit, known, taken_down)
     refused = int((~is_known & ~new).sum())
     copies: dict[tuple[str, str], str] = {}
@@ -166,5 +168,5 @@ def _sort_clips(
     return is_known, is_new & ~find_aliased_clips(manifest, is_new, taken_down)
 
 
-def _ids(clip_ids: list[str]) -> NDArray[np.uint64]:
+def _clip_ids_to_uint64(clip_ids: list[str]) -> NDArray[np.uint64]:
     return np.fromiter((int(clip_id, 16) for clip_id in clip_ids), np.uint64, len(clip_ids))

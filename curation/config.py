@@ -7,7 +7,7 @@ from typing import Any, ClassVar
 
 from pydantic import Field, PrivateAttr, ValidationError, field_validator
 
-from faceloom._history import FIXES, HISTORY
+from faceloom._history import CURRENT_FIX_LEVEL, FORMER_SETTINGS
 from faceloom.config import Section, _packaged_settings, leaves, load, values
 from faceloom.curation._analyse.config import AnalysisConfig
 from faceloom.curation._audio.finding import VoiceConfig
@@ -32,8 +32,13 @@ from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.curation.footage.video import KEPT_MIB, VideoConfig
 from faceloom.curation.manifest._beside import BesideConfig
 from faceloom.curation.manifest._listing import ListingConfig
-from faceloom.curation.measure._loading.code import READY
-from faceloom.curation.measure._loading.own import Declaration, Own, configured, name_of
+from faceloom.curation.measure._loading.code import BUILTIN_MEASURES
+from faceloom.curation.measure._loading.own import (
+    DeclaredMeasure,
+    MeasureDeclaration,
+    configure_measure,
+    get_measure_name,
+)
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.hands import Hands
 from faceloom.curation.measure.occlusion import OcclusionConfig
@@ -136,7 +141,7 @@ class RunConfig(Section):
 class _HistoryConfig(Section):
     """The number that all fixes of a release share."""
 
-    fixes: int = Field(0, ge=0, le=FIXES)
+    fixes: int = Field(0, ge=0, le=CURRENT_FIX_LEVEL)
     """Which releases' fixes apply; 0 is version 0.5.0. A new build takes all. A begun build keeps its number."""
 
 
@@ -181,7 +186,7 @@ class CurationConfig(Section):
     """The settings of each measure that ``--measure`` adds, by its name: ``measures.words.max_drawn=0.25``.
     ``measures.cover=false`` leaves out a measure that a config or a build would add."""
 
-    _own: tuple[Own, ...] = PrivateAttr(())
+    _own: tuple[DeclaredMeasure, ...] = PrivateAttr(())
 
     @property
     def _fills_shots(self) -> bool:
@@ -218,22 +223,22 @@ def built_in(config: CurationConfig) -> dict[str, SoundConfig | Hands | TextConf
     return {"sound": config.sound._with_versions(config.weights), "occlusion": config.occlusion, "text": config.text}
 
 
-def own_measures(config: CurationConfig) -> tuple[Own, ...]:
+def own_measures(config: CurationConfig) -> tuple[DeclaredMeasure, ...]:
     """The measures that were added to ``config``, in the order of their names and rules."""
     return config._own
 
 
-def _served(config: CurationConfig) -> list[Own]:
+def _list_pool_measures(config: CurationConfig) -> list[DeclaredMeasure]:
     """The measures that run in the measure pool."""
     return [own for own in config._own if own.uses_gpu and config.run.measure.gpus]
 
 
-def declarations(config: CurationConfig | None) -> list[Declaration]:
+def declarations(config: CurationConfig | None) -> list[MeasureDeclaration]:
     """What a dataset records of :func:`own_measures`."""
     return [] if config is None else [own.declaration for own in config._own]
 
 
-def _list_packaged(config: CurationConfig) -> set[str]:
+def _list_packaged_measures(config: CurationConfig) -> set[str]:
     """The names of the added measures that come with Faceloom. A user's own may have the same name as one of these."""
     return config.measures.keys() - {each.name for each in declarations(config) if each.code}
 
@@ -248,17 +253,17 @@ def added_measures(
     """
     found: dict[str, Measure] = {}
     for one in given:
-        measure = configured(one, settings)
-        if found.setdefault(name_of(measure), measure) is not measure:
-            raise UserError(f'two measures are called {name_of(measure)}; give each class its own: name = "…"')
+        measure = configure_measure(one, settings)
+        if found.setdefault(get_measure_name(measure), measure) is not measure:
+            raise UserError(f'two measures are called {get_measure_name(measure)}; give each class its own: name = "…"')
     others = f" (given: {', '.join(found)})" if found else ""
     for name in sorted(settings.keys() - found.keys()):
-        if name not in READY:
+        if name not in BUILTIN_MEASURES:
             raise UserError(
                 f"the settings or the dataset name the measure {name}, which is not given{others}; add --measure "
                 "FILE.py:CLASS, or in Python measures=[…]"
             )
-        found[name] = configured(name, settings)
+        found[name] = configure_measure(name, settings)
     return found
 
 
@@ -267,13 +272,18 @@ def with_measures(config: CurationConfig, given: Sequence[str | Measure | type[M
     own = {each.declaration.name: each for each in config._own if each.code is not None}
     settings = {name: config.measures[name] for name in own}
     for name, measure in added_measures({k: v for k, v in config.measures.items() if k not in own}, given).items():
-        own[name], settings[name] = Own.from_measure(measure._with_versions(config.weights)), values(measure)
+        own[name], settings[name] = (
+            DeclaredMeasure.from_measure(measure._with_versions(config.weights)),
+            values(measure),
+        )
         if not own[name].declaration.code:  # a new setting of ours is recorded only if it is used
             settings[name] = {key: settings[name][key] for key in measure.model_dump()}
-    return _with_own(config, dict(sorted(settings.items())), [own[name] for name in sorted(own)])
+    return _attach_measures(config, dict(sorted(settings.items())), [own[name] for name in sorted(own)])
 
 
-def _with_own(config: CurationConfig, settings: dict[str, dict[str, Any]], own: Sequence[Own]) -> CurationConfig:
+def _attach_measures(
+    config: CurationConfig, settings: dict[str, dict[str, Any]], own: Sequence[DeclaredMeasure]
+) -> CurationConfig:
     if not own:
         return config
     made = config.model_copy(update={"measures": settings})
@@ -298,10 +308,10 @@ def reconfigured(was: CurationConfig, source: str | None, overrides: Sequence[st
             raise UserError(f"measures.{declared.name}: only a new run can leave it out; here, loosen its limits")
         for setting, kind in declared.thresholds.items():
             _check_threshold(declared.setting_key(setting), given.get(declared.setting_key(setting), "nothing"), kind)
-    return _with_own(_keep_weights(now, was.weights), now.measures, was._own)
+    return _attach_measures(_keep_weight_versions(now, was.weights), now.measures, was._own)
 
 
-def _keep_weights(config: CurationConfig, begun: WeightsConfig) -> CurationConfig:
+def _keep_weight_versions(config: CurationConfig, begun: WeightsConfig) -> CurationConfig:
     """``config`` with the versions that a dataset was ``begun`` with, except for those that the user has set."""
     weights = begun.model_copy(update={name: getattr(config.weights, name) for name in config.weights.model_fields_set})
     if weights == config.weights:
@@ -311,7 +321,7 @@ def _keep_weights(config: CurationConfig, begun: WeightsConfig) -> CurationConfi
     return kept
 
 
-def _read_weights(tree: Mapping[str, Any]) -> WeightsConfig:
+def _read_weight_versions(tree: Mapping[str, Any]) -> WeightsConfig:
     """The versions in a recorded configuration. Raises like :func:`recorded_config`."""
     return recorded_config({"weights": tree.get("weights", {})}).weights
 
@@ -346,7 +356,7 @@ def _differing(before: Mapping[str, Any], now: Mapping[str, Any]) -> dict[str, A
     return found
 
 
-RELEASED_DEFAULTS: Mapping[str, Any] = {row.key: row.value for row in HISTORY if row.was_default}
+RELEASED_DEFAULTS: Mapping[str, Any] = {row.key: row.value for row in FORMER_SETTINGS if row.was_default}
 """The former defaults. Records leave out a newer setting with such a value (``exclude_if``), as earlier records do."""
 
 
@@ -362,7 +372,7 @@ def as_begun(config: CurationConfig, tree: Mapping[str, Any]) -> CurationConfig:
         section = sections.get(name, getattr(config, name))
         if key not in section.model_fields_set and tree.get(name, {}).get(key, released) == released:
             sections[name] = section.model_copy(update={key: released})
-    config = _keep_weights(config.model_copy(update=sections), _read_weights(tree))
+    config = _keep_weight_versions(config.model_copy(update=sections), _read_weight_versions(tree))
     return _restore_recipe(config, recorded_config(tree)) if tree.get("edits", {}).get("find") else config
 
 
@@ -410,8 +420,11 @@ def recorded_config(tree: Mapping[str, Any]) -> CurationConfig:
             sections[name].setdefault(key, released)
     try:
         config = CurationConfig.model_validate(sections)
-        own = [Own(Declaration.model_validate(each)) for _, each in sorted(tree.get(DECLARATIONS, {}).items())]
-        return _with_own(config, config.measures, own)
+        own = [
+            DeclaredMeasure(MeasureDeclaration.model_validate(each))
+            for _, each in sorted(tree.get(DECLARATIONS, {}).items())
+        ]
+        return _attach_measures(config, config.measures, own)
     except ValidationError as error:
         first = error.errors()[0]
         key = ".".join(map(str, first["loc"]))

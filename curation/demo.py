@@ -14,7 +14,7 @@ from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.notes import why_not_kept
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage._whole_files import make_folder, write_atomic
@@ -98,19 +98,19 @@ def landmark_videos(dataset: AnyPath, videos: AnyPath, folder: AnyPath) -> tuple
     make_folder(folder.absolute())
     whole, woman = bring_to_node(dict.fromkeys((PORTRAIT, DEMO[0].footage), "the demo")).values()
     portrait = videos / whole.name
-    if _outdated(portrait, whole):
+    if _is_outdated(portrait, whole):
         Image.fromarray(read_image(whole)[_HEAD]).save(portrait)
     drawn = folder / DEMO[0].name
     moved = folder / f"{portrait.stem}.mp4"
-    if _outdated(drawn, dataset / RECORD_NAME):
+    if _is_outdated(drawn, dataset / RECORD_NAME):
         clips = manifest_rows(ClipTable(dataset).read(["source_key", "of_clip"])).to_pylist()
         render_clip(dataset, next(clip["clip_id"] for clip in clips if clip["source_key"] == DEMO[0].name), drawn)
-    if _outdated(moved, portrait, woman):
+    if _is_outdated(moved, portrait, woman):
         retarget(portrait, woman, moved)
     return drawn, moved
 
 
-def _outdated(video: Path, *sources: Path) -> bool:
+def _is_outdated(video: Path, *sources: Path) -> bool:
     made = video.stat().st_mtime_ns if video.is_file() else 0
     return any(source.stat().st_mtime_ns > made for source in sources)
 
@@ -128,5 +128,5 @@ def _in_words(row: Mapping[str, object], samples: Sequence[Mapping[str, object]]
     if row["outcome"] == "kept":
         lanes = [each.get("lane") for each in samples if row["clip_id"] in (each["clip_id"], each["of_clip"])]
         people = f" of {len({*lanes})} people, each in a lane of their own" if len({*lanes}) > 1 else ""
-        return f"kept      {counted(len(lanes), 'sample')}{people}"
+        return f"kept      {pluralize(len(lanes), 'sample')}{people}"
     return f"{row['outcome']:10}{why_not_kept(row)}"

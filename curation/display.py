@@ -9,14 +9,14 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from faceloom.curation._planning.pieces import piece_s
-from faceloom.curation._time.account import Account
-from faceloom.curation._time.words import amount, describe_share, label
+from faceloom.curation._planning.pieces import compute_piece_s
+from faceloom.curation._time.account import TimeBreakdown
+from faceloom.curation._time.words import format_footage_duration, format_time_percent, label_outcome
 from faceloom.curation.flow._flow import FlowConfig
 from faceloom.curation.ledger import manifest_rows
-from faceloom.curation.preflight import _NO_LIMIT, CurationPlan, PoolSizes
-from faceloom.host._plural import counted
-from faceloom.shards._format.photos import PHOTO, READ_FOR_STILLS
+from faceloom.curation.preflight import _UNLIMITED_WINDOWS, CurationPlan, PoolSizes
+from faceloom.host._plural import pluralize
+from faceloom.shards._format.photos import PHOTO_OUTCOME_LABEL, PHOTO_RULE
 
 _FACE_TOKENS = {
     "siglip": "siglip",
@@ -35,9 +35,9 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
     models = ["some are missing; see below"] if plan._lacking else []
     models += [f"to download when the run starts: {', '.join(plan.to_fetch)}"] if plan.to_fetch else []
     return {
-        "manifest": f"{plan.manifest.path} ({counted(plan._original_manifest.clips, 'clip')})",
+        "manifest": f"{plan.manifest.path} ({pluralize(plan._original_manifest.clips, 'clip')})",
         **_footage_row(plan),
-        "clips": f"{manifest.clips} in {counted(manifest.blocks, 'block')} of {size}{added}",
+        "clips": f"{manifest.clips} in {pluralize(manifest.blocks, 'block')} of {size}{added}",
         "done": f"{len(plan.done)} blocks",
         "to do": f"{plan.blocks_left} blocks",
         "output": str(plan.out),
@@ -47,7 +47,9 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
         "models": "; ".join(models) or "all present",
         "face tokens": _FACE_TOKENS[plan.config.face.encoder],
         "crop": plan.config.crop.mode,
-        "windows": f"up to {most} per clip" if (most := plan.config.window.most) < _NO_LIMIT else "all that pass",
+        "windows": f"up to {most} per clip"
+        if (most := plan.config.window.most) < _UNLIMITED_WINDOWS
+        else "all that pass",
         "all statistics": "yes" if plan.all_statistics else "no",
         "run": "not known without the missing models" if plan._lacking else plan.record.config_fingerprint,
     }
@@ -56,9 +58,9 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
 def _footage_row(plan: CurationPlan) -> dict[str, str]:
     if (pieces := plan._pieces) is None:
         return {}
-    unread = f"; not counted or cut yet: {counted(pieces.unread, 'clip')}" if pieces.unread else ""
+    unread = f"; not counted or cut yet: {pluralize(pieces.unread, 'clip')}" if pieces.unread else ""
     return {
-        "footage": f"{pieces.seconds.sum() / 60:,.1f} min; long clips in pieces of {piece_s(plan.config):g} s{unread}"
+        "footage": f"{pieces.seconds.sum() / 60:,.1f} min; long clips in pieces of {compute_piece_s(plan.config):g} s{unread}"
     }
 
 
@@ -110,15 +112,15 @@ def outcome_table(ledger: pa.Table) -> Table:
     return table
 
 
-def _time_table(account: Account) -> Table:
+def _build_time_table(account: TimeBreakdown) -> Table:
     """The footage by outcome and rule. The time of all people has a column if it differs."""
     total_s = account.seconds
     notes = []
     if account.unmeasured:
-        notes.append(f"without {counted(account.unmeasured, 'clip')} of unknown length")
+        notes.append(f"without {pluralize(account.unmeasured, 'clip')} of unknown length")
     if account.estimated:
-        notes.append(f"kept time is estimated for {counted(account.estimated, 'sample', grouped=True)}")
-    title = f"time: {amount(total_s, total_s)} in {counted(account.sources, 'source', grouped=True)}"
+        notes.append(f"kept time is estimated for {pluralize(account.estimated, 'sample', grouped=True)}")
+    title = f"time: {format_footage_duration(total_s, total_s)} in {pluralize(account.sources, 'source', grouped=True)}"
     table = Table(title=title, title_justify="left", caption="; ".join(notes) or None, caption_justify="left")
     for column in ("outcome", "rule or error", "meaning"):
         table.add_column(column, overflow="fold")
@@ -129,10 +131,10 @@ def _time_table(account: Account) -> Table:
         table.add_column(column, justify="right", no_wrap=True)
     for cost in account.costs:
         if cost.full_seconds:
-            words = map(Text, (cost.outcome, cost.rule, label(cost.outcome, cost.rule) if cost.rule else ""))
-            people = [amount(cost.full_seconds, total_s)] if several else []
-            share = describe_share(cost.seconds, total_s, 1, has_failures=has_failures)
-            table.add_row(*words, amount(cost.seconds, total_s), share, *people)
+            words = map(Text, (cost.outcome, cost.rule, label_outcome(cost.outcome, cost.rule) if cost.rule else ""))
+            people = [format_footage_duration(cost.full_seconds, total_s)] if several else []
+            share = format_time_percent(cost.seconds, total_s, 1, has_failures=has_failures)
+            table.add_row(*words, format_footage_duration(cost.seconds, total_s), share, *people)
     return table
 
 
@@ -145,8 +147,8 @@ def print_clips(ledger: pa.Table, console: Console) -> None:
         table.add_column(column, justify="right")
     rows = ledger.to_pylist()
     for row in rows:
-        if row["rule"] == PHOTO:
-            table.add_row(Text(_source(row)), READ_FOR_STILLS)
+        if row["rule"] == PHOTO_RULE:
+            table.add_row(Text(_source(row)), PHOTO_OUTCOME_LABEL)
             continue
         numbers = ["" if row[name] is None else f"{row[name]:.4g}" for name in ("value", "threshold")]
         table.add_row(Text(_source(row)), row["outcome"], Text(row["rule"] or row["error"] or ""), *numbers)

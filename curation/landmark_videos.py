@@ -7,7 +7,7 @@ from typing import Any, Literal
 import cv2
 import numpy as np
 
-from faceloom.curation._analyse.driving import Casting
+from faceloom.curation._analyse.driving import DrivingFaceSelector
 from faceloom.curation._analyse.photos import find_portrait
 from faceloom.curation.footage.given_files import Picture, check_writable, naming, read_image
 from faceloom.curation.footage.mp4 import is_video
@@ -112,7 +112,7 @@ def retarget(
             probed = probe(str(driving))
             shown = sample_indices(probed.pts_s, FPS)
             report(f"finding the face in {len(shown)} frames of {driving}, {FPS} per second")
-            casting = Casting(lambda: FrameReader(probed).frames(shown), FPS, reader)
+            casting = DrivingFaceSelector(lambda: FrameReader(probed).frames(shown), FPS, reader)
             driver = casting.read()
         for note in casting.describe(driving, driver, reference):
             report(f"note: {note}")

@@ -16,15 +16,15 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._reused import Reuse
+from faceloom.curation._reused import ClipReuse
 from faceloom.curation._stretches import Stretch
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome, Rejected
 from faceloom.curation.rules.statistics import STATISTICS, Statistic
 from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.ledger_columns import CUT, STRETCHES, TRIED_CUTS
-from faceloom.shards._format.ledger_reading import read_files, read_parts
+from faceloom.shards._format.ledger_columns import CUT_COLUMN, STRETCHES_TYPE, TRIED_CUTS_COLUMN
+from faceloom.shards._format.ledger_reading import read_ledger_files, read_ledger_parts
 from faceloom.shards._side_tables.signatures import Signature
 from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, ledger_path, part_name
 from faceloom.storage._whole_files import file_names, part_tables, write_table
@@ -55,15 +55,15 @@ SCHEMA = pa.schema(
         pa.field("decoder", pa.string()),
         pa.field("audio_unused", pa.string()),
         pa.field("file_checksum", pa.string()),
-        pa.field(CUT, pa.string()),
-        pa.field(TRIED_CUTS, pa.string()),
+        pa.field(CUT_COLUMN, pa.string()),
+        pa.field(TRIED_CUTS_COLUMN, pa.string()),
         pa.field("shard_sample", pa.int32()),
         *statistic_fields(STATISTICS.values()),
         pa.field("leap_marks", pa.list_(pa.float64())),
         pa.field("text_boxes", pa.list_(pa.float32())),
         pa.field("track", pa.string()),
         pa.field("lane", pa.int32()),
-        pa.field("stretches", STRETCHES),
+        pa.field("stretches", STRETCHES_TYPE),
     ]
 )
 _FRAGMENT = re.compile(rf"(.*/|){LEDGER_FOLDER}/part-(\d{{5}}|[1-9]\d{{5,}})\.parquet")
@@ -108,7 +108,7 @@ class Decision:
     lane: int | None = None
     stretches: Sequence[Stretch] | None = None
     """In the row of the clip of the manifest."""
-    _reuse: Reuse | None = None
+    _reuse: ClipReuse | None = None
     """There, too, in a run that reuses an earlier build."""
     _analysis: object = None
     """There, too, in the driver: Ray's reference to the tables of the clip's analysis."""
@@ -138,7 +138,7 @@ def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
         "decoder": decision.decoder,
         "audio_unused": decision._audio_unused,
         "file_checksum": decision._file_checksum,
-        TRIED_CUTS: json.dumps(decision._tried_cuts) if decision._tried_cuts else None,
+        TRIED_CUTS_COLUMN: json.dumps(decision._tried_cuts) if decision._tried_cuts else None,
         "shard_sample": shard_sample,
         **decision.statistics,
         "leap_marks": decision.leap_marks,
@@ -163,10 +163,10 @@ def write_fragment(
     ``run`` is the configuration fingerprint of the run. A resumed run refuses fragments that have another one. ``own``
     are the statistics of added measures, which become the last columns but for their ``texts`` (meaning by column).
     """
-    write_table(ledger_path(location(root), part), _fragment(decisions, run, own, texts))
+    write_table(ledger_path(location(root), part), _build_fragment_table(decisions, run, own, texts))
 
 
-def _fragment(
+def _build_fragment_table(
     decisions: Sequence[Decision], run: str, own: Sequence[Statistic], texts: Mapping[str, str] | None
 ) -> pa.Table:
     positions = iter(range(len(decisions)))
@@ -216,9 +216,9 @@ def read_fragments(paths: Sequence[AnyPath], columns: list[str] | None) -> Itera
     remedy = "delete it and run the same `build` or `curate` command again, which decides its clips again"
     named = [found for file in files if (found := _FRAGMENT.fullmatch(str(file)))]
     if len(named) == len(files) and len({found[1] for found in named}) == 1:
-        yield from read_parts(files[0].parent.parent, [int(found[2]) for found in named], columns, remedy)
+        yield from read_ledger_parts(files[0].parent.parent, [int(found[2]) for found in named], columns, remedy)
     else:
-        yield from read_files(files, columns, remedy)
+        yield from read_ledger_files(files, columns, remedy)
 
 
 def manifest_rows(ledger: pa.Table) -> pa.Table:

@@ -5,7 +5,7 @@ from faceloom.curation._audio.speech import SPEECH_FILE
 from faceloom.curation.character._dlib_resnet import DLIB_FILE
 from faceloom.curation.character._faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation.character._silhouettes import SEGMENTATION_FILE
-from faceloom.curation.config import CurationConfig, _list_packaged, built_in, own_measures
+from faceloom.curation.config import CurationConfig, _list_packaged_measures, built_in, own_measures
 from faceloom.curation.face_tokens._face_tokens import fetch_encoder
 from faceloom.curation.measure.text import TEXT_FILES
 
@@ -28,7 +28,7 @@ def face_weights(config: CurationConfig) -> dict[str, str]:
         **census_weights(config),
         **_silhouette_weights(config),
         **_overlay_weights(config),
-        **({DLIB_FILE: "people.find"} if _embeds(config) and config.people.model == "dlib" else {}),
+        **({DLIB_FILE: "people.find"} if _needs_face_embeddings(config) and config.people.model == "dlib" else {}),
         **({SPEECH_FILE: VOICE_KEY} if config.voice.find else {}),
         **{name: key for measure in built_in(config).values() if (key := measure.wanted_by) for name in measure.models},
         **{name: f"measures.{own.declaration.name}" for own in own_measures(config) for name in own.models},
@@ -54,12 +54,12 @@ def _overlay_weights(config: CurationConfig) -> dict[str, str]:
     return {TEXT_FILES[0]: "overlays.find", **people} if config.overlays.find else {}
 
 
-def _probes(config: CurationConfig) -> bool:
+def _needs_overlay_probe(config: CurationConfig) -> bool:
     """A build without ``company`` must not need its network."""
-    return config.overlays.find and config.overlays.probe and "company" in _list_packaged(config)
+    return config.overlays.find and config.overlays.probe and "company" in _list_packaged_measures(config)
 
 
-def _embeds(config: CurationConfig) -> bool:
+def _needs_face_embeddings(config: CurationConfig) -> bool:
     """Embeddings are computed only where they are stored."""
     return config.people.find and config.run.store_analysis
 

@@ -11,12 +11,12 @@ import pyarrow.compute as pc
 from faceloom.curation._time.words import describe_rejection
 from faceloom.curation.config import CurationConfig, kept_defaults
 from faceloom.curation.manifest.clips import Manifest
-from faceloom.curation.manifest.ingest import _printable
+from faceloom.curation.manifest.ingest import _escape_unprintable
 from faceloom.curation.preflight import CurationPlan, stand_in_note
 from faceloom.curation.rules.redecide import StatisticColumns
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._side_tables.receipts import _PERSONS, KeptOut
+from faceloom.shards._side_tables.receipts import _PERSON_COLUMNS, KeptOut
 from faceloom.shards.schema import HEIGHT
 
 _NAMED = 10
@@ -27,7 +27,7 @@ def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
     if kept := kept_defaults(given, plan.config):
         yield f"{plan.out} was begun with other defaults, which still apply to it: {', '.join(kept)}"
     if plan.additions is not None and plan.additions.refused:
-        clips = counted(plan.additions.refused, "clip")
+        clips = pluralize(plan.additions.refused, "clip")
         yield f"{plan.out} takes nothing more from {clips} of {plan.manifest.path}, taken down wholly or in part"
         yield from _name_withheld(plan._original_manifest, plan.additions.taken_down)
     if plan.finished:
@@ -45,12 +45,12 @@ def _name_withheld(manifest: Manifest, taken_down: KeptOut) -> Iterator[str]:
     if not (taken_down.knows("person") or taken_down.knows("name")):
         return
     withheld: dict[str, None] = {}
-    for _, rows in manifest._iter_row_batches(None, ["dataset", "source_key", *_PERSONS]):
-        for column in _PERSONS:
+    for _, rows in manifest._iter_row_batches(None, ["dataset", "source_key", *_PERSON_COLUMNS]):
+        for column in _PERSON_COLUMNS:
             names = pa.array(filter(taken_down._has_name, rows[column].unique().to_pylist()), rows[column].type)
             for row in rows.filter(pc.is_in(rows[column], names)).to_pylist():
                 if not taken_down.has({name: row[name] for name in ("dataset", "source_key")}):
-                    withheld[_printable(f"{row['source_key']} ({row[column]})")] = None
+                    withheld[_escape_unprintable(f"{row['source_key']} ({row[column]})")] = None
     if withheld:
         more = f", … {len(withheld):,} in all" if len(withheld) > _NAMED else ""
         yield (
@@ -66,7 +66,7 @@ def why_not_kept(row: Mapping[str, Any], config: CurationConfig | None = None) -
     return describe_rejection(row, config)
 
 
-def _small_faces_note(dataset: Path, config: CurationConfig) -> str | None:
+def _describe_small_faces(dataset: Path, config: CurationConfig) -> str | None:
     """How many samples show a smaller face than the rule on its size suggests, and what to set; None if none does."""
     least = config.character.min_face_window_share
     samples = 0
@@ -82,7 +82,7 @@ def _small_faces_note(dataset: Path, config: CurationConfig) -> str | None:
         return None
     setting = "window.tile=true" if config.crop.mode == "portrait" else "crop.mode=portrait"
     return (
-        f"in {small} of {counted(samples, 'sample')}, the face fills less than {100 * least:g} % of the height, because "
+        f"in {small} of {pluralize(samples, 'sample')}, the face fills less than {100 * least:g} % of the height, because "
         f"character.min_face_window_share judges only the tightest crop; to avoid that, curate with --set {setting}, "
         "or use faceloom build"
     )

@@ -16,13 +16,29 @@ from numpy.typing import NDArray
 
 from faceloom import revisions
 from faceloom.config import differences
-from faceloom.curation._lacking import list_lacking
+from faceloom.curation._lacking import describe_missing_curation_models
 from faceloom.curation._pipeline.fetch import list_files
-from faceloom.curation._planning.lengths import Reading, stored_lengths
-from faceloom.curation._planning.pieces import Pieces, block_sizes, cut, is_large, piece_s
-from faceloom.curation._planning.revisions import has_revised, read_rows, recover_revisions, revise
+from faceloom.curation._planning.lengths import LengthReadOptions, load_stored_lengths
+from faceloom.curation._planning.pieces import (
+    SplitManifest,
+    compute_piece_s,
+    is_large_dataset,
+    plan_block_sizes,
+    split_long_clips,
+)
+from faceloom.curation._planning.revisions import (
+    apply_revisions,
+    has_revised_clips,
+    iter_current_rows,
+    recover_revisions,
+)
 from faceloom.curation._running.self_test import check_video
-from faceloom.curation._worker_memory import has_networks, measure_gib, subtract_shared, worker_gib
+from faceloom.curation._worker_memory import (
+    estimate_measure_worker_gib,
+    estimate_worker_gib,
+    needs_flow_pool,
+    subtract_shared_memory,
+)
 from faceloom.curation.additions import Additions, additions
 from faceloom.curation.character._faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation.character._recognition import MODEL_KEY, NETWORKS, PEOPLE_KEY, Embedder
@@ -31,8 +47,8 @@ from faceloom.curation.config import (
     ClipPoolConfig,
     CurationConfig,
     RunConfig,
-    _read_weights,
-    _served,
+    _list_pool_measures,
+    _read_weight_versions,
     as_begun,
     built_in,
     declarations,
@@ -51,13 +67,13 @@ from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS, own_sta
 from faceloom.curation.rules.table import RULES, rules_under
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.host._counting import counting
+from faceloom.host._counting import iter_with_progress
 from faceloom.landmarks.mediapipe_graph import import_mediapipe
 from faceloom.landmarks.smirk_backend import load_smirk
 from faceloom.runtime.workers import fits, refuse_unreserved_gpu
-from faceloom.shards._decisions.places import committed_parts
+from faceloom.shards._decisions.places import list_committed_parts
 from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._format.ledger_reading import LEDGER
+from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
 from faceloom.shards._side_tables import captions, relations
 from faceloom.shards._side_tables.receipts import KeptOut, kept_out
 from faceloom.shards.dataset import (
@@ -78,7 +94,7 @@ SAMPLE_MIB = 4
 _PROBED_FILES = 20
 _LARGEST_BLOCK = 256
 _USUAL_SAMPLES = 4
-_NO_LIMIT = 1000
+_UNLIMITED_WINDOWS = 1000
 """From here on, ``window.most`` says nothing about how many samples a clip will have."""
 _MOST_OWN_RULES = 64  # the audit numbers all rules in an int8
 
@@ -100,7 +116,7 @@ class CurationPlan:
     """The clips to decide, if the dataset has clips of earlier manifests; else None, and all of the manifest's count."""
     record_name: str = RECORD_NAME
     """Where the record is kept until the run is complete."""
-    _pieces: Pieces | None = None
+    _pieces: SplitManifest | None = None
     """With ``video.piece_s``. ``manifest`` and ``limit`` are then those of the pieces."""
     _before: DatasetRecord | None = None
     """The record that the dataset had."""
@@ -160,10 +176,10 @@ def prepare(
     """
     manifest_path = location(manifest_path)
     out = location(out)
-    return _prepare(config, manifest_path, out, limit, all_statistics)
+    return _prepare_plan(config, manifest_path, out, limit, all_statistics)
 
 
-def _prepare(
+def _prepare_plan(
     config: CurationConfig,
     manifest_path: Path,
     out: Path,
@@ -171,7 +187,7 @@ def _prepare(
     all_statistics: bool = False,
     *,
     earlier: CurationPlan | None = None,
-    reading: Reading | None = None,
+    reading: LengthReadOptions | None = None,
     inherited: KeptOut | None = None,
     revision: _Revision | None = None,
     continues: bool = False,
@@ -196,9 +212,9 @@ def _prepare(
     if before is not None:
         config = as_begun(config, before.config)
     config = with_measures(config)
-    _refuse_clashes(config)
+    _refuse_name_clashes(config)
     # Without a record, only the fingerprints tell whose the blocks in ``out`` are.
-    lacking = list_lacking(config) if is_shown and (before or not committed_parts(out)) else ()
+    lacking = describe_missing_curation_models(config) if is_shown and (before or not list_committed_parts(out)) else ()
     _check_people(config, needs_model=not lacking)
     if config.landmarks.runtime == "mediapipe":
         import_mediapipe()
@@ -211,17 +227,19 @@ def _prepare(
     asked_limit = limit
     if config.video.piece_s:
         lengths = _recall_lengths(out, before, is_revised=revision is not None)
-        pieces = cut(manifest, limit, config, lengths, taken_down, reading or Reading(), cut_before, revised)
+        pieces = split_long_clips(
+            manifest, limit, config, lengths, taken_down, reading or LengthReadOptions(), cut_before, revised
+        )
         manifest = pieces.manifest
         limit = limit and len(pieces.seconds)
     else:
-        manifest = revise(manifest, revised)
+        manifest = apply_revisions(manifest, revised)
     clips = manifest.count(limit)
     asked_block = config.run.block_clips
     block = asked_block or (block_clips(clips) if before is None else before.manifest.block_clips)
     config = config.model_copy(update={"run": config.run.model_copy(update={"block_clips": block})})
-    prints = _fingerprints(config) if not lacking else dict(before.fingerprints if before else {})
-    decided = config.model_dump(mode="json") | _declared(config)
+    prints = _compute_fingerprints(config) if not lacking else dict(before.fingerprints if before else {})
+    decided = config.model_dump(mode="json") | _dump_declarations(config)
     # Where a run works, and on how many workers, does not change what it writes.
     decided.pop("storage")
     decided["run"] = {"block_clips": block, "all_statistics": all_statistics}
@@ -242,7 +260,7 @@ def _prepare(
         added = earlier.additions
     else:
         summary = None if before is None else before.manifest
-        continues = continues or (bool(revised) and has_revised(manifest))
+        continues = continues or (bool(revised) and has_revised_clips(manifest))
         added = additions(manifest, limit, out, summary, taken_down, _continues=continues)
     if before is not None:
         record = _continued(before, record, added)
@@ -261,9 +279,11 @@ def _prepare(
     if earlier is not None and earlier.record.config_fingerprint == record.config_fingerprint:
         unchecked -= earlier.done
     if unchecked and complete and before is not None and before.config_fingerprint == record.config_fingerprint:
-        unchecked -= Catalogue(out).list_stored_parts(LEDGER)  # these had the checksums that the record lists
+        unchecked -= Catalogue(out).list_stored_parts(
+            LEDGER_CATALOGUE_TABLE
+        )  # these had the checksums that the record lists
     sources = parquet_sources([ledger_path(out, part) for part in sorted(unchecked)])
-    for fragment, source in counting(sources, len(unchecked), "block"):
+    for fragment, source in iter_with_progress(sources, len(unchecked), "block"):
         _refuse_foreign_fragment(fragment, source, record)
     # Until all clips that are added to a complete dataset are decided, readers see it as it was.
     name = NEXT_RECORD_NAME if complete and not record.complete else RECORD_NAME
@@ -271,7 +291,7 @@ def _prepare(
         config, manifest, out, limit, all_statistics, record, done, tuple(missing), added, name, pieces, before, listed
     )
     if before is None and added is None and done and not _has_planned_blocks(plan):  # it grew, and lost its record
-        return _prepare(
+        return _prepare_plan(
             config, manifest_path, out, asked_limit, all_statistics, reading=reading, revision=revision, continues=True
         )
     return replace(plan, _lacking=lacking)
@@ -286,7 +306,7 @@ def _refuse_lost_blocks(out: Path, before: DatasetRecord, done: frozenset[int]) 
 
 def _has_planned_blocks(plan: CurationPlan) -> bool:
     """Whether each committed block has the clips that ``plan`` gives it."""
-    parts = committed_parts(plan.out)
+    parts = list_committed_parts(plan.out)
     planned = (clips for block, clips in replace(plan, done=frozenset()).blocks() if block in plan.done)
     stored = map(manifest_rows, read_fragments([ledger_path(plan.out, part) for part in parts], ["clip_id", "of_clip"]))
     return plan.done == set(parts) and all(
@@ -297,14 +317,14 @@ def _has_planned_blocks(plan: CurationPlan) -> bool:
 
 def _recall_lengths(out: Path, before: DatasetRecord | None, *, is_revised: bool) -> NDArray[Any]:
     """The stored lengths. A broken installation reads none, so undecided clips are asked again where blocks may change."""
-    lengths = stored_lengths(out)
+    lengths = load_stored_lengths(out)
     is_unknown = np.isnan(lengths["seconds"])
     if (before and before.complete) or not is_unknown.any():
         return lengths
     first_block = len(before.manifest.earlier) if before else 0
-    if not is_revised and any(part >= first_block for part in committed_parts(out)):
+    if not is_revised and any(part >= first_block for part in list_committed_parts(out)):
         return lengths
-    decided = [np.empty(0, np.uint64), *(_parse_ids(rows["clip_id"]) for rows in read_rows(out, (), []))]
+    decided = [np.empty(0, np.uint64), *(_parse_ids(rows["clip_id"]) for rows in iter_current_rows(out, (), []))]
     return np.asarray(lengths[~is_unknown | np.isin(lengths["clip"], np.concatenate(decided))])
 
 
@@ -320,14 +340,14 @@ def _list_sizes(summary: ManifestSummary) -> dict[int, int]:
     return dict(enumerate(summary.sizes or even, len(summary.earlier)))
 
 
-def _new_seconds(pieces: Pieces, added: Additions | None) -> NDArray[np.float64]:
+def _new_seconds(pieces: SplitManifest, added: Additions | None) -> NDArray[np.float64]:
     """The seconds of those clips that make the blocks of this manifest."""
     return pieces.seconds if added is None or added._is_new is None else pieces.seconds[added._is_new]
 
 
 def _sized(
     summary: ManifestSummary,
-    pieces: Pieces,
+    pieces: SplitManifest,
     added: Additions | None,
     config: CurationConfig,
     asked_block: int,
@@ -336,15 +356,15 @@ def _sized(
     """``summary`` with blocks that fit the length of their clips and the size of the dataset."""
     seconds = _new_seconds(pieces, added)
     all_s = float(pieces.seconds.sum())
-    step_s = piece_s(config)
+    step_s = compute_piece_s(config)
     tokens = config.face.encoder != "none"
-    if is_large(all_s, step_s):
+    if is_large_dataset(all_s, step_s):
         # The number of clips that was chosen for a small beginning does not bind a dataset that has grown large.
         most = asked_block or max(summary.block_clips, _LARGEST_BLOCK)
-        large = _with_sizes(summary, tuple(block_sizes(seconds, most, step_s, all_s, tokens=tokens)))
+        large = _with_sizes(summary, tuple(plan_block_sizes(seconds, most, step_s, all_s, tokens=tokens)))
         if _fits_ledger(large, out):
             return large
-    return _with_sizes(summary, tuple(block_sizes(seconds, summary.block_clips, step_s)))
+    return _with_sizes(summary, tuple(plan_block_sizes(seconds, summary.block_clips, step_s)))
 
 
 def _with_sizes(summary: ManifestSummary, sizes: tuple[int, ...]) -> ManifestSummary:
@@ -368,10 +388,10 @@ def _unsized(summary: ManifestSummary) -> ManifestSummary:
     return ManifestSummary.of(summary.sha256, sum(summary.sizes), summary.block_clips, summary.earlier)
 
 
-def _expected_samples(config: CurationConfig) -> int:
+def _estimate_samples_per_clip(config: CurationConfig) -> int:
     """How many samples an undecided clip counts as. A limit that is not meant to bind would leave most workers idle."""
     most = config.window.most
-    return min(most, _USUAL_SAMPLES) if config.video.piece_s or most >= _NO_LIMIT else most
+    return min(most, _USUAL_SAMPLES) if config.video.piece_s or most >= _UNLIMITED_WINDOWS else most
 
 
 def block_clips(clips: int) -> int:
@@ -400,25 +420,26 @@ def pool_sizes(run: RunConfig, resources: Mapping[str, float], config: CurationC
     """
     if config is None:
         return _face_and_flow(run, resources, config)
-    measure = _measure_workers(config, resources)
-    if not has_networks(config):
+    measure = _count_measure_workers(config, resources)
+    if not needs_flow_pool(config):
         if run.face.workers:
             return PoolSizes(run.face.workers, 0, measure)
         if not resources.get("CPU"):
             raise UserError("the cluster has 0 CPU; add nodes, or set run.face.workers to wait for nodes to join")
-    taken = {"GPU": measure * run.measure.gpus, "memory": measure * measure_gib(config) * 2**30}
+    taken = {"GPU": measure * run.measure.gpus, "memory": measure * estimate_measure_worker_gib(config) * 2**30}
     left = {
-        kind: max(0.0, amount - taken.get(kind, 0.0)) for kind, amount in subtract_shared(config, resources).items()
+        kind: max(0.0, amount - taken.get(kind, 0.0))
+        for kind, amount in subtract_shared_memory(config, resources).items()
     }
     sizes = _face_and_flow(run, left, config)
-    return PoolSizes(sizes.face, sizes.flow if has_networks(config) else 0, measure)
+    return PoolSizes(sizes.face, sizes.flow if needs_flow_pool(config) else 0, measure)
 
 
-def _measure_workers(config: CurationConfig, resources: Mapping[str, float]) -> int:
+def _count_measure_workers(config: CurationConfig, resources: Mapping[str, float]) -> int:
     """The size of the measure pool; 0 if there is none. Raises :class:`UserError` if the GPUs have no room for it."""
     run = config.run
     pool = config.run.measure
-    if not _served(config):
+    if not _list_pool_measures(config):
         return 0
     if pool.workers:
         return pool.workers
@@ -430,7 +451,9 @@ def _measure_workers(config: CurationConfig, resources: Mapping[str, float]) -> 
             "run.measure.gpus or run.flow.gpus, add nodes, or set run.measure.workers to wait for nodes to join"
         )
     room = [fits(gpus / 4 if of_others else gpus, pool.gpus), int(resources.get("CPU", 0.0))]
-    room += [fits(resources["memory"] / 4, measure_gib(config) * 2**30)] if "memory" in resources else []
+    room += (
+        [fits(resources["memory"] / 4, estimate_measure_worker_gib(config) * 2**30)] if "memory" in resources else []
+    )
     return max(1, min(room))
 
 
@@ -464,7 +487,7 @@ def _face_and_flow(run: RunConfig, resources: Mapping[str, float], config: Curat
 
 def _within_memory(sizes: PoolSizes, run: RunConfig, gib: float, config: CurationConfig) -> PoolSizes:
     """``sizes`` for ``gib`` of memory. On CPUs both pools shrink alike; workers on GPUs may take half of it first."""
-    face_gib, flow_gib = worker_gib(config, bool(run.flow.gpus))
+    face_gib, flow_gib = estimate_worker_gib(config, bool(run.flow.gpus))
     share = gib / (sizes.face * face_gib + sizes.flow * flow_gib)
     if share >= 1:
         return sizes
@@ -527,7 +550,7 @@ def large_block(config: CurationConfig) -> str | None:
     most = config.window.most
     if config.video.piece_s:  # a block has an hour of footage at most
         return None
-    if most >= _NO_LIMIT:
+    if most >= _UNLIMITED_WINDOWS:
         return (
             "without pieces, memory and the size of a shard grow with the length of a clip; add --set video.piece_s=60"
         )
@@ -585,7 +608,7 @@ def inside_noise(config: MotionConfig) -> list[str]:
     return notes
 
 
-def _fingerprints(config: CurationConfig) -> dict[str, str]:
+def _compute_fingerprints(config: CurationConfig) -> dict[str, str]:
     """One hash per group of fields, over everything that decides them: revision of the code, configuration and weights."""
     # A new section counts, unless it is named here.
     choice = config.model_dump(
@@ -611,7 +634,7 @@ def _fingerprints(config: CurationConfig) -> dict[str, str]:
             detector=detector,
             recogniser=recogniser,
             **measures,
-            **_declared(config),
+            **_dump_declarations(config),
             **runtime,
         ),
         "landmarks": fingerprint(
@@ -644,7 +667,7 @@ def tokens_fingerprint(config: FaceConfig) -> dict[str, str]:
     return {"face_tokens": encoder.fingerprint}
 
 
-def _declared(config: CurationConfig) -> dict[str, Any]:
+def _dump_declarations(config: CurationConfig) -> dict[str, Any]:
     """What the record says about the added measures; nothing if there are none."""
     declared = {each.name: each.model_dump(mode="json") for each in declarations(config)}
     return {DECLARATIONS: declared} if declared else {}
@@ -661,7 +684,7 @@ def _check_people(config: CurationConfig, *, needs_model: bool = True) -> None:
         user_path(network.file, PEOPLE_KEY)
 
 
-def _refuse_clashes(config: CurationConfig) -> None:
+def _refuse_name_clashes(config: CurationConfig) -> None:
     rules = [rule.name for rule in rules_under(config)]
     columns = [
         *LEDGER_SCHEMA.names,
@@ -749,7 +772,9 @@ class _OtherRunError(UserError):
 
 
 def _refuse_other_run(before: DatasetRecord, now: DatasetRecord, out: Path) -> None:
-    if refits := differences(dict(_read_weights(before.config)), dict(_read_weights(now.config)), "weights"):
+    if refits := differences(
+        dict(_read_weight_versions(before.config)), dict(_read_weight_versions(now.config)), "weights"
+    ):
         raise _OtherRunError(
             f"{out} was begun with other weights ({', '.join(refits)}); leave these settings out, or choose another --out"
         )

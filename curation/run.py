@@ -14,16 +14,16 @@ from typing import TYPE_CHECKING, Any
 
 import ray
 
-from faceloom.curation._blame import BAD_FILES, is_defect
-from faceloom.curation._cut.shared_tokens import with_tokens
+from faceloom.curation._blame import BAD_FILE_ERRORS, is_defect
+from faceloom.curation._cut.shared_tokens import iter_samples_with_tokens
 from faceloom.curation._pipeline.fetch import list_files, remote_source
-from faceloom.curation._pipeline.reuse import Earlier
+from faceloom.curation._pipeline.reuse import ReusableAnalysis
 from faceloom.curation._planning.lengths import store_lengths
 from faceloom.curation._reused import ReuseTally
-from faceloom.curation._running.measure_pool import measure_pool
-from faceloom.curation._running.sealing import seal
-from faceloom.curation._running.writing import Captioning, Written, write_block, write_files
-from faceloom.curation._worker_memory import face_pool, has_networks
+from faceloom.curation._running.measure_pool import create_measure_pool_spec
+from faceloom.curation._running.sealing import seal_dataset
+from faceloom.curation._running.writing import BlockCaptioning, WrittenBlock, write_block, write_block_files
+from faceloom.curation._worker_memory import needs_flow_pool, size_face_pool
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.display import _name_flow_pool
 from faceloom.curation.ledger import TELEMETRY_FOLDER, Decision, committed
@@ -32,8 +32,8 @@ from faceloom.curation.preflight import (
     SAMPLE_MIB,
     CurationPlan,
     PoolSizes,
-    _expected_samples,
-    _measure_workers,
+    _count_measure_workers,
+    _estimate_samples_per_clip,
     pool_sizes,
 )
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
@@ -41,21 +41,21 @@ from faceloom.curation.rules.statistics import own_statistics, own_texts
 from faceloom.curation.workers import FaceWorker, FlowWork, FlowWorker, start_worker
 from faceloom.errors import UserError
 from faceloom.host._defects import identify_installation
-from faceloom.runtime._dealing.crew import make_deputy
-from faceloom.runtime._dealing.dealer import Dealer
-from faceloom.runtime._nodes.placing import has_own_cluster, place
-from faceloom.runtime._pause import get_patiently
-from faceloom.runtime._service import Service
+from faceloom.runtime._dealing.crew import copy_procedure_for_node
+from faceloom.runtime._dealing.dealer import BlockScheduler
+from faceloom.runtime._nodes.placing import apply_placement, has_own_cluster
+from faceloom.runtime._pause import run_task_with_retries
+from faceloom.runtime._service import ServicePool
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure, Loss
 from faceloom.runtime.pool import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.supervision import Watch
-from faceloom.shards._decisions.places import committed_parts
+from faceloom.shards._decisions.places import list_committed_parts
 from faceloom.shards._format.catalogue import remove_volumes
-from faceloom.shards._format.leases import writing
-from faceloom.shards._format.photos import PHOTO, READ_FOR_STILLS
-from faceloom.shards._side_tables.analysis import analysis_folders, remove_uncommitted
+from faceloom.shards._format.leases import lease_for_writing
+from faceloom.shards._format.photos import PHOTO_OUTCOME_LABEL, PHOTO_RULE
+from faceloom.shards._side_tables.analysis import list_analysis_folders, remove_uncommitted
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards._side_tables.signatures import SIGNATURE_FOLDER
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, SHARD_FOLDER, DatasetRecord
@@ -83,8 +83,8 @@ class Runner:
         plan: CurationPlan,
         sizes: PoolSizes,
         report: Callable[[Progress], None],
-        earlier: Earlier | None = None,
-        _captioning: Captioning | None = None,
+        earlier: ReusableAnalysis | None = None,
+        _captioning: BlockCaptioning | None = None,
         _precutter: "Precutter | None" = None,
     ) -> None:
         self._plan = plan
@@ -92,14 +92,14 @@ class Runner:
         self._precutter = _precutter
         self._earlier = earlier and earlier.for_build(plan.record.fingerprints)
         self._sizes = sizes
-        self._watch = Watch("curate", writing(plan.out, "curate"), plan.out, report)
+        self._watch = Watch("curate", lease_for_writing(plan.out, "curate"), plan.out, report)
         self.progress = Progress(clips=plan.record.manifest.clips, decided=_clips_done(plan))
         self.progress._pool_names = {"flow": _name_flow_pool(plan.config.flow)}
         self._undecided_s: dict[str, float] = {}
         self._open_ids: dict[int, list[str]] = {}
-        self._measuring: Service | None = None
+        self._measuring: ServicePool | None = None
         self._captioning = _captioning
-        self._written = dict[int, Written]()
+        self._written = dict[int, WrittenBlock]()
         self._attempted: set[int] = set()
 
     def run(self) -> Progress:
@@ -123,7 +123,7 @@ class Runner:
         self.progress.decided = _clips_done(plan)
         remove_temporaries(plan.out)
         self._remove_unfinished_writes()
-        remove_uncommitted(plan.out, set(committed_parts(plan.out)))
+        remove_uncommitted(plan.out, set(list_committed_parts(plan.out)))
         if plan._before and plan._before.manifest.blocks > plan.record.manifest.blocks:  # no block would replace these
             from faceloom.shards._repairing.discarding import _remove_unfinished_blocks
 
@@ -135,9 +135,9 @@ class Runner:
         if plan._pieces is not None:
             store_lengths(plan.out, plan._pieces.lengths)
         for block in plan.never_written:
-            get_patiently(partial(self.write, block, [], []))
+            run_task_with_retries(partial(self.write, block, [], []))
         self._process_blocks()
-        seal(plan, self._written)
+        seal_dataset(plan, self._written)
 
     def _process_blocks(self) -> None:
         if left := self._plan.blocks_left:
@@ -151,14 +151,14 @@ class Runner:
     def _remove_unfinished_writes(self) -> None:
         if not is_remote(out := self._plan.out):
             folders = (SHARD_FOLDER, LEDGER_FOLDER, TELEMETRY_FOLDER, SIGNATURE_FOLDER)
-            for folder in (*(out / name for name in folders), *analysis_folders(out)):
+            for folder in (*(out / name for name in folders), *list_analysis_folders(out)):
                 remove_temporaries(folder)
 
-    def _measure_service(self) -> Service | None:
+    def _measure_service(self) -> ServicePool | None:
         config = self._plan.config
-        size = partial(_measure_workers, config)
+        size = partial(_count_measure_workers, config)
         workers = self._sizes.measure or size(ray.cluster_resources())
-        return Service(measure_pool(config, workers), size, config.run.wait_s) if workers else None
+        return ServicePool(create_measure_pool_spec(config, workers), size, config.run.wait_s) if workers else None
 
     def _report(self, progress: Progress) -> None:
         if self._measuring is not None:
@@ -173,7 +173,7 @@ class Runner:
         earlier = ray.put(self._earlier)
         mailbox = None if self._measuring is None else self._measuring.mailbox
         finishing = self._plan.record.fingerprints.get("face_tokens"), self._earlier is not None
-        pools = 1 + has_networks(config)
+        pools = 1 + needs_flow_pool(config)
         all_statistics = self._plan.all_statistics
         more = [mailbox, self._precutter and ray.put(self._precutter)]
         more += [ray.put(partial(FlowWork, config, *finishing))] if pools == 1 else []
@@ -181,7 +181,7 @@ class Runner:
             more.pop()
 
         def face_worker() -> Any:
-            return start_worker(FaceWorker, face_pool(config), settings, all_statistics, earlier, *more)
+            return start_worker(FaceWorker, size_face_pool(config), settings, all_statistics, earlier, *more)
 
         def flow_worker() -> Any:
             return start_worker(FlowWorker, run.flow, settings, *finishing)
@@ -202,7 +202,7 @@ class Runner:
             self._sizes.face,
             face_worker,
             decide,
-            _expected_samples(config),
+            _estimate_samples_per_clip(config),
             deadline_s=run.face.deadline_s,
             allow=lambda worker, clip: worker.allowance_s.remote(clip),
             recycle_after=run.face.recycle_clips,
@@ -223,7 +223,7 @@ class Runner:
         )
         # A subclass may count on seeing every decision in the driver.
         engine: Callable[..., Engine[Clip, Decision]]
-        engine = partial(Dealer, deputy=self._make_deputy) if type(self) is Runner else Engine
+        engine = partial(BlockScheduler, deputy=self._make_deputy) if type(self) is Runner else Engine
         return engine(
             self,
             (face, flow)[:pools],
@@ -238,7 +238,7 @@ class Runner:
         )
 
     def _make_deputy(self) -> "Runner":
-        deputy = make_deputy(self)
+        deputy = copy_procedure_for_node(self)
         deputy._output, deputy._installation, deputy._undecided_s = self._output, self._installation, {}
         del deputy._plan, deputy._earlier, deputy._measuring, deputy._written, deputy._open_ids
         return deputy
@@ -289,7 +289,9 @@ class Runner:
             return Verdict.failed(failure, worn=decision.worn)
         if isinstance(decision.outcome, Rejected):
             rule = decision.outcome.rule
-            return Verdict(READ_FOR_STILLS if rule == PHOTO else f"rejected: {rule}", passed=False, worn=decision.worn)
+            return Verdict(
+                PHOTO_OUTCOME_LABEL if rule == PHOTO_RULE else f"rejected: {rule}", passed=False, worn=decision.worn
+            )
         return Verdict("kept", passed=True, worn=decision.worn)
 
     def given_up(self, clip: Clip, decision: Decision | None, loss: Loss) -> Decision:
@@ -302,8 +304,8 @@ class Runner:
         """Start :func:`write_block`, unless another driver has taken over."""
         self._watch.check()
         root, config, run, encoder = self._output
-        decisions, samples = _distinct([*map(self._tag_with_installation, decisions)], samples)
-        share = partial(with_tokens, config=config, planned=encoder) if config.face.per == "shot" else None
+        decisions, samples = _drop_duplicate_windows([*map(self._tag_with_installation, decisions)], samples)
+        share = partial(iter_samples_with_tokens, config=config, planned=encoder) if config.face.per == "shot" else None
         fresh = block not in self._attempted
         self._attempted.add(block)
         captioning = self._captioning
@@ -314,9 +316,9 @@ class Runner:
         if self._writes_here and not any(map(_failure, decisions)):
             # Ctrl-C does not reach the thread. A task meets any error again, and the engine knows what to do then.
             with suppress(Exception), ThreadPoolExecutor(1) as thread:
-                return ray.put(thread.submit(write_files, *given, lacking, fresh, describe).result())
+                return ray.put(thread.submit(write_block_files, *given, lacking, fresh, describe).result())
             fresh = False
-        return place(write_block).remote(*given, lacking, fresh, describe)
+        return apply_placement(write_block).remote(*given, lacking, fresh, describe)
 
     def decided(self, _clip: Clip, decision: Decision) -> None:
         """Update metrics and log. The footage of a clip counts once, not again for its further windows."""
@@ -333,11 +335,11 @@ class Runner:
         if failure is not None:
             self._watch.failed(clip.clip_id, clip.source_key, failure)
 
-    def committed(self, _block: int, shard_bytes: Written | int) -> None:
+    def committed(self, _block: int, shard_bytes: WrittenBlock | int) -> None:
         """Keep the block's checksums for the seal, and update the metrics."""
         # Of a block that was dealt out, the driver has seen no decision.
         self.progress._decided_s += sum(self._undecided_s.pop(each, 0.0) for each in self._open_ids.pop(_block, ()))
-        if isinstance(shard_bytes, Written):
+        if isinstance(shard_bytes, WrittenBlock):
             self._reused.update(shard_bytes.reused or ReuseTally())
             self._written[_block], shard_bytes = shard_bytes._replace(reused=None), shard_bytes.shard.bytes
         self._watch.metrics.committed(shard_bytes)
@@ -347,7 +349,7 @@ def _failure(decision: Decision) -> Failure | None:
     outcome = decision.outcome
     if not isinstance(outcome, Failed):
         return None
-    return Failure(outcome.stage, outcome.error, outcome.message, outcome.error in BAD_FILES, decision.traceback)
+    return Failure(outcome.stage, outcome.error, outcome.message, outcome.error in BAD_FILE_ERRORS, decision.traceback)
 
 
 def _remedies(pool: str) -> dict[str, str]:
@@ -374,7 +376,9 @@ def _with_analysis(decision: Decision, tables: ray.ObjectRef) -> Decision:
     return dataclasses.replace(decision, _analysis=tables)
 
 
-def _distinct(decisions: list[Decision], samples: list[ray.ObjectRef]) -> tuple[list[Decision], list[ray.ObjectRef]]:
+def _drop_duplicate_windows(
+    decisions: list[Decision], samples: list[ray.ObjectRef]
+) -> tuple[list[Decision], list[ray.ObjectRef]]:
     """Without those further windows that are also clips of the block, because spans of a manifest may overlap."""
     kept = iter(samples)
     sample_of = [next(kept) if isinstance(decision.outcome, Kept) else None for decision in decisions]

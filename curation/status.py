@@ -9,23 +9,23 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._time.account import Account, account_of
-from faceloom.curation._time.reading import stretch_batches
-from faceloom.curation._time.sources import KEYS, Sources, SourceSurvey
+from faceloom.curation._time.account import TimeBreakdown, compute_time_breakdown
+from faceloom.curation._time.reading import iter_stretch_batches
+from faceloom.curation._time.sources import SOURCE_KEY_COLUMNS, SourceBatchIndex, SourceSurvey
 from faceloom.curation.display import outcome_counts
 from faceloom.curation.ledger import SCHEMA, committed, manifest_rows
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
-from faceloom.runtime._job import JobStatus, find_jobs, summarise_jobs
+from faceloom.host._plural import pluralize
+from faceloom.runtime._job import JobStatus, find_unfinished_jobs, summarise_jobs
 from faceloom.runtime.lease_file import Sighting, lease_path, sighting
 from faceloom.runtime.progress import describe, duration, read_state
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.replaced import Replaced
+from faceloom.shards._decisions.replaced import ReplacedRows
 from faceloom.shards._format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
 from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.photos import PHOTO, READ_FOR_STILLS, are_photos
-from faceloom.shards._format.unfinished import BUILD, was_left_unfinished
+from faceloom.shards._format.photos import PHOTO_OUTCOME_LABEL, PHOTO_RULE, are_photos
+from faceloom.shards._format.unfinished import BUILD_JOB_NAME, was_left_unfinished
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord, layer_names, layer_record_path
 from faceloom.shards.schema import ADDED_LAYERS
@@ -48,7 +48,7 @@ class Status:
     blocks: int
     """Number of committed blocks."""
     drivers: tuple[Sighting, ...]
-    _surveyed: tuple[ClipTable, Sources] | None = field(default=None, repr=False, compare=False)
+    _surveyed: tuple[ClipTable, SourceBatchIndex] | None = field(default=None, repr=False, compare=False)
     _is_photo: pa.ChunkedArray | None = field(default=None, repr=False, compare=False)
     _jobs: tuple[JobStatus, ...] = ()
     """The commands that have not finished."""
@@ -64,9 +64,9 @@ class Status:
         return sum(count for outcome, _, count in outcome_counts(self.ledger) if outcome == "kept")
 
     @cached_property
-    def time(self) -> Account:
+    def time(self) -> TimeBreakdown:
         """Where the time of the decided footage went. It is read from the ledger on first use."""
-        return account_of(stretch_batches(self.dataset, self._surveyed))
+        return compute_time_breakdown(iter_stretch_batches(self.dataset, self._surveyed))
 
     @cached_property
     def _table(self) -> SampleTable | None:
@@ -75,7 +75,7 @@ class Status:
 
     @cached_property
     def _clips(self) -> int:
-        return self.record.manifest.clips - Replaced(self.dataset, self.record).count_clips()
+        return self.record.manifest.clips - ReplacedRows(self.dataset, self.record).count_clips()
 
     @property
     def _videos(self) -> pa.Table:
@@ -86,7 +86,8 @@ class Status:
         """Their :func:`outcome_counts`. The ledger calls even a good photo rejected, because it gives no sample."""
         counts = [] if self._is_photo is None else outcome_counts(self.ledger.filter(self._is_photo))
         return [
-            (READ_FOR_STILLS, "", n) if because == PHOTO else (outcome, because, n) for outcome, because, n in counts
+            (PHOTO_OUTCOME_LABEL, "", n) if because == PHOTO_RULE else (outcome, because, n)
+            for outcome, because, n in counts
         ]
 
     def _of_manifest(self, rows: pa.Table) -> pa.Table:
@@ -118,9 +119,9 @@ class Status:
         """The same as text, without the table of outcomes."""
         manifest = self.record.manifest
         state = summarise_jobs(self._jobs)["state"]
-        listed = counted(self._clips, "photo", "clips and photos") if self._photos else counted(self._clips, "clip")
+        listed = pluralize(self._clips, "photo", "clips and photos") if self._photos else pluralize(self._clips, "clip")
         lines = [
-            f"{self.dataset}: {self.clips_decided} of {listed} decided, {counted(self.samples, 'sample')}; {state}"
+            f"{self.dataset}: {self.clips_decided} of {listed} decided, {pluralize(self.samples, 'sample')}; {state}"
         ]
         lines += [job.describe() for job in self._jobs]
         if not self.record.complete:
@@ -135,8 +136,8 @@ class Status:
         if self.record.history:
             lines.append(f"id: {self.record._id}")
         for number, change in [*enumerate(self.record.history, 1)][-_LAST_CHANGES:]:
-            samples = f", {counted(abs(change.samples), 'sample')} {'removed' if change.samples < 0 else 'added'}"
-            rows = f", {counted(abs(change.replaced), 'row')} {'restored' if change.replaced < 0 else 'replaced'}"
+            samples = f", {pluralize(abs(change.samples), 'sample')} {'removed' if change.samples < 0 else 'added'}"
+            rows = f", {pluralize(abs(change.replaced), 'row')} {'restored' if change.replaced < 0 else 'replaced'}"
             lines.append(
                 f"change {number}: {change.cause}{samples * bool(change.samples)}{rows * bool(change.replaced)}"
             )
@@ -159,7 +160,7 @@ def status_of(dataset: AnyPath) -> Status:
     survey = SourceSurvey()
     tables = []
     photos = []
-    for batch in clip_table.iter_batches([*_COUNTED, *KEYS, "path"]):
+    for batch in clip_table.iter_batches([*_COUNTED, *SOURCE_KEY_COLUMNS, "path"]):
         survey.add(batch)
         photos += pc.and_(are_photos(batch["path"]), pc.not_equal(batch["outcome"], "kept")).chunks
         tables.append(batch.select([name for name in _COUNTED if name in batch.column_names]))
@@ -171,21 +172,23 @@ def status_of(dataset: AnyPath) -> Status:
 
 def _list_jobs(dataset: Path, record: DatasetRecord, drivers: tuple[Sighting, ...]) -> tuple[JobStatus, ...]:
     """Plain ``curate`` and earlier releases record no job, so their leases and records tell."""
-    jobs = {job.name: job for job in find_jobs(dataset)}
+    jobs = {job.name: job for job in find_unfinished_jobs(dataset)}
     with suppress(OSError):  # a key may open only the dataset
         if dataset.name == DATASET_FOLDER:
-            jobs |= {job.name: job for job in find_jobs(dataset.parent / EXPORT_FOLDER)}
+            jobs |= {job.name: job for job in find_unfinished_jobs(dataset.parent / EXPORT_FOLDER)}
     running = {job.holder.process for job in jobs.values() if job.holder and job.state == "running"}
     for driver in drivers:
         if driver.at_work and driver.holder.doing in _LONG_RUNS and driver.holder.process not in running:
             jobs[driver.holder.token] = JobStatus.from_lease(driver.holder.doing, driver)
-    is_told = BUILD in jobs or "curate" in {job.command for job in jobs.values()}
+    is_told = BUILD_JOB_NAME in jobs or "curate" in {job.command for job in jobs.values()}
     if not is_told and record.complete and was_left_unfinished(dataset):
-        jobs[BUILD] = JobStatus(BUILD, BUILD, "stopped")
+        jobs[BUILD_JOB_NAME] = JobStatus(BUILD_JOB_NAME, BUILD_JOB_NAME, "stopped")
     # The run may have ended since its record was read.
     if not is_told and not record.complete and not DatasetRecord.load(dataset).in_work(dataset).complete:
         gone = next((driver for driver in drivers if driver.holder.doing == "curate"), None)
-        jobs[BUILD] = JobStatus.from_lease("curate", gone) if gone else JobStatus(BUILD, "build or curate", "stopped")
+        jobs[BUILD_JOB_NAME] = (
+            JobStatus.from_lease("curate", gone) if gone else JobStatus(BUILD_JOB_NAME, "build or curate", "stopped")
+        )
     for layer in layer_names(dataset):
         command = "add" if layer in ADDED_LAYERS else "encode"
         if layer not in jobs and not any(job.name == command for job in jobs.values()):
@@ -211,6 +214,6 @@ def _driver(driver: Sighting) -> list[str]:
         return [first, *waiting]
     if not driver.at_work:
         state["clips_per_s"] = None
-    decided = f"{state['decided']} of {counted(state['clips'], 'clip')} decided, including those of open blocks"
-    blocks = f"{counted(state['blocks_committed'], 'block')} committed by this run, {state['blocks_open']} open"
+    decided = f"{state['decided']} of {pluralize(state['clips'], 'clip')} decided, including those of open blocks"
+    blocks = f"{pluralize(state['blocks_committed'], 'block')} committed by this run, {state['blocks_open']} open"
     return [first, *waiting, *(f"  {line}" for line in [decided, *describe(state), blocks])]

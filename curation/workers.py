@@ -15,22 +15,22 @@ from typing import TYPE_CHECKING, Any
 
 import cv2
 
-from faceloom.curation._analyse.store import Store
+from faceloom.curation._analyse.store import AnalysisStore
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._cut.drafts import Draft
 from faceloom.curation._cut.finish import CannotLoad, FlowTools, LateFlowTools, finish
-from faceloom.curation._cut.shared_tokens import Fields
-from faceloom.curation._pipeline.allowance import extra_s, refuse_long
+from faceloom.curation._cut.shared_tokens import EncodedFields
+from faceloom.curation._pipeline.allowance import check_clip_duration, compute_extra_deadline_s
 from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation._pipeline.fetch import FetchError, LocalSource, SourceChangedError, _Sources
-from faceloom.curation._pipeline.reuse import Earlier
-from faceloom.curation._reused import Reuse
-from faceloom.curation._running.measure_pool import ask, patience_s
+from faceloom.curation._pipeline.fetch import FetchError, LocalSource, SourceChangedError, _LastSourceCache
+from faceloom.curation._pipeline.reuse import ReusableAnalysis
+from faceloom.curation._reused import ClipReuse
+from faceloom.curation._running.measure_pool import call_measure_pool, compute_max_wait_s
 from faceloom.curation._running.self_test import check_video
 from faceloom.curation._select.candidates import Candidate
-from faceloom.curation._select.selection import Chosen, Selection
-from faceloom.curation._worker_memory import face_pool
+from faceloom.curation._select.selection import ChosenWindow, WindowSelection
+from faceloom.curation._worker_memory import size_face_pool
 from faceloom.curation.config import ClipPoolConfig, CurationConfig
 from faceloom.curation.footage._soundtrack.audio_file import UnpairedError, has_only_audio
 from faceloom.curation.footage.video import NotFootageError, NoVideoStreamError, Probe
@@ -40,12 +40,12 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.model_files import face_weights
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome
 from faceloom.curation.rules.table import first_failure
-from faceloom.runtime._gpus import gpu_actor
-from faceloom.runtime._nodes.placing import place
-from faceloom.runtime.failures import _raise_if_of_machine, message_of
+from faceloom.runtime._gpus import make_gpu_actor
+from faceloom.runtime._nodes.placing import apply_placement
+from faceloom.runtime.failures import _raise_if_machine_fault, message_of
 from faceloom.runtime.memory_limit import limit_memory, resident_mib
-from faceloom.shards._side_tables.analysis import Tables
-from faceloom.storage._file_kinds import ANIMATED
+from faceloom.shards._side_tables.analysis import ClipTables
+from faceloom.storage._file_kinds import ANIMATED_IMAGE_MESSAGE
 from faceloom.storage._outage import OutageError
 from faceloom.storage.transfers import attempts
 from faceloom.weights.models import model_path
@@ -65,18 +65,18 @@ class FaceWork:
     """What opening that clip has met. To try again at once would use up its deadline."""
     _clip: Clip
     """The one that is being decided."""
-    _earlier: Earlier | None = None
+    _earlier: ReusableAnalysis | None = None
     _precutter: "Precutter | None" = None
     _finisher: "FlowWork | None" = None
     """In a run without a flow pool. Ray then gets finished samples in place of drafts."""
-    _analysis: Tables | None = None
+    _analysis: ClipTables | None = None
     """Of the clip that was decided last, if it is to be stored."""
 
     def __init__(
         self,
         config: CurationConfig,
         all_statistics: bool = False,
-        earlier: Earlier | None = None,
+        earlier: ReusableAnalysis | None = None,
         _mailbox: Any = None,
         _precutter: "Precutter | None" = None,
         _make_finisher: "Callable[[], FlowWork] | None" = None,
@@ -93,13 +93,13 @@ class FaceWork:
         self._earlier = earlier
         self._precutter = _precutter
         bring_to_node(face_weights(config))
-        asking = None if _mailbox is None else lambda *request: ask(_mailbox, self._clip, *request)
+        asking = None if _mailbox is None else lambda *request: call_measure_pool(_mailbox, self._clip, *request)
         self._tools = FaceTools.load(model_path("face_landmarker", "census"), config, asking)
         self._finisher = _make_finisher() if _make_finisher else None
 
     @cached_property
-    def _sources(self) -> _Sources:
-        return _Sources(self._config.storage)
+    def _sources(self) -> _LastSourceCache:
+        return _LastSourceCache(self._config.storage)
 
     def allowance_s(self, clip: Clip) -> float:
         """Extra seconds that :meth:`decide` may take for ``clip``: the time that fetching it took, and more for a large clip.
@@ -115,7 +115,7 @@ class FaceWork:
             with clock.step("probe"):
                 probed = self._sources.probe(path, self._config.video.salvage, photos=self._config.people.find)
             self._with_audio(clip, probed, clock)
-            allowed_s = extra_s(clip, probed, self._config) + patience_s(self._config)
+            allowed_s = compute_extra_deadline_s(clip, probed, self._config) + compute_max_wait_s(self._config)
         except (Exception, OutageError) as error:
             self._outage = error if isinstance(error, OutageError) else None
             return clock.wall_s.get("fetch", 0.0)  # decide() gets the same error and reports it
@@ -153,7 +153,7 @@ class FaceWork:
             yield draft
         for analysis in self._to_store():  # noqa: UP028 - Ray sends values into the generator, which a list refuses
             yield analysis
-        worn = resident_mib() > face_pool(self._config).recycle_mib
+        worn = resident_mib() > size_face_pool(self._config).recycle_mib
         yield [replace(decision, worn=worn) for decision in decisions]
 
     def _decide(self, source: LocalSource, clock: StepClock) -> Iterator[tuple[Decision, Draft | None]]:
@@ -170,9 +170,9 @@ class FaceWork:
                     checksum = self._sources.add_audio_checksum(clip, checksum, clock)
                 probed = self._sources.probe(path, self._config.video.salvage, photos=self._config.people.find)
                 if config.listing.as_shown and probed._photo and has_animation(probed.path):
-                    raise NotFootageError(f"{path} {ANIMATED}")
+                    raise NotFootageError(f"{path} {ANIMATED_IMAGE_MESSAGE}")
                 if config.video.piece_s:
-                    refuse_long(clip, probed)
+                    check_clip_duration(clip, probed)
                 probed, unused = self._with_audio(clip, probed, clock)
                 store, reuse = self._store_of(clip, probed)
             origin = self._earlier and self._earlier.choose_build(clip)
@@ -187,15 +187,15 @@ class FaceWork:
             selection = pipeline.select_windows(probed, self._all_statistics)
             outcome: Outcome | None = selection.rejected
         except Exception as error:
-            _raise_if_of_machine(error)
-            selection = replace(pipeline.selection, chosen=()) if pipeline else Selection()
+            _raise_if_machine_fault(error)
+            selection = replace(pipeline.selection, chosen=()) if pipeline else WindowSelection()
             if config.voice.find and isinstance(error, NoVideoStreamError) and has_only_audio(source.path(clock)):
-                selection = Selection({"audio_only": 1.0}, first_failure({"audio_only": 1.0}, config))
+                selection = WindowSelection({"audio_only": 1.0}, first_failure({"audio_only": 1.0}, config))
             # With --all-statistics, measuring continues after a rule has failed. An error there changes no decision.
             outcome = selection.rejected or _failure(clip, clock, error, source.told)
         if changed := self._fail_if_changed(clip, clock):
             outcome = changed
-            selection = Selection()
+            selection = WindowSelection()
             pipeline = None
             checksum = None
         if reuse is not None and store is not None:
@@ -209,7 +209,7 @@ class FaceWork:
             yield _decided(first, outcome, selection.statistics, selection.window, clock), None
         for number, chosen in enumerate(selection.chosen if outcome is None else ()):
             assert pipeline is not None
-            own = replace(row, of_clip=clip.clip_id, window=number, _reuse=reuse and Reuse()) if number else first
+            own = replace(row, of_clip=clip.clip_id, window=number, _reuse=reuse and ClipReuse()) if number else first
             decision, draft = _cut(pipeline, chosen, own, StepClock() if number else clock, source.told)
             if changed := self._fail_if_changed(clip, clock):
                 decision = replace(decision, outcome=changed, _file_checksum=None)
@@ -237,18 +237,18 @@ class FaceWork:
         except UnpairedError as error:
             return probed, str(error)
 
-    def _store_of(self, clip: Clip, probed: Probe) -> tuple[Store | None, Reuse | None]:
+    def _store_of(self, clip: Clip, probed: Probe) -> tuple[AnalysisStore | None, ClipReuse | None]:
         """The clip's store, if its analysis is kept or reused; and what an earlier build has for it."""
         if self._earlier is None and not self._config.run.store_analysis:
             return None, None
         source = self._sources.get_combined_checksum(probed)
         if self._earlier is None:
-            return Store(clip.clip_id, source), None
+            return AnalysisStore(clip.clip_id, source), None
         with attempts(self._config.storage):
             tables, reuse = self._earlier.choose_build(clip).find(clip, source)
-        return Store(clip.clip_id, source, tables), reuse
+        return AnalysisStore(clip.clip_id, source, tables), reuse
 
-    def _to_store(self) -> list[Tables | None]:
+    def _to_store(self) -> list[ClipTables | None]:
         """The last clip's analysis as the only element, if the run stores that."""
         analysis = self._analysis
         self._analysis = None
@@ -262,7 +262,7 @@ class FaceWork:
         """
         decided = list(starmap(self._finish, self.decide(clip)))
         drafts = [draft for _, draft in decided]
-        worn = resident_mib() > face_pool(self._config).recycle_mib
+        worn = resident_mib() > size_face_pool(self._config).recycle_mib
         return [
             [replace(decision, worn=worn) for decision, _ in decided],
             *drafts,
@@ -284,7 +284,7 @@ class FlowWork:
         self._tools = _tools or (LateFlowTools(config, planned) if reusing else FlowTools.for_worker(config, planned))
 
     def finish(
-        self, decision: Decision, draft: Draft, _share: Callable[[str, Fields], Fields] | None = None
+        self, decision: Decision, draft: Draft, _share: Callable[[str, EncodedFields], EncodedFields] | None = None
     ) -> tuple[Decision, dict[str, bytes] | None]:
         """The final decision, and the encoded fields of the sample; None instead of the fields if it failed."""
         clock = StepClock()
@@ -295,10 +295,10 @@ class FlowWork:
             own = finish(draft, self._tools, self._config, statistics, clock)
             fields = dict(_share(decision.clip.clip_id, own)) if _share else own
         except Exception as error:
-            _raise_if_of_machine(error)
+            _raise_if_machine_fault(error)
             outcome = _failure(decision.clip, clock, error)
             if isinstance(error, CannotLoad):
-                decision = replace(decision, _reuse=Reuse(cannot_load=str(error)))
+                decision = replace(decision, _reuse=ClipReuse(cannot_load=str(error)))
         wall_s = decision.wall_s | clock.wall_s
         cpu_s = decision.cpu_s | clock.cpu_s
         worn = resident_mib() > self._config.run.flow.recycle_mib
@@ -308,14 +308,14 @@ class FlowWork:
 
 # The same classes as Ray actors. ``decide_as_objects`` and ``finish`` are called with ``num_returns``, so that every payload
 # is an object of its own.
-FaceWorker: Any = gpu_actor(FaceWork)
-FlowWorker: Any = gpu_actor(FlowWork)
+FaceWorker: Any = make_gpu_actor(FaceWork)
+FlowWorker: Any = make_gpu_actor(FlowWork)
 
 
 def start_worker(actor: Any, pool: ClipPoolConfig, *arguments: Any) -> Any:
     """Start an ``actor`` with the resources and the memory limit of ``pool``."""
     options = {"num_cpus": pool.cpus, "num_gpus": pool.needs.get("GPU"), "resources": pool.resources}
-    worker = place(actor, **options).remote(*arguments)
+    worker = apply_placement(actor, **options).remote(*arguments)
     worker.__ray_call__.remote(_limit_memory, pool.memory_mib)
     return worker
 
@@ -325,7 +325,7 @@ def _limit_memory(_worker: object, mib: int) -> None:
 
 
 def _cut(
-    pipeline: ClipPipeline, chosen: Chosen, row: Decision, clock: StepClock, told: Callable[[str], str]
+    pipeline: ClipPipeline, chosen: ChosenWindow, row: Decision, clock: StepClock, told: Callable[[str], str]
 ) -> tuple[Decision, Draft | None]:
     """The decision and the draft of one window. If it fails, the other windows are not affected."""
     draft = None
@@ -333,7 +333,7 @@ def _cut(
     try:
         draft = pipeline.cut(chosen, clock)
     except Exception as error:
-        _raise_if_of_machine(error)
+        _raise_if_machine_fault(error)
         outcome = _failure(chosen.clip, clock, error, told)
     row = replace(row, clip=chosen.clip, track=chosen.track, lane=chosen.lane.number, signature=chosen.signature)
     if row._reuse is not None and draft is not None:

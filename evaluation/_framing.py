@@ -13,7 +13,7 @@ _SAME_PLACE = 0.04
 """How far the sides of two faces may be apart, as a share of the face."""
 
 
-def cut_alike(
+def crop_to_same_shape(
     result: Footage, result_face: FaceTrack, truth: Footage, truth_face: FaceTrack
 ) -> tuple[Footage, Footage]:
     """Cut the middle out of one video, so that it has the other's shape.

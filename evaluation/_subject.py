@@ -4,10 +4,10 @@ from pathlib import Path
 
 import numpy as np
 
-from faceloom.curation._analyse.driving import Casting
+from faceloom.curation._analyse.driving import DrivingFaceSelector
 from faceloom.evaluation.footage import Footage, Frame
 from faceloom.evaluation.track import FaceTracker
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.landmarks.landmarker import Box
 from faceloom.shards.schema import HEIGHT, WIDTH
 
@@ -18,7 +18,7 @@ _PANELS_ASPECT = 1.9
 _ROUNDING = 1.05  # models round the sides of a picture
 
 
-class Subject:
+class PortraitFace:
     """The face that ``animate`` moves in a ``portrait`` (uint8 RGB), which may be missing."""
 
     def __init__(self, portrait: Frame | None, faces: FaceTracker) -> None:
@@ -30,23 +30,23 @@ class Subject:
             person, self._people = faces._find_portrait(portrait)
             self._box = person.box(0) if person.found[0] else None
 
-    def make_casting(self, footage: Footage) -> Casting:
+    def make_casting(self, footage: Footage) -> DrivingFaceSelector:
         """Prefer the person who is where the portrait has this face."""
         return self._faces._make_casting(footage, self._map_box(self._box, footage) if self._box else None)
 
-    def describe_panels(self, result: Footage, casting: Casting) -> str:
+    def describe_panels(self, result: Footage, casting: DrivingFaceSelector) -> str:
         """Why the animated face cannot be told from the others, or nothing."""
         shown = int(np.quantile([*map(len, casting.looks.values())], 1 - _LASTING, method="lower"))
         if shown <= max(1, self._people) or self._is_framed_alike(result, casting):
             return ""
         own = (
-            f"its portrait shows {counted(self._people, 'face')}"
+            f"its portrait shows {pluralize(self._people, 'face')}"
             if self._people
             else "no portrait says which to measure"
         )
         return f"{result.name} shows {shown} faces, but {own}; if it has panels, crop it to the animated one"
 
-    def describe_ambiguity(self, result: Footage, casting: Casting) -> list[str]:
+    def describe_ambiguity(self, result: Footage, casting: DrivingFaceSelector) -> list[str]:
         """A note if the measured face may be the wrong one."""
         notes = casting.describe_people(Path(result.name), "the scores are of")
         if notes or self._portrait is None or self._box is None or self._is_framed_alike(result, casting):
@@ -57,7 +57,7 @@ class Subject:
             return []
         return [f"{result.name} has no face where its portrait has; another person or panel may have been measured"]
 
-    def _is_framed_alike(self, result: Footage, casting: Casting) -> bool:
+    def _is_framed_alike(self, result: Footage, casting: DrivingFaceSelector) -> bool:
         """Whether the face is in its place, and no other is beside the portrait's picture."""
         if self._portrait is None or self._box is None:
             return False

@@ -11,7 +11,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.evaluation._framing import cut_alike
+from faceloom.evaluation._framing import crop_to_same_shape
 from faceloom.evaluation.flicker import flicker
 from faceloom.evaluation.footage import Footage, Frame, of_file, of_frames
 from faceloom.evaluation.measure import Measure, absent, mean_of
@@ -73,7 +73,7 @@ def against_truth(result: Footage, result_face: FaceTrack, truth: Footage, truth
     """
     compared = _faces(result_face, truth_face.read(0, len(result)), "truth", "truth_", None)
     if _not_comparable(result, truth):
-        result, truth = cut_alike(result, result_face, truth, truth_face)
+        result, truth = crop_to_same_shape(result, result_face, truth, truth_face)
     pixels, error = _pixels(result, truth)
     kept = {name: measure for name, measure in compared.measures.items() if name in METRICS}
     return Compared(kept | pixels, compared.curves | {"truth_mae": error})

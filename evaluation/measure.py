@@ -5,7 +5,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 
 LEAST_FRAMES = 8
 """A score from fewer frames means nothing: the turn of a head since its only frame, for example, is always perfect."""
@@ -27,7 +27,7 @@ class Measure:
 
     def __post_init__(self) -> None:
         if self.frames < LEAST_FRAMES and (self.value is not None or not self.reason):
-            reason = f"{counted(self.frames, 'frame')} could be measured, but {LEAST_FRAMES} are needed"
+            reason = f"{pluralize(self.frames, 'frame')} could be measured, but {LEAST_FRAMES} are needed"
             object.__setattr__(self, "value", None)
             object.__setattr__(self, "reason", reason)
 

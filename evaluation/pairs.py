@@ -43,11 +43,14 @@ def from_folders(results: AnyPath, references: AnyPath, driving: AnyPath, truth:
     references = location(references)
     driving = location(driving)
     truth = None if truth is None else location(truth)
-    made = {results.stem: results} if results.is_file() else _by_stem(results, "--results", VIDEOS)
+    made = {results.stem: results} if results.is_file() else _list_files_by_stem(results, "--results", VIDEOS)
     if not made:
         raise UserError(f"--results: {results} contains no video ({', '.join(VIDEOS)})")
     inputs = (references, "--references", IMAGES), (driving, "--driving", VIDEOS), (truth, "--truth", VIDEOS)
-    listed = [_by_stem(path, option, kinds) if path and not path.is_file() else {} for path, option, kinds in inputs]
+    listed = [
+        _list_files_by_stem(path, option, kinds) if path and not path.is_file() else {}
+        for path, option, kinds in inputs
+    ]
     named = [set(files) for files in listed[:2] if files]
     missing = sorted((named[0] & named[-1]) - made.keys()) if named and results.is_dir() else []
     wanted = made | {name: results / f"{name}.mp4" for name in missing}
@@ -89,7 +92,7 @@ def from_table(table: AnyPath, say: Callable[[str], None] = lambda _note: None) 
     return list(pairs.values())
 
 
-def _by_stem(folder: Path, option: str, suffixes: Sequence[str]) -> dict[str, Path]:
+def _list_files_by_stem(folder: Path, option: str, suffixes: Sequence[str]) -> dict[str, Path]:
     try:
         files = sorted(path for path in folder.iterdir() if path.suffix.lower() in suffixes)
     except OSError as error:

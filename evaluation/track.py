@@ -7,14 +7,14 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.curation._analyse.driving import Casting
+from faceloom.curation._analyse.driving import DrivingFaceSelector
 from faceloom.curation._analyse.photos import find_portrait
 from faceloom.errors import UserError
 from faceloom.evaluation.footage import Footage, Frame
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
 from faceloom.landmarks.landmarker import Box, landmark_box
-from faceloom.landmarks.mediapipe_backend import _measure_centred
+from faceloom.landmarks.mediapipe_backend import _measure_centred_faces
 from faceloom.landmarks.mouth import lip_gap_cm
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
 from faceloom.storage.location import AnyPath, location
@@ -72,16 +72,16 @@ class FaceTracker:
             return _nobody(1), 0
         return track_of(record, self._reader._canonical), max(1, len(faces))
 
-    def _make_casting(self, footage: Footage, place: Box | None = None) -> Casting:
-        return Casting(lambda: footage, footage.fps, self._reader, place)
+    def _make_casting(self, footage: Footage, place: Box | None = None) -> DrivingFaceSelector:
+        return DrivingFaceSelector(lambda: footage, footage.fps, self._reader, place)
 
-    def _track_person(self, footage: Footage, casting: Casting) -> FaceTrack:
+    def _track_person(self, footage: Footage, casting: DrivingFaceSelector) -> FaceTrack:
         """Track the chosen person and the head's pose as ``animate`` does, but fill no gaps."""
 
         def read() -> LandmarkRecord:
             record = casting.read(max_gap=0)
             # Otherwise, the same head would be turned by up to 15° at another place in the frame.
-            return replace(record, pose=_measure_centred(record, self._reader._canonical)[0].pose)
+            return replace(record, pose=_measure_centred_faces(record, self._reader._canonical)[0].pose)
 
         return self._measure(len(footage), read)
 

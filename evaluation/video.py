@@ -10,14 +10,14 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.curation.character._face_chip import face_chip
+from faceloom.curation.character._face_chip import extract_face_chip
 from faceloom.curation.character._recognition import TEMPLATE as RECOGNITION
 from faceloom.curation.character._recognition import align
 from faceloom.curation.face_tokens._face_tokens import TEMPLATE as FACE
 from faceloom.curation.face_tokens._face_tokens import align_face, five_points
 from faceloom.curation.footage.video import VideoError, probe
 from faceloom.errors import UserError
-from faceloom.evaluation._subject import Subject
+from faceloom.evaluation._subject import PortraitFace
 from faceloom.evaluation.compare import Curves, against_driver, against_truth, steadiness
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.footage import Footage, Frame, of_file, of_frames, reference_image
@@ -28,7 +28,7 @@ from faceloom.evaluation.networks import Networks, load_networks
 from faceloom.evaluation.pairs import Pair
 from faceloom.evaluation.similarity import _measure_distance, face_similarity
 from faceloom.evaluation.track import FaceTrack, FaceTracker
-from faceloom.host._gpu_errors import GpuError, gpu_is_at_fault, summary
+from faceloom.host._gpu_errors import GpuError, is_caused_by_gpu, summarise_gpu_error
 from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.block_means import block_means, in_blocks
 from faceloom.storage.location import AnyPath, location
@@ -76,7 +76,7 @@ class Measurer:
             raise UserError(f"there is no result {pair.result}")
         reference = None if pair.reference is None else reference_image(pair.reference)
         result = of_file(pair.result)
-        subject = Subject(reference, self._faces)
+        subject = PortraitFace(reference, self._faces)
         casting = subject.make_casting(result)
         notes = []
         if panels := subject.describe_panels(result, casting):
@@ -132,7 +132,7 @@ class Measurer:
             if network is not None
         }
         if self._networks.dlib is not None:
-            there["identity_distance"] = face_chip, partial(_measure_distance, self._networks.dlib)
+            there["identity_distance"] = extract_face_chip, partial(_measure_distance, self._networks.dlib)
         if not there or reference is None:
             return dict.fromkeys(there, absent("there is no reference image"))
         looked_at = _sample_frames(face.found[: len(result)], self._config.similarity_frames)
@@ -220,8 +220,10 @@ def measure(pair: Pair) -> VideoReport | GpuError:
     try:
         return _measurer.measure(pair)
     except Exception as error:  # a decoder or a model may raise anything; the other videos must go on
-        if gpu_is_at_fault(error):
-            return GpuError(f"the GPU has failed ({summary(error)}); fix it or lower workers, and run this again")
+        if is_caused_by_gpu(error):
+            return GpuError(
+                f"the GPU has failed ({summarise_gpu_error(error)}); fix it or lower workers, and run this again"
+            )
         if isinstance(error, VideoError | UserError):
             return VideoReport(pair.name, str(error))
         return VideoReport(pair.name, f"{type(error).__name__}: {error}")

@@ -6,7 +6,7 @@ A fix gets no row and no setting. If a begun build or a repair needs the former 
 from dataclasses import dataclass
 from typing import Literal
 
-FIXES = 1
+CURRENT_FIX_LEVEL = 1
 """``history.fixes`` of a new build. The first such fix after a release raises it, and the next ones share it."""
 
 
@@ -31,7 +31,7 @@ class Former:
         return f"{self.key}={'null' if self.value is None else str(self.value).lower()}"
 
 
-HISTORY = (
+FORMER_SETTINGS = (
     Former("census.tiles", 4, was_default=True),
     Former("continuity.min_sudden_ratio", 0.0, was_default=True),
     Former("continuity.min_lasting_ratio", 0.0, was_default=True),
@@ -74,8 +74,8 @@ HISTORY = (
     Former("quality.grading", fixed=True),
     Former("quality.judge_exports", fixed=True),
     Former("video.salvage", fixed=True),
-    Former("history.fixes", 0, fixed=FIXES, is_search=True),
+    Former("history.fixes", 0, fixed=CURRENT_FIX_LEVEL, is_search=True),
 )
 
-FIXED = {row.key: row.fixed for row in HISTORY if row.fixed is not None}
+HISTORY_ONLY_SETTINGS = {row.key: row.fixed for row in FORMER_SETTINGS if row.fixed is not None}
 """The settings that are only history, with the values of a new build."""

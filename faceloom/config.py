@@ -29,9 +29,9 @@ from pydantic import BaseModel, ConfigDict, ValidationError, model_validator
 from pydantic.fields import FieldInfo
 from pydantic_core import to_jsonable_python
 
-from faceloom._history import FIXED
+from faceloom._history import HISTORY_ONLY_SETTINGS
 from faceloom.errors import UserError
-from faceloom.inputs._spelled import choose_readings
+from faceloom.inputs._spelled import resolve_raw_settings
 from faceloom.inputs.settings_yaml import load_yaml
 
 
@@ -81,13 +81,13 @@ def load(
     if source is not None:
         path = resolve(source)
         label = str(path)
-        tree, chosen = (choose_readings(each, model) for each in _read_settings(path, model.part))
+        tree, chosen = (resolve_raw_settings(each, model) for each in _read_settings(path, model.part))
     for below in reversed(defaults):
         tree = _merged(copy.deepcopy(dict(below)), tree)
     for override in overrides:
         _apply(tree, override)
         _apply(chosen, override)
-    tree = choose_readings(tree, model) if overrides else tree
+    tree = resolve_raw_settings(tree, model) if overrides else tree
     try:
         loaded = model.model_validate(tree)
         _count_as_set(loaded, chosen)
@@ -284,7 +284,7 @@ def _read_settings(path: Path, part: str | None) -> tuple[dict[str, Any], dict[s
 def _read_history() -> dict[str, Any]:
     """The tree that the config ``build`` extends: ``quick``, with the settings that are only history."""
     tree = _packaged_settings("quick", "curate")
-    for key, value in FIXED.items():
+    for key, value in HISTORY_ONLY_SETTINGS.items():
         if not key.startswith("measures."):  # that would add the measure
             set_leaf(tree, key, value)
     return tree
@@ -326,7 +326,7 @@ def _read_yaml(path: Path) -> dict[str, Any]:
     if tree is None:
         return {}
     if not isinstance(tree, dict):
-        raise UserError(f"{path} must contain a mapping of sections, not {type(choose_readings(tree)).__name__}")
+        raise UserError(f"{path} must contain a mapping of sections, not {type(resolve_raw_settings(tree)).__name__}")
     return tree
 
 

@@ -67,10 +67,10 @@ class _Task:
             raise
 
     def _lead(self) -> int:
-        from faceloom.runtime._nodes.job_address import own_address
+        from faceloom.runtime._nodes.job_address import find_own_address
         from faceloom.runtime._nodes.job_node import JobNode
 
-        with JobNode(port=self._head[1], ip=own_address() if self._nodes > 1 else None) as node:
+        with JobNode(port=self._head[1], ip=find_own_address() if self._nodes > 1 else None) as node:
             # `build` chooses its settings for the nodes that it finds.
             self._wait_until(lambda: node.cluster_size() >= self._nodes, "not all nodes have joined; see their errors")
             try:
@@ -87,15 +87,15 @@ class _Task:
             return code if code >= 0 else 128 - code
 
     def _run_worker_node(self) -> int:
-        from faceloom.runtime._nodes.job_node import JobNode, refuses
+        from faceloom.runtime._nodes.job_node import JobNode, is_connection_refused
 
         self._wait_until(
-            lambda: refuses(self._head) is False,
+            lambda: is_connection_refused(self._head) is False,
             f"no Ray answers at {self._address}; see the first node's errors, and check for a firewall between the nodes",
         )
         # The node outlasts a signal, so that the command can stop its workers.
         with JobNode(head=self._address):
-            while not refuses(self._head):
+            while not is_connection_refused(self._head):
                 time.sleep(_POLL_S)
         return 0
 

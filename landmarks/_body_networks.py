@@ -17,7 +17,7 @@ _HEAT_CELLS = 64
 _HEAT_REACH = 3
 
 
-class Pyramid:
+class ImagePyramid:
     """A frame, uint8 RGB ``[H, W, 3]``, and its halvings. Sampling a large frame directly would skip most of its pixels."""
 
     def __init__(self, frame: np.ndarray) -> None:
@@ -38,7 +38,7 @@ class Pyramid:
 
 
 @dataclass(frozen=True)
-class Square:
+class RotatedSquare:
     """What a network sees, in px of the frame: its ``centre[2]``, and ``up[2]`` from there to the middle of its top edge."""
 
     centre: np.ndarray
@@ -49,7 +49,7 @@ class Square:
         """Its side in px."""
         return 2 * float(np.hypot(*self.up))
 
-    def crop(self, frame: Pyramid, px: int, border: int) -> np.ndarray:
+    def crop(self, frame: ImagePyramid, px: int, border: int) -> np.ndarray:
         """Its pixels, float32 ``[px, px, 3]`` from 0 to 1."""
         picture, factor = frame.downscale(self.side / px)
         first = self.to_frame_coordinates(np.full(2, 0.5), px)
@@ -66,22 +66,22 @@ class Square:
 
 
 @dataclass(frozen=True)
-class Body:
+class BodyLandmarks:
     """``points[33, 2]`` in px of the frame, the probability ``seen[33]`` of each, and the square that fits this body."""
 
     points: np.ndarray
     seen: np.ndarray
-    square: Square
+    square: RotatedSquare
 
 
 @dataclass(frozen=True)
-class Hand:
+class HandLandmarks:
     """``points[21, 2]`` in px of the frame, and the probabilities that this is a hand and that it is a right one."""
 
     points: np.ndarray
     presence: float
     right: float
-    seen_in: Square
+    seen_in: RotatedSquare
 
     @property
     def side(self) -> int:
@@ -89,17 +89,17 @@ class Hand:
         return int(self.right > 0.5)
 
     @property
-    def square(self) -> Square:
+    def square(self) -> RotatedSquare:
         """The square that fits this hand: fingers up, and twice as large as its box."""
         up = _unit(self.points[[5, 9, 9, 13]].mean(axis=0) - self.points[0])
         axes = np.array([[-up[1], up[0]], up])
         along = self.points[[0, 1, 2, 3, 5, 6, 9, 10, 13, 14, 17, 18]] @ axes.T  # fingertips move too fast to count
         extent = np.ptp(along, axis=0)
         centre = (along.min(axis=0) + extent / 2) @ axes + 0.1 * extent[1] * up
-        return Square(centre, up * max(extent.max(), 1))
+        return RotatedSquare(centre, up * max(extent.max(), 1))
 
 
-class BodyNetworks:
+class BodyModels:
     """The networks of one process."""
 
     def __init__(self, body_file: Path, palm_file: Path, hand_file: Path) -> None:
@@ -107,7 +107,7 @@ class BodyNetworks:
         self._hand = load(hand_file.read_bytes())
         self._palms = Detector(palm_file.read_bytes(), side=_PALMS_PX, grids=[(24, 2), (12, 6)], lowest=0)
 
-    def detect_body(self, frame: Pyramid, square: Square) -> Body | None:
+    def detect_body(self, frame: ImagePyramid, square: RotatedSquare) -> BodyLandmarks | None:
         """The body whose hips are near the centre of ``square``, if there is one."""
         values, presence, _, heat, _ = self._body(square.crop(frame, _BODY_PX, cv2.BORDER_CONSTANT))
         if presence.item() < 0.5:
@@ -116,16 +116,16 @@ class BodyNetworks:
         points = square.to_frame_coordinates(_refined(values[: _BODY_POINTS + 2, :2], heat[0]), _BODY_PX)
         hips, rim = points[_BODY_POINTS:]
         seen = scipy.special.expit(values[:_BODY_POINTS, 3:].min(axis=1))  # not hidden, and inside the square
-        return Body(points[:_BODY_POINTS], seen, Square(hips, 1.25 * (rim - hips)))
+        return BodyLandmarks(points[:_BODY_POINTS], seen, RotatedSquare(hips, 1.25 * (rim - hips)))
 
-    def detect_hand(self, frame: Pyramid, square: Square) -> Hand:
+    def detect_hand(self, frame: ImagePyramid, square: RotatedSquare) -> HandLandmarks:
         """What the network makes of ``square``, in which the fingers should point up."""
         values, presence, right, _ = self._hand(square.crop(frame, _HAND_PX, cv2.BORDER_REPLICATE))
-        return Hand(
+        return HandLandmarks(
             square.to_frame_coordinates(values.reshape(21, 3)[:, :2], _HAND_PX), presence.item(), right.item(), square
         )
 
-    def detect_palms(self, frame: Pyramid, centre: np.ndarray, side: float) -> list[Square]:
+    def detect_palms(self, frame: ImagePyramid, centre: np.ndarray, side: float) -> list[RotatedSquare]:
         """A square for :meth:`detect_hand` at each palm in the square of ``side`` px around ``centre[2]``, the clearest first."""
         picture, factor = frame.downscale(side / _PALMS_PX)
         squares = []
@@ -133,7 +133,7 @@ class BodyNetworks:
             low, high, wrist, _, knuckle = found[:5] * factor
             up = _unit(knuckle - wrist)
             size = max(*(high - low), 1)
-            squares.append(Square((low + high) / 2 + size / 2 * up, 1.3 * size * up))
+            squares.append(RotatedSquare((low + high) / 2 + size / 2 * up, 1.3 * size * up))
         return squares
 
 

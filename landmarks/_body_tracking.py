@@ -6,9 +6,9 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from faceloom.landmarks._body_networks import Body, BodyNetworks, Hand, Pyramid, Square
+from faceloom.landmarks._body_networks import BodyLandmarks, BodyModels, HandLandmarks, ImagePyramid, RotatedSquare
 from faceloom.landmarks._skeleton import BODY, HANDS, HEAD, MIN_CONFIDENCE, POINTS, WRISTS
-from faceloom.landmarks._steadying import runs
+from faceloom.landmarks._steadying import find_true_runs
 from faceloom.landmarks.landmarker import Box, Landmarker
 
 # MediaPipe's point for each of Wan's 20. The neck is made of the shoulders later.
@@ -37,26 +37,26 @@ _BARE_WRIST_POWER = 3  # the network gives up to 0.8 to wrists that it guesses; 
 
 
 @dataclass(frozen=True)
-class Look:
+class SkeletonObservation:
     """What was found in one frame: ``body[20, 3]``, and the left and the right hand."""
 
     body: np.ndarray
-    hands: list[Hand | None]
+    hands: list[HandLandmarks | None]
 
 
-class Tracker:
+class SkeletonTracker:
     """Follows one person. It keeps where their face, body and hands were, but no frame."""
 
-    def __init__(self, networks: BodyNetworks, faces: Landmarker) -> None:
+    def __init__(self, networks: BodyModels, faces: Landmarker) -> None:
         self._networks = networks
         self._faces = faces
         self._face: Box | None = None
-        self._square: Square | None = None
-        self._looks: list[Look] = []
+        self._square: RotatedSquare | None = None
+        self._looks: list[SkeletonObservation] = []
 
     def track_frame(self, pixels: np.ndarray, expected: Box) -> None:
         """Find the person whose face is near ``expected`` in the next frame, uint8 RGB ``[H, W, 3]``."""
-        frame = Pyramid(pixels)
+        frame = ImagePyramid(pixels)
         points = np.zeros((BODY.stop, 3))
         head = self._find_head(frame, expected)
         face = self._face or expected
@@ -65,13 +65,13 @@ class Tracker:
             points[:] = np.column_stack([body.points, body.seen])[_FROM_BODY]
         if head is not None:
             points[HEAD] = head
-        self._looks.append(Look(points, self._both_hands(frame, body, face)))
+        self._looks.append(SkeletonObservation(points, self._both_hands(frame, body, face)))
 
     def build_skeletons(self) -> np.ndarray:
         """``[N, 62, 3]``, one for each look. What was not found has a confidence of 0. Points may lie outside the frame."""
-        return assembled(self._looks)
+        return assemble_skeletons(self._looks)
 
-    def _find_head(self, frame: Pyramid, expected: Box) -> np.ndarray | None:
+    def _find_head(self, frame: ImagePyramid, expected: Box) -> np.ndarray | None:
         """Nose, eyes and ears ``[5, 3]`` from the face mesh, which places them far better than the body's network."""
         picture, factor = frame.downscale(_size(expected) / _FACE_PX)
         boxes = [expected, self._face]
@@ -88,13 +88,13 @@ class Tracker:
                 return np.asarray(head)
         return None
 
-    def _find_body(self, frame: Pyramid, face: Box) -> Body | None:
+    def _find_body(self, frame: ImagePyramid, face: Box) -> BodyLandmarks | None:
         square = self._square
         body = self._body_in(frame, square, face) if square else None
         if body is None:
             # An upright body below the face is near enough for the network to say where it really is.
             size = _size(face)
-            square = Square(np.add(face.centre, (0, _HIPS_BELOW * size)), np.array([0, -_BODY_RADIUS * size]))
+            square = RotatedSquare(np.add(face.centre, (0, _HIPS_BELOW * size)), np.array([0, -_BODY_RADIUS * size]))
             body = self._body_in(frame, square, face)
             if body and (better := self._body_in(frame, body.square, face)):
                 square = body.square
@@ -102,15 +102,15 @@ class Tracker:
         self._square = _dragged(square, body.square, _BODY_SLACK) if square and body else None
         return body
 
-    def _body_in(self, frame: Pyramid, square: Square, face: Box) -> Body | None:
+    def _body_in(self, frame: ImagePyramid, square: RotatedSquare, face: Box) -> BodyLandmarks | None:
         body = self._networks.detect_body(frame, square)
         if body is None:
             return None
         distance = np.hypot(*(body.points[_BODY_FACE].mean(axis=0) - face.centre))
         return body if distance <= _MAX_FACE_DISTANCE * _size(face) else None
 
-    def _both_hands(self, frame: Pyramid, body: Body | None, face: Box) -> list[Hand | None]:
-        hands: list[Hand | None] = []
+    def _both_hands(self, frame: ImagePyramid, body: BodyLandmarks | None, face: Box) -> list[HandLandmarks | None]:
+        hands: list[HandLandmarks | None] = []
         for side, last in enumerate(self._looks[-1].hands if self._looks else [None, None]):
             hand = self._networks.detect_hand(frame, _dragged(last.seen_in, last.square, _HAND_SLACK)) if last else None
             if hand is None or not _belongs(hand, side, body, face):
@@ -131,7 +131,7 @@ class Tracker:
             hands[int(left.right + right.right < 1)] = None
         return hands
 
-    def _hand_at_wrist(self, frame: Pyramid, side: int, body: Body, face: Box) -> Hand | None:
+    def _hand_at_wrist(self, frame: ImagePyramid, side: int, body: BodyLandmarks, face: Box) -> HandLandmarks | None:
         centre = body.points[_BODY_HANDS[side][1:]].mean(axis=0)
         size = _size(face)
         inside = (centre > -0.2 * size).all() and (centre < frame.size + 0.2 * size).all()
@@ -144,7 +144,7 @@ class Tracker:
         return hand if _belongs(hand, side, body, face) else None
 
 
-def assembled(looks: Sequence[Look]) -> np.ndarray:
+def assemble_skeletons(looks: Sequence[SkeletonObservation]) -> np.ndarray:
     """The skeletons ``[N, 62, 3]`` of consecutive looks.
 
     One look often mistakes a left hand for a right one, so all looks at a hand decide together. A hand of the other side
@@ -157,7 +157,7 @@ def assembled(looks: Sequence[Look]) -> np.ndarray:
     points[:, WRISTS, 2] **= _BARE_WRIST_POWER
     found = np.array([[hand is not None for hand in look.hands] for look in looks]).reshape(-1, 2)
     for side in (0, 1):
-        for first, end in runs(found[:, side]):
+        for first, end in find_true_runs(found[:, side]):
             hands = [hand for look in looks[first:end] if (hand := look.hands[side])]
             other = abs(np.mean([hand.right for hand in hands]) - side)
             free = held[first:end, side].mean() <= 0.5 and not (found | held)[first:end, 1 - side].any()
@@ -169,17 +169,19 @@ def assembled(looks: Sequence[Look]) -> np.ndarray:
     return points
 
 
-def _dragged(square: Square, wanted: Square, slack: float) -> Square:
+def _dragged(square: RotatedSquare, wanted: RotatedSquare, slack: float) -> RotatedSquare:
     """Move ``square`` only as far as it takes to be within ``slack`` sides of ``wanted``.
 
     The points depend on the square, and the square on the points. If it followed freely, a still body would shake.
     """
     distance = max(math.dist(square.centre, wanted.centre), math.dist(square.up, wanted.up))
     share = 1 - slack * square.side / max(distance, slack * square.side)
-    return Square(square.centre + share * (wanted.centre - square.centre), square.up + share * (wanted.up - square.up))
+    return RotatedSquare(
+        square.centre + share * (wanted.centre - square.centre), square.up + share * (wanted.up - square.up)
+    )
 
 
-def _belongs(hand: Hand, side: int, body: Body | None, face: Box) -> bool:
+def _belongs(hand: HandLandmarks, side: int, body: BodyLandmarks | None, face: Box) -> bool:
     """Whether this is the person's left (0) or right (1) hand: at that wrist, or near the face if the wrist is not seen."""
     if hand.presence < _MIN_HAND:
         return False
@@ -190,11 +192,11 @@ def _belongs(hand: Hand, side: int, body: Body | None, face: Box) -> bool:
     return distance <= _MAX_HAND_DISTANCE * _size(face)
 
 
-def _wrist_seen(body: Body | None, side: int) -> bool:
+def _wrist_seen(body: BodyLandmarks | None, side: int) -> bool:
     return body is not None and bool(body.seen[_BODY_HANDS[side][0]] >= MIN_CONFIDENCE)
 
 
-def _same(hand: Hand, other: Hand) -> bool:
+def _same(hand: HandLandmarks, other: HandLandmarks) -> bool:
     """Whether one hand was found twice."""
     return bool(np.linalg.norm(hand.points - other.points, axis=1).mean() < _SAME_HAND * hand.square.side)
 

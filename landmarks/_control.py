@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.landmarks.angles import Floats
-from faceloom.landmarks.drawing import _draw_over
+from faceloom.landmarks.drawing import _draw_in_place
 
 _OUTER_LIPS = [61, 146, 91, 181, 84, 17, 314, 405, 321, 375, 291, 409, 270, 269, 267, 0, 37, 39, 40, 185]
 
@@ -30,7 +30,7 @@ def draw_control(part: str, points_px: Floats, size: tuple[int, int], thickness:
     (width, height), points = size, points_px[:, :2]
     if part == "control":
         drawing = np.zeros((height, width, 3), np.uint8)
-        _draw_over(drawing[None], points[None], "a1_3d", thickness)
+        _draw_in_place(drawing[None], points[None], "a1_3d", thickness)
         return drawing
     if part == "keep_mask":
         return ~draw_control("face_mask", points, size)

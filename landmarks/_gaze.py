@@ -3,8 +3,8 @@
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.landmarks._eyes import SHUT, measure_opening
-from faceloom.landmarks._matching import measure_otherness
+from faceloom.landmarks._eyes import SHUT_EYE_THRESHOLD, measure_eye_opening
+from faceloom.landmarks._matching import measure_face_difference
 from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.geometry import MetricFace
 from faceloom.landmarks.topology import EYES
@@ -21,7 +21,7 @@ def measure_gaze(faces: Floats) -> NDArray[np.float64]:
     return np.stack(offsets, axis=1).astype(np.float64)
 
 
-def list_frames_like_first(pose: Floats) -> NDArray[np.intp]:
+def list_frames_near_first_yaw(pose: Floats) -> NDArray[np.intp]:
     """Some frames in which the head is turned as in the first ``pose[T, 4, 4]`` that is not NaN."""
     turns = pose[:, 0, 2]
     frames = np.flatnonzero(np.abs(turns - turns[np.isfinite(turns).argmax()]) < _SAME_TURN)
@@ -36,8 +36,8 @@ def find_pupil_shifts(faces: Floats, first_pose: Floats, portrait: MetricFace, m
     """
     wanted = measure_gaze(portrait.points)[0] - np.median(measure_gaze(faces), axis=0)
     by_pose = np.array([_RADIUS_CM * (first_pose[0, 2] - portrait.pose[0, 0, 2]), 0])
-    shows_pupils = measure_opening(portrait.points, (1, 1))[0] >= SHUT
-    otherness = measure_otherness(matched, portrait.points[0]) if shows_pupils else 0.0
+    shows_pupils = measure_eye_opening(portrait.points, (1, 1))[0] >= SHUT_EYE_THRESHOLD
+    otherness = measure_face_difference(matched, portrait.points[0]) if shows_pupils else 0.0
     shared = wanted.mean(axis=0)
     slack = otherness * _SLACK_CM
     allowed = shared.clip(by_pose.clip(max=0) - slack, by_pose.clip(min=0) + slack)

@@ -47,7 +47,7 @@ def match_expression(
         # Faint values differ by person, so another face either rests or smiles.
         is_smiling = smile > (_RESTING_SMILE if gap_cm < _PARTED_CM else _RESTING_SMILE / 2)
         plain = max(smile, _PLAIN_SMILE) if is_smiling else 0
-        smile += measure_otherness(face, reference) * (plain - smile)
+        smile += measure_face_difference(face, reference) * (plain - smile)
     mouths = np.column_stack([apart[:, _OF_MOUTH], _SMILE_WEIGHT * (smiles**0.5 - smile**0.5), _GAP_WEIGHT * gaps])
     of_eyes, of_mouth = (
         _average(driving, usable, _weigh_nearest(part)) - face for part in (apart[:, _OF_EYES], mouths)
@@ -59,7 +59,7 @@ def match_expression(
     return np.asarray(face - np.interp(excess, (_RESTING_SMILE, 0.5, 1), (0, 0.5, 1)) * _model_smile(face))
 
 
-def measure_otherness(face: Floats, other: Floats) -> float:
+def measure_face_difference(face: Floats, other: Floats) -> float:
     """From 0 if two faces ``[478, 3]`` are the same, to 1 if they differ as two people do."""
     return float(np.interp(np.linalg.norm(face - other, axis=1).mean(), _OTHER_FACE_CM, (0, 1)))
 

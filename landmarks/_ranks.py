@@ -11,7 +11,7 @@ import numpy as np
 def percentile(values: np.ndarray, percent: float) -> float:
     """As ``np.nanpercentile`` of float64 ``values[N]``. NaN if all are."""
     known = _ascending(values).tolist()
-    return float(of_sorted(known, percent)) if known else float("nan")
+    return float(interpolate_percentile(known, percent)) if known else float("nan")
 
 
 def median(values: np.ndarray) -> float:
@@ -20,14 +20,14 @@ def median(values: np.ndarray) -> float:
     return float(_middle(known)) if len(known) else float("nan")
 
 
-def medians(values: np.ndarray) -> np.ndarray:
+def column_medians(values: np.ndarray) -> np.ndarray:
     """As ``np.median(values, axis=0)`` of finite ``values[N, ...]``, float32 or float64."""
     rows = values.T.copy()  # sorting is much faster along the last axis
     rows.sort()
     return _middle(rows.T)
 
 
-def of_sorted(values: Any, percent: float) -> Any:
+def interpolate_percentile(values: Any, percent: float) -> Any:
     """As ``np.percentile(values, percent, axis=0)`` of finite ``values[N, ...]`` that ascend along that axis."""
     position = (len(values) - 1) * (percent / 100)
     below = int(position)

@@ -42,7 +42,7 @@ _BONE_COLOURS = tuple(tuple(255 * part for part in colorsys.hsv_to_rgb(bone / 20
 _KNUCKLE_COLOUR = (0, 0, 255)
 
 
-def draw(points: np.ndarray, size: tuple[int, int]) -> np.ndarray:
+def draw_skeleton(points: np.ndarray, size: tuple[int, int]) -> np.ndarray:
     """Draw ``points[62, 3]`` on black, in a picture of ``size`` = (width, height) px. Returns uint8 RGB ``[H, W, 3]``."""
     picture = np.zeros((size[1], size[0], 3), np.uint8)
     radius = max(min(size) // 200 - 1, 1)

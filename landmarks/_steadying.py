@@ -18,7 +18,9 @@ _BODY_HZ_PER_SPEED = 4.0
 _SPEED_HZ = 3.0
 
 
-def steady(looks: np.ndarray, every: int, frames: int, fps: float, face_px: float, size: tuple[int, int]) -> np.ndarray:
+def smooth_skeleton(
+    looks: np.ndarray, every: int, frames: int, fps: float, face_px: float, size: tuple[int, int]
+) -> np.ndarray:
     """The skeleton in each of ``frames`` frames, float32 ``[T, 62, 3]``, from ``looks[N, 62, 3]`` at every ``every``-th.
 
     ``face_px`` is the height of the face, and ``size`` the width and height of the frames. A point is either hidden, and all
@@ -29,7 +31,7 @@ def steady(looks: np.ndarray, every: int, frames: int, fps: float, face_px: floa
     shown = _shown(found & _within(looks, size, _EDGE), (looks[..., 2] >= _SURE) & _within(looks, size, 0), fps / every)
     for index in range(POINTS):
         hz = (_HEAD_HZ, _HEAD_HZ_PER_SPEED) if index in HEAD else (_BODY_HZ, _BODY_HZ_PER_SPEED)
-        for first, end in runs(shown[:, index]):
+        for first, end in find_true_runs(shown[:, index]):
             span = slice(first * every, frames if end == len(looks) else (end - 1) * every + 1)
             known = first + np.flatnonzero(found[first:end, index])
             at = (known - first) * every
@@ -43,7 +45,7 @@ def steady(looks: np.ndarray, every: int, frames: int, fps: float, face_px: floa
     return _finished(points, points[..., 2] > 0, size)
 
 
-def inside(points: np.ndarray, size: tuple[int, int]) -> np.ndarray:
+def hide_outside_points(points: np.ndarray, size: tuple[int, int]) -> np.ndarray:
     """Hide those of ``points[T, 62, 3]`` that are outside a picture of ``size``. Returns float32.
 
     A point that hovers at the edge would flicker, so it stays on the edge until it is clearly outside.
@@ -70,10 +72,10 @@ def _shown(possible: np.ndarray, sure: np.ndarray, rate: float) -> np.ndarray:
     """In which looks ``[N, 62]`` each point is shown: without short gaps, and never for just a moment."""
     shown = possible.copy()
     for column in shown.T:
-        for first, end in runs(~column):
+        for first, end in find_true_runs(~column):
             if first > 0 and end < len(column) and end - first <= _MAX_GAP_S * rate:
                 column[first:end] = True
-        for first, end in runs(column):
+        for first, end in find_true_runs(column):
             if end - first < min(_MIN_SHOWN_S * rate, len(column)):
                 column[first:end] = False
     return _runs_with(shown, sure)
@@ -83,12 +85,12 @@ def _runs_with(possible: np.ndarray, sure: np.ndarray) -> np.ndarray:
     """The runs in each column of ``possible[N, P]`` in which ``sure[N, P]`` is true at least once."""
     kept = np.zeros_like(possible)
     for index, column in enumerate(possible.T):
-        for first, end in runs(column):
+        for first, end in find_true_runs(column):
             kept[first:end, index] = sure[first:end, index].any()
     return kept
 
 
-def runs(flags: np.ndarray) -> list[list[int]]:
+def find_true_runs(flags: np.ndarray) -> list[list[int]]:
     """The first index and the end of each run of True."""
     return list(np.flatnonzero(np.diff(flags, prepend=False, append=False)).reshape(-1, 2).tolist())
 

@@ -9,13 +9,13 @@ from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.record import LandmarkRecord
 
 
-def list_last_seen(seen: NDArray[np.bool_]) -> NDArray[np.intp]:
+def forward_fill_indices(seen: NDArray[np.bool_]) -> NDArray[np.intp]:
     """For each frame, the last one up to it that is ``seen`` [T], or else the first one after it."""
     numbers = np.maximum.accumulate(np.where(seen, np.arange(len(seen)), -1))
     return np.where(numbers < 0, int(seen.argmax()), numbers)
 
 
-def add_travel(
+def add_head_translation(
     points_px: NDArray[np.float32], record: LandmarkRecord, shown: NDArray[np.intp], backend: Backend, picture: Box
 ) -> None:
     """Move and scale the heads ``points_px`` [T, 478, 2], which turn in place, as frames ``shown`` [T] of ``record`` do.

@@ -36,12 +36,12 @@ class Style:
 
 
 # "Right" and "left" are the person's own. In the picture they are swapped.
-_RIGHT_EYE = (10, 200, 180)
-_RIGHT_BROW = (10, 220, 180)
-_RIGHT_PUPIL = (10, 200, 250)
-_LEFT_EYE = (180, 200, 10)
-_LEFT_BROW = (180, 220, 10)
-_LEFT_PUPIL = (250, 200, 10)
+_RIGHT_EYE_COLOUR = (10, 200, 180)
+_RIGHT_BROW_COLOUR = (10, 220, 180)
+_RIGHT_PUPIL_COLOUR = (10, 200, 250)
+_LEFT_EYE_COLOUR = (180, 200, 10)
+_LEFT_BROW_COLOUR = (180, 220, 10)
+_LEFT_PUPIL_COLOUR = (250, 200, 10)
 _BLACK = (0, 0, 0)
 _GREY = (200, 200, 200)
 _WHITE = (255, 255, 255)
@@ -68,20 +68,20 @@ _LIPS = _OUTER_LOWER_LIP + _INNER_LOWER_LIP + _OUTER_UPPER_LIP + _INNER_UPPER_LI
 
 # MediaPipe's own connections: the lower and the upper edge of each.
 _STOCK_LEFT_EYE: tuple[Line, ...] = (
-    (_LEFT_EYE, (263, 249, 390, 373, 374, 380, 381, 382, 362)),
-    (_LEFT_EYE, (263, 466, 388, 387, 386, 385, 384, 398, 362)),
+    (_LEFT_EYE_COLOUR, (263, 249, 390, 373, 374, 380, 381, 382, 362)),
+    (_LEFT_EYE_COLOUR, (263, 466, 388, 387, 386, 385, 384, 398, 362)),
 )
 _STOCK_RIGHT_EYE: tuple[Line, ...] = (
-    (_RIGHT_EYE, (33, 7, 163, 144, 145, 153, 154, 155, 133)),
-    (_RIGHT_EYE, (33, 246, 161, 160, 159, 158, 157, 173, 133)),
+    (_RIGHT_EYE_COLOUR, (33, 7, 163, 144, 145, 153, 154, 155, 133)),
+    (_RIGHT_EYE_COLOUR, (33, 246, 161, 160, 159, 158, 157, 173, 133)),
 )
 _STOCK_LEFT_BROW: tuple[Line, ...] = (
-    (_LEFT_BROW, (276, 283, 282, 295, 285)),
-    (_LEFT_BROW, (300, 293, 334, 296, 336)),
+    (_LEFT_BROW_COLOUR, (276, 283, 282, 295, 285)),
+    (_LEFT_BROW_COLOUR, (300, 293, 334, 296, 336)),
 )
 _STOCK_RIGHT_BROW: tuple[Line, ...] = (
-    (_RIGHT_BROW, (46, 53, 52, 65, 55)),
-    (_RIGHT_BROW, (70, 63, 105, 66, 107)),
+    (_RIGHT_BROW_COLOUR, (46, 53, 52, 65, 55)),
+    (_RIGHT_BROW_COLOUR, (70, 63, 105, 66, 107)),
 )
 # From temple to temple below the chin; the forehead is left open.
 _OVAL: tuple[Line, ...] = (
@@ -92,25 +92,25 @@ _OVAL: tuple[Line, ...] = (
 STYLES = {
     "a1_3d": Style(
         lines=(
-            (_RIGHT_EYE, (144, 145, 153, 154, 155)),
+            (_RIGHT_EYE_COLOUR, (144, 145, 153, 154, 155)),
             (_BLACK, (155, 157)),
-            (_RIGHT_EYE, (157, 158, 159, 160, 161)),
+            (_RIGHT_EYE_COLOUR, (157, 158, 159, 160, 161)),
             (_BLACK, (161, 33)),
-            (_RIGHT_EYE, (33, 7, 163, 144)),
-            (_LEFT_EYE, (362, 382, 381, 380, 374, 373, 390, 249, 263, 466, 388, 387, 386, 385, 384, 398, 362)),
-            (_LEFT_BROW, (285, 295, 282, 283, 276)),
-            (_LEFT_BROW, (336, 296, 334, 293, 300)),
-            (_RIGHT_EYE, (155, 133, 173, 157)),
-            (_RIGHT_EYE, (161, 246, 33)),
-            (_RIGHT_BROW, (46, 53, 52, 65, 55)),
-            (_RIGHT_BROW, (70, 63, 105, 66, 107)),
+            (_RIGHT_EYE_COLOUR, (33, 7, 163, 144)),
+            (_LEFT_EYE_COLOUR, (362, 382, 381, 380, 374, 373, 390, 249, 263, 466, 388, 387, 386, 385, 384, 398, 362)),
+            (_LEFT_BROW_COLOUR, (285, 295, 282, 283, 276)),
+            (_LEFT_BROW_COLOUR, (336, 296, 334, 293, 300)),
+            (_RIGHT_EYE_COLOUR, (155, 133, 173, 157)),
+            (_RIGHT_EYE_COLOUR, (161, 246, 33)),
+            (_RIGHT_BROW_COLOUR, (46, 53, 52, 65, 55)),
+            (_RIGHT_BROW_COLOUR, (70, 63, 105, 66, 107)),
             *_LIPS,
         ),
-        dots=((_RIGHT_PUPIL, 468, 3), (_LEFT_PUPIL, 473, 3), (_WHITE, 4, 5)),
+        dots=((_RIGHT_PUPIL_COLOUR, 468, 3), (_LEFT_PUPIL_COLOUR, 473, 3), (_WHITE, 4, 5)),
     ),
     "a1_2d": Style(
         lines=_STOCK_LEFT_EYE + _STOCK_RIGHT_EYE + _STOCK_LEFT_BROW + _STOCK_RIGHT_BROW + _LIPS,
-        dots=((_RIGHT_PUPIL, 468, 2), (_LEFT_PUPIL, 473, 2), (_GREY, 4, 4)),
+        dots=((_RIGHT_PUPIL_COLOUR, 468, 2), (_LEFT_PUPIL_COLOUR, 473, 2), (_GREY, 4, 4)),
     ),
     "fye": Style(
         lines=_OVAL
@@ -139,18 +139,18 @@ def draw_clip(points_px: Floats, height: int, width: int, style: str = "a1_3d") 
     or points of another shape.
     """
     canvas = np.zeros((len(points_px), height, width, 3), dtype=np.uint8)
-    _draw_over(canvas, points_px, style)
+    _draw_in_place(canvas, points_px, style)
     return canvas
 
 
 def draw_on(frame: NDArray[np.uint8], points_px: Floats, style: str = "a1_3d") -> NDArray[np.uint8]:
     """Draw ``points_px[478, 2]`` over a copy of ``frame[H, W, 3]``, RGB, by the same rules as :func:`draw_clip`."""
     canvas = np.array(frame, order="C")
-    _draw_over(canvas[None], points_px[None], style)
+    _draw_in_place(canvas[None], points_px[None], style)
     return canvas
 
 
-def _draw_over(canvas: NDArray[np.uint8], points_px: Floats, style: str, thickness: int = 0) -> None:
+def _draw_in_place(canvas: NDArray[np.uint8], points_px: Floats, style: str, thickness: int = 0) -> None:
     """Draw ``points_px[T, 478, 2]`` into ``canvas[T, H, W, 3]``, in place. A ``thickness`` of 0 follows the height."""
     if style not in STYLES:
         raise ValueError(f"unknown drawing style {style!r}; choose one of {', '.join(STYLES)}")

@@ -14,7 +14,7 @@ from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
 from faceloom.landmarks.landmarker import TILE_OVERLAP, TILES, Box, Face, Landmarker, tile_regions
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
 
-_Correct = Callable[[int, NDArray[np.uint8], Face | None], Face | None]
+_FaceCorrector = Callable[[int, NDArray[np.uint8], Face | None], Face | None]
 
 
 def extract(
@@ -22,7 +22,7 @@ def extract(
     landmarker: Landmarker,
     canonical: CanonicalFace,
     _in_place: bool = False,
-    _correct: _Correct | None = None,
+    _correct: _FaceCorrector | None = None,
 ) -> LandmarkRecord:
     """The record of the largest face in the first of ``frames`` that shows one, followed through the rest.
 

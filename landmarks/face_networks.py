@@ -12,7 +12,7 @@ import cv2
 import numpy as np
 
 from faceloom.landmarks import _wide_slopes
-from faceloom.landmarks._packed import load_packed
+from faceloom.landmarks._packed import load_generated_model
 from faceloom.landmarks.litert import Detector, load, warp
 from faceloom.landmarks.record import BLENDSHAPES, POINTS
 from faceloom.storage.location import AnyPath, location
@@ -84,7 +84,7 @@ class FaceMesh:
         task_file = location(task_file)
         mesh = _read(task_file, "face_landmarks_detector")
         files = (task_file, _wide_slopes.__file__)
-        self._mesh = load_packed(lambda: _wide_slopes.with_wide_slopes(mesh), files)
+        self._mesh = load_generated_model(lambda: _wide_slopes.with_wide_slopes(mesh), files)
         self._blendshapes = load(_read(task_file, "face_blendshapes")) if _blendshapes else None
 
     def fit(self, picture: np.ndarray, detection: Detection) -> tuple[np.ndarray, np.ndarray] | None:

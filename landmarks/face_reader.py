@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 from faceloom.errors import UserError
 from faceloom.landmarks.backend import Backend, BackendName
 from faceloom.landmarks.block_means import block_means
-from faceloom.landmarks.extract import _Correct, extract
+from faceloom.landmarks.extract import _FaceCorrector, extract
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Face, Landmarker, landmark_box, landmarker_file
 from faceloom.landmarks.mediapipe_backend import MediaPipeBackend
@@ -74,7 +74,7 @@ class FaceReader:
     def moving(
         self,
         frames: Callable[[], Iterable[NDArray[np.uint8]]],
-        _correct: _Correct | None = None,
+        _correct: _FaceCorrector | None = None,
         _max_gap: int = 3,
         _in_place: bool = False,
     ) -> LandmarkRecord:

@@ -64,7 +64,9 @@ def metric_landmarks(
     for piece in pieces(len(points)):
         found = np.isfinite(points[piece]).all(axis=(1, 2))
         depth = np.where(found, _mean_depth(points[piece, :MESH_POINTS, 2], width, height), np.nan)
-        pose[piece], metric[piece] = _fitted(points[piece].take(chosen, axis=1), depth, width, height, canonical)
+        pose[piece], metric[piece] = _fit_metric_face(
+            points[piece].take(chosen, axis=1), depth, width, height, canonical
+        )
     return MetricFace(pose, metric)
 
 
@@ -79,7 +81,7 @@ def _mean_depth(z: Floats, width: int, height: int) -> NDArray[np.float64]:
     return np.asarray(np.multiply(z, 2 * _HALF_HEIGHT * width / height, dtype=np.float64, order="C").mean(axis=1))
 
 
-def _fitted(points: Floats, depth: Floats, width: int, height: int, canonical: CanonicalFace) -> MetricFace:
+def _fit_metric_face(points: Floats, depth: Floats, width: int, height: int, canonical: CanonicalFace) -> MetricFace:
     """As :func:`metric_landmarks`, for ``points[T, B + N, 3]``: those of ``canonical.basis``, then the N that are wanted.
 
     ``depth[T]`` comes from :func:`_mean_depth`, and is NaN without a face.
@@ -174,21 +176,21 @@ def _parse_metadata(metadata: bytes) -> CanonicalFace:
     mesh = b""
     basis: list[int] = []
     weights: list[float] = []
-    for number, value in _fields(metadata):
+    for number, value in _iter_protobuf_fields(metadata):
         if number == 1:
             mesh = value
         elif number == 2:
-            reference = dict(_fields(value))
+            reference = dict(_iter_protobuf_fields(value))
             basis.append(reference.get(1, 0))
             weights.append(_floats(reference[2])[0])
-    buffer = [x for number, value in _fields(mesh) if number == 3 for x in _floats(value)]
+    buffer = [x for number, value in _iter_protobuf_fields(mesh) if number == 3 for x in _floats(value)]
     if len(buffer) != 5 * MESH_POINTS or not basis:
         raise ValueError(f"{len(buffer)} vertex values and {len(basis)} basis points")
     vertices = np.array(buffer, dtype=np.float64).reshape(MESH_POINTS, 5)[:, :3]
     return CanonicalFace(vertices, np.array(basis, dtype=np.int64), np.array(weights, dtype=np.float64))
 
 
-def _fields(message: bytes) -> Iterator[tuple[int, Any]]:
+def _iter_protobuf_fields(message: bytes) -> Iterator[tuple[int, Any]]:
     """Iterate over a protobuf message: (field number, value), an int for a varint and bytes for everything else.
 
     Written by hand, because generated code would tie the project to the protobuf version of MediaPipe's wheel. Source:

@@ -96,7 +96,7 @@ class Box:
 
 
 @dataclass(frozen=True)
-class _Sighting:
+class _FittedDetection:
     """A ``detection`` in ``region`` of a frame, and the ``box`` of the landmarks that were fitted to it."""
 
     region: Region
@@ -122,7 +122,7 @@ class Face:
     box: Box
     score: float
     enlarged: bool = False
-    _sighting: _Sighting | None = field(default=None, compare=False, repr=False)
+    _sighting: _FittedDetection | None = field(default=None, compare=False, repr=False)
 
 
 class Landmarker:
@@ -155,7 +155,7 @@ class Landmarker:
         faces = []
         for (points, blendshapes), detection in self._fit(crop):
             placed, box = _in_frame(points, region, frame)
-            sighting = None if enlarged or detection is None else _Sighting(region, detection, box)
+            sighting = None if enlarged or detection is None else _FittedDetection(region, detection, box)
             faces.append(Face(placed, blendshapes, box, 1.0, enlarged, sighting))
         return faces
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.landmarks._gaze import find_pupil_shifts, list_frames_like_first
+from faceloom.landmarks._gaze import find_pupil_shifts, list_frames_near_first_yaw
 from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.geometry import CanonicalFace, MetricFace, metric_landmarks, pieces, reproject
 from faceloom.landmarks.record import POINTS, LandmarkRecord
@@ -32,17 +32,17 @@ class MediaPipeBackend:
         """
         if len(reference) != 1 or not np.isfinite(reference.points).all():
             raise ValueError(f"the reference must be one frame with a face; it has {len(reference)} frames")
-        face, place = _measure_centred(reference, self._canonical)
-        motion, _ = _measure_centred(driving, self._canonical)
+        face, place = _measure_centred_faces(reference, self._canonical)
+        motion, _ = _measure_centred_faces(driving, self._canonical)
         pose = transfer_rotation(motion.pose, face.pose[0])
         size = reference.width, reference.height
         onto = np.empty((len(driving), POINTS, 2), np.float32)
-        for piece, points in _transfer_pieces(motion, driving.blendshapes, face, reference.blendshapes[0]):
+        for piece, points in _transfer_motion_in_chunks(motion, driving.blendshapes, face, reference.blendshapes[0]):
             onto[piece] = reproject(points, pose[piece], *size) / size + place[0] - 0.5
         return onto
 
 
-def _transfer_pieces(
+def _transfer_motion_in_chunks(
     motion: MetricFace, blendshapes: Floats, face: MetricFace, wanted: Floats
 ) -> Iterator[tuple[slice, NDArray[np.float64]]]:
     """The one frame of ``face`` with the expressions and gaze of ``motion``: frames, and their metric points."""
@@ -51,7 +51,7 @@ def _transfer_pieces(
     is_own = bool((blendshapes == wanted).all(axis=1).any())
     shifts = np.zeros((2, 2))
     if not is_own:
-        some = list_frames_like_first(motion.pose)
+        some = list_frames_near_first_yaw(motion.pose)
         driven = worn(motion.points[some], matched, face.points[0], wanted)
         shifts = find_pupil_shifts(driven, motion.pose[some[0]], face, matched)
     for piece in pieces(len(blendshapes)):
@@ -60,7 +60,7 @@ def _transfer_pieces(
         yield piece, points
 
 
-def _measure_centred(record: LandmarkRecord, canonical: CanonicalFace) -> tuple[MetricFace, NDArray[np.float64]]:
+def _measure_centred_faces(record: LandmarkRecord, canonical: CanonicalFace) -> tuple[MetricFace, NDArray[np.float64]]:
     """Each face as if it were in the frame's centre and as large as the first; and its true normalised place ``[T, 2]``.
 
     The network sees only a crop around the face. The nominal camera would turn a pan or a zoom into a change of shape.

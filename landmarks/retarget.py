@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.landmarks._eyes import SHUT
+from faceloom.landmarks._eyes import SHUT_EYE_THRESHOLD
 from faceloom.landmarks._matching import match_expression
 from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.topology import EYES, LIPS, MOUTH_CORNERS, Eye
@@ -128,7 +128,7 @@ def _spare_shut_lids(eye: Eye, points: Floats, driving: Floats, size: float) -> 
         for faces, (a, b) in ((driving, eye.lids[0]), (driving, eye.corners), (points, eye.corners))
     )
     when_shut = np.minimum(size, np.minimum(new_width / width, 1))
-    return np.asarray(when_shut + (size - when_shut) * np.interp(gap / width, (SHUT, _OPEN), (0, 1)))
+    return np.asarray(when_shut + (size - when_shut) * np.interp(gap / width, (SHUT_EYE_THRESHOLD, _OPEN), (0, 1)))
 
 
 def _open(

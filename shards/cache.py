@@ -40,7 +40,7 @@ _COPY = re.compile(r"[0-9a-f]{64}(\.part|\.ranges)?")
 _PART = ".part"
 _RANGES = ".ranges"
 _NO_ROOM = (errno.ENOSPC, errno.EDQUOT)
-_KEPT_FREE = 10 << 30
+_MIN_FREE_BYTES = 10 << 30
 """So much of the disk stays free for others (of a small disk, a tenth), as far as evicting copies can achieve that."""
 _UNCOUNTED_SHARE, _MOST_UNCOUNTED = 1 / 64, 16 << 20
 """A process fills so much of the free room before it counts the files again. There may be an index for each of 10⁵ tars."""
@@ -129,7 +129,7 @@ class ShardCache:
     def _free_bytes(self) -> int:
         """How much of the disk the cache may still take."""
         disk = shutil.disk_usage(self.folder)
-        return disk.free - min(disk.total // 10, _KEPT_FREE)
+        return disk.free - min(disk.total // 10, _MIN_FREE_BYTES)
 
     def _open_copy(self, sha256: str) -> int | None:
         try:

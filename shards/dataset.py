@@ -13,7 +13,7 @@ from pydantic import Field, StringConstraints
 from faceloom.errors import UserError
 from faceloom.shards._format.record import Record, SealedRecord
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.storage._reading_once import shared
+from faceloom.storage._reading_once import cacheable_read
 from faceloom.storage._replacing import UnfinishedReplacement, discard_prepared, put_in_place
 from faceloom.storage._whole_files import read_bytes
 from faceloom.storage.location import AnyPath, location
@@ -142,7 +142,7 @@ class _Change(Record):
     replaced: int
 
 
-class _Rewritten(Record):
+class _RewrittenPart(Record):
     """One layer of a part that a takedown wrote again. ``ledger`` is the sha256 that its fragment had."""
 
     part: int
@@ -154,11 +154,11 @@ class _Rewritten(Record):
     """Where these were in the old tar, by the hashes of their ids."""
 
 
-class _Takedown(Record):
+class _TakedownEntry(Record):
     """What begun readers need to go on after a takedown. ``base`` is the checksum that the dataset had before it."""
 
     base: str
-    rewritten: tuple[_Rewritten, ...]
+    rewritten: tuple[_RewrittenPart, ...]
     doubtful: tuple[str, ...]
     """The hashes of the samples that stay, but may show the person."""
 
@@ -188,7 +188,7 @@ class DatasetRecord(SealedRecord):
     """The checksums that the dataset had before clips were added to it or taken down. What was made of its parts is valid."""
     grown_from: Mapping[str, int] = Field({}, exclude_if=lambda grown_from: not grown_from)
     """For each of ``continues`` whose blocks only ``removals`` have changed, their number. A run from then reads these."""
-    removals: tuple[_Takedown, ...] = Field((), exclude_if=lambda removals: not removals)
+    removals: tuple[_TakedownEntry, ...] = Field((), exclude_if=lambda removals: not removals)
     """The takedowns, oldest first. Released versions recorded none."""
     has_next: bool = Field(False, exclude_if=lambda has_next: not has_next)
     """Whether the files in ``next/`` count in place of those with the same names: ``_format/replacing.py``."""
@@ -273,7 +273,7 @@ class DatasetRecord(SealedRecord):
         return record
 
     @classmethod
-    @shared
+    @cacheable_read
     def load(cls, root: AnyPath, name: str = RECORD_NAME) -> "DatasetRecord":
         """Read ``root/dataset.json``. If files of the dataset were being replaced when that was interrupted, finish it.
 

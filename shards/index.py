@@ -109,7 +109,7 @@ def read_index(path: AnyPath) -> LayerIndex:
 
 def _parse_index(path: Path, data: bytes | None = None, keys: Collection[str] | None = None) -> LayerIndex:
     """``data`` are the file's bytes, if they are at hand. With ``keys``, the other samples get no entries."""
-    table = _read_rows(path, data)
+    table = _read_index_table(path, data)
     try:
         metadata = {name.decode(): value.decode() for name, value in table.schema.metadata.items()}
         if keys is not None:
@@ -133,7 +133,7 @@ def _parse_index(path: Path, data: bytes | None = None, keys: Collection[str] | 
         raise _unreadable(path, error) from error
 
 
-def _read_rows(path: AnyPath, data: bytes | None = None) -> pa.Table:
+def _read_index_table(path: AnyPath, data: bytes | None = None) -> pa.Table:
     """The entries as a table, which is much faster if only a few are needed. Raises like :func:`read_index`."""
     try:
         source = parquet_source(location(path)) if data is None else pa.BufferReader(data)

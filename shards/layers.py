@@ -15,7 +15,7 @@ from faceloom.host._commands import quote_path
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.record import SealedRecord
 from faceloom.shards.dataset import DatasetRecord, LayerFile, part_name
-from faceloom.shards.schema import _TOKENS_FROM, ADDED_LAYERS, BASE_LAYER
+from faceloom.shards.schema import _TOKENS_FROM_KEY, ADDED_LAYERS, BASE_LAYER
 from faceloom.storage._whole_files import make_folder, read_bytes
 from faceloom.storage.location import AnyPath, location
 
@@ -74,7 +74,7 @@ def amended_meta(meta: Mapping[str, Any], flow: Mapping[str, Any] | None, tokens
         amended |= {"flow": flow["flow"], "statistics": meta["statistics"] | flow["statistics"]}
     if tokens:
         amended["face_encoder"] = "siglip"
-        amended.pop(_TOKENS_FROM, None)
+        amended.pop(_TOKENS_FROM_KEY, None)
     return amended
 
 

@@ -32,10 +32,10 @@ import torch.distributed
 from faceloom.errors import UserError
 from faceloom.shards._reading import skipped
 from faceloom.shards._reading.faults import DamageLimit
-from faceloom.shards._reading.gaps import Gaps, TakenDown
+from faceloom.shards._reading.gaps import TakedownGaps, TakenDown
 from faceloom.shards.index import DamageError
 from faceloom.shards.plan import Plan, rank_positions
-from faceloom.shards.reader import ShardedDataset, _all_taken_down
+from faceloom.shards.reader import ShardedDataset, _make_all_taken_down_error
 
 _MOST_AHEAD = 32
 _MOST_REPLACEMENTS = 100
@@ -103,7 +103,7 @@ class Loader:
     ) -> None:
         _check_plan(datasets, plan)
         self._check_fields(datasets)
-        self._arrays = _list_filled(datasets)[0].arrays
+        self._arrays = _list_nonempty_datasets(datasets)[0].arrays
         self._datasets = tuple(datasets)
         self._left_out = {base: parts for each in datasets for base, parts in each._serialise_left_out().items()}
         self._plan = plan
@@ -124,7 +124,7 @@ class Loader:
         if torch.distributed.is_available() and torch.distributed.is_initialized():
             first = next(rank_positions(consumed, global_batch, rank, world))
             _prove_agreement(plan, first, global_batch, rank, world)
-        self._pending: deque[_Pending] = deque()
+        self._pending: deque[_PendingBatch] = deque()
         if any(dataset._is_remote for dataset in datasets):
             threads *= _WAITING_THREADS
         self._pool: ThreadPoolExecutor | None = ThreadPoolExecutor(threads, thread_name_prefix="shards-loader")
@@ -167,7 +167,7 @@ class Loader:
         It is the same on all ranks, whatever their number. It also names the samples that the datasets leave out, if any.
         """
         state = {"digest": self._plan.digest, "seed": self._plan.seed, "consumed": self._consumed}
-        return {**state, skipped.KEY: self._left_out} if self._left_out else state
+        return {**state, skipped.LEFT_OUT_KEY: self._left_out} if self._left_out else state
 
     def close(self) -> None:
         """End the threads and drop the batches that were read ahead."""
@@ -184,7 +184,7 @@ class Loader:
 
     def _check_fields(self, datasets: Sequence[ShardedDataset]) -> None:
         """Raise :class:`UserError` unless the samples of all datasets fit into one batch."""
-        first, *others = _list_filled(datasets)
+        first, *others = _list_nonempty_datasets(datasets)
         for other in others:
             if set(other.fields) != set(first.fields):
                 raise UserError(
@@ -202,7 +202,7 @@ class Loader:
     def _estimate_sample_nbytes(self) -> int:
         return max(dataset.sample_nbytes for dataset in self._datasets)
 
-    def _poll_gaps(self) -> list[Gaps]:
+    def _poll_gaps(self) -> list[TakedownGaps]:
         return [dataset._poll_gaps() for dataset in self._datasets]
 
     def _rewind(self, consumed: int) -> None:
@@ -214,7 +214,7 @@ class Loader:
         self._consumed = consumed
         self._positions = rank_positions(consumed, self._global_batch, self._rank, self._world)
 
-    def _submit_batch(self, positions: range) -> "_Pending":
+    def _submit_batch(self, positions: range) -> "_PendingBatch":
         """Let the threads read the samples at ``positions``, each into its row of a new batch."""
         assert self._pool is not None
         batch: dict[str, Any] = {
@@ -228,7 +228,7 @@ class Loader:
                 batch[name], rows[name] = self._memory.tensor(len(positions), dtype, shape)
             else:
                 batch[name] = [None] * len(positions)
-        return _Pending(
+        return _PendingBatch(
             batch,
             [self._pool.submit(self._fill_row, batch, rows, row, position) for row, position in enumerate(positions)],
         )
@@ -259,7 +259,7 @@ class Loader:
             if damages:
                 raise DamageError(f"all {len(damages)} samples of a dataset are damaged: {damages[0]}")
             self._emptied.add(number)
-        raise _all_taken_down(self._datasets)
+        raise _make_all_taken_down_error(self._datasets)
 
     def _read_row(
         self, dataset: ShardedDataset, batch: dict[str, Any], rows: Mapping[str, Any], row: int, sample: int, /
@@ -274,7 +274,7 @@ class Loader:
 
 
 @dataclass(frozen=True)
-class _Pending:
+class _PendingBatch:
     """A batch that is being filled, with one task per row."""
 
     batch: dict[str, Any]
@@ -311,10 +311,10 @@ class _BatchMemory:
         return tensor.view(dtype).view(count, *shape), memory.reshape(count, -1)
 
 
-def _list_filled(datasets: Sequence[ShardedDataset]) -> list[ShardedDataset]:
+def _list_nonempty_datasets(datasets: Sequence[ShardedDataset]) -> list[ShardedDataset]:
     """The datasets that had a sample left when they were opened. Raises :class:`UserError` if there is none."""
     if not (filled := [each for each in datasets if each.sample_nbytes]):
-        raise _all_taken_down(datasets)
+        raise _make_all_taken_down_error(datasets)
     return filled
 
 

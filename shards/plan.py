@@ -88,8 +88,8 @@ class Plan:
         self.datasets = tuple(datasets)
         self.seed = seed
         self._fixed_windows = fixed_windows
-        self._orders = [_Order(shape, seed, fixed_windows) for shape in self.datasets]
-        self._quotas = _quotas(self.datasets)
+        self._orders = [_EpochOrder(shape, seed, fixed_windows) for shape in self.datasets]
+        self._quotas = _compute_quotas(self.datasets)
         self._slots = lru_cache(maxsize=_EPOCHS_KEPT)(self._deal_slots)
 
     def __reduce__(self) -> tuple[type["Plan"], tuple[tuple[DatasetShape, ...], int, bool]]:
@@ -179,7 +179,7 @@ def _runs(consumed: int, global_batch: int, rank: int, share: int) -> Iterator[r
         consumed += global_batch
 
 
-class _Order:
+class _EpochOrder:
     """The epochs of one dataset. Results are cached for nearby accesses."""
 
     def __init__(self, shape: DatasetShape, seed: int, fixed_windows: bool) -> None:
@@ -221,7 +221,7 @@ class _Order:
         return samples[permutation(len(samples), "samples", *self._key, epoch, window)]
 
 
-def _quotas(datasets: Sequence[DatasetShape]) -> list[int]:
+def _compute_quotas(datasets: Sequence[DatasetShape]) -> list[int]:
     """The slots of each dataset in a period: its share of the weights, rounded so that they add up (largest remainder)."""
     for number, shape in enumerate(datasets):
         if not 0 < shape.weight < float("inf"):

@@ -39,12 +39,12 @@ from faceloom.host._system import WINDOWS
 from faceloom.shards._format.unfinished import warn_of_missing_steps
 from faceloom.shards._reading import skipped
 from faceloom.shards._reading.files import UNNAMED, DatasetFiles
-from faceloom.shards._reading.gaps import Gaps, TakenDown, read_first
+from faceloom.shards._reading.gaps import TakedownGaps, TakenDown, read_first_available
 from faceloom.shards._reading.join import FieldName, Join
-from faceloom.shards._reading.ranges import Member, coalesce, map_ahead
+from faceloom.shards._reading.ranges import TarMember, coalesce_members, map_ahead
 from faceloom.shards._reading.remote_tar import RemoteTar
 from faceloom.shards._reading.rows import FieldRows
-from faceloom.shards._reading.watch import Watch
+from faceloom.shards._reading.watch import TakedownWatcher
 from faceloom.shards.cache import FetchError, ShardCache
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import amended_meta
@@ -56,7 +56,7 @@ logger = logging.getLogger(__name__)
 OPEN_SHARDS = 64
 """How many shards a dataset keeps open. A process may be allowed only 1 024 descriptors."""
 
-_KNOWN_SHARDS = 512
+_MAX_CACHED_INDEXES = 512
 """Of how many shards it keeps the index: two windows of a plan, even if a shard has only 16 samples."""
 _OPENING_LOCKS = 64
 _AFTER_FORK = threading.Lock()
@@ -114,11 +114,13 @@ class ShardedDataset:
         layers = list(dict.fromkeys(name.layer for name in self._names.values()))
         if FLOW_LAYER in layers and "meta.json" in self._names:
             self._names[_FLOW_META] = FieldName.parse(_FLOW_META)
-        begun = None if resuming is None else resuming.get(skipped.KEY, {})
+        begun = None if resuming is None else resuming.get(skipped.LEFT_OUT_KEY, {})
         looked = time.time()
         join = Join.load(files, layers, expect or {}, [*(begun or ()), UNNAMED] if resuming else ())
-        self._watch = Watch(files.root, join.base, seen=join.latest, gaps=join.gaps, looked=looked, cache=cache)
-        self._join = join.without(skipped.to_skip(join, leave_out=leave_out, begun=begun))
+        self._watch = TakedownWatcher(
+            files.root, join.base, seen=join.latest, gaps=join.gaps, looked=looked, cache=cache
+        )
+        self._join = join.without(skipped.find_skipped_samples(join, leave_out=leave_out, begun=begun))
         self._is_named = leave_out or join.has_history
         warn_of_missing_steps(files.root, join.latest)
         self._initialise_reading()
@@ -170,10 +172,10 @@ class ShardedDataset:
         """The samples that are left out: clip id and layer. Raises :class:`DamageError` if an index cannot be read."""
         return self._join.excluded()
 
-    def _serialise_left_out(self) -> skipped.Stored:
+    def _serialise_left_out(self) -> skipped.SkippedSamples:
         """What ``resuming`` needs; empty if it needs nothing, see :data:`UNNAMED`."""
         by_part = {part.base.part: part.skipped for part in self._join.parts if part.skipped}
-        return skipped.stored(self._join.base, by_part) if by_part or self._is_named else {}
+        return skipped.serialise_skipped(self._join.base, by_part) if by_part or self._is_named else {}
 
     @property
     def _is_remote(self) -> bool:
@@ -238,7 +240,7 @@ class ShardedDataset:
         for number in chain([i], self._draw_stand_ins(i)):
             with contextlib.suppress(TakenDown):
                 return self._read_without_fallback(number, read)
-        raise _all_taken_down([self])
+        raise _make_all_taken_down_error([self])
 
     def _draw_stand_ins(self, i: int) -> Iterator[int]:
         own = int(i) % len(self)
@@ -252,7 +254,7 @@ class ShardedDataset:
         finally:
             del self._thread.is_reading
 
-    def _poll_gaps(self) -> Gaps:
+    def _poll_gaps(self) -> TakedownGaps:
         """What takedowns have removed. It is another object if what was read before may be out of date."""
         self._watch.poll_gaps()
         return self._refresh_join().gaps
@@ -302,11 +304,13 @@ class ShardedDataset:
         runs = [
             (layer, run)
             for layer in shard.remote
-            for run in coalesce(member for its_layer, member in places.values() if its_layer == layer)
+            for run in coalesce_members(member for its_layer, member in places.values() if its_layer == layer)
         ]
-        found: dict[str, dict[Member, bytes]] = {layer: {} for layer in shard.remote}
+        found: dict[str, dict[TarMember, bytes]] = {layer: {} for layer in shard.remote}
         try:
-            answers = map_ahead(lambda each: read_first(shard.remote[each[0]], lambda tar: tar.fetch(each[1])), runs)
+            answers = map_ahead(
+                lambda each: read_first_available(shard.remote[each[0]], lambda tar: tar.fetch(each[1])), runs
+            )
             for (layer, _), members in zip(runs, answers, strict=True):
                 found[layer] |= members
         except FetchError as error:  # fetching it again would not help
@@ -354,7 +358,7 @@ class ShardedDataset:
                 raise
             with self._lock:
                 shards[number] = shard
-                if len(shards) > _KNOWN_SHARDS:
+                if len(shards) > _MAX_CACHED_INDEXES:
                     shards.popitem(last=False)
             return shard
 
@@ -452,7 +456,7 @@ class ShardedDataset:
         self._reset_open_files()
 
 
-def _all_taken_down(datasets: Sequence[ShardedDataset]) -> UserError:
+def _make_all_taken_down_error(datasets: Sequence[ShardedDataset]) -> UserError:
     roots = " and ".join(each.root for each in datasets)
     return UserError(f"all samples that this run had of {roots} were taken down; use other data")
 
@@ -461,7 +465,7 @@ class _Tar:
     """An open tar. It is closed with its last reference, so never while a thread is reading it."""
 
     def __init__(self, files: DatasetFiles, places: tuple[str, ...], sha256: str) -> None:
-        self.descriptor = read_first(places, lambda file: files.open(file, sha256))
+        self.descriptor = read_first_available(places, lambda file: files.open(file, sha256))
         weakref.finalize(self, os.close, self.descriptor).atexit = False
 
 
@@ -478,10 +482,10 @@ class _OpenField:
         """The shape of the array of a sample of this shard."""
         return self.rows.array_shape(self.places[sample])
 
-    def member(self, sample: int) -> Member:
+    def member(self, sample: int) -> TarMember:
         """Where the field of a sample of this shard is."""
         place = self.places[sample]
-        return Member(int(self.rows.offset[place]), int(self.rows.nbytes[place]), int(self.rows.crc32c[place]))
+        return TarMember(int(self.rows.offset[place]), int(self.rows.nbytes[place]), int(self.rows.crc32c[place]))
 
     def read(
         self, sample: int, target: npt.NDArray[np.uint8] | None, fill: Callable[[list[memoryview], int], int]

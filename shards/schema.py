@@ -116,9 +116,9 @@ META_KEYS = (
     "flow",
     "statistics",
 )
-_TOKENS_FROM = "face_tokens_from"
+_TOKENS_FROM_KEY = "face_tokens_from"
 """The key of ``meta.json`` that names the sample whose face tokens this one has, if they are not its own."""
-_EYES_OPEN = "eyes_open"
+_EYES_OPEN_KEY = "eyes_open"
 """The key of ``meta.json`` that says whether any frame has both eyes open. It exists only with ``face.open_eyes``."""
 _JSON_KEYS = {"meta.json": META_KEYS, "flow.json": ("flow", "statistics")}
 

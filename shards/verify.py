@@ -17,13 +17,13 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.host._files import FOLDER_VIEWS
-from faceloom.shards._contents.kinds import KINDS, SHARDS_CARD_NAME
-from faceloom.shards._contents.presence import find_lost
+from faceloom.host._files import FILE_BROWSER_FILES
+from faceloom.shards._contents.kinds import DATASET_FILE_KINDS, SHARDS_CARD_NAME
+from faceloom.shards._contents.presence import find_lost_files
 from faceloom.shards._format.catalogue_files import check_catalogue
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.inventory import LostFile
-from faceloom.shards._format.spreading import map_large
+from faceloom.shards._format.spreading import map_large_parts
 from faceloom.shards._format.tar_check import Problem, cannot_read, check_tar
 from faceloom.shards._side_tables.analysis_check import check_analysis
 from faceloom.shards.dataset import (
@@ -73,7 +73,7 @@ def verify(dataset_dir: AnyPath) -> list[Problem]:
         problems += layer.check_record(manifest.blocks)
     parts = range(manifest.blocks)
     nbytes = sum(file.bytes for layer in (base, *layers) for file in layer.record.shards)
-    for found in map_large([dataset_dir], partial(_check_part, record, base, layers), parts, len(parts), nbytes):
+    for found in map_large_parts([dataset_dir], partial(_check_part, record, base, layers), parts, len(parts), nbytes):
         problems += found
     # A run that adds clips may have written some of their blocks.
     blocks = manifest.blocks
@@ -263,9 +263,9 @@ def _check_beside(root: Path, record: DatasetRecord) -> list[Problem]:
     with suppress(UserError):  # the check of that kind reports it
         problems += [
             Problem(file, None, str(LostFile.of(root, file, kind.command, kind.advice)))
-            for kind, file in find_lost(root)
+            for kind, file in find_lost_files(root)
         ]
-    for kind in KINDS:
+    for kind in DATASET_FILE_KINDS:
         try:
             found = list(kind.check(root, kind.name, record)) if callable(kind.check) else []
         except (OSError, UserError) as error:
@@ -297,7 +297,7 @@ def _check_strays(root: Path, blocks: int, base: _Layer, layers: Sequence[_Layer
         folders += [root / LAYERS_FOLDER, *(root / LAYERS_FOLDER / layer.name for layer in layers)]
     for folder in (root, *folders):
         try:
-            paths = sorted(path for path in folder.iterdir() if path.name not in FOLDER_VIEWS)
+            paths = sorted(path for path in folder.iterdir() if path.name not in FILE_BROWSER_FILES)
         except OSError as error:
             if blocks:
                 yield Problem(str(folder.relative_to(root)), None, cannot_read(error))

@@ -30,7 +30,7 @@ def decode_video(video: bytes, decoder: Literal["pyav", "decord"] = "pyav") -> n
         raise ValueError(f"decoder must be 'pyav' or 'decord', not {decoder!r}")
     if decoder == "pyav":
         return _decode_frames(video, "rgb24")
-    with _opened(video) as stream:
+    with _open_video_stream(video) as stream:
         # decord has no limits, and guesses the format from the first bytes.
         codec = stream.codec_context
         if video[4:8] != b"ftyp" or not codec or not 0 < codec.width * codec.height <= _MAX_PIXELS:
@@ -40,9 +40,9 @@ def decode_video(video: bytes, decoder: Literal["pyav", "decord"] = "pyav") -> n
 
 def _decode_frames(video: bytes, pixels: str) -> np.ndarray:
     """uint8 ``[T, H, W, 3]`` for ``rgb24``, and ``[T, H, W]`` for ``gray``."""
-    with _opened(video) as stream:
+    with _open_video_stream(video) as stream:
         converter = VideoReformatter()  # each frame would make its own, with a thread for each core
-        frames = (_convert(frame, converter, pixels) for frame in _frames(stream, _MAX_FRAMES))
+        frames = (_convert(frame, converter, pixels) for frame in _iter_frames(stream, _MAX_FRAMES))
         if (first := next(frames, None)) is None:
             raise av.InvalidDataError(0, "it has no frames")
         # Each frame goes to its place at once: stacking would fill twice as much fresh memory. The header may be wrong.
@@ -57,7 +57,7 @@ def _decode_frames(video: bytes, pixels: str) -> np.ndarray:
 
 def _decode_audio(video: bytes, rate: int) -> np.ndarray:
     """The mean of the channels at ``rate``: float32 ``[N]``, as long as the pictures, and zero where there is no audio."""
-    with _opened(video) as stream:
+    with _open_video_stream(video) as stream:
         container = cast(av.container.InputContainer, stream.container)
         audio = np.zeros(round(min(stream.frames, _MAX_FRAMES) * rate / float(stream.average_rate or 1)), np.float32)
         if container.streams.audio:
@@ -74,27 +74,27 @@ def _decode_audio(video: bytes, rate: int) -> np.ndarray:
 def _decode_jpeg(image: bytes) -> np.ndarray:
     """uint8 RGB ``[H, W, 3]``."""
     with open_input(io.BytesIO(image), _LIMITS, "jpeg_pipe") as container:
-        for frame in _frames(container.streams.video[0], 1):
+        for frame in _iter_frames(container.streams.video[0], 1):
             return _convert(frame, VideoReformatter())
     raise av.InvalidDataError(0, "it has no picture")
 
 
-def _decode_some(video: bytes, wanted: Collection[int]) -> dict[int, np.ndarray]:
+def _decode_selected_frames(video: bytes, wanted: Collection[int]) -> dict[int, np.ndarray]:
     """The ``wanted`` frames of :func:`decode_video`, by their numbers. Decoding ends after the last of them."""
-    with _opened(video) as stream:
-        frames = enumerate(_frames(stream, max(wanted) + 1))
+    with _open_video_stream(video) as stream:
+        frames = enumerate(_iter_frames(stream, max(wanted) + 1))
         return {at: _convert(frame, VideoReformatter()) for at, frame in frames if at in wanted}
 
 
 @contextmanager
-def _opened(video: bytes) -> Iterator[av.VideoStream]:
+def _open_video_stream(video: bytes) -> Iterator[av.VideoStream]:
     with open_input(io.BytesIO(video), _LIMITS, "mp4") as container:
         if not container.streams.video:
             raise av.InvalidDataError(0, "it has no video stream")
         yield container.streams.video[0]
 
 
-def _frames(stream: av.VideoStream, most: int) -> Iterator[av.VideoFrame]:
+def _iter_frames(stream: av.VideoStream, most: int) -> Iterator[av.VideoFrame]:
     stream.codec_context.thread_count = 1
     stream.codec_context.options = {"max_pixels": _LIMITS["max_pixels"]}
     return itertools.islice(cast(av.container.InputContainer, stream.container).decode(stream), most)

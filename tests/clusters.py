@@ -12,7 +12,7 @@ from ray._private.node import Node
 from ray.cluster_utils import Cluster
 
 from faceloom.runtime._nodes import lean_node
-from faceloom.runtime._nodes.slow_start import patient
+from faceloom.runtime._nodes.slow_start import extend_startup_timeouts
 from tests import STARTUP
 
 _STORE = 100 * 1024 * 1024
@@ -49,7 +49,7 @@ def add_node(cluster: Cluster, cpus: float, **more: object) -> object:
     for _ in range(4):
         try:
             quiet = patch.dict(os.environ, REPORTER_UPDATE_INTERVAL_MS="3600000")
-            with patient(), lean(), lean_node.lean({}, Path.cwd()), quiet:
+            with extend_startup_timeouts(), lean(), lean_node.use_lean_startup({}, Path.cwd()), quiet:
                 _NODES.append(cluster.add_node(num_cpus=cpus, object_store_memory=_STORE, **more))
                 return _NODES[-1]
         except Exception as error:

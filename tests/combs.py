@@ -5,9 +5,9 @@ from pathlib import Path
 
 import numpy as np
 
-from faceloom.curation._analyse.combs import decide_decombed
-from faceloom.curation._analyse.parts import Part, parts_of
-from faceloom.curation._analyse.store import Store
+from faceloom.curation._analyse.combs import process_with_decombing
+from faceloom.curation._analyse.parts import SourceSegment, split_into_segments
+from faceloom.curation._analyse.store import AnalysisStore
 from faceloom.curation.footage.video import VideoConfig, probe
 from faceloom.curation.manifest.clips import Clip
 
@@ -27,7 +27,7 @@ def weave(pictures: np.ndarray, pairs: np.ndarray, bottom_first: bool = False) -
     return list(frames)
 
 
-def find_parts(path: Path) -> Sequence[Part]:
+def find_parts(path: Path) -> Sequence[SourceSegment]:
     """The parts of the whole file, with their combing."""
-    parts = parts_of(Clip("set", "talk", str(path)), probe(str(path)), VideoConfig())
-    return decide_decombed(parts, Store("talk"), lambda found: found, decomb=True, watched=False)
+    parts = split_into_segments(Clip("set", "talk", str(path)), probe(str(path)), VideoConfig())
+    return process_with_decombing(parts, AnalysisStore("talk"), lambda found: found, decomb=True, watched=False)

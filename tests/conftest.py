@@ -121,7 +121,7 @@ def _no_reserve() -> None:
     """The shard cache would keep no copy on a disk with less than 10 GiB free."""
     from faceloom.shards import cache
 
-    cache._KEPT_FREE = 1 << 20
+    cache._MIN_FREE_BYTES = 1 << 20
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -8,7 +8,7 @@ from pathlib import Path
 import av
 import numpy as np
 
-from faceloom.curation.footage._damage.decoding import Inspection
+from faceloom.curation.footage._damage.decoding import DamageInspection
 from faceloom.curation.footage.video import FrameReader, probe
 from tests.videos import add_audio, add_video
 
@@ -102,7 +102,7 @@ def salvage(path: Path, pieces: int = 1) -> tuple[dict[float, int], list[tuple[f
     """A checksum of each frame that a build may use, by its time; and the damaged times."""
     probed, used, damaged = probe(str(path), salvage=True), {}, set()
     for piece in np.array_split(np.arange(len(probed.pts_s)), pieces):
-        spans = Inspection(probed, piece[0], piece[-1]).finish()
+        spans = DamageInspection(probed, piece[0], piece[-1]).finish()
         damaged.update(spans)
         sides = np.searchsorted(np.ravel(spans), probed.pts_s[piece] + 1e-6)
         for side in np.unique(sides[sides % 2 == 0]):

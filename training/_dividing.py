@@ -4,7 +4,7 @@ from itertools import accumulate
 
 from faceloom.errors import UserError
 from faceloom.host._launchers import list_usable_ranks
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.training.config import TrainConfig
 
 
@@ -16,7 +16,7 @@ def check_batch(config: TrainConfig, ranks: int) -> None:
         below = size // at_once * at_once
         sizes = " or ".join(str(each) for each in (below, below + at_once) if each)
         fewer = list_rank_counts(config, ranks)
-        other = f"use {counted(fewer[-1], 'rank')}" if fewer else "change batch.micro"
+        other = f"use {pluralize(fewer[-1], 'rank')}" if fewer else "change batch.micro"
         raise UserError(
             f"batch.size {size} is not a multiple of batch.micro {config.batch.micro} × {ranks} ranks; set it to {sizes}, "
             f"or {other}"
@@ -27,12 +27,12 @@ def check_replicas(replicas: int, ranks: int) -> None:
     """Raise :class:`UserError` unless FSDP can divide ``ranks`` into ``replicas``."""
     if ranks % replicas:
         raise UserError(
-            f"parallel.replicas is {replicas}, which does not divide {counted(ranks, 'rank')}; set it to 1 or to the number "
+            f"parallel.replicas is {replicas}, which does not divide {pluralize(ranks, 'rank')}; set it to 1 or to the number "
             "of nodes"
         )
 
 
-def check_division(config: TrainConfig, ranks: int, done: int = 0) -> None:
+def check_rank_count(config: TrainConfig, ranks: int, done: int = 0) -> None:
     """Raise :class:`UserError` if ``ranks`` cannot share the batch, or the model of a stage after step ``done``."""
     check_batch(config, ranks)
     if any(stage.strategy == "fsdp" for stage in config.stages[count_done_stages(config, done) :]):

@@ -9,7 +9,7 @@ from faceloom.training.networks.convert import from_release
 from faceloom.training.networks.pretrained import Weights
 
 
-def model_tensors(folder: Path) -> Iterator[tuple[str, Tensor]]:
+def iter_model_tensors(folder: Path) -> Iterator[tuple[str, Tensor]]:
     """Every tensor in float32, under its name in ``PortraitModel``. The decoder beside the guider is left out.
 
     Raises :class:`UserError` if a file is missing or damaged.

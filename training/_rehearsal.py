@@ -8,17 +8,17 @@ from faceloom.storage._whole_files import file_names, remove_folder
 from faceloom.training.job import Job
 from faceloom.training.run_folder import CHECKPOINTS, METRICS, RECORD, read_record
 
-PASSED = "the rehearsal passed: every stage took a step, saved, resumed and took another"
+REHEARSAL_PASSED_MESSAGE = "the rehearsal passed: every stage took a step, saved, resumed and took another"
 MARK = "rehearsal"
 """The key in ``run.json`` by which a rehearsal knows its own folder."""
 
 
-def rehearsal_of(job: Job) -> Job:
+def make_rehearsal_job(job: Job) -> Job:
     """``job`` as a rehearsal, in a folder of its own inside that of the run."""
     return replace(job, out=job.out / MARK, resume=True, rehearsal=True)
 
 
-def shortened(job: Job, ranks: int) -> Job:
+def shorten_job(job: Job, ranks: int) -> Job:
     """``job`` with as little work as reaches its peak of memory.
 
     That takes two steps, because the first makes the optimizer's state, of two micro-batches, because the first makes the
@@ -36,7 +36,7 @@ def shortened(job: Job, ranks: int) -> Job:
     return replace(job, config=config.model_copy(update=changes), start=None)
 
 
-def clear(out: Path) -> None:
+def clear_rehearsal(out: Path) -> None:
     """Remove what an earlier rehearsal left in ``out``. Raises :class:`UserError` if a real run is there."""
     if RECORD not in file_names(out):
         return

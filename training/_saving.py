@@ -13,10 +13,10 @@ from torch import nn
 
 from faceloom.errors import UserError
 from faceloom.runtime.logs import NOTE
-from faceloom.training.checkpoint import Checkpoints, _measure_free_bytes, _steps, _whole
+from faceloom.training.checkpoint import Checkpoints, _list_checkpoint_folders, _measure_free_bytes, _read_if_complete
 from faceloom.training.config import TrainConfig
 from faceloom.training.position import Position
-from faceloom.training.ranks._together import raise_together
+from faceloom.training.ranks._together import raise_on_all_ranks
 from faceloom.training.ranks.heartbeat import Heartbeat
 from faceloom.training.ranks.parallel import World
 from faceloom.training.ranks.stop import Stop
@@ -24,7 +24,7 @@ from faceloom.weights.downloads import in_words
 
 logger = logging.getLogger(__name__)
 
-_SAVING_S = 7200.0
+_SAVE_TIMEOUT_S = 7200.0
 """Seconds that a rank may spend on one save before the run is ended."""
 _FIRST_PAUSE_S = 5
 _LONGEST_PAUSE_S = 120
@@ -43,7 +43,7 @@ def count_checkpoint_bytes(config: TrainConfig, stage: int, model: nn.Module) ->
     )
 
 
-def check_room(
+def check_disk_space(
     checkpoints: Checkpoints, config: TrainConfig, sizes: Sequence[int], position: Position, world: World
 ) -> None:
     """Raise :class:`UserError` if the next checkpoint does not fit, and warn if later ones do not. A collective call.
@@ -73,10 +73,10 @@ def check_room(
         elif free < most:
             told = "%s %s, but checkpoints will need about %s; make room, or the run will wait for it"
             logger.warning(told, hosts[world.rank], has, in_words(most))
-    raise_together(world, fault)
+    raise_on_all_ranks(world, fault)
 
 
-class Saver:
+class CheckpointSaver:
     """Saves the checkpoints of a stage. With ``waits``, it outlasts a storage that fails; otherwise it gives up at once."""
 
     def __init__(self, checkpoints: Checkpoints, world: World, heartbeat: Heartbeat, stop: Stop, waits: bool) -> None:
@@ -93,7 +93,7 @@ class Saver:
         :class:`UserError` if it still fails ten minutes after a signal.
         """
         checkpoints = self._checkpoints
-        self._heartbeat.beat(step, "saving", _SAVING_S)
+        self._heartbeat.beat(step, "saving", _SAVE_TIMEOUT_S)
         checkpoints.wait()  # only now do all ranks know how the save before has ended
         if not is_last and checkpoints._failed is None:
             checkpoints.save(step, tensors, facts)
@@ -108,7 +108,7 @@ class Saver:
             self._say(logging.ERROR, f"{failure}; {_WAITS}")
             pause_s = min(2 * pause_s or _FIRST_PAUSE_S, _LONGEST_PAUSE_S)
             deadline = self._pause(step, pause_s, deadline)
-            self._heartbeat.beat(step, "saving", _SAVING_S)
+            self._heartbeat.beat(step, "saving", _SAVE_TIMEOUT_S)
         if pause_s:
             self._say(NOTE, f"the checkpoint of step {step} is written; no step was lost")
         return bool(pause_s) and self._stop.agreed(self._world.device)
@@ -146,5 +146,9 @@ def _count_peak_bytes(config: TrainConfig, sizes: Sequence[int]) -> int:
 
 def _count_saved_bytes(folder: Path) -> int:
     with suppress(OSError, UserError):
-        return sum(file["bytes"] for each in filter(None, map(_whole, _steps(folder))) for file in each.files.values())
+        return sum(
+            file["bytes"]
+            for each in filter(None, map(_read_if_complete, _list_checkpoint_folders(folder)))
+            for file in each.files.values()
+        )
     return 0

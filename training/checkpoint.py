@@ -39,7 +39,7 @@ from torch.distributed.checkpoint.storage import WriteResult
 from torch.futures import Future
 
 from faceloom.errors import UserError
-from faceloom.runtime._nodes.check import CACHE_S, _identify_disk
+from faceloom.runtime._nodes.check import NFS_CACHE_S, _identify_disk
 from faceloom.shards._reading.local_copy import borrowed_folder
 from faceloom.shards.cache import ShardCache, shared_cache
 from faceloom.storage import transfers
@@ -119,7 +119,7 @@ def read_checkpoint(path: AnyPath) -> Checkpoint:
 
 def latest_checkpoint(folder: AnyPath) -> Checkpoint | None:
     """The newest whole checkpoint in ``folder``. Newer ones that are damaged are named in a warning."""
-    return _find_whole(_steps(location(folder)))
+    return _find_whole(_list_checkpoint_folders(location(folder)))
 
 
 class Checkpoints:
@@ -154,7 +154,9 @@ class Checkpoints:
         """Where files are written before they are uploaded."""
         self._is_quiet = False
         self._gather_results(self._clean)
-        self._has_any = self._gather_results(lambda: self._rank == 0 and bool(_steps(self._folder)))[0]
+        self._has_any = self._gather_results(lambda: self._rank == 0 and bool(_list_checkpoint_folders(self._folder)))[
+            0
+        ]
 
     def due(self, step: int) -> bool:
         """Whether to save after step ``step``."""
@@ -219,7 +221,7 @@ class Checkpoints:
                 self._damaged.add(checkpoint.path)
                 if self._rank == 0:
                     logger.warning(_SKIPPING, error)
-        if self._gather_results(lambda: self._rank == 0 and bool(_steps(self._folder)))[0]:
+        if self._gather_results(lambda: self._rank == 0 and bool(_list_checkpoint_folders(self._folder)))[0]:
             raise UserError(
                 f"every checkpoint in {self._folder} is damaged; restore one from a backup, or choose another --out to "
                 "start again"
@@ -295,7 +297,9 @@ class Checkpoints:
             if self._gather_results(lambda: self._prepare_target(written, target, facts))[0]:
                 return None
             # Copying ahead waits for this thread's current GPU, the first one, wherever the tensors are.
-            dcp_save(tensors, storage_writer=_Writer(written, per_thread_copy_ahead=0), process_group=self._group)
+            dcp_save(
+                tensors, storage_writer=_CheckpointWriter(written, per_thread_copy_ahead=0), process_group=self._group
+            )
             files: dict[str, dict[str, int]] = {}
             writers: dict[str, str] = {}
             for host, share in self._gather_results(lambda: (socket.gethostname(), self._hand_over(written, target))):
@@ -358,8 +362,8 @@ class Checkpoints:
         kept = 0
         replaced = False
         stages = set()
-        for path in _steps(self._folder):
-            whole = None if path in self._damaged else _whole(path)
+        for path in _list_checkpoint_folders(self._folder):
+            whole = None if path in self._damaged else _read_if_complete(path)
             interim = whole is not None and INTERIM in whole.facts
             is_last_of_stage = whole is not None and whole.facts.get("stage") not in stages
             if whole is not None:
@@ -377,7 +381,7 @@ class Checkpoints:
         if self._rank != 0:
             return
         if is_remote(self._folder):
-            for path in _steps(self._folder):
+            for path in _list_checkpoint_folders(self._folder):
                 if RECORD not in file_names(path):
                     _discard(path, _temporary(path))
             return
@@ -386,7 +390,7 @@ class Checkpoints:
             shutil.rmtree(path)
 
     def _list_steps(self) -> list[Path]:
-        return [path for path in _steps(self._folder) if path not in self._damaged]
+        return [path for path in _list_checkpoint_folders(self._folder) if path not in self._damaged]
 
     @contextmanager
     def _verified(self, checkpoint: Checkpoint) -> Iterator[Path]:
@@ -439,7 +443,7 @@ class _Save(threading.Thread):
         self.failure = self._write()
 
 
-class _Writer(FileSystemWriter):
+class _CheckpointWriter(FileSystemWriter):
     """Torch's writer, but with the disk's own error (no space, quota) in place of ``unexpected pos 704 vs 598``."""
 
     def write_data(self, plan: SavePlan, planner: SavePlanner) -> Future[list[WriteResult]]:
@@ -484,7 +488,7 @@ def _wait_for_files(folder: Path, files: Mapping[str, Mapping[str, int]]) -> lis
     if is_remote(folder):
         sizes = file_sizes(folder)
         return [name for name in files if sizes.get(name) != files[name]["bytes"]]
-    until = time.monotonic() + CACHE_S
+    until = time.monotonic() + NFS_CACHE_S
     while missing := [name for name in files if _read_size(folder / name) != files[name]["bytes"]]:
         if time.monotonic() >= until or _identify_disk(folder):
             break
@@ -553,7 +557,7 @@ def _find_whole(paths: Iterable[Path]) -> Checkpoint | None:
     return None
 
 
-def _whole(path: Path) -> Checkpoint | None:
+def _read_if_complete(path: Path) -> Checkpoint | None:
     try:
         return read_checkpoint(path)
     except _UnreadableError:
@@ -562,7 +566,7 @@ def _whole(path: Path) -> Checkpoint | None:
         return None
 
 
-def _steps(folder: Path) -> list[Path]:
+def _list_checkpoint_folders(folder: Path) -> list[Path]:
     """The folders of checkpoints, the newest first."""
     return [folder / name for name in sorted(file_names(folder), reverse=True) if name.startswith("step-")]
 

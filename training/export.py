@@ -36,13 +36,13 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import FPS
 from faceloom.storage._whole_files import make_folder, move_folder
 from faceloom.storage.location import AnyPath, is_remote, location
-from faceloom.training._lora.base import check_base, find_base, stems_from_release
+from faceloom.training._lora.base import check_base_model, find_base_model, is_based_on_release
 from faceloom.training._lora.files import read_adapter, write_adapter
 from faceloom.training._lora.layers import merge_adapter
-from faceloom.training._model_tensors import model_tensors
+from faceloom.training._model_tensors import iter_model_tensors
 from faceloom.training._stand_ins.preview import PREVIEW_NOTE
 from faceloom.training._steering.towers import find_run_towers
-from faceloom.training.batches._towers import Tower, describe_towers, record_towers
+from faceloom.training.batches._towers import TowerIdentity, describe_towers, serialise_towers
 from faceloom.training.checkpoint import Checkpoint, latest_checkpoint, read_checkpoint
 from faceloom.training.config import ModelConfig, TrainConfig
 from faceloom.training.encoding.vae import load_vae
@@ -51,8 +51,15 @@ from faceloom.training.networks.guider import LandmarkGuider
 from faceloom.training.networks.model import PortraitModel, build_model, guider_source, load_schedule_config
 from faceloom.training.networks.pretrained import CONFIG, WEIGHTS, find_part
 from faceloom.training.release_drawings import drawings_note
-from faceloom.training.release_parts import _copy_tower, _tower_remedy, copy_siglip, write_text_parts
-from faceloom.training.run_folder import _FROM_RELEASE, BASE, CHECKPOINT_RECORD, CHECKPOINTS, EXPORT_RECORD, read_record
+from faceloom.training.release_parts import _copy_tower, _describe_tower_remedy, copy_siglip, write_text_parts
+from faceloom.training.run_folder import (
+    _FROM_RELEASE_KEY,
+    BASE,
+    CHECKPOINT_RECORD,
+    CHECKPOINTS,
+    EXPORT_RECORD,
+    read_record,
+)
 from faceloom.training.run_folder import RECORD as RUN_RECORD
 
 Layout = Literal["release", "diffusers", "adapter"]
@@ -120,7 +127,7 @@ def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = Fal
     record: dict[str, Any] = {"faceloom": faceloom.__version__, "layout": layout, "step": read.step, "ema": ema}
     record |= {"drawings": drawings, "fps": FPS, "config": config.model_dump(mode="json")}
     towers = find_run_towers(run)
-    record |= record_towers(towers)
+    record |= serialise_towers(towers)
     notes: tuple[str, ...] = (f"note: {PREVIEW_NOTE}",) if config.model.scratch.preview else ()
     if len({tower.fingerprint for tower in towers}) > 1:
         notes += (f"warning: the run mixed the face tokens of {describe_towers(towers)}; `animate` takes any of them",)
@@ -133,16 +140,16 @@ def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = Fal
         return Export(out, read.step, trained, trained, seen, (f"use it with its base: {use} …", *notes), verified)
 
     if config.lora.rank:
-        base = find_base(config)
-        check_base(base, read_record(run)["deciding"][BASE], config.model.init, checkpoint)
-        record[_FROM_RELEASE] = stems_from_release(base)
+        base = find_base_model(config)
+        check_base_model(base, read_record(run)["deciding"][BASE], config.model.init, checkpoint)
+        record[_FROM_RELEASE_KEY] = is_based_on_release(base)
     model = build_model(config.model, config.codec, config.data.grid, guider=True)
     if config.lora.rank:
         merge_adapter(model, config.lora, weights, str(checkpoint))
     else:
         _overwrite(model, weights, read)
     with _whole_folder(out) as folder:
-        _write(folder, layout, model, config)
+        _write_export(folder, layout, model, config)
         notes += _release_notes(folder, out, config, run, seen, towers) if layout == "release" else ()
         _write_json(folder / RECORD, record)
         verified = _verify(folder, model, config) if verify else None
@@ -227,13 +234,18 @@ def _made_by(run: Path) -> tuple[TrainConfig, dict[str, str]]:
 
 
 def _release_notes(
-    folder: Path, out: Path, config: TrainConfig, run: Path, drawings: Mapping[str, str], towers: Sequence[Tower]
+    folder: Path,
+    out: Path,
+    config: TrainConfig,
+    run: Path,
+    drawings: Mapping[str, str],
+    towers: Sequence[TowerIdentity],
 ) -> tuple[str, ...]:
     """Copy SigLIP into ``folder``. Returns what users of the release's inference should know of this export."""
     init = config.model.init
     notes = []
     if not (_copy_tower(folder, init, towers) if towers else copy_siglip(folder, init, _siglip_of_data(run))):
-        notes.append(_tower_remedy(out, towers))
+        notes.append(_describe_tower_remedy(out, towers))
     if note := drawings_note(drawings):
         notes.append(f"warning: {note}")
     return tuple(notes)
@@ -259,7 +271,7 @@ def _overwrite(model: PortraitModel, weights: Mapping[str, Tensor], checkpoint: 
         parameters[name].data = weight.to(torch.float32)
 
 
-def _write(folder: Path, layout: Layout, model: PortraitModel, config: TrainConfig) -> None:
+def _write_export(folder: Path, layout: Layout, model: PortraitModel, config: TrainConfig) -> None:
     components = {
         "transformer": ["diffusers", "CogVideoXTransformer3DModel"],
         "scheduler": ["diffusers", "CogVideoXDDIMScheduler"],
@@ -339,7 +351,7 @@ def _compare(stored: Iterable[tuple[str, Tensor]], written: Mapping[str, Tensor]
 
 def _verify(folder: Path, model: PortraitModel, config: TrainConfig) -> str:
     """Compare ``folder`` with ``model``. Returns what was compared. Raises :class:`CheckFailed` if they differ."""
-    compared = _compare(model_tensors(folder), model.state_dict())
+    compared = _compare(iter_model_tensors(folder), model.state_dict())
     if sum(parameter.numel() for parameter in model.parameters()) > _SMALL:
         return f"{compared}; the model is too large to run it here"
     source = config.model.model_copy(update={"init": str(folder), "guider": None})

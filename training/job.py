@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from faceloom.host._launchers import Launcher
+from faceloom.host._launchers import RankLauncher
 from faceloom.shards._format.finding import find_dataset
 from faceloom.storage.location import AnyPath, location
 from faceloom.training.config import TrainConfig
@@ -27,7 +27,7 @@ class Job:
     """A checkpoint of another run, whose weights, optimizer and step this run starts with."""
     hold_out_people: float | None = None
     """Share of the first dataset to validate on, in place of ``held_out``. None: as in the run that this one continues."""
-    _launcher: Launcher | None = None
+    _launcher: RankLauncher | None = None
     """Set where Faceloom starts the ranks on Ray, which they cannot tell."""
 
     def __init__(
@@ -40,7 +40,7 @@ class Job:
         rehearsal: bool = False,
         start: AnyPath | None = None,
         hold_out_people: float | None = None,
-        _launcher: Launcher | None = None,
+        _launcher: RankLauncher | None = None,
     ) -> None:
         vars(self).update(
             config=config,

@@ -16,14 +16,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.managing._copies.copies import find_links
 from faceloom.managing._copies.people import alike
-from faceloom.managing._lineage.faces import find_alike
-from faceloom.managing._lineage.originals import UNREADABLE, find_originals, list_bases, list_states
+from faceloom.managing._lineage.faces import find_lookalike_tracks
+from faceloom.managing._lineage.originals import UNREADABLE, find_originals, list_original_states, list_state_ids
 from faceloom.managing._lineage.outdated import describe_outdated
-from faceloom.managing._lineage.uses import Use, hash_samples, read_uses
-from faceloom.managing._people.sources import list_tracks
+from faceloom.managing._lineage.uses import DatasetUse, hash_samples, read_uses
+from faceloom.managing._people.sources import list_sample_people
 from faceloom.managing.relations import MIN_SIMILARITY, codes_of, kept_clips
 from faceloom.shards._side_tables.people_of_samples import has_people
 from faceloom.shards._side_tables.signatures import gathered
@@ -50,7 +50,7 @@ class _ClipSet:
     @cached_property
     def tracks(self) -> pa.Table:
         """One row per clip, with its ``clip_id``, its ``source``, and the ``person`` id and ``name`` of who it shows."""
-        return list_tracks(self.root, self.clips).append_column("clip_id", self.clips["clip_id"])
+        return list_sample_people(self.root, self.clips).append_column("clip_id", self.clips["clip_id"])
 
     @cached_property
     def version_checksums(self) -> set[str]:
@@ -60,7 +60,7 @@ class _ClipSet:
         """
         with suppress(UserError):
             record = DatasetRecord.load(self.root)
-            return {*list_states(record), *list_bases(record.config)}
+            return {*list_state_ids(record), *list_original_states(record.config)}
         return set()
 
 
@@ -99,7 +99,7 @@ def _list_lineage_notes(run: Path, data: Sequence[Path], held_out: Path | None) 
     return [*filter(None, notes)]
 
 
-def _iter_overlap_notes(uses: Sequence[Use], roots: Sequence[Path], held_out: Path) -> Iterator[str | None]:
+def _iter_overlap_notes(uses: Sequence[DatasetUse], roots: Sequence[Path], held_out: Path) -> Iterator[str | None]:
     """Compare the validation samples with the training samples of this run, and then of each earlier run.
 
     Args:
@@ -149,7 +149,7 @@ def _iter_overlap_notes(uses: Sequence[Use], roots: Sequence[Path], held_out: Pa
             yield f"note: the people of {val_set.name} may have been trained on: {train_label} was not found"
 
 
-def _get_shared_fraction(use: Use, other: Use) -> float | None:
+def _get_shared_fraction(use: DatasetUse, other: DatasetUse) -> float | None:
     """Return the fraction of the samples of ``use`` that are also in ``other``.
 
     Returns None if either list of samples is unknown, or if they come from different builds.
@@ -168,7 +168,7 @@ def _load_dataset_clips(root: Path) -> _ClipSet:
     return _ClipSet(str(root), root, clips)
 
 
-def _load_used_clips(use: Use, search_paths: Sequence[Path]) -> _ClipSet | None:
+def _load_used_clips(use: DatasetUse, search_paths: Sequence[Path]) -> _ClipSet | None:
     """Load the clips that a run used, or return None if its samples are unknown or its dataset cannot be found.
 
     The clips are read from the original build if it still exists, because that has the face embeddings and the current
@@ -200,7 +200,9 @@ def _describe_overlap(val_set: _ClipSet, train_sets: Sequence[_ClipSet], train_l
     uncompared_names = []
     for train_set, was_compared in zip(train_sets, signatures_compared, strict=True):
         if val_set.version_checksums.isdisjoint(train_set.version_checksums):
-            if (matches := find_alike(val_set.root, val_set.tracks, train_set.root, train_set.tracks)) is not None:
+            if (
+                matches := find_lookalike_tracks(val_set.root, val_set.tracks, train_set.root, train_set.tracks)
+            ) is not None:
                 similar_clip_ids |= matches
             elif not was_compared:
                 uncompared_names.append(train_set.name)
@@ -212,7 +214,7 @@ def _describe_overlap(val_set: _ClipSet, train_sets: Sequence[_ClipSet], train_l
         (num_copies, "copied clip", "copied clips"),
         (len(similar_clip_ids), "clip of a similar face", "clips of similar faces"),
     )
-    if phrases := [counted(count, singular, plural) for count, singular, plural in counts if count]:
+    if phrases := [pluralize(count, singular, plural) for count, singular, plural in counts if count]:
         summary = " and ".join([*filter(None, [", ".join(phrases[:-1])]), phrases[-1]])
         return (
             f"note: {val_set.name} shares {summary} with {train_label}, so its losses and videos do not tell how the "

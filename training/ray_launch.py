@@ -13,21 +13,21 @@ from ray.train.torch import TorchConfig, TorchTrainer
 from ray.train.v2._internal.exceptions import WorkerGroupStartupTimeoutError
 
 from faceloom.errors import CheckFailed, UserError
-from faceloom.host._launchers import Launcher
-from faceloom.runtime._nodes.needs import Need, needing
+from faceloom.host._launchers import RankLauncher
+from faceloom.runtime._nodes.needs import NodeRequirement, requirement_scope
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.logs import NOTE
 from faceloom.storage.location import file_system, is_remote
-from faceloom.training._dividing import check_division
+from faceloom.training._dividing import check_rank_count
 from faceloom.training._hosts.gpus import count_ranks
 from faceloom.training._hosts.nodes import select_nodes
-from faceloom.training._hosts.ranks import list_sources, making_folder
-from faceloom.training._hosts.relay import post_warnings, showing_warnings
-from faceloom.training._steering.course import count_done_steps, find_pending_start
-from faceloom.training._steering.split import settle_split
-from faceloom.training._steering.state import StateWriter
+from faceloom.training._hosts.ranks import list_required_records, provisional_folder
+from faceloom.training._hosts.relay import post_warnings, show_worker_warnings
+from faceloom.training._steering.course import count_done_steps, find_start_checkpoint
+from faceloom.training._steering.split import resolve_run_split
+from faceloom.training._steering.state import RunStateWriter
 from faceloom.training.checkpoint import latest_checkpoint
-from faceloom.training.estimates._on_cpus import warn_if_large
+from faceloom.training.estimates._on_cpus import warn_if_large_for_cpu
 from faceloom.training.job import Job
 from faceloom.training.room import wait_for_room
 from faceloom.training.run import train
@@ -55,25 +55,29 @@ def launch(job: Job, address: str | None, workers: int | None) -> bool:
     """
     if not job.resume:
         refuse_second_start(job.out)  # a restart, which resumes, would not refuse it
-    with StateWriter(job.out, leads=True).recording(job.resume):
+    with RunStateWriter(job.out, leads=True).recording(job.resume):
         _launch(job, address, workers)
     return True
 
 
 def _launch(job: Job, address: str | None, workers: int | None) -> None:
-    if (split := settle_split(job)) and split.drawn:  # rank 0 draws the same, but what it prints stays on its node
+    if (split := resolve_run_split(job)) and split.drawn:  # rank 0 draws the same, but what it prints stays on its node
         for line in split.drawn.notes:
             logger.log(NOTE, line.removeprefix("note: "))
     resources = connect(address)
     gpus = int(resources.get("GPU", 0))
     try:
         ranks = count_ranks(job.config, workers, resources)
-        job = replace(job, _launcher=Launcher("ray", ranks, address or os.environ.get("RAY_ADDRESS") or None))
-        check_division(job.config, ranks, count_done_steps(job))  # the ranks may first wait an hour for room
+        job = replace(job, _launcher=RankLauncher("ray", ranks, address or os.environ.get("RAY_ADDRESS") or None))
+        check_rank_count(job.config, ranks, count_done_steps(job))  # the ranks may first wait an hour for room
         if not gpus:  # what the ranks print stays on their nodes
-            warn_if_large(job.config, cores=ranks)
-        sources = list_sources([*job.data, job.held_out], find_pending_start(job))
-        with making_folder(job.out), needing(Need.from_path("output", job.out), *sources.values()), showing_warnings():
+            warn_if_large_for_cpu(job.config, cores=ranks)
+        sources = list_required_records([*job.data, job.held_out], find_start_checkpoint(job))
+        with (
+            provisional_folder(job.out),
+            requirement_scope(NodeRequirement.from_path("output", job.out), *sources.values()),
+            show_worker_warnings(),
+        ):
             _run_to_the_end(job, ranks, "GPU" if gpus else "CPU")
     finally:
         ray.shutdown()
@@ -90,7 +94,7 @@ def _run_to_the_end(job: Job, ranks: int, device: Literal["CPU", "GPU"]) -> None
         if select_nodes(job.config, device, least) != nodes:  # the room may be on an unfit node that has just joined
             continue
         try:
-            _trainer(job, ranks, device, nodes).fit()
+            _build_trainer(job, ranks, device, nodes).fit()
             return
         except TrainingFailedError as error:
             if isinstance(getattr(error, "controller_failure", None), WorkerGroupStartupTimeoutError):
@@ -113,20 +117,22 @@ def _saved_step(job: Job) -> int | None:
     return checkpoint.step if checkpoint else None
 
 
-class _Trainer(TorchTrainer):  # type: ignore[misc]
+class _RayTrainer(TorchTrainer):  # type: ignore[misc]
     def _register_sigint_handler(self, controller: Any) -> None:
         """Leave Ctrl-C to the command. Ray Train would end the process with exit code 0, as if the run were complete."""
 
 
-def _trainer(job: Job, ranks: int, device: Literal["CPU", "GPU"], nodes: dict[str, str] | None = None) -> TorchTrainer:
+def _build_trainer(
+    job: Job, ranks: int, device: Literal["CPU", "GPU"], nodes: dict[str, str] | None = None
+) -> TorchTrainer:
     # Left to itself, Ray Train starts the same job again, without `resume`, for ever after some failures. Older versions
     # lack one of these settings, and with it the restarts that it limits.
     failures = FailureConfig(max_failures=0)
     failures.controller_failure_limit = 0
     failures.max_preemption_failures = 0
     where: dict[str, Any] = {"label_selector": nodes} if nodes else {}
-    return _Trainer(
-        _rank,
+    return _RayTrainer(
+        _run_rank,
         train_loop_config={"job": job, "folder": Path.cwd()},
         scaling_config=ScalingConfig(
             num_workers=ranks, use_gpu=device == "GPU", resources_per_worker={device: 1.0}, **where
@@ -147,7 +153,7 @@ def _storage(out: Path) -> dict[str, Any]:
     return {"storage_path": path, "storage_filesystem": PyFileSystem(FSSpecHandler(system))}
 
 
-def _rank(config: dict[str, Any]) -> None:
+def _run_rank(config: dict[str, Any]) -> None:
     """What each worker of Ray Train runs."""
     folder: Path = config["folder"]
     if folder.is_dir():

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-_DRAWN = {"backend": "smirk", "style": "a1_3d", "layout": "ref1+48"}
+_RELEASE_DRAWING_SETTINGS = {"backend": "smirk", "style": "a1_3d", "layout": "ref1+48"}
 """Their mode is ``relative``: a head that turns but stays in its place. Models trained in mode ``self`` know that, too."""
 
 
@@ -11,7 +11,11 @@ def drawings_note(drawings: Mapping[str, str]) -> str | None:
 
     ``drawings`` has the ``backend``, ``style`` and ``layout`` of the landmarks.
     """
-    other = [f"{name} {drawings[name]}, not {there}" for name, there in _DRAWN.items() if drawings[name] != there]
+    other = [
+        f"{name} {drawings[name]}, not {there}"
+        for name, there in _RELEASE_DRAWING_SETTINGS.items()
+        if drawings[name] != there
+    ]
     if not other:
         return None
     return (

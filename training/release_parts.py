@@ -10,7 +10,13 @@ from tokenizers.models import WordLevel
 from transformers import PreTrainedTokenizerFast, T5Config, T5EncoderModel
 
 from faceloom.storage.location import AnyPath, location
-from faceloom.training.batches._towers import Tower, describe_towers, find_folders, is_among, probe_tower
+from faceloom.training.batches._towers import (
+    TowerIdentity,
+    describe_towers,
+    find_tower_folders,
+    is_tower_among,
+    probe_tower,
+)
 from faceloom.training.networks.pretrained import CONFIG, find_part
 from faceloom.weights import hub
 
@@ -48,10 +54,10 @@ def copy_siglip(folder: AnyPath, init: str, others: Iterable[str] = ()) -> bool:
     return _copy_first(location(folder), _list_places(init, map(Path, others)))
 
 
-def _copy_tower(folder: Path, init: str, towers: Sequence[Tower]) -> bool:
+def _copy_tower(folder: Path, init: str, towers: Sequence[TowerIdentity]) -> bool:
     """Like :func:`copy_siglip`, but only a SigLIP with the weights of one of ``towers``."""
-    places = _list_places(init, find_folders(towers))
-    return _copy_first(folder, (place for place in places if is_among(probe_tower(place), towers)))
+    places = _list_places(init, find_tower_folders(towers))
+    return _copy_first(folder, (place for place in places if is_tower_among(probe_tower(place), towers)))
 
 
 def _list_places(init: str, others: Iterable[Path]) -> list[Path]:
@@ -78,9 +84,9 @@ def siglip_remedy(folder: AnyPath) -> str:
     )
 
 
-def _tower_remedy(folder: Path, towers: Sequence[Tower]) -> str:
+def _describe_tower_remedy(folder: Path, towers: Sequence[TowerIdentity]) -> str:
     """Like :func:`siglip_remedy`, for a model that was trained with ``towers``, if these are known."""
-    if not towers or is_among(probe_tower(_HUB_ID), towers):
+    if not towers or is_tower_among(probe_tower(_HUB_ID), towers):
         return siglip_remedy(folder)
     return (
         f"{SIGLIP}/ is not included, because this machine has no whole copy of {describe_towers(towers)}. The code of "

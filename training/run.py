@@ -21,7 +21,7 @@ import torch.distributed as dist
 from faceloom.errors import UserError
 from faceloom.host._gpu_errors import is_gpu_full
 from faceloom.host._launchers import detect_launcher
-from faceloom.host._old_gpus import is_old
+from faceloom.host._old_gpus import is_old_gpu
 from faceloom.host.device import gpu_fault
 from faceloom.managing._lineage.recording import record_run
 from faceloom.shards.cache import shared_cache
@@ -29,33 +29,43 @@ from faceloom.shards.loader import resume
 from faceloom.storage._whole_files import file_names, remove_folder
 from faceloom.training import _rehearsal
 from faceloom.training._dividing import check_batch
-from faceloom.training._hosts.gpus import Card, find_tightest
+from faceloom.training._hosts.gpus import GpuSpec, find_limiting_gpu
 from faceloom.training._hosts.ranks import check_ranks
-from faceloom.training._left_out import LeftOut
-from faceloom.training._lora.base import base_digest, describe_mode, find_base, other_drawings_note
+from faceloom.training._left_out import LeftOutSamples
+from faceloom.training._lora.base import (
+    describe_drawing_mismatch,
+    describe_mode_problem,
+    find_base_model,
+    hash_base_model,
+)
 from faceloom.training._lora.layers import add_adapter, check_trainable
-from faceloom.training._saving import _SAVING_S, Saver, check_room, count_checkpoint_bytes
+from faceloom.training._saving import _SAVE_TIMEOUT_S, CheckpointSaver, check_disk_space, count_checkpoint_bytes
 from faceloom.training._stand_ins.preview import PREVIEW_NOTE
-from faceloom.training._steering.course import keep_begun_activations, keep_begun_weight, set_course
-from faceloom.training._steering.known import find_record
-from faceloom.training._steering.split import settle_split
-from faceloom.training._steering.state import StateWriter
-from faceloom.training._steering.status import LAUNCHER, suggest_export, suggest_resume
+from faceloom.training._steering.course import claim_run_folder, resolve_loss_weight, restore_activation_settings
+from faceloom.training._steering.known import find_run_record
+from faceloom.training._steering.split import resolve_run_split
+from faceloom.training._steering.state import RunStateWriter
+from faceloom.training._steering.status import LAUNCHER_KEY, suggest_export, suggest_resume
 from faceloom.training._steering.towers import check_towers
-from faceloom.training._validating.cadence import find_first_verdict, list_due_steps
-from faceloom.training._validating.guard import Guard
-from faceloom.training._validating.strangers import find_strangers
-from faceloom.training._validating.uses import describe_unused, list_taught
+from faceloom.training._validating.cadence import find_first_verdict_step, list_validation_steps
+from faceloom.training._validating.guard import ValidationGuard
+from faceloom.training._validating.strangers import pair_with_other_people
+from faceloom.training._validating.uses import describe_unused_inputs, list_trained_inputs
 from faceloom.training.batches._shuffled import ShuffledHeldOut
-from faceloom.training.batches._towers import record_towers
+from faceloom.training.batches._towers import serialise_towers
 from faceloom.training.batches.datasets import Batches, HeldOut, TrainingData
 from faceloom.training.batches.prepared import Prepared, Recipe
 from faceloom.training.checkpoint import INTERIM, Checkpoint, Checkpoints
 from faceloom.training.config import TrainConfig
 from faceloom.training.diffusion.schedule import NoiseSchedule
-from faceloom.training.estimates._fit import check_fit, settle_config
-from faceloom.training.estimates._keeping import Choice, choose_activations, release_memory, suggest_less
-from faceloom.training.estimates._on_cpus import warn_if_large
+from faceloom.training.estimates._fit import check_stages_fit, resolve_train_config
+from faceloom.training.estimates._keeping import (
+    ActivationChoice,
+    choose_activations,
+    release_memory,
+    suggest_memory_override,
+)
+from faceloom.training.estimates._on_cpus import warn_if_large_for_cpu
 from faceloom.training.estimates.flops import _count_model_flops, peak_flops
 from faceloom.training.job import Job
 from faceloom.training.metrics import CONTINUED, Metrics
@@ -65,7 +75,7 @@ from faceloom.training.networks.pretrained import fetch_pipeline
 from faceloom.training.overlap import _list_lineage_notes
 from faceloom.training.position import Position
 from faceloom.training.ranks._together import T as T  # a released name
-from faceloom.training.ranks._together import raise_together, run_on_all, run_on_first
+from faceloom.training.ranks._together import raise_on_all_ranks, run_on_all_ranks, run_on_rank_zero
 from faceloom.training.ranks.heartbeat import Heartbeat
 from faceloom.training.ranks.parallel import World, finish, start
 from faceloom.training.ranks.stop import Stop
@@ -97,17 +107,17 @@ def train(job: Job) -> bool:
     world = start(job.config.parallel)
     with ExitStack() as cleanup:
         cleanup.callback(finish)
-        state = StateWriter(job.out, leads=world.first)
+        state = RunStateWriter(job.out, leads=world.first)
         if job._launcher is None:  # on Ray, the driver knows whether a failure is final
             cleanup.enter_context(state.recording(job.resume))
         if world.device.type == "cpu" and job.config.model.init != "scratch" and (fault := gpu_fault()):
             raise UserError(f"{fault}; or, to train on CPUs anyway, set CUDA_VISIBLE_DEVICES=''")
         check_batch(job.config, world.world)  # before a rehearsal shortens it
         if world.device.type == "cpu" and world.rank == 0:
-            warn_if_large(job.config)
+            warn_if_large_for_cpu(job.config)
         if job.rehearsal:
-            job = _rehearsal.shortened(job, world.world)
-            run_on_first(world, partial(_rehearsal.clear, job.out))
+            job = _rehearsal.shorten_job(job, world.world)
+            run_on_rank_zero(world, partial(_rehearsal.clear_rehearsal, job.out))
         check_ranks(job, world, cleanup)
         run = _Run(_fit_to_gpus(job, world), world, state.record_failure)
         state.renew()  # a new run has its folder only now
@@ -119,33 +129,33 @@ class _Run:
 
     def __init__(self, job: Job, world: World, on_hang: Callable[[str], None]) -> None:
         self._on_hang = on_hang
-        self._split = split = run_on_first(world, partial(settle_split, job))
+        self._split = split = run_on_rank_zero(world, partial(resolve_run_split, job))
         self._job = job = replace(job, held_out=job.data[split.dataset]) if split else job
-        weight = run_on_first(world, partial(keep_begun_weight, job))
-        record = run_on_first(world, partial(find_record, job.out)) if job.resume else {}
-        parallel = keep_begun_activations(job.config.parallel, record)
+        weight = run_on_rank_zero(world, partial(resolve_loss_weight, job))
+        record = run_on_rank_zero(world, partial(find_run_record, job.out)) if job.resume else {}
+        parallel = restore_activation_settings(job.config.parallel, record)
         self._config = job.config.model_copy(update={"weight": weight, "parallel": parallel})
         self._world = world
         self._launcher = job._launcher or detect_launcher(world.world)
         # One rank decides, since a reviewer may drop a clip while the ranks start.
-        self._left_out = run_on_first(world, partial(LeftOut.from_job, job))
+        self._left_out = run_on_rank_zero(world, partial(LeftOutSamples.from_job, job))
         if drawn := split.drawn if split else None:
             self._left_out = replace(self._left_out, data=drawn.data, held_out=drawn.held_out)
-        self._begun = run_on_first(world, partial(_find_begun_order, job))
-        self._base = run_on_all(world, partial(find_base, job.config)) if job.config.lora.rank else None
+        self._begun = run_on_rank_zero(world, partial(_find_begun_order, job))
+        self._base = run_on_all_ranks(world, partial(find_base_model, job.config)) if job.config.lora.rank else None
         self._checkpoint_bytes: list[int] = []
-        data = run_on_all(world, self._check_stages)
-        is_same = run_on_first(world, lambda: data.plan.digest) == data.plan.digest
-        raise_together(world, None if is_same else _OTHER_SAMPLES)
+        data = run_on_all_ranks(world, self._check_stages)
+        is_same = run_on_rank_zero(world, lambda: data.plan.digest) == data.plan.digest
+        raise_on_all_ranks(world, None if is_same else _OTHER_SAMPLES)
         self._config = self._config.model_copy(update={"data": data.recipe.data})
         self._digest = data.plan.digest
         self._drawings = data.drawings
-        self._tokens = run_on_first(world, partial(check_towers, job))
-        self._course = run_on_first(world, lambda: set_course(job, self._build_record(), data.plan))
-        run_on_first(world, partial(record_run, job.out, job.data, is_new=job.rehearsal or not job.resume))
+        self._tokens = run_on_rank_zero(world, partial(check_towers, job))
+        self._course = run_on_rank_zero(world, lambda: claim_run_folder(job, self._build_record(), data.plan))
+        run_on_rank_zero(world, partial(record_run, job.out, job.data, is_new=job.rehearsal or not job.resume))
         self._split_notes = drawn.notes if drawn else ()
         if drawn and job.held_out and not job.rehearsal:
-            self._split_notes += run_on_first(world, partial(drawn.split.store, job.held_out, "train"))
+            self._split_notes += run_on_rank_zero(world, partial(drawn.split.store, job.held_out, "train"))
         copies = partial(shared_cache, job.config.data.cache, job.config.data.cache_mib)
         self._checkpoints = Checkpoints(job.out / CHECKPOINTS, job.config.checkpoint, copies)
         self._sharding_note = _describe_sharding(job.config, world)
@@ -165,7 +175,7 @@ class _Run:
         steps = sum(stage.steps for stage in config.stages)
         checkpoint = self._checkpoints.find_resumable() or self._course.start
         position = Position() if checkpoint is None else Position.of(checkpoint.facts)
-        check_room(self._checkpoints, config, self._checkpoint_bytes, position, world)
+        check_disk_space(self._checkpoints, config, self._checkpoint_bytes, position, world)
         metrics = Metrics(
             config.metrics,
             folder,
@@ -217,8 +227,8 @@ class _Run:
                     raise UserError(f"the checkpoint of step {position.step} is damaged; {self._describe_resume()}")
             if self._job.rehearsal:
                 dist.barrier()
-                run_on_first(world, partial(remove_folder, out / CHECKPOINTS))
-                metrics.say(_rehearsal.PASSED)
+                run_on_rank_zero(world, partial(remove_folder, out / CHECKPOINTS))
+                metrics.say(_rehearsal.REHEARSAL_PASSED_MESSAGE)
             elif checkpoint is not None:
                 metrics.say(f"next: {suggest_export(checkpoint.path, config.lora.rank > 0)}")
         return True
@@ -231,7 +241,7 @@ class _Run:
     def _describe_drawings(self) -> list[str | None]:
         drawings = {**self._drawings, "layout": self._config.data.layout}
         if self._base is not None:
-            return [other_drawings_note(self._base, drawings), describe_mode(drawings["mode"])]
+            return [describe_drawing_mismatch(self._base, drawings), describe_mode_problem(drawings["mode"])]
         return [drawings_note(drawings)] if self._config.codec.codec == "vae" else []
 
     def _take_stage(
@@ -251,9 +261,9 @@ class _Run:
         if checkpoint is not None:
             stage.load(self._checkpoints, checkpoint)
         validator = self._validator(stage, data, schedule, metrics, heartbeat)
-        validated = list_due_steps(config.validation, at, position.step - position.stage_step)
+        validated = list_validation_steps(config.validation, at, position.step - position.stage_step)
         reporter = Reporter(metrics, config.metrics.every, world, config.metrics.every_s)
-        saver = Saver(self._checkpoints, world, heartbeat, stop, waits=not self._job.rehearsal)
+        saver = CheckpointSaver(self._checkpoints, world, heartbeat, stop, waits=not self._job.rehearsal)
         with data.batches(config.batch.micro, world.rank, world.world, position.consumed) as batches:
             with reporter.paused():
                 if position.step == 0:
@@ -271,7 +281,7 @@ class _Run:
                 with reporter.paused():
                     due = position.stage_step == until or self._checkpoints.due(position.step)
                     if due or stopping or reporter.saving:
-                        heartbeat.beat(position.step, "uploading metrics", _SAVING_S)
+                        heartbeat.beat(position.step, "uploading metrics", _SAVE_TIMEOUT_S)
                         facts = {
                             **position.facts(),
                             "data": _data_state(data, position),
@@ -289,7 +299,7 @@ class _Run:
         return position, stopping
 
     @contextmanager
-    def _telling_remedy(self, number: int, choice: Choice | None) -> Iterator[None]:
+    def _telling_remedy(self, number: int, choice: ActivationChoice | None) -> Iterator[None]:
         """If the GPU runs out of memory in stage ``number``, raise :class:`UserError` with the command that needs less."""
         try:
             yield
@@ -298,7 +308,7 @@ class _Run:
                 raise
             where = f"{socket.gethostname()} (rank {self._world.rank})"
             told = f"the GPU of {where} ran out of memory in stage {self._config.stages[number].name}"
-            less = suggest_less(self._config, number, choice)
+            less = suggest_memory_override(self._config, number, choice)
             if less is None:
                 remedy = "it keeps no activations, so end other programs on the GPU, or use larger GPUs"
             elif self._job.rehearsal:
@@ -325,7 +335,7 @@ class _Run:
         data: TrainingData,
         schedule: Mapping[str, Any],
         metrics: Metrics,
-        choice: Choice | None,
+        choice: ActivationChoice | None,
     ) -> Stage:
         config = self._config
         world = self._world
@@ -349,15 +359,15 @@ class _Run:
             return lambda _: None
         config = self._config.validation
         root = self._job.held_out
-        guard = Guard(self._world, strict=self._job.rehearsal)
-        taught = list_taught(stage.config, stage.trained)
+        guard = ValidationGuard(self._world, strict=self._job.rehearsal)
+        taught = list_trained_inputs(stage.config, stage.trained)
         opened: tuple[Validation, dict[int, int]] | None = None
 
         def open_clips() -> tuple[Validation, dict[int, int]]:
             held_out = (ShuffledHeldOut if self._split else HeldOut)(root, data.recipe, self._left_out.held_out)
-            found = find_strangers(root, held_out, config.samples) if self._world.first else {}
+            found = pair_with_other_people(root, held_out, config.samples) if self._world.first else {}
             guard.sync_failures()
-            strangers = run_on_first(self._world, lambda: found)
+            strangers = run_on_rank_zero(self._world, lambda: found)
             if "face" in taught and not strangers:
                 metrics.say("note: the held-out data seems to show one person, so the use of face tokens is unchecked")
             return Validation(config, held_out, schedule, self._world, stage.dtype, self._job.out, guard), strangers
@@ -374,9 +384,9 @@ class _Run:
                 values = validation._measure_all(stage.model, position.step, strangers)
             release_memory(self._world.device)
             metrics.log_validation(position.step, values)
-            if position.stage_step >= find_first_verdict(stage.config) and not self._job.rehearsal:
+            if position.stage_step >= find_first_verdict_step(stage.config) and not self._job.rehearsal:
                 when = f"after {position.stage_step} of {stage.config.steps} steps of stage {stage.config.name}"
-                for sentence in describe_unused(values, taught, position.stage_step == stage.config.steps):
+                for sentence in describe_unused_inputs(values, taught, position.stage_step == stage.config.steps):
                     metrics.say(f"warning: {when}, {sentence}")
 
         return validate
@@ -428,13 +438,13 @@ class _Run:
         """The record that :func:`faceloom.training.run_folder.claim` takes."""
         job = self._job
         config = self._config
-        base = {} if self._base is None else {BASE: base_digest(self._base)}
+        base = {} if self._base is None else {BASE: hash_base_model(self._base)}
         return {
             "config": config.model_dump(mode="json"),
             "deciding": {**config.deciding, "samples": self._digest, **base},
             "drawings": self._drawings,
-            **record_towers(self._tokens.towers),
-            LAUNCHER: asdict(self._launcher),
+            **serialise_towers(self._tokens.towers),
+            LAUNCHER_KEY: asdict(self._launcher),
             "data": [str(root.absolute()) for root in job.data],
             "held_out": None if job.held_out is None else str(job.held_out.absolute()),
             **self._left_out.to_record(),
@@ -446,21 +456,21 @@ class _Run:
 def _fit_to_gpus(job: Job, world: World) -> Job:
     """``job`` in a precision that suits the GPUs of all ranks, once its stages are checked. A collective call."""
     found: list[Any] = [None] * world.world
-    dist.all_gather_object(found, _read_card(world.device))
-    card = find_tightest(found)
-    chosen = run_on_first(world, partial(settle_config, job, card))
+    dist.all_gather_object(found, _read_gpu_spec(world.device))
+    card = find_limiting_gpu(found)
+    chosen = run_on_rank_zero(world, partial(resolve_train_config, job, card))
     # Ranks may differ in other settings, such as the folder of their cache.
     codec = job.config.codec.model_copy(update={"dtype": chosen.codec.dtype})
     config = job.config.model_copy(update={"dtype": chosen.dtype, "codec": codec})
-    run_on_first(world, partial(check_fit, job, chosen, world.world, card))
+    run_on_rank_zero(world, partial(check_stages_fit, job, chosen, world.world, card))
     return replace(job, config=config)
 
 
-def _read_card(device: torch.device) -> Card | None:
+def _read_gpu_spec(device: torch.device) -> GpuSpec | None:
     if device.type != "cuda":
         return None
     properties = torch.cuda.get_device_properties(device)
-    return Card(properties.name, properties.total_memory, is_old(device))
+    return GpuSpec(properties.name, properties.total_memory, is_old_gpu(device))
 
 
 def _find_begun_order(job: Job) -> str | None:

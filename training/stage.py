@@ -21,7 +21,7 @@ from faceloom.training.ema import Ema
 from faceloom.training.networks.guider import PictureEncoder
 from faceloom.training.networks.model import PortraitModel
 from faceloom.training.optimizer import adamw, learning_rate, set_learning_rate
-from faceloom.training.ranks._activations.selective import Kept
+from faceloom.training.ranks._activations.selective import KeptActivations
 from faceloom.training.ranks.parallel import World, accumulation, clip_grad_norm, parallelize
 from faceloom.training.ranks.state import optimizer_state, parameter_name, trainable_state
 
@@ -61,7 +61,7 @@ class Stage:
         schedule: NoiseSchedule,
         encoder: PictureEncoder | None,
         world: World,
-        kept: Kept | None = None,
+        kept: KeptActivations | None = None,
     ) -> None:
         self.config = settings.stages[number]
         self.number = number

@@ -12,13 +12,13 @@ import torch.distributed as dist
 from torch import Tensor, nn
 
 from faceloom.errors import UserError
-from faceloom.shards._side_tables.derivatives import DRIVEN_BY
+from faceloom.shards._side_tables.derivatives import DRIVEN_BY_SEPARATOR
 from faceloom.storage._whole_files import make_folder
 from faceloom.storage.location import AnyPath, location
 from faceloom.training._validating.cadence import list_noisy_timesteps
-from faceloom.training._validating.guard import Guard
-from faceloom.training._validating.redrawing import Redrawer, mask_face_and_mouth
-from faceloom.training._validating.uses import INPUTS, compare_losses, summarise_ratios
+from faceloom.training._validating.guard import ValidationGuard
+from faceloom.training._validating.redrawing import LandmarkRedrawer, mask_face_and_mouth
+from faceloom.training._validating.uses import INPUTS, compute_ablation_losses, summarise_ratios
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.config import ValidationConfig
 from faceloom.training.diffusion.conditioning import Inputs, model_inputs
@@ -53,7 +53,7 @@ class Validation:
         world: World,
         dtype: torch.dtype,
         out: AnyPath,
-        _guard: Guard | None = None,
+        _guard: ValidationGuard | None = None,
     ) -> None:
         self._config = config
         self._held_out = held_out
@@ -63,7 +63,7 @@ class Validation:
         self._dtype = dtype
         self._out = location(out)
         self._frozen: dict[str, tuple[Tensor, Tensor]] = {}
-        self._guard = _guard or Guard(world, strict=True)
+        self._guard = _guard or ValidationGuard(world, strict=True)
         self._told: set[str] = set()
 
     def losses(self, model: nn.Module) -> dict[str, float]:
@@ -127,7 +127,7 @@ class Validation:
     def _measure_uses(self, model: nn.Module, strangers: Mapping[int, int]) -> dict[str, float]:
         """The ratios of :mod:`faceloom.training._validating.uses`. ``strangers`` pairs clips with clips of other people."""
         count = min(self._config.samples, len(self._held_out))
-        redrawer = Redrawer(self._held_out)
+        redrawer = LandmarkRedrawer(self._held_out)
         found = torch.zeros(count, len(INPUTS), 2, dtype=torch.float64, device=self._world.device)
         with _evaluating(model):
             for number, own in self._iter_rank_clips(count):
@@ -138,14 +138,14 @@ class Validation:
                 )
                 face = self._held_out.prepared([strangers[number]], 0).face_tokens if number in strangers else None
                 for timestep in list_noisy_timesteps(self._config):
-                    losses = compare_losses(model, self._build_inputs(number, timestep), frozen, face, masks)
+                    losses = compute_ablation_losses(model, self._build_inputs(number, timestep), frozen, face, masks)
                     if own:
                         found[number] += losses
         self._guard.sync_failures()
         dist.all_reduce(found)
         return summarise_ratios((found[..., 1] / found[..., 0]).cpu().numpy())
 
-    def _freeze(self, fields: Mapping[str, Any], redrawer: Redrawer) -> tuple[Tensor, Tensor] | None:
+    def _freeze(self, fields: Mapping[str, Any], redrawer: LandmarkRedrawer) -> tuple[Tensor, Tensor] | None:
         frozen = self._frozen.get(fields["__key__"])
         with self._doing_without("uses_head and uses_lips"):
             frozen = frozen or redrawer.draw_frozen_landmarks(fields)
@@ -190,8 +190,8 @@ class Validation:
                 if driver != number:
                     with self._doing_without("the video that another person drives"):
                         portrait, motion = map(self._held_out._read_landmarks, (number, driver))
-                        landmarks = Redrawer(self._held_out).retarget(portrait, motion).to(landmarks)
-                        name = portrait["__key__"] + DRIVEN_BY + motion["__key__"]
+                        landmarks = LandmarkRedrawer(self._held_out).retarget(portrait, motion).to(landmarks)
+                        name = portrait["__key__"] + DRIVEN_BY_SEPARATOR + motion["__key__"]
                 latents = sample(
                     model,
                     {**self._schedule_config, "_class_name": DDIM},

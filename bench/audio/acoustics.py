@@ -22,9 +22,9 @@ from scipy import fft
 
 from bench.fitting.refitting import add_source_option, choose_newest, store_version
 from faceloom.curation._audio.acoustics import measure_bandwidth_hz, measure_snr_db
-from faceloom.curation._audio.music import find_cues, read_weights, score_music
+from faceloom.curation._audio.music import compute_music_features, read_weights, score_music
 from faceloom.curation._audio.speech import SOUND_RATE
-from faceloom.managing._music import LEAST_MUSIC, MOST_IN_VOICE
+from faceloom.managing._music import MAX_REFERENCE_MUSIC_SCORE, MIN_MUSIC_SCORE
 
 RECORDED_PAIRS, SYNTHETIC_PAIRS, EPOCHS, BATCH = 5000, 1000, 30, 100
 _KINDS = "speech", "music", "noise"
@@ -135,7 +135,7 @@ def draw_examples(folder: Path, *, synthetic: bool) -> np.ndarray:
     """The cues of every other frame, ``[N, T, C]``. The odd examples have music."""
     mixer = Mixer(folder, 4, seed=int(synthetic))
     pairs = (mixer.draw_pair(synthetic=synthetic) for _ in range(SYNTHETIC_PAIRS if synthetic else RECORDED_PAIRS))
-    return np.stack([find_cues(each)[::2].copy() for pair in pairs for each in pair])
+    return np.stack([compute_music_features(each)[::2].copy() for pair in pairs for each in pair])
 
 
 def fit(cues: np.ndarray, file: Path) -> None:
@@ -170,7 +170,7 @@ def report(mixer: Mixer) -> None:
     print("| speech | clips | has music | no voice reference | snr_db: p10, p50, p90 | bandwidth below 4.5 kHz |")
     for name, rows in found.items():
         music, snr_db, hz = np.array(rows).T
-        counts = f"{len(rows)} | {sum(music > LEAST_MUSIC)} | {sum(music > MOST_IN_VOICE)}"
+        counts = f"{len(rows)} | {sum(music > MIN_MUSIC_SCORE)} | {sum(music > MAX_REFERENCE_MUSIC_SCORE)}"
         print(f"| {name} | {counts} | {np.percentile(snr_db, [10, 50, 90]).round()} | {sum(hz < 4500)} |")
 
 

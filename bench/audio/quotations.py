@@ -28,7 +28,7 @@ from pathlib import Path
 import numpy as np
 
 from faceloom.curation._audio.said import LEAST_CONFIDENCE, Transcript
-from faceloom.curation._audio.transcribing import Recording
+from faceloom.curation._audio.transcribing import LazyTranscriber
 from faceloom.curation.footage.containers import open_footage
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.measure._transcript import CPU_MODEL, Transcription
@@ -115,7 +115,7 @@ def main() -> None:
         audio = read_sound(str(file), start_s, length_s, False, SOUND_RATE, 1)
         if audio is None:
             parser.error(f"{file} has no audio")
-        said = Recording.from_audio(audio[0], 0.0, tools).transcribe(0, length_s)
+        said = LazyTranscriber.from_audio(audio[0], 0.0, tools).transcribe(0, length_s)
         clips += scored(file.parent.name, file.with_suffix(".txt").read_text("utf-8-sig"), said)
         seconds += length_s
     print(f"{len(files)} files, {seconds:.0f} s; words are quoted from a confidence of {LEAST_CONFIDENCE}\n")

@@ -52,17 +52,17 @@ from scipy.io import wavfile
 
 from bench.audio.speakers_small import shrunk
 from bench.audio.sync import Video, read
-from faceloom.building._recipe import Recipe
+from faceloom.building._recipe import BuildRecipe
 from faceloom.config import load
 from faceloom.curation._audio.lip_sync import LipSync
-from faceloom.curation._audio.roles import LISTENING_COLUMN, MOST_OVERLAP_S, OVERLAP_COLUMN, other_voice
+from faceloom.curation._audio.roles import LISTENING_COLUMN, MAX_OVERLAP_S, OVERLAP_COLUMN, describe_other_voice
 from faceloom.curation._audio.speech import FRAME_S, SPEECH, SPEECH_FILE, SpeechFinder
-from faceloom.curation._audio.turns import Turns
-from faceloom.curation._audio.voices import Lips
+from faceloom.curation._audio.turns import SpeakerTurns
+from faceloom.curation._audio.voices import LipTrack
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure._loading.own import Ready
-from faceloom.curation.measure._speaker import Speaker, judged
+from faceloom.curation.measure._loading.own import LoadedMeasure
+from faceloom.curation.measure._speaker import Speaker, summarise_voices
 from faceloom.curation.measure.sound import SoundTools
 from faceloom.curation.measure.view import SOUND_RATE, Shot, SourceWindow
 from faceloom.curation.rules.table import first_failure
@@ -81,7 +81,7 @@ TIMES_S = np.arange(LENGTH_S * FPS) / FPS
 class Mixture:
     """Two people's ``lips`` and the ``sound``. In each frame, who has the ``floor[2, T]`` and who is ``heard[2, T]``."""
 
-    lips: list[Lips]
+    lips: list[LipTrack]
     sound: np.ndarray
     floor: np.ndarray
     heard: np.ndarray
@@ -167,7 +167,7 @@ def mixtures(
                 rest = _looped(listeners[random.integers(len(listeners))], random.uniform(0, LENGTH_S))
                 rest += np.nanpercentile(video.lips, [5, 50, 5], axis=0).diagonal() - np.nanmedian(rest, axis=0)
                 shape = np.where(has_floor[:, None], shape, rest)
-            lips.append(Lips(TIMES_S + 0.4 * (kind == "offset"), shape, face_px))
+            lips.append(LipTrack(TIMES_S + 0.4 * (kind == "offset"), shape, face_px))
             at = (round(begin_s * SOUND_RATE) + np.arange(len(sound))) % len(video.sound)
             loudness = gain[np.arange(len(sound)) * FPS // SOUND_RATE]
             sound += video.sound[at] * loudness * 0.05 / video.sound.std()
@@ -198,21 +198,24 @@ def _looped(video: Video, begin_s: float) -> np.ndarray:
     return np.asarray(video.lips[nearest])
 
 
-def score(mixture: Mixture, seen: Sequence[Lips], finder: SpeechFinder) -> Counter[str]:
+def score(mixture: Mixture, seen: Sequence[LipTrack], finder: SpeechFinder) -> Counter[str]:
     """Count the windows of both people. ``seen`` has the lips of each as the other's windows see them, or nothing."""
     counts: Counter[str] = Counter()
     both = mixture.floor.all(axis=0)
     for own, other in ((0, 1), (1, 0)):
-        turns = Turns(mixture.lips[own], seen[other : other + 1], mixture.read, 0, LENGTH_S, finder, LipSync.read())
+        turns = SpeakerTurns(
+            mixture.lips[own], seen[other : other + 1], mixture.read, 0, LENGTH_S, finder, LipSync.read()
+        )
         for start_s in range(LENGTH_S - WINDOW_S + 1):
             frames = slice(start_s * FPS, (start_s + WINDOW_S) * FPS)
-            found = judged(turns.between(start_s, start_s + WINDOW_S))
+            found = summarise_voices(turns.between(start_s, start_s + WINDOW_S))
             heard_s = mixture.heard[:, frames].sum(axis=1) / FPS
             marked = (
-                other_voice({LISTENING_COLUMN: found["listening_s"], OVERLAP_COLUMN: found["overlap_s"]}) is not None
+                describe_other_voice({LISTENING_COLUMN: found["listening_s"], OVERLAP_COLUMN: found["overlap_s"]})
+                is not None
             )
             if both[frames].sum() >= 2 * FPS:
-                counts.update(overlaps=1, found=found["overlap_s"] > MOST_OVERLAP_S, marked=marked)
+                counts.update(overlaps=1, found=found["overlap_s"] > MAX_OVERLAP_S, marked=marked)
             if heard_s.min() > 0 or heard_s.max() < 1:
                 continue
             role = "speaking" if heard_s[own] else "listening"
@@ -226,12 +229,12 @@ def score(mixture: Mixture, seen: Sequence[Lips], finder: SpeechFinder) -> Count
 def passing(kind: str, made: Iterable[Mixture], finder: SpeechFinder) -> Iterator[tuple[bool, bool]]:
     """For each window in a person's own turn, whether it passes the rules of `build`, and the same by the whole shot."""
     with tempfile.TemporaryDirectory() as folder:
-        config, file = Recipe("ltx2").make_config(), Path(folder) / "sound.wav"
+        config, file = BuildRecipe("ltx2").make_config(), Path(folder) / "sound.wav"
         tools = SoundTools(finder, LipSync.read())
         by_turn, by_shot = (
-            Ready(config.sound.model_copy(update={"own_turns": each}).using(tools)) for each in (True, False)
+            LoadedMeasure(config.sound.model_copy(update={"own_turns": each}).using(tools)) for each in (True, False)
         )
-        speaker = Ready(Speaker().using(finder), "speaker_")
+        speaker = LoadedMeasure(Speaker().using(finder), "speaker_")
         probed: Any = SimpleNamespace(path=str(file), joined=False, has_audio=True)
         unused: Any = None  # there are no pictures, and the lips are known
         for mixture in made:

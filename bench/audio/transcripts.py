@@ -29,8 +29,8 @@ from typing import Any
 import numpy as np
 from scipy.signal import resample_poly
 
-from faceloom.curation._audio.said import Transcript, Word
-from faceloom.curation._audio.transcribing import Recording
+from faceloom.curation._audio.said import TimedWord, Transcript
+from faceloom.curation._audio.transcribing import LazyTranscriber
 from faceloom.curation.measure._transcript import CPU_MODEL, Transcription
 from faceloom.curation.measure.view import SOUND_RATE
 
@@ -105,7 +105,7 @@ def speak(text: str, voice: str = "en-us", seed: int = 0) -> Spoken:
             len(sentence): length_s
         }
         times_s = np.interp([*(word.start() for word in found), len(sentence)], [*known], [*known.values()]) + zero_s
-        words += [Word(f" {word[0]}", *times_s[i : i + 2].tolist()) for i, word in enumerate(found)]
+        words += [TimedWord(f" {word[0]}", *times_s[i : i + 2].tolist()) for i, word in enumerate(found)]
         pauses_s.append(zero_s + length_s + pause_s / 2)
         parts += [sound, np.zeros(round(pause_s * SOUND_RATE))]
     return Spoken(np.concatenate(parts).astype(np.float32), Transcript(voice[:2], tuple(words)), pauses_s)
@@ -150,7 +150,7 @@ def errors(true: str, found: str) -> int:
     return row[-1]
 
 
-def start_errors_s(true: Sequence[Word], found: Sequence[Word]) -> Iterator[float]:
+def start_errors_s(true: Sequence[TimedWord], found: Sequence[TimedWord]) -> Iterator[float]:
     """How much too late each word begins that was recognised."""
     a, b = (["".join(plain_words(word.text)) for word in words] for words in (true, found))
     for i, j, count in SequenceMatcher(None, a, b, autojunk=False).get_matching_blocks():
@@ -200,7 +200,8 @@ def main() -> None:
         measure = Transcription(model=model)
         tools, began = measure.load("cpu"), time.process_time()
         found = [
-            Recording.from_audio(each.audio, 0.0, tools).transcribe(0, len(each.audio) / SOUND_RATE) for each in spoken
+            LazyTranscriber.from_audio(each.audio, 0.0, tools).transcribe(0, len(each.audio) / SOUND_RATE)
+            for each in spoken
         ]
         cpu, pairs = (time.process_time() - began) / seconds, list(zip(spoken, found, strict=True))
         wrong = sum(errors(true.said.text, said.text) for true, said in pairs)
@@ -212,7 +213,7 @@ def main() -> None:
         off_ms = 1000 * np.abs([s for true, said in pairs for s in start_errors_s(true.said.words, said.words)])
         free = [all(not w.start_s < at < w.end_s for w in said.words) for true, said in pairs for at in true.pauses_s]
         invented = sum(
-            len(Recording.from_audio(audio, 0.0, tools).transcribe(0, _WITHOUT_S).words) for audio in without
+            len(LazyTranscriber.from_audio(audio, 0.0, tools).transcribe(0, _WITHOUT_S).words) for audio in without
         )
         print(
             f"| {model} | {wrong / words:.1%} | {in_clips / words:.1%} | {np.median(off_ms):.0f} ms, "

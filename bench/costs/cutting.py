@@ -41,7 +41,7 @@ from rich.table import Table
 from bench.costs.curation import ONE_THREAD, console
 from bench.costs.cutting_builds import Built, Delivered
 from bench.scaling.long_source import repeat, write_cycle
-from faceloom.curation.footage.mp4 import _CHEAP_TOOLS
+from faceloom.curation.footage.mp4 import _CHEAP_X264_PARAMS
 from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.host import machine
 
@@ -174,7 +174,7 @@ def _encoding(clip: Delivered, how: SampleVideoConfig) -> list[object]:
     (x, y, w, h), (width, height) = clip.crop_xywh, clip.size
     filters = f"fps={clip.fps},crop='min({w},iw)':'min({h},ih)':{max(x, 0)}:{max(y, 0)},scale={width}:{height}"
     x264 = "-c:v", "libx264", "-threads", 1, "-preset", how.preset, "-qp" if how.constant_qp else "-crf", how.crf
-    tools = ["-x264-params", _CHEAP_TOOLS[1:]] * how.constant_qp
+    tools = ["-x264-params", _CHEAP_X264_PARAMS[1:]] * how.constant_qp
     return ["-an", "-vf", filters, "-frames:v", clip.frames, *x264, *tools]
 
 

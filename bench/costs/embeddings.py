@@ -24,7 +24,7 @@ import pyarrow.parquet as pq
 
 from bench.costs.second_cut import run
 from faceloom.curation.character._dlib_resnet import DLIB_FILE, DlibResnet
-from faceloom.curation.character._face_chip import CHIP_POINTS, CHIP_SIDE, face_chip
+from faceloom.curation.character._face_chip import CHIP_POINTS, CHIP_SIDE, extract_face_chip
 from faceloom.curation.character._faces import CensusConfig, FaceFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, probe
@@ -68,7 +68,7 @@ def agrees_with_dlib(video: Path) -> bool:
     for picture, points in faces_in(video):
         five = [dlib.point(int(x), int(y)) for x, y in points[CHIP_POINTS]]
         chip = dlib.get_face_chip(picture, dlib.full_object_detection(dlib.rectangle(), five), CHIP_SIDE, 0.25)
-        own, expected = face_chip(picture, points), np.array(theirs.compute_face_descriptor(chip))
+        own, expected = extract_face_chip(picture, points), np.array(theirs.compute_face_descriptor(chip))
         assert own is not None
         apart = [float(np.linalg.norm(ours(each) - expected)) for each in (chip, own)]
         found.append([*apart, cv2.absdiff(own, chip).mean()])

@@ -33,7 +33,7 @@ import psutil
 from rich.console import Console
 from rich.table import Table
 
-from faceloom.cli.demo import FOOTAGE
+from faceloom.cli.demo import DEMO_BUILD_OVERRIDES
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.face_tokens._face_tokens import FaceConfig, fetch_encoder
 from faceloom.curation.manifest.adapters.table import DEMO
@@ -102,7 +102,7 @@ def commands(checkout: Path, manifest: Path) -> dict[str, list[str]]:
     if not (checkout / "faceloom/cli/build.py").exists():
         former = [f"--set={setting}" for setting in _FORMER_FOOTAGE]
         return {"curate, as in the demo": ["curate", "--manifest", str(manifest), "--config", "cpu", *former]}
-    settings = [f"--set={setting}" for setting in FOOTAGE]
+    settings = [f"--set={setting}" for setting in DEMO_BUILD_OVERRIDES]
     return {
         "build, as in the demo": ["build", str(manifest), "--config", "quick", *settings],
         "build --for musubi": ["build", str(manifest), "--for", "musubi"],

@@ -18,8 +18,8 @@ import av
 import cv2
 import numpy as np
 
-from faceloom.curation._analyse.combs import decombed
-from faceloom.curation.footage.fields import _finished, _graph
+from faceloom.curation._analyse.combs import detect_interlacing_around
+from faceloom.curation.footage.fields import _build_filter_graph, _drain_filter_graph
 from faceloom.curation.footage.video import FrameReader, Probe, VideoError, probe
 from tests.combs import find_parts, pair_fields, weave
 from tests.videos import write
@@ -33,16 +33,18 @@ def ask_idet(path: Path) -> np.ndarray:
     """Whether idet calls each frame interlaced, judged by itself."""
     with av.open(str(path)) as container:
         frames = [*container.decode(video=0)]
-    graph = _graph(frames[0], "idet")
+    graph = _build_filter_graph(frames[0], "idet")
     for frame in frames:
         graph.push(frame)
     graph.push(None)
-    return np.isin([each.metadata["lavfi.idet.single.current_frame"] for each in _finished(graph)], ["tff", "bff"])
+    return np.isin(
+        [each.metadata["lavfi.idet.single.current_frame"] for each in _drain_filter_graph(graph)], ["tff", "bff"]
+    )
 
 
 def count_changes(probed: Probe) -> Counter[str]:
     """The frames of a file by their letter."""
-    return Counter(_letters(decombed(probed, [0, len(probed.pts_s)])))
+    return Counter(_letters(detect_interlacing_around(probed, [0, len(probed.pts_s)])))
 
 
 def count_hits(probed: Probe, crf: int, bottom_first: bool) -> Counter[str]:

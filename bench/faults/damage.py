@@ -18,7 +18,7 @@ from tempfile import TemporaryDirectory
 import av
 import numpy as np
 
-from faceloom.curation.footage._soundtrack.hearing import Hearing, heard
+from faceloom.curation.footage._soundtrack.hearing import VoiceSource, read_voice_audio
 from faceloom.curation.footage.video import VideoError, probe
 from tests.damage import damage_at_random, play, salvage
 from tests.videos import add_audio
@@ -58,7 +58,9 @@ def encode(source: str, codec: str, folder: str) -> list[Path]:
 
 def measure_offset_ms(whole: Path, path: Path, end_s: float) -> float:
     """How far the last half second before ``end_s`` has moved in the audio, up to 250 ms. All of it is read."""
-    true, found = (heard(probe(str(each), salvage=True), Hearing(), 0, end_s, RATE, 1) for each in (whole, path))
+    true, found = (
+        read_voice_audio(probe(str(each), salvage=True), VoiceSource(), 0, end_s, RATE, 1) for each in (whole, path)
+    )
     assert true is not None
     assert found is not None
     last = found[0, -RATE // 2 :].clip(-1, 1)

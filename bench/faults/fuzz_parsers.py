@@ -13,7 +13,7 @@ from collections import Counter
 from pathlib import Path
 from unittest.mock import patch
 
-from faceloom.curation.footage._composite.finding import Found, find_playlists
+from faceloom.curation.footage._composite.finding import CompositeSource, find_playlists
 from faceloom.curation.footage._composite.sources import measure_length_s
 from faceloom.storage._archives.entries import ArchiveError
 from faceloom.storage._archives.index import read_index
@@ -117,6 +117,6 @@ def _read_archive(path: Path) -> bool:
 
 def _read_playlist(path: Path) -> bool:
     for found in find_playlists(path.parent, [path.name]):
-        if isinstance(found, Found):
+        if isinstance(found, CompositeSource):
             assert all((path.parent / key).resolve().is_relative_to(path.parent) for key in found.files)
     return measure_length_s(str(path)) is not None

@@ -58,7 +58,7 @@ from bench.filtering.robustness import compare_variants
 from faceloom import config
 from faceloom.audit.explain import source_text
 from faceloom.audit.reviews import read_reviews
-from faceloom.building._recipe import Recipe
+from faceloom.building._recipe import BuildRecipe
 from faceloom.curation.character._character import CharacterConfig
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.manifest.adapters.folder import entries
@@ -125,8 +125,8 @@ def settings_of(source: str | None, *, curate: bool) -> CurationConfig:
     """The config ``source`` on top of the defaults of ``curate``, or else of the recipe with all of its windows."""
     if curate:
         return with_measures(config.load(CurationConfig, source))
-    return Recipe(
-        config=source, overrides=[f"window.most={Recipe().make_config().window.most}", KEEP_REPLAYS]
+    return BuildRecipe(
+        config=source, overrides=[f"window.most={BuildRecipe().make_config().window.most}", KEEP_REPLAYS]
     ).make_config()
 
 

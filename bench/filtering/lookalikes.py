@@ -33,13 +33,13 @@ from bench.filtering.people import embed_photos, make_lanes, scores
 from bench.verdicts.labelling import OURS, read_makers
 from faceloom.curation.ledger import read_ledger
 from faceloom.managing._people.lanes import read_lanes
-from faceloom.managing._people.run import LIMITS, grouped
-from faceloom.managing._splitting.drawing import HELD, NEITHER, TRAINING, draw_sides
+from faceloom.managing._people.run import MAX_DISTANCE_BY_MODEL, cluster_lanes
+from faceloom.managing._splitting.drawing import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE, draw_sides
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards.plan import permutation
 from faceloom.weights.models import file_sha256
 
-_LIMIT = LIMITS["dlib"]
+_LIMIT = MAX_DISTANCE_BY_MODEL["dlib"]
 _MODES = {"not strict": False, "strict": True}
 _TONES = {"darkest tenth": (0, 0.1), "next four tenths": (0.1, 0.5), "lighter half": (0.5, 1)}
 _FALSE_MATCHES = 4e-6, 25e-6
@@ -75,7 +75,7 @@ def compare_makers(build: Path) -> None:
     sources, video = np.unique(lanes.rows["source_key"].to_pylist(), return_inverse=True)
     makers, traits = zip(*(labels[file_sha256(paths[source])] for source in sources), strict=True)
     for mode, strict in _MODES.items():
-        found = grouped(lanes, _LIMIT, strict=strict)[0]
+        found = cluster_lanes(lanes, _LIMIT, strict=strict)[0]
         sharing = np.bincount(video, find_shared(np.array(makers)[video], found)) > 0
         print(
             f"{mode}: {len(set(makers))} makers, {found.max() + 1} ids; videos that share one: {_tell_share(sharing)}"
@@ -91,7 +91,7 @@ def compare_photos(folders: Sequence[Path], work: Path, half: int | None) -> Non
         embeddings, truth, lightness = (each[truth % 2 == half] for each in (embeddings, truth // 2, lightness))
     rank = (np.bincount(truth, lightness) / np.bincount(truth)).argsort().argsort() / (truth.max() + 1)
     for mode, strict in _MODES.items():
-        found, _, may_be = grouped(make_lanes(embeddings), _LIMIT, strict=strict)
+        found, _, may_be = cluster_lanes(make_lanes(embeddings), _LIMIT, strict=strict)
         sharing = np.bincount(truth, find_shared(truth, found)) > 0
         print(f"{mode}: {_tell_recall(truth, found, may_be)}; people who share an id: {_tell_share(sharing)}")
         for tone, (low, high) in _TONES.items():
@@ -123,7 +123,7 @@ def run_trial(count: int) -> None:
     for rate in _FALSE_MATCHES:
         embeddings, is_typical = make_people(count, rate)
         for mode, strict in _MODES.items():
-            found, _, may_be = grouped(make_lanes(embeddings), _LIMIT, strict=strict)
+            found, _, may_be = cluster_lanes(make_lanes(embeddings), _LIMIT, strict=strict)
             lane, other, sizes = (
                 np.asarray(pc.list_parent_indices(may_be)),
                 np.asarray(may_be.values),
@@ -131,12 +131,12 @@ def run_trial(count: int) -> None:
             )
             doubts = np.unique(np.sort(np.column_stack([found[lane], other])), axis=0)
             side = draw_sides(sizes, doubts, permutation(len(sizes), "hold out", 0), _HELD_OUT)[found]
-            held, sharing = np.unique(truth[side == HELD]), np.bincount(truth, find_shared(truth, found)) > 0
+            held, sharing = np.unique(truth[side == HELD_OUT_SIDE]), np.bincount(truth, find_shared(truth, found)) > 0
             print(
                 f"{rate * 1e6:g} false matches in a million, {mode}: {_tell_recall(truth, found, may_be)}; "
                 f"share an id: {_tell_share(sharing)}; held out: {len(held):,}, {is_typical[held].mean():.1%} typical, "
-                f"{np.isin(held, truth[side == TRAINING]).sum()} also in training; "
-                f"on neither side: {np.mean(side == NEITHER):.1%}",
+                f"{np.isin(held, truth[side == TRAINING_SIDE]).sum()} also in training; "
+                f"on neither side: {np.mean(side == NO_SIDE):.1%}",
                 flush=True,
             )
 

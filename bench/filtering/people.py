@@ -39,8 +39,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.managing._people.lanes import LANES, Lanes, read_lanes
-from faceloom.managing._people.run import LIMITS, find_people, grouped, limit_of
+from faceloom.managing._people.lanes import LANES_SCHEMA, LaneEmbeddings, read_lanes
+from faceloom.managing._people.run import MAX_DISTANCE_BY_MODEL, cluster_lanes, find_people, get_max_distance
 from faceloom.shards._side_tables.analysis import write_analysis
 from faceloom.shards._side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, DatasetRecord, ManifestSummary, ledger_path
@@ -79,9 +79,9 @@ def footage(given: Path, work: Path, labels: Path) -> None:
     if dataset is None:
         subprocess.run([sys.executable, "-m", "faceloom", "build", given, "--out", work / "build"], check=True)
         dataset = work / "build" / "dataset"
-    lanes, default = read_lanes(dataset), limit_of(DatasetRecord.load(dataset).config)
+    lanes, default = read_lanes(dataset), get_max_distance(DatasetRecord.load(dataset).config)
     if not labels.exists():
-        _sheets(dataset, lanes, grouped(lanes, default)[0], work, labels)
+        _sheets(dataset, lanes, cluster_lanes(lanes, default)[0], work, labels)
         print(f"look at {work}/sheet-*.png, fill in {labels}, and run this again")
         return
     with labels.open(encoding="utf-8-sig", newline="") as file:
@@ -90,7 +90,7 @@ def footage(given: Path, work: Path, labels: Path) -> None:
     truth, labelled, kept = _numbers(names), names != "", lanes.rows["track"].is_valid().to_numpy()
     print(f"{labelled.sum()} of {len(names)} lanes have a label\nlimit | with samples | all lanes | sure lanes")
     for share, strict in ((1, False), *((share, True) for share in _SHARES)):
-        person, sure, may_be = grouped(lanes, share * default, strict=strict)
+        person, sure, may_be = cluster_lanes(lanes, share * default, strict=strict)
         sets = (labelled & each for each in (kept, labelled, sure.to_numpy(zero_copy_only=False)))
         mark = "*" * bool(share == 1) if strict else " without people.strict"
         print(f"{share * default:.3f}{mark}", *(_cell(truth[at], person[at]) for at in sets), sep=" | ")
@@ -106,7 +106,7 @@ def footage(given: Path, work: Path, labels: Path) -> None:
     print(f"lanes with samples, {shown[labelled].sum()} of all {labelled.sum()}")
 
 
-def _sheets(dataset: Path, lanes: Lanes, person: np.ndarray, work: Path, labels: Path) -> None:
+def _sheets(dataset: Path, lanes: LaneEmbeddings, person: np.ndarray, work: Path, labels: Path) -> None:
     """The best view of each lane, group by group, with its row in the table and its group."""
     from faceloom.curation.footage.video import FrameReader, probe
     from faceloom.curation.ledger import read_ledger
@@ -172,7 +172,7 @@ def embed_photos(folders: Sequence[Path], work: Path, each: int = _PHOTOS_EACH) 
     return embeddings, _numbers(names), lightness
 
 
-def make_lanes(embeddings: np.ndarray) -> Lanes:
+def make_lanes(embeddings: np.ndarray) -> LaneEmbeddings:
     """Good lanes with these ``embeddings[N, D]``, each in a source of its own."""
     count = len(embeddings)
     same = {
@@ -184,18 +184,18 @@ def make_lanes(embeddings: np.ndarray) -> Lanes:
         "turn_deg": 0.0,
         "aside": False,
     }
-    columns = {field.name: pa.repeat(pa.scalar(same.get(field.name), field.type), count) for field in LANES}
+    columns = {field.name: pa.repeat(pa.scalar(same.get(field.name), field.type), count) for field in LANES_SCHEMA}
     rows = pa.table(columns | dict.fromkeys(("lane_id", "source_key"), pa.array(np.arange(count)).cast(pa.string())))
-    return Lanes(rows, embeddings.astype(np.float16), np.zeros(0, np.int64), np.zeros((0, 0), np.float16))
+    return LaneEmbeddings(rows, embeddings.astype(np.float16), np.zeros(0, np.int64), np.zeros((0, 0), np.float16))
 
 
 def _of_photos(embeddings: np.ndarray, limit: float) -> np.ndarray:
-    return grouped(make_lanes(embeddings), limit, strict=True)[0]
+    return cluster_lanes(make_lanes(embeddings), limit, strict=True)[0]
 
 
 def photos(folders: Sequence[Path], work: Path) -> None:
     """Print the scores of a set of photos."""
-    (embeddings, truth, _), default = embed_photos(folders, work), LIMITS["dlib"]
+    (embeddings, truth, _), default = embed_photos(folders, work), MAX_DISTANCE_BY_MODEL["dlib"]
     for share in _SHARES:
         print(
             f"{share * default:.3f}{'*' * bool(share == 1)} | {_cell(truth, _of_photos(embeddings, share * default))}"

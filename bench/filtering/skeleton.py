@@ -23,7 +23,7 @@ import cv2
 import numpy as np
 
 from faceloom.curation.character._faces import CensusConfig, FaceFinder
-from faceloom.exports._cutting.poses import Poses
+from faceloom.exports._cutting.poses import PoseModels
 from faceloom.landmarks._skeleton import HEAD, NECK, POINTS
 from faceloom.landmarks.landmarker import Box, landmarker_file
 
@@ -41,7 +41,7 @@ def main() -> None:
     args = parser.parse_args()
     cv2.setNumThreads(1)
 
-    poses, faces = Poses(), FaceFinder(landmarker_file("bench.skeleton"), CensusConfig())
+    poses, faces = PoseModels(), FaceFinder(landmarker_file("bench.skeleton"), CensusConfig())
     rows: dict[str, list[list[float]]] = defaultdict(list)
     cpu_ms = []
     for video in args.videos:
@@ -73,7 +73,7 @@ def main() -> None:
 
 
 def follow(
-    poses: Poses, picture: np.ndarray, face: Box, shifts: np.ndarray, fps: float, noise: float
+    poses: PoseModels, picture: np.ndarray, face: Box, shifts: np.ndarray, fps: float, noise: float
 ) -> tuple[np.ndarray, np.ndarray, int, float]:
     """Follow ``picture``, moved right by ``shifts[T]`` px: raw points, final points, frames per look, and CPU seconds."""
     follower, grain, seconds = poses.start_tracking(fps), np.empty(picture.shape, np.int16), 0.0

@@ -31,7 +31,7 @@ from bench.training.expressions import read_people
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.motion._motion import measure_expression_strength
 from faceloom.landmarks.face_reader import FaceReader
-from faceloom.shards._selecting.traits import _EXPRESSIONS
+from faceloom.shards._selecting.traits import _EXPRESSION_BINS
 
 _FPS = 4
 
@@ -114,7 +114,7 @@ def _tell_wins(pairs: Sequence[tuple[float, float]]) -> str:
 
 
 def _tell_spread(values: Sequence[float]) -> str:
-    names, edges = _EXPRESSIONS
+    names, edges = _EXPRESSION_BINS
     classes = Counter(names[at] for at in np.searchsorted(edges, values, side="right"))
     low, median, high = np.percentile(values, [25, 50, 75])
     counts = ", ".join(f"{classes[name]} {name}" for name in names)

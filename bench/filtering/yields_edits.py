@@ -12,11 +12,11 @@ from scenedetect import AdaptiveDetector, ContentDetector, detect
 
 from bench.filtering.composites import KEEP_REPLAYS
 from bench.filtering.yields_programmes import Talker, frames_of, written
-from faceloom.building._recipe import Recipe
-from faceloom.curation._analyse.footage import Footage
-from faceloom.curation._analyse.lanes import Analyst
-from faceloom.curation._analyse.parts import parts_of
-from faceloom.curation._analyse.store import Store
+from faceloom.building._recipe import BuildRecipe
+from faceloom.curation._analyse.footage import SegmentReader
+from faceloom.curation._analyse.lanes import SegmentAnalyser
+from faceloom.curation._analyse.parts import split_into_segments
+from faceloom.curation._analyse.store import AnalysisStore
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation.config import CurationConfig
@@ -34,7 +34,7 @@ Edit = tuple[str, int, int]
 
 def edits_table(talkers: Sequence[Talker], folder: Path) -> Table:
     """The edits that are found, by kind, and the false cuts in the talkers' own footage. Videos are written to ``folder``."""
-    config = Recipe(
+    config = BuildRecipe(
         overrides=["character.silhouettes=false", "overlays.find=false", "window.min_frames=12", KEEP_REPLAYS]
     ).make_config()
     tools = FaceTools.load(model_path("face_landmarker", "bench.yields"), config)
@@ -74,8 +74,10 @@ def edits_table(talkers: Sequence[Talker], folder: Path) -> Table:
 def _boundaries_s(path: Path, tools: FaceTools, config: CurationConfig) -> list[float]:
     """The times that no window may span."""
     clip, clock = Clip("bench", "a", str(path)), StepClock()
-    (part,) = parts_of(clip, probe(clip.path), config.video)
-    analyst = Analyst(clip, Footage(part, Store(clip.clip_id), tools, config, clock), tools.canonical, config, clock)
+    (part,) = split_into_segments(clip, probe(clip.path), config.video)
+    analyst = SegmentAnalyser(
+        clip, SegmentReader(part, AnalysisStore(clip.clip_id), tools, config, clock), tools.canonical, config, clock
+    )
     found = set()
     for shot in analyst.analyse_shots():
         found.add(min(lane.frame_time_s(0) for lane in shot.lanes))

@@ -14,8 +14,8 @@ from bench.filtering import yields_people as people
 from bench.filtering.composites import KEEP_REPLAYS
 from bench.filtering.yields_programmes import Talker, written
 from bench.filtering.yields_scenes import Marked, Scene, covered, scene_of
-from faceloom.building._recipe import Recipe
-from faceloom.curation._analyse.store import Store
+from faceloom.building._recipe import BuildRecipe
+from faceloom.curation._analyse.store import AnalysisStore
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.clip import ClipPipeline
@@ -72,7 +72,7 @@ def faults_table(talkers: Sequence[Talker], folder: Path, kinds: Sequence[str], 
     Wide pictures are taken first, because they leave a crop a choice. There must be two talkers.
     """
     configs = {
-        name: Recipe("musubi", overrides=[KEEP_REPLAYS, *more]).make_config()
+        name: BuildRecipe("musubi", overrides=[KEEP_REPLAYS, *more]).make_config()
         for name, more in (("on", ()), ("off", CHECKS_OFF))
     }
     tools = FaceTools.load(model_path("face_landmarker", "bench.yields"), configs["on"])
@@ -109,7 +109,7 @@ def count_clips(
     frames, truth = zip(*marked, strict=True)
     clip, analysis = Clip("bench", "a", str(written(path, frames, fps))), None
     for name, config in configs.items():
-        store = Store(clip.clip_id, clip.path, analysis)
+        store = AnalysisStore(clip.clip_id, clip.path, analysis)
         selection = ClipPipeline(clip, tools, config, StepClock(), store).select_windows(probe(clip.path))
         analysis = store.to_tables()
         for each in selection.chosen:

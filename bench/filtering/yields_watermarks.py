@@ -12,11 +12,11 @@ from rich.table import Table
 from bench.filtering.composites import KEEP_REPLAYS
 from bench.filtering.yields_programmes import Talker
 from bench.filtering.yields_scenes import Layer, Scene, covered, scene_of
-from faceloom.building._recipe import Recipe
-from faceloom.curation._analyse.store import Store
+from faceloom.building._recipe import BuildRecipe
+from faceloom.curation._analyse.store import AnalysisStore
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
-from faceloom.curation._overlays.overlay_search import choose_views
+from faceloom.curation._overlays.overlay_search import choose_search_frames
 from faceloom.curation._overlays.text_networks import LineFinder
 from faceloom.curation._overlays.watermarks import WatermarkFinder
 from faceloom.curation._pipeline.clip import ClipPipeline
@@ -49,14 +49,14 @@ _OFF_CENTRE = 0.3  # in the same
 def tabulate_watermarks(talkers: Sequence[Talker], fonts: Sequence[Path], folder: Path) -> Table:
     """The verdicts on the marked videos, which are written to ``folder``, with each search and without one."""
     configs = {
-        name: Recipe("musubi", 33, overrides=[*_SETTINGS, *more]).make_config() for name, more in _SEARCHES.items()
+        name: BuildRecipe("musubi", 33, overrides=[*_SETTINGS, *more]).make_config() for name, more in _SEARCHES.items()
     }
     tools = FaceTools.load(model_path("face_landmarker", "bench.yields"), configs["today"])
 
     def judge(path: Path) -> list[str]:
         clip, analysis, verdicts = Clip("bench", "a", str(path)), None, []
         for config in configs.values():
-            store = Store(clip.clip_id, clip.path, analysis)
+            store = AnalysisStore(clip.clip_id, clip.path, analysis)
             selection = ClipPipeline(clip, tools, config, StepClock(), store).select_windows(probe(clip.path))
             analysis = store.to_tables()
             verdicts.append(selection.rejected.rule if selection.rejected else "kept")
@@ -87,7 +87,7 @@ def tabulate_false_alarms(videos: Sequence[Path], folder: Path) -> Table:
         times_s = probed.pts_s[probed.pts_s < probed.pts_s[0] + _CLEAN_S]
         even = np.s_[: probed.height // 2 * 2, : probed.width // 2 * 2]  # for x264
         frames = [np.ascontiguousarray(frame[even]) for frame in FrameReader(probed).frames(range(len(times_s)))]
-        at = choose_views(times_s)
+        at = choose_search_frames(times_s)
         encodings = {"as they are": [frames[each] for each in at]}
         faces = [[face.box for face in census(view)] for view in encodings["as they are"]]
         if not all(faces):

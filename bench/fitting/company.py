@@ -17,10 +17,10 @@ import scipy
 from PIL import Image
 
 from bench.fitting.refitting import add_source_option, store_version
-from faceloom.curation._overlays.patches import load_describer
+from faceloom.curation._overlays.patches import load_patch_encoder
 from faceloom.curation.character._character import CharacterConfig
 from faceloom.curation.character._silhouettes import SEGMENTATION_FILE, SilhouetteFinder
-from faceloom.curation.measure._company import Company, measure_share
+from faceloom.curation.measure._company import Company, measure_company_fraction
 
 _OUTLINES = "annotations/instances_*.json"
 _PX = 256
@@ -55,7 +55,7 @@ def read_photos(folder: Path) -> Iterator[tuple[np.ndarray, np.ndarray]]:
 
 def make_examples(coco: Path, talkers: Path) -> Iterator[Example]:
     """The talkers as they are, then pasted. The halves share neither a maker nor a photo."""
-    describe, segmenter, random = load_describer(), SilhouetteFinder(CharacterConfig()), np.random.default_rng(0)
+    describe, segmenter, random = load_patch_encoder(), SilhouetteFinder(CharacterConfig()), np.random.default_rng(0)
     halves: tuple[list[np.ndarray], ...] = ([], [])
     for number, maker in enumerate(sorted(talkers.iterdir())):
         for talker in map(_read, sorted(maker.iterdir())):
@@ -126,7 +126,9 @@ def main() -> None:
     without = [fit([each for each in examples if each.half != half]) for half in (0, 1)]
     limit = Company.model_fields["max_share"].default
     for kind in sorted({each.kind for each in examples}):
-        over = [measure_share(each.patches, without[each.half]) > limit for each in examples if each.kind == kind]
+        over = [
+            measure_company_fraction(each.patches, without[each.half]) > limit for each in examples if each.kind == kind
+        ]
         print(f"{kind}: {sum(over)} of {len(over)} rejected")
     if given.write:
         files, networks = _list_inputs(given.coco, given.talkers), [*Company.models, SEGMENTATION_FILE]

@@ -22,28 +22,28 @@ import cv2
 import numpy as np
 
 from bench.costs.cutting_builds import DRIVER, EXPORT, RAY, START, WORKERS, Built
-from faceloom.building._forecast.costs import BuildCosts, Costs
-from faceloom.building._forecast.operations import raft
-from faceloom.building._forecast.pixel_rate import pixel_rate
-from faceloom.building._forecast.work import feature_bytes
-from faceloom.building._hardware import GPU_FLOW
-from faceloom.building._prompts.storing import stand_ins
-from faceloom.building._prompts.view import View
+from faceloom.building._forecast.costs import BuildCosts, MeasuredCosts
+from faceloom.building._forecast.operations import count_raft_operations
+from faceloom.building._forecast.pixel_rate import read_pixel_rate
+from faceloom.building._forecast.work import estimate_feature_bytes
+from faceloom.building._hardware import GPU_FLOW_SETTINGS
+from faceloom.building._prompts.storing import make_fallback_captions
+from faceloom.building._prompts.view import ClipFormat
 from faceloom.config import load
 from faceloom.curation._cut.finish import sample_flow
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.flow._flow import FlowConfig, FlowEstimator
-from faceloom.curation.footage._length import local_length_s
+from faceloom.curation.footage._length import read_local_duration_s
 from faceloom.host import machine
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
-from faceloom.shards.schema import _TOKENS_FROM
+from faceloom.shards.schema import _TOKENS_FROM_KEY
 from faceloom.shards.video import decode_video
 from faceloom.weights.node_models import bring_to_node
 
 _HEAD = '''"""Measured costs and yields, as ``python -m bench.forecast`` prints them."""
 
-from faceloom.building._forecast.costs import BuildCosts, Costs
+from faceloom.building._forecast.costs import BuildCosts, MeasuredCosts
 '''
 _TIMED_SAMPLES = 8
 
@@ -54,7 +54,7 @@ class WithoutRaft(FlowEstimator):
     def __init__(self) -> None:
         import torch
 
-        self.config = FlowConfig.model_validate(GPU_FLOW | {"subtract_camera": True})
+        self.config = FlowConfig.model_validate(GPU_FLOW_SETTINGS | {"subtract_camera": True})
         self.device, self.dtype = torch.device("meta"), "fp32"
 
     def _run_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:
@@ -76,18 +76,18 @@ def main() -> None:
     print(f"{_HEAD}\nCOSTS = {_as_code(costs_of(dataset, wan))}")
 
 
-def costs_of(dataset: Built, wan: Built) -> Costs:
+def costs_of(dataset: Built, wan: Built) -> MeasuredCosts:
     """All entries."""
     metas, count = dataset.samples.values(), len(dataset.samples)
     width = round(mean(each.size[0] for each in dataset.delivered))
     frames = round(mean(each.frames for each in dataset.delivered))
     face_s, statistics_s = wan.steps.get("identity", 0.0) / len(wan.samples), _statistics_s(dataset)
     raft_s = _time_raft(dataset)
-    faces = sum(_TOKENS_FROM not in meta for meta in metas)
+    faces = sum(_TOKENS_FROM_KEY not in meta for meta in metas)
     gigapixels = sum(each.frames * each.size[0] * each.size[1] for each in wan.delivered) / 1e9
     processor = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
     minutes = min(sum(_lengths(built).values()) for built in (dataset, wan)) / 60
-    return Costs(
+    return MeasuredCosts(
         source=f"{minutes:.1f} min of footage" + (f", on {processor[1]}" if processor else ""),
         dataset=build_costs(dataset),
         for_trainer=build_costs(wan),
@@ -100,7 +100,8 @@ def costs_of(dataset: Built, wan: Built) -> Costs:
         siglip_s=(dataset.steps["identity"] - count * face_s) / faces,
         export_s=(wan.processes[EXPORT] + wan.steps.get("export", 0.0)) / gigapixels,
         export_bytes=_bytes(wan.out / "export") / gigapixels,
-        coarse_s=dataset.steps["flow"] / count - raft_s * raft(dataset.config.flow, width, frames).flop / 1e12,
+        coarse_s=dataset.steps["flow"] / count
+        - raft_s * count_raft_operations(dataset.config.flow, width, frames).flop / 1e12,
     )
 
 
@@ -108,7 +109,7 @@ def build_costs(built: Built) -> BuildCosts:
     """The entries that each kind of build has."""
     lengths, count, config = _lengths(built), len(built.samples), built.config
     seconds = sum(lengths.values())
-    gigapixels = sum(length * (pixel_rate(path) or 0.0) for path, length in lengths.items()) / 1e9
+    gigapixels = sum(length * (read_pixel_rate(path) or 0.0) for path, length in lengths.items()) / 1e9
     decoding_s, audio_s, sample_s, others_s = (
         sum(built.steps.get(step, 0.0) for step in steps)
         for steps in (("probe", "shots"), ("sound", "speaker"), ("crop", "encode"), ("flow", "identity", "export"))
@@ -124,13 +125,13 @@ def build_costs(built: Built) -> BuildCosts:
         sample_s=sample_s / count,
         closing_s=closing_s / count,
         fixed_s=built.processes.get(START, 0.0) / machine.cores() + built.processes[DRIVER] - closing_s,
-        sample_bytes=in_shards / count - feature_bytes(config),
+        sample_bytes=in_shards / count - estimate_feature_bytes(config),
         analysis_bytes=(_bytes(built.dataset) - in_shards) / seconds,
     )
 
 
 def _lengths(built: Built) -> dict[str, float]:
-    lengths = {clip.path: local_length_s(clip.path, 0.0) or 0.0 for clip in built.clips}
+    lengths = {clip.path: read_local_duration_s(clip.path, 0.0) or 0.0 for clip in built.clips}
     if unknown := [path for path, seconds in lengths.items() if not seconds]:
         raise SystemExit(f"error: {unknown[0]}, a video of {built.out}, cannot be read")
     return lengths
@@ -156,14 +157,14 @@ def _time_raft(built: Built) -> float:
     frames = decode_video(video)
     start = time.process_time()
     list(estimator.pairs(frames))
-    return (time.process_time() - start) / raft(config).flop * 1e12
+    return (time.process_time() - start) / count_raft_operations(config).flop * 1e12
 
 
 def _closing_s(built: Built) -> float:
     parts, taken_down = DatasetRecord.load(built.dataset).manifest.blocks, kept_out(built.dataset)
     start = time.process_time()
     for part in range(parts):
-        stand_ins(built.dataset, part, taken_down, View(), None, redescribe=True, forget=False)
+        make_fallback_captions(built.dataset, part, taken_down, ClipFormat(), None, redescribe=True, forget=False)
     return time.process_time() - start
 
 

@@ -21,17 +21,17 @@ from scipy.special import expit
 
 from bench.fitting.refitting import add_source_option, store_version
 from bench.verdicts.labelling import OURS, Video, read_makers
-from faceloom.building._recipe import Recipe
-from faceloom.curation._analyse.footage import Footage
-from faceloom.curation._analyse.lanes import Analyst
-from faceloom.curation._analyse.parts import parts_of
-from faceloom.curation._analyse.store import Store
+from faceloom.building._recipe import BuildRecipe
+from faceloom.curation._analyse.footage import SegmentReader
+from faceloom.curation._analyse.lanes import SegmentAnalyser
+from faceloom.curation._analyse.parts import split_into_segments
+from faceloom.curation._analyse.store import AnalysisStore
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._frames.changes import ChangeFinder
-from faceloom.curation._shots.edits import EditConfig, jump_scores
-from faceloom.curation._shots.jumps import LEAST_ODDS, describe_suspects, weigh
-from faceloom.curation._shots.steps import StepFinder
+from faceloom.curation._shots.edits import EditConfig, compute_jump_scores
+from faceloom.curation._shots.jumps import MIN_JUMP_LOG_ODDS, extract_jump_features, run_jump_model
+from faceloom.curation._shots.steps import FrameStepFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip
@@ -72,9 +72,11 @@ def read_take(path: Path, tools: FaceTools, config: CurationConfig) -> Take:
     """A video with the largest face that a build follows in each frame."""
     clip, clock, probed = Clip("bench", "a", str(path)), StepClock(), probe(str(path))
     size, pts_s = (probed.width, probed.height), probed.pts_s
-    footage = Footage(parts_of(clip, probed, config.video)[0], Store(clip.clip_id), tools, config, clock)
+    footage = SegmentReader(
+        split_into_segments(clip, probed, config.video)[0], AnalysisStore(clip.clip_id), tools, config, clock
+    )
     faces = np.full((len(pts_s), 4), np.nan)
-    for shot in Analyst(clip, footage, tools.canonical, config, clock).analyse_shots():
+    for shot in SegmentAnalyser(clip, footage, tools.canonical, config, clock).analyse_shots():
         for lane in sorted(shot.lanes, key=lambda lane: lane.statistics.get("face_height_px", 0)):
             if lane.followed is not None:
                 every = np.arange(lane.sampling.indices[0], lane.sampling.indices[-1] + 1)
@@ -117,7 +119,7 @@ def make_examples(take: Take, video: Video) -> Iterator[Example]:
 
 
 def fit(examples: Sequence[Example]) -> list[np.ndarray]:
-    """The weights for :func:`weigh`."""
+    """The weights for :func:`run_jump_model`."""
     raw = np.array([each.features for each in examples if each.features is not None])
     is_cut = np.array([each.is_cut for each in examples if each.features is not None])
     mean, spread = raw.mean(axis=0), raw.std(axis=0) + 1e-6
@@ -129,7 +131,7 @@ def fit(examples: Sequence[Example]) -> list[np.ndarray]:
 
     def measure_loss(flat: np.ndarray) -> tuple[float, np.ndarray]:
         first, bias, second, _ = weights = unpack(flat)
-        hidden, odds = np.tanh(features @ first + bias), weigh(features, weights)
+        hidden, odds = np.tanh(features @ first + bias), run_jump_model(features, weights)
         error = expit(odds) - is_cut
         inner = error[:, None] * second * (1 - hidden**2)
         slope = np.r_[(features.T @ inner).ravel(), inner.sum(axis=0), error @ hidden, error.sum()]
@@ -146,7 +148,7 @@ def print_report(by_maker: Sequence[Sequence[Example]]) -> None:
     for fold in range(_FOLDS):
         weights = fit([each for at, own in enumerate(by_maker) if at % _FOLDS != fold for each in own])
         for kind, score, features in (each for own in by_maker[fold::_FOLDS] for each in own):
-            is_cut = features is not None and bool(weigh(features, weights) > LEAST_ODDS)
+            is_cut = features is not None and bool(run_jump_model(features, weights) > MIN_JUMP_LOG_ODDS)
             found.setdefault(kind, []).append((score >= EditConfig().min_jump, is_cut))
     print("| | steps | cuts without `edits.recheck` | with it |\n|---|---|---|---|")
     for kind, rows in sorted(found.items()):
@@ -156,12 +158,12 @@ def print_report(by_maker: Sequence[Sequence[Example]]) -> None:
 
 def _describe(take: Take) -> tuple[np.ndarray, dict[int, np.ndarray]]:
     watcher = ChangeFinder(take.size)
-    finder = StepFinder(watcher)
+    finder = FrameStepFinder(watcher)
     for time_s, grey in zip(take.times_s, take.greys, strict=True):
         watcher.add(time_s, grey)
         finder.add(grey)
     changes = watcher.changes()
-    return jump_scores(changes, take.faces), describe_suspects(changes, finder.steps(), take.faces)
+    return compute_jump_scores(changes, take.faces), extract_jump_features(changes, finder.steps(), take.faces)
 
 
 def _disturb(greys: np.ndarray, kind: str, random: np.random.Generator) -> np.ndarray:
@@ -199,7 +201,9 @@ def main() -> None:
     parser.add_argument("--write", action="store_true", help="store the fit as a new version of the weights")
     add_source_option(parser)
     given = parser.parse_args()
-    config = Recipe(overrides=["character.silhouettes=false", "overlays.find=false", "edits.find=false"]).make_config()
+    config = BuildRecipe(
+        overrides=["character.silhouettes=false", "overlays.find=false", "edits.find=false"]
+    ).make_config()
     tools = FaceTools.load(model_path("face_landmarker", "bench.jump_cuts"), config)
     paths = {file_sha256(path): path for path in given.footage.rglob("*") if path.is_file()}
     used = [

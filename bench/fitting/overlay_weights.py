@@ -17,9 +17,9 @@ from scipy.special import expit
 from bench.fitting.refitting import add_source_option, store_version
 from bench.verdicts.labelling import OURS, Video, read_makers
 from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._overlays.laid_text import Cues, bound_line, measure_cues
+from faceloom.curation._overlays.laid_text import TextOverlayFeatures, bound_line, measure_text_features
 from faceloom.curation._overlays.text_networks import Line
-from faceloom.curation._overlays.views import POSSIBLE, SURE, Views
+from faceloom.curation._overlays.views import POSSIBLE_PROBABILITY, SURE_PROBABILITY, OverlaySearchFrames
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.model_files import _overlay_weights, census_weights
@@ -30,17 +30,20 @@ _RIDGE = 0.02
 
 
 def label_lines(
-    views: Views, lines: Sequence[Sequence[Line]], times_s: np.ndarray, video: Video
-) -> Iterator[tuple[bool, Cues]]:
+    views: OverlaySearchFrames, lines: Sequence[Sequence[Line]], times_s: np.ndarray, video: Video
+) -> Iterator[tuple[bool, TextOverlayFeatures]]:
     """Whether the middle of each line is in a labelled overlay, and its cues."""
     for at, present in enumerate(lines):
         shown = [each[2:] for each in video.overlays if each[0] - 0.2 <= times_s[at] <= each[1] + 0.2]
         for line in present:
             x, y = np.divide(bound_line(line).centre, views.greys[at].shape[::-1])
-            yield any(x0 <= x <= x1 and y0 <= y <= y1 for x0, y0, x1, y1 in shown), measure_cues(views, at, line)
+            yield (
+                any(x0 <= x <= x1 and y0 <= y <= y1 for x0, y0, x1, y1 in shown),
+                measure_text_features(views, at, line),
+            )
 
 
-def read_lines(path: Path, video: Video, tools: FaceTools) -> Iterator[tuple[bool, Cues]]:
+def read_lines(path: Path, video: Video, tools: FaceTools) -> Iterator[tuple[bool, TextOverlayFeatures]]:
     """The same for the first shots of a video that show a face."""
     search, probed = tools._overlays, probe(str(path))
     assert search is not None
@@ -53,12 +56,15 @@ def read_lines(path: Path, video: Video, tools: FaceTools) -> Iterator[tuple[boo
             yield from label_lines(views, search.find_lines(views), shot_s[start:], video)
 
 
-def print_fit(rows: Sequence[tuple[str, bool, Cues]]) -> dict[str, float]:
+def print_fit(rows: Sequence[tuple[str, bool, TextOverlayFeatures]]) -> dict[str, float]:
     """Print and return the weights for rows of maker, label and cues. Each maker is judged by a fit to the others."""
     makers, laid, cues = map(np.array, zip(*rows, strict=True))
     counts = Counter(row[:2] for row in rows)
     shares = np.array([1 / (10 + counts[row[:2]]) for row in rows])  # so that no maker prevails
-    inputs, ridge = np.column_stack([np.ones(len(rows)), cues]), np.diag([1e-6, *[_RIDGE] * len(Cues._fields)])
+    inputs, ridge = (
+        np.column_stack([np.ones(len(rows)), cues]),
+        np.diag([1e-6, *[_RIDGE] * len(TextOverlayFeatures._fields)]),
+    )
 
     def fit(counted: np.ndarray) -> np.ndarray:
         weights = np.zeros(len(ridge))
@@ -71,9 +77,9 @@ def print_fit(rows: Sequence[tuple[str, bool, Cues]]) -> dict[str, float]:
     unseen = np.zeros(len(rows))
     for maker in set(makers):
         unseen[makers == maker] = expit(inputs[makers == maker] @ fit(shares * (makers != maker)))
-    fitted = dict(zip(("bias", *Cues._fields), fit(shares).round(2).tolist(), strict=True))
+    fitted = dict(zip(("bias", *TextOverlayFeatures._fields), fit(shares).round(2).tolist(), strict=True))
     print(f"{fitted}\n{len(rows)} lines of {len(set(makers))} makers")
-    for limit in (SURE, POSSIBLE):
+    for limit in (SURE_PROBABILITY, POSSIBLE_PROBABILITY):
         found, wrong = (np.average(unseen >= limit, weights=shares * kind) for kind in (laid, ~laid))
         print(f"chance of {limit} or more: {found:.2f} of the overlays, {wrong:.2f} of the other lines")
     return fitted

@@ -18,7 +18,7 @@ from bench.fitting.patches_drawn import paste_overlays, paste_surround, wear
 from bench.fitting.refitting import add_source_option, store_version
 from bench.verdicts.labelling import OURS, Video, read_makers
 from faceloom.curation._overlays.bars import BarFinder
-from faceloom.curation._overlays.patches import GRID, load_describer, score_patches, weigh_patches
+from faceloom.curation._overlays.patches import PATCH_GRID_SIZE, compute_patch_logits, load_patch_encoder, score_patches
 from faceloom.curation._quality.covers import DINO_FILE
 from faceloom.curation.character._faces import CensusConfig, FaceFinder
 from faceloom.curation.footage.video import FrameReader, VideoError, probe
@@ -73,7 +73,11 @@ def read_crops(path: Path, maker: str, video: Video | None, finder: FaceFinder) 
 
 def make_examples(crops: Sequence[Crop]) -> Iterator[Example]:
     """Each crop as it is, and those without a real overlay also with pasted graphics."""
-    describe, random, empty = load_describer(), np.random.default_rng(0), np.zeros((GRID, GRID), np.float32)
+    describe, random, empty = (
+        load_patch_encoder(),
+        np.random.default_rng(0),
+        np.zeros((PATCH_GRID_SIZE, PATCH_GRID_SIZE), np.float32),
+    )
     for crop in crops:
         yield Example(crop, describe(crop.picture), np.dstack([empty, empty]))
         for _ in range(0 if crop.labelled.any() else _PASTED):
@@ -109,13 +113,15 @@ def print_test(examples: Sequence[Example]) -> None:
     for unseen in (makers[fold::_FOLDS] for fold in range(_FOLDS)):
         fitted = fit([each for each in examples if each.crop.maker not in unseen])
         real = (each for each in examples if each.crop.maker in unseen and not each.pasted.any())
-        rows += [(each.crop.labelled.sum(), score_patches(weigh_patches(each.patches, fitted)).max()) for each in real]
+        rows += [
+            (each.crop.labelled.sum(), score_patches(compute_patch_logits(each.patches, fitted)).max()) for each in real
+        ]
     areas, scores = np.transpose(rows)
     for kind, own in ("with an overlay", scores[areas >= 1]), ("clean", scores[areas == 0]):
         print(f"{len(own)} crops {kind}:", ", ".join(f"{(own > limit).sum()} over {limit}" for limit in range(7)))
 
 
-def _resize(picture: np.ndarray, size: Sequence[int] = (GRID, GRID)) -> np.ndarray:
+def _resize(picture: np.ndarray, size: Sequence[int] = (PATCH_GRID_SIZE, PATCH_GRID_SIZE)) -> np.ndarray:
     return np.asarray(cv2.resize(picture, size, interpolation=cv2.INTER_AREA))
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from bench.verdicts.labelling import OURS
 from faceloom.weights import models
-from faceloom.weights._own import ABOUT, About, WeightsConfig, list_versions, locate_weights
+from faceloom.weights._own import PROVENANCE_SUFFIX, WeightsConfig, WeightsProvenance, list_versions, locate_weights
 
 Sources = Sequence[Sequence[str]]
 """The values of ``--source``: a file or folder, its origin, and its licence."""
@@ -49,8 +49,8 @@ def store_version(
         inputs.append({"file": row.file, "sha256": row.sha256, "origin": f"model {row.name}", "licence": row.licence})
     version = max(list_versions(name), default=0) + 1
     write(path := locate_weights(name, version))
-    about = About(models.file_sha256(path), origins, licences, inputs)
-    locate_weights(name, version, ABOUT).write_text(json.dumps(asdict(about), indent=1) + "\n")
+    about = WeightsProvenance(models.file_sha256(path), origins, licences, inputs)
+    locate_weights(name, version, PROVENANCE_SUFFIX).write_text(json.dumps(asdict(about), indent=1) + "\n")
     print(f"wrote {path}\nlicences of its inputs: {licences}")
     print(f"try it with --set weights.{name}={version}; to give it to new builds, set that in configs/build.yaml")
     return version

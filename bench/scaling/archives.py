@@ -20,20 +20,20 @@ import pyarrow.parquet as pq
 
 from bench.faults.fuzz_parsers import pack_tar, pack_zip
 from faceloom.building._footage import list_footage
-from faceloom.building._neighbours.run import Neighbours
+from faceloom.building._neighbours.run import SidecarFiles
 from faceloom.curation.manifest._beside import BesideConfig
 from faceloom.curation.manifest._listing import ListingConfig
 from faceloom.curation.manifest._stamps import read_stamps
-from faceloom.curation.manifest._survey import surveying
+from faceloom.curation.manifest._survey import use_listing_cache
 from tests.s3 import BUCKET, Endpoint, Request, s3_endpoint
 
 
 def time_listing(footage: Path, manifest: Path) -> float:
     """The CPU seconds in which a build finds the videos, their captions and their stamps."""
     began_s, listing = time.process_time(), ListingConfig(all_shapes=True)
-    with surveying():
+    with use_listing_cache():
         list_footage(footage, manifest, (), listing)
-        Neighbours(footage, manifest, BesideConfig(captions=True, downloads=True), is_manifest=False, listing=listing)
+        SidecarFiles(footage, manifest, BesideConfig(captions=True, downloads=True), is_manifest=False, listing=listing)
         read_stamps(pq.read_table(manifest)["path"].to_pylist())
     return time.process_time() - began_s
 

@@ -15,11 +15,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.shards._format.ledger_columns import STRETCHES
-from faceloom.shards._selecting.choosing import choose
-from faceloom.shards._selecting.composition import composition
-from faceloom.shards._selecting.selection import selection_of
-from faceloom.shards._selecting.traits import Traits, read_traits
+from faceloom.shards._format.ledger_columns import STRETCHES_TYPE
+from faceloom.shards._selecting.choosing import choose_samples
+from faceloom.shards._selecting.composition import compute_composition
+from faceloom.shards._selecting.selection import parse_sample_quota
+from faceloom.shards._selecting.traits import SampleTraits, read_traits
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord, ManifestSummary, ledger_path
 
 _SECONDS = 49 / 12
@@ -39,7 +39,7 @@ def skewed_ledger(samples: int) -> pa.Table:
     number = np.arange(samples) - first
     start = number * _SECONDS
     known = {"sample": pa.array(ids), "t0_s": pa.array(start), "t1_s": pa.array(start + _SECONDS)}
-    fields = list(STRETCHES.value_type)
+    fields = list(STRETCHES_TYPE.value_type)
     stretches = pa.StructArray.from_arrays(
         [known.get(f.name, pa.nulls(samples, f.type)) for f in fields], fields=fields
     )
@@ -83,7 +83,7 @@ def _make(root: Path, samples: int) -> None:
     write(root, skewed_ledger(samples))
 
 
-def _spread(traits: Traits) -> str:
+def _spread(traits: SampleTraits) -> str:
     """For each category, how many equally common values would have the same entropy."""
     cells = []
     for name, category in traits.categories.items():
@@ -98,7 +98,7 @@ def main() -> None:
     parser.add_argument("--samples", type=int, default=1_000_000)
     samples = parser.parse_args().samples
 
-    def tell(what: str, since: float, traits: Traits) -> None:
+    def tell(what: str, since: float, traits: SampleTraits) -> None:
         mib = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
         print(f"{what}: {time.process_time() - since:.1f} CPU s, peak so far {mib:.0f} MiB")
         print(f"  {len(traits):,} samples, {traits.seconds.sum() / 3600:.1f} h; {_spread(traits)}")
@@ -109,14 +109,14 @@ def main() -> None:
             apart.submit(_make, root, samples).result()
         since = time.process_time()
         traits = read_traits(root, DatasetRecord.load(root))
-        composition(traits, 10)
+        compute_composition(traits, 10)
         tell("reading and shares", since, traits)
     hours = traits.seconds.sum() / 3600
     for options in ({"max_per_person": "10min"}, {"take": f"{hours / 10:.4g}h"}, {"take": f"{hours / 2:.4g}h"}):
-        selection = selection_of(options.get("max_per_person"), None, options.get("take"))
+        selection = parse_sample_quota(options.get("max_per_person"), None, options.get("take"))
         assert selection is not None
         since = time.process_time()
-        chosen = traits.take(choose(traits, selection))
+        chosen = traits.take(choose_samples(traits, selection))
         tell(str(selection), since, chosen)
         at_random = np.random.default_rng(0).choice(len(traits), len(chosen), replace=False)
         print(f"  as many at random: {_spread(traits.take(at_random))}")

@@ -17,9 +17,9 @@ import pyarrow.compute as pc
 
 import faceloom
 from faceloom._opening import loading, streaming  # noqa: F401 - imports are not timed
-from faceloom.shards._decisions.decisions import Decision, Place, Scope, append_decisions
-from faceloom.shards._decisions.places import SAMPLES
-from faceloom.shards._decisions.sample_places import PLACES, pack_ids
+from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision, Scope, append_decisions
+from faceloom.shards._decisions.places import SAMPLE_SPANS_SCHEMA
+from faceloom.shards._decisions.sample_places import SAMPLE_SPANS_TABLE, pack_ids
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._side_tables import people, worse_copies
 from faceloom.shards.dataset import DatasetRecord
@@ -59,12 +59,14 @@ def _make_up(root: Path, blocks: int, size: int) -> None:
     sources = pa.array([_name(row // 3) for row in range(count)])
     faces = pa.ListArray.from_arrays(np.arange(count + 1) * 4, random.random(4 * count, np.float32))
     where = [pa.repeat("set", count), sources, rows % 3 * 4.0, rows % 3 * 4.0 + 4, faces]
-    samples = pa.table([ids, 1 + rows // size, ids.take(rows - (rows % 3 == 2)), *where], schema=SAMPLES)
+    samples = pa.table([ids, 1 + rows // size, ids.take(rows - (rows % 3 == 2)), *where], schema=SAMPLE_SPANS_SCHEMA)
     shards = (first, *(first.model_copy(update={"part": 1 + part, "samples": size}) for part in range(blocks)))
     manifest = record.manifest.of(record.manifest.sha256, len(shards), 1)
     record.model_copy(update={"shards": shards, "ledger": record.ledger * len(shards), "manifest": manifest}).save(root)
     packed = pack_ids(samples)
-    Catalogue(root).update([replace(PLACES, make=lambda _, part, __: packed[max(part - 1, 0) * size : part * size])])
+    Catalogue(root).update(
+        [replace(SAMPLE_SPANS_TABLE, make=lambda _, part, __: packed[max(part - 1, 0) * size : part * size])]
+    )
 
     lanes = samples.filter(rows % 3 < 2)
     person = np.where(np.arange(len(lanes)) % 10, np.arange(len(lanes)) // 20, 0)
@@ -88,8 +90,8 @@ def _name(source: int) -> str:
     return f"channel-{source // 100:05d}/talk-{source:07d}.mp4"
 
 
-def _drop(of: Scope, source: int) -> Decision:
-    return Decision(action="drop", of=of, places=(Place(dataset="set", source=_name(source), t0_s=0, t1_s=4),))
+def _drop(of: Scope, source: int) -> ReviewDecision:
+    return ReviewDecision(action="drop", of=of, places=(FaceSpan(dataset="set", source=_name(source), t0_s=0, t1_s=4),))
 
 
 if __name__ == "__main__":

@@ -27,8 +27,8 @@ from rich.console import Console
 
 from faceloom._arrow.changed_columns import with_columns
 from faceloom.building import _setup
-from faceloom.building._curating import _keep_listing
-from faceloom.building._request import Request
+from faceloom.building._curating import _store_listing
+from faceloom.building._request import BuildRequest
 from faceloom.building._sources.relisting import Relisting
 from faceloom.curation._planning import pieces
 from faceloom.curation.manifest.clips import Clip, record_batches
@@ -69,8 +69,8 @@ def serve(videos: int, suffixes: Sequence[str]) -> None:
 
 def plan_build(out: Path, *, decides: bool) -> None:
     """Take the steps, and print a line for each."""
-    request = Request(location(f"s3://{BUCKET}/talks"), out, overrides=["face.encoder=none"], address="local")
-    setup, times_s = _setup.Setup(request, Console(quiet=True)), [time.process_time()]
+    request = BuildRequest(location(f"s3://{BUCKET}/talks"), out, overrides=["face.encoder=none"], address="local")
+    setup, times_s = _setup.BuildSetup(request, Console(quiet=True)), [time.process_time()]
 
     def end(step: str) -> None:
         times_s.append(time.process_time())
@@ -89,7 +89,7 @@ def plan_build(out: Path, *, decides: bool) -> None:
         plan = take(setup.prepare_plan, setup.config, manifest)
         relisting = take(Relisting, request, plan, setup.sources.seen)
         plan, _ = take(setup.fit_plan, manifest, plan)
-        take(_keep_listing, setup, plan, relisting.seen)
+        take(_store_listing, setup, plan, relisting.seen)
         print(f"before curation: {times_s[-1] - times_s[0]:.2f} s")
         take(plan._clip_seconds_by_block)
         end(f"{sum(1 for _ in plan.blocks())} blocks")
@@ -120,7 +120,7 @@ def main() -> None:
     given = parser.parse_args()
     serve(given.videos, [".mp4", ".txt"] if given.captions else [".mp4"])
     connect("local")
-    _setup.Setup._join_running_cluster = lambda _: 1024.0
+    _setup.BuildSetup._join_running_cluster = lambda _: 1024.0
     pieces.LengthReader = MadeUpLengths
     with TemporaryDirectory() as folder:
         plan_build(given.out or Path(folder, "out"), decides=given.out is not None)

@@ -37,7 +37,7 @@ from faceloom.exports.outcomes import SCHEMA, fragment_path
 from faceloom.exports.plan import RECORD, ExportRecord
 from faceloom.exports.targets import CAPTION
 from faceloom.managing.captions.store import Caption, write_captions
-from faceloom.shards._decisions.places import fragments
+from faceloom.shards._decisions.places import iter_ledger_fragments
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import write_table
 from tests import fetched, videos
@@ -100,7 +100,7 @@ def _write(build: Path, samples: int, fragment_rows: int) -> None:
     (export / "videos").mkdir(parents=True)
     frames = [cv2.resize(frame, (832, 480)) for frame in fetched.frames("demo/woman.mp4")[:81]]
     video, count = videos.write(build / "clip.mp4", frames, rate=16, sound=videos.clicks(81 / 16, [1])), 0
-    for part, fragment in fragments(dataset, ["clip_id", "source_key", "outcome"]):
+    for part, fragment in iter_ledger_fragments(dataset, ["clip_id", "source_key", "outcome"]):
         rows = fragment.filter(pc.equal(fragment["outcome"], "kept")).to_pylist()
         for row in rows:
             row |= {"outcome": "exported", "caption": f"A close-up of person {row['clip_id']}, who talks and smiles."}

@@ -35,18 +35,23 @@ from werkzeug.utils import send_file
 
 from bench.scaling.ledgers import _renamed, _with_renamed_samples
 from faceloom._arrow.changed_columns import with_columns
-from faceloom.building._overview.doubt import statistics_of
+from faceloom.building._overview.doubt import get_rule_statistics
 from faceloom.building._overview.run import update_overview
 from faceloom.curation.config import recorded_config
 from faceloom.exports import outcomes
 from faceloom.exports.plan import RECORD, ExportRecord
 from faceloom.exports.targets import CAPTION
 from faceloom.managing._people.run import find_people
-from faceloom.shards._decisions.decisions import Decision, write_decisions
-from faceloom.shards._decisions.places import anchors, place_of, read_samples, samples_in
-from faceloom.shards._decisions.sample_places import EXTRACTS
+from faceloom.shards._decisions.decisions import ReviewDecision, write_decisions
+from faceloom.shards._decisions.places import (
+    choose_anchor_spans,
+    extract_sample_spans,
+    get_face_span,
+    read_sample_spans,
+)
+from faceloom.shards._decisions.sample_places import READER_CATALOGUE_TABLES
 from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._format.inventory import expect_files
+from faceloom.shards._format.inventory import add_to_inventory
 from faceloom.shards._side_tables import captions, people, worse_copies
 from faceloom.shards.dataset import DatasetRecord, LayerFile, ManifestSummary, ledger_path, tar_path
 from tests.browser import READY, chromium
@@ -73,7 +78,7 @@ def main() -> None:
             if build.exists() and any(build.iterdir()):
                 parser.error(f"{build} is not empty")
             write(build, asked.blocks, asked.samples)
-        Catalogue(dataset).update([*EXTRACTS, captions.CAPTIONS])
+        Catalogue(dataset).update([*READER_CATALOGUE_TABLES, captions.CAPTIONS])
         update_overview(dataset)
         shards = DatasetRecord.load(dataset).shards
         found: dict[str, float] = {"blocks": len(shards), "samples": sum(each.samples for each in shards)}
@@ -87,7 +92,7 @@ def write(build: Path, blocks: int, samples: int) -> None:
     dataset, export, each = build / "dataset", build / "export", samples // blocks
     model = as_built(max(1000, 4 * each), clips_per_source=1)
     model = model[: np.flatnonzero(np.asarray(model["outcome"]) == "kept")[each]].combine_chunks()
-    sorted_by = sorted(statistics_of(recorded_config(_CONFIG)).intersection(model.column_names))
+    sorted_by = sorted(get_rule_statistics(recorded_config(_CONFIG)).intersection(model.column_names))
     unread = [field.name for field in model.schema if field.type == pa.float64() and field.name not in sorted_by]
     model = with_columns(model, **{name: pa.repeat(1.0, len(model)) for name in unread if name not in ("t0_s", "t1_s")})
     rng, checksums, lanes, firsts = np.random.default_rng(0), [], [], []
@@ -106,7 +111,7 @@ def write(build: Path, blocks: int, samples: int) -> None:
         }
         rows = pa.table([changed.get(name, model[name]) for name in model.column_names], model.schema)
         checksums.append(hashlib.sha256(_save(ledger_path(dataset, part), rows).read_bytes()).hexdigest())
-        kept = samples_in(rows, part)
+        kept = extract_sample_spans(rows, part)
         texts = pc.binary_join_element_wise("A close-up of person", kept["clip_id"], "who talks and smiles.", " ")
         _save(
             dataset / captions.captions_file(part), _fill(captions.SCHEMA, kept, caption=texts, caption_from="measured")
@@ -133,7 +138,7 @@ def write(build: Path, blocks: int, samples: int) -> None:
         ledger=tuple(checksums),
     )
     record.save(dataset)
-    expect_files(dataset, map(captions.captions_file, range(blocks)))
+    add_to_inventory(dataset, map(captions.captions_file, range(blocks)))
     seen = pa.concat_tables(lanes).combine_chunks()
     who = pa.array(rng.integers(0, 2 + samples // _PERSON_SAMPLES, len(seen))).cast(pa.string())
     seen = _fill(people.SCHEMA, seen, lane_id=seen["track"], lane=0, person=who, sure=True, may_be=[], chosen=True)
@@ -144,10 +149,12 @@ def write(build: Path, blocks: int, samples: int) -> None:
     ]
     worse_copies.write_copies(dataset, pa.Table.from_pylist(copies, worse_copies.SCHEMA))
     drops = [
-        Decision(action="drop", of="clip", places=(place_of(row, row["clip_id"]),))
+        ReviewDecision(action="drop", of="clip", places=(get_face_span(row, row["clip_id"]),))
         for row, _ in firsts[:: -(-blocks // _DROPS)]
     ]
-    write_decisions(dataset, [*drops, Decision(action="drop", of="person", places=anchors(seen[-1:]))])
+    write_decisions(
+        dataset, [*drops, ReviewDecision(action="drop", of="person", places=choose_anchor_spans(seen[-1:]))]
+    )
     find_people(dataset)
     ExportRecord(dataset=record.checksum, trainer="musubi", frames=81, caption=CAPTION, complete=True).write(
         export / RECORD
@@ -176,7 +183,7 @@ def _explain(build: Path) -> dict[str, float]:
         return list(send_file(file, request.environ)(request.environ, start)) if file.is_file() else None
 
     dataset, found = build / "dataset", dict[str, float]()
-    first, last = (read_samples(dataset, [part]) for part in (0, len(DatasetRecord.load(dataset).ledger) - 1))
+    first, last = (read_sample_spans(dataset, [part]) for part in (0, len(DatasetRecord.load(dataset).ledger) - 1))
     names = {"copy": last["clip_id"][1], "id": first["clip_id"][0], "source": last["source_key"][-1]}
     with s3_endpoint() as s3, s3.fault(f"^(GET|HEAD) /{BUCKET}/build/", from_disk):
         for kind, name in names.items():

@@ -34,10 +34,10 @@ from rich.console import Console
 from bench.scaling.scale_meter import Meter
 from bench.scaling.scale_workers import SECONDS, StandIn, analyse, decide_block, search_without_pixels
 from faceloom.building._finishing import update
-from faceloom.building._request import Request
-from faceloom.building._run import Build
-from faceloom.building._steps import Step, StepDisplay
-from faceloom.building._stills.option import MOST_OF_ONE
+from faceloom.building._request import BuildRequest
+from faceloom.building._run import BuildRunner
+from faceloom.building._steps import BuildStep, StepDisplay
+from faceloom.building._stills.option import MAX_STILLS_PER_PERSON
 from faceloom.building._stills.run import update_stills
 from faceloom.curation import run
 from faceloom.curation._card import card
@@ -46,7 +46,7 @@ from faceloom.curation._planning.lengths import LengthReader
 from faceloom.managing._people import index
 from faceloom.managing._people import run as sorting
 from faceloom.managing._stills import runner as stills
-from faceloom.managing._stills.needs import Cast
+from faceloom.managing._stills.needs import StillsPlanner
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._decisions import decisions, places
 from faceloom.shards._format import aside
@@ -73,7 +73,7 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, default=0)
     parser.add_argument("--block-videos", type=int, help="as in the blocks of a much larger build")
     given = parser.parse_args()
-    request = Request(given.folder / "talks", given.folder / "out", overrides=_SETTINGS, stills=given.stills)
+    request = BuildRequest(given.folder / "talks", given.folder / "out", overrides=_SETTINGS, stills=given.stills)
     if given.target:
         request = replace(request, target=given.target, frames=49, size="256x256")
     if given.block_videos:
@@ -92,7 +92,7 @@ def main() -> None:
         stills._run_task = search_without_pixels
         if given.by_block:
             run.Runner._process_blocks = lambda runner: _run_by_block(runner, worker)
-            aside._MOST_BYTES, sorting.run_aside, card.run_aside = 0, _time_aside, _time_aside
+            aside._MAX_DRIVER_BYTES, sorting.offload_if_large, card.offload_if_large = 0, _time_aside, _time_aside
             if given.target and not given.stills:
                 update.update_stills = _only_cast
             LengthReader.lengths = lambda _, clips: [float(SECONDS)] * len(clips)
@@ -125,16 +125,19 @@ def _run_by_block(runner: run.Runner, worker: type[StandIn]) -> None:
 
 def _time_aside(work: Callable[[Path], Any], *arguments: Any) -> Any:
     def timed(root: Path) -> tuple[Any, float]:
-        start_s, index._IN_TASK = time.process_time(), 8192  # or a small build would link its cells without tasks
+        start_s, index._POINTS_PER_TASK = (
+            time.process_time(),
+            8192,
+        )  # or a small build would link its cells without tasks
         return work(root), time.process_time() - start_s
 
-    result, seconds = aside.run_aside(timed, *arguments)
+    result, seconds = aside.offload_if_large(timed, *arguments)
     _aside_s.append(seconds)
     return result
 
 
 def _only_cast(dataset: Path, *arguments: Any) -> Any:
-    Cast(dataset, MOST_OF_ONE)
+    StillsPlanner(dataset, MAX_STILLS_PER_PERSON)
     return update_stills(dataset, *arguments)
 
 
@@ -152,11 +155,11 @@ def _write_videos(folder: Path, count: int) -> None:
         path.write_bytes(video.getvalue() + b"\0\0\0\x10free" + number.to_bytes(8))
 
 
-def _build(request: Request, meter: Meter) -> dict[str, object]:
+def _build(request: BuildRequest, meter: Meter) -> dict[str, object]:
     announce, decide = StepDisplay.announce, run.Runner._process_blocks
 
-    def announce_step(display: StepDisplay, step: Step) -> None:
-        meter.begin("plan" if step is Step.CURATE else step.name.lower())
+    def announce_step(display: StepDisplay, step: BuildStep) -> None:
+        meter.begin("plan" if step is BuildStep.CURATE else step.name.lower())
         announce(display, step)
 
     def decide_blocks(runner: run.Runner) -> None:
@@ -166,7 +169,7 @@ def _build(request: Request, meter: Meter) -> dict[str, object]:
 
     StepDisplay.announce, run.Runner._process_blocks = announce_step, decide_blocks
     with request.out.with_name("output.txt").open("a") as output:
-        result = Build(request, Console(file=output)).run()
+        result = BuildRunner(request, Console(file=output)).run()
     meter.begin("")
     return {
         "samples": result.samples,
@@ -180,9 +183,15 @@ def _build(request: Request, meter: Meter) -> dict[str, object]:
 
 
 def _drop(root: Path) -> int:
-    clips = [(places.place_of(row, row["clip_id"]),) for row in places.read_samples(root, [1]).to_pylist()[:10]]
-    made = [decisions.Decision(action="drop", of="clip", places=each) for each in clips]
-    made.append(decisions.Decision(action="drop", of="person", places=places.anchors(people.read_people(root)[:1])))
+    clips = [
+        (places.get_face_span(row, row["clip_id"]),) for row in places.read_sample_spans(root, [1]).to_pylist()[:10]
+    ]
+    made = [decisions.ReviewDecision(action="drop", of="clip", places=each) for each in clips]
+    made.append(
+        decisions.ReviewDecision(
+            action="drop", of="person", places=places.choose_anchor_spans(people.read_people(root)[:1])
+        )
+    )
     decisions.write_decisions(root, made)
     return len(made)
 

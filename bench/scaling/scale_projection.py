@@ -6,12 +6,12 @@ from typing import Any
 from unittest.mock import patch
 
 from faceloom.building._forecast import overhead
-from faceloom.building._forecast.footage import Footage
-from faceloom.building._forecast.machines import described, gpu_of
-from faceloom.building._forecast.measured import COSTS
-from faceloom.building._forecast.pace import pace_of
-from faceloom.building._forecast.work import PIXELS_OF_720P, curation_work, with_export
-from faceloom.building._request import Request
+from faceloom.building._forecast.footage import FootageSize
+from faceloom.building._forecast.machines import find_slowest_gpu, parse_machine_spec
+from faceloom.building._forecast.measured import MEASURED_COSTS
+from faceloom.building._forecast.pace import estimate_wall_time
+from faceloom.building._forecast.work import PIXELS_PER_S_720P, add_export_work, estimate_curation_work
+from faceloom.building._request import BuildRequest
 from faceloom.curation.preflight import pool_sizes
 from faceloom.exports.targets import target_of
 
@@ -30,8 +30,8 @@ def project(
     """Lines for a plain build and, with a ``target``, for a build with its export."""
     costs = _find_costs(small, large, dealt, requests, exports=bool(target))
     yield from (f"{name} = {cost:.2g}  # stored: {getattr(overhead, name):g}" for name, cost in costs.items())
-    plain = Request(Path("talks"), Path("out"))
-    for request in [plain, Request(plain.footage, plain.out, target=target, stills=stills)] if target else [plain]:
+    plain = BuildRequest(Path("talks"), Path("out"))
+    for request in [plain, BuildRequest(plain.footage, plain.out, target=target, stills=stills)] if target else [plain]:
         for hours, nodes in _SIZES:
             with patch.multiple(overhead, **costs):
                 load = yield from _project_time(request, hours, nodes)
@@ -62,20 +62,23 @@ def _find_costs(small: Run, large: Run, dealt: Run, requests: dict[str, float], 
     return costs | of_export if exports else costs
 
 
-def _project_time(request: Request, hours: int, nodes: int) -> Generator[str, None, overhead.Load]:
-    hardware, files = described(f"{_NODE},nodes={nodes}"), hours * 3600 // _FILE_S
-    config, footage = request.recipe.make_config(hardware), Footage(hours * 3600, files, _FILE_S, PIXELS_OF_720P)
+def _project_time(request: BuildRequest, hours: int, nodes: int) -> Generator[str, None, overhead.RunSize]:
+    hardware, files = parse_machine_spec(f"{_NODE},nodes={nodes}"), hours * 3600 // _FILE_S
+    config, footage = request.recipe.make_config(hardware), FootageSize(hours * 3600, files, _FILE_S, PIXELS_PER_S_720P)
     sizes = pool_sizes(config.run, {kind: hardware.total(kind) for kind in hardware.nodes[0]}, config)
-    work = curation_work(footage, config, gpu_of(hardware), COSTS)
+    work = estimate_curation_work(footage, config, find_slowest_gpu(hardware), MEASURED_COSTS)
     if request.target:
-        work = with_export(work, target_of(request.target, None), request.make_export_options(config), COSTS)
-    fetched = footage.seconds * PIXELS_OF_720P * overhead.SOURCE_BYTES_PER_PIXEL
-    counts = files, files, files, work.samples, overhead.count_blocks(hours, tokens=not request.target)
+        work = add_export_work(
+            work, target_of(request.target, None), request.make_export_options(config), MEASURED_COSTS
+        )
+    fetched = footage.seconds * PIXELS_PER_S_720P * overhead.SOURCE_BYTES_PER_PIXEL
+    counts = files, files, files, work.samples, overhead.estimate_num_blocks(hours, tokens=not request.target)
     more = {"remote_out": True, "prompts_s": work.closing_s, "clips": work.clips, "is_precut": True}
-    load = overhead.Load(*counts, work.dataset_bytes, work.export_bytes, fetched, **more).with_stills(request.stills)
+    load = overhead.RunSize(*counts, work.dataset_bytes, work.export_bytes, fetched, **more).with_stills(request.stills)
     besides = overhead.estimate_overhead(load, nodes, hardware.total("CPU"))
     alone, whole = (
-        pace_of(work, footage, hardware, config.run, sizes, each) for each in (overhead.Overhead({}, {}), besides)
+        estimate_wall_time(work, footage, hardware, config.run, sizes, each)
+        for each in (overhead.BuildOverhead({}, {}), besides)
     )
     kind = f"for {request.target}, with {load.stills:,.0f} stills" if request.target else "with flow"
     yield f"projected for {hours:,} h in {files:,} files on S3, {work.samples:,.0f} samples {kind}, on {nodes} nodes:"
@@ -89,7 +92,7 @@ def _project_time(request: Request, hours: int, nodes: int) -> Generator[str, No
     return load
 
 
-def _project_mib(small: Run, large: Run, load: overhead.Load) -> float:
+def _project_mib(small: Run, large: Run, load: overhead.RunSize) -> float:
     """The peak grows with the files until curation ends, and beyond that with the samples.
 
     In small builds, fixed buffers hide the latter. So it counts at least as the largest table: the lanes, for stills.

@@ -18,14 +18,14 @@ import pyarrow as pa
 
 from bench.filtering.copies import _LOOKS, _make_up
 from faceloom.curation._cut.drafts import Draft
-from faceloom.curation._running.writing import Written, write_block
+from faceloom.curation._running.writing import WrittenBlock, write_block
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.workers import FaceWork, FlowWork
 from faceloom.exports._cutting.precuts import Precut
 from faceloom.exports._cutting.precutting import Precutter
-from faceloom.managing._stills.runner import _run_task, _Search
+from faceloom.managing._stills.runner import _run_task, _StillsSearch
 from faceloom.shards._side_tables.signatures import MOTIONS, Signature
 from faceloom.shards.schema import FIELDS, decode_field, encode_field
 from tests import fetched
@@ -148,7 +148,7 @@ class StandIn:
 
 def decide_block(
     worker: type[StandIn], precutter: Precutter | None, job: tuple[list[Clip], tuple[Any, ...]]
-) -> Written:
+) -> WrittenBlock:
     """Decide the clips of a block in one task, and give them to the real writer with its other arguments."""
     (clips, (root, part, _, _, *settings, describe)), work, decisions, samples = job, _start(worker), [], []
     work.precutter = precutter
@@ -170,12 +170,12 @@ def decide_block(
 def search_without_pixels(*arguments: Any) -> Any:
     """The real search for stills, in which each frame that is worth decoding is kept."""
 
-    def cut(_search: _Search, _frame: object, row: dict[str, Any], *_: object) -> bytes:
+    def cut(_search: _StillsSearch, _frame: object, row: dict[str, Any], *_: object) -> bytes:
         look = hashlib.shake_128(row["still_id"].encode()).digest(192)
         row |= {"look": look, "crop": [0, 0, 512, 512], "width": 512, "height": 512}
         return _FILES["face.jpg"]
 
-    with patch.object(_Search, "_cut", cut), patch(f"{_Search.__module__}._load_checker", str):
+    with patch.object(_StillsSearch, "_cut", cut), patch(f"{_StillsSearch.__module__}._load_checker", str):
         return _run_task(*arguments)
 
 

@@ -28,11 +28,11 @@ import pyarrow as pa
 
 import faceloom
 from bench.scaling.ledgers import _fragments
-from faceloom._opening.searching import find_direction
+from faceloom._opening.searching import get_query_vector
 from faceloom.managing.adding._search.embedding import Search
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._format.ledger_reading import LEDGER
+from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
 from faceloom.shards._side_tables.measures import catalogue_measures
 from faceloom.shards._side_tables.vectors import pack_vector
 from faceloom.shards.dataset import DatasetRecord, ledger_path
@@ -75,7 +75,7 @@ def _judge(dataset: faceloom.Dataset, labels: Path) -> None:
 
 
 def _time(dataset: faceloom.Dataset) -> None:
-    find_direction(dataset.path, "anything", None)
+    get_query_vector(dataset.path, "anything", None)
     loaded = psutil.Process().memory_info().rss
     for phrase in PHRASES:
         began, clock = time.process_time(), time.monotonic()
@@ -100,7 +100,7 @@ def _make_up(root: Path, samples: int) -> None:
     files = (ledger_path(root, part).read_bytes() for part in range(record.manifest.blocks))
     record.model_copy(update={"ledger": tuple(hashlib.sha256(each).hexdigest() for each in files)}).save(root)
     add_vectors(root, make_vectors, Search().model, Search().weight_hashes())
-    Catalogue(root).update([LEDGER])
+    Catalogue(root).update([LEDGER_CATALOGUE_TABLE])
     catalogue_measures(root, map_tasks)
 
 

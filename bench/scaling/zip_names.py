@@ -15,7 +15,7 @@ from pathlib import Path
 
 from charset_normalizer import from_bytes
 
-from faceloom.storage._archives.code_pages import _list_languages, decode_in, guess_code_page
+from faceloom.storage._archives.code_pages import _list_languages, decode_zip_name, guess_code_page
 
 PAGES = {"zh_CN": 936, "zh_TW": 950, "ja": 932, "ko": 949, "ru": 866, "el": 737, "he": 862, "ar": 720, "th": 874}
 PAGES |= {"de": 850, "fr": 850, "pt": 850, "da": 850, "pl": 852, "cs": 852, "tr": 857, "lt": 775}
@@ -40,7 +40,7 @@ def main() -> None:
         for seed, size in enumerate(SIZES * ZIPS):
             some = random.Random(seed).sample(names, size)
             guess, text = guess_code_page(some), b"\n".join(some)
-            right["Faceloom", size] += "\n".join(decode_in(name, guess) for name in some) == text.decode(page)
+            right["Faceloom", size] += "\n".join(decode_zip_name(name, guess) for name in some) == text.decode(page)
             right["library", size] += str(from_bytes(text, cp_isolation=pages).best()) == text.decode(page)
         print(language, f"of {ZIPS}:", dict(right))
         total += right

@@ -19,13 +19,13 @@ from pathlib import Path
 import numpy as np
 from PIL import Image
 
-from faceloom.landmarks._eyes import SHUT, measure_opening
+from faceloom.landmarks._eyes import SHUT_EYE_THRESHOLD, measure_eye_opening
 from faceloom.landmarks._gaze import measure_gaze
-from faceloom.landmarks._travel import add_travel
+from faceloom.landmarks._travel import add_head_translation
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Box
-from faceloom.landmarks.mediapipe_backend import MediaPipeBackend, _measure_centred, _transfer_pieces
+from faceloom.landmarks.mediapipe_backend import MediaPipeBackend, _measure_centred_faces, _transfer_motion_in_chunks
 from faceloom.landmarks.mouth import lip_gap_cm, mouth_aspect_ratio
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.landmarks.smoothing import smooth
@@ -47,8 +47,8 @@ def read_people(neutral: Path, smiling: Path) -> dict[int, Person]:
 
 def transfer(driving: LandmarkRecord, portrait: LandmarkRecord, canonical: CanonicalFace) -> np.ndarray:
     """The metric faces [T, 478, 3] that the backend projects."""
-    motion, face = (_measure_centred(each, canonical)[0] for each in (driving, portrait))
-    parts = _transfer_pieces(motion, driving.blendshapes, face, portrait.blendshapes[0])
+    motion, face = (_measure_centred_faces(each, canonical)[0] for each in (driving, portrait))
+    parts = _transfer_motion_in_chunks(motion, driving.blendshapes, face, portrait.blendshapes[0])
     return np.concatenate([points for _, points in parts])
 
 
@@ -70,7 +70,7 @@ def print_expressions(videos: list[LandmarkRecord], people: dict[int, Person], c
 
 
 def _lift(record: LandmarkRecord, canonical: CanonicalFace) -> np.ndarray:
-    return _measure_centred(record, canonical)[0].points
+    return _measure_centred_faces(record, canonical)[0].points
 
 
 def _measure_distance(faces: np.ndarray, a: int, b: int) -> np.ndarray:
@@ -96,7 +96,7 @@ def _measure_smiles(person: Person, others: list[Person], canonical: CanonicalFa
 
 
 def _measure_pupils(video: LandmarkRecord, portrait: LandmarkRecord, canonical: CanonicalFace) -> Figures:
-    yaw_deg = np.degrees(np.arcsin(_measure_centred(video, canonical)[0].pose[:, 0, 2]))
+    yaw_deg = np.degrees(np.arcsin(_measure_centred_faces(video, canonical)[0].pose[:, 0, 2]))
     order = np.roll(np.arange(len(video)), -int(np.abs(yaw_deg).argmax()))
     if abs(yaw_deg[order[0]]) >= 10:
         faces = transfer(video.frames(order), portrait, canonical)[np.abs(yaw_deg[order] - yaw_deg[order[0]]) < 5]
@@ -106,11 +106,11 @@ def _measure_pupils(video: LandmarkRecord, portrait: LandmarkRecord, canonical: 
 
 def _measure_video(video: LandmarkRecord, portrait: LandmarkRecord, canonical: CanonicalFace) -> Figures:
     own, size = _lift(video, canonical), (video.width, video.height)
-    before, after = (measure_opening(each, (1, 1)) for each in (own, transfer(video, portrait, canonical)))
-    yield "shut lids are widened", (after > before + 1e-6)[before < SHUT]
+    before, after = (measure_eye_opening(each, (1, 1)) for each in (own, transfer(video, portrait, canonical)))
+    yield "shut lids are widened", (after > before + 1e-6)[before < SHUT_EYE_THRESHOLD]
     both = video.points, smooth(video).points
-    before, after = (measure_opening(each, size) for each in both)
-    yield "smoothing opens shut lids", (after > before + 0.01)[before < SHUT]
+    before, after = (measure_eye_opening(each, size) for each in both)
+    yield "smoothing opens shut lids", (after > before + 0.01)[before < SHUT_EYE_THRESHOLD]
     before, after = (mouth_aspect_ratio(each, *size) for each in both)
     yield "smoothing opens closed lips", (after > before + 0.01)[before < 0.03]
     order = lip_gap_cm(own).argsort()
@@ -122,7 +122,7 @@ def _measure_video(video: LandmarkRecord, portrait: LandmarkRecord, canonical: C
     backend, true_px = MediaPipeBackend(canonical), video.points[..., :2] * size
     pinned_px = backend.onto(video, video.frames(slice(1))) * np.array(size, np.float32)
     moved_px = pinned_px.copy()
-    add_travel(moved_px, video, np.arange(len(video)), backend, Box(0, 0, *size))
+    add_head_translation(moved_px, video, np.arange(len(video)), backend, Box(0, 0, *size))
     for name, drawn in (("pinned", pinned_px), ("travelling", moved_px)):
         off = np.linalg.norm(drawn - true_px, axis=2).mean() / np.ptp(true_px[0, :, 1])
         yield f"a {name} head off its place, % of its height", 100 * off

@@ -18,14 +18,14 @@ from typing import Any
 import numpy as np
 from PIL import Image
 
-from faceloom.audit._heat import LEGEND_HEIGHT, draw_legend, lay_heat
+from faceloom.audit._heat import LEGEND_HEIGHT, draw_legend, overlay_heatmap
 from faceloom.audit.sheets import BACKGROUND, GAP, LINE, Picture, paste, resized, write_text
 from faceloom.curation.samples import kept_samples
 from faceloom.errors import UserError
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._reading.motion_weight import DELTAS, Weights, face_region, motion_weight, valid_shares
 from faceloom.shards.video import decode_video
-from faceloom.training.batches.loss_weight import _mask_features, _read_points_px
+from faceloom.training.batches.loss_weight import _mask_mouth_and_eyes, _read_points_px
 from faceloom.training.encoding.latents import STRIDE
 
 _SHOWN = ("norm", "face")
@@ -44,7 +44,7 @@ def measure(dataset: Path, picture: Path | None = None) -> None:
         points_px = _read_points_px(sample)
         shares = valid_shares(meta["n_valid"])
         face = face_region(points_px)
-        features = _mask_features(points_px) * shares[:, None, None]
+        features = _mask_mouth_and_eyes(points_px) * shares[:, None, None]
         shown = {}
         for variant in DELTAS:
             weight = motion_weight(sample["flow.npy"], meta["flow"]["p995"], variant, face=face)
@@ -80,8 +80,8 @@ def _draw_strip(sample: Mapping[str, Any], extras: Mapping[str, Weights]) -> Pic
     for at, (caption, extra) in enumerate(extras.items()):
         x = 2 * at * _TILE_WIDTH
         write_text(strip, x, LINE, f"{caption}: frame {latent * STRIDE}, and the clip's mean")
-        paste(strip, x, 2 * LINE, lay_heat(frames[latent * STRIDE], extra[latent], 1))
-        paste(strip, x + _TILE_WIDTH, 2 * LINE, lay_heat(blurred, extra.mean(axis=0), 1))
+        paste(strip, x, 2 * LINE, overlay_heatmap(frames[latent * STRIDE], extra[latent], 1))
+        paste(strip, x + _TILE_WIDTH, 2 * LINE, overlay_heatmap(blurred, extra.mean(axis=0), 1))
     return strip
 
 

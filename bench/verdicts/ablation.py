@@ -22,19 +22,19 @@ from pydantic import TypeAdapter
 from bench.verdicts.figures import pool, print_table
 from bench.verdicts.labelling import OURS, read_makers
 from bench.verdicts.scoring import Delivered, Lost, Verdicts, score
-from faceloom.building._recipe import Recipe
+from faceloom.building._recipe import BuildRecipe
 from faceloom.curation._analyse import footage
-from faceloom.curation._analyse.parts import Part
-from faceloom.curation._analyse.store import Store, Table, digest
-from faceloom.curation._analyse.tables import EMBLEMS, OVERLAYS, PANELS
+from faceloom.curation._analyse.parts import SourceSegment
+from faceloom.curation._analyse.store import AnalysisStore, AnalysisTable, hash_inputs
+from faceloom.curation._analyse.tables import EMBLEMS_TABLE, OVERLAYS_TABLE, PANELS_TABLE
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._overlays import overlay_search
 from faceloom.curation._overlays.emblems import EmblemFinder
 from faceloom.curation._overlays.overlay_search import OverlaySearch
-from faceloom.curation._overlays.overlays import Overlays
+from faceloom.curation._overlays.overlays import ShotOverlays
 from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation._select.selection import Selection
+from faceloom.curation._select.selection import WindowSelection
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import Probe, probe
 from faceloom.curation.manifest.clips import Clip
@@ -46,30 +46,32 @@ class _Search(NamedTuple):
 
     owner: object
     function: str
-    table: str = OVERLAYS.name
+    table: str = OVERLAYS_TABLE.name
     nothing: Callable[..., object] = lambda *_: []
 
 
 _SEARCHES = {
-    "text": _Search(overlay_search, "find_laid_text"),
+    "text": _Search(overlay_search, "find_overlaid_text"),
     "shapes": _Search(overlay_search, "find_graphics"),
     "strips": _Search(overlay_search, "find_strips"),
-    "pop-ups": _Search(footage, "find_pop_ups", OVERLAYS.name, lambda *_: Overlays([], [])),
-    "emblems": _Search(EmblemFinder, "find_emblems", EMBLEMS.name, lambda _: Overlays([], [])),
-    "dark heads": _Search(footage, "dark_foreground", OVERLAYS.name, lambda *_: None),
-    "own picture": _Search(footage, "own_picture", PANELS.name, lambda _edges, _face, panel, _content: panel),
+    "pop-ups": _Search(footage, "find_pop_ups", OVERLAYS_TABLE.name, lambda *_: ShotOverlays([], [])),
+    "emblems": _Search(EmblemFinder, "find_emblems", EMBLEMS_TABLE.name, lambda _: ShotOverlays([], [])),
+    "dark heads": _Search(footage, "find_dark_foreground", OVERLAYS_TABLE.name, lambda *_: None),
+    "own picture": _Search(
+        footage, "find_camera_region", PANELS_TABLE.name, lambda _edges, _face, panel, _content: panel
+    ),
 }
 _SETTINGS = {"all": (), "without the probe": ("overlays.probe=false",), "without inset": ("inset.max_support=1",)}
 _WORKERS = 2  # each may keep 6 GB of frames
 _KEPT = TypeAdapter(dict[str, Verdicts])
 
 
-class _Store(Store):
+class _Store(AnalysisStore):
     """Shares all results between the variants, except those of the search that is ``off``."""
 
     off: _Search | None = None
 
-    def get(self, table: Table[Any], inputs: object, *rest: Any) -> Any:
+    def get(self, table: AnalysisTable[Any], inputs: object, *rest: Any) -> Any:
         if self.off and table.name == self.off.table:
             inputs = [inputs, self.off.function]
         return super().get(table, inputs, *rest)
@@ -82,7 +84,7 @@ def _load_tools() -> FaceTools:
 
 @cache
 def _configure(changes: tuple[str, ...]) -> CurationConfig:
-    return Recipe("musubi", "auto", overrides=("run.face.kept_mib=6000", *changes)).make_config()
+    return BuildRecipe("musubi", "auto", overrides=("run.face.kept_mib=6000", *changes)).make_config()
 
 
 @contextmanager
@@ -107,22 +109,26 @@ def _remembering() -> Iterator[None]:
 
     with ExitStack() as stack:
         stack.enter_context(
-            remember(OverlaySearch, "iter_frame_batches", lambda _, frames, faces: digest([frames[0][::16], faces]))
+            remember(
+                OverlaySearch, "iter_frame_batches", lambda _, frames, faces: hash_inputs([frames[0][::16], faces])
+            )
         )
         viewed = OverlaySearch.iter_frame_batches
         for each in (
             patch.object(OverlaySearch, "iter_frame_batches", view),
             remember(OverlaySearch, "find_lines", lambda _, views: id(views)),
-            remember(overlay_search, "find_laid_text", lambda views, *_: id(views)),
+            remember(overlay_search, "find_overlaid_text", lambda views, *_: id(views)),
             remember(overlay_search, "find_graphics", id),
-            remember(footage, "dark_foreground", lambda frame, faces: digest([frame[::16, ::16], faces]), same),
+            remember(
+                footage, "find_dark_foreground", lambda frame, faces: hash_inputs([frame[::16, ::16], faces]), same
+            ),
             remember(footage, "SharedReader", lambda probed, *limits: (probed.pts_s[0], *limits), same),
         ):
             stack.enter_context(each)
         yield
 
 
-def _read_verdicts(selection: Selection, probed: Probe) -> Verdicts:
+def _read_verdicts(selection: WindowSelection, probed: Probe) -> Verdicts:
     crops = {each.clip.clip_id: (each.window.longer or each.window).crop for each in selection.chosen}
     verdicts, size = Verdicts(), (probed.width, probed.height) * 2
     for each in selection.stretches or ():
@@ -156,7 +162,7 @@ def judge_video(path: Path, out: Path, settings: Mapping[str, Sequence[str]]) ->
         return found
     clip = Clip("footage", path.name, str(path))
     store, probed, finders = _Store(clip.clip_id, "source"), probe(clip.path, salvage=True), set[_Search]()
-    parts: list[Part] = []
+    parts: list[SourceSegment] = []
 
     def select(*changes: str) -> Verdicts:
         pipeline = ClipPipeline(clip, _load_tools(), _configure(changes), StepClock(), store)

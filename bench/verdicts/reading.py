@@ -7,19 +7,19 @@ from pathlib import Path
 import numpy as np
 
 from bench.verdicts.scoring import Delivered, Lost, Verdicts
-from faceloom._review.clips import Clips
-from faceloom.audit._reselect.block import _CLIP, COLUMNS, _canonical
-from faceloom.building._overview.run import Overview
-from faceloom.curation._analyse.store import Store, results_in
+from faceloom._review.clips import ReviewClips
+from faceloom.audit._reselect.block import _CLIP_COLUMNS, COLUMNS, _load_canonical_face
+from faceloom.building._overview.run import ReviewOverview
+from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
 from faceloom.curation._analyse.tables import PARTS
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.manifest.clips import Clip
-from faceloom.shards._decisions.places import fragments
+from faceloom.shards._decisions.places import iter_ledger_fragments
 from faceloom.shards._decisions.replaced import read_replaced
-from faceloom.shards._side_tables.analysis import BlockAnalysis, Tables
-from faceloom.shards._side_tables.sources import Moves
+from faceloom.shards._side_tables.analysis import BlockAnalysis, ClipTables
+from faceloom.shards._side_tables.sources import MovedSources
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_field, read_index
 from faceloom.shards.schema import decode_field
@@ -30,14 +30,17 @@ _PIECE_S = 49 / 16  # Wan's shortest usual clip
 def read_build(dataset: Path) -> dict[Path, Verdicts]:
     """By source file. No video is decoded: the cuts are found again in the stored analysis, by today's code."""
     config = recorded_config(DatasetRecord.load_complete(dataset).config)
-    found, replaced, moves = defaultdict[Path, Verdicts](Verdicts), read_replaced(dataset), Moves(dataset)
+    found, replaced, moves = defaultdict[Path, Verdicts](Verdicts), read_replaced(dataset), MovedSources(dataset)
     doubts = _read_doubts(dataset)
-    for part, rows in fragments(dataset, COLUMNS):
+    for part, rows in iter_ledger_fragments(dataset, COLUMNS):
         index, analysis = read_index(index_path(dataset, part)), BlockAnalysis(dataset, part)
         for row in moves.update_paths(replaced.drop_replaced(rows)).to_pylist():
             if row["of_clip"] or row["duplicate_of"]:
                 continue
-            verdicts, clip = found[Path(row["path"])], Clip(**{name: row[name] for name in _CLIP if name in row})
+            verdicts, clip = (
+                found[Path(row["path"])],
+                Clip(**{name: row[name] for name in _CLIP_COLUMNS if name in row}),
+            )
             verdicts.cuts_s += _find_cuts_s(clip, analysis.read_clip_tables(row["clip_id"]), config)
             for each in row["stretches"] or ():
                 span = each["t0_s"], each["t1_s"]
@@ -51,7 +54,7 @@ def read_build(dataset: Path) -> dict[Path, Verdicts]:
 
 
 def _read_doubts(dataset: Path) -> dict[str, float]:
-    clips = Clips(Overview(dataset, stores=False), "")
+    clips = ReviewClips(ReviewOverview(dataset, stores=False), "")
     return dict(zip(clips.samples["clip_id"].to_pylist(), clips.doubts.share.tolist(), strict=True))
 
 
@@ -62,11 +65,15 @@ def _read_crop(meta: dict) -> tuple[float, float, float, float]:
     return x / width, y / height, (x + w) / width, (y + h) / height
 
 
-def _find_cuts_s(clip: Clip, tables: Tables, config: CurationConfig) -> Iterator[float]:
+def _find_cuts_s(clip: Clip, tables: ClipTables, config: CurationConfig) -> Iterator[float]:
     """The starts of shots, and the places where the largest face's track begins again."""
-    for source, part in results_in(tables, PARTS):
-        store = Store(clip.clip_id, source, tables, footage=False)
-        shots = ClipPipeline(clip, _canonical(), config, StepClock(), store)._create_analyser(part).analyse_shots()
+    for source, part in iter_stored_results(tables, PARTS):
+        store = AnalysisStore(clip.clip_id, source, tables, footage=False)
+        shots = (
+            ClipPipeline(clip, _load_canonical_face(), config, StepClock(), store)
+            ._create_analyser(part)
+            .analyse_shots()
+        )
         for number, shot in enumerate(shots):
             if number:
                 yield min(lane.frame_time_s(0) for lane in shot.lanes)

@@ -15,20 +15,20 @@ from typing import TypeVar
 import av
 import numpy as np
 
-from faceloom.curation._analyse.parts import Part
-from faceloom.curation._analyse.store import Store
+from faceloom.curation._analyse.parts import SourceSegment
+from faceloom.curation._analyse.store import AnalysisStore
 from faceloom.curation._analyse.tables import PARTS
 from faceloom.curation.footage._combing.finding import (
-    Columns,
-    LetterFinder,
-    Step,
-    find_letters,
-    is_suspect,
-    measure_step,
+    DecombLetterFinder,
+    FieldMotion,
+    LumaColumns,
+    find_decomb_letters,
+    may_be_interlaced,
+    measure_field_motion,
+    sample_luma_columns,
     split_fields,
-    take_columns,
 )
-from faceloom.curation.footage._combing.repair import Combing
+from faceloom.curation.footage._combing.repair import DecombPlan
 from faceloom.curation.footage.seeking import SAME_INSTANT_S
 from faceloom.curation.footage.video import FrameReader, Probe
 
@@ -46,10 +46,10 @@ class _Combed(Exception):
     """The frames that are being analysed are combed."""
 
 
-def decide_decombed(
-    parts: Sequence[Part],
-    store: Store,
-    decide: Callable[[Sequence[Part]], T],
+def process_with_decombing(
+    parts: Sequence[SourceSegment],
+    store: AnalysisStore,
+    decide: Callable[[Sequence[SourceSegment]], T],
     *,
     decomb: bool,
     watched: bool,
@@ -63,7 +63,7 @@ def decide_decombed(
     earlier = [part.statistics.get(_SHARE) for _, part in store.list_earlier_results(PARTS)]
     if decomb:
         recent_bytes = max(_RECENT_BYTES, _RECENT_SHARE * kept_mib * 2**20)
-        lookouts = [_Lookout(part, recent_bytes) for part in parts]
+        lookouts = [_InterlacingWatcher(part, recent_bytes) for part in parts]
         is_known_clean = 0 in earlier and not any(earlier)  # damaged parts have no share
         if is_known_clean or (watched and not earlier):
             with suppress(_Combed):
@@ -75,12 +75,12 @@ def decide_decombed(
     return decide(parts)
 
 
-def decombed(probed: Probe, indices: Sequence[int] | np.ndarray) -> Probe:
+def detect_interlacing_around(probed: Probe, indices: Sequence[int] | np.ndarray) -> Probe:
     """``probed`` with the combing around the ascending frames ``indices``, to show frames of which there is no sample."""
     if probed._photo:
         return probed
     span = range(max(0, indices[0] - _AROUND), min(len(probed.pts_s), indices[-1] + _AROUND))
-    return replace(probed, _combing=Combing(span.start, find_letters(_stored_frames(probed, span), span)))
+    return replace(probed, _combing=DecombPlan(span.start, find_decomb_letters(_stored_frames(probed, span), span)))
 
 
 def _stored_frames(probed: Probe, span: range) -> Iterator[tuple[int, av.VideoFrame]]:
@@ -88,28 +88,28 @@ def _stored_frames(probed: Probe, span: range) -> Iterator[tuple[int, av.VideoFr
     return FrameReader(probed)._decode_sequentially([*span], {*span}, as_stored=True)
 
 
-class _Lookout:
+class _InterlacingWatcher:
     """Looks for combs in one ``part``. It remembers up to ``recent_bytes`` of the frames before a suspicion."""
 
-    def __init__(self, part: Part, recent_bytes: float) -> None:
+    def __init__(self, part: SourceSegment, recent_bytes: float) -> None:
         self._part = replace(part, statistics=part.statistics | {_SHARE: 0.0})
         end_s = part.sampling.times_s[0] + part.sampling.duration_s + SAME_INSTANT_S
         self._span = range(part.sampling.indices[0], np.searchsorted(part.probed.pts_s, end_s))
-        self._steps: deque[Step] = deque(maxlen=_STEPS)
+        self._steps: deque[FieldMotion] = deque(maxlen=_STEPS)
         self._before = np.empty(0)
         self._seen = -1
         self._letters = ""
         self._lent: Iterator[av.VideoFrame] | None = None
         """The frames that are being watched, as long as they are watched as they are stored."""
-        self._recent: deque[tuple[int, Columns]] = deque()
+        self._recent: deque[tuple[int, LumaColumns]] = deque()
         self._recent_bytes = recent_bytes
-        self._finder: LetterFinder | None = None
+        self._finder: DecombLetterFinder | None = None
 
-    def watched_part(self) -> Part:
+    def watched_part(self) -> SourceSegment:
         """The part, whose analysis raises :class:`_Combed` if it is combed."""
         return replace(self._part, probed=replace(self._part.probed, _lookout=self._inspect_frame, _lend=self._lend))
 
-    def decombed_part(self) -> Part:
+    def decombed_part(self) -> SourceSegment:
         """The part with its combing. Frames that were not watched yet are decoded for this."""
         probed = self._part.probed
         sampling = self._part.sampling
@@ -119,7 +119,7 @@ class _Lookout:
                 self._inspect_frame(index, frame)
         if not self._letters.strip("."):
             return self._part
-        combing = Combing(self._span.start, self._letters)
+        combing = DecombPlan(self._span.start, self._letters)
         indices = combing.resample_telecine(sampling.indices, probed.pts_s, sampling.fps)
         return replace(
             self._part,
@@ -145,18 +145,18 @@ class _Lookout:
         self._seen = index
         if self._lent is not None:
             self._look_at_stored(index, frame, self._lent)
-        elif self._finder or self._part.probed.interlaced or self._suspects(index, take_columns(frame)):
-            self._conclude(find_letters(_stored_frames(self._part.probed, self._span), self._span))
+        elif self._finder or self._part.probed.interlaced or self._suspects(index, sample_luma_columns(frame)):
+            self._conclude(find_decomb_letters(_stored_frames(self._part.probed, self._span), self._span))
 
     def _look_at_stored(self, index: int, frame: av.VideoFrame, rest: Iterator[av.VideoFrame]) -> None:
         probed = self._part.probed
-        columns = take_columns(frame)
+        columns = sample_luma_columns(frame)
         self._recent.append((index, columns))
         if self._finder is None and self._suspects(index, columns):
-            self._finder = LetterFinder(self._span)
+            self._finder = DecombLetterFinder(self._span)
             if forgotten := range(self._span.start, self._recent[0][0]):
                 for at, earlier in _stored_frames(probed, forgotten):
-                    self._finder.add(at, take_columns(earlier))
+                    self._finder.add(at, sample_luma_columns(earlier))
         while self._finder and self._recent:
             self._finder.add(*self._recent.popleft())
         if len(self._recent) * columns.luma.nbytes > self._recent_bytes:
@@ -168,15 +168,15 @@ class _Lookout:
                 for at, later in FrameReader(probed)._select_wanted_frames(
                     chain([frame], rest), [*unwatched], {*unwatched}
                 ):
-                    self._finder.add(at, take_columns(later))
+                    self._finder.add(at, sample_luma_columns(later))
                 self._conclude(self._finder.choose())
 
-    def _suspects(self, index: int, columns: Columns) -> bool:
+    def _suspects(self, index: int, columns: LumaColumns) -> bool:
         if index % _EVERY == 0:
             self._before = split_fields(columns)
         elif index % _EVERY == 1:
-            self._steps.append(measure_step(self._before, split_fields(columns)))
-            return is_suspect(self._steps)
+            self._steps.append(measure_field_motion(self._before, split_fields(columns)))
+            return may_be_interlaced(self._steps)
         return False
 
     def _conclude(self, letters: str) -> None:

@@ -10,31 +10,31 @@ from typing import TypeVar
 
 import numpy as np
 
-from faceloom.curation._analyse.parts import Part, parts_of
+from faceloom.curation._analyse.parts import SourceSegment, split_into_segments
 from faceloom.curation._analyse.sampling import Sampling, probe_statistics
-from faceloom.curation._analyse.store import Store
-from faceloom.curation._analyse.tables import DAMAGE, PARTS
+from faceloom.curation._analyse.store import AnalysisStore
+from faceloom.curation._analyse.tables import DAMAGE_TABLE, PARTS
 from faceloom.curation._clock import StepClock
-from faceloom.curation.footage._damage.decoding import Inspection
+from faceloom.curation.footage._damage.decoding import DamageInspection
 from faceloom.curation.footage._damage.packets import Span
 from faceloom.curation.footage.seeking import SAME_INSTANT_S
-from faceloom.curation.footage.video import _LONGEST_H, Probe, VideoConfig, VideoError, in_span, probe
+from faceloom.curation.footage.video import _MAX_CLIP_HOURS, Probe, VideoConfig, VideoError, in_span, probe
 from faceloom.curation.manifest.clips import Clip
 
 T = TypeVar("T")
 
 
-def decide_salvaged(
+def process_with_salvage(
     clip: Clip,
     probed: Probe,
     config: VideoConfig,
-    store: Store,
+    store: AnalysisStore,
     clock: StepClock,
-    decide: Callable[[Sequence[Part], Sequence[Part]], T],
+    decide: Callable[[Sequence[SourceSegment], Sequence[SourceSegment]], T],
 ) -> T:
     """What ``decide`` makes of the whole parts of ``clip`` and of its damaged ones. It may be called twice.
 
-    Raises the errors of :func:`parts_of`.
+    Raises the errors of :func:`split_into_segments`.
     """
     inputs = [clip.t0_s, clip.t1_s]
     with clock.step("probe"):
@@ -43,19 +43,19 @@ def decide_salvaged(
                 probe(probed.path, salvage=True), has_audio=probed.has_audio, _audio_file=probed._audio_file
             )
         assert probed._packets is not None
-        stored = store.peek(DAMAGE, inputs)
+        stored = store.peek(DAMAGE_TABLE, inputs)
         spans = probed._packets.find_damaged_spans() if stored is None else stored
         whole, damaged = _split(clip, probed, spans, config)
     if stored is None and whole and clip.duplicate_of is None:
         frames = in_span(probed.pts_s, clip.t0_s, clip.t1_s)
-        inspection = Inspection(probed, int(frames[0]), int(frames[-1]))
+        inspection = DamageInspection(probed, int(frames[0]), int(frames[-1]))
         if len(whole) == 1 and not damaged and not store.list_earlier_results(PARTS):
             with suppress(VideoError):  # the borrowed frames end at the damage
                 result = decide([replace(whole[0], probed=replace(whole[0].probed, _lend=inspection.lend_frames))], [])
                 with clock.step("probe"):
                     inspection.finish()
                 if not inspection.has_found_damage:
-                    store.record_result(DAMAGE, inputs, [])
+                    store.record_result(DAMAGE_TABLE, inputs, [])
                     return result
             store.clear()
         with clock.step("probe"):
@@ -63,7 +63,7 @@ def decide_salvaged(
             whole, damaged = _split(clip, probed, spans, config)
     result = decide(whole, damaged)
     if clip.duplicate_of is None:
-        store.record_result(DAMAGE, inputs, _clamp(spans, clip, probed))
+        store.record_result(DAMAGE_TABLE, inputs, _clamp(spans, clip, probed))
     return result
 
 
@@ -84,13 +84,15 @@ def _clamp(spans: Sequence[Span], clip: Clip, probed: Probe) -> list[Span]:
     return [(start_s, stop_s) for start_s, stop_s in within if stop_s - start_s > SAME_INSTANT_S]
 
 
-def _split(clip: Clip, probed: Probe, spans: Sequence[Span], config: VideoConfig) -> tuple[list[Part], list[Part]]:
+def _split(
+    clip: Clip, probed: Probe, spans: Sequence[Span], config: VideoConfig
+) -> tuple[list[SourceSegment], list[SourceSegment]]:
     """The whole parts of ``clip``, the longest first, and a part for each of the damaged ``spans`` in it."""
     spans = _clamp(spans, clip, probed)
     edges_s = [clip.t0_s, *(np.ravel(spans) - probed.pts_s[0]).tolist(), clip.t1_s]
     between = [replace(clip, t0_s=t0_s, t1_s=t1_s) for t0_s, t1_s in zip(edges_s[::2], edges_s[1::2], strict=True)]
     shown = [each for each in between if not spans or len(in_span(probed.pts_s, each.t0_s, each.t1_s))]
-    whole = [part for each in shown for part in parts_of(each, probed, config)]
+    whole = [part for each in shown for part in split_into_segments(each, probed, config)]
     damaged = [_make_damaged(clip, probed, span, config.fps) for span in spans]
     ends_s = [
         part.sampling.times_s[0] + later_s for part in whole + damaged for later_s in (0, part.sampling.duration_s)
@@ -102,10 +104,10 @@ def _split(clip: Clip, probed: Probe, spans: Sequence[Span], config: VideoConfig
     return sorted(whole, key=lambda part: -part.sampling.duration_s) if damaged else whole, damaged
 
 
-def _make_damaged(clip: Clip, probed: Probe, span: Span, fps: float) -> Part:
+def _make_damaged(clip: Clip, probed: Probe, span: Span, fps: float) -> SourceSegment:
     """Its frames may be missing, so it has the instants at which they would be analysed."""
-    seconds = min(span[1] - span[0], _LONGEST_H * 3600)  # a damaged header can state any length
+    seconds = min(span[1] - span[0], _MAX_CLIP_HOURS * 3600)  # a damaged header can state any length
     times_s = span[0] + np.arange(0, seconds, 1 / fps)
     indices = np.searchsorted(probed.pts_s, times_s).clip(max=len(probed.pts_s) - 1)
     sampling = Sampling(indices, times_s, fps, seconds - (1 / probed.fps if probed.fps else 0))
-    return Part(probed, sampling, probe_statistics(probed, clip, sampling))
+    return SourceSegment(probed, sampling, probe_statistics(probed, clip, sampling))

@@ -15,13 +15,13 @@ from faceloom.curation._shots.shots import ShotConfig
 from faceloom.curation.character._character import Cast, _assign_roles
 from faceloom.curation.character._continuity import ContinuityConfig, at_breaks, leaps, view
 from faceloom.curation.character._faces import CensusConfig, FaceFinder
-from faceloom.curation.character._rejoining import rejoined
+from faceloom.curation.character._rejoining import group_faces_by_person
 from faceloom.landmarks.angles import geodesic_deg
 from faceloom.landmarks.extract import faces_of
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.geometry import metric_landmarks
 from faceloom.landmarks.landmarker import Box, Face, landmark_box, landmarker_file
-from faceloom.landmarks.mediapipe_backend import _measure_centred
+from faceloom.landmarks.mediapipe_backend import _measure_centred_faces
 from faceloom.landmarks.record import LandmarkRecord
 
 _CENSUS = CensusConfig(tiles=4)  # tiles need no further model
@@ -32,12 +32,12 @@ _TOLD_CUTS = 5
 _TURNED_DEG = 20
 
 
-def open_finder() -> closing[FaceFinder]:
+def open_face_finder() -> closing[FaceFinder]:
     """Curation's census, for a ``with`` statement."""
     return closing(FaceFinder(landmarker_file("finding faces"), _CENSUS))
 
 
-class Casting:
+class DrivingFaceSelector:
     """Chooses a person in a first pass over ``frames()`` (uint8 RGB) at ``fps``, and reads them in a second.
 
     In each scene, it is the one who begins in the ``place``, or else the face that is largest for longest.
@@ -87,7 +87,7 @@ class Casting:
 
     def describe(self, path: Path, motion: LandmarkRecord, portrait: LandmarkRecord) -> list[str]:
         """All notes on the video at ``path``."""
-        start = describe_start(path, motion, portrait, self._fps, self._reader)
+        start = describe_start_pose(path, motion, portrait, self._fps, self._reader)
         return [*self.describe_people(path), *self.describe_cuts(path, motion), *start]
 
     def describe_people(self, path: Path, role: str = "the portrait moves like") -> list[str]:
@@ -123,7 +123,7 @@ class Casting:
 
     def _watch(self) -> Iterator[np.ndarray]:
         before = None
-        with open_finder() as finder:
+        with open_face_finder() as finder:
             for number, frame in enumerate(self._frames()):
                 if number % max(1, round(self._fps / _CENSUS.fps)) == 0:
                     faces = self.looks[number] = finder.census(frame)
@@ -149,11 +149,11 @@ class Casting:
         return lasting
 
 
-def describe_start(
+def describe_start_pose(
     path: Path, motion: LandmarkRecord, portrait: LandmarkRecord, fps: float, reader: FaceReader
 ) -> list[str]:
     """A note if a later frame has a pose much nearer to the portrait's, because all turns count from the first frame."""
-    poses, own = (_measure_centred(each, reader._canonical)[0].pose for each in (motion, portrait))
+    poses, own = (_measure_centred_faces(each, reader._canonical)[0].pose for each in (motion, portrait))
     seen = np.flatnonzero(motion.found)
     apart = geodesic_deg(poses[seen], np.repeat(own, len(seen), axis=0))
     if apart[0] - apart.min() < _TURNED_DEG:
@@ -184,5 +184,5 @@ def _choose_driver(looks: dict[int, list[Face]], fps: float, place: Box | None) 
         return not placed, -sum(face.box.area for face in person.values())
 
     faces = [*looks.values()]
-    ranked = sorted(rejoined(faces), key=rank)
+    ranked = sorted(group_faces_by_person(faces), key=rank)
     return _assign_roles(np.array([*looks]) / fps, faces, ranked, lambda a, b: min(a) <= max(b) and min(b) <= max(a))

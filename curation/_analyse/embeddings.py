@@ -8,7 +8,7 @@ import numpy as np
 from faceloom.curation._analyse.census import Census
 from faceloom.curation.character._character import face_height_px
 from faceloom.curation.character._recognition import Embedder
-from faceloom.curation.crop._neighbours import corners
+from faceloom.curation.crop._neighbours import boxes_to_array
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
 from faceloom.landmarks.landmarker import Box, Face
 
@@ -18,7 +18,7 @@ _FULL_PX = 100.0  # the network sees no more of a larger face
 
 
 @dataclass(frozen=True, eq=False)
-class View:
+class FaceObservation:
     """A ``face`` in the census frame at ``time_s``, and how far it is turned from the camera."""
 
     time_s: float
@@ -33,14 +33,14 @@ class View:
 
 
 @dataclass(frozen=True, eq=False)
-class LaneViews:
+class LaneObservations:
     """The lane that the ledger's stretches know by the first four fields, and the ``views`` to embed."""
 
     lane: int
     t0_s: float
     t1_s: float
     face: tuple[float, ...]
-    views: Sequence[View]
+    views: Sequence[FaceObservation]
 
 
 @dataclass(frozen=True, eq=False)
@@ -61,17 +61,23 @@ class LaneEmbedding:
     stranger: np.ndarray | None
 
 
-def good_views(census: Census, canonical: CanonicalFace, most: int = FRAMES) -> list[View]:
+def select_best_observations(census: Census, canonical: CanonicalFace, most: int = FRAMES) -> list[FaceObservation]:
     """The best view of the main face in each of at ``most`` equal parts of the census frames that show it."""
     seen = [(float(time_s), face) for time_s, face in zip(census.cast.times_s, census.cast.main, strict=True) if face]
     points = np.array([face.points for _, face in seen])
-    measured = face_height_px(points, *census.size).tolist(), turns_deg(points, census.size, canonical).tolist()
-    views = [View(time_s, face, height, turn) for (time_s, face), height, turn in zip(seen, *measured, strict=True)]
+    measured = (
+        face_height_px(points, *census.size).tolist(),
+        measure_head_turns_deg(points, census.size, canonical).tolist(),
+    )
+    views = [
+        FaceObservation(time_s, face, height, turn)
+        for (time_s, face), height, turn in zip(seen, *measured, strict=True)
+    ]
     parts = np.array_split(np.arange(len(views)), min(most, len(views)))
     return [max((views[at] for at in part), key=lambda view: view.worth) for part in parts]
 
 
-def turns_deg(points: np.ndarray, size: tuple[int, int], canonical: CanonicalFace) -> np.ndarray:
+def measure_head_turns_deg(points: np.ndarray, size: tuple[int, int], canonical: CanonicalFace) -> np.ndarray:
     """How far the faces with ``points[N, 478, 3]`` in a picture of ``size`` are turned from the camera: ``[N]``."""
     pose = metric_landmarks(points, *size, canonical, only=[0]).pose.astype(np.float64)
     ahead = pose[:, :3, 2]
@@ -81,7 +87,7 @@ def turns_deg(points: np.ndarray, size: tuple[int, int], canonical: CanonicalFac
 
 
 def embed_lanes(
-    lanes: Sequence[LaneViews], frames: Iterable[tuple[float, np.ndarray]], embedder: Embedder, zero_s: float
+    lanes: Sequence[LaneObservations], frames: Iterable[tuple[float, np.ndarray]], embedder: Embedder, zero_s: float
 ) -> list[LaneEmbedding]:
     """Those of ``lanes``, in one pass over ``frames``: the times of their views, each with its uint8 RGB ``[H, W, 3]``.
 
@@ -89,7 +95,7 @@ def embed_lanes(
     """
     views = [view for lane in lanes for view in lane.views]
     size = (0, 0)
-    found: dict[View, np.ndarray] = {}
+    found: dict[FaceObservation, np.ndarray] = {}
     for time_s, frame in frames:
         found |= {view: embedder.embed(frame, view.face) for view in views if view.time_s == time_s}
         size = frame.shape[1], frame.shape[0]
@@ -111,16 +117,16 @@ def embed_lanes(
                 float(np.median([view.height_px for view in used])),
                 float(np.median([view.turn_deg for view in used])),
                 round(best.time_s - zero_s, 6),
-                np.array(in_shares(best.face.box, size)),
+                np.array(normalise_box(best.face.box, size)),
                 embedder.mean(each[foreign]) if foreign.any() else None,
             )
         )
     return rows
 
 
-def in_shares(box: Box, size: tuple[int, int]) -> tuple[float, ...]:
+def normalise_box(box: Box, size: tuple[int, int]) -> tuple[float, ...]:
     """x0, y0, x1 and y1 as shares of a frame of ``size``."""
-    return tuple((corners([box])[0] / np.tile(size, 2)).clip(0, 1).round(3).tolist())
+    return tuple((boxes_to_array([box])[0] / np.tile(size, 2)).clip(0, 1).round(3).tolist())
 
 
 def _sorted_out(embeddings: np.ndarray, limit: float) -> tuple[np.ndarray, np.ndarray]:

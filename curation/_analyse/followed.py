@@ -7,19 +7,19 @@ from functools import cached_property
 import numpy as np
 
 from faceloom.curation._analyse.census import Census
-from faceloom.curation._analyse.per_frame import PerFrame, Span
+from faceloom.curation._analyse.per_frame import PerFrameValues, Span
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.track import Track
-from faceloom.curation._frames.changes import Changes
-from faceloom.curation._frames.regions import move_back
+from faceloom.curation._frames.changes import FrameChanges
+from faceloom.curation._frames.regions import to_frame_coordinates
 from faceloom.curation._frames.spans import runs_of, stretches
 from faceloom.curation._frames.timed_boxes import TimedBox
-from faceloom.curation._overlays.overlays import Overlays
+from faceloom.curation._overlays.overlays import ShotOverlays
 from faceloom.curation._quality.grading import looks_ungraded
 from faceloom.curation._shots.edits import find_edits
-from faceloom.curation._shots.rechecks import Recheck
-from faceloom.curation._shots.repeats import measure_holds
-from faceloom.curation._shots.steps import Steps
+from faceloom.curation._shots.rechecks import EditVerifier
+from faceloom.curation._shots.repeats import measure_freezes_s
+from faceloom.curation._shots.steps import FrameStepMaps
 from faceloom.curation.character._passers import find_passers
 from faceloom.curation.character._silhouettes import Silhouettes
 from faceloom.curation.config import CurationConfig
@@ -44,8 +44,8 @@ class FollowedClip:
     canonical: CanonicalFace
     neighbours: Sequence[Neighbour] | None = None
     silhouettes: Silhouettes | None = None
-    changes: Changes | None = None
-    overlays: Overlays | None = None
+    changes: FrameChanges | None = None
+    overlays: ShotOverlays | None = None
 
     @cached_property
     def _crop_size_by_shot(self) -> dict[Span, tuple[int, int]]:
@@ -53,13 +53,13 @@ class FollowedClip:
         return {}
 
     @cached_property
-    def _probed_overlays(self) -> Overlays:
+    def _probed_overlays(self) -> ShotOverlays:
         """What the patch probe has found in the crops so far."""
-        return Overlays([], [])
+        return ShotOverlays([], [])
 
     @cached_property
-    def _per_frame(self) -> PerFrame:
-        return PerFrame(self.track, self.canonical, self.census.content)
+    def _per_frame(self) -> PerFrameValues:
+        return PerFrameValues(self.track, self.canonical, self.census.content)
 
     @cached_property
     def _is_alone(self) -> bool:
@@ -73,13 +73,13 @@ class FollowedClip:
             return []
         changes, place = self.changes._crop_to_panel(self.census._panel)
         faces = self._per_frame.boxes - place[:2] * 2 if place else self._per_frame.boxes
-        return move_back(find_passers(changes, self.sampling.times_s, faces), place)
+        return to_frame_coordinates(find_passers(changes, self.sampling.times_s, faces), place)
 
     @cached_property
     def _freeze_durations_s(self) -> np.ndarray | None:
         if self.changes is None:
             return None
-        return measure_holds(self.changes, self.sampling.times_s, self._per_frame.boxes)
+        return measure_freezes_s(self.changes, self.sampling.times_s, self._per_frame.boxes)
 
     @cached_property
     def _shown_before_s(self) -> np.ndarray | None:
@@ -93,7 +93,7 @@ class FollowedClip:
         return stretches(self.track.record.found & self.clear, self.track.starts | edges, max_gap)
 
 
-def split_at_edits(clip: FollowedClip, config: CurationConfig, steps: Steps | None = None) -> FollowedClip:
+def split_at_edits(clip: FollowedClip, config: CurationConfig, steps: FrameStepMaps | None = None) -> FollowedClip:
     """``clip`` with a new shot after each jump cut, and in each frame of a flash or transition, if they are searched for."""
     if clip.changes is None or not config.edits.find:
         return clip
@@ -104,7 +104,7 @@ def split_at_edits(clip: FollowedClip, config: CurationConfig, steps: Steps | No
     if steps is None:
         found = find_edits(clip.changes, times_s, faces, clip.census.content, config.edits, paced)
     else:
-        recheck = Recheck(clip.changes, steps, clip.census.content, config.weights, paced)
+        recheck = EditVerifier(clip.changes, steps, clip.census.content, config.weights, paced)
         found = recheck.find_edits(times_s, faces, config.edits)
     new = sum(not track.starts[start:stop].any() for start, stop in runs_of(found))
     return replace(clip, track=replace(track, starts=track.starts | found, cuts=track.cuts + new))

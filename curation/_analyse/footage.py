@@ -11,61 +11,66 @@ from typing import Any
 import numpy as np
 
 from faceloom.curation._analyse.census import census_times
-from faceloom.curation._analyse.embeddings import LaneEmbedding, LaneViews, embed_lanes
-from faceloom.curation._analyse.looks import Borders, Looks, look_at
-from faceloom.curation._analyse.parts import Part
-from faceloom.curation._analyse.people import Person
-from faceloom.curation._analyse.pictures import Pictures
+from faceloom.curation._analyse.embeddings import LaneEmbedding, LaneObservations, embed_lanes
+from faceloom.curation._analyse.looks import CensusFrames, PanelLocator, scan_census_frames
+from faceloom.curation._analyse.parts import SourceSegment
+from faceloom.curation._analyse.people import PersonInShot
+from faceloom.curation._analyse.pictures import FrameThumbnails
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.shots import find_shots
-from faceloom.curation._analyse.store import NotAnalysed, Store, T, Table, digest
+from faceloom.curation._analyse.store import AnalysisStore, AnalysisTable, NotAnalysed, T, hash_inputs
 from faceloom.curation._analyse.tables import (
-    CENSUS,
-    CHANGES,
-    EMBEDDINGS,
-    EMBLEMS,
-    MISHAPS,
-    OVERLAYS,
-    PANELS,
-    PHOTO_DISTANCES,
-    SHOTS,
-    SILHOUETTES,
+    CENSUS_TABLE,
+    CHANGES_TABLE,
+    EMBLEMS_TABLE,
+    LANE_EMBEDDINGS_TABLE,
+    MISHAPS_TABLE,
+    OVERLAYS_TABLE,
+    PANELS_TABLE,
+    PHOTO_DISTANCES_TABLE,
+    SHOTS_TABLE,
+    SILHOUETTES_TABLE,
     STEPS,
-    TRACKS,
-    WATERMARKS,
+    TRACKS_TABLE,
+    WATERMARKS_TABLE,
 )
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._analyse.track import TRACK_BYTES, Sightings, sight
 from faceloom.curation._clock import StepClock
-from faceloom.curation._frames.changes import ChangeFinder, Changes
-from faceloom.curation._frames.regions import cut_out, is_inside, move_back, move_into
+from faceloom.curation._frames.changes import ChangeFinder, FrameChanges
+from faceloom.curation._frames.regions import crop_to_region, is_inside, to_frame_coordinates, to_region_coordinates
 from faceloom.curation._frames.timed_boxes import TimedBox
 from faceloom.curation._overlays.cut_captions import find_cut_captions
 from faceloom.curation._overlays.emblems import EmblemFinder
 from faceloom.curation._overlays.insets import InsetFinder
-from faceloom.curation._overlays.lettering import follow_lettering
-from faceloom.curation._overlays.overlay_search import choose_views
-from faceloom.curation._overlays.overlays import Overlays, find_pop_ups, look_positions, overlays_of
-from faceloom.curation._overlays.own_picture import own_picture
-from faceloom.curation._overlays.panels import panel_of
+from faceloom.curation._overlays.lettering import track_text_lines
+from faceloom.curation._overlays.overlay_search import choose_search_frames
+from faceloom.curation._overlays.overlays import (
+    ShotOverlays,
+    choose_text_search_frames,
+    classify_overlays,
+    find_pop_ups,
+)
+from faceloom.curation._overlays.own_picture import find_camera_region
+from faceloom.curation._overlays.panels import find_panel
 from faceloom.curation._overlays.watermarks import WatermarkFinder
-from faceloom.curation._quality.mishaps import choose_looks, find_mishaps
-from faceloom.curation._shots.rechecks import Recheck
-from faceloom.curation._shots.steps import StepFinder, Steps
+from faceloom.curation._quality.mishaps import choose_looks, find_conversion_errors
+from faceloom.curation._shots.rechecks import EditVerifier
+from faceloom.curation._shots.steps import FrameStepFinder, FrameStepMaps
 from faceloom.curation.character._character import Cast
-from faceloom.curation.character._foreground import dark_foreground
+from faceloom.curation.character._foreground import find_dark_foreground
 from faceloom.curation.character._recognition import MODEL_KEY, NETWORKS, Embedder
-from faceloom.curation.character._silhouettes import lasting
+from faceloom.curation.character._silhouettes import keep_lasting_silhouettes
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage._shared_reader import SharedReader
-from faceloom.curation.model_files import _overlay_weights, _probes, _silhouette_weights, census_weights
+from faceloom.curation.model_files import _needs_overlay_probe, _overlay_weights, _silhouette_weights, census_weights
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.weights.models import file_sha256, sha256_of, user_path
 
 _NEARLY_ALL = 0.8  # of the picture: such a panel more often ends at a door frame than at a seam
 
 
-class Footage:
+class SegmentReader:
     """The frames of one ``part`` of a clip. Without ``tools``, what the ``store`` lacks raises :class:`NotAnalysed`.
 
     With them, methods raise :class:`VideoError` and whatever a decoder or model raises.
@@ -74,8 +79,8 @@ class Footage:
 
     def __init__(
         self,
-        part: Part,
-        store: Store,
+        part: SourceSegment,
+        store: AnalysisStore,
         tools: FaceTools | None,
         config: CurationConfig,
         clock: StepClock,
@@ -90,8 +95,8 @@ class Footage:
         self.reader = SharedReader(part.probed, track_mib, config.run.face.kept_mib, export_fps)
         self._shot = part.sampling  # whose census was asked for last
         self._watcher, self._corners = ChangeFinder(self._size), EmblemFinder(self._size)
-        self._stepper = StepFinder(self._watcher) if config.edits.find and config.edits.recheck else None
-        self._pictures = Pictures()
+        self._stepper = FrameStepFinder(self._watcher) if config.edits.find and config.edits.recheck else None
+        self._pictures = FrameThumbnails()
 
     @property
     def has_transparency(self) -> bool:
@@ -109,27 +114,31 @@ class Footage:
             return find_shots(frames, sampling.fps, config, self._pictures)
 
         with self._clock.step("shots"):
-            spans = self.store.get(SHOTS, [self._get_sampling_key(sampling), config.model_dump(mode="json")], find)
+            spans = self.store.get(
+                SHOTS_TABLE, [self._get_sampling_key(sampling), config.model_dump(mode="json")], find
+            )
         # Each frame of a dissolve is a span, and changes too little to be confirmed.
         cuts = [at for (start, at), (_, stop) in pairwise(spans) if min(at - start, stop - at) > 1]
         refuted = self._refute(cuts, sampling)
         return [*pairwise([0, *(stop for _, stop in spans if stop not in refuted)])]
 
     @cached_property
-    def changes(self) -> Changes | None:
+    def changes(self) -> FrameChanges | None:
         """The changes of every source frame of the part; None if the settings need none."""
-        return self._of_every_frame(CHANGES, self._watcher.changes) if self._watches else None
+        return self._of_every_frame(CHANGES_TABLE, self._watcher.changes) if self._watches else None
 
     @cached_property
-    def steps(self) -> Steps | None:
+    def steps(self) -> FrameStepMaps | None:
         """The steps of the part that may be edits; None without ``edits.recheck``."""
         return None if self._stepper is None else self._of_every_frame(STEPS, self._stepper.steps)
 
     @cached_property
-    def _emblems(self) -> Overlays:
-        return self._of_every_frame(EMBLEMS, self._corners.find_emblems)
+    def _emblems(self) -> ShotOverlays:
+        return self._of_every_frame(EMBLEMS_TABLE, self._corners.find_emblems)
 
-    def run_census(self, sampling: Sampling, *, of_everybody: bool, of_crowd: bool = False) -> tuple[Looks, Borders]:
+    def run_census(
+        self, sampling: Sampling, *, of_everybody: bool, of_crowd: bool = False
+    ) -> tuple[CensusFrames, PanelLocator]:
         """The census frames of ``sampling``. A census ``of_everybody`` may look for silhouettes.
 
         It ends at a crowd, unless it is ``of_crowd``.
@@ -146,14 +155,14 @@ class Footage:
             self._plan_census(sampling)
             return self.reader.frames(np.searchsorted(self.part.probed.pts_s, times_s))
 
-        def look() -> Looks:
+        def look() -> CensusFrames:
             tools = self._tools
             assert tools is not None
             beside = tools._silhouettes if silhouettes else None
             given = frames(), times_s, tools.finder, beside, character
-            return look_at(*given, most_people=most, edges=edges, skim=config.census.skim)
+            return scan_census_frames(*given, most_people=most, edges=edges, skim=config.census.skim)
 
-        def usable(looks: Looks) -> bool:
+        def usable(looks: CensusFrames) -> bool:
             """A search that ended at a crowd serves only while that still is one."""
             ended = len(looks.faces) < len(times_s) or (silhouettes and not _has_silhouettes(looks))
             return not ended or looks.count_people(character) > most
@@ -166,15 +175,15 @@ class Footage:
 
         def borders(face: Box, others: Sequence[Box] | None, content: Region) -> tuple[Region, float]:
             def find() -> tuple[Region, float]:
-                panel = content if others is None else panel_of(seen_edges(), face, others, content)
+                panel = content if others is None else find_panel(seen_edges(), face, others, content)
                 if unwrapped:
-                    panel = own_picture(seen_edges(), face, panel, content)
+                    panel = find_camera_region(seen_edges(), face, panel, content)
                 return panel, seen_edges().support(face, panel)
 
             unwrapped = ["own picture", 2] if others is not None and config.overlays.find else []
-            return self.store.get(PANELS, [shown, face, others, content, *unwrapped], find)
+            return self.store.get(PANELS_TABLE, [shown, face, others, content, *unwrapped], find)
 
-        shown = digest([times_s, self._size])
+        shown = hash_inputs([times_s, self._size])
         inputs: list[object] = [
             shown,
             self._get_census_model_key(),
@@ -183,9 +192,9 @@ class Footage:
         if silhouettes:
             reach = character.min_face_window_share, character.second_face_area, character.second_face_frame_share
             inputs += [reach, [*map(sha256_of, _silhouette_weights(config))]]
-        return self.store.get(CENSUS, inputs, look, usable), borders
+        return self.store.get(CENSUS_TABLE, inputs, look, usable), borders
 
-    def detect_conversion_errors(self, looks: Looks, panel: Region | None = None) -> dict[str, float]:
+    def detect_conversion_errors(self, looks: CensusFrames, panel: Region | None = None) -> dict[str, float]:
         """The statistics of ``video.vet`` for the shot of ``looks``; none if they need footage that is not there.
 
         The faces in a ``panel`` are asked again if the shot has a mishap.
@@ -201,15 +210,15 @@ class Footage:
         def find() -> dict[str, float]:
             assert self._tools is not None
             frames = self.reader.frames(np.searchsorted(self.part.probed.pts_s, times_s))
-            return find_mishaps(zip(frames, faces, strict=True), self._tools.finder)
+            return find_conversion_errors(zip(frames, faces, strict=True), self._tools.finder)
 
         boxes = [[face.box for face in present] for present in faces]
         try:
-            return self.store.get(MISHAPS, [times_s, self._size, boxes, self._get_census_model_key()], find)
+            return self.store.get(MISHAPS_TABLE, [times_s, self._size, boxes, self._get_census_model_key()], find)
         except NotAnalysed:
             return {}
 
-    def separate_bodies(self, person: Person, looks: Looks) -> Person:
+    def separate_bodies(self, person: PersonInShot, looks: CensusFrames) -> PersonInShot:
         """``person`` with the silhouettes of their panel alone, unless that needs footage that is not there.
 
         In the whole frame, bodies merge across a seam.
@@ -219,7 +228,7 @@ class Footage:
         faces = {look: face.box for look, face in enumerate(person.census.cast.main) if face}
         times_s = looks.times_s[list(faces)]
 
-        def find() -> Overlays:
+        def find() -> ShotOverlays:
             assert self._tools is not None
             assert self._tools._silhouettes is not None
             frames = self.reader.frames(np.searchsorted(self.part.probed.pts_s, times_s))
@@ -228,24 +237,24 @@ class Footage:
                 bodies += (
                     TimedBox(box, at_s, at_s) for box in self._tools._silhouettes.search_panel(frame, face, panel)
                 )
-            return Overlays(bodies, [])
+            return ShotOverlays(bodies, [])
 
         weights = [*map(sha256_of, _silhouette_weights(self._config))]
         inputs = [times_s, self._size, [*faces.values()], panel, self._config.character.min_face_window_share, weights]
         found: dict[int, list[Box]] = {look: [] for look in faces}
         try:
-            for each in self.store.get(SILHOUETTES, inputs, find).sure:
+            for each in self.store.get(SILHOUETTES_TABLE, inputs, find).sure:
                 found[int(np.searchsorted(looks.times_s, each.t0_s))].append(each.box)
         except NotAnalysed:
             return person
-        return replace(person, silhouettes=lasting(found, panel))
+        return replace(person, silhouettes=keep_lasting_silhouettes(found, panel))
 
     @property
     def computes_embeddings(self) -> bool:
         """Whether lanes get embeddings."""
         return self._config.people.find and (self._tools is None or self._tools._embedder is not None)
 
-    def compute_embeddings(self, lanes: Sequence[LaneViews]) -> list[LaneEmbedding | None]:
+    def compute_embeddings(self, lanes: Sequence[LaneObservations]) -> list[LaneEmbedding | None]:
         """Those of the ``lanes`` of a shot. None for one that is not stored, without footage: selecting does not need it."""
         model = self._config.people.model
         pts_s = self.part.probed.pts_s
@@ -263,7 +272,7 @@ class Footage:
             views = [(view.time_s, view.face.points) for view in lane.views]
             inputs = [lane.lane, lane.t0_s, lane.t1_s, lane.face, views, self._size, model, Embedder.sha256_of(model)]
             try:
-                return self.store.get(EMBEDDINGS, inputs, lambda: embedded()[at])
+                return self.store.get(LANE_EMBEDDINGS_TABLE, inputs, lambda: embedded()[at])
             except NotAnalysed:
                 return None
 
@@ -274,12 +283,18 @@ class Footage:
         people = self._config.people
         seen = [each for each in (lane.embedding, lane.stranger) if each is not None]
         if not people._faces:
-            stored = self.store.peek(PHOTO_DISTANCES, [people.photos, seen])
-            return None if stored is None else self.store.record_result(PHOTO_DISTANCES, [people.photos, seen], stored)
+            stored = self.store.peek(PHOTO_DISTANCES_TABLE, [people.photos, seen])
+            return (
+                None
+                if stored is None
+                else self.store.record_result(PHOTO_DISTANCES_TABLE, [people.photos, seen], stored)
+            )
         distance = np.linalg.norm(np.array(seen)[:, None] - np.array(people._faces), axis=2).min()
-        return self.store.record_result(PHOTO_DISTANCES, [people.photos, seen], round(float(distance), 4))
+        return self.store.record_result(PHOTO_DISTANCES_TABLE, [people.photos, seen], round(float(distance), 4))
 
-    def detect_overlays(self, sampling: Sampling, looks: Looks, panel: Region | None = None) -> Overlays | None:
+    def detect_overlays(
+        self, sampling: Sampling, looks: CensusFrames, panel: Region | None = None
+    ) -> ShotOverlays | None:
         """Those of the shot ``sampling``, whose census frames are ``looks``; None if they are not searched for.
 
         A ``panel`` is cut out first: while another one moves, all that stands still in it would look like a logo.
@@ -290,12 +305,14 @@ class Footage:
         if (panel := _unless_nearly_all(panel, looks)) is None:
             return search(None)
         sure, doubtful = search(panel)
-        return Overlays(sure + find_cut_captions(doubtful, panel, lambda: search(None).sure), doubtful)
+        return ShotOverlays(sure + find_cut_captions(doubtful, panel, lambda: search(None).sure), doubtful)
 
-    def _search_overlays(self, sampling: Sampling, looks: Looks, changes: Changes, panel: Region | None) -> Overlays:
+    def _search_overlays(
+        self, sampling: Sampling, looks: CensusFrames, changes: FrameChanges, panel: Region | None
+    ) -> ShotOverlays:
         faces = [[face.box for face in present if is_inside(face.box, panel)] for present in looks.faces]
         refits = self._config.weights.hash_refits("laid_text")
-        if probes := _probes(self._config):
+        if probes := _needs_overlay_probe(self._config):
             refits += ["veto", "no new colours", *self._config.weights.hash_refits("patches")]
         thorough = ["thorough", 3, *refits] if self._config.overlays.thorough else []  # 3: the revision of that search
         seeks_marks = bool(thorough) and self._config.overlays.watermarks
@@ -308,30 +325,32 @@ class Footage:
         def watch_faces() -> WatermarkFinder:
             assert self._tools is not None
             assert self._tools._overlays is not None
-            at = choose_views(sampling.times_s)
+            at = choose_search_frames(sampling.times_s)
             return WatermarkFinder(self._tools._overlays.finder, sampling.times_s[at], list_faces(at), former=former)
 
-        def find_marks() -> Overlays:
+        def find_marks() -> ShotOverlays:
             finder = watch_faces()
             if not finder.seen:  # the other overlays came from the store
-                for frame in self.reader.frames(sampling.indices[choose_views(sampling.times_s)]):
+                for frame in self.reader.frames(sampling.indices[choose_search_frames(sampling.times_s)]):
                     finder.add(frame)
-            return Overlays(finder.found, [])
+            return ShotOverlays(finder.found, [])
 
-        def find() -> Overlays:
+        def find() -> ShotOverlays:
             assert self._tools is not None
             times_s = sampling.times_s
             search = self._tools._overlays if thorough else None
             cells, of_cells = changes._crop_to_panel(panel)
             seen_in = panel if search else of_cells  # the quick search compares its lines with the cells
-            everybody = move_into((box for present in faces for box in present), of_cells)
-            at = choose_views(times_s) if search else look_positions(times_s, cells, everybody)
-            near, in_cells = ([move_into(each, region) for each in list_faces(at)] for region in (seen_in, of_cells))
+            everybody = to_region_coordinates((box for present in faces for box in present), of_cells)
+            at = choose_search_frames(times_s) if search else choose_text_search_frames(times_s, cells, everybody)
+            near, in_cells = (
+                [to_region_coordinates(each, region) for each in list_faces(at)] for region in (seen_in, of_cells)
+            )
             dark: list[Box | None] = []
 
             def frames() -> Iterator[np.ndarray]:
                 for frame, present in zip(self.reader.frames(sampling.indices[at]), near, strict=True):
-                    dark.append(dark_foreground(picture := cut_out(frame, seen_in), present))
+                    dark.append(find_dark_foreground(picture := crop_to_region(frame, seen_in), present))
                     if seeks_marks:
                         watch_faces().add(frame)
                     yield picture
@@ -342,28 +361,31 @@ class Footage:
                 seen, popped = search.find(frames(), times_s[at], near, probe), find_pop_ups(*shot)
             else:
                 assert self._tools._lettering is not None
-                seen = overlays_of(follow_lettering(frames(), near, self._tools._lettering), *shot)
-                popped = Overlays([], [])
+                seen = classify_overlays(track_text_lines(frames(), near, self._tools._lettering), *shot)
+                popped = ShotOverlays([], [])
             ends_s = times_s[[0, *at, -1]].tolist()
             unlit = (TimedBox(box, ends_s[look], ends_s[look + 2]) for look, box in enumerate(dark) if box)
-            sure, doubtful = (move_back(a, seen_in) + move_back(b, of_cells) for a, b in zip(seen, popped, strict=True))
-            return Overlays(sure, doubtful + move_back(unlit, seen_in))
+            sure, doubtful = (
+                to_frame_coordinates(a, seen_in) + to_frame_coordinates(b, of_cells)
+                for a, b in zip(seen, popped, strict=True)
+            )
+            return ShotOverlays(sure, doubtful + to_frame_coordinates(unlit, seen_in))
 
         inputs = [
             self._get_sampling_key(sampling),
             faces,
-            CHANGES.revision,
+            CHANGES_TABLE.revision,
             [*map(sha256_of, _overlay_weights(self._config))],
         ]
         of_marks = inputs if former else [*inputs, "no eyes"]
         # Today's search finds a part of what the former one found, so a shot without a find is not decoded again.
-        if seeks_marks and not former and (earlier := self.store.peek(WATERMARKS, inputs)) and not earlier.sure:
-            self.store.record_result(WATERMARKS, of_marks, earlier)
+        if seeks_marks and not former and (earlier := self.store.peek(WATERMARKS_TABLE, inputs)) and not earlier.sure:
+            self.store.record_result(WATERMARKS_TABLE, of_marks, earlier)
         with self._clock.step("overlays"):
-            found = self.store.get(OVERLAYS, [*inputs, *thorough, *(panel or ())], find)
-            marks = self.store.get(WATERMARKS, of_marks, find_marks).sure if seeks_marks else []
+            found = self.store.get(OVERLAYS_TABLE, [*inputs, *thorough, *(panel or ())], find)
+            marks = self.store.get(WATERMARKS_TABLE, of_marks, find_marks).sure if seeks_marks else []
         sure, doubtful = ([each for each in kind if is_inside(each.box, panel)] for kind in self._emblems)
-        return Overlays(found.sure + marks + sure, found.doubtful + doubtful)
+        return ShotOverlays(found.sure + marks + sure, found.doubtful + doubtful)
 
     def track_face(
         self, sampling: Sampling, cast: Cast, *, one_shot: bool, panel: Region | None = None, recognise: bool = True
@@ -375,7 +397,7 @@ class Footage:
         def follow() -> Sightings:
             shot = self._shot
             self.reader.plan_span(
-                shot.indices, shot.indices[choose_views(shot.times_s)] if config.overlays.thorough else ()
+                shot.indices, shot.indices[choose_search_frames(shot.times_s)] if config.overlays.thorough else ()
             )
             tools = self._tools
             frames = self.reader.frames(sampling.indices)
@@ -393,7 +415,7 @@ class Footage:
             "panel": panel,
         }
         with self._clock.step("landmarks"):
-            seen = self.store.get(TRACKS, inputs, follow)
+            seen = self.store.get(TRACKS_TABLE, inputs, follow)
         refuted = self._refute(seen.cuts, sampling, panel)
         return replace(seen, cuts=[at for at in seen.cuts if at not in refuted])
 
@@ -402,7 +424,7 @@ class Footage:
         if not cuts or self.steps is None or self.changes is None:
             return set()
         paced = self._config.history.fixes >= 1
-        recheck = Recheck(self.changes, self.steps, panel or (0, 0, *self._size), self._config.weights, paced)
+        recheck = EditVerifier(self.changes, self.steps, panel or (0, 0, *self._size), self._config.weights, paced)
         with self._clock.step("shots"):
             return {at for at in cuts if not recheck.confirms_cut(sampling.times_s[at - 1], sampling.times_s[at])}
 
@@ -425,7 +447,7 @@ class Footage:
 
         return self.reader._iter_watched_frames(self.part.sampling.indices, self._watcher.shape, watch)
 
-    def _of_every_frame(self, table: Table[T], result: Callable[[], T]) -> T:
+    def _of_every_frame(self, table: AnalysisTable[T], result: Callable[[], T]) -> T:
         def find() -> T:
             if not len(self._watcher):  # else the search for shots has seen them
                 deque(self._iter_watched_frames(), maxlen=0)
@@ -445,10 +467,10 @@ class Footage:
         self.reader.plan_span(sampling.indices, np.searchsorted(self.part.probed.pts_s, times_s))
 
 
-def _has_silhouettes(looks: Looks) -> bool:
+def _has_silhouettes(looks: CensusFrames) -> bool:
     """Whether they were searched for in the last frame, too, which they are not if a crowd begins there."""
     return not looks.faces[-1] or id(looks.faces[-1][0]) in (looks.beside or {})
 
 
-def _unless_nearly_all(panel: Region | None, looks: Looks) -> Region | None:
+def _unless_nearly_all(panel: Region | None, looks: CensusFrames) -> Region | None:
     return panel if panel and math.prod(panel[2:]) < _NEARLY_ALL * math.prod(looks.content[2:]) else None

@@ -13,7 +13,7 @@ from faceloom.curation.character._faces import FaceFinder, is_among
 from faceloom.curation.character._silhouettes import SilhouetteFinder
 from faceloom.landmarks.landmarker import Box, Face, Region
 
-Borders = Callable[[Box, Sequence[Box] | None, Region], tuple[Region, float]]
+PanelLocator = Callable[[Box, Sequence[Box] | None, Region], tuple[Region, float]]
 """For a face, the other faces that stay and the picture's content: the face's panel, and the statistic ``inset`` there.
 With None for the others, the panel is the content."""
 
@@ -22,7 +22,7 @@ _STEADY_LOOKS = 2
 
 
 @dataclass(frozen=True, eq=False)
-class Looks:
+class CensusFrames:
     """What the census frames at ``times_s[N]`` show. They have this ``size``, and ``content`` inside their bars.
 
     The search ends at a crowd, so there may be fewer ``faces`` than times. ``beside`` has the silhouettes next to each
@@ -45,7 +45,7 @@ class Looks:
         return max(map(min, counts, counts[1:]), default=counts[0])
 
 
-def look_at(
+def scan_census_frames(
     frames: Iterable[np.ndarray],
     times_s: np.ndarray,
     finder: FaceFinder,
@@ -55,7 +55,7 @@ def look_at(
     most_people: float = math.inf,
     edges: InsetFinder | None = None,
     skim: bool = False,
-) -> Looks:
+) -> CensusFrames:
     """Search ``frames`` (uint8 RGB ``[H, W, 3]``), until they show more than ``most_people``. ``edges`` sees them, too.
 
     ``skim`` is ``census.skim``.
@@ -96,10 +96,10 @@ def look_at(
         skipped = None
         if has_crowd():
             break
-    return Looks(times_s, faces, size, bars.content(), None if silhouettes is None else beside)
+    return CensusFrames(times_s, faces, size, bars.content(), None if silhouettes is None else beside)
 
 
-def least_area(main: Box, size: tuple[int, int], config: CharacterConfig) -> float:
+def compute_min_character_area(main: Box, size: tuple[int, int], config: CharacterConfig) -> float:
     """The area in px² from which a face beside ``main`` is a character, in frames of ``size``."""
     return min(config.second_face_frame_share * size[0] * size[1], config.second_face_area * main.area)
 
@@ -113,7 +113,7 @@ def _find_steady(faces: list[list[Face]]) -> list[Box]:
 
 
 def _characters(faces: list[Face], size: tuple[int, int], config: CharacterConfig) -> list[Face]:
-    return [face for face in faces if face.box.area >= least_area(faces[0].box, size, config)]
+    return [face for face in faces if face.box.area >= compute_min_character_area(faces[0].box, size, config)]
 
 
 def _is_crowd(counts: list[int], most_people: float) -> bool:

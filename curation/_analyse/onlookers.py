@@ -9,10 +9,10 @@ from typing import Any
 import numpy as np
 
 from faceloom.curation._analyse.census import Census
-from faceloom.curation._analyse.footage import Footage
+from faceloom.curation._analyse.footage import SegmentReader
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.store import NotAnalysed
-from faceloom.curation._audio.roles import MEASURE
+from faceloom.curation._audio.roles import SPEAKER_MEASURE
 from faceloom.curation.character._character import Cast
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.view import Shot
@@ -22,14 +22,14 @@ from faceloom.landmarks.landmarker import Face
 _MOST = 3  # each costs as much as the landmarks of a character
 _LEAST_LOOKS = 2  # what is seen only once is more often a hand or a pattern than a face
 
-Follow = Callable[[], Shot | None]
+LazyTrack = Callable[[], Shot | None]
 """Gives one person's landmarks, which it finds at the first call. None if that needs footage that is not there."""
 
 
-class Others(Sequence[Shot]):
+class OtherPeople(Sequence[Shot]):
     """The other people in a picture. They are followed when they are read, but not to tell whether there are any."""
 
-    def __init__(self, list_people: Callable[[], Sequence[Follow]]) -> None:
+    def __init__(self, list_people: Callable[[], Sequence[LazyTrack]]) -> None:
         self._list_people = list_people
 
     def __bool__(self) -> bool:
@@ -46,21 +46,21 @@ class Others(Sequence[Shot]):
         return [shot for follow in self._list_people() if (shot := follow())]
 
 
-def onlookers(
+def create_onlooker_tracks(
     followed: Sequence[Census],
     sampling: Sampling,
-    footage: Footage,
+    footage: SegmentReader,
     canonical: CanonicalFace,
     config: CurationConfig,
     skipped: int = 0,
-) -> list[Follow]:
+) -> list[LazyTrack]:
     """How to follow the others in the frames of ``sampling`` who are seen most. ``followed`` is its census, for each
     person with a lane to follow. So many are ``skipped`` for not being the wanted person; they take nobody's place.
 
     There are none unless the settings ask who speaks. Posters and mirror images do not count.
     """
     probed = footage.part.probed
-    if not (followed and probed.has_audio and (MEASURE in config.measures or config.sound.own_turns)):
+    if not (followed and probed.has_audio and (SPEAKER_MEASURE in config.measures or config.sound.own_turns)):
         return []
     known = {id(face) for census in followed for face in census.cast.main}
     known |= {id(face) for census in followed for one in census.aside for face in one.faces.values()}

@@ -12,7 +12,7 @@ import pyarrow as pa
 
 from faceloom.landmarks.record import POINTS
 
-PACKED = pa.struct(
+PACKED_ARRAY_TYPE = pa.struct(
     {
         "dtype": pa.string(),
         "shape": pa.list_(pa.int64()),
@@ -47,13 +47,13 @@ _PATH = np.array(_PATH_TEXT.split(), np.intp)
 
 
 def round_to(values: np.ndarray, step: float) -> np.ndarray:
-    """Floats as multiples of ``step``, a power of two, which :func:`pack` stores much smaller."""
+    """Floats as multiples of ``step``, a power of two, which :func:`pack_array` stores much smaller."""
     rounded = np.rint(values / np.float32(step)) * np.float32(step) + 0.0  # the sum is never -0
     return np.where(np.isnan(values), np.nan, rounded).astype(values.dtype)
 
 
-def pack(values: np.ndarray, axes: Sequence[int]) -> dict[str, Any]:
-    """A cell of the type :data:`PACKED`. ``values`` have up to 32 bits, and are like their neighbours along the ``axes``."""
+def pack_array(values: np.ndarray, axes: Sequence[int]) -> dict[str, Any]:
+    """A cell of the type :data:`PACKED_ARRAY_TYPE`. ``values`` have up to 32 bits, and are like their neighbours along the ``axes``."""
     axes = axes if values.size else ()
     numbers, step = _count_steps(values.take(_PATH, axis=1) if _is_mesh(values) else np.ascontiguousarray(values))
     for axis in axes:
@@ -69,8 +69,8 @@ def pack(values: np.ndarray, axes: Sequence[int]) -> dict[str, Any]:
     }
 
 
-def unpack(cell: Mapping[str, Any]) -> np.ndarray:
-    """The array that :func:`pack` was given."""
+def unpack_array(cell: Mapping[str, Any]) -> np.ndarray:
+    """The array that :func:`pack_array` was given."""
     size = int(np.prod(cell["shape"]))
     width = len(cell["planes"])
     planes = np.zeros((size, width), np.uint8)

@@ -10,7 +10,14 @@ from faceloom.curation._quality.exposure import measure_clipping, measure_colour
 from faceloom.curation.character._character import face_height_px
 from faceloom.curation.character._identity import manners, shift_between_halves_cm, similarity_to, usual_embedding
 from faceloom.curation.crop._crop import CropWindow
-from faceloom.landmarks.geometry import MESH_POINTS, CanonicalFace, _fitted, _mean_depth, metric_landmarks, pieces
+from faceloom.landmarks.geometry import (
+    MESH_POINTS,
+    CanonicalFace,
+    _fit_metric_face,
+    _mean_depth,
+    metric_landmarks,
+    pieces,
+)
 from faceloom.landmarks.landmarker import Region
 from faceloom.landmarks.mouth import _LIP_MIDDLES, _distance, mouth_aspect_ratio
 
@@ -30,7 +37,7 @@ class _Fit(NamedTuple):
     lip_gaps_cm: np.ndarray
 
 
-class PerFrame:
+class PerFrameValues:
     """Values of the T frames of ``track``, in the picture ``content``. They are NaN without a face."""
 
     def __init__(self, track: Track, canonical: CanonicalFace, content: Region) -> None:
@@ -113,7 +120,7 @@ class PerFrame:
         points, depth = (values[start:stop] for values in self._to_fit)
         middle = np.array([centre[0] / width, centre[1] / height, 0])
         centred = (points - middle) * [width / w, height / h, width / w] + [0.5, 0.5, 0]
-        pose, lips = _fitted(centred, depth, w, h, self._canonical)
+        pose, lips = _fit_metric_face(centred, depth, w, h, self._canonical)
         return _Fit(centre, start, pose, _distance(lips, 0, 1))
 
     def _shift_cm(self, span: Span) -> float:

@@ -10,7 +10,7 @@ from faceloom.curation.character._continuity import view
 
 
 @dataclass
-class Pictures:
+class FrameThumbnails:
     """The tiny ``views`` of frames, and the ``changes`` from the frame before; infinite for the first."""
 
     views: list[np.ndarray] = field(default_factory=list)
@@ -23,10 +23,10 @@ class Pictures:
         self.changes.append(math.inf if self._last is None else picture_change(self._last, grey))
         self._last = grey
 
-    def select_frames(self, added: np.ndarray, wanted: np.ndarray) -> "Pictures | None":
+    def select_frames(self, added: np.ndarray, wanted: np.ndarray) -> "FrameThumbnails | None":
         """Those of the source frames ``wanted[T]``; None unless they follow each other among the ``added[N]`` ones."""
         start = int(added.searchsorted(wanted[0]))
         stop = start + len(wanted)
         if len(added) != len(self.views) or not np.array_equal(added[start:stop], wanted):
             return None
-        return Pictures(self.views[start:stop], [math.inf, *self.changes[start + 1 : stop]])
+        return FrameThumbnails(self.views[start:stop], [math.inf, *self.changes[start + 1 : stop]])

@@ -63,7 +63,7 @@ def sample(probed: Probe, clip: Clip, config: VideoConfig) -> Sampling:
     return Sampling(chosen, probed.pts_s[chosen], fps, duration_s)
 
 
-def _of_one_size(probed: Probe, clip: Clip) -> list[tuple[Probe, Clip]]:
+def _split_by_frame_size(probed: Probe, clip: Clip) -> list[tuple[Probe, Clip]]:
     """The spans of ``clip`` in which the size does not change, the longest first, each with a probe of that size."""
     if len(probed.parts) < 2 or not len(span := in_span(probed.pts_s, clip.t0_s, clip.t1_s)):
         return [(probed, clip)]
@@ -79,7 +79,7 @@ def _of_one_size(probed: Probe, clip: Clip) -> list[tuple[Probe, Clip]]:
 
 def pixels_in_span(probed: Probe, clip: Clip) -> int:
     """Number of pixels in all frames of ``clip``, analysed or not, because all must be decoded."""
-    parts = _of_one_size(probed, clip)
+    parts = _split_by_frame_size(probed, clip)
     return sum(len(in_span(part.pts_s, span.t0_s, span.t1_s)) * part.width * part.height for part, span in parts)
 
 

@@ -6,13 +6,13 @@ from collections.abc import Iterable
 import cv2
 import numpy as np
 
-from faceloom.curation._analyse.pictures import Pictures
+from faceloom.curation._analyse.pictures import FrameThumbnails
 from faceloom.curation._quality.quality import thumbnail
 from faceloom.curation._shots.shots import CutFinder, DissolveFinder, ShotConfig
 
 
 def find_shots(
-    frames: Iterable[np.ndarray], fps: float, config: ShotConfig, _pictures: Pictures | None = None
+    frames: Iterable[np.ndarray], fps: float, config: ShotConfig, _pictures: FrameThumbnails | None = None
 ) -> list[tuple[int, int]]:
     """The spans ``[start, stop)`` of ``frames`` (uint8 RGB) between cuts. Each frame of a dissolve is one.
 

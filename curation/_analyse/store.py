@@ -13,8 +13,8 @@ import numpy as np
 import pyarrow as pa
 
 from faceloom import revisions
-from faceloom.curation._analyse.packing import PACKED, pack, unpack
-from faceloom.shards._side_tables.analysis import Tables
+from faceloom.curation._analyse.packing import PACKED_ARRAY_TYPE, pack_array, unpack_array
+from faceloom.shards._side_tables.analysis import ClipTables
 
 T = TypeVar("T")
 Row = Mapping[str, Any]
@@ -26,7 +26,7 @@ class NotAnalysed(Exception):
 
 
 @dataclass(frozen=True)
-class Table(Generic[T]):
+class AnalysisTable(Generic[T]):
     """One kind of result, and its ``columns`` besides ``clip_id`` and ``key``. ``decode`` undoes ``encode`` to the last bit.
 
     Raise the ``revision`` if the same inputs give another result, or if the columns change.
@@ -49,13 +49,13 @@ class Table(Generic[T]):
     @property
     def compact_schema(self) -> pa.Schema:
         """The same in a compact store."""
-        return self._describe({**self.columns, **dict.fromkeys(self.packed, PACKED)})
+        return self._describe({**self.columns, **dict.fromkeys(self.packed, PACKED_ARRAY_TYPE)})
 
     def _describe(self, columns: Mapping[str, pa.DataType]) -> pa.Schema:
         return pa.schema({"clip_id": pa.string(), "key": pa.string(), **columns}, {"revision": str(self.revision)})
 
 
-class Store:
+class AnalysisStore:
     """Gives the results for the clip ``clip_id`` that an ``earlier`` build has stored, and notes all that are asked for.
 
     ``source`` identifies the bytes of the clip's file; without it, the store is off, and only computes. Without ``footage``,
@@ -63,7 +63,7 @@ class Store:
     """
 
     def __init__(
-        self, clip_id: str, source: str | None = None, earlier: Tables | None = None, *, footage: bool = True
+        self, clip_id: str, source: str | None = None, earlier: ClipTables | None = None, *, footage: bool = True
     ) -> None:
         self.source = source
         self.footage = footage
@@ -78,9 +78,13 @@ class Store:
         self._decoded: dict[str, list[Any]] = {}
 
     def get(
-        self, table: Table[T], inputs: object, compute: Callable[[], T], usable: Callable[[T], bool] = lambda _: True
+        self,
+        table: AnalysisTable[T],
+        inputs: object,
+        compute: Callable[[], T],
+        usable: Callable[[T], bool] = lambda _: True,
     ) -> T:
-        """The result for ``inputs``, which :func:`digest` must take: the stored one if it is ``usable``, else a new one.
+        """The result for ``inputs``, which :func:`hash_inputs` must take: the stored one if it is ``usable``, else a new one.
 
         Raises :class:`NotAnalysed`, and whatever ``compute`` raises.
         """
@@ -99,7 +103,7 @@ class Store:
         self.computed += 1
         return self.record_result(table, inputs, compute())
 
-    def record_result(self, table: Table[T], inputs: object, result: T) -> T:
+    def record_result(self, table: AnalysisTable[T], inputs: object, result: T) -> T:
         """Store a ``result`` that costs little with the footage at hand, for those who have none. Returns it as stored."""
         result = self._round(table, result)
         if self.source is not None:
@@ -107,15 +111,15 @@ class Store:
             self._noted.setdefault(table.name, {})[key] = self._encode(table, key, result)
         return result
 
-    def peek(self, table: Table[T], inputs: object) -> T | None:
+    def peek(self, table: AnalysisTable[T], inputs: object) -> T | None:
         """The earlier build's result for ``inputs``, if it has one. It is not noted."""
         row = self._find_earlier(table, inputs, self._key(table, inputs, self.compact))
         return None if row is None else table.decode(_cells(row))
 
-    def list_earlier_results(self, table: Table[T]) -> list[T]:
+    def list_earlier_results(self, table: AnalysisTable[T]) -> list[T]:
         """All results of one kind that the earlier build has stored, whatever their inputs were."""
         if table.name not in self._decoded:
-            self._decoded[table.name] = [*results_in(self._earlier, table)]
+            self._decoded[table.name] = [*iter_stored_results(self._earlier, table)]
         return self._decoded[table.name]
 
     def clear(self) -> None:
@@ -130,7 +134,7 @@ class Store:
         """All that was asked for, in that order."""
         return {name: pa.concat_tables(rows.values()).combine_chunks() for name, rows in self._noted.items()}
 
-    def _find_earlier(self, table: Table[Any], inputs: object, key: str) -> pa.Table | None:
+    def _find_earlier(self, table: AnalysisTable[Any], inputs: object, key: str) -> pa.Table | None:
         """The earlier build's row, as this store would write it. An exact result can be rounded, but not the reverse."""
         at = self._places.get((table.name, key))
         if at is None and self.compact and table.round:
@@ -143,23 +147,23 @@ class Store:
         # Parquet renames the items of lists, which would show in the bytes of the new file.
         return pa.table(row.columns, schema=table.compact_schema if self.compact else table.schema)
 
-    def _round(self, table: Table[T], result: T) -> T:
+    def _round(self, table: AnalysisTable[T], result: T) -> T:
         return table.round(result) if self.compact and table.round else result
 
-    def _encode(self, table: Table[T], key: str, result: T) -> pa.Table:
+    def _encode(self, table: AnalysisTable[T], key: str, result: T) -> pa.Table:
         cells = {"clip_id": self._clip_id, "key": key, **table.encode(result)}
         schema = table.schema
         if self.compact:
-            cells |= {name: pack(cells[name], axes) for name, axes in table.packed.items()}
+            cells |= {name: pack_array(cells[name], axes) for name, axes in table.packed.items()}
             schema = table.compact_schema
         return pa.table([_column(cells[each.name], each.type) for each in schema], schema=schema)
 
-    def _key(self, table: Table[Any], inputs: object, compact: bool) -> str:
+    def _key(self, table: AnalysisTable[Any], inputs: object, compact: bool) -> str:
         inputs = ["rounded", inputs] if compact and table.round else inputs
-        return digest([table.name, table.revision, revisions.VIDEO, revisions.LANDMARKS, self.source, inputs])
+        return hash_inputs([table.name, table.revision, revisions.VIDEO, revisions.LANDMARKS, self.source, inputs])
 
 
-def results_in(tables: Tables, table: Table[T]) -> Iterator[T]:
+def iter_stored_results(tables: ClipTables, table: AnalysisTable[T]) -> Iterator[T]:
     """The results in one of a clip's ``tables``; none if it has another revision."""
     rows = tables.get(table.name)
     if rows is not None and (rows.schema.metadata or {}).get(b"revision") == str(table.revision).encode():
@@ -168,14 +172,14 @@ def results_in(tables: Tables, table: Table[T]) -> Iterator[T]:
 
 def read_cell(cell: pa.Scalar) -> Any:
     """A cell of a table. Numbers in a list, packed or not, become a flat array."""
-    if cell.type == PACKED:
-        return unpack(cell.as_py()).ravel()
+    if cell.type == PACKED_ARRAY_TYPE:
+        return unpack_array(cell.as_py()).ravel()
     if cell.is_valid and pa.types.is_list(cell.type) and pa.types.is_primitive(cell.type.value_type):
         return cell.values.to_numpy(zero_copy_only=False)
     return cell.as_py()
 
 
-def digest(inputs: object) -> str:
+def hash_inputs(inputs: object) -> str:
     """32 hex digits that stand for JSON values, arrays and dataclasses of those."""
     return hashlib.sha256(json.dumps(inputs, sort_keys=True, default=_plain).encode()).hexdigest()[:32]
 
@@ -197,7 +201,7 @@ def _column(value: Any, kind: pa.DataType) -> pa.Array:
 
 
 def _is_packed(rows: pa.Table) -> bool:
-    return PACKED in rows.schema.types
+    return PACKED_ARRAY_TYPE in rows.schema.types
 
 
 def _cells(row: pa.Table) -> Row:

@@ -7,21 +7,21 @@ import numpy as np
 import pyarrow as pa
 
 from faceloom.curation._analyse.embeddings import LaneEmbedding
-from faceloom.curation._analyse.looks import Looks
+from faceloom.curation._analyse.looks import CensusFrames
 from faceloom.curation._analyse.packing import round_to
-from faceloom.curation._analyse.parts import Part
+from faceloom.curation._analyse.parts import SourceSegment
 from faceloom.curation._analyse.sampling import Sampling
-from faceloom.curation._analyse.store import Row, Table
+from faceloom.curation._analyse.store import AnalysisTable, Row
 from faceloom.curation._analyse.track import Sightings
-from faceloom.curation._frames.changes import Changes
+from faceloom.curation._frames.changes import FrameChanges
 from faceloom.curation._frames.timed_boxes import TimedBox
-from faceloom.curation._overlays.overlays import Overlays
-from faceloom.curation._quality.mishaps import NAMES
-from faceloom.curation._shots.steps import FLOW, MAPS, Steps
+from faceloom.curation._overlays.overlays import ShotOverlays
+from faceloom.curation._quality.mishaps import CONVERSION_ERROR_NAMES
+from faceloom.curation._shots.steps import FLOW, NUM_MAP_CHANNELS, FrameStepMaps
 from faceloom.curation.character._continuity import VIEW_SHAPE
 from faceloom.curation.footage.video import Probe
 from faceloom.landmarks.face_networks import Detection
-from faceloom.landmarks.landmarker import Box, Face, Region, _Sighting
+from faceloom.landmarks.landmarker import Box, Face, Region, _FittedDetection
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
 from faceloom.shards._side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
 
@@ -38,7 +38,7 @@ _FLOW_STEP = 2.0**-10
 _LEVEL_STEP = 2.0**-5
 
 
-def _encode_part(of_source: tuple[str, Part]) -> Row:
+def _encode_part(of_source: tuple[str, SourceSegment]) -> Row:
     source, part = of_source
     probed = part.probed
     return {
@@ -52,14 +52,14 @@ def _encode_part(of_source: tuple[str, Part]) -> Row:
     }
 
 
-def _decode_part(row: Row) -> tuple[str, Part]:
+def _decode_part(row: Row) -> tuple[str, SourceSegment]:
     """The probe knows no file, and of the source's frames only when the first is shown."""
     probed = Probe("", row["width"], row["height"], 0, np.array([row["zero_s"]]), "", "gray", row["has_audio"], True)
     sampling = Sampling(row["indices"], row["times_s"], row["fps"], row["duration_s"])
-    return row["source"], Part(probed, sampling, dict(row["statistics"]))
+    return row["source"], SourceSegment(probed, sampling, dict(row["statistics"]))
 
 
-PARTS: Table[tuple[str, Part]] = Table(
+PARTS: AnalysisTable[tuple[str, SourceSegment]] = AnalysisTable(
     "parts",
     1,
     {
@@ -78,7 +78,7 @@ PARTS: Table[tuple[str, Part]] = Table(
 )
 """Each part, with what identifies its source."""
 
-SHOTS: Table[list[tuple[int, int]]] = Table(
+SHOTS_TABLE: AnalysisTable[list[tuple[int, int]]] = AnalysisTable(
     "shots",
     1,
     {"spans": _INTS},
@@ -86,7 +86,7 @@ SHOTS: Table[list[tuple[int, int]]] = Table(
     lambda row: [(start, stop) for start, stop in row["spans"].reshape(-1, 2).tolist()],
 )
 
-DAMAGE: Table[list[tuple[float, float]]] = Table(
+DAMAGE_TABLE: AnalysisTable[list[tuple[float, float]]] = AnalysisTable(
     "damage",
     1,
     {"spans_s": _DOUBLES},
@@ -95,17 +95,17 @@ DAMAGE: Table[list[tuple[float, float]]] = Table(
 )
 
 
-def _encode_changes(changes: Changes) -> Row:
+def _encode_changes(changes: FrameChanges) -> Row:
     (width, height), (_, rows, columns) = changes.size, changes.change.shape
     return {**vars(changes), "width": width, "height": height, "rows": rows, "columns": columns}
 
 
-def _decode_changes(row: Row) -> Changes:
+def _decode_changes(row: Row) -> FrameChanges:
     cells = (row[name].reshape(-1, row["rows"], row["columns"]) for name in ("change", "surprise"))
-    return Changes(row["times_s"], (row["width"], row["height"]), *cells)
+    return FrameChanges(row["times_s"], (row["width"], row["height"]), *cells)
 
 
-CHANGES: Table[Changes] = Table(
+CHANGES_TABLE: AnalysisTable[FrameChanges] = AnalysisTable(
     "changes",
     1,
     {"times_s": _DOUBLES, **_SIZE, "rows": pa.int32(), "columns": pa.int32(), "change": _BYTES, "surprise": _BYTES},
@@ -115,23 +115,23 @@ CHANGES: Table[Changes] = Table(
 )
 
 
-def _encode_steps(steps: Steps) -> Row:
+def _encode_steps(steps: FrameStepMaps) -> Row:
     rows, columns = steps.maps.shape[2:]
     return {**vars(steps), "rows": rows, "columns": columns, "maps": steps.maps.astype(np.float32)}
 
 
-def _decode_steps(row: Row) -> Steps:
-    maps = row["maps"].reshape(-1, MAPS, row["rows"], row["columns"]).astype(np.float16)
-    return Steps(row["times_s"], maps, row["suspects"].reshape(-1, 3), row["keys"])
+def _decode_steps(row: Row) -> FrameStepMaps:
+    maps = row["maps"].reshape(-1, NUM_MAP_CHANNELS, row["rows"], row["columns"]).astype(np.float16)
+    return FrameStepMaps(row["times_s"], maps, row["suspects"].reshape(-1, 3), row["keys"])
 
 
-def _round_steps(steps: Steps) -> Steps:
+def _round_steps(steps: FrameStepMaps) -> FrameStepMaps:
     maps = round_to(steps.maps, _LEVEL_STEP)
     maps[:, FLOW] = round_to(steps.maps[:, FLOW], _FLOW_STEP)
     return replace(steps, maps=maps)
 
 
-STEPS: Table[Steps] = Table(
+STEPS: AnalysisTable[FrameStepMaps] = AnalysisTable(
     "steps",
     1,
     {
@@ -160,7 +160,7 @@ _FACE = pa.struct(
 )
 
 
-def _encode_looks(looks: Looks) -> Row:
+def _encode_looks(looks: CensusFrames) -> Row:
     def about(face: Face) -> Row:
         seen = face._sighting
         beside = (looks.beside or {}).get(id(face))
@@ -188,7 +188,7 @@ def _encode_looks(looks: Looks) -> Row:
     }
 
 
-def _decode_looks(row: Row) -> Looks:
+def _decode_looks(row: Row) -> CensusFrames:
     faces = []
     beside = {}
     meshes = row["points"].reshape(-1, POINTS, 3), row["blendshapes"].reshape(-1, BLENDSHAPES)
@@ -197,7 +197,7 @@ def _decode_looks(row: Row) -> Looks:
         seen = None
         if about["region"] is not None:
             score, *places = about["detection"]
-            seen = _Sighting(tuple(about["region"]), Detection(score, *np.reshape(places, (2, 2, 2))), box)
+            seen = _FittedDetection(tuple(about["region"]), Detection(score, *np.reshape(places, (2, 2, 2))), box)
         faces.append(Face(points, blendshapes, box, about["score"], about["enlarged"], seen))
         if about["beside"] is not None:
             beside[id(faces[-1])] = [Box(*each) for each in about["beside"]]
@@ -205,10 +205,10 @@ def _decode_looks(row: Row) -> Looks:
     by_look = [[next(remaining) for _ in range(count)] for count in row["counts"]]
     size = (row["width"], row["height"])
     content = tuple(row["content"].tolist())
-    return Looks(row["times_s"], by_look, size, content, beside if row["silhouettes"] else None)
+    return CensusFrames(row["times_s"], by_look, size, content, beside if row["silhouettes"] else None)
 
 
-CENSUS: Table[Looks] = Table(
+CENSUS_TABLE: AnalysisTable[CensusFrames] = AnalysisTable(
     "census",
     1,
     {
@@ -227,7 +227,7 @@ CENSUS: Table[Looks] = Table(
 )
 """It is never rounded: tracks and embeddings begin at its points, and those of an exact analysis could not be used again."""
 
-PANELS: Table[tuple[Region, float]] = Table(
+PANELS_TABLE: AnalysisTable[tuple[Region, float]] = AnalysisTable(
     "panels",
     1,
     {"panel": _INTS, "inset": pa.float64()},
@@ -235,7 +235,7 @@ PANELS: Table[tuple[Region, float]] = Table(
     lambda row: (tuple(row["panel"].tolist()), row["inset"]),
 )
 
-EMBEDDINGS: Table[LaneEmbedding] = Table(
+LANE_EMBEDDINGS_TABLE: AnalysisTable[LaneEmbedding] = AnalysisTable(
     EMBEDDINGS_TABLE,
     1,
     EMBEDDING_COLUMNS,
@@ -243,11 +243,15 @@ EMBEDDINGS: Table[LaneEmbedding] = Table(
     lambda row: LaneEmbedding(**{name: row[name] for name in EMBEDDING_COLUMNS}),
 )
 
-MISHAPS: Table[dict[str, float]] = Table(
-    "mishaps", 1, dict.fromkeys(NAMES, pa.float64()), dict, lambda row: {name: row[name] for name in NAMES}
+MISHAPS_TABLE: AnalysisTable[dict[str, float]] = AnalysisTable(
+    "mishaps",
+    1,
+    dict.fromkeys(CONVERSION_ERROR_NAMES, pa.float64()),
+    dict,
+    lambda row: {name: row[name] for name in CONVERSION_ERROR_NAMES},
 )
 
-PHOTO_DISTANCES: Table[float] = Table(
+PHOTO_DISTANCES_TABLE: AnalysisTable[float] = AnalysisTable(
     "photo_distances",
     1,
     {"distance": pa.float64()},
@@ -256,25 +260,25 @@ PHOTO_DISTANCES: Table[float] = Table(
 )
 
 
-def _encode_overlays(overlays: Overlays) -> Row:
+def _encode_overlays(overlays: ShotOverlays) -> Row:
     return {
         name: np.array([(*astuple(each.box), each.t0_s, each.t1_s) for each in found], np.float64)
         for name, found in overlays._asdict().items()
     }
 
 
-def _decode_overlays(row: Row) -> Overlays:
-    kinds = (row[name].reshape(-1, 6).tolist() for name in Overlays._fields)
-    return Overlays(*([TimedBox(Box(*each[:4]), *each[4:]) for each in found] for found in kinds))
+def _decode_overlays(row: Row) -> ShotOverlays:
+    kinds = (row[name].reshape(-1, 6).tolist() for name in ShotOverlays._fields)
+    return ShotOverlays(*([TimedBox(Box(*each[:4]), *each[4:]) for each in found] for found in kinds))
 
 
-OVERLAYS: Table[Overlays] = Table(
-    "overlays", 3, dict.fromkeys(Overlays._fields, _DOUBLES), _encode_overlays, _decode_overlays
+OVERLAYS_TABLE: AnalysisTable[ShotOverlays] = AnalysisTable(
+    "overlays", 3, dict.fromkeys(ShotOverlays._fields, _DOUBLES), _encode_overlays, _decode_overlays
 )
-EMBLEMS = replace(OVERLAYS, name="emblems", revision=1)
-WATERMARKS = replace(OVERLAYS, name="watermarks", revision=1)
-SILHOUETTES = replace(OVERLAYS, name="silhouettes", revision=1)
-PATCHES = replace(OVERLAYS, name="patches", revision=1)
+EMBLEMS_TABLE = replace(OVERLAYS_TABLE, name="emblems", revision=1)
+WATERMARKS_TABLE = replace(OVERLAYS_TABLE, name="watermarks", revision=1)
+SILHOUETTES_TABLE = replace(OVERLAYS_TABLE, name="silhouettes", revision=1)
+PATCHES_TABLE = replace(OVERLAYS_TABLE, name="patches", revision=1)
 
 
 def _encode_sightings(seen: Sightings) -> Row:
@@ -321,7 +325,7 @@ def _round_sightings(seen: Sightings) -> Sightings:
     return replace(seen, record=record, rigid=round_to(seen.rigid, _RIGID_STEP_CM))
 
 
-TRACKS: Table[Sightings] = Table(
+TRACKS_TABLE: AnalysisTable[Sightings] = AnalysisTable(
     "tracks",
     1,
     {

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 import cv2
 import numpy as np
 
-from faceloom.curation._analyse.pictures import Pictures
+from faceloom.curation._analyse.pictures import FrameThumbnails
 from faceloom.curation._frames.spans import runs_of
-from faceloom.curation._quality.quality import _change_around, face_sharpness, thumbnail
+from faceloom.curation._quality.quality import _measure_head_change, face_sharpness, thumbnail
 from faceloom.curation._shots.shots import CutFinder, DissolveFinder
 from faceloom.curation.character._character import Cast
 from faceloom.curation.character._continuity import VIEW_SHAPE, at_breaks, leaping, movements
@@ -115,7 +115,7 @@ def sight(
     one_shot: bool = False,
     recogniser: Recogniser | None = None,
     panel: Region | None = None,
-    _whole: Pictures | None = None,
+    _whole: FrameThumbnails | None = None,
 ) -> Sightings:
     """Find the main face of the ``cast`` in every frame (uint8 RGB, shown at ``times_s[T]``, ``size`` = width, height).
 
@@ -132,7 +132,7 @@ def sight(
     blendshapes = np.full((count, BLENDSHAPES), np.nan, np.float32)
     jumped = np.zeros(count, bool)
     face_change = np.full(count, np.inf)
-    pictures = _whole if _whole and one_shot and (w, h) == size else Pictures()
+    pictures = _whole if _whole and one_shot and (w, h) == size else FrameThumbnails()
     sharpness = np.full(count, np.nan)
     skin, forehead = skin_points(canonical)
     colours = np.full(
@@ -155,7 +155,7 @@ def sight(
                 cuts.add(small)
                 dissolves.add(grey)
         if last is not None and face is not None:
-            face_change[i] = _change_around(face.box, last, frame)
+            face_change[i] = _measure_head_change(face.box, last, frame)
         last = frame
         face, kept = _search(frame, float(times_s[i]), previous, face if config.census.rest else None, cast, finder)
         jumped[i] = face is not None and previous is not None and not kept

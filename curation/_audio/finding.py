@@ -11,15 +11,15 @@ from pydantic import Field
 
 from faceloom.config import Section
 from faceloom.curation._audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
-from faceloom.curation.footage._soundtrack.hearing import Channel, Hearing, heard_blocks, plain_hearings
-from faceloom.curation.footage._soundtrack.mixing import SILENCE, peak
+from faceloom.curation.footage._soundtrack.hearing import Channel, VoiceSource, iter_voice_blocks, list_voice_sources
+from faceloom.curation.footage._soundtrack.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.curation.footage.mp4 import AUDIO_RATE
 from faceloom.curation.footage.video import Probe
 from faceloom.weights.models import model_path
 
 VOICE_KEY = "voice.find"
 QUIET_DB = -40.0
-USUAL_DB = -23.0
+TARGET_SPEECH_DB = -23.0
 """The RMS of speech in dB of full scale. In 28 talks, vlogs and broadcasts, it was between -32 and -13."""
 
 _HIGHEST_DB = -2.0  # for a peak; resampling and AAC overshoot
@@ -40,30 +40,30 @@ class VoiceConfig(Section):
     find: bool = False
     """Whether each shot is heard from the file, track and channel that have speech. Without this, ``audio_path`` of the
     manifest is not read, and the track is chosen by level."""
-    quiet_db: float | None = Field(QUIET_DB, le=USUAL_DB)
+    quiet_db: float | None = Field(QUIET_DB, le=TARGET_SPEECH_DB)
     """With ``find``: speech below this level, in dB of full scale, is turned up to -23 dB, or as far as it does not clip.
     Null leaves every level as it is."""
 
 
 @dataclass(frozen=True, eq=False)
-class Channels:
+class ChannelActivity:
     """For the left and the right channel in N frames: whether there is speech, and the power; each ``[2, N]``."""
 
     spoken: np.ndarray
     power: np.ndarray
 
     @classmethod
-    def from_audio(cls, blocks: Iterable[np.ndarray], finder: SpeechFinder) -> "Channels":
+    def from_audio(cls, blocks: Iterable[np.ndarray], finder: SpeechFinder) -> "ChannelActivity":
         """Of audio in blocks float32 ``[1 or 2, n]`` at 16 kHz."""
         spoken = [np.zeros((2, 0), bool)]
         power = [np.zeros((2, 0))]
         for piece in _pieces(blocks):
             power.append(np.square(piece).reshape(2, -1, _FRAME).mean(axis=2))
-            if peak(piece) <= SILENCE:
+            if peak_amplitude(piece) <= SILENCE_AMPLITUDE:
                 spoken.append(np.zeros(power[-1].shape, bool))
                 continue
             # The detector misses quiet speech.
-            gain_db = np.clip(USUAL_DB - _db(power[-1].mean(axis=1).max()), 0, _MOST_GAIN_DB)
+            gain_db = np.clip(TARGET_SPEECH_DB - _db(power[-1].mean(axis=1).max()), 0, _MOST_GAIN_DB)
             left, right = (piece * np.float32(10 ** (gain_db / 20))).clip(-1, 1)
             alike = np.square(left - right).sum() <= 0.01 * np.square(left).sum()
             found = [finder.probabilities([each[None]]) >= SPEECH for each in ([left] if alike else [left, right])]
@@ -95,25 +95,27 @@ class Channels:
 
 
 @cache
-def speech_finder(wanted_by: str) -> SpeechFinder:
+def load_speech_finder(wanted_by: str) -> SpeechFinder:
     """The detector, loaded once. Raises :class:`UserError` if this machine lacks it."""
     return SpeechFinder(model_path(SPEECH_FILE, wanted_by))
 
 
-def find_voice(probed: Probe, start_s: float, duration_s: float, config: VoiceConfig, finder: SpeechFinder) -> Hearing:
+def find_voice(
+    probed: Probe, start_s: float, duration_s: float, config: VoiceConfig, finder: SpeechFinder
+) -> VoiceSource:
     """How to hear this time of a source. Without speech, nothing is changed."""
 
-    def blocks(hearing: Hearing, rate: int = SOUND_RATE) -> Iterator[np.ndarray]:
-        return heard_blocks(probed, hearing, start_s, duration_s, rate)
+    def blocks(hearing: VoiceSource, rate: int = SOUND_RATE) -> Iterator[np.ndarray]:
+        return iter_voice_blocks(probed, hearing, start_s, duration_s, rate)
 
-    tracks = plain_hearings(probed)
+    tracks = list_voice_sources(probed)
     found = {}
     for hearing in tracks:
         with suppress(av.FFmpegError, ValueError):  # as when the sample's own audio is read
-            if (speech := Channels.from_audio(blocks(hearing), finder)).speech_s:
+            if (speech := ChannelActivity.from_audio(blocks(hearing), finder)).speech_s:
                 found[hearing] = speech
     if not found:
-        return Hearing(from_file=bool(tracks) and tracks[0].from_file)
+        return VoiceSource(from_file=bool(tracks) and tracks[0].from_file)
     most_s = max(speech.speech_s for speech in found.values())
     found = {hearing: speech for hearing, speech in found.items() if speech.speech_s >= _ALMOST * most_s}
     loudest_db = max(speech.level_db for speech in found.values())
@@ -121,8 +123,8 @@ def find_voice(probed: Probe, start_s: float, duration_s: float, config: VoiceCo
     hearing = replace(hearing, channel=speech.channel)
     if config.quiet_db is None or speech.level_db >= config.quiet_db:
         return hearing
-    room_db = _HIGHEST_DB - _db(max(map(peak, blocks(hearing, AUDIO_RATE))) ** 2)
-    return replace(hearing, gain_db=round(max(0.0, min(USUAL_DB - speech.level_db, room_db, _MOST_GAIN_DB)), 1))
+    room_db = _HIGHEST_DB - _db(max(map(peak_amplitude, blocks(hearing, AUDIO_RATE))) ** 2)
+    return replace(hearing, gain_db=round(max(0.0, min(TARGET_SPEECH_DB - speech.level_db, room_db, _MOST_GAIN_DB)), 1))
 
 
 def _pieces(blocks: Iterable[np.ndarray]) -> Iterator[np.ndarray]:

@@ -29,13 +29,13 @@ def score_music(audio: np.ndarray, weights: Mapping[str, np.ndarray]) -> float:
         return np.asarray(values @ weights[name][:-1] + weights[name][-1])
 
     # Whether a short note counts as held depends on where the frames begin.
-    cues = np.vstack([find_cues(audio[start:]) for start in (0, _FRAME // 6, _FRAME // 3)])
+    cues = np.vstack([compute_music_features(audio[start:]) for start in (0, _FRAME // 6, _FRAME // 3)])
     pooled = apply("frame", cues).clip(0).mean(axis=0)
     logit = apply("score", apply("clip", pooled).clip(0))[0]
     return float(1 + np.tanh(logit / 2)) / 2
 
 
-def find_cues(audio: np.ndarray) -> np.ndarray:
+def compute_music_features(audio: np.ndarray) -> np.ndarray:
     """float32 ``[T, 96]``: 15 cues for each band of each frame, and six of the whole clip."""
     spectra = compute_spectra(audio, _FRAME)[:, : _EDGES[-1]]
     amplitude = np.abs(spectra) + 1e-9

@@ -30,14 +30,14 @@ _REACH_S = 0.6  # how far a word is moved or stretched to meet speech
 
 
 @dataclass(frozen=True, eq=False)
-class Speech:
+class SpeechActivity:
     """The ``runs`` of speech between pauses in some audio, and its level in dB every 8 ms."""
 
     runs: np.ndarray
     level_db: np.ndarray
 
     @classmethod
-    def from_audio(cls, sound: Iterable[np.ndarray], finder: SpeechFinder) -> "Speech":
+    def from_audio(cls, sound: Iterable[np.ndarray], finder: SpeechFinder) -> "SpeechActivity":
         """``sound`` comes in blocks float32 ``[1, n]`` at 16 kHz, which are not kept."""
         powers = [np.zeros(0, np.float32)]
 
@@ -94,7 +94,7 @@ class Speech:
         return float((first + levels.argmin() + 5) * _TICK_S)
 
 
-def fitted(words: np.ndarray, runs: np.ndarray) -> np.ndarray:
+def fit_words_to_speech(words: np.ndarray, runs: np.ndarray) -> np.ndarray:
     """The spans of ``words``, each within the one of the ``runs`` that has most of it; NaN for a word far from all.
 
     Whisper counts a pause as a part of the word beside it. Here, words fill their run and leave the pauses free.
@@ -118,7 +118,7 @@ def fitted(words: np.ndarray, runs: np.ndarray) -> np.ndarray:
     return result
 
 
-def uncovered(runs: np.ndarray, words: np.ndarray) -> np.ndarray:
+def find_untranscribed_speech(runs: np.ndarray, words: np.ndarray) -> np.ndarray:
     """The parts of ``runs`` in which there is none of the ``words``."""
     free = np.concatenate([[-np.inf], words.ravel(), [np.inf]]).reshape(-1, 2)
     parts = runs[None].clip(free[:, :1, None], free[:, 1:, None]).reshape(-1, 2)

@@ -8,14 +8,14 @@ from itertools import compress
 from statistics import fmean
 from typing import NamedTuple
 
-TRANSCRIPT = "transcript"
+TRANSCRIPT_MEASURE = "transcript"
 """The name of the measure that finds the words."""
 LANGUAGE_COLUMN = "transcript_language"
 WORDS_COLUMN = "transcript_words"
 CONFIDENCE_COLUMN = "transcript_confidence"
 LEAST_CONFIDENCE = 0.85
 """Words are quoted from this confidence on. ``bench.quotations`` measures how wrong they are below and above it."""
-MISSED_S = 1.0
+MIN_MISSED_SPEECH_S = 1.0
 """Of speech without a word; less may be a filler or a laugh, which Whisper leaves out."""
 _LONGEST_WORD_S = 1.5
 """Where Whisper skips speech, it often stretches a word over it."""
@@ -23,7 +23,7 @@ _SLACK_S = 0.25
 """How far a span may reach beyond what was transcribed: less than most words last."""
 
 
-class Word(NamedTuple):
+class TimedWord(NamedTuple):
     """A word, on the clock of ``pts_s``. ``text`` has its punctuation, and begins with a space if one is written there."""
 
     text: str
@@ -42,7 +42,7 @@ class Transcript:
     """
 
     language: str = ""
-    words: tuple[Word, ...] = ()
+    words: tuple[TimedWord, ...] = ()
     span_s: tuple[float, float] = (-math.inf, math.inf)
     complete: bool = True
     missed: tuple[tuple[float, float], ...] = ()
@@ -65,7 +65,7 @@ class Transcript:
         spans = [word[1:] for word in self.words]
         heard_s = _lengths_s(spans if self.speech is None else self.speech, self.span_s)
         worded_s = (min(each, _LONGEST_WORD_S) for each in _lengths_s(spans, self.span_s))
-        return self.complete and sum(heard_s) - sum(worded_s) < MISSED_S
+        return self.complete and sum(heard_s) - sum(worded_s) < MIN_MISSED_SPEECH_S
 
     @property
     def reliable_text(self) -> str | None:
@@ -81,8 +81,10 @@ class Transcript:
         covered = self.span_s[0] - _SLACK_S <= start_s and end_s <= self.span_s[1] + _SLACK_S
         covered &= all(min(b, end_s) - max(a, start_s) <= _SLACK_S for a, b in self.missed)
         if self.speech is None:  # then only a stretched word tells of skipped speech, and its middle may lie outside
-            stretched = (word[1:] for word in self.words if word.end_s - word.start_s >= _LONGEST_WORD_S + MISSED_S)
-            covered &= sum(_lengths_s(stretched, (start_s, end_s))) < MISSED_S
+            stretched = (
+                word[1:] for word in self.words if word.end_s - word.start_s >= _LONGEST_WORD_S + MIN_MISSED_SPEECH_S
+            )
+            covered &= sum(_lengths_s(stretched, (start_s, end_s))) < MIN_MISSED_SPEECH_S
         return replace(
             self,
             words=tuple(compress(self.words, inside)),
@@ -116,7 +118,7 @@ class Transcript:
         """
         try:
             stored = json.loads(text)
-            words = tuple(Word(str(w["word"]), float(w["start_s"]), float(w["end_s"])) for w in stored["words"])
+            words = tuple(TimedWord(str(w["word"]), float(w["start_s"]), float(w["end_s"])) for w in stored["words"])
             missed = tuple((float(a), float(b)) for a, b in stored.get("missed", ()))
             speech = tuple((float(a), float(b)) for a, b in stored["speech"]) if "speech" in stored else None
             given = [w.get("probability", confidence) for w in stored["words"]]

@@ -55,7 +55,7 @@ _CHANGES = np.array([[0, 3e-5, 0.05, 0.03], [2e-4, 0, 5e-4, 0.02], [0.05, 5e-4, 
 begin to move as in talk nearly always make a sound."""
 
 
-class Lips(NamedTuple):
+class LipTrack(NamedTuple):
     """One person's ``shape[T, 3]`` from :func:`lip_shape` at ``times_s[T]``; NaN where the face is lost."""
 
     times_s: np.ndarray
@@ -64,7 +64,7 @@ class Lips(NamedTuple):
     """The usual height of the face, if it is known."""
 
 
-class Voices(NamedTuple):
+class VoiceStates(NamedTuple):
     """What goes on in each moment, as one person sees it; bool ``[N]`` each. Where unsure, the last three are False."""
 
     speech: np.ndarray
@@ -77,9 +77,14 @@ class Voices(NamedTuple):
     """The person speaks, and so does another one in the picture."""
 
 
-def voices(
-    own: Lips, others: Sequence[Lips], sound: np.ndarray, probabilities: np.ndarray, start_s: float, fit: LipSync
-) -> Voices:
+def attribute_voices(
+    own: LipTrack,
+    others: Sequence[LipTrack],
+    sound: np.ndarray,
+    probabilities: np.ndarray,
+    start_s: float,
+    fit: LipSync,
+) -> VoiceStates:
     """The moments of ``sound[N]``, which is at 16 kHz and begins at ``start_s``. ``probabilities`` are those of speech."""
     heard = _levelled(sound_features(sound) @ fit.sound)
     steps = len(heard)
@@ -98,10 +103,10 @@ def voices(
     # The softer of two voices hardly matches its lips. So if two mouths move, a doubt is enough.
     overlap = (likely @ (moving[:, 0] & moving[:, 1:].any(axis=1)) > 0.5) & (likely @ (mine & theirs) > _DOUBT)
     listening = (likely @ (~mine & (theirs | ~moving[:, 0])) > 0.5) & ~overlap
-    return Voices(spoken, motion[0] > 0, spoken & (likely @ mine > 0.5), spoken & listening, spoken & overlap)
+    return VoiceStates(spoken, motion[0] > 0, spoken & (likely @ mine > 0.5), spoken & listening, spoken & overlap)
 
 
-def _same_person(one: Lips, other: Lips, start_s: float, steps: int) -> bool:
+def _same_person(one: LipTrack, other: LipTrack, start_s: float, steps: int) -> bool:
     """Whether the lips move alike in these ``steps``, as do those of a speaker and of the screen behind the stage."""
     at_s = start_s + np.arange(steps) / STEPS_PER_S
     quick = []
@@ -118,7 +123,7 @@ def _same_person(one: Lips, other: Lips, start_s: float, steps: int) -> bool:
     return bool(shared > _ALIKE * np.linalg.norm(quick[0]) * np.linalg.norm(quick[1]))
 
 
-def _evidence(lips: Lips, heard: np.ndarray, start_s: float, fit: LipSync) -> tuple[np.ndarray, np.ndarray]:
+def _evidence(lips: LipTrack, heard: np.ndarray, start_s: float, fit: LipSync) -> tuple[np.ndarray, np.ndarray]:
     """For each moment, the evidence ``[N]`` that the lips move as in talk, and their match at each delay, ``[D, N]``."""
     steps = len(heard)
     at_s = start_s + np.arange(steps) / STEPS_PER_S

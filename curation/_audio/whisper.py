@@ -16,13 +16,13 @@ from typing import Any
 import numpy as np
 
 from faceloom.curation._audio import whisper_folder
-from faceloom.curation._audio.said import Word
+from faceloom.curation._audio.said import TimedWord
 from faceloom.curation._audio.speech import SOUND_RATE
 from faceloom.errors import UserError
 from faceloom.host.device import repeatable_inference, torch_device
 
 MODEL_KEY = "measures.transcript.model"
-SCRIPTS = {"zh-Hans": "以下是普通话的句子。", "zh-Hant": "以下是普通話的句子。"}
+CHINESE_SCRIPT_PROMPTS = {"zh-Hans": "以下是普通话的句子。", "zh-Hant": "以下是普通話的句子。"}
 """Whisper has one code for both scripts of Chinese. It goes on in the script of the text that seems to come before."""
 
 _STEP_S = 0.02  # of the encoder's output
@@ -37,14 +37,14 @@ _WITHOUT_SPACES = frozenset({"zh", "yue", "ja", "th", "lo", "my", "km", "bo"})
 
 
 @dataclass(frozen=True)
-class Heard:
+class WhisperResult:
     """The words of a piece of audio, on its own clock, and the probability that Whisper gives each.
 
     There are none if Whisper is not sure enough. ``no_speech`` says that it takes the audio for something else than speech.
     """
 
     language: str
-    words: tuple[Word, ...] = ()
+    words: tuple[TimedWord, ...] = ()
     probabilities: tuple[float, ...] = ()
     no_speech: bool = False
 
@@ -70,9 +70,9 @@ class Whisper:
             raise UserError(f"{MODEL_KEY}: {folder} lacks {absent[0]}; give a whole Whisper model")
         self._model: Any = torch.nn.Module.to(model, self._device)
         self._features = WhisperFeatureExtractor.from_pretrained(folder, local_files_only=True)
-        self._tokenizer = whisper_folder.tokenizer(folder)
-        self._languages = whisper_folder.languages(folder)
-        settings = whisper_folder.settings(folder)
+        self._tokenizer = whisper_folder.load_tokenizer(folder)
+        self._languages = whisper_folder.read_language_tokens(folder)
+        settings = whisper_folder.read_generation_config(folder)
         self._keep_signs = keep_signs
         self._end = self._token("endoftext")
         self._suppressed = [token for token in settings.get("suppress_tokens") or () if token < self._end]
@@ -83,19 +83,19 @@ class Whisper:
         listed = [(layer, head) for layer, head in settings.get("alignment_heads") or ()]
         self._heads = listed if listed and all(layer < layers for layer, _ in listed) else upper_half
 
-    def __call__(self, audio: np.ndarray, language: str | None = None) -> Heard:
+    def __call__(self, audio: np.ndarray, language: str | None = None) -> WhisperResult:
         """What is said in ``audio``, float32 ``[N]`` at 16 kHz. Without ``language``, that is detected.
 
-        ``language`` is Whisper's code, or one of :data:`SCRIPTS`.
+        ``language`` is Whisper's code, or one of :data:`CHINESE_SCRIPT_PROMPTS`.
         """
         before: list[int] = []
-        if primer := SCRIPTS.get(language or ""):
+        if primer := CHINESE_SCRIPT_PROMPTS.get(language or ""):
             before = [self._token("startofprev"), *self._tokenizer.encode(f" {primer}", add_special_tokens=False).ids]
             language = "zh"
         seconds = len(audio) / SOUND_RATE
         features = self._features(audio, sampling_rate=SOUND_RATE, return_tensors="pt").input_features
         with repeatable_inference(), ExitStack() as hooks:
-            decoding = _Decoding(self._model, features.to(self._device), self._heads, hooks)
+            decoding = _WhisperDecoder(self._model, features.to(self._device), self._heads, hooks)
             first = decoding.next([*before, self._token("startoftranscript")])
             no_speech = math.exp(_log_softmax(first)[self._token("notimestamps") - 1]) > _NO_SPEECH
             task = []
@@ -106,22 +106,22 @@ class Whisper:
             tokens, scores = self._search(decoding, [*task, self._token("notimestamps")], seconds)
             echoed = primer and primer[:-1] in self._tokenizer.decode(tokens)  # in place of what it cannot make out
             if not tokens or echoed or np.mean(scores) < _LEAST_LOG_PROBABILITY:
-                return Heard(language, no_speech=no_speech)
+                return WhisperResult(language, no_speech=no_speech)
             attention = decoding.attention(len(scores), max(1, int(seconds / _STEP_S)))
-        starts_s = align(attention) * _STEP_S
+        starts_s = align_tokens(attention) * _STEP_S
         words = []
         probabilities = []
         for text, start, spoken in self._words(tokens, language):
-            words.append(Word(text, float(starts_s[start]), float(starts_s[spoken])))
+            words.append(TimedWord(text, float(starts_s[start]), float(starts_s[spoken])))
             probabilities.append(math.exp(np.mean(scores[start:spoken])))
-        return Heard(language, tuple(words), tuple(probabilities))
+        return WhisperResult(language, tuple(words), tuple(probabilities))
 
     def _token(self, name: str) -> int:
         if (token := self._tokenizer.token_to_id(f"<|{name}|>")) is None:
             raise UserError(f"{MODEL_KEY}: its tokenizer lacks <|{name}|>; give a whole Whisper model")
         return int(token)
 
-    def _search(self, decoding: "_Decoding", given: list[int], seconds: float) -> tuple[list[int], list[float]]:
+    def _search(self, decoding: "_WhisperDecoder", given: list[int], seconds: float) -> tuple[list[int], list[float]]:
         """The most likely token at each step, and the log-probabilities of these and of the one that follows them."""
         room = self._model.config.max_target_positions - decoding.length - len(given) - 1
         most = min(room, round(_TOKENS_PER_S * (seconds + 1)))
@@ -135,7 +135,7 @@ class Whisper:
             if best == self._end or len(tokens) == most:
                 return tokens, scores
             tokens.append(best)
-            if repeats := looping(tokens):
+            if repeats := count_looping_tokens(tokens):
                 return tokens[:-repeats], scores[: len(tokens) - repeats + 1]
 
     def _words(self, tokens: Sequence[int], language: str) -> list[tuple[str, int, int]]:
@@ -174,7 +174,7 @@ class Whisper:
         return False
 
 
-class _Decoding:
+class _WhisperDecoder:
     """The decoder at work on one piece of audio. It records what the ``heads`` (layer, head) need for their attention."""
 
     def __init__(self, model: Any, features: Any, heads: Sequence[tuple[int, int]], hooks: ExitStack) -> None:
@@ -217,7 +217,7 @@ class _Decoding:
         return np.asarray(torch.stack(found).cpu().numpy())
 
 
-def looping(tokens: Sequence[int]) -> int:
+def count_looping_tokens(tokens: Sequence[int]) -> int:
     """How many of the last ``tokens`` only repeat a phrase, if they do so more often than people do; else 0."""
     for length in range(1, len(tokens) // _LOOP_TIMES + 1):
         times = max(_LOOP_TIMES, math.ceil(_LOOP_TOKENS / length))
@@ -226,7 +226,7 @@ def looping(tokens: Sequence[int]) -> int:
     return 0
 
 
-def align(attention: np.ndarray) -> np.ndarray:
+def align_tokens(attention: np.ndarray) -> np.ndarray:
     """The step at which each token begins, int ``[tokens]``, from ``attention[heads, tokens, steps]``.
 
     This is the method of Whisper's authors: dynamic time warping through the standardised and smoothed attention.

@@ -1,6 +1,6 @@
 """What a folder with Whisper holds besides its weights. Fine-tuned models are saved in several forms.
 
-Only :func:`tokenizer` may import transformers, so that settings are checked quickly.
+Only :func:`load_tokenizer` may import transformers, so that settings are checked quickly.
 """
 
 import json
@@ -20,21 +20,21 @@ _ENGLISH_ONLY_TOKENS = 51_864  # such a model has the tokens of all languages to
 _LANGUAGE_TOKEN = re.compile(r"<\|[a-z]{2,3}\|>")
 
 
-def files(folder: Path) -> list[Path]:
+def list_model_files(folder: Path) -> list[Path]:
     """The files that are read. If the folder lacks something, the list has its usual file, which does not exist."""
     found = (next((s for s in forms if all((folder / name).is_file() for name in s)), forms[0]) for forms in _FORMS)
     return [folder / name for names in found for name in names]
 
 
-def settings(folder: Path) -> dict[str, Any]:
+def read_generation_config(folder: Path) -> dict[str, Any]:
     """The settings for generating, with the model's type and vocabulary. Raises ``ValueError`` if they are damaged."""
     model = _object(folder / "config.json")
     return (_object(folder / _GENERATION) or model) | {key: model.get(key) for key in ("model_type", "vocab_size")}
 
 
-def languages(folder: Path) -> dict[str, int]:
+def read_language_tokens(folder: Path) -> dict[str, int]:
     """The token of each language that the model knows, by its code; none if it knows only English."""
-    known = settings(folder)
+    known = read_generation_config(folder)
     if not known.get("is_multilingual", known["vocab_size"] != _ENGLISH_ONLY_TOKENS):
         return {}
     tokens = known.get("lang_to_id")
@@ -48,7 +48,7 @@ def languages(folder: Path) -> dict[str, int]:
     return {name.strip("<|>"): token for name, token in sorted(tokens.items())}
 
 
-def tokenizer(folder: Path) -> Any:
+def load_tokenizer(folder: Path) -> Any:
     """The model's ``tokenizers.Tokenizer``."""
     from tokenizers import Tokenizer
 

@@ -5,14 +5,14 @@ from dataclasses import replace
 
 from faceloom.curation._analyse.census import census_statistics, clear_of_others
 from faceloom.curation._analyse.followed import FollowedClip, track_statistics
-from faceloom.curation._analyse.lanes import Analyst, Lane, ShotAnalysis
-from faceloom.curation._analyse.onlookers import onlookers
+from faceloom.curation._analyse.lanes import AnalysedLane, SegmentAnalyser, ShotAnalysis
+from faceloom.curation._analyse.onlookers import create_onlooker_tracks
 from faceloom.curation._analyse.track import track_of
 from faceloom.curation._best.census import whole_census
 from faceloom.curation.rules.table import first_failure
 
 
-def analyse_whole(analyst: Analyst, all_statistics: bool = False) -> Iterator[ShotAnalysis]:
+def analyse_as_single_lane(analyst: SegmentAnalyser, all_statistics: bool = False) -> Iterator[ShotAnalysis]:
     """One lane, of the main character in the whole picture; again after each step, so that an error loses only that.
 
     Cuts are found while the face is followed. With ``all_statistics``, a broken rule does not end the analysis.
@@ -21,7 +21,7 @@ def analyse_whole(analyst: Analyst, all_statistics: bool = False) -> Iterator[Sh
     part = analyst.footage.part
     sampling = part.sampling
 
-    def judged(lane: Lane) -> Lane:
+    def judged(lane: AnalysedLane) -> AnalysedLane:
         return replace(lane, ended=first_failure(lane.statistics, config))
 
     lane = judged(analyst._create_lane((0, len(sampling.indices)), part.statistics))
@@ -47,7 +47,7 @@ def analyse_whole(analyst: Analyst, all_statistics: bool = False) -> Iterator[Sh
         FollowedClip(analyst.clip.clip_id, sampling, census, clear, track, analyst.canonical)
     )
     hopeless = not all_statistics and first_failure(track_statistics(followed, 1, config), config)
-    others = [] if hopeless else onlookers([census], sampling, analyst.footage, analyst.canonical, config)
+    others = [] if hopeless else create_onlooker_tracks([census], sampling, analyst.footage, analyst.canonical, config)
     for follow in others if not config.analysis.defer_others else ():
         follow()
     yield ShotAnalysis([replace(lane, followed=followed)], lambda: others)

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 import numpy as np
 
 from faceloom.curation._analyse.census import Census, usual_box
-from faceloom.curation._analyse.looks import Borders, Looks, look_at
+from faceloom.curation._analyse.looks import CensusFrames, PanelLocator, scan_census_frames
 from faceloom.curation._overlays.insets import InsetFinder
 from faceloom.curation.character._bystanders import bystanders, without
 from faceloom.curation.character._character import contested, find_cast
@@ -23,11 +23,13 @@ def take_census(
 ) -> Census:
     """The census of ``frames`` (uint8 RGB ``[H, W, 3]``), shown at ``times_s[N]``."""
     edges = InsetFinder()
-    looks = look_at(frames, times_s, finder, None, config.character, edges=edges)
+    looks = scan_census_frames(frames, times_s, finder, None, config.character, edges=edges)
     return whole_census(looks, lambda face, _, content: (content, edges.support(face, content)), canonical, config)
 
 
-def whole_census(looks: Looks, borders: Borders, canonical: CanonicalFace, config: CurationConfig) -> Census:
+def whole_census(
+    looks: CensusFrames, borders: PanelLocator, canonical: CanonicalFace, config: CurationConfig
+) -> Census:
     """The census of the whole picture, with the face that fills most of it over time as the main character."""
     cast = find_cast(looks.times_s, looks.faces)
     content = looks.content

@@ -22,30 +22,30 @@ import pyarrow.compute as pc
 import yaml
 
 from faceloom.curation._card.sections import (
-    MOST_SOURCES,
-    UNCHECKED,
+    MAX_LISTED_SOURCES,
+    UNCHECKED_SECTION,
     declare_licence,
     describe_sources,
     describe_spot_checks,
     escape_cell,
     format_table,
     load_rule_names,
-    tell_checks,
+    summarise_spot_checks,
 )
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.host._counting import counting
-from faceloom.host._plural import counted as in_words
+from faceloom.host._counting import iter_with_progress
+from faceloom.host._plural import pluralize as in_words
 from faceloom.shards._contents.kinds import CARD_NAME, SHARDS_CARD_NAME
 from faceloom.shards._decisions.decisions import read_decisions
-from faceloom.shards._decisions.left_out import count_reasons, read_barred, read_left_out
-from faceloom.shards._decisions.replaced import Replaced
-from faceloom.shards._format.aside import run_aside
+from faceloom.shards._decisions.left_out import read_barred, read_left_out, summarise_reasons
+from faceloom.shards._decisions.replaced import ReplacedRows
+from faceloom.shards._format.aside import offload_if_large
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue
-from faceloom.shards._format.inventory import find_bytes, has_file
-from faceloom.shards._format.ledger_columns import tell_rules
-from faceloom.shards._format.ledger_reading import LEDGER, read_files
-from faceloom.shards._format.tracks import track_of
+from faceloom.shards._format.inventory import has_file, read_dataset_file
+from faceloom.shards._format.ledger_columns import to_display_rules
+from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE, read_ledger_files
+from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards._side_tables.people import read_people
 from faceloom.shards._side_tables.prompts import PROMPTS_NAME
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, index_path, ledger_path
@@ -74,27 +74,31 @@ def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Tabl
     record = record or DatasetRecord.load_complete(root)
     try:
         fields = _fields(root, record)
-        description = run_aside(partial(_describe, record, people), root, record, _BYTES_PER_SAMPLE)
+        description = offload_if_large(partial(_describe, record, people), root, record, _BYTES_PER_SAMPLE)
     except (DamageError, pa.ArrowException, FileNotFoundError) as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {quote_path(root)}") from None
     declared = declare_licence(record.licences) + _declaration(record, fields, f"{SHARD_FOLDER}/")
     card = f"---\n{declared}---\n\n{description}\n\n"
     make_folder(root / SHARD_FOLDER)  # there is none if all clips were taken down in advance
     # Given the folder of the shards, `datasets` would otherwise load their indexes.
-    beside_shards = _replace(root / SHARD_FOLDER / SHARDS_CARD_NAME, _declaration(record, fields, ""), "# {}\n")
-    return _replace(root / CARD_NAME, card, "<!-- {} -->\n") and beside_shards
+    beside_shards = _write_unless_edited(
+        root / SHARD_FOLDER / SHARDS_CARD_NAME, _declaration(record, fields, ""), "# {}\n"
+    )
+    return _write_unless_edited(root / CARD_NAME, card, "<!-- {} -->\n") and beside_shards
 
 
 def is_card_outdated(root: Path, record: DatasetRecord, left_out: pa.Table) -> bool:
     """Whether the card is wrong about what training gets, or how fit it is. Finding that out does not read the ledger."""
-    card = find_bytes(root, CARD_NAME) or b""
+    card = read_dataset_file(root, CARD_NAME) or b""
     section = "\n".join(_training(root, record, left_out))
-    if "\n".join(describe_spot_checks(tell_checks(root, record, lambda: left_out))).encode() not in card:
+    if "\n".join(describe_spot_checks(summarise_spot_checks(root, record, lambda: left_out))).encode() not in card:
         return True
     return section.encode() not in card if section else _DIFFERENCE.encode() in card
 
 
-def _replace(path: Path, text: str, comment: str, remedy: str = "move it away, then run: faceloom card") -> bool:
+def _write_unless_edited(
+    path: Path, text: str, comment: str, remedy: str = "move it away, then run: faceloom card"
+) -> bool:
     """Write ``text`` and, as a ``comment``, its hash, unless the file is there without a hash that matches."""
 
     def signed(body: bytes) -> bytes:
@@ -158,7 +162,7 @@ def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterato
     downloads = Counter[tuple[str, str]]()
     tracks = []
     lost_s = defaultdict[tuple[str, str], float](float)
-    replaced = Replaced(root, record)
+    replaced = ReplacedRows(root, record)
     parts = range(record.manifest.blocks)
 
     def read_ledger() -> Iterator[pa.Table]:
@@ -168,7 +172,7 @@ def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterato
             for row in () if record.repacked else _sum_rejected(table):
                 lost_s[row["rule"], f"{row['threshold']:.4g}"] += row["t1_s_sum"] - row["t0_s_sum"]
             if len(people):
-                tracks.append(track_of(kept))
+                tracks.append(get_track_ids(kept))
             yield table.select([name for name in _COLUMNS if name in table.column_names])
 
     sources, rules = _counts(read_ledger(), record)
@@ -187,17 +191,19 @@ def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterato
     yield "That reads the base layer. Flow, face tokens and latents that were added later need Faceloom's own reader.\n"
     left_out = read_left_out(root, parts, read_barred(root, parts, replaced), replaced)
     yield from _training(root, record, left_out)
-    yield from describe_spot_checks(tell_checks(root, record, lambda: left_out))
+    yield from describe_spot_checks(summarise_spot_checks(root, record, lambda: left_out))
     yield from describe_sources(sources, ("clips", "kept", "rejected", "failed", "samples"))
     if downloads:
-        shown = "" if len(downloads) <= MOST_SOURCES else f" These are {MOST_SOURCES} of {len(downloads):,}."
+        shown = (
+            "" if len(downloads) <= MAX_LISTED_SOURCES else f" These are {MAX_LISTED_SOURCES} of {len(downloads):,}."
+        )
         yield f"The ledger has the address of each download in the label `{ADDRESS_LABEL}`.{shown}\n"
-        most = nsmallest(MOST_SOURCES, downloads.items(), key=lambda download: (-download[1], download[0]))
+        most = nsmallest(MAX_LISTED_SOURCES, downloads.items(), key=lambda download: (-download[1], download[0]))
         yield from format_table(
             ("address", "licence", "samples"), [(*map(escape_cell, names), count) for names, count in most]
         )
     yield from _people(tracks, people)
-    yield UNCHECKED
+    yield UNCHECKED_SECTION
     yield "## Rules\n"
     yield "Clips were filtered for a single, visible, moving face. A rejected clip counts for the first rule that it broke.\n"
     if rules or lost_s:
@@ -224,9 +230,11 @@ def _read_volumes(root: Path, record: DatasetRecord) -> Iterator[pa.Table]:
 
     def read_each(some: Sequence[int]) -> Iterator[pa.Table]:
         paths = [ledger_path(root, part) for part in some]
-        return read_files(paths, columns, f"find all damage with: faceloom verify {quote_path(root)}")
+        return read_ledger_files(paths, columns, f"find all damage with: faceloom verify {quote_path(root)}")
 
-    blocks = counting(Catalogue(root, record).read_blocks(LEDGER, parts, columns, read_each), len(parts), "block")
+    blocks = iter_with_progress(
+        Catalogue(root, record).read_blocks(LEDGER_CATALOGUE_TABLE, parts, columns, read_each), len(parts), "block"
+    )
     while tables := list(islice(blocks, VOLUME_BLOCKS)):
         yield pa.concat_tables(tables, promote_options="permissive").combine_chunks()
 
@@ -266,7 +274,7 @@ def _sum_rejected(ledger: pa.Table) -> list[dict[str, Any]]:
         return []
     flat = pc.list_flatten(ledger["stretches"])
     found = {name: pc.struct_field(flat, name) for name in ("rule", "threshold", "t0_s", "t1_s")}
-    table = pa.table(found | {"rule": tell_rules(found["rule"], pc.struct_field(flat, "face"))}).drop_null()
+    table = pa.table(found | {"rule": to_display_rules(found["rule"], pc.struct_field(flat, "face"))}).drop_null()
     groups = table.group_by(["rule", "threshold"], use_threads=False)
     return list(groups.aggregate([("t0_s", "sum"), ("t1_s", "sum")]).to_pylist())
 
@@ -310,7 +318,7 @@ def _training(root: Path, record: DatasetRecord, left_out: pa.Table) -> Iterator
         stored = sum(shard.samples for shard in record.shards)
         lines.append(
             f"Training gets {stored - len(left_out):,} of {in_words(stored, 'sample', grouped=True)} "
-            f"({count_reasons(left_out)}). `load_dataset` and `webdataset` read them all."
+            f"({summarise_reasons(left_out)}). `load_dataset` and `webdataset` read them all."
         )
     if not record.repacked and has_file(root, PROMPTS_NAME):
         lines.append("Captions and people are stored beside the tars.")

@@ -11,17 +11,17 @@ import pyarrow as pa
 
 from faceloom.errors import UserError
 from faceloom.shards._decisions.decisions import read_decisions
-from faceloom.shards._decisions.spot_checks import describe_checks, list_checks
+from faceloom.shards._decisions.spot_checks import describe_latest_checks, list_spot_checks
 from faceloom.shards.dataset import DatasetRecord
 
-UNCHECKED = """\
+UNCHECKED_SECTION = """\
 ## What nobody checked
 
 Faceloom does not check anybody's age, nudity, consent, or whether a face is real.
 At most, it notes which files declare that they are generated.
 It verifies no signature, and a generated file may declare nothing.
 """
-MOST_SOURCES = 100
+MAX_LISTED_SOURCES = 100
 CHECKS_KEY = "spot_checks"
 """In ``repacked_from``: what the spot checks of the original said."""
 _HUB_LICENCE = re.compile(r"mit|apache-2\.0|bsd-[23]-clause|cc0-1\.0|cc-by(-nc)?(-sa|-nd)?-4\.0")
@@ -42,22 +42,22 @@ def describe_sources(sources: Mapping[tuple[str, str], Counter[str]], counted: S
         + "\n"
     )
     ordered = sorted(sources.items(), key=lambda source: (-source[1]["samples"], source[0]))
-    rows = [(*names, *(counts[name] for name in counted)) for names, counts in ordered[:MOST_SOURCES]]
+    rows = [(*names, *(counts[name] for name in counted)) for names, counts in ordered[:MAX_LISTED_SOURCES]]
     if len(sources) > 1:
         rows.append((f"all {len(sources):,}", "", *(sum(each[name] for each in sources.values()) for name in counted)))
     yield from format_table(("source", "licence", *counted), rows)
 
 
-def tell_checks(root: Path, record: DatasetRecord, left_out: Callable[[], pa.Table]) -> list[list[str]]:
+def summarise_spot_checks(root: Path, record: DatasetRecord, left_out: Callable[[], pa.Table]) -> list[list[str]]:
     """The sentences on each spot check of a dataset, or else of the dataset that it was repacked from."""
-    if checks := list_checks(read_decisions(root)):
+    if checks := list_spot_checks(read_decisions(root)):
         name = load_rule_names(record)
-        return describe_checks(checks, record, left_out(), lambda rule: escape_cell(name(rule)))
+        return describe_latest_checks(checks, record, left_out(), lambda rule: escape_cell(name(rule)))
     return list(record.config.get("repacked_from", {}).get(CHECKS_KEY, ()))
 
 
 def inherit_checks(told: Sequence[Sequence[str]]) -> list[list[str]]:
-    """What :func:`tell_checks` has ``told``, for clips that were taken from that dataset."""
+    """What :func:`summarise_spot_checks` has ``told``, for clips that were taken from that dataset."""
     origin = "This check was made on the dataset that these clips were taken from."
     return [list(dict.fromkeys([*sentences, origin])) for sentences in told]
 

@@ -9,7 +9,7 @@ import numpy as np
 from faceloom.curation.crop._crop import CropWindow, render_window
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.shards.schema import HEIGHT, WIDTH
-from faceloom.shards.video import _decode_some
+from faceloom.shards.video import _decode_selected_frames
 
 _FRAMES = 7
 _CELL_PX = 8  # of the sample. Filters and compression hardly change the mean of so many.
@@ -19,10 +19,10 @@ _MOST_LEVELS, _FINE_CRF, _DOUBLING_CRF = 12, 23, 12
 video half a second later differed by at least 63."""
 
 
-def shows_sample(probed: Probe, meta: dict[str, Any], video: bytes, crf: int) -> bool:
+def source_matches_sample(probed: Probe, meta: dict[str, Any], video: bytes, crf: int) -> bool:
     """Whether the source has the pictures of a sample's ``video``, which was encoded with ``crf``. True if in doubt."""
     try:
-        stored = _decode_some(video, np.linspace(0, meta["n_valid"] - 1, _FRAMES).astype(int).tolist())
+        stored = _decode_selected_frames(video, np.linspace(0, meta["n_valid"] - 1, _FRAMES).astype(int).tolist())
     except av.FFmpegError:
         return True
     if {frame.shape[:2] for frame in stored.values()} != {(HEIGHT, WIDTH)}:

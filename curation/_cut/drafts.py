@@ -11,25 +11,25 @@ import av
 import numpy as np
 
 from faceloom.curation._analyse.sampling import Sampling
-from faceloom.curation._audio.roles import other_voice
+from faceloom.curation._audio.roles import describe_other_voice
 from faceloom.curation._clock import StepClock
-from faceloom.curation._cut.videos import Videos
+from faceloom.curation._cut.videos import SampleVideoCache
 from faceloom.curation._select.candidates import Candidate
-from faceloom.curation._select.sync import late_ms
+from faceloom.curation._select.sync import get_audio_delay_ms
 from faceloom.curation._select.window import pad_to_window
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop._crop import CropWindow, render_window
-from faceloom.curation.crop._export_crop import as_sample
-from faceloom.curation.crop._planes import Cropper, Picture
-from faceloom.curation.footage._soundtrack.hearing import heard
-from faceloom.curation.footage._soundtrack.mixing import SILENCE, peak
+from faceloom.curation.crop._export_crop import to_sample_crop
+from faceloom.curation.crop._planes import FrameCropper, Picture
+from faceloom.curation.footage._soundtrack.hearing import read_voice_audio
+from faceloom.curation.footage._soundtrack.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.curation.footage.sample_video import encode_sample
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.manifest.clips import Clip
-from faceloom.landmarks._eyes import SHUT, measure_opening
+from faceloom.landmarks._eyes import SHUT_EYE_THRESHOLD, measure_eye_opening
 from faceloom.landmarks.landmarker import Region
 from faceloom.landmarks.record import LandmarkRecord, dequantise, quantise
-from faceloom.shards.schema import _EYES_OPEN, FRAMES, HEIGHT, WIDTH, encode_field
+from faceloom.shards.schema import _EYES_OPEN_KEY, FRAMES, HEIGHT, WIDTH, encode_field
 
 if TYPE_CHECKING:
     from faceloom.landmarks.smirk_encoder import SmirkEncoder
@@ -61,7 +61,7 @@ def cut_draft(
     config: CurationConfig,
     clock: StepClock,
     panel: Region | None = None,
-    videos: Videos | None = None,
+    videos: SampleVideoCache | None = None,
 ) -> Draft:
     """The draft of a ``window`` of the frames ``sampling``, which is recorded as ``clip``.
 
@@ -82,7 +82,7 @@ def cut_draft(
         else:
             record = window.record.frames(at)
         if earlier is None and config.crop.yuv:
-            frames = list(Cropper(reader, crop, quick).read(indices))
+            frames = list(FrameCropper(reader, crop, quick).read(indices))
     with clock.step("encode"):
         if earlier is None:
             draft = draft_of(clip, probed, sampling, window, shown, frames, record, config)
@@ -111,7 +111,7 @@ def video_inputs(window: Candidate, probed: Probe, sampling: Sampling, config: C
         "frames": [sampling.indices[shown], sampling.times_s[shown], window.stop - window.start, sampling.fps],
         "size": [probed.width, probed.height],
         "crop": _sample_crop(window),
-        "audio_moved_ms": late_ms(window, config),
+        "audio_moved_ms": get_audio_delay_ms(window, config),
         **window._hearing.to_meta(),
         **_combing_meta(probed, *sampling.times_s[shown[[0, -1]]]),
         "settings": config.sample_video.model_dump(mode="json"),
@@ -162,15 +162,15 @@ def draft_of(
     ``frames[49]`` and ``record`` are what it shows, and ``shown[49]`` says which sampled frames these are.
     """
     n_valid = best.stop - best.start
-    moved_ms = late_ms(best, config)
+    moved_ms = get_audio_delay_ms(best, config)
     audio = "none"
     sound = None
     if probed.has_audio:
         try:
             start_s = float(sampling.times_s[best.start]) - moved_ms / 1000
             duration_s = n_valid / sampling.fps
-            sound = heard(probed, best._hearing, start_s, duration_s)
-            if sound is not None and peak(sound) <= SILENCE:
+            sound = read_voice_audio(probed, best._hearing, start_s, duration_s)
+            if sound is not None and peak_amplitude(sound) <= SILENCE_AMPLITUDE:
                 sound = None
             audio = "none" if sound is None else "kept"
         except (av.FFmpegError, ValueError):  # ValueError: a layout that PyAV does not know
@@ -192,7 +192,7 @@ def _with_video(
 ) -> Draft:
     """As :func:`draft_of`, with the encoded ``video`` and what became of its ``audio``."""
     n_valid = best.stop - best.start
-    moved_ms = late_ms(best, config)
+    moved_ms = get_audio_delay_ms(best, config)
     crop = _sample_crop(best)
     fields = {
         "video.mp4": video,
@@ -226,8 +226,8 @@ def _with_video(
         **best._hearing.to_meta(),
     }
     if config.face.open_eyes:
-        opening = measure_opening(dequantise(quantise(record.points)), (probed.width, probed.height))  # as stored
-        meta[_EYES_OPEN] = bool((opening[record.found] >= SHUT).any())
+        opening = measure_eye_opening(dequantise(quantise(record.points)), (probed.width, probed.height))  # as stored
+        meta[_EYES_OPEN_KEY] = bool((opening[record.found] >= SHUT_EYE_THRESHOLD).any())
     if best._hearing.from_file and probed._audio_file is not None:
         meta["audio_file_bytes"] = Path(probed._audio_file.path).stat().st_size
     if moved_ms and audio == "kept":
@@ -239,7 +239,7 @@ def _with_video(
             "crop_xywh": [longer.x, longer.y, longer.w, longer.h],
             "valid_x0x1": list(longer.valid_x0x1),
         }
-        if reason := other_voice(best.longer.statistics):
+        if reason := describe_other_voice(best.longer.statistics):
             meta["longer"]["other_voice"] = reason
     whole = best.longer or best
     if config.export.frames:
@@ -284,7 +284,7 @@ def _sample_crop(window: Candidate) -> CropWindow:
     """The crop of a window's sample, which shows nothing that the rules have not judged."""
     if window.crop.size == (WIDTH, HEIGHT):
         return window.crop
-    return as_sample(window.crop, float(np.nanmedian(window.record.points[..., 0])) * window.record.width)
+    return to_sample_crop(window.crop, float(np.nanmedian(window.record.points[..., 0])) * window.record.width)
 
 
 def _framed(crop: CropWindow) -> dict[str, list[int]]:

@@ -16,11 +16,11 @@ import numpy as np
 
 from faceloom.curation._clock import StepClock
 from faceloom.curation._cut.drafts import Draft
-from faceloom.curation._worker_memory import has_networks
+from faceloom.curation._worker_memory import needs_flow_pool
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.face_tokens._face_tokens import (
     FaceEncoder,
-    _choose_open_frame,
+    _choose_open_eyes_frame,
     align_face,
     choose_frame,
     face_encoder,
@@ -29,12 +29,12 @@ from faceloom.curation.face_tokens._face_tokens import (
 from faceloom.curation.flow._flow import FlowEstimator, clip_flow
 from faceloom.curation.model_files import flow_weights
 from faceloom.errors import UserError
-from faceloom.landmarks._eyes import measure_opening
+from faceloom.landmarks._eyes import measure_eye_opening
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.runtime.failures import machine_is_at_fault, message_of
-from faceloom.shards.schema import _TOKENS_FROM, HEIGHT, WIDTH, decode_field, encode_field
-from faceloom.shards.video import _decode_some, decode_video
+from faceloom.shards.schema import _TOKENS_FROM_KEY, HEIGHT, WIDTH, decode_field, encode_field
+from faceloom.shards.video import _decode_selected_frames, decode_video
 from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
 
@@ -64,7 +64,7 @@ class FlowTools:
         cv2.setNumThreads(1)
         bring_to_node(flow_weights(config))
         with _pause_collector():
-            if has_networks(config):
+            if needs_flow_pool(config):
                 _set_threads(config)
             return cls.load(config, planned)
 
@@ -171,15 +171,15 @@ def finish(
     with clock.step("identity"):
         meta["face_frame"] = _draw_frame(draft, "face", config)
         meta["reference_frame"] = _draw_frame(draft, "reference", config)
-        borrows = _TOKENS_FROM in meta
+        borrows = _TOKENS_FROM_KEY in meta
         same = ["reference.jpg"] if was.get("reference_frame") == meta["reference_frame"] else []
         if was.get("face_frame") == meta["face_frame"] and earlier.get(_LANDMARKS) == fields[_LANDMARKS]:
-            same += ["face.jpg"] if borrows or _TOKENS_FROM in was else ["face.jpg", "face_tokens.npy"]
+            same += ["face.jpg"] if borrows or _TOKENS_FROM_KEY in was else ["face.jpg", "face_tokens.npy"]
         fields |= {name: earlier[name] for name in same if name in earlier}
         encoder = None if borrows or "face_tokens.npy" in fields else tools.encoder
         if encoder is not None or not fields.keys() >= {"face.jpg", "reference.jpg"}:
             if frames is None:
-                frames = _decode_some(fields["video.mp4"], (meta["face_frame"], meta["reference_frame"]))
+                frames = _decode_selected_frames(fields["video.mp4"], (meta["face_frame"], meta["reference_frame"]))
             face = sample_face(frames, meta, decode_field(_LANDMARKS, fields[_LANDMARKS]))
             if encoder is not None:
                 fields["face_tokens.npy"] = encode_field("face_tokens.npy", encoder(face))
@@ -197,7 +197,7 @@ def _draw_frame(draft: Draft, purpose: str, config: CurationConfig) -> int:
     if not config.face.open_eyes:
         return choose_frame(meta["clip_id"], purpose, found, yaw)
     points = dequantise(decode_field(_LANDMARKS, draft.fields[_LANDMARKS])[own])
-    return _choose_open_frame(meta["clip_id"], purpose, found, yaw, measure_opening(points, meta["source_wh"]))
+    return _choose_open_eyes_frame(meta["clip_id"], purpose, found, yaw, measure_eye_opening(points, meta["source_wh"]))
 
 
 def sample_flow(

@@ -13,7 +13,7 @@ FlowNetwork = Callable[[np.ndarray, np.ndarray], np.ndarray]
 FaceNetwork = Callable[[np.ndarray], np.ndarray]
 
 
-class OwnFlow(FlowEstimator):
+class CustomFlowEstimator(FlowEstimator):
     """Gives ``network`` the frames that RAFT would get. All other steps of the flow stay."""
 
     def __init__(self, config: FlowConfig, network: FlowNetwork) -> None:
@@ -28,7 +28,7 @@ class OwnFlow(FlowEstimator):
             yield _run_network(self._network, pair, (*frames.shape[1:3], 2), np.float32)
 
 
-class OwnEncoder:
+class CustomFaceEncoder:
     """``network`` as a face encoder."""
 
     shape = (FACE_TOKENS, FACE_DIM)

@@ -9,16 +9,16 @@ from functools import cache
 from faceloom.curation._cut.finish import FlowTools, sample_face
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.face_tokens._face_tokens import FaceEncoder
-from faceloom.shards.schema import _EYES_OPEN, _TOKENS_FROM, decode_field, encode_field
-from faceloom.shards.video import _decode_some
+from faceloom.shards.schema import _EYES_OPEN_KEY, _TOKENS_FROM_KEY, decode_field, encode_field
+from faceloom.shards.video import _decode_selected_frames
 
-Fields = Mapping[str, bytes]
+EncodedFields = Mapping[str, bytes]
 _TOKENS = "face_tokens.npy"
 
 
-def with_tokens(
-    keys: Sequence[str], fetch: Callable[[str], Fields], config: CurationConfig, planned: str | None
-) -> Iterator[tuple[str, Fields]]:
+def iter_samples_with_tokens(
+    keys: Sequence[str], fetch: Callable[[str], EncodedFields], config: CurationConfig, planned: str | None
+) -> Iterator[tuple[str, EncodedFields]]:
     """The samples ``keys`` of a block, in order, each with the tokens that it borrows. Holds two samples at a time.
 
     If the first sample of a shot has failed, the next takes its place. Only then is the encoder loaded, which raises
@@ -34,30 +34,30 @@ def with_tokens(
 class SharedTokens:
     """Hands tokens on among samples that come in order. ``fetch`` gives an earlier sample that has its own."""
 
-    def __init__(self, fetch: Callable[[str], Fields], get_encoder: Callable[[], FaceEncoder | None]) -> None:
+    def __init__(self, fetch: Callable[[str], EncodedFields], get_encoder: Callable[[], FaceEncoder | None]) -> None:
         self._fetch = fetch
         self._get_encoder = get_encoder
         self._lenders: set[str] = set()
         self._stand_ins: dict[str, tuple[str, bytes]] = {}
         self._eyes_open: dict[str, bool] = {}  # of each lender's stand-in
 
-    def add_tokens(self, key: str, fields: Fields) -> Fields:
+    def add_tokens(self, key: str, fields: EncodedFields) -> EncodedFields:
         """Add the tokens that the sample ``key`` borrows."""
         meta = decode_field("meta.json", fields["meta.json"])
-        if (lender := meta.get(_TOKENS_FROM)) is None:
+        if (lender := meta.get(_TOKENS_FROM_KEY)) is None:
             self._lenders.add(key)
             return fields
         if lender in self._lenders:
             tokens = self._fetch(lender)[_TOKENS]
-        elif lender in self._stand_ins and (self._eyes_open[lender] or not meta[_EYES_OPEN]):
-            meta[_TOKENS_FROM], tokens = self._stand_ins[lender]
+        elif lender in self._stand_ins and (self._eyes_open[lender] or not meta[_EYES_OPEN_KEY]):
+            meta[_TOKENS_FROM_KEY], tokens = self._stand_ins[lender]
         else:
-            del meta[_TOKENS_FROM]
-            frames = _decode_some(fields["video.mp4"], [meta["face_frame"]])
+            del meta[_TOKENS_FROM_KEY]
+            frames = _decode_selected_frames(fields["video.mp4"], [meta["face_frame"]])
             face = sample_face(frames, meta, decode_field("landmarks.u16.npy", fields["landmarks.u16.npy"]))
             encoder = self._get_encoder()
             assert encoder is not None
             tokens = encode_field(_TOKENS, encoder(face))
             self._stand_ins[lender] = key, tokens
-            self._eyes_open[lender] = meta.get(_EYES_OPEN, True)
+            self._eyes_open[lender] = meta.get(_EYES_OPEN_KEY, True)
         return {**fields, _TOKENS: tokens, "meta.json": encode_field("meta.json", meta)}

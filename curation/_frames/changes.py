@@ -16,7 +16,7 @@ _MOST_WEIGHT = 2.0
 
 
 @dataclass(frozen=True)
-class Changes:
+class FrameChanges:
     """The N source frames at ``times_s``, which have this ``size`` in px, each in R × C cells.
 
     ``change[N, R, C]`` is the root mean square of the difference from the frame before. ``surprise[N, R, C]`` is the part of
@@ -46,7 +46,7 @@ class Changes:
         corners = np.array([columns.min(), rows.min(), columns.max() + 1, rows.max() + 1])
         return Box(*(corners * np.tile(self.cell_px, 2)).tolist())
 
-    def between(self, start_s: float, stop_s: float) -> "Changes":
+    def between(self, start_s: float, stop_s: float) -> "FrameChanges":
         """The frames from ``start_s`` to ``stop_s``, with both. What happens before the first of them is left out."""
         part = slice(self.times_s.searchsorted(start_s), self.times_s.searchsorted(stop_s, "right"))
         change = self.change[part].copy()
@@ -59,7 +59,7 @@ class Changes:
         (width, height), (_, rows, columns) = self.size, self.change.shape
         return _touched(box.y0, box.y1, rows, height), _touched(box.x0, box.x1, columns, width)
 
-    def _crop_to_panel(self, panel: Region | None) -> tuple["Changes", Region | None]:
+    def _crop_to_panel(self, panel: Region | None) -> tuple["FrameChanges", Region | None]:
         """The cells that are wholly in ``panel``, as a picture of their own, and where that is in source px."""
         if panel is None:
             return self, None
@@ -69,7 +69,7 @@ class Changes:
         surprise = self.surprise[:, rows, columns]
         size = round(change.shape[2] * wide), round(change.shape[1] * tall)
         corner = round(columns.start * wide), round(rows.start * tall)
-        return Changes(self.times_s, size, change, surprise), (*corner, *size)
+        return FrameChanges(self.times_s, size, change, surprise), (*corner, *size)
 
 
 def _touched(start_px: float, stop_px: float, cells: int, side_px: int) -> slice:
@@ -78,13 +78,13 @@ def _touched(start_px: float, stop_px: float, cells: int, side_px: int) -> slice
     return slice(low, ceil(min(max(stop_px * cells / side_px, low + 1), cells)))
 
 
-def levels(stored: np.ndarray) -> np.ndarray:
+def to_grey_levels(stored: np.ndarray) -> np.ndarray:
     """Part of :attr:`Changes.change` or :attr:`Changes.surprise` in grey levels, as float32."""
     return np.asarray(stored / np.float32(_STEPS))
 
 
 class ChangeFinder:
-    """Measures :class:`Changes` of frames with ``size`` (width, height). They are added one by one, shrunk to ``shape``."""
+    """Measures :class:`FrameChanges` of frames with ``size`` (width, height). They are added one by one, shrunk to ``shape``."""
 
     def __init__(self, size: tuple[int, int]) -> None:
         scale = (_CELLS / (size[0] * size[1])) ** 0.5
@@ -110,11 +110,11 @@ class ChangeFinder:
         self._last = smooth
         self._times_s.append(time_s)
 
-    def changes(self, last: int | None = None) -> Changes:
+    def changes(self, last: int | None = None) -> FrameChanges:
         """The changes of all frames that were added, or of so many ``last`` frames. There must be a frame."""
         first = 0 if last is None else len(self) - last
         change, surprise = zip(*self._cells[first:], self._measure(np.zeros_like(self._now)), strict=True)
-        return Changes(np.array(self._times_s[first:]), self._size, np.stack(change), np.stack(surprise))
+        return FrameChanges(np.array(self._times_s[first:]), self._size, np.stack(change), np.stack(surprise))
 
     def _measure(self, after: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
         """Change and surprise: the current difference is fitted with its two neighbours, in each cell by least squares."""

@@ -14,7 +14,7 @@ def is_inside(box: Box, region: Region | None) -> bool:
     return region is None or _move(Box(0, 0, *region[2:]), *region[:2]).holds(box.centre)
 
 
-def cut_out(frame: np.ndarray, region: Region | None) -> np.ndarray:
+def crop_to_region(frame: np.ndarray, region: Region | None) -> np.ndarray:
     """That part of ``frame[H, W, ...]``."""
     if region is None:
         return frame
@@ -24,17 +24,17 @@ def cut_out(frame: np.ndarray, region: Region | None) -> np.ndarray:
 
 def blank_outside(grey: np.ndarray, region: Region) -> np.ndarray:
     """``grey[H, W]`` with the edges of ``region`` repeated outside it."""
-    (x, y, _, _), own = region, cut_out(grey, region)
+    (x, y, _, _), own = region, crop_to_region(grey, region)
     below, beside = np.subtract(grey.shape, own.shape) - (y, x)
     return np.pad(own, ((y, below), (x, beside)), mode="edge")
 
 
-def move_into(boxes: Iterable[Box], region: Region | None) -> list[Box]:
+def to_region_coordinates(boxes: Iterable[Box], region: Region | None) -> list[Box]:
     """The ``boxes`` that are in ``region``, counted from its corner."""
     return [_move(box, -region[0], -region[1]) if region else box for box in boxes if is_inside(box, region)]
 
 
-def move_back(found: Iterable[TimedBox], region: Region | None) -> list[TimedBox]:
+def to_frame_coordinates(found: Iterable[TimedBox], region: Region | None) -> list[TimedBox]:
     """What was ``found`` in ``region``, counted from the frame's corner."""
     return [replace(each, box=_move(each.box, *region[:2])) if region else each for each in found]
 

@@ -28,7 +28,7 @@ def stretches(found: np.ndarray, starts: np.ndarray, max_gap: int) -> list[tuple
     return result
 
 
-def _around(times_s: np.ndarray, start_s: float, stop_s: float) -> range:
+def _find_enclosing_range(times_s: np.ndarray, start_s: float, stop_s: float) -> range:
     """The positions of the ascending ``times_s`` between two times, and of the nearest one on either side."""
     first = max(0, int(times_s.searchsorted(start_s, side="right")) - 1)
     return range(first, min(int(times_s.searchsorted(stop_s, side="left")) + 1, len(times_s)))

@@ -11,8 +11,8 @@ import numpy as np
 from safetensors import safe_open
 
 from faceloom.curation._networks import litert_graph
-from faceloom.curation._networks.litert_graph import Graph, Value
-from faceloom.landmarks._packed import load_packed
+from faceloom.curation._networks.litert_graph import GraphTensor, LiteRtGraph
+from faceloom.landmarks._packed import load_generated_model
 
 _PATCH_PX = 14
 _WIDTH = 384
@@ -27,11 +27,11 @@ class Dino:
     def __init__(self, file: Path, size: tuple[int, int], blocks: int) -> None:
         self._grid = size[1] // _PATCH_PX, size[0] // _PATCH_PX
         files = file, __file__, litert_graph.__file__
-        self._run = load_packed(lambda: self._pack(file, blocks), files, self._grid, blocks)
+        self._run = load_generated_model(lambda: self._pack(file, blocks), files, self._grid, blocks)
 
     def _pack(self, file: Path, blocks: int) -> bytes:
         rows, columns = self._grid
-        graph = Graph((1, rows * columns, 3 * _PATCH_PX**2))
+        graph = LiteRtGraph((1, rows * columns, 3 * _PATCH_PX**2))
         with safe_open(file, "np") as stored:
             layers = _Layers(graph, stored.get_tensor)
             tokens = layers.embed(rows, columns)
@@ -49,12 +49,12 @@ class Dino:
 class _Layers:
     """Adds layers to ``graph``, with the weights that ``get`` has by name. Tokens are ``[1, N, 384]``."""
 
-    def __init__(self, graph: Graph, get: Callable[[str], np.ndarray]) -> None:
+    def __init__(self, graph: LiteRtGraph, get: Callable[[str], np.ndarray]) -> None:
         self._input = graph.input
         self._apply = graph.apply
         self._get = get
 
-    def embed(self, rows: int, columns: int) -> Value:
+    def embed(self, rows: int, columns: int) -> GraphTensor:
         first, trained = np.split(self._get("embeddings.position_embeddings")[0], [1])
         planes = trained.T.reshape(_WIDTH, _TRAINED_PATCHES, _TRAINED_PATCHES)
         places = np.stack([cv2.resize(each, (columns, rows), interpolation=cv2.INTER_CUBIC).ravel() for each in planes])
@@ -62,29 +62,29 @@ class _Layers:
         padded = self._apply("PAD", [patches, [[0, 0], [1, 0], [0, 0]]], (1, 1 + rows * columns, _WIDTH))
         return self._map("ADD", padded, np.vstack([first + self._get("embeddings.cls_token")[0], places.T]))
 
-    def transform(self, tokens: Value, block: str) -> Value:
+    def transform(self, tokens: GraphTensor, block: str) -> GraphTensor:
         mixed = self._attend(self._normalise(tokens, block + "norm1"), block + "attention.")
         tokens = self._map("ADD", tokens, self._map("MUL", mixed, self._get(block + "layer_scale1.lambda1")))
         wide = self._map("GELU", self._project(self._normalise(tokens, block + "norm2"), block + "mlp.fc1"))
         fed = self._project(wide, block + "mlp.fc2")
         return self._map("ADD", tokens, self._map("MUL", fed, self._get(block + "layer_scale2.lambda1")))
 
-    def standardise(self, tokens: Value, epsilon: float) -> Value:
-        def average(values: Value) -> Value:
+    def standardise(self, tokens: GraphTensor, epsilon: float) -> GraphTensor:
+        def average(values: GraphTensor) -> GraphTensor:
             return self._apply("MEAN", [values, [2]], (*values.shape[:2], 1), keepDims=True)
 
         centred = self._map("SUB", tokens, average(tokens))
         variance = self._map("ADD", average(self._map("SQUARE", centred)), [epsilon])
         return self._map("DIV", centred, self._map("SQRT", variance))
 
-    def _attend(self, tokens: Value, layer: str) -> Value:
+    def _attend(self, tokens: GraphTensor, layer: str) -> GraphTensor:
         count = tokens.shape[1]
         depth = _WIDTH // _HEADS
         swap = [0, 2, 1, 3]
         by_token = (1, count, _HEADS, depth)
         by_head = (1, _HEADS, count, depth)
 
-        def split(name: str) -> Value:
+        def split(name: str) -> GraphTensor:
             heads = self._apply("RESHAPE", [self._project(tokens, f"{layer}attention.{name}"), by_token], by_token)
             return self._apply("TRANSPOSE", [heads, swap], by_head)
 
@@ -94,15 +94,15 @@ class _Layers:
         mixed = self._apply("TRANSPOSE", [mixed, swap], by_token)
         return self._project(self._apply("RESHAPE", [mixed, tokens.shape], tokens.shape), layer + "output.dense")
 
-    def _normalise(self, tokens: Value, layer: str) -> Value:
+    def _normalise(self, tokens: GraphTensor, layer: str) -> GraphTensor:
         scaled = self._map("MUL", self.standardise(tokens, 1e-6), self._get(f"{layer}.weight"))
         return self._map("ADD", scaled, self._get(f"{layer}.bias"))
 
-    def _project(self, tokens: Value, layer: str) -> Value:
+    def _project(self, tokens: GraphTensor, layer: str) -> GraphTensor:
         weight = self._get(f"{layer}.weight")
         bias = self._get(f"{layer}.bias")
         inputs = tokens, weight.reshape(len(bias), -1), bias
         return self._apply("FULLY_CONNECTED", inputs, (*tokens.shape[:2], len(bias)), keepNumDims=True)
 
-    def _map(self, name: str, values: Value, *others: object, **options: object) -> Value:
+    def _map(self, name: str, values: GraphTensor, *others: object, **options: object) -> GraphTensor:
         return self._apply(name, [values, *others], values.shape, **options)

@@ -25,14 +25,14 @@ _OPTIONS = {
 _STRUCTURE_BYTES = 1 << 20  # room for all but the weights; the builder grows if that is too little
 
 
-class Value(NamedTuple):
+class GraphTensor(NamedTuple):
     """A tensor of a graph."""
 
     number: int
     shape: tuple[int, ...]
 
 
-class Graph:
+class LiteRtGraph:
     """A model whose one ``input`` is float32 of this ``shape``."""
 
     def __init__(self, shape: Sequence[int]) -> None:
@@ -42,12 +42,12 @@ class Graph:
         self._codes: dict[int, int] = {}
         self.input = self._declare(shape)
 
-    def apply(self, name: str, inputs: Sequence[Any], shape: Sequence[int], **options: object) -> Value:
+    def apply(self, name: str, inputs: Sequence[Any], shape: Sequence[int], **options: object) -> GraphTensor:
         """The result of an operator, which must have this ``shape``. ``inputs`` are values or constants.
 
         The ``name`` and the ``options`` are those of LiteRT's schema.
         """
-        numbers = [(each if isinstance(each, Value) else self._store(np.asarray(each))).number for each in inputs]
+        numbers = [(each if isinstance(each, GraphTensor) else self._store(np.asarray(each))).number for each in inputs]
         code = self._codes.setdefault(getattr(schema.BuiltinOperator, name), len(self._codes))
         result = self._declare(shape)
         operator = _make("Operator", opcodeIndex=code, inputs=numbers, outputs=[result.number])
@@ -57,7 +57,7 @@ class Graph:
         self._operators.append(operator)
         return result
 
-    def pack(self, output: Value) -> bytes:
+    def pack(self, output: GraphTensor) -> bytes:
         """The ``.tflite`` file."""
         graph = _make("SubGraph", tensors=self._tensors, operators=self._operators, inputs=[0], outputs=[output.number])
         codes = [_make("OperatorCode", builtinCode=code, deprecatedBuiltinCode=min(code, 127)) for code in self._codes]
@@ -66,16 +66,16 @@ class Graph:
         builder.Finish(model.Pack(builder), b"TFL3")
         return bytes(memoryview(builder.Bytes)[builder.Head() :])  # Output() would make one more copy
 
-    def _store(self, values: np.ndarray) -> Value:
+    def _store(self, values: np.ndarray) -> GraphTensor:
         dtype, kind = (
             ("<i4", schema.TensorType.INT32) if values.dtype.kind == "i" else ("<f4", schema.TensorType.FLOAT32)
         )
         self._buffers.append(_make("Buffer", data=values.astype(dtype).ravel().view(np.uint8)))
         return self._declare(values.shape, type=kind, buffer=len(self._buffers) - 1)
 
-    def _declare(self, shape: Sequence[int], **fields: int) -> Value:
+    def _declare(self, shape: Sequence[int], **fields: int) -> GraphTensor:
         self._tensors.append(_make("Tensor", shape=[*shape], **fields))
-        return Value(len(self._tensors) - 1, tuple(shape))
+        return GraphTensor(len(self._tensors) - 1, tuple(shape))
 
 
 def _make(table: str, **fields: object) -> Any:

@@ -12,7 +12,7 @@ import numpy as np
 
 from faceloom.curation._frames.spans import runs_of
 from faceloom.curation._frames.timed_boxes import TimedBox
-from faceloom.curation._overlays.overlays import Overlays
+from faceloom.curation._overlays.overlays import ShotOverlays
 from faceloom.landmarks.landmarker import Box
 
 _STEP_S = 0.5
@@ -47,11 +47,11 @@ class EmblemFinder:
             del self._times_s[1::2], self._frames[1::2]
             self._step_s *= 2
 
-    def find_emblems(self) -> Overlays:
+    def find_emblems(self) -> ShotOverlays:
         """Those of all frames that were added, of which there must be one."""
         frames = np.stack(self._frames)
         times_s = np.array(self._times_s)
-        found = Overlays([], [])
+        found = ShotOverlays([], [])
         (height, width), short = frames.shape[1:], min(frames.shape[1:])
         wide, tall = (round(share * short) for share in _CORNER)
         for down, across in itertools.product((1, -1), repeat=2):

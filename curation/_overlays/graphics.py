@@ -10,8 +10,17 @@ from typing import NamedTuple
 import cv2
 import numpy as np
 
-from faceloom.curation._overlays.lettering import _place
-from faceloom.curation._overlays.views import LIKELY, POSSIBLE, SURE, Mark, Views, correlate, scale_box, take_gradient
+from faceloom.curation._overlays.lettering import _box_to_slices
+from faceloom.curation._overlays.views import (
+    LIKELY_PROBABILITY,
+    POSSIBLE_PROBABILITY,
+    SURE_PROBABILITY,
+    OverlayDetection,
+    OverlaySearchFrames,
+    compute_gradient,
+    correlate,
+    scale_box,
+)
 from faceloom.landmarks.landmarker import Box
 
 _EDGE, _CLEAR, _CRISP = 6.0, 12.0, 28.0  # levels per px: of any edge, of a translucent logo, and of an opaque one
@@ -38,11 +47,11 @@ class _Shape(NamedTuple):
     strength: float
 
 
-def find_graphics(views: Views) -> Iterator[Mark]:
+def find_graphics(views: OverlaySearchFrames) -> Iterator[OverlayDetection]:
     """The graphics in ``views``. One graphic may have many marks."""
-    gradients = np.stack([take_gradient(grey) for grey in views.small])
+    gradients = np.stack([compute_gradient(grey) for grey in views.small])
     gradients[:, :3] = gradients[:, -3:] = gradients[..., :3] = gradients[..., -3:] = 0  # often a dark line
-    lasting: list[Mark] = []
+    lasting: list[OverlayDetection] = []
     if len(gradients) > _HELD:
         whole = _Span(views, gradients, slice(0, len(gradients)), _LASTING)
         lasting = [*whole.find_floating()]
@@ -58,7 +67,7 @@ def find_graphics(views: Views) -> Iterator[Mark]:
 class _Span:
     """The edges among ``gradients[N, h, w]`` that change by less than ``tolerance`` in a ``part`` of the ``views``."""
 
-    def __init__(self, views: Views, gradients: np.ndarray, part: slice, tolerance: float) -> None:
+    def __init__(self, views: OverlaySearchFrames, gradients: np.ndarray, part: slice, tolerance: float) -> None:
         self._views = views
         self._gradients = gradients
         self._part = part
@@ -74,7 +83,7 @@ class _Span:
         self._standing &= near >= _WHOLE * edges
         self._room = ~views.near_people[part.start]
 
-    def find_floating(self) -> Iterator[Mark]:
+    def find_floating(self) -> Iterator[OverlayDetection]:
         """What stands while the room moves."""
         path = self._views.background_shift[self._part]
         if np.median(np.linalg.norm(path - np.median(path, axis=0), axis=1)) < _MOVED_PX:
@@ -84,9 +93,9 @@ class _Span:
             rest = self._standing[(self._first >= _EDGE) & self._room & ~shape.edges]
             moves = len(rest) >= _LEAST_EDGES and rest.mean() < _WHOLE
             if moves or shape.strength >= _CRISP:
-                yield self._mark(shape, SURE if moves and shape.strength >= _CRISP else LIKELY)
+                yield self._mark(shape, SURE_PROBABILITY if moves and shape.strength >= _CRISP else LIKELY_PROBABILITY)
 
-    def find_passing(self) -> Iterator[Mark]:
+    def find_passing(self) -> Iterator[OverlayDetection]:
         """What is missing in the first or the last view, although nobody hides it there."""
         views = self._views
         at = self._part.start
@@ -96,27 +105,27 @@ class _Span:
             for shape in self._split(visible & lost):
                 if self._change[shape.edges].mean() > _EXACT:
                     continue
-                own, nearby = (_place(shape.box, 1, lost.shape, reach) for reach in (0, 3 * _AROUND_PX))
+                own, nearby = (_box_to_slices(shape.box, 1, lost.shape, reach) for reach in (0, 3 * _AROUND_PX))
                 if correlate(views.small[other][nearby], views.small[at][own]).max() >= _FOUND:
                     continue
                 rest = lost[visible & self._room & ~shape.edges]
                 now, then = (max((face.height for face in views.faces[view]), default=0) for view in (at, other))
                 stays = rest.mean() < _WHOLE if len(rest) >= _LEAST_EDGES else abs(now - then) < _ZOOM * now
                 if stays and self._room[shape.edges].mean() >= 0.5:
-                    yield self._mark(shape, SURE)
+                    yield self._mark(shape, SURE_PROBABILITY)
                 elif shape.strength >= _CRISP:  # it may be a hand at rest
-                    yield self._mark(shape, LIKELY)
+                    yield self._mark(shape, LIKELY_PROBABILITY)
 
-    def find_lone(self) -> Iterator[Mark]:
+    def find_lone(self) -> Iterator[OverlayDetection]:
         """What is much crisper than all that stands around it."""
         for least in (_EDGE, _CLEAR, _CRISP):
             edges = self._standing & (self._strength >= least)
             for shape in self._split(edges, least):
-                inner, outer = (edges[_place(shape.box, 1, edges.shape, reach)] for reach in (0, _AROUND_PX))
+                inner, outer = (edges[_box_to_slices(shape.box, 1, edges.shape, reach)] for reach in (0, _AROUND_PX))
                 is_alone = outer.sum() - inner.sum() <= _ALONE * (outer.size - inner.size)
                 is_drawn = shape.strength >= 1.5 * least and np.median(self._change[shape.edges]) <= _EXACT
                 if is_alone and is_drawn and inner.size <= _LOGO * edges.size:
-                    yield self._mark(shape, POSSIBLE)
+                    yield self._mark(shape, POSSIBLE_PROBABILITY)
 
     def _split(self, edges: np.ndarray, least: float = _EDGE) -> Iterator[_Shape]:
         """The shapes in ``edges[h, w]`` that may be drawn. ``least`` is the strength of an edge."""
@@ -137,5 +146,7 @@ class _Span:
             ):
                 yield _Shape(own, box, float(strengths.mean()))
 
-    def _mark(self, shape: _Shape, chance: float) -> Mark:
-        return Mark(scale_box(shape.box, 1 / self._views.scale), self._part.start, self._part.stop - 1, chance)
+    def _mark(self, shape: _Shape, chance: float) -> OverlayDetection:
+        return OverlayDetection(
+            scale_box(shape.box, 1 / self._views.scale), self._part.start, self._part.stop - 1, chance
+        )

@@ -25,7 +25,9 @@ _WIDTH = 480
 _STEP = 6  # minimum difference between neighbouring px at an edge, in levels ...
 _CONTRAST = 2.0  # ... and as a multiple of the usual difference around it, because foliage and carpets stand still, too
 _AROUND = 17  # ... px, centred on the edge
-_SEEN = 0.6  # minimum share of census frames: an edge vanishes where the inset picture has the colour of its border
+_MIN_EDGE_FRAME_FRACTION = (
+    0.6  # minimum share of census frames: an edge vanishes where the inset picture has the colour of its border
+)
 _MARGIN = 0.02  # share of the picture: a line that is nearer to its edge is the picture's own
 _CANDIDATES = 8  # per side
 
@@ -47,8 +49,8 @@ class InsetFinder:
         self._scale = grey.shape[1] / frame.shape[1]
         self._grey = grey
         self._first = grey if self._first is None else self._first
-        across = _edges(grey, 1)
-        along = _edges(grey, 0)
+        across = _detect_edges(grey, 1)
+        along = _detect_edges(grey, 0)
         self._across = across if self._across is None else self._across + across
         self._along = along if self._along is None else self._along + along
         self._looks += 1
@@ -67,10 +69,10 @@ class InsetFinder:
         rows = self._find_static_edges(self._along, 0).T
         margin_x = max(2, round(_MARGIN * cw))
         margin_y = max(2, round(_MARGIN * ch))
-        left = _candidates(columns, range(cx + margin_x, min(x0, columns.shape[1])), y0, y1)
-        right = _candidates(columns, range(max(x1, 0), min(cx + cw - margin_x, columns.shape[1])), y0, y1)
-        top = _candidates(rows, range(cy + margin_y, min(y0, rows.shape[1])), x0, x1)
-        bottom = _candidates(rows, range(max(y1, 0), min(cy + ch - margin_y, rows.shape[1])), x0, x1)
+        left = _find_candidate_lines(columns, range(cx + margin_x, min(x0, columns.shape[1])), y0, y1)
+        right = _find_candidate_lines(columns, range(max(x1, 0), min(cx + cw - margin_x, columns.shape[1])), y0, y1)
+        top = _find_candidate_lines(rows, range(cy + margin_y, min(y0, rows.shape[1])), x0, x1)
+        bottom = _find_candidate_lines(rows, range(max(y1, 0), min(cy + ch - margin_y, rows.shape[1])), x0, x1)
         seen_x = np.cumsum(columns, axis=0)
         seen_y = np.cumsum(rows, axis=0)
         best = 0.0
@@ -82,12 +84,12 @@ class InsetFinder:
 
     def _find_static_edges(self, steps: NDArray[np.int32], axis: int) -> NDArray[np.int64]:
         """Where an edge stands still, to within one px on either side; 0/1."""
-        often = (steps >= _SEEN * self._looks).astype(np.uint8)
+        often = (steps >= _MIN_EDGE_FRAME_FRACTION * self._looks).astype(np.uint8)
         kernel = np.ones((1, 3) if axis == 1 else (3, 1), np.uint8)
         return np.asarray(cv2.dilate(often, kernel)).astype(np.int64)
 
 
-def _edges(grey: np.ndarray, axis: int) -> NDArray[np.int32]:
+def _detect_edges(grey: np.ndarray, axis: int) -> NDArray[np.int32]:
     """Where ``grey[h, w]`` has an edge between one column (``axis`` 1) or row (0) and the next; 0/1."""
     before = np.hstack([grey[:, :1], grey[:, :-1]]) if axis == 1 else np.vstack([grey[:1], grey[:-1]])
     steps = cv2.absdiff(grey, before)
@@ -95,7 +97,7 @@ def _edges(grey: np.ndarray, axis: int) -> NDArray[np.int32]:
     return np.asarray((steps >= _STEP) & (steps >= _CONTRAST * usual)).astype(np.int32)
 
 
-def _candidates(lines: NDArray[np.int64], at: range, start: int, stop: int) -> list[int]:
+def _find_candidate_lines(lines: NDArray[np.int64], at: range, start: int, stop: int) -> list[int]:
     """Those of the lines ``at`` (columns of ``lines``) that are most visible from ``start`` to ``stop``, by half at least."""
     start = max(0, start)
     stop = min(len(lines), stop)

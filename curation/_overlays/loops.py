@@ -19,7 +19,7 @@ _FEWEST_CELLS = 8
 _JOINING = np.ones((5, 5), np.uint8)
 
 
-def choose_times(time_s: float, t0_s: float, t1_s: float) -> list[float]:
+def choose_loop_times(time_s: float, t0_s: float, t1_s: float) -> list[float]:
     """The times to watch for ``time_s`` in a shot from ``t0_s`` to ``t1_s``. Nearby moments share them."""
     start_s = max(t0_s, min(t0_s + (time_s - t0_s) // _WATCHED_S * _WATCHED_S, t1_s - _WATCHED_S))
     # The frame after the shot's last may be damaged.

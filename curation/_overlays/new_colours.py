@@ -6,7 +6,7 @@ import cv2
 import numpy as np
 import scipy
 
-from faceloom.curation._overlays.views import POSSIBLE, Mark, Views, scale_box
+from faceloom.curation._overlays.views import POSSIBLE_PROBABILITY, OverlayDetection, OverlaySearchFrames, scale_box
 from faceloom.landmarks.landmarker import Box
 
 _STEP_PX = 4
@@ -18,7 +18,7 @@ _LEAST = 0.004  # of the picture
 _JOINING = np.ones((7, 7), np.uint8)
 
 
-def find_new_colours(views: Views) -> Iterator[Mark]:
+def find_new_colours(views: OverlaySearchFrames) -> Iterator[OverlayDetection]:
     """The patches in ``views``. None is sure, because a thing that somebody holds up looks the same."""
     sparse = np.stack([picture[::_STEP_PX, ::_STEP_PX] for picture in views.pictures]) // (256 // _BINS[0])
     colours = np.asarray(np.ravel_multi_index(tuple(np.moveaxis(sparse, 3, 0)), _BINS))
@@ -30,4 +30,4 @@ def find_new_colours(views: Views) -> Iterator[Mark]:
         _, labels, rects, _ = cv2.connectedComponentsWithStats(cv2.dilate(new.view(np.uint8), _JOINING))
         for x, y, wide, tall, _ in rects[np.flatnonzero(np.bincount(labels[new]) >= _LEAST * new.size)].tolist():
             if x and y and x + wide < new.shape[1] and y + tall < new.shape[0]:  # else it may have come into view
-                yield Mark(scale_box(Box(x, y, x + wide, y + tall), _STEP_PX), at, at, POSSIBLE)
+                yield OverlayDetection(scale_box(Box(x, y, x + wide, y + tall), _STEP_PX), at, at, POSSIBLE_PROBABILITY)

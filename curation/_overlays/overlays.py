@@ -12,10 +12,10 @@ import numpy as np
 from pydantic import Field
 
 from faceloom.config import Section
-from faceloom.curation._frames.changes import Changes, levels
+from faceloom.curation._frames.changes import FrameChanges, to_grey_levels
 from faceloom.curation._frames.timed_boxes import TimedBox
-from faceloom.curation._overlays.lettering import Lettering
-from faceloom.curation._shots.edits import excess
+from faceloom.curation._overlays.lettering import TrackedTextLine
+from faceloom.curation._shots.edits import iter_excess_surprise
 from faceloom.landmarks.landmarker import Box
 
 
@@ -54,19 +54,19 @@ _CORNER = (0.28, 0.35)  # from the middle of the frame, as shares of its width a
 _MARGIN, _EMBLEM = 0.3, 2.5  # in heights of a line: for its outline and shadow, and for a picture beside it
 
 
-class Overlays(NamedTuple):
+class ShotOverlays(NamedTuple):
     """Those of a shot that are ``sure``, and those that are ``doubtful``, because they may be things in the room."""
 
     sure: list[TimedBox]
     doubtful: list[TimedBox]
 
 
-def look_positions(times_s: np.ndarray, changes: Changes, faces: Sequence[Box]) -> list[int]:
+def choose_text_search_frames(times_s: np.ndarray, changes: FrameChanges, faces: Sequence[Box]) -> list[int]:
     """Which of a shot's frames at ``times_s[T]`` to search: both ends, and after a pop or a flight beside the ``faces``."""
     changes = changes.between(times_s[0], times_s[-1])
     popped = _popped(changes) & _beside(changes, faces)
     empty = _beside(changes, [_grown(face, reach) for face in faces for reach in (_PERSON, _HANDS)])
-    flying = (levels(changes.change[:, empty]) >= _PICTURE_LEVELS).sum(axis=1) >= _PICTURE_CELLS
+    flying = (to_grey_levels(changes.change[:, empty]) >= _PICTURE_LEVELS).sum(axis=1) >= _PICTURE_CELLS
     landed = np.append(False, flying[:-1] & ~flying[1:]) & _is_still(changes)
     due_s = changes.times_s[(popped[:, :, 1:] & popped[:, :, :-1]).any(axis=(1, 2)) | landed] + _SETTLING_S
     first, last = np.minimum(
@@ -81,9 +81,9 @@ def look_positions(times_s: np.ndarray, changes: Changes, faces: Sequence[Box]) 
         looks.append(int(times_s.searchsorted(next_s)))
 
 
-def overlays_of(
-    lines: Sequence[Lettering], looks_s: np.ndarray, changes: Changes, faces: Sequence[Sequence[Box]]
-) -> Overlays:
+def classify_overlays(
+    lines: Sequence[TrackedTextLine], looks_s: np.ndarray, changes: FrameChanges, faces: Sequence[Sequence[Box]]
+) -> ShotOverlays:
     """The overlays among the ``lines`` of a shot, and pictures that pop up. ``faces`` are those in each look."""
     events = _Events(changes, looks_s, faces)
     spans = {line: events.span(line) for line in lines}
@@ -125,22 +125,22 @@ def overlays_of(
     return found
 
 
-def find_pop_ups(looks_s: np.ndarray, changes: Changes, faces: Sequence[Sequence[Box]]) -> Overlays:
-    """Only the pictures that pop up. The arguments are as for :func:`overlays_of`."""
+def find_pop_ups(looks_s: np.ndarray, changes: FrameChanges, faces: Sequence[Sequence[Box]]) -> ShotOverlays:
+    """Only the pictures that pop up. The arguments are as for :func:`classify_overlays`."""
     return _Events(changes, looks_s, faces).pictures()
 
 
 class _Events:
     """When something appears or vanishes in a shot while the people and the room stay."""
 
-    def __init__(self, changes: Changes, looks_s: np.ndarray, faces: Sequence[Sequence[Box]]) -> None:
+    def __init__(self, changes: FrameChanges, looks_s: np.ndarray, faces: Sequence[Sequence[Box]]) -> None:
         self._changes = changes
         self._looks_s = looks_s
         self._faces = faces
         self._popped = _popped(changes)
         self._still = _is_still(changes)
 
-    def span(self, line: Lettering) -> tuple[float, float, bool]:
+    def span(self, line: TrackedTextLine) -> tuple[float, float, bool]:
         """From when to when ``line`` may be shown, and whether it comes or goes in one frame."""
         times_s = self._changes.times_s
         looks_s = self._looks_s
@@ -153,7 +153,7 @@ class _Events:
         t1_s = min(t1_s, goes[-1] + _SETTLING_S) if goes else t1_s
         return float(t0_s), float(t1_s), bool(comes or goes) and not line.moved
 
-    def flies(self, line: Lettering) -> bool:
+    def flies(self, line: TrackedTextLine) -> bool:
         """Whether ``line`` comes or goes between two looks, and is neither worn by somebody nor hidden by them."""
         before = max(line.first - 1, 0)
         after = min(line.last + 1, len(self._looks_s) - 1)
@@ -163,29 +163,29 @@ class _Events:
             return False
         for looks in ([before, line.first], [line.last, after]):
             frames = slice(*self._changes.times_s.searchsorted(self._looks_s[looks], "right"))
-            own = levels(self._changes.change[(frames, *self._changes.box_to_cells(line.box))])
+            own = to_grey_levels(self._changes.change[(frames, *self._changes.box_to_cells(line.box))])
             if (own >= _POP_LEVELS).any(axis=(0, 1)).mean() >= 0.8 and self._still[frames].mean() >= 0.9:
                 return True
         return False
 
-    def pictures(self) -> Overlays:
+    def pictures(self) -> ShotOverlays:
         """What pops up, with letters or without. It is there until the same place pops again, or else on one side."""
         times_s = self._changes.times_s
         pops = []
         for at in filter(self._is_local, np.flatnonzero(self._popped.sum(axis=(1, 2)) >= _PICTURE_CELLS).tolist()):
-            strong = self._popped[at] & (levels(self._changes.surprise[at]) >= _PICTURE_LEVELS)
+            strong = self._popped[at] & (to_grey_levels(self._changes.surprise[at]) >= _PICTURE_LEVELS)
             count, labels = cv2.connectedComponents(strong.astype(np.uint8))
             parts = (labels == label for label in range(1, count))
             pictures = (part for part in parts if part.sum() >= _PICTURE_CELLS and self._rests(part, at))
             pops += [(self._changes.cells_to_box(part), float(times_s[at])) for part in pictures]
-        found = Overlays([], [])
+        found = ShotOverlays([], [])
         for number, (box, time_s) in enumerate(pops):
             later = (at_s for other, at_s in pops[number + 1 :] if other.iou(box) >= 0.5 and at_s < time_s + _SHOWN_S)
             found.sure.append(TimedBox(box, time_s - _SETTLING_S, next(later, time_s) + _SETTLING_S))
             found.doubtful.append(TimedBox(box, time_s - _SHOWN_S, time_s + _SHOWN_S))
         return found
 
-    def _pops(self, line: Lettering, start_s: float, stop_s: float) -> Iterator[float]:
+    def _pops(self, line: TrackedTextLine, start_s: float, stop_s: float) -> Iterator[float]:
         changes = self._changes
         for at in range(*changes.times_s.searchsorted([start_s, stop_s], "right")):
             if self._popped[at][changes.box_to_cells(line.box)].any(axis=0).mean() >= 0.5 and self._is_local(at):
@@ -197,7 +197,8 @@ class _Events:
         frames = max(1, round(_RESTING_S * self._changes.fps))
         sides = change[max(0, at - frames) : at], change[at + 1 : at + 1 + frames]
         return any(
-            len(side) == frames and np.median(levels(side[:, cells].max(axis=0))) <= _REST_LEVELS for side in sides
+            len(side) == frames and np.median(to_grey_levels(side[:, cells].max(axis=0))) <= _REST_LEVELS
+            for side in sides
         )
 
     def _is_local(self, at: int) -> bool:
@@ -210,18 +211,21 @@ class _Events:
         )
 
 
-def _popped(changes: Changes) -> np.ndarray:
+def _popped(changes: FrameChanges) -> np.ndarray:
     """The cells in which something appears or vanishes; bool ``[N, R, C]``."""
-    blocks = [(found >= _POP) & (levels(changes.surprise[part]) >= _POP_LEVELS) for part, found in excess(changes)]
+    blocks = [
+        (found >= _POP) & (to_grey_levels(changes.surprise[part]) >= _POP_LEVELS)
+        for part, found in iter_excess_surprise(changes)
+    ]
     return np.concatenate(blocks)
 
 
-def _is_still(changes: Changes) -> np.ndarray:
+def _is_still(changes: FrameChanges) -> np.ndarray:
     """In which frames the camera stands still; bool ``[N]``."""
-    return np.asarray(levels(np.median(changes.change, axis=(1, 2))) <= _STILL_LEVELS)
+    return np.asarray(to_grey_levels(np.median(changes.change, axis=(1, 2))) <= _STILL_LEVELS)
 
 
-def _beside(changes: Changes, boxes: Sequence[Box]) -> np.ndarray:
+def _beside(changes: FrameChanges, boxes: Sequence[Box]) -> np.ndarray:
     """The cells that none of the ``boxes`` touches; bool ``[R, C]``."""
     free = np.ones(changes.change.shape[1:], bool)
     for box in boxes:
@@ -233,18 +237,18 @@ def _grown(face: Box, reach: np.ndarray) -> Box:
     return Box(*((face.x0, face.y0, face.x1, face.y1) + reach * np.tile((face.width, face.height), 2)).tolist())
 
 
-def _is_pinned(line: Lettering) -> bool:
+def _is_pinned(line: TrackedTextLine) -> bool:
     return bool(line.pinned and np.mean(line.pinned) >= 0.5 and not line.moved)
 
 
-def _is_with(line: Lettering, other: Lettering) -> bool:
+def _is_with(line: TrackedTextLine, other: TrackedTextLine) -> bool:
     """Whether ``line`` is ``other``, or is shown just above or below it for the same time."""
     return (line.first, line.last) == (other.first, other.last) and _with_margin(other.box, other, 0, 1).iou(
         line.box
     ) > 0
 
 
-def _is_subtitle(line: Lettering, size: tuple[int, int]) -> bool:
+def _is_subtitle(line: TrackedTextLine, size: tuple[int, int]) -> bool:
     """Words that fade or grow make no sudden change. But they are in the middle, and in one look only."""
     return line.first == line.last and line.certain and line.level and not line.moved and _is_centred(line.box, size)
 
@@ -264,6 +268,6 @@ def _in_row(box: Box, others: np.ndarray) -> np.ndarray:
     return np.asarray((shared >= 0.6 * np.maximum(box.height, y1 - y0)) & (box.x0 < x1) & (x0 < box.x1))
 
 
-def _with_margin(box: Box, line: Lettering, beside: float = _MARGIN, above: float = _MARGIN) -> Box:
+def _with_margin(box: Box, line: TrackedTextLine, beside: float = _MARGIN, above: float = _MARGIN) -> Box:
     across, down = np.multiply((beside, above), min(line.box.height, line.box.width)).tolist()
     return Box(box.x0 - across, box.y0 - down, box.x1 + across, box.y1 + down)

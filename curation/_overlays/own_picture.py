@@ -6,7 +6,7 @@ from collections.abc import Iterable
 import numpy as np
 import scipy
 
-from faceloom.curation._overlays.insets import InsetFinder, _candidates, _edges
+from faceloom.curation._overlays.insets import InsetFinder, _detect_edges, _find_candidate_lines
 from faceloom.landmarks.landmarker import Box, Region
 
 _RIM = 2  # lines of the shrunk picture that a border smears
@@ -20,7 +20,7 @@ Bounds = tuple[int, int, int, int]
 """Left, right, top and bottom in px of the shrunk picture."""
 
 
-def own_picture(edges: InsetFinder, face: Box, panel: Region, content: Region) -> Region:
+def find_camera_region(edges: InsetFinder, face: Box, panel: Region, content: Region) -> Region:
     """The part of ``panel`` that the camera of ``face`` has filmed, in the picture ``content``. All are in source px."""
     if edges._across is None or edges._along is None or edges._grey is None:
         return panel
@@ -71,7 +71,7 @@ def _moving_inset(ends: Iterable[np.ndarray], within: Bounds, face: np.ndarray) 
     """What is inside a rectangle around ``face`` in both grey ``ends`` of a shot; else ``within``."""
     found = []
     for grey in ends:
-        columns, rows = (scipy.ndimage.maximum_filter1d(_edges(grey, axis), 3, axis) for axis in (1, 0))
+        columns, rows = (scipy.ndimage.maximum_filter1d(_detect_edges(grey, axis), 3, axis) for axis in (1, 0))
         found.append(_inset(columns, rows.T, None, within, face))
         if found[-1] == within:
             return within
@@ -84,10 +84,10 @@ def _inset(columns: np.ndarray, rows: np.ndarray, grey: np.ndarray | None, withi
     left, right, top, bottom = within
     beside, above = (max(2 * _RIM + 1, round(_MARGIN * length)) for length in (right - left, bottom - top))
     sides = (
-        [left, *_candidates(columns, range(left + beside, min(face[0], right)), face[2], face[3])],
-        [right, *_candidates(columns, range(max(face[1], left), right - beside), face[2], face[3])],
-        [top, *_candidates(rows, range(top + above, min(face[2], bottom)), face[0], face[1])],
-        [bottom, *_candidates(rows, range(max(face[3], top), bottom - above), face[0], face[1])],
+        [left, *_find_candidate_lines(columns, range(left + beside, min(face[0], right)), face[2], face[3])],
+        [right, *_find_candidate_lines(columns, range(max(face[1], left), right - beside), face[2], face[3])],
+        [top, *_find_candidate_lines(rows, range(top + above, min(face[2], bottom)), face[0], face[1])],
+        [bottom, *_find_candidate_lines(rows, range(max(face[3], top), bottom - above), face[0], face[1])],
     )
     seen_x, seen_y = (np.cumsum(np.pad(lines, ((1, 0), (0, 0))), axis=0) for lines in (columns, rows))
     found = [within]

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from faceloom.curation._overlays.insets import _SEEN, InsetFinder
+from faceloom.curation._overlays.insets import _MIN_EDGE_FRAME_FRACTION, InsetFinder
 from faceloom.landmarks.landmarker import Box, Region
 
 # Shares of a line's length along which it must be visible to be a seam. Between two faces one is likely.
@@ -19,7 +19,7 @@ _FLAT = 1.5  # largest deviation along a line of a border, in levels
 _RIM = 2  # lines of the shrunk picture that a seam smears
 
 
-def panel_of(edges: InsetFinder, face: Box, others: Sequence[Box], content: Region) -> Region:
+def find_panel(edges: InsetFinder, face: Box, others: Sequence[Box], content: Region) -> Region:
     """The part of ``content`` around ``face`` that no seam crosses. ``others`` are the other faces. All are in source px.
 
     The picture is cut along the clearest seam, then the remaining part, until there is none.
@@ -28,7 +28,7 @@ def panel_of(edges: InsetFinder, face: Box, others: Sequence[Box], content: Regi
         return content
     scale = edges._scale
     # Row i of each says where line i is visible: columns first, then rows.
-    lines = [(steps >= _SEEN * edges._looks) for steps in (edges._across.T, edges._along)]
+    lines = [(steps >= _MIN_EDGE_FRAME_FRACTION * edges._looks) for steps in (edges._across.T, edges._along)]
     lines = [seen | np.roll(seen, 1, axis=0) for seen in lines]
     own = np.array([[face.x0, face.x1], [face.y0, face.y1]]) * scale
     centres = np.array([box.centre for box in others]).reshape(-1, 2) * scale

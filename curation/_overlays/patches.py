@@ -11,13 +11,13 @@ import numpy as np
 
 from faceloom.curation._frames.spans import runs_of
 from faceloom.curation._frames.timed_boxes import TimedBox
-from faceloom.curation._overlays.overlays import Overlays
+from faceloom.curation._overlays.overlays import ShotOverlays
 from faceloom.curation._quality.covers import DINO_FILE
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.weights._own import WeightsConfig
 from faceloom.weights.models import model_path
 
-GRID = 12
+PATCH_GRID_SIZE = 12
 _SIZE = (168, 168)
 _BLOCKS = 9
 _SURE, _DOUBTFUL = 4.0, (1.5, 2.0)  # scores; the pair is for an overlay and for a surround
@@ -26,7 +26,7 @@ _SCENE = -1.0  # logit
 _RIM = 0.2  # of a patch, which is as much as a graphic may cover unnoticed
 
 
-def load_describer() -> Callable[[np.ndarray], np.ndarray]:
+def load_patch_encoder() -> Callable[[np.ndarray], np.ndarray]:
     """A function from a frame (uint8 RGB ``[H, W, 3]``) to its patches, float32 ``[12, 12, 384]``.
 
     The probe and ``company`` share the network and its last answers, so leave those unchanged.
@@ -54,7 +54,7 @@ class PatchProbe:
     """Two logistic heads on the patches. ``python -m bench.patches`` fits them."""
 
     def __init__(self, weights: WeightsConfig) -> None:
-        self._describe = load_describer()
+        self._describe = load_patch_encoder()
         self._fitted = np.load(weights.locate("patches"), allow_pickle=False)
 
     def find(
@@ -65,18 +65,18 @@ class PatchProbe:
         *,
         is_edited: bool,
         is_strict: bool = False,
-    ) -> Overlays:
+    ) -> ShotOverlays:
         """What the frames at ``times_s[T]`` have in ``crop``, in source px. ``show`` gives those at some positions, cropped.
 
         It looks at the middle frame, or at two if the window ``is_edited``, and at all three if a find is sure.
         With ``is_strict``, a doubtful surround is sure: the rest of one is less plain than the whole.
         """
-        found = Overlays([], [])
+        found = ShotOverlays([], [])
         thirds_s = np.linspace(times_s[0], times_s[-1], 4).tolist()
         for thirds in ([0, 2], [1]) if is_edited else ([1], [0, 2]):
             for third, frame in zip(thirds, show((2 * np.array(thirds) + 1) * len(times_s) // 6), strict=True):
-                for is_sure, corners in _locate(weigh_patches(self._describe(frame), self._fitted), is_strict):
-                    box = Box(*(np.divide(corners, GRID) * (crop[2:] * 2) + crop[:2] * 2).tolist())
+                for is_sure, corners in _locate(compute_patch_logits(self._describe(frame), self._fitted), is_strict):
+                    box = Box(*(np.divide(corners, PATCH_GRID_SIZE) * (crop[2:] * 2) + crop[:2] * 2).tolist())
                     (found.sure if is_sure else found.doubtful).append(TimedBox(box, *thirds_s[third : third + 2]))
             if not found.sure:
                 break
@@ -86,8 +86,10 @@ class PatchProbe:
         """Whether ``box`` of ``picture`` (uint8 RGB ``[H, W, 3]``) plainly shows a part of the scene, such as a hand."""
         side = min(picture.shape[:2])
         x, y = np.clip(np.subtract(box.centre, side / 2), 0, np.subtract(picture.shape[1::-1], side)).astype(int)
-        logits = weigh_patches(self._describe(picture[y : y + side, x : x + side]), self._fitted)
-        x0, y0, x1, y1 = np.clip(np.subtract(astuple(box), (x, y, x, y)) * GRID // side, 0, GRID - 1).astype(int)
+        logits = compute_patch_logits(self._describe(picture[y : y + side, x : x + side]), self._fitted)
+        x0, y0, x1, y1 = np.clip(
+            np.subtract(astuple(box), (x, y, x, y)) * PATCH_GRID_SIZE // side, 0, PATCH_GRID_SIZE - 1
+        ).astype(int)
         return bool(logits[y0 : y1 + 1, x0 : x1 + 1].max() < _SCENE)
 
 
@@ -101,7 +103,7 @@ def _locate(logits: np.ndarray, is_strict: bool) -> Iterator[tuple[bool, tuple[f
                 yield from ((is_sure, (x0 - rim, y - rim, x1 + rim, y + 1 + rim)) for x0, x1 in runs_of(row))
 
 
-def weigh_patches(patches: np.ndarray, fitted: np.ndarray) -> np.ndarray:
+def compute_patch_logits(patches: np.ndarray, fitted: np.ndarray) -> np.ndarray:
     """The logits ``[..., 2]`` of overlay and surround for ``patches[..., 384]``, by ``fitted[385, 2]``."""
     return np.asarray(patches @ fitted[:-1] + fitted[-1])
 

@@ -14,9 +14,9 @@ import numpy as np
 from ai_edge_litert.schema_py_generated import Padding
 
 from faceloom.curation._networks import litert_graph
-from faceloom.curation._networks.litert_graph import Graph, Value
-from faceloom.landmarks._packed import load_packed
-from faceloom.landmarks.geometry import _fields
+from faceloom.curation._networks.litert_graph import GraphTensor, LiteRtGraph
+from faceloom.landmarks._packed import load_generated_model
+from faceloom.landmarks.geometry import _iter_protobuf_fields
 
 _STAGES = (range(3), range(3, 5), range(5, 10), range(10, 14))  # the blocks up to strides 4, 8, 16 and 32
 _GATED = (10, 11)
@@ -44,13 +44,15 @@ class _Layer:
         self.bias = self.bias * scale + shift
 
 
-class QuickDetector:
+class LiteRtTextDetector:
     """The network in ``detector``, which must be the pinned file."""
 
     def __init__(self, detector: Path) -> None:
         layers = _read_layers(detector)
         files = detector, __file__, litert_graph.__file__
-        self._load = lru_cache(_KEPT_SIZES)(lambda shape: load_packed(_Writer(layers, shape).write, files, shape))
+        self._load = lru_cache(_KEPT_SIZES)(
+            lambda shape: load_generated_model(_Writer(layers, shape).write, files, shape)
+        )
 
     def __call__(self, blob: np.ndarray) -> np.ndarray:
         """The probability of text ``[1, 1, H, W]`` in ``blob[1, 3, H, W]``; both float32."""
@@ -62,8 +64,8 @@ class _Writer:
 
     def __init__(self, layers: Sequence[_Layer], shape: tuple[int, ...]) -> None:
         self._layers = iter(layers)
-        self._graph = Graph(shape)
-        self._owed: dict[Value, Sequence[float]] = {}  # the scale and shift that the next layer folds in
+        self._graph = LiteRtGraph(shape)
+        self._owed: dict[GraphTensor, Sequence[float]] = {}  # the scale and shift that the next layer folds in
 
     def write(self) -> bytes:
         """The ``.tflite`` file."""
@@ -81,7 +83,7 @@ class _Writer:
             pyramid[level] = self._add_enlarged(pyramid[level], pyramid[level - 1])
         return self._graph.pack(self._finish(self._merge([self._refine(x) for x in pyramid])))
 
-    def _convolve(self, x: Value, layer: _Layer | None = None) -> Value:
+    def _convolve(self, x: GraphTensor, layer: _Layer | None = None) -> GraphTensor:
         """With the next layer, unless one is given."""
         layer = layer or next(self._layers)
         (outputs, side, _, inputs), (_, height, width, channels), stride = layer.weight.shape, x.shape, layer.stride
@@ -107,13 +109,13 @@ class _Writer:
             self._owed[x] = layer.after.tolist()
         return x
 
-    def _spread(self, x: Value, layer: _Layer) -> Value:
+    def _spread(self, x: GraphTensor, layer: _Layer) -> GraphTensor:
         """A transposed convolution."""
         shape = 1, x.shape[1] * layer.stride, x.shape[2] * layer.stride, len(layer.bias)
         options = {"padding": Padding.SAME, "strideW": layer.stride, "strideH": layer.stride}
         return self._graph.apply("TRANSPOSE_CONV", [shape, layer.weight, x, layer.bias], shape, **options)
 
-    def _merge(self, pyramid: Sequence[Value]) -> Value:
+    def _merge(self, pyramid: Sequence[GraphTensor]) -> GraphTensor:
         """The 3 × 3 convolution of all levels, each enlarged to the size of the last.
 
         Most of its products would repeat, so the small levels are spread instead, with sums of its weights.
@@ -127,7 +129,7 @@ class _Writer:
             parts.append(self._spread(x, _Layer(summed, 0 * layer.bias, times)))
         return reduce(lambda total, part: self._map("ADD", total, part), parts)
 
-    def _finish(self, x: Value) -> Value:
+    def _finish(self, x: GraphTensor) -> GraphTensor:
         """The last two layers each make 2 × 2 px of one. That is much quicker if these are channels until the end."""
         first, last = self._layers
         _, height, width, channels = x.shape
@@ -138,7 +140,7 @@ class _Writer:
         shape = 1, 4 * height, 4 * width, 1
         return self._graph.apply("DEPTH_TO_SPACE", [self._map("LOGISTIC", x)], shape, blockSize=4)
 
-    def _add_enlarged(self, large: Value, small: Value) -> Value:
+    def _add_enlarged(self, large: GraphTensor, small: GraphTensor) -> GraphTensor:
         _, height, width, channels = small.shape
         blocks = (
             self._reshape(large, (height, 2, width, 2, channels)),
@@ -146,10 +148,10 @@ class _Writer:
         )
         return self._reshape(self._map("ADD", *blocks), large.shape)
 
-    def _refine(self, x: Value) -> Value:
+    def _refine(self, x: GraphTensor) -> GraphTensor:
         return self._weigh_channels(self._convolve(x), 0.2, 1)
 
-    def _weigh_channels(self, x: Value, slope: float, least: float) -> Value:
+    def _weigh_channels(self, x: GraphTensor, slope: float, least: float) -> GraphTensor:
         """Each by a factor from ``least`` to one more."""
         if owed := self._owed.get(x):
             x = self._map("ADD", self._map("MUL", x, owed[0]), owed[1])
@@ -158,10 +160,10 @@ class _Writer:
         clipped = self._map("RELU_N1_TO_1", self._map("MUL", excited, 2 * slope))
         return self._map("MUL", x, self._map("ADD", self._map("MUL", clipped, 0.5), least + 0.5))
 
-    def _map(self, name: str, x: Value, *others: Value | float) -> Value:
+    def _map(self, name: str, x: GraphTensor, *others: GraphTensor | float) -> GraphTensor:
         return self._graph.apply(name, [x, *others], x.shape)
 
-    def _reshape(self, x: Value, shape: tuple[int, ...]) -> Value:
+    def _reshape(self, x: GraphTensor, shape: tuple[int, ...]) -> GraphTensor:
         return self._graph.apply("RESHAPE", [x, shape], shape)
 
 
@@ -197,6 +199,6 @@ def _read_layers(file: Path) -> list[_Layer]:
 
 def _parse(message: bytes) -> dict[int, list[Any]]:
     fields = defaultdict(list)
-    for number, value in _fields(message):
+    for number, value in _iter_protobuf_fields(message):
         fields[number].append(value)
     return fields

@@ -11,7 +11,7 @@ from pathlib import Path
 import cv2
 import numpy as np
 
-from faceloom.curation._overlays.quick_text import QuickDetector
+from faceloom.curation._overlays.quick_text import LiteRtTextDetector
 from faceloom.errors import UserError
 from faceloom.weights.onnx import read_network
 
@@ -52,7 +52,7 @@ class LineFinder:
     def __init__(self, detector: Path, wanted_by: str, *, quick: bool = False) -> None:
         self._run: Callable[[np.ndarray], np.ndarray]
         if quick:
-            self._run = QuickDetector(detector)
+            self._run = LiteRtTextDetector(detector)
         else:
             self._run = partial(_forward, read_network(detector, wanted_by))
 

@@ -12,14 +12,14 @@ import numpy as np
 from faceloom.curation._frames.shrinking import shrunk
 from faceloom.landmarks.landmarker import Box
 
-SURE, LIKELY, POSSIBLE = 0.7, 0.5, 0.25
+SURE_PROBABILITY, LIKELY_PROBABILITY, POSSIBLE_PROBABILITY = 0.7, 0.5, 0.25
 """Chances of an overlay. The first may reject a window, and a crop ignores less than the last."""
 _SMALL_PIXELS = 384 * 216
 _PERSON = 0.3
 _POINTS, _LEAST_POINTS, _APART_PX = 60, 8, 16  # far apart, so that a caption has few of them
 
 
-class Mark(NamedTuple):
+class OverlayDetection(NamedTuple):
     """Something at ``box`` (px of the pictures) from view ``first`` to ``last``, and the ``chance`` that it is an overlay."""
 
     box: Box
@@ -29,7 +29,7 @@ class Mark(NamedTuple):
 
 
 @dataclass(frozen=True, eq=False)
-class Views:
+class OverlaySearchFrames:
     """N ``pictures`` (uint8 RGB ``[H, W, 3]``), about half a second apart, with the ``faces`` of each in their px.
 
     ``masks`` (float32, any size) have the probability of a person in each part of a picture.
@@ -94,7 +94,7 @@ def scale_box(box: Box, scale: float) -> Box:
     return Box(box.x0 * scale, box.y0 * scale, box.x1 * scale, box.y1 * scale)
 
 
-def take_gradient(grey: np.ndarray) -> np.ndarray:
+def compute_gradient(grey: np.ndarray) -> np.ndarray:
     """The gradient of ``grey[h, w]`` in levels per px, as complex64 ``[h, w]``."""
     both = cv2.merge([cv2.Sobel(grey, cv2.CV_32F, *axis, scale=1 / 8) for axis in ((1, 0), (0, 1))])
     return np.asarray(both).view(np.complex64)[..., 0]

@@ -14,7 +14,7 @@ import numpy as np
 from faceloom.curation._frames.timed_boxes import TimedBox
 from faceloom.curation._overlays.laid_text import bound_line
 from faceloom.curation._overlays.text_networks import Line, LineFinder
-from faceloom.curation._overlays.views import take_gradient
+from faceloom.curation._overlays.views import compute_gradient
 from faceloom.landmarks.landmarker import Box
 
 _VIEWS, _LEAST_VIEWS = 8, 4  # of one look
@@ -197,10 +197,10 @@ def _is_eyes(line: Line, faces: Sequence[Box]) -> bool:
 def _find_again(line: Line, steady: np.ndarray, look: _Look, neighbours: Sequence[_Look]) -> Iterator[int]:
     """The views of the ``neighbours`` that have the edges of ``line`` in ``steady``, the picture of ``look``."""
     inside = _fill(line)
-    edges = take_gradient(cv2.cvtColor(steady, cv2.COLOR_RGB2GRAY)) / _GAIN
+    edges = compute_gradient(cv2.cvtColor(steady, cv2.COLOR_RGB2GRAY)) / _GAIN
     strong = inside & (np.abs(edges) > np.quantile(np.abs(edges[inside]), 0.8))
     for other in neighbours:
         for at, picture in zip(other.views, other.pictures, strict=True):
-            there = take_gradient(look.cut(cv2.cvtColor(picture, cv2.COLOR_RGB2GRAY), other.origin, other.scale))
+            there = compute_gradient(look.cut(cv2.cvtColor(picture, cv2.COLOR_RGB2GRAY), other.origin, other.scale))
             if np.sum((there[strong] / edges[strong]).real > 0.5) > _SHOWN * strong.sum():
                 yield at

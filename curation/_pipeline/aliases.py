@@ -5,16 +5,16 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from faceloom._arrow.changed_columns import with_columns
-from faceloom.curation._pipeline.contents import Contents
+from faceloom.curation._pipeline.contents import SourceChecksumReader
 from faceloom.curation.manifest._stamps import UNKNOWN, read_stamps
-from faceloom.curation.manifest._survey import surveying
+from faceloom.curation.manifest._survey import use_listing_cache
 from faceloom.curation.manifest.clips import Manifest
 from faceloom.shards._side_tables.receipts import KeptOut
 
 _FILE = ["dataset", "source_key", "path"]
 
 
-def find_aliases(files: pa.Table, taken_down: KeptOut, contents: Contents) -> NDArray[np.bool_]:
+def find_aliases(files: pa.Table, taken_down: KeptOut, contents: SourceChecksumReader) -> NDArray[np.bool_]:
     """Which ``files`` are such footage. They have a source, a ``path`` and a ``size``; only a suspect size is read."""
     sizes = np.asarray(files["size"])
     found = taken_down.among("size", files["size"].cast(pa.string())) & (sizes > 0)
@@ -32,9 +32,9 @@ def find_aliased_clips(manifest: Manifest, asked: NDArray[np.bool_], taken_down:
     """The same for the clips of ``manifest`` that are ``asked`` for."""
     found = np.zeros(len(asked), bool)
     if asked.any() and taken_down.knows("size"):
-        with surveying():
+        with use_listing_cache():
             for place, batch in manifest._iter_row_batches(len(asked), _FILE):
                 clips = pa.table(batch.filter(asked[place]))
                 files = with_columns(clips, size=read_stamps(clips["path"].to_pylist())["size"])
-                found[place][asked[place]] = find_aliases(files, taken_down, Contents())
+                found[place][asked[place]] = find_aliases(files, taken_down, SourceChecksumReader())
     return found

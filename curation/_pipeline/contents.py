@@ -8,9 +8,9 @@ import pyarrow as pa
 
 from faceloom.curation._pipeline.fetch import FetchError, read_checksum
 from faceloom.curation.footage.video import VideoError
-from faceloom.curation.manifest._survey import current_survey
+from faceloom.curation.manifest._survey import get_listing_cache
 from faceloom.curation.manifest.clips import Clip
-from faceloom.host._counting import counting
+from faceloom.host._counting import iter_with_progress
 from faceloom.runtime._tasks import is_connected, map_tasks
 from faceloom.storage.location import _is_url
 from faceloom.storage.transfers import current
@@ -20,12 +20,12 @@ _TASK_FILES = 16
 _CLUSTER_FILES = 256
 
 
-class Contents:
+class SourceChecksumReader:
     """Reads each file once. For many files, it calls ``join`` to get the help of a running cluster."""
 
     def __init__(self, join: Callable[[], object] = lambda: None) -> None:
         self._join = join
-        self._known = current_survey().checksums
+        self._known = get_listing_cache().checksums
 
     def read(self, sources: pa.Table) -> pa.Array:
         """The checksums of the files at ``path`` and ``audio_path``; null if they cannot be read."""
@@ -38,7 +38,7 @@ class Contents:
         found = (checksum for batch in map_tasks(_read_batch, batches, None) for checksum in batch)
         if len(batches) > 1 and is_connected():  # a node may lack a file, so the driver has the last word on a failure
             found = (checksum or _read(*files) for files, checksum in zip(new, found, strict=True))
-        self._known.update(zip(new, counting(found, len(new), "checksum"), strict=True))
+        self._known.update(zip(new, iter_with_progress(found, len(new), "checksum"), strict=True))
         return pa.array([self._known[files] for files in wanted], pa.string())
 
 

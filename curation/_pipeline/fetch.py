@@ -19,7 +19,7 @@ import google_crc32c
 from faceloom.curation._clock import StepClock
 from faceloom.curation.footage._composite.assembled import read_identity
 from faceloom.curation.footage._composite.names import is_composite
-from faceloom.curation.footage._composite.sources import assemble
+from faceloom.curation.footage._composite.sources import assemble_composite
 from faceloom.curation.footage._photo_file import probe_photo
 from faceloom.curation.footage._soundtrack.audio_file import UnpairedError, with_audio_file
 from faceloom.curation.footage.video import NotAFileError, Probe, UnreadableVideoError, VideoError, probe
@@ -29,8 +29,8 @@ from faceloom.runtime._tasks import is_connected
 from faceloom.runtime.failures import machine_is_at_fault
 from faceloom.shards._format.photos import is_photo
 from faceloom.storage._archives.entries import ArchiveError
-from faceloom.storage._file_kinds import VIDEO_HEAD, explain_stand_in
-from faceloom.storage._shared_copies import shared_copy
+from faceloom.storage._file_kinds import VIDEO_HEADER_PATTERN, explain_placeholder_file
+from faceloom.storage._shared_copies import ensure_shared_copy
 from faceloom.storage.location import _is_url, is_remote, location
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.transfers import Attempts, StorageConfig, TooLarge, download
@@ -101,14 +101,14 @@ class LocalSource:
                 self._error = error
                 raise
             if is_connected():
-                from faceloom.runtime._keepers import offer_copy
+                from faceloom.runtime._keepers import offer_to_node_cache
 
-                offer_copy(self.clip.path, self._copy)
+                offer_to_node_cache(self.clip.path, self._copy)
         return str(self._copy)
 
     def read_checksum(self, clock: StepClock) -> str:
         """``size:crc32c`` of the file: enough to notice a change, and as fast as reading. Raises like :meth:`path`."""
-        self._seen = _look_at(self.path(clock))
+        self._seen = _read_version_and_checksum(self.path(clock))
         return self._seen[1]
 
     def refuse_changed(self) -> None:
@@ -136,13 +136,13 @@ class LocalSource:
 
     def _fetch(self, where: Path) -> Path:
         is_joined = is_composite(self.clip.path)
-        write = partial(assemble, self.clip.path) if is_joined else partial(download, where)
+        write = partial(assemble_composite, self.clip.path) if is_joined else partial(download, where)
         suffix = "" if is_joined else PurePosixPath(where.name).suffix  # demuxers and error messages use it
         name = _name_in_run(self.clip.path) + (suffix if _SUFFIX.fullmatch(suffix) else "")
         limit_mib = self._attempts.config.source_mib
         try:
             with self._attempts.in_use():
-                return shared_copy(self._attempts.scratch, name, lambda copy: write(copy, limit_mib << 20))
+                return ensure_shared_copy(self._attempts.scratch, name, lambda copy: write(copy, limit_mib << 20))
         except FileNotFoundError:
             raise NotAFileError(f"{where} does not exist; restore the file or remove it from the manifest") from None
         except TooLarge:
@@ -169,7 +169,7 @@ def list_files(clip: Clip) -> list[str]:
 
 def read_checksum(clip: Clip, storage: StorageConfig) -> str:
     """The ``file_checksum`` that a worker would record for ``clip`` now. Raises the errors of :meth:`LocalSource.path`."""
-    with closing(_Sources(storage)) as sources:
+    with closing(_LastSourceCache(storage)) as sources:
         return sources.add_audio_checksum(clip, sources.open(clip).read_checksum(StepClock()), StepClock())
 
 
@@ -183,7 +183,7 @@ def _name_in_run(url: str) -> str:
     return hashlib.blake2b(f"{run.get_node_id()}\0{run.get_job_id()}\0{url}".encode(), digest_size=16).hexdigest()
 
 
-class _Sources:
+class _LastSourceCache:
     """The source that a worker used last. Its next clip is often of the same one, and needs no copy and no probe then."""
 
     def __init__(self, config: StorageConfig) -> None:
@@ -216,7 +216,9 @@ class _Sources:
             return probe(path)  # names the cause
         if self._probed is None or self._probed[0] != (version, salvage):
             as_photo = (
-                photos and is_photo(path) and not (VIDEO_HEAD.match(head := read_head(path)) or explain_stand_in(head))
+                photos
+                and is_photo(path)
+                and not (VIDEO_HEADER_PATTERN.match(head := read_head(path)) or explain_placeholder_file(head))
             )
             self._probed = (version, salvage), probe_photo(path) if as_photo else probe(path, salvage=salvage)
         return self._probed[1]
@@ -253,7 +255,9 @@ class _Sources:
 
     def get_combined_checksum(self, probed: Probe) -> str:
         """The checksums of the files that ``probed`` reads. An audio file that is not used is left out."""
-        return "+".join(_look_at(file.path)[1] for file in (probed, probed._audio_file) if file is not None)
+        return "+".join(
+            _read_version_and_checksum(file.path)[1] for file in (probed, probed._audio_file) if file is not None
+        )
 
     def refuse_changed(self) -> None:
         """As :meth:`LocalSource.refuse_changed`, for the video and its audio file."""
@@ -297,7 +301,7 @@ def _version(path: str) -> _Version | None:
     return _Version(path, status.st_size, status.st_mtime_ns, status.st_ino, touched_ns)
 
 
-def _look_at(path: str) -> tuple[_Version, str]:
+def _read_version_and_checksum(path: str) -> tuple[_Version, str]:
     """The version and the checksum of a local file. Raises :class:`NotAFileError`."""
     with suppress(FileNotFoundError, PermissionError):
         if version := _version(path):

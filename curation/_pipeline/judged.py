@@ -11,13 +11,13 @@ from typing import Any
 import pyarrow as pa
 
 from faceloom.curation._clock import StepClock
-from faceloom.curation._cut.comparing import shows_sample
-from faceloom.curation._pipeline.fetch import RESTORE, FetchError, SourceChangedError, _Sources
+from faceloom.curation._cut.comparing import source_matches_sample
+from faceloom.curation._pipeline.fetch import RESTORE, FetchError, SourceChangedError, _LastSourceCache
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.footage.video import Probe, VideoError
 from faceloom.curation.manifest.clips import Clip
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._side_tables.sources import Moves
+from faceloom.shards._side_tables.sources import MovedSources
 from faceloom.shards._side_tables.stored_checksums import read_block_checksums
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
@@ -25,7 +25,7 @@ from faceloom.shards.schema import decode_field
 from faceloom.storage.transfers import StorageConfig, current
 
 COLUMNS = ("clip_id", "of_clip", "dataset", "source_key", "path", "audio_path", "outcome", "file_checksum")
-"""Of the ledger: what :class:`Finder` needs."""
+"""Of the ledger: what :class:`SourceFinder` needs."""
 _REMEMBERED = 32
 
 
@@ -52,11 +52,11 @@ class _Traces:
             meta, video = (read_field(tar, index.entry(self.sample, name)) for name in ("meta.json", "video.mp4"))
         except (DamageError, KeyError):
             return True
-        return shows_sample(probed, decode_field("meta.json", meta), video, self.crf)
+        return source_matches_sample(probed, decode_field("meta.json", meta), video, self.crf)
 
 
 @dataclass(frozen=True)
-class Judged:
+class CuratedSource:
     """A source, with today's paths in ``clip``, and what tells it from other files. Without that, any file is taken."""
 
     clip: Clip
@@ -68,7 +68,7 @@ class Judged:
         """Released versions stored it only in the analysis."""
         return self.checksum or (self.traces.find_checksum() if self.traces else None)
 
-    def probe(self, sources: _Sources, clock: StepClock) -> Probe:
+    def probe(self, sources: _LastSourceCache, clock: StepClock) -> Probe:
         """Fetch and check the file. When all is read, call ``sources.refuse_changed``.
 
         Raises :class:`SourceChangedError` for another file, and the errors of :meth:`LocalSource.path` and of probing.
@@ -91,40 +91,40 @@ class Judged:
     @contextmanager
     def open(self) -> Iterator[Probe]:
         """As :meth:`Opener.open`, for a source that is read only once."""
-        with closing(Opener(current().config, 1)) as opener, opener.open(self) as (probed, _):
+        with closing(SourceOpener(current().config, 1)) as opener, opener.open(self) as (probed, _):
             yield probed
 
 
-class Finder:
+class SourceFinder:
     """Finds the sources of the dataset ``root``, which was curated with ``config``. Make one for each command."""
 
     def __init__(self, root: Path, config: CurationConfig | None = None) -> None:
         self._root = root.absolute()
-        self.moves = Moves(root)
+        self.moves = MovedSources(root)
         self._config = config or recorded_config(DatasetRecord.load(root).config)
 
-    def find(self, rows: Sequence[Mapping[str, Any]], parts: Sequence[int | None]) -> list[Judged]:
+    def find(self, rows: Sequence[Mapping[str, Any]], parts: Sequence[int | None]) -> list[CuratedSource]:
         """The source of each of these ``rows`` of the ledger, which are in the blocks ``parts``."""
         table = pa.Table.from_pylist(rows, pa.schema(dict.fromkeys(COLUMNS, pa.string())))
         return list(map(self.describe, self.moves.update_paths(table).to_pylist(), parts))
 
-    def describe(self, row: Mapping[str, Any], part: int | None) -> Judged:
+    def describe(self, row: Mapping[str, Any], part: int | None) -> CuratedSource:
         """The same for one row that has followed the ``moves`` already."""
         clip = Clip(row["dataset"], row["source_key"], row["path"], audio_path=row["audio_path"])
         traces = None
         if not row["file_checksum"] and part is not None:
             sample = row["clip_id"] if row["outcome"] == "kept" else None
             traces = _Traces(self._root, part, row["of_clip"] or row["clip_id"], sample, self._config.sample_video.crf)
-        return Judged(clip, row["file_checksum"], traces, self._config.video.salvage)
+        return CuratedSource(clip, row["file_checksum"], traces, self._config.video.salvage)
 
 
-class Duplicates:
+class DuplicateSources:
     """The files that the dataset ``root`` has rejected for having the bytes of another source. They can stand in for it."""
 
     def __init__(self, root: Path) -> None:
         self._root = root
 
-    def probe(self, judged: Judged, sources: _Sources, clock: StepClock) -> Probe:
+    def probe(self, judged: CuratedSource, sources: _LastSourceCache, clock: StepClock) -> Probe:
         """As :meth:`Judged.probe`. Only if that fails is the ledger read."""
         try:
             return judged.probe(sources, clock)
@@ -137,7 +137,7 @@ class Duplicates:
     @cached_property
     def _paths(self) -> dict[tuple[str, str], set[str]]:
         paths = defaultdict(set)
-        moves = Moves(self._root)
+        moves = MovedSources(self._root)
         for _, rows in ClipTable(self._root).iter_blocks(["dataset", "source_key", "path", "duplicate_of"]):
             if "duplicate_of" in rows.column_names:
                 for row in moves.update_paths(rows.filter(rows["duplicate_of"].is_valid())).to_pylist():
@@ -145,19 +145,19 @@ class Duplicates:
         return paths
 
 
-class Opener:
+class SourceOpener:
     """Opens sources in turn. It keeps the last ``copies`` that were fetched, and the probes of more local files."""
 
     def __init__(self, storage: StorageConfig, copies: int) -> None:
         self._storage = storage
         self._copies = copies
-        self._open: dict[str, _Sources] = {}  # the one that was used last comes last
+        self._open: dict[str, _LastSourceCache] = {}  # the one that was used last comes last
 
     @contextmanager
-    def open(self, judged: Judged) -> Iterator[tuple[Probe, _Sources]]:
+    def open(self, judged: CuratedSource) -> Iterator[tuple[Probe, _LastSourceCache]]:
         """The source, and what adds its audio file. Raises like :meth:`Judged.probe`, also if it changes in the block."""
         path = judged.clip.path
-        sources = self._open[path] = self._open.pop(path) if path in self._open else _Sources(self._storage)
+        sources = self._open[path] = self._open.pop(path) if path in self._open else _LastSourceCache(self._storage)
         for older in list(self._open.values())[: -self._copies]:
             older.close()
         if len(self._open) > _REMEMBERED:

@@ -4,14 +4,14 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
-from faceloom.curation._analyse.combs import decombed
-from faceloom.curation._pipeline.judged import Judged, Opener
+from faceloom.curation._analyse.combs import detect_interlacing_around
+from faceloom.curation._pipeline.judged import CuratedSource, SourceOpener
 from faceloom.curation.footage.seeking import SAME_INSTANT_S
 from faceloom.curation.footage.video import FrameReader
 
 
-def read_pictures(
-    opener: Opener, judged: Judged, times_s: Sequence[float], *, decomb: bool = False
+def read_source_frames(
+    opener: SourceOpener, judged: CuratedSource, times_s: Sequence[float], *, decomb: bool = False
 ) -> Iterator[np.ndarray]:
     """Upright uint8 RGB ``[H, W, 3]`` at the source's resolution, for each of the ascending ``times_s``.
 
@@ -21,4 +21,4 @@ def read_pictures(
     with opener.open(judged) as (probed, _):
         indices = np.searchsorted(probed.pts_s - probed.pts_s[0], np.asarray(times_s) - SAME_INSTANT_S)
         indices = indices.clip(max=len(probed.pts_s) - 1)
-        yield from FrameReader(decombed(probed, indices) if decomb else probed).frames(indices)
+        yield from FrameReader(detect_interlacing_around(probed, indices) if decomb else probed).frames(indices)

@@ -16,27 +16,27 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.curation.footage._length import local_length_s
-from faceloom.curation.footage._remote_length import NoRanges, Unreached, remote_length_s
+from faceloom.curation.footage._length import read_local_duration_s
+from faceloom.curation.footage._remote_length import NoRangeSupport, StorageUnreachable, read_remote_duration_s
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.host._counting import counting
+from faceloom.host._counting import iter_with_progress
 from faceloom.runtime._tasks import is_connected, map_tasks
-from faceloom.runtime.subprocesses import _Pool
-from faceloom.shards._format.leases import writing
+from faceloom.runtime.subprocesses import _SubprocessPool
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.photos import is_photo
 from faceloom.shards.dataset import _LENGTHS_NAME
 from faceloom.storage._archives.index import read_index
-from faceloom.storage._archives.names import split_member
-from faceloom.storage._archives.shelf import Shelf, make_shelf
+from faceloom.storage._archives.names import split_member_path
+from faceloom.storage._archives.shelf import MemberCache, get_member_cache
 from faceloom.storage._runs import find_run
 from faceloom.storage._whole_files import make_folder, read_bytes, write_atomic
 from faceloom.storage.location import _is_url, is_remote, location
 from faceloom.storage.transfers import StorageConfig, TooLarge, attempts, download
 
-LENGTH = np.dtype([("clip", "<u8"), ("seconds", "<f8")])
+CLIP_LENGTH_DTYPE = np.dtype([("clip", "<u8"), ("seconds", "<f8")])
 """A clip's id and its seconds; NaN if they are unknown. Tables of these are in the order of the ids."""
-_READERS = 16
+_NUM_READERS = 16
 _LOCAL_FILES, _REMOTE_FILES = 64, 8  # for which it pays to start another reader
 _BATCH_CLIPS = 1024
 _TASK_CLIPS = 256
@@ -51,7 +51,7 @@ _Span = tuple[str, float, float | None]
 
 
 @dataclass(frozen=True)
-class Reading:
+class LengthReadOptions:
     """How a plan gets the lengths that it lacks."""
 
     most: float = math.inf
@@ -62,13 +62,13 @@ class Reading:
     """Joins the run's cluster, if that is running, and returns its CPUs; otherwise 0."""
 
 
-def stored_lengths(out: Path) -> NDArray[Any]:
+def load_stored_lengths(out: Path) -> NDArray[Any]:
     """The table of the dataset ``out``; empty if it has none, or a damaged one."""
     try:
         table = np.load(io.BytesIO(read_bytes(out / _LENGTHS_NAME)), allow_pickle=False)
     except (FileNotFoundError, NotADirectoryError, ValueError, EOFError):
-        return np.empty(0, LENGTH)
-    return np.asarray(table) if table.dtype == LENGTH else np.empty(0, LENGTH)
+        return np.empty(0, CLIP_LENGTH_DTYPE)
+    return np.asarray(table) if table.dtype == CLIP_LENGTH_DTYPE else np.empty(0, CLIP_LENGTH_DTYPE)
 
 
 def store_lengths(out: Path, table: NDArray[Any]) -> None:
@@ -76,7 +76,7 @@ def store_lengths(out: Path, table: NDArray[Any]) -> None:
     write_atomic(out / _LENGTHS_NAME, lambda stream: np.save(stream, table))
 
 
-def merged(*tables: NDArray[Any]) -> NDArray[Any]:
+def merge_length_tables(*tables: NDArray[Any]) -> NDArray[Any]:
     """One table with the clips of all; of two entries for a clip, the first."""
     whole = np.concatenate(tables)
     return whole[np.unique(whole["clip"], return_index=True)[1]]
@@ -89,14 +89,16 @@ class LengthReader:
     """
 
     def __init__(
-        self, storage: StorageConfig, trusted_below_s: float, deadline_s: float, processes: int = _READERS
+        self, storage: StorageConfig, trusted_below_s: float, deadline_s: float, processes: int = _NUM_READERS
     ) -> None:
         self._storage = storage
         self._deadline_s = deadline_s
         self._processes = processes
         self.make_single = partial(LengthReader, storage, trusted_below_s, deadline_s, 1)
-        self._local = _Pool(partial(local_length_s, trusted_below_s=trusted_below_s))
-        self._remote = _Pool(partial(remote_length_s, storage=storage, trusted_below_s=trusted_below_s))
+        self._local = _SubprocessPool(partial(read_local_duration_s, trusted_below_s=trusted_below_s))
+        self._remote = _SubprocessPool(
+            partial(read_remote_duration_s, storage=storage, trusted_below_s=trusted_below_s)
+        )
 
     def lengths(self, clips: Sequence[Clip]) -> list[float]:
         """The seconds that the files have of the spans of ``clips``; NaN where a file cannot be read.
@@ -107,10 +109,10 @@ class LengthReader:
         remote = [path for path, where in places.items() if is_remote(where)]
         local = [path for path, where in places.items() if not is_remote(where)]
         found = dict(zip(local, self._of_files([str(places[path].absolute()) for path in local]), strict=True))
-        shelf = self._prepare_archives({inside[0] for path in remote if (inside := split_member(path))})
+        shelf = self._prepare_archives({inside[0] for path in remote if (inside := split_member_path(path))})
         answers, doubted = self._of_remote(remote, shelf)
         for path, answer in (answers | self._of_remote(doubted, shelf)[0]).items():
-            found[path] = self._of_copy(places[path]) if isinstance(answer, NoRanges) else answer
+            found[path] = self._of_copy(places[path]) if isinstance(answer, NoRangeSupport) else answer
         return [
             math.nan
             if (whole_s := found.get(clip.path, 0.0)) is None
@@ -123,7 +125,7 @@ class LengthReader:
         self._local.close()
         self._remote.close()
 
-    def _prepare_archives(self, archives: set[str]) -> Shelf | None:
+    def _prepare_archives(self, archives: set[str]) -> MemberCache | None:
         """Make the indexes here, because one may take longer than a file's deadline."""
 
         def index(archive: str) -> None:
@@ -134,12 +136,12 @@ class LengthReader:
             list(threads.map(index, archives))
         # A task on a cluster has one reader. Its process, and so its shelf, would end before the workers begin.
         if self._processes > 1 and self._storage.kept_mib and any(map(_is_url, archives)):
-            return make_shelf(self._storage.scratch, self._storage.kept_mib)
+            return get_member_cache(self._storage.scratch, self._storage.kept_mib)
         return None
 
     def _of_remote(
-        self, paths: Sequence[str], shelf: Shelf | None
-    ) -> tuple[dict[str, float | NoRanges | None], list[str]]:
+        self, paths: Sequence[str], shelf: MemberCache | None
+    ) -> tuple[dict[str, float | NoRangeSupport | None], list[str]]:
         """The answers, and the paths whose reader may have failed or timed out in an outage, which is over by now."""
         asked = [(_make_absolute(path), shelf) for path in paths]
         began_s = time.monotonic()
@@ -150,8 +152,8 @@ class LengthReader:
             for path, answer in zip(paths, answers, strict=True):
                 found[path] = answer
                 is_late = answer is None and time.monotonic() - began_s >= self._deadline_s
-                if (is_late or isinstance(answer, Unreached)) and find_run():
-                    self._wait_for(inside[0] if (inside := split_member(path)) else path)
+                if (is_late or isinstance(answer, StorageUnreachable)) and find_run():
+                    self._wait_for(inside[0] if (inside := split_member_path(path)) else path)
                     doubted.append(path)
         return found, doubted
 
@@ -176,26 +178,26 @@ class LengthReader:
 
 
 def _make_absolute(path: str) -> str:
-    is_absolute = path.startswith("/") or _is_url(inside[0] if (inside := split_member(path)) else path)
+    is_absolute = path.startswith("/") or _is_url(inside[0] if (inside := split_member_path(path)) else path)
     return path if is_absolute else str(location(path).absolute())
 
 
 def uses_cluster(clips: float, count_cpus: Callable[[], float]) -> bool:
     """Whether a cluster reads the lengths of so many ``clips`` sooner than the driver."""
-    return clips >= _CLUSTER_CLIPS and (count_cpus() > _READERS or (clips >= _WAKING_CLIPS and is_connected()))
+    return clips >= _CLUSTER_CLIPS and (count_cpus() > _NUM_READERS or (clips >= _WAKING_CLIPS and is_connected()))
 
 
 def read_lengths(
-    clips: Iterator[Clip], ids: NDArray[np.uint64], reader: LengthReader, reading: Reading
+    clips: Iterator[Clip], ids: NDArray[np.uint64], reader: LengthReader, reading: LengthReadOptions
 ) -> NDArray[Any]:
     """The lengths of ``clips``, which have these ``ids``, in their order."""
-    table = np.zeros(len(ids), LENGTH)
+    table = np.zeros(len(ids), CLIP_LENGTH_DTYPE)
     table["clip"], table["seconds"] = ids, math.nan
     if reading.join is not None and uses_cluster(len(ids), reading.join):
         batches = _read_on_cluster(clips, len(ids), reader)
     else:
         batches = map(reader.lengths, _batched(clips, _BATCH_CLIPS))
-    positions = counting(range(len(ids)), len(ids), "length")
+    positions = iter_with_progress(range(len(ids)), len(ids), "length")
     stored_s = time.monotonic()
     every_s = _STORED_EVERY_S * max(1.0, len(ids) / _STORED_CLIPS)
     for seconds in batches:
@@ -209,15 +211,15 @@ def read_lengths(
 
 def _add_lengths(out: Path, table: NDArray[Any]) -> None:
     make_folder(out)
-    with writing(out, "curate"):
-        store_lengths(out, merged(stored_lengths(out), table))
+    with lease_for_writing(out, "curate"):
+        store_lengths(out, merge_length_tables(load_stored_lengths(out), table))
 
 
 def _read_on_cluster(clips: Iterator[Clip], count: int, reader: LengthReader) -> Iterator[list[float]]:
     size = max(_TASK_CLIPS, math.ceil(count / _TASKS))
     spans = ([(_make_absolute(clip.path), clip.t0_s, clip.t1_s) for clip in some] for some in _batched(clips, size))
     answers = map_tasks(partial(_read_in_task, reader.make_single), spans, None, math.ceil(count / size))
-    while some := list(islice(answers, _READERS)):
+    while some := list(islice(answers, _NUM_READERS)):
         # The pieces must not depend on which node was asked, so the driver has the last word on a failure.
         again = iter(reader.lengths([each for own in some for each in own if isinstance(each, Clip)]))
         yield [next(again) if isinstance(each, Clip) else each for own in some for each in own]

@@ -17,10 +17,17 @@ import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
 from faceloom._arrow.nulls import null_unless
-from faceloom.curation._planning.lengths import LENGTH, LengthReader, Reading, merged, read_lengths, stored_lengths
-from faceloom.curation._planning.revisions import revise
+from faceloom.curation._planning.lengths import (
+    CLIP_LENGTH_DTYPE,
+    LengthReader,
+    LengthReadOptions,
+    load_stored_lengths,
+    merge_length_tables,
+    read_lengths,
+)
+from faceloom.curation._planning.revisions import apply_revisions
 from faceloom.curation.config import CurationConfig, recorded_config
-from faceloom.curation.footage.video import _LONGEST_H
+from faceloom.curation.footage.video import _MAX_CLIP_HOURS
 from faceloom.curation.manifest._unboxed import find_taken_down
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, _parse_ids, _with_ids
 from faceloom.shards._side_tables.receipts import KeptOut
@@ -40,7 +47,7 @@ _WITH_TOKENS = 0.45
 
 
 @dataclass(frozen=True)
-class Pieces:
+class SplitManifest:
     """The clips of ``listed``, with pieces in place of the long ones, as ``manifest``; ``seconds[N]`` of footage in each."""
 
     listed: Manifest
@@ -54,7 +61,7 @@ class Pieces:
     """All that decides the pieces besides ``listed`` and ``lengths``."""
 
 
-def piece_s(config: CurationConfig) -> float:
+def compute_piece_s(config: CurationConfig) -> float:
     """The seconds in a piece: the whole number of windows that is nearest to ``video.piece_s``, rounded up to 1 ms."""
     return math.ceil(round(_piece_frames(config) / config.video.fps * 1000, 6)) / 1000
 
@@ -65,7 +72,7 @@ def _piece_frames(config: CurationConfig) -> int:
     return video.piece_frames or max(1, round(video.piece_s / (frames / video.fps))) * frames
 
 
-def same_pieces(dataset: Path, config: CurationConfig) -> list[str]:
+def get_matching_piece_settings(dataset: Path, config: CurationConfig) -> list[str]:
     """The setting, as ``--set`` takes it, with which ``config`` cuts long sources where ``dataset`` has cut them.
 
     Empty if it does so anyway, if no source is long, or if ``config`` asks for other frames or pieces.
@@ -74,32 +81,32 @@ def same_pieces(dataset: Path, config: CurationConfig) -> list[str]:
     alike = (was.video.fps, was.video.piece_s) == (config.video.fps, config.video.piece_s)
     if not (alike and was.video.piece_s) or config.video.piece_frames or _piece_frames(was) == _piece_frames(config):
         return []
-    long = stored_lengths(dataset)["seconds"] >= _UNCUT * min(piece_s(was), piece_s(config))
+    long = load_stored_lengths(dataset)["seconds"] >= _UNCUT * min(compute_piece_s(was), compute_piece_s(config))
     return [f"video.piece_frames={_piece_frames(was)}"] if long.any() else []
 
 
-def cut(
+def split_long_clips(
     manifest: Manifest,
     limit: int | None,
     config: CurationConfig,
     known: NDArray[Any],
     taken_down: KeptOut,
-    reading: Reading,
-    earlier: Pieces | None = None,
+    reading: LengthReadOptions,
+    earlier: SplitManifest | None = None,
     revisions: tuple[_Revision, ...] = (),
-) -> Pieces:
+) -> SplitManifest:
     """Cut the first ``limit`` clips. Only files are read whose lengths neither are ``known`` nor were found ``earlier``.
 
     Clips that were taken down stay whole, as receipts know them. So do copies, which are rejected unseen.
     """
-    step_s = piece_s(config)
+    step_s = compute_piece_s(config)
     made_with = limit, step_s, taken_down, revisions
     if earlier is not None:
-        known = merged(known, earlier.lengths)
+        known = merge_length_tables(known, earlier.lengths)
         is_same = (earlier.listed, earlier.made_with) == (manifest, made_with)
         if is_same and not earlier.unread and known.tobytes() == earlier.lengths.tobytes():
             return earlier
-    listed, manifest = manifest, revise(manifest, revisions)  # under its new id, a clip has no stored length
+    listed, manifest = manifest, apply_revisions(manifest, revisions)  # under its new id, a clip has no stored length
     table, missing, copies = _look_up(manifest, limit, known, _UNCUT * step_s)
     stays_out = find_taken_down(manifest, missing | (table["seconds"] >= _UNCUT * step_s), taken_down)
     table["seconds"][stays_out] = 0.0
@@ -109,18 +116,18 @@ def cut(
     with closing(reader):
         table[asked] = read_lengths(manifest._iter_chosen_clips(asked), table["clip"][asked], reader, reading)
     # A copy stays whole, also when its original has left the manifest.
-    lengths = merged(known, table[asked | (copies & (table["seconds"] == 0))])
+    lengths = merge_length_tables(known, table[asked | (copies & (table["seconds"] == 0))])
     made, seconds = _split(manifest, table["seconds"], step_s)
     if made is not manifest and any(each.clips for each in revisions):
-        made = revise(made, revisions)
-    return Pieces(listed, made, seconds, lengths, int((missing & ~asked).sum()), made_with)
+        made = apply_revisions(made, revisions)
+    return SplitManifest(listed, made, seconds, lengths, int((missing & ~asked).sum()), made_with)
 
 
 def _look_up(
     manifest: Manifest, limit: int | None, known: NDArray[Any], uncut_s: float
 ) -> tuple[NDArray[Any], NDArray[np.bool_], NDArray[np.bool_]]:
     """The lengths of the clips as far as no file need be read, which clips lack one, and which are copies."""
-    table = np.zeros(manifest.count(limit), LENGTH)
+    table = np.zeros(manifest.count(limit), CLIP_LENGTH_DTYPE)
     copies = np.zeros(len(table), bool)
     spans_s = np.zeros(len(table))
     for place, rows in manifest._iter_row_batches(limit, ["clip_id", "t0_s", "t1_s", "duplicate_of"]):
@@ -139,7 +146,7 @@ def _look_up(
 
 def _split(manifest: Manifest, seconds: NDArray[np.float64], step_s: float) -> tuple[Manifest, NDArray[np.float64]]:
     """The pieces of the clips that last ``seconds``, and their seconds. A clip stays whole if these are NaN or too many."""
-    seconds = np.where((seconds < _UNCUT * step_s) | (seconds <= _LONGEST_H * 3600), seconds, 0.0)
+    seconds = np.where((seconds < _UNCUT * step_s) | (seconds <= _MAX_CLIP_HOURS * 3600), seconds, 0.0)
     counts = np.where(seconds < _UNCUT * step_s, 1, (seconds / step_s + 0.5).astype(np.int64))
     if (counts == 1).all():
         return manifest, seconds
@@ -196,15 +203,15 @@ def _only(manifest: Manifest, wanted: NDArray[np.bool_]) -> Manifest:
 def count_block_pieces(new_s: float, all_s: float, step_s: float, *, tokens: bool = False) -> float:
     """The footage in a block, in pieces, for a run that decides ``new_s`` of a dataset's ``all_s`` seconds."""
     large = min(all_s / _LARGE_BLOCKS, _LONGEST_BLOCK_S * (_WITH_TOKENS if tokens else 1)) // step_s
-    return large if is_large(all_s, step_s) else float(np.clip(new_s / step_s // _BLOCKS, *_BLOCK_PIECES))
+    return large if is_large_dataset(all_s, step_s) else float(np.clip(new_s / step_s // _BLOCKS, *_BLOCK_PIECES))
 
 
-def is_large(all_s: float, step_s: float) -> bool:
+def is_large_dataset(all_s: float, step_s: float) -> bool:
     """Whether a dataset of so much footage gets blocks of more than a few pieces."""
     return min(all_s / _LARGE_BLOCKS, _LONGEST_BLOCK_S) // step_s > _BLOCK_PIECES[1]
 
 
-def block_sizes(
+def plan_block_sizes(
     seconds: NDArray[np.float64], most_clips: int, step_s: float, all_s: float = 0.0, *, tokens: bool = False
 ) -> Iterator[int]:
     """The number of clips in each block, up to ``most_clips``, for clips of ``seconds[N]`` in a dataset of ``all_s``."""

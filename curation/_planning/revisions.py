@@ -20,12 +20,12 @@ from faceloom._arrow.id_index import IdIndex
 from faceloom.curation._blame import are_defects
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 from faceloom.curation.ledger import manifest_rows, read_fragments
-from faceloom.curation.manifest._stamps import MISSING, read_stamps
-from faceloom.curation.manifest._unboxed import stays_out
-from faceloom.curation.manifest.clips import _IDENTITY, SCHEMA, Clip, Manifest, _make_ids, _parse_ids, _with_ids
+from faceloom.curation.manifest._stamps import MISSING_SIZE, read_stamps
+from faceloom.curation.manifest._unboxed import is_clip_taken_down
+from faceloom.curation.manifest.clips import _IDENTITY_COLUMNS, SCHEMA, Clip, Manifest, _make_ids, _parse_ids, _with_ids
 from faceloom.host._defects import identify_installation
-from faceloom.shards._decisions.places import committed_parts
-from faceloom.shards._decisions.replaced import list_replaced
+from faceloom.shards._decisions.places import list_committed_parts
+from faceloom.shards._decisions.replaced import list_replaced_ids
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards._side_tables.sources import hash_sources
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, _Revision, ledger_path
@@ -33,7 +33,7 @@ from faceloom.storage.transfers import current
 
 Hashes = NDArray[np.uint64]
 _NAMES = ["clip_id", "of_clip", "dataset", "source_key"]
-_UNREVISED = _IDENTITY[:-1]
+_UNREVISED = _IDENTITY_COLUMNS[:-1]
 
 
 def read_revisions(out: Path) -> tuple[_Revision, ...]:
@@ -46,7 +46,7 @@ def read_revisions(out: Path) -> tuple[_Revision, ...]:
 def recover_revisions(out: Path) -> tuple[_Revision, ...]:
     """Revisions for a ledger whose record was deleted. A source that was revised in part is now revised as a whole."""
     latest: dict[int, int] = {}
-    for rows in read_rows(out, (), ["revision"]):
+    for rows in iter_current_rows(out, (), ["revision"]):
         revised = rows.filter(rows["revision"].is_valid())
         latest.update(zip(hash_sources(revised).tolist(), revised["revision"].to_pylist(), strict=True))
     return tuple(
@@ -55,11 +55,11 @@ def recover_revisions(out: Path) -> tuple[_Revision, ...]:
     )
 
 
-def read_rows(out: Path, revisions: Sequence[_Revision], columns: Sequence[str]) -> Iterator[pa.Table]:
+def iter_current_rows(out: Path, revisions: Sequence[_Revision], columns: Sequence[str]) -> Iterator[pa.Table]:
     """The rows that count, block by block, with their ``part``, ids, source and ``columns``. What is not recorded is null."""
-    parts = committed_parts(out) if out.exists() else []
+    parts = list_committed_parts(out) if out.exists() else []
     names = list(dict.fromkeys([*_NAMES, *columns]))
-    replaced = IdIndex(list_replaced(revisions))
+    replaced = IdIndex(list_replaced_ids(revisions))
     affected = {part for each in revisions for part in each.parts}
     schema = pa.schema([LEDGER_SCHEMA.field(name).with_nullable(True) for name in names])
     for part, stored in zip(parts, read_fragments([ledger_path(out, part) for part in parts], names), strict=True):
@@ -84,7 +84,7 @@ def _make_revision(
     ids = {clip.clip_id for clip in clips}
     replaced = []
     parts = set()
-    for rows in read_rows(out, before, ["revision"]):
+    for rows in iter_current_rows(out, before, ["revision"]):
         older = rows.filter(pc.less(rows["revision"].fill_null(0), number))
         owners = zip(hash_sources(older).tolist(), _owners(older).to_pylist(), strict=True)
         gone = older.filter(np.array([source in sources or clip in ids for source, clip in owners], bool))
@@ -102,14 +102,16 @@ def _owners(rows: pa.Table) -> pa.ChunkedArray:
     return pc.coalesce(rows["of_clip"], rows["clip_id"])
 
 
-def hash_listed(manifest: Manifest, limit: int | None = None) -> Hashes:
+def hash_manifest_sources(manifest: Manifest, limit: int | None = None) -> Hashes:
     """The source of each of the first ``limit`` clips."""
     return np.concatenate(
         [hash_sources(rows) for _, rows in manifest._iter_row_batches(limit, ["dataset", "source_key"])]
     )
 
 
-def find_failed(out: Path, manifest: Manifest, limit: int | None, only: pa.ChunkedArray | None = None) -> list[Clip]:
+def find_failed_clips(
+    out: Path, manifest: Manifest, limit: int | None, only: pa.ChunkedArray | None = None
+) -> list[Clip]:
     """The clips and pieces of ``out`` that have a failed row, and that a run of ``manifest`` could decide again.
 
     ``only`` has the ids of the rows that count; by default all do.
@@ -117,45 +119,45 @@ def find_failed(out: Path, manifest: Manifest, limit: int | None, only: pa.Chunk
     failed = defaultdict[int, set[Clip]](set)
     taken_down = kept_out(out)
     wanted = None if only is None else IdIndex(only)
-    for rows in read_rows(out, read_revisions(out), [*_IDENTITY, "path", "outcome"]):
+    for rows in iter_current_rows(out, read_revisions(out), [*_IDENTITY_COLUMNS, "path", "outcome"]):
         lost = rows.filter(pc.equal(rows["outcome"], "failed"))
         owners = _owners(lost if wanted is None else lost.filter(wanted.find(lost["clip_id"]).is_valid()))
-        own = manifest_rows(rows.filter(pc.is_in(rows["clip_id"], owners))).select([*_IDENTITY, "path"])
+        own = manifest_rows(rows.filter(pc.is_in(rows["clip_id"], owners))).select([*_IDENTITY_COLUMNS, "path"])
         for source, row in zip(hash_sources(own).tolist(), own.to_pylist(), strict=True):
             if not taken_down.may_show(row):
                 failed[source].add(Clip(**row))
-    sources = hash_listed(manifest, limit)
+    sources = hash_manifest_sources(manifest, limit)
     has_failed = np.isin(sources, np.fromiter(failed, np.uint64))
     listed = list(manifest._iter_chosen_clips(has_failed))
     sizes = read_stamps(clip.path for clip in listed)["size"]
     found = set[Clip]()
     for whole, source, size in zip(listed, sources[has_failed].tolist(), sizes, strict=True):
-        if size != MISSING and not stays_out(whole, taken_down):
+        if size != MISSING_SIZE and not is_clip_taken_down(whole, taken_down):
             found.update(clip for clip in failed[source] if _is_within(clip, whole))
     return list(found)
 
 
-def find_spoilt(out: Path, manifest: Manifest, limit: int | None) -> list[Clip]:
-    """The clips of :func:`find_failed` that met a defect in the code, which may have been fixed since.
+def find_clips_hit_by_defects(out: Path, manifest: Manifest, limit: int | None) -> list[Clip]:
+    """The clips of :func:`find_failed_clips` that met a defect in the code, which may have been fixed since.
 
     That is so under another installation, and as long as no clip is kept. Otherwise each run would fail at them again.
     """
     defects = []
     has_worked = False
-    for rows in read_rows(out, read_revisions(out), ["outcome", "error", "failed_with"]):
+    for rows in iter_current_rows(out, read_revisions(out), ["outcome", "error", "failed_with"]):
         has_worked = has_worked or "kept" in rows["outcome"].unique().to_pylist()
         defects.append(rows.filter(are_defects(rows["error"])))
     spoilt = pa.concat_tables(defects)
     if has_worked:
         spoilt = spoilt.filter(pc.not_equal(spoilt["failed_with"].fill_null(""), identify_installation()))
-    return find_failed(out, manifest, limit, spoilt["clip_id"]) if len(spoilt) else []
+    return find_failed_clips(out, manifest, limit, spoilt["clip_id"]) if len(spoilt) else []
 
 
 def _is_within(piece: Clip, clip: Clip) -> bool:
     return piece.box == clip.box and clip.t0_s <= piece.t0_s and (piece.t1_s or math.inf) <= (clip.t1_s or math.inf)
 
 
-class Numbers:
+class RevisionIndex:
     """The last revision of each source and clip; 0 for none."""
 
     def __init__(self, revisions: Sequence[_Revision]) -> None:
@@ -179,12 +181,12 @@ def _look_up(numbers: dict[int, int], names: Hashes) -> NDArray[np.int32]:
     return np.array([numbers.get(name, 0) for name in names.tolist()], np.int32)
 
 
-def revise(manifest: Manifest, revisions: Sequence[_Revision]) -> Manifest:
+def apply_revisions(manifest: Manifest, revisions: Sequence[_Revision]) -> Manifest:
     """``manifest`` with the revisions of its clips. It counts as another manifest after each revision."""
     if not revisions:
         return manifest
     file = current().scratch.file(".parquet")
-    numbers = Numbers(revisions)
+    numbers = RevisionIndex(revisions)
     with pq.ParquetWriter(file, SCHEMA) as writer:
         for _, rows in manifest._iter_row_batches():
             found, columns = numbers.of_rows(rows), {name: rows[name] for name in SCHEMA.names}
@@ -195,6 +197,6 @@ def revise(manifest: Manifest, revisions: Sequence[_Revision]) -> Manifest:
     )
 
 
-def has_revised(manifest: Manifest) -> bool:
+def has_revised_clips(manifest: Manifest) -> bool:
     """Whether any of its clips has a revision."""
     return any(rows["revision"].null_count < len(rows) for _, rows in manifest._iter_row_batches(None, ["revision"]))

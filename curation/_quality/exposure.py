@@ -2,7 +2,7 @@
 
 import numpy as np
 
-JUMP_FRAMES = 4
+COLOUR_JUMP_FRAMES = 4
 """A camera takes a moment to change its white balance."""
 _BESIDE = -6, -5, -4, 4, 5, 6
 _CLIPPED = 247  # compression leaves white a little below 255
@@ -33,14 +33,14 @@ def measure_shading(colours: np.ndarray) -> np.ndarray:
 
 
 def measure_colour_jumps(colours: np.ndarray) -> np.ndarray:
-    """By which share the ratio of two channels changes within :data:`JUMP_FRAMES` from each frame on: ``[T - 4]``.
+    """By which share the ratio of two channels changes within :data:`COLOUR_JUMP_FRAMES` from each frame on: ``[T - 4]``.
 
     Three quarters of the skin must change that much, which they do not for a turn of the head or a hand.
     What changes just before or after is taken off, because the light of a screen comes and goes.
     """
     logs = np.log(colours + _DARK)
     ratios = logs - np.roll(logs, 1, axis=2)
-    changes = np.sort(ratios[JUMP_FRAMES:] - ratios[:-JUMP_FRAMES], axis=1)
+    changes = np.sort(ratios[COLOUR_JUMP_FRAMES:] - ratios[:-COLOUR_JUMP_FRAMES], axis=1)
     quarter = colours.shape[1] // 4
     jumps = np.nan_to_num(np.maximum(changes[:, quarter], -changes[:, -1 - quarter]).max(axis=1, initial=0))
     padded = np.pad(jumps, _BESIDE[-1])

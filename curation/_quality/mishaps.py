@@ -6,10 +6,10 @@ from collections.abc import Iterable, Sequence
 import cv2
 import numpy as np
 
-from faceloom.curation.character._faces import FaceFinder, _detected
+from faceloom.curation.character._faces import FaceFinder, _detect_in_regions
 from faceloom.landmarks.landmarker import Face
 
-NAMES = ("sideways", "swapped_colours")
+CONVERSION_ERROR_NAMES = ("sideways", "swapped_colours")
 _LOOKS = 5
 _SIDE_PX = 192
 _AROUND = 2.2
@@ -31,7 +31,7 @@ def choose_looks(faces: Sequence[Sequence[Face]]) -> list[int]:
     return [int(part[len(part) // 2]) for part in np.array_split(looks, min(_LOOKS, len(looks)))]
 
 
-def find_mishaps(looks: Iterable[tuple[np.ndarray, Sequence[Face]]], finder: FaceFinder) -> dict[str, float]:
+def find_conversion_errors(looks: Iterable[tuple[np.ndarray, Sequence[Face]]], finder: FaceFinder) -> dict[str, float]:
     """1 for the mishap that all ``looks`` but one show. Each is a frame (uint8 RGB ``[H, W, 3]``) with its faces."""
     votes = Counter[str | None]()
     for frame, faces in looks:
@@ -41,7 +41,7 @@ def find_mishaps(looks: Iterable[tuple[np.ndarray, Sequence[Face]]], finder: Fac
             votes["swapped_colours" if faces and is_swapped(frame, faces[0]) else None] += 1
         if votes[None] > 1:
             break
-    return {name: float(votes[name] >= max(2, votes.total() - 1)) for name in NAMES}
+    return {name: float(votes[name] >= max(2, votes.total() - 1)) for name in CONVERSION_ERROR_NAMES}
 
 
 def _is_turned(frame: np.ndarray, faces: Sequence[Face], finder: FaceFinder) -> bool:
@@ -58,7 +58,10 @@ def _is_turned(frame: np.ndarray, faces: Sequence[Face], finder: FaceFinder) -> 
 
     def score(turns: int) -> float:
         pictures = (np.ascontiguousarray(np.rot90(crop, turns - turned)) for crop in crops)
-        found = (_detected(finder._landmarker.detector, each, [(0, 0, _SIDE_PX, _SIDE_PX)], 0.5) for each in pictures)
+        found = (
+            _detect_in_regions(finder._landmarker.detector, each, [(0, 0, _SIDE_PX, _SIDE_PX)], 0.5)
+            for each in pictures
+        )
         return max((sure for each in found for sure, _ in each), default=0.5)
 
     upright = score(0)

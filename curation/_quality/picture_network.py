@@ -11,7 +11,7 @@ STRIDES = 2, 2, 2, 1
 SIDE = 112
 COARSE_PX, FINE_PX = 160, 400
 """The heights to which a face is scaled. The coarse patch shows eyes and mouth, and the fine patch one eye."""
-EYES, MOUTH = ([33, 133], [362, 263]), [61, 291]
+EYES, MOUTH_CORNER_INDICES = ([33, 133], [362, 263]), [61, 291]
 """The landmarks of their corners."""
 
 
@@ -32,16 +32,16 @@ def cut_patch(picture: np.ndarray, centre: np.ndarray, scale: float) -> np.ndarr
     return np.asarray(Image.fromarray(grey).resize((SIDE, SIDE), Image.Resampling.LANCZOS, box))
 
 
-def normalise(patch: np.ndarray) -> np.ndarray:
+def normalise_patch(patch: np.ndarray) -> np.ndarray:
     """The structure of a ``patch`` without its brightness and contrast, so that neither skin nor light counts."""
     structure = patch - cv2.GaussianBlur(patch, (0, 0), 2)
     strength = np.abs(structure)
     return np.asarray(structure / (cv2.blur(strength, (15, 15)) + strength.mean() / 2 + 1e-3))
 
 
-def run_network(weights: Mapping[str, np.ndarray], patch: np.ndarray) -> np.ndarray:
+def run_quality_model(weights: Mapping[str, np.ndarray], patch: np.ndarray) -> np.ndarray:
     """``[3]``: the logarithm of the detail per px if ``patch`` is coarse; the same if it is fine; its compression."""
-    values = normalise(patch)[..., None]
+    values = normalise_patch(patch)[..., None]
     for at, stride in enumerate(STRIDES):
         kernels = weights[f"{2 * at}.weight"]
         windows = sliding_window_view(values, (*kernels.shape[2:], kernels.shape[1]))[::stride, ::stride, 0]

@@ -62,7 +62,7 @@ def picture_change(before: np.ndarray, after: np.ndarray) -> float:
     return float(cv2.resize(np.abs(change), _GRID, interpolation=cv2.INTER_AREA).max())
 
 
-def _change_around(face: Box, before: np.ndarray, after: np.ndarray) -> float:
+def _measure_head_change(face: Box, before: np.ndarray, after: np.ndarray) -> float:
     """:func:`picture_change` of the head in two frames (uint8 RGB), which may stall while the rest of the picture goes on."""
     x, y, w, h = face.square(_HEAD_SCALE, after.shape[1], after.shape[0])
     step = max(1, min(w, h) // _FACE_PX)

@@ -12,41 +12,41 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom._arrow.id_index import IdIndex
-from faceloom.curation._planning.lengths import Reading, stored_lengths
-from faceloom.curation._planning.pieces import cut
-from faceloom.curation._planning.revisions import revise
+from faceloom.curation._planning.lengths import LengthReadOptions, load_stored_lengths
+from faceloom.curation._planning.pieces import split_long_clips
+from faceloom.curation._planning.revisions import apply_revisions
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import manifest_rows
-from faceloom.curation.manifest._stamps import MISSING, read_stamps
-from faceloom.curation.manifest._unboxed import stays_out
+from faceloom.curation.manifest._stamps import MISSING_SIZE, read_stamps
+from faceloom.curation.manifest._unboxed import is_clip_taken_down
 from faceloom.curation.manifest.clips import Clip, Manifest
-from faceloom.shards._decisions.decisions import Decision, read_decisions
-from faceloom.shards._decisions.replaced import list_replaced
-from faceloom.shards._format.ledger_columns import TRIED_CUTS
-from faceloom.shards._repairing.damage import Remains, list_other_ids, read_remains
+from faceloom.shards._decisions.decisions import ReviewDecision, read_decisions
+from faceloom.shards._decisions.replaced import list_replaced_ids
+from faceloom.shards._format.ledger_columns import TRIED_CUTS_COLUMN
+from faceloom.shards._repairing.damage import BlockRemains, list_other_ids, read_remains
 from faceloom.shards._side_tables.receipts import kept_out
-from faceloom.shards._side_tables.sources import Moves, hash_sources
+from faceloom.shards._side_tables.sources import MovedSources, hash_sources
 from faceloom.shards.dataset import DatasetRecord
 
 _UNKNOWN = "a video that is not listed"
 
 
 @dataclass
-class Block:
+class DamagedBlock:
     """A damaged block that had so many ``rows`` of the manifest, and the ``clips`` of them that can be decided again."""
 
-    remains: Remains
+    remains: BlockRemains
     rows: int
     samples: int
     """The least number of its samples that were not replaced."""
     replaced: frozenset[str]
     clips: list[Clip]
 
-    def list_cuts(self, root: Path) -> Iterator[tuple[str, list[Decision]]]:
+    def list_cuts(self, root: Path) -> Iterator[tuple[str, list[ReviewDecision]]]:
         """The reviewers' cuts that each clip was decided with, as far as the ledger remains. Ids have no revision."""
-        if (rows := self.remains.rows) is None or TRIED_CUTS not in rows.column_names:
+        if (rows := self.remains.rows) is None or TRIED_CUTS_COLUMN not in rows.column_names:
             return
-        tried = dict(zip(rows["clip_id"].to_pylist(), rows[TRIED_CUTS].to_pylist(), strict=True))
+        tried = dict(zip(rows["clip_id"].to_pylist(), rows[TRIED_CUTS_COLUMN].to_pylist(), strict=True))
         decisions = {each.id: each for each in read_decisions(root)}
         for clip in self.clips:
             cuts = [
@@ -88,18 +88,18 @@ class Block:
         return size is not None and size > 0 and not now.startswith(f"{size}:")
 
 
-def find_blocks(
+def load_damaged_blocks(
     root: Path, parts: Sequence[int], config: CurationConfig, manifests: Iterable[Manifest]
-) -> dict[int, Block]:
+) -> dict[int, DamagedBlock]:
     """The damaged ``parts``. ``manifests`` are read as far as clips or their files are still sought.
 
     Replaced clips stay out. So do the sources of a takedown, which would show the person again.
     """
     record = DatasetRecord.load(root)
-    moves = Moves(root)
+    moves = MovedSources(root)
     taken_down = kept_out(root)
     elsewhere = IdIndex(list_other_ids(root, parts))
-    old = list_replaced(record.in_work(root).revisions)
+    old = list_replaced_ids(record.in_work(root).revisions)
     replaced = frozenset(old.filter(elsewhere.find(old).is_null()).to_pylist()) - {*record.restored}
     blocks = {}
     for part in parts:
@@ -107,22 +107,31 @@ def find_blocks(
         rows = [] if remains.rows is None else moves.update_paths(manifest_rows(remains.rows)).to_pylist()
         clips = [Clip(**{each.name: row[each.name] for each in fields(Clip) if each.name in row}) for row in rows]
         samples = record.shards[part].samples - len(replaced if remains.samples is None else replaced & remains.samples)
-        blocks[part] = Block(remains, record.manifest.block_rows(part), samples, replaced, clips)
+        blocks[part] = DamagedBlock(remains, record.manifest.block_rows(part), samples, replaced, clips)
     sought = iter(manifests)
     while any(len(each.clips) < each.rows or _select_missing(each.clips) for each in blocks.values()):
         if (manifest := next(sought, None)) is None:
             break
         if config.video.piece_s:
-            manifest = cut(
-                manifest, None, config, stored_lengths(root), taken_down, Reading(), None, record.revisions
+            manifest = split_long_clips(
+                manifest,
+                None,
+                config,
+                load_stored_lengths(root),
+                taken_down,
+                LengthReadOptions(),
+                None,
+                record.revisions,
             ).manifest
         else:
-            manifest = revise(manifest, record.revisions)
+            manifest = apply_revisions(manifest, record.revisions)
         is_lost = [
             np.asarray(elsewhere.find(ids[0]).is_null()) for _, ids in manifest._iter_row_batches(None, ["clip_id"])
         ]
         listed = (
-            clip for clip in manifest._iter_chosen_clips(np.concatenate(is_lost)) if not stays_out(clip, taken_down)
+            clip
+            for clip in manifest._iter_chosen_clips(np.concatenate(is_lost))
+            if not is_clip_taken_down(clip, taken_down)
         )
         _assign(blocks.values(), {clip.clip_id: clip for clip in listed}, manifest.sha256 == record.manifest.sha256)
     for block in blocks.values():
@@ -132,7 +141,7 @@ def find_blocks(
     return blocks
 
 
-def _assign(blocks: Iterable[Block], listed: dict[str, Clip], is_recorded: bool) -> None:
+def _assign(blocks: Iterable[DamagedBlock], listed: dict[str, Clip], is_recorded: bool) -> None:
     """Give each block the ``listed`` clips that its remains name, and today's paths for the files that have moved.
 
     The manifest that ``is_recorded`` has no new clips, so its other clips fill the blocks up, in order.
@@ -156,4 +165,4 @@ def _assign(blocks: Iterable[Block], listed: dict[str, Clip], is_recorded: bool)
 
 
 def _select_missing(clips: Sequence[Clip]) -> list[Clip]:
-    return list(compress(clips, read_stamps(clip.path for clip in clips)["size"] == MISSING))
+    return list(compress(clips, read_stamps(clip.path for clip in clips)["size"] == MISSING_SIZE))

@@ -5,25 +5,25 @@ from dataclasses import replace
 from itertools import chain
 from pathlib import Path
 
-from faceloom.curation._pipeline.reuse import Earlier
-from faceloom.curation._repair.blocks import Block, find_blocks
+from faceloom.curation._pipeline.reuse import ReusableAnalysis
+from faceloom.curation._repair.blocks import DamagedBlock, load_damaged_blocks
 from faceloom.curation.config import CurationConfig, as_begun, recorded_config, with_measures
 from faceloom.curation.ledger import write_fragment, write_telemetry
 from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest, write_manifest
-from faceloom.curation.manifest.ingest import _printable
+from faceloom.curation.manifest.ingest import _escape_unprintable
 from faceloom.curation.model_files import fetch_large_models, weights
-from faceloom.curation.preflight import CurationPlan, PoolSizes, _fingerprints, pool_sizes
+from faceloom.curation.preflight import CurationPlan, PoolSizes, _compute_fingerprints, pool_sizes
 from faceloom.curation.rules.statistics import own_statistics, own_texts
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.progress import Progress
-from faceloom.shards._format.leases import writing
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.writer import write_layer
-from faceloom.shards._repairing.damage import find_damaged
-from faceloom.shards._repairing.swapping import read_prepared, swap_blocks
+from faceloom.shards._repairing.damage import find_damaged_blocks
+from faceloom.shards._repairing.swapping import read_prepared_outcomes, swap_blocks
 from faceloom.shards._side_tables.signatures import write_signatures
 from faceloom.shards._side_tables.sources import read_sources
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
@@ -51,9 +51,9 @@ def repair_blocks(
     """
     record = DatasetRecord.load(root)
     fetch_large_models(config := with_measures(as_begun(config, record.config)))
-    if _fingerprints(config) != record.fingerprints:
+    if _compute_fingerprints(config) != record.fingerprints:
         raise UserError(f"{root} is damaged, and was made with other settings; run the command that made it")
-    blocks = find_blocks(root, parts, config, manifests)
+    blocks = load_damaged_blocks(root, parts, config, manifests)
     _refuse_lacking(root, {name for block in blocks.values() for name in block.find_missing_sources()})
     if any(block.clips for block in blocks.values()):
         bring_to_node(weights(config))
@@ -65,9 +65,9 @@ def repair_blocks(
         plan = CurationPlan(config, open_manifest(file), root, None, all_statistics, record, done, ())
         _Replayer(plan, pool_sizes(config.run, connect(address), config), report, blocks).run()
     else:
-        with writing(root, "curate"):
+        with lease_for_writing(root, "curate"):
             _replace(root, record, blocks, lambda: None)
-    lines = [f"repaired {name_blocks(parts)} from the footage"]
+    lines = [f"repaired {format_block_list(parts)} from the footage"]
     if DatasetRecord.load(root) != record:
         lines.append("note: the result has other bytes than before, so the dataset has a new checksum")
         lines += [
@@ -78,27 +78,31 @@ def repair_blocks(
     return lines
 
 
-def forget_blocks(root: Path) -> list[int]:
+def empty_damaged_blocks(root: Path) -> list[int]:
     """Empty the damaged blocks, and return them. A later run takes their clips for new ones. The caller holds the lease."""
-    if parts := find_damaged(root, thorough=True):
+    if parts := find_damaged_blocks(root, thorough=True):
         _prepare_empty(root, record := DatasetRecord.load(root), parts)
         swap_blocks(root, record, parts)
     return parts
 
 
-def name_blocks(parts: Sequence[int]) -> str:
+def format_block_list(parts: Sequence[int]) -> str:
     """Such as "2 blocks (0, 7)"."""
-    return f"{counted(len(parts), 'block')} ({_abridge([*map(str, parts)])})"
+    return f"{pluralize(len(parts), 'block')} ({_abridge([*map(str, parts)])})"
 
 
 class _Replayer(Runner):
     """Writes its blocks into ``next/``, under the lease of the dataset."""
 
     def __init__(
-        self, plan: CurationPlan, sizes: PoolSizes, report: Callable[[Progress], None], blocks: Mapping[int, Block]
+        self,
+        plan: CurationPlan,
+        sizes: PoolSizes,
+        report: Callable[[Progress], None],
+        blocks: Mapping[int, DamagedBlock],
     ) -> None:
         cuts = dict(chain.from_iterable(each.list_cuts(plan.out) for each in blocks.values()))
-        super().__init__(plan, sizes, report, Earlier.from_cuts(cuts) if cuts else None)
+        super().__init__(plan, sizes, report, ReusableAnalysis.from_cuts(cuts) if cuts else None)
         self._root = plan.out
         self._damaged = blocks
         self._plan = replace(plan, out=plan.out / NEXT_FOLDER)
@@ -110,7 +114,7 @@ class _Replayer(Runner):
         return ((part, block.clips) for part, block in self._damaged.items() if block.clips)
 
 
-def _replace(root: Path, record: DatasetRecord, blocks: Mapping[int, Block], decide: Callable[[], None]) -> None:
+def _replace(root: Path, record: DatasetRecord, blocks: Mapping[int, DamagedBlock], decide: Callable[[], None]) -> None:
     if DatasetRecord.load(root) != record:
         raise UserError(f"{root} has changed since its repair was planned; run the same command again")
     _prepare_empty(root, record, [part for part, block in blocks.items() if not block.clips])
@@ -119,7 +123,7 @@ def _replace(root: Path, record: DatasetRecord, blocks: Mapping[int, Block], dec
     if lacking := {
         name
         for part, each in blocks.items()
-        for name in each.find_sources_with_lost_samples(read_prepared(root, part), seen)
+        for name in each.find_sources_with_lost_samples(read_prepared_outcomes(root, part), seen)
     }:
         discard_prepared(root)
     _refuse_lacking(root, lacking)
@@ -140,7 +144,7 @@ def _prepare_empty(root: Path, record: DatasetRecord, parts: Sequence[int]) -> N
 def _refuse_lacking(root: Path, sources: set[str]) -> None:
     if sources:
         raise UserError(
-            f"{root} is damaged, and its repair lacks {_abridge(sorted(map(_printable, sources)))} (missing, changed, "
+            f"{root} is damaged, and its repair lacks {_abridge(sorted(map(_escape_unprintable, sources)))} (missing, changed, "
             "unreadable or partly taken down); put the footage back or restore a backup, and run this again; to go on "
             f"without these samples, first run: faceloom verify {quote_path(root)} --forget {SHARD_FOLDER}"
         )

@@ -7,18 +7,18 @@ from itertools import chain
 from pathlib import Path
 
 from faceloom.curation._card.card import update_card
-from faceloom.curation._running.writing import Written
+from faceloom.curation._running.writing import WrittenBlock
 from faceloom.curation.preflight import CurationPlan
 from faceloom.errors import UserError
 from faceloom.runtime._tasks import map_tasks
-from faceloom.shards._format.catalogue import LEAST_BLOCKS, VOLUME_BLOCKS, Catalogue
-from faceloom.shards._format.ledger_reading import LEDGER
+from faceloom.shards._format.catalogue import MIN_CATALOGUE_BLOCKS, VOLUME_BLOCKS, Catalogue
+from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, ledger_path
 from faceloom.shards.index import DamageError, read_layer_file
 from faceloom.storage._whole_files import map_parts, read_bytes
 
 
-def seal(plan: CurationPlan, written: Mapping[int, Written]) -> None:
+def seal_dataset(plan: CurationPlan, written: Mapping[int, WrittenBlock]) -> None:
     """Seal the dataset of ``plan``. A block is read only if it was neither just ``written`` nor sealed before."""
     before = DatasetRecord.load(plan.out)
     blocks = range(plan.record.manifest.blocks)
@@ -37,25 +37,27 @@ def seal(plan: CurationPlan, written: Mapping[int, Written]) -> None:
         before, "growth" if not revisions else "cut" if revisions[-1].recut else "revision"
     )
     # These come first, because no run comes back to a complete dataset.
-    if len(blocks) >= LEAST_BLOCKS:
-        Catalogue(plan.out, sealed).update([LEDGER], map_tasks)
+    if len(blocks) >= MIN_CATALOGUE_BLOCKS:
+        Catalogue(plan.out, sealed).update([LEDGER_CATALOGUE_TABLE], map_tasks)
     update_card(plan.out, sealed)
     sealed.save(plan.out)
     if plan.record_name != RECORD_NAME:
         (plan.out / plan.record_name).unlink()
 
 
-def _list_sealed(root: Path, before: DatasetRecord) -> dict[int, Written]:
+def _list_sealed(root: Path, before: DatasetRecord) -> dict[int, WrittenBlock]:
     """The blocks that are still as the last record lists them. A run deletes the volume of a block that it writes again."""
     return {
-        part: Written(before.shards[part], before.ledger[part])
-        for part in Catalogue(root, before).list_stored_parts(LEDGER)
+        part: WrittenBlock(before.shards[part], before.ledger[part])
+        for part in Catalogue(root, before).list_stored_parts(LEDGER_CATALOGUE_TABLE)
     }
 
 
-def _read_blocks(root: Path, parts: Sequence[int]) -> list[Written]:
-    def read(part: int) -> Written:
-        return Written(read_layer_file(root, part), hashlib.sha256(read_bytes(ledger_path(root, part))).hexdigest())
+def _read_blocks(root: Path, parts: Sequence[int]) -> list[WrittenBlock]:
+    def read(part: int) -> WrittenBlock:
+        return WrittenBlock(
+            read_layer_file(root, part), hashlib.sha256(read_bytes(ledger_path(root, part))).hexdigest()
+        )
 
     try:
         return map_parts(root, read, parts)

@@ -13,7 +13,7 @@ from faceloom.curation.footage.mp4 import AUDIO_RATE
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample, read_sound
 from faceloom.curation.footage.video import FrameReader, probe, skim
 from faceloom.errors import UserError
-from faceloom.host._defects import describe_broken
+from faceloom.host._defects import describe_broken_install
 from faceloom.host.installation import version
 from faceloom.landmarks.landmarker import Landmarker
 from faceloom.shards.video import decode_video
@@ -57,7 +57,7 @@ def check_video() -> None:
                 raise ValueError("the audio is lost")
 
 
-def check_face_network(task_file: Path) -> None:
+def check_face_model(task_file: Path) -> None:
     """Find the eyes of a face with the landmarker in ``task_file``. Raises :class:`UserError`."""
     picture = _draw_face()
     with _blaming("ai-edge-litert", "run the face network"):
@@ -83,4 +83,4 @@ def _blaming(package: str, task: str) -> Iterator[None]:
         raise
     except Exception as error:
         library = " ".join(filter(None, [package, version(package)]))
-        raise UserError(describe_broken(f"{task} with {library}", error)) from error
+        raise UserError(describe_broken_install(f"{task} with {library}", error)) from error

@@ -8,36 +8,36 @@ from typing import Any, NamedTuple
 
 import ray
 
-from faceloom.curation._cut.shared_tokens import Fields
+from faceloom.curation._cut.shared_tokens import EncodedFields
 from faceloom.curation._reused import ReuseTally
-from faceloom.curation.ledger import Decision, _fragment, write_telemetry
+from faceloom.curation.ledger import Decision, _build_fragment_table, write_telemetry
 from faceloom.curation.rules.outcome import Kept
 from faceloom.curation.rules.statistics import Statistic
-from faceloom.runtime._nodes.roster import refuse_unchecked
+from faceloom.runtime._nodes.roster import refuse_unchecked_node
 from faceloom.runtime.engine import _WRITER_OPTIONS
 from faceloom.shards._format.writer import write_layer
-from faceloom.shards._side_tables.analysis import Tables, remove_analysis, write_analysis
+from faceloom.shards._side_tables.analysis import ClipTables, remove_analysis, write_analysis
 from faceloom.shards._side_tables.captions import Caption, write_captions
 from faceloom.shards._side_tables.signatures import Signature, write_signatures
 from faceloom.shards.dataset import LEDGER_FOLDER, LayerFile, ledger_path
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.storage._whole_files import _table_bytes, make_folder, write_atomic
+from faceloom.storage._whole_files import _serialise_table, make_folder, write_atomic
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
 
-Describe = Callable[[Decision, Fields, Callable[[], Tables]], Caption | None]
+CaptionFunction = Callable[[Decision, EncodedFields, Callable[[], ClipTables]], Caption | None]
 """Gets a kept sample, its encoded fields, and a function that fetches the analysis of its clip."""
 
 
 @dataclass(frozen=True)
-class Captioning:
+class BlockCaptioning:
     """How the writers ``describe`` their samples. The blocks ``captioned`` keep the captions that they have."""
 
-    describe: Describe
+    describe: CaptionFunction
     captioned: Collection[int]
 
 
-class Written(NamedTuple):
+class WrittenBlock(NamedTuple):
     """What ``dataset.json`` says of a block: its ``shard``, and the sha256 of its ``ledger`` fragment."""
 
     shard: LayerFile
@@ -46,7 +46,7 @@ class Written(NamedTuple):
     """For the last words of the run that has written it."""
 
 
-def write_files(
+def write_block_files(
     root: str,
     part: int,
     decisions: list[Decision],
@@ -55,17 +55,17 @@ def write_files(
     storage: StorageConfig,
     own: Sequence[Statistic] = (),
     texts: Mapping[str, str] | None = None,
-    share: Callable[..., Iterator[tuple[str, Fields]]] | None = None,
+    share: Callable[..., Iterator[tuple[str, EncodedFields]]] | None = None,
     lacking: Sequence[str] = (),
     fresh: bool = False,
-    describe: Describe | None = None,
-) -> Written:
+    describe: CaptionFunction | None = None,
+) -> WrittenBlock:
     """Write the files of one block, the ledger fragment last.
 
     Samples are fetched one at a time. ``share`` is :func:`with_tokens`, if they borrow face tokens. A ``fresh`` block has no
     files from an earlier attempt. The ledger of this dataset is ``lacking`` some columns.
     """
-    refuse_unchecked()
+    refuse_unchecked_node()
     kept = {each.clip.clip_id: each for each in decisions if isinstance(each.outcome, Kept)}
     analyses = {each.clip.clip_id: each._analysis for each in decisions if each._analysis is not None}
     folder = location(root)
@@ -73,17 +73,17 @@ def write_files(
     captions = dict[str, Caption]()
 
     @lru_cache(maxsize=1)
-    def fetch_analysis(clip_id: str) -> Tables:
+    def fetch_analysis(clip_id: str) -> ClipTables:
         return (clip_id in analyses and ray.get(analyses[clip_id])) or {}
 
-    def fetch_samples() -> Iterator[tuple[str, Fields]]:
+    def fetch_samples() -> Iterator[tuple[str, EncodedFields]]:
         plain = ((key, ray.get(ref)) for key, ref in refs.items())
         for key, fields in share(list(kept), lambda key: ray.get(refs[key])) if share else plain:
             yield key, fields
             if describe and (caption := describe(kept[key], fields, partial(fetch_analysis, kept[key].of_clip or key))):
                 captions[key] = caption
 
-    fragment = _table_bytes(_fragment(decisions, run, own, texts).drop_columns(list(lacking)))
+    fragment = _serialise_table(_build_fragment_table(decisions, run, own, texts).drop_columns(list(lacking)))
     with attempts(storage):
         if not fresh:  # a node may have been lost between its commit and its report
             ledger_path(folder, part).unlink(missing_ok=True)
@@ -98,10 +98,10 @@ def write_files(
             write_captions(folder, part, captions)
         make_folder(folder / LEDGER_FOLDER)
         write_atomic(ledger_path(folder, part), fragment)
-    return Written(shard, hashlib.sha256(fragment).hexdigest(), _count_reuse(decisions))
+    return WrittenBlock(shard, hashlib.sha256(fragment).hexdigest(), _count_reuse(decisions))
 
 
-write_block: Any = ray.remote(**_WRITER_OPTIONS)(write_files)
+write_block: Any = ray.remote(**_WRITER_OPTIONS)(write_block_files)
 
 
 def _count_reuse(decisions: list[Decision]) -> ReuseTally:

@@ -11,11 +11,11 @@ from faceloom.curation._analyse.followed import (
     track_statistics as track_statistics,  # released under this module's name
 )
 from faceloom.curation._analyse.per_frame import Span as Span
-from faceloom.curation._select.trial import Trial
+from faceloom.curation._select.trial import WindowTrial
 from faceloom.curation._select.window import candidate_windows, followed
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop._crop import CropWindow
-from faceloom.curation.footage._soundtrack.hearing import Hearing
+from faceloom.curation.footage._soundtrack.hearing import VoiceSource
 from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.record import LandmarkRecord, interpolate_missing
 
@@ -44,7 +44,7 @@ class Candidate:
     _signs: Sequence[Box] = ()
     _passers: Sequence[Box] = ()
     _pictures_per_s: float = inf
-    _hearing: Hearing = field(default_factory=Hearing)
+    _hearing: VoiceSource = field(default_factory=VoiceSource)
 
 
 def candidates(clip: FollowedClip, config: CurationConfig) -> list[Candidate]:
@@ -53,7 +53,7 @@ def candidates(clip: FollowedClip, config: CurationConfig) -> list[Candidate]:
     result = []
     for shot in clip.shots(config.character.max_gap):
         windows = candidate_windows(shot, found, config.window, config.character)
-        result += _candidates(clip, shot, windows, config)
+        result += _build_candidates(clip, shot, windows, config)
     return result
 
 
@@ -68,15 +68,19 @@ def longer_candidates(clip: FollowedClip, sample: Candidate, config: CurationCon
                 (start, start + length) for start in starts if followed(found[start : start + length], config.character)
             ]
             for window in windows:
-                yield from _candidates(clip, (first, end), [window], config)
+                yield from _build_candidates(clip, (first, end), [window], config)
 
 
-def _candidates(clip: FollowedClip, shot: Span, windows: list[Span], config: CurationConfig) -> list[Candidate]:
+def _build_candidates(clip: FollowedClip, shot: Span, windows: list[Span], config: CurationConfig) -> list[Candidate]:
     """Those of the ``windows`` of a ``shot`` that a second character does not fill, even if he is tolerated in the clip."""
-    return [_candidate(clip, Trial(clip, shot, each, config), config) for each in windows if _alone(clip, each, config)]
+    return [
+        _build_candidate(clip, WindowTrial(clip, shot, each, config), config)
+        for each in windows
+        if _is_alone_in_window(clip, each, config)
+    ]
 
 
-def _candidate(clip: FollowedClip, trial: Trial, config: CurationConfig) -> Candidate:
+def _build_candidate(clip: FollowedClip, trial: WindowTrial, config: CurationConfig) -> Candidate:
     record = interpolate_missing(clip.track.record.frames(slice(*trial.window)), config.character.max_gap)
     around = trial.around
     return Candidate(
@@ -92,7 +96,7 @@ def _candidate(clip: FollowedClip, trial: Trial, config: CurationConfig) -> Cand
     )
 
 
-def _alone(clip: FollowedClip, window: Span, config: CurationConfig) -> bool:
+def _is_alone_in_window(clip: FollowedClip, window: Span, config: CurationConfig) -> bool:
     """Whether few enough census frames within ``window`` show a second character."""
     times_s = clip.sampling.times_s
     contested_s = clip.census.contested_s

@@ -9,12 +9,12 @@ import numpy as np
 from faceloom.curation._analyse.census import Census
 from faceloom.curation._analyse.followed import FollowedClip
 from faceloom.curation._analyse.per_frame import Span
-from faceloom.curation._frames.timed_boxes import TimedBox, during
+from faceloom.curation._frames.timed_boxes import TimedBox, merge_boxes_during
 from faceloom.curation._select.sizing import blame_enlargement, frame_subject
-from faceloom.curation.character._silhouettes import Silhouettes, between
+from faceloom.curation.character._silhouettes import Silhouettes, merge_silhouettes_between
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop._export_crop import ExportConfig
-from faceloom.curation.crop._framed import Framed
+from faceloom.curation.crop._framed import SubjectCrop
 from faceloom.curation.crop._neighbours import Neighbour
 from faceloom.curation.crop._search import shows_head
 from faceloom.curation.crop._surroundings import ASIDE, Surroundings
@@ -25,17 +25,17 @@ from faceloom.landmarks.landmarker import Box
 _MOST_TRIED = 12  # windows that decide the shape of a shot
 
 
-def frame_window(clip: FollowedClip, shot: Span, window: Span, config: CurationConfig) -> Framed:
+def frame_window(clip: FollowedClip, shot: Span, window: Span, config: CurationConfig) -> SubjectCrop:
     """Frame a ``window`` in a ``shot`` of ``clip``."""
     export = config.export
     if export.framing == "auto" and len(export.sizes) > 1:
         if shot not in clip._crop_size_by_shot:
-            clip._crop_size_by_shot[shot] = _shape_of(clip, shot, config)
+            clip._crop_size_by_shot[shot] = _choose_shot_crop_size(clip, shot, config)
         export = export.with_sizes(clip._crop_size_by_shot[shot])
     return blame_enlargement(_framed(clip, window, export, config), config.export, config)
 
 
-def _shape_of(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[int, int]:
+def _choose_shot_crop_size(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[int, int]:
     """The size in which most windows of ``shot`` have a good crop; of equals, the cleanest, or the most chosen.
 
     The small size never wins a tie.
@@ -63,7 +63,7 @@ def _shape_of(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[i
     return small if small and merit(best)[0] < len(windows) and merit(small)[0] > merit(best)[0] else best
 
 
-def _framed(clip: FollowedClip, window: Span, export: ExportConfig, config: CurationConfig) -> Framed:
+def _framed(clip: FollowedClip, window: Span, export: ExportConfig, config: CurationConfig) -> SubjectCrop:
     part = slice(*window)
     frames = clip._per_frame
     around = _surroundings(
@@ -93,7 +93,7 @@ def find_people_around(
     if config.bystanders.allow_large:
         small = small + aside["poster"]
         aside["poster"] = []
-    bodies = None if silhouettes is None else between(silhouettes, looks_s, *span_s)
+    bodies = None if silhouettes is None else merge_silhouettes_between(silhouettes, looks_s, *span_s)
     searched = config.crop.search and config.export.framing == "auto" and bool(config.export.sizes)
     return Surroundings(aside, large, small, bodies, searched=searched)
 
@@ -102,13 +102,13 @@ def _surroundings(clip: FollowedClip, span_s: tuple[float, float], config: Curat
     around = find_people_around(clip.census, clip.neighbours, clip.silhouettes, span_s, config)
     if clip.neighbours is None:
         return around
-    boxes_of = _list_during if around.searched else during
+    boxes_of = _list_during if around.searched else merge_boxes_during
     overlays = None if clip.overlays is None else boxes_of(clip._probed_overlays.sure + clip.overlays.sure, *span_s)
     signs = [] if clip.overlays is None else boxes_of(clip._probed_overlays.doubtful + clip.overlays.doubtful, *span_s)
-    passers = None if config.character.max_passer_share is None else during(clip._passers, *span_s)
+    passers = None if config.character.max_passer_share is None else merge_boxes_during(clip._passers, *span_s)
     return replace(around, overlays=overlays, signs=signs, passers=passers)
 
 
 def _list_during(found: Sequence[TimedBox], start_s: float, stop_s: float) -> list[Box]:
-    """As :func:`during`, but in their order and apart: one box around a caption and a logo may hold the head."""
+    """As :func:`merge_boxes_during`, but in their order and apart: one box around a caption and a logo may hold the head."""
     return list(dict.fromkeys(each.box for each in found if each.t0_s <= stop_s and start_s <= each.t1_s))

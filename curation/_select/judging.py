@@ -8,15 +8,15 @@ from typing import Protocol
 
 import numpy as np
 
-from faceloom.curation._audio.roles import MEASURE, other_voice
+from faceloom.curation._audio.roles import SPEAKER_MEASURE, describe_other_voice
 from faceloom.curation._clock import StepClock
 from faceloom.curation._select.candidates import Candidate, FollowedClip, longer_candidates
-from faceloom.curation._select.clip_lengths import clip_s
-from faceloom.curation._select.measures import StoredMeasure, Unseen
-from faceloom.curation._select.probing import Prober
-from faceloom.curation._select.sync import late_ms
-from faceloom.curation._select.views import Hear, Shots
-from faceloom.curation.config import CurationConfig, _list_packaged
+from faceloom.curation._select.clip_lengths import compute_export_duration_s
+from faceloom.curation._select.measures import StoredMeasure, UnmeasuredSpan
+from faceloom.curation._select.probing import CropProber
+from faceloom.curation._select.sync import get_audio_delay_ms
+from faceloom.curation._select.views import ShotViews, VoiceSourceResolver
+from faceloom.curation.config import CurationConfig, _list_packaged_measures
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.curation.rules.outcome import Rejected
@@ -44,7 +44,7 @@ class WindowMeasure(Protocol):
         """When the words of ``shot`` begin and end, ``[N, 2]``; None if it does not know."""
 
 
-class Judge:
+class WindowJudge:
     """Judges windows of ``clip``, which has these ``statistics``. ``others`` show the other people in the picture."""
 
     def __init__(
@@ -59,31 +59,31 @@ class Judge:
         *,
         all_statistics: bool = False,
         others: Iterable[Shot] = (),
-        hear: Hear | None = None,
+        hear: VoiceSourceResolver | None = None,
         on_taken: Callable[[Candidate], None] = lambda _: None,
-        prober: Prober | None = None,
+        prober: CropProber | None = None,
     ) -> None:
         self.on_taken = on_taken
         """Is told of a window as soon as it is taken, while its frames are still in memory."""
         self.clip = clip
         self.statistics = statistics
         self.config = config
-        self._shots = Shots(clip, probed, config.character.max_gap, hear)
+        self._shots = ShotViews(clip, probed, config.character.max_gap, hear)
         self._reader = reader
         self.clock = clock
         self._prober = prober
         defers = config.analysis.defer_others
-        costly = {*_COSTLY, MEASURE} if defers else _COSTLY
-        first, self._costly = (_list_packaged(config) & names for names in (_FIRST, costly))
+        costly = {*_COSTLY, SPEAKER_MEASURE} if defers else _COSTLY
+        first, self._costly = (_list_packaged_measures(config) & names for names in (_FIRST, costly))
         self._measures = sorted(measures, key=lambda measure: measure.name not in first)
         self._all_statistics = all_statistics
         self._others = cache(lambda: others if defers and isinstance(others, Sequence) else list(others))
         self._notes: dict[tuple[int, int], tuple[list[float] | None, dict[str, str]]] = {}
 
     @property
-    def unmeasured_spans(self) -> list[Unseen]:
+    def unmeasured_spans(self) -> list[UnmeasuredSpan]:
         """Where a measure was only guessed so far."""
-        checks = (each for each in (*self._measures, self._prober) if isinstance(each, StoredMeasure | Prober))
+        checks = (each for each in (*self._measures, self._prober) if isinstance(each, StoredMeasure | CropProber))
         return [each for check in checks for each in check.unseen]
 
     def find_failed_rule(self, window: Candidate) -> Rejected | None:
@@ -95,7 +95,7 @@ class Judge:
         if len(self.config.export.frames) < 2:
             return self.config.export.seconds
         span_s = self.clip.sampling._span_s(window.start, window.stop, self.statistics["source_fps"])
-        return clip_s(window.stop - window.start, span_s, self.config)
+        return compute_export_duration_s(window.stop - window.start, span_s, self.config)
 
     def run_measures(self, window: Candidate) -> dict[str, float]:
         """The statistics of the window that take long."""
@@ -114,7 +114,7 @@ class Judge:
                 continue
             with self.clock.step(measure.name):
                 late |= measure(view)
-            view.audio_moved_s = late_ms(replace(window, statistics=late), config) / 1000
+            view.audio_moved_s = get_audio_delay_ms(replace(window, statistics=late), config) / 1000
         self._notes[window.start, window.stop] = view.text_boxes, view.texts
         return late
 
@@ -148,12 +148,12 @@ class Judge:
 
     def get_word_spans(self, window: Candidate) -> np.ndarray | None:
         """When the words around a complete ``window`` are heard in its sample: ``[N, 2]``. None if that is not known."""
-        if other_voice(window.statistics):
+        if describe_other_voice(window.statistics):
             return None
         for measure in self._measures:
             with self.clock.step(measure.name):
                 if (words := measure.find_word_spans(self._shots.locate_window(window)[0])) is not None:
-                    return words + late_ms(window, self.config) / 1000
+                    return words + get_audio_delay_ms(window, self.config) / 1000
         return None
 
     def attach_longer_window(self, window: Candidate) -> Candidate:

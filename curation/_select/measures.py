@@ -9,23 +9,23 @@ import numpy as np
 import pyarrow as pa
 
 from faceloom.config import leaves, values
-from faceloom.curation._analyse.onlookers import Others
-from faceloom.curation._analyse.store import NotAnalysed, Row, Store, Table, digest
-from faceloom.curation._audio.said import Word
-from faceloom.curation._audio.transcribing import Tools
-from faceloom.curation._audio.whisper import Heard
+from faceloom.curation._analyse.onlookers import OtherPeople
+from faceloom.curation._analyse.store import AnalysisStore, AnalysisTable, NotAnalysed, Row, hash_inputs
+from faceloom.curation._audio.said import TimedWord
+from faceloom.curation._audio.transcribing import TranscriptionTools
+from faceloom.curation._audio.whisper import WhisperResult
 from faceloom.curation.config import CurationConfig, built_in, declarations
-from faceloom.curation.measure._loading.own import Ready
+from faceloom.curation.measure._loading.own import LoadedMeasure
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import Shot, SourceWindow
-from faceloom.weights._own import WeightsConfig, list_used_by
+from faceloom.weights._own import WeightsConfig, list_measure_weights
 
-_NOSE = 1
-_SAME_FACE = 0.05  # distance of two noses, as a share of the frame
+_NOSE_LANDMARK = 1
+_MAX_NOSE_DISTANCE = 0.05  # distance of two noses, as a share of the frame
 
 
 @dataclass(frozen=True)
-class Result:
+class StoredMeasureResult:
     """What the ``measure`` gave for the time ``[t0_s, t1_s)`` of the face whose ``nose`` is there, as shares of the frame."""
 
     measure: str
@@ -37,25 +37,27 @@ class Result:
     text_boxes: list[float] | None
 
 
-def _decode_result(row: Row) -> Result:
+def _decode_result(row: Row) -> StoredMeasureResult:
     boxes = None if row["text_boxes"] is None else row["text_boxes"].tolist()
     where = row["t0_s"], row["t1_s"], row["nose"].tolist()
-    return Result(row["measure"], *where, dict(row["numbers"]), dict(row["texts"]), boxes)
+    return StoredMeasureResult(row["measure"], *where, dict(row["numbers"]), dict(row["texts"]), boxes)
 
 
-def _encode_heard(heard: Heard) -> Row:
+def _encode_heard(heard: WhisperResult) -> Row:
     texts = [word.text for word in heard.words]
     times_s = np.array([word[1:] for word in heard.words], np.float64)
     return {**vars(heard), "words": texts, "times_s": times_s}
 
 
-def _decode_heard(row: Row) -> Heard:
-    words = (Word(text, *span) for text, span in zip(row["words"], row["times_s"].reshape(-1, 2).tolist(), strict=True))
-    return Heard(row["language"], tuple(words), tuple(row["probabilities"].tolist()), row["no_speech"])
+def _decode_heard(row: Row) -> WhisperResult:
+    words = (
+        TimedWord(text, *span) for text, span in zip(row["words"], row["times_s"].reshape(-1, 2).tolist(), strict=True)
+    )
+    return WhisperResult(row["language"], tuple(words), tuple(row["probabilities"].tolist()), row["no_speech"])
 
 
 _DOUBLES = pa.list_(pa.float64())
-MEASURES: Table[Result] = Table(
+MEASURES_TABLE: AnalysisTable[StoredMeasureResult] = AnalysisTable(
     "measures",
     1,
     {
@@ -70,7 +72,7 @@ MEASURES: Table[Result] = Table(
     vars,
     _decode_result,
 )
-WORDS: Table[Heard] = Table(
+WORDS: AnalysisTable[WhisperResult] = AnalysisTable(
     "words",
     1,
     {
@@ -84,7 +86,7 @@ WORDS: Table[Heard] = Table(
     _decode_heard,
 )
 """What Whisper heard in a piece of audio. The pieces of a shot are the same for all its windows."""
-SPEECH: Table[np.ndarray | None] = Table(
+SPEECH: AnalysisTable[np.ndarray | None] = AnalysisTable(
     "speech",
     1,
     {"spans_s": _DOUBLES},
@@ -107,7 +109,7 @@ class _Kind:
 
 
 @dataclass(frozen=True)
-class Unseen:
+class UnmeasuredSpan:
     """A time on the source's clock that a ``measure`` would have to see, and has not."""
 
     measure: str
@@ -123,9 +125,9 @@ class StoredMeasure:
     """
 
     kind: _Kind
-    ready: Ready | None
-    store: Store
-    unseen: list[Unseen] = field(default_factory=list)
+    ready: LoadedMeasure | None
+    store: AnalysisStore
+    unseen: list[UnmeasuredSpan] = field(default_factory=list)
 
     @property
     def name(self) -> str:
@@ -138,23 +140,29 @@ class StoredMeasure:
         return self.kind.has_limits
 
     def __call__(self, window: SourceWindow) -> dict[str, float]:
-        """As :class:`Ready`."""
+        """As :class:`LoadedMeasure`."""
         if self._transcribes:  # Whisper's work is stored; cutting a window's words out of that costs nothing
             return {} if self._listener is None else self._listener(window)
         t0_s = float(window.shot.times_s[window.start])
-        where = t0_s, t0_s + window.length / window.fps, window.record.points[:, _NOSE, :2].mean(axis=0).tolist()
+        where = (
+            t0_s,
+            t0_s + window.length / window.fps,
+            window.record.points[:, _NOSE_LANDMARK, :2].mean(axis=0).tolist(),
+        )
 
-        def measure() -> Result:
+        def measure() -> StoredMeasureResult:
             assert self.ready is not None
             boxes = window.text_boxes
             numbers, texts = self.ready.compute_results(window)
-            return Result(self.name, *where, numbers, texts, None if window.text_boxes is boxes else window.text_boxes)
+            return StoredMeasureResult(
+                self.name, *where, numbers, texts, None if window.text_boxes is boxes else window.text_boxes
+            )
 
         try:
-            result = self.store.get(MEASURES, [self.kind.identity, self._get_window_key(window)], measure)
+            result = self.store.get(MEASURES_TABLE, [self.kind.identity, self._get_window_key(window)], measure)
         except NotAnalysed:
             if self.kind.decides:
-                self.unseen.append(Unseen(self.name, *where[:2]))
+                self.unseen.append(UnmeasuredSpan(self.name, *where[:2]))
             result = self._guess(*where)
         window.texts.update(result.texts)
         window._statistics.update(result.numbers)
@@ -172,7 +180,9 @@ class StoredMeasure:
         try:
             return self.store.get(SPEECH, inputs, lambda: None)
         except NotAnalysed:
-            self.unseen.append(Unseen(self.name, float(shot.times_s[0]), float(shot.times_s[-1]) + 1 / shot.fps))
+            self.unseen.append(
+                UnmeasuredSpan(self.name, float(shot.times_s[0]), float(shot.times_s[-1]) + 1 / shot.fps)
+            )
             return None
 
     @property
@@ -180,13 +190,13 @@ class StoredMeasure:
         return self.kind.is_ours and self.name == "transcript"
 
     @cached_property
-    def _listener(self) -> Ready | None:
+    def _listener(self) -> LoadedMeasure | None:
         """The measure ``transcript``, with a Whisper that asks the store first."""
         if self.ready is None:
             return None
-        tools: Tools = self.ready.measure.loaded
+        tools: TranscriptionTools = self.ready.measure.loaded
 
-        def hear(audio: np.ndarray, language: str | None) -> Heard:
+        def hear(audio: np.ndarray, language: str | None) -> WhisperResult:
             return self.store.get(WORDS, [self.kind.identity, audio, language], lambda: tools.whisper(audio, language))
 
         return replace(self.ready, measure=self.ready.measure.using(replace(tools, whisper=hear)))
@@ -198,7 +208,7 @@ class StoredMeasure:
             return [*frames, window.shot._panel] if self.name == "picture" and window.shot._panel else frames
         if self.kind.is_ours and self.name == "company" and window.shot._is_alone:
             return [*frames, False, window.crop]
-        if self.kind.is_ours and self.name == "company" and isinstance(window.others, Others):
+        if self.kind.is_ours and self.name == "company" and isinstance(window.others, OtherPeople):
             return [*frames, bool(window.others), window.crop]  # so that nobody is followed for it
         heard = [*frames, [*map(_digest_of, window.others)]]
         if not (self.kind.is_ours and self.name in ("text", "words")):
@@ -208,19 +218,21 @@ class StoredMeasure:
         return [*heard, window.crop, window.clip_s, window.longer_s, window.audio_moved_s]
 
     @cached_property
-    def _earlier(self) -> list[Result]:
-        return [each for each in self.store.list_earlier_results(MEASURES) if each.measure == self.name]
+    def _earlier(self) -> list[StoredMeasureResult]:
+        return [each for each in self.store.list_earlier_results(MEASURES_TABLE) if each.measure == self.name]
 
-    def _guess(self, t0_s: float, t1_s: float, nose: list[float]) -> Result:
-        def shared_s(each: Result) -> float:
+    def _guess(self, t0_s: float, t1_s: float, nose: list[float]) -> StoredMeasureResult:
+        def shared_s(each: StoredMeasureResult) -> float:
             return min(t1_s, each.t1_s) - max(t0_s, each.t0_s)
 
         near = (each for each in self._earlier if 2 * shared_s(each) >= t1_s - t0_s)
-        same = (each for each in near if np.abs(np.subtract(each.nose, nose)).max() <= _SAME_FACE)
-        return max(same, key=shared_s, default=Result(self.name, t0_s, t1_s, nose, {}, {}, None))
+        same = (each for each in near if np.abs(np.subtract(each.nose, nose)).max() <= _MAX_NOSE_DISTANCE)
+        return max(same, key=shared_s, default=StoredMeasureResult(self.name, t0_s, t1_s, nose, {}, {}, None))
 
 
-def through(store: Store, config: CurationConfig, ready: Sequence[Ready] | None) -> Callable[[], list[StoredMeasure]]:
+def create_measure_factory(
+    store: AnalysisStore, config: CurationConfig, ready: Sequence[LoadedMeasure] | None
+) -> Callable[[], list[StoredMeasure]]:
     """Gives each lane the measures of ``config`` in the order of their rules. Without ``ready`` ones, none is run."""
     loaded = {each.name: each for each in ready or ()}
     kinds = [kind for kind in _kinds(config) if ready is None or kind.name in loaded]
@@ -237,7 +249,9 @@ def _kinds(config: CurationConfig) -> Iterator[_Kind]:
                 measure.revision,
                 measuring,
                 _weights(type(measure), measure.model_dump_json(), config.weights),
-                *config.weights.hash_refits(*list_used_by(measure.name)),  # turns use them even with a user's fit
+                *config.weights.hash_refits(
+                    *list_measure_weights(measure.name)
+                ),  # turns use them even with a user's fit
             ]
             decides = any(_can_fail(limit, settings[limit.setting], measure.statistics) for limit in measure.limits)
             yield _Kind(measure.name, identity, has_limits=True, decides=decides, is_ours=True)
@@ -246,7 +260,7 @@ def _kinds(config: CurationConfig) -> Iterator[_Kind]:
         measuring = {name: value for name, value in given.items() if name not in declared.thresholds}
         identity = [declared.name, declared.revision, measuring, declared.code, declared.weights]
         if not declared.code:  # what-if asks for other versions under the dataset's declarations
-            identity += config.weights.hash_refits(*list_used_by(declared.name))
+            identity += config.weights.hash_refits(*list_measure_weights(declared.name))
         decides = any(_can_fail(limit, given.get(limit.setting), declared.statistics) for limit in declared.limits)
         yield _Kind(declared.name, identity, bool(declared.limits), decides, is_ours=not declared.code)
 
@@ -269,5 +283,7 @@ def _how_heard(shot: Shot) -> list[object]:
 def _digest_of(shot: Shot) -> str:
     if "_digest" not in shot.memo:
         record = shot.record
-        shot.memo["_digest"] = digest([shot.times_s, shot.fps, record.width, record.height, record.points, record.pose])
+        shot.memo["_digest"] = hash_inputs(
+            [shot.times_s, shot.fps, record.width, record.height, record.points, record.pose]
+        )
     return str(shot.memo["_digest"])

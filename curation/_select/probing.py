@@ -5,14 +5,14 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from faceloom.curation._analyse.store import NotAnalysed, Store
-from faceloom.curation._analyse.tables import PATCHES
-from faceloom.curation._overlays.overlays import Overlays
+from faceloom.curation._analyse.store import AnalysisStore, NotAnalysed
+from faceloom.curation._analyse.tables import PATCHES_TABLE
+from faceloom.curation._overlays.overlays import ShotOverlays
 from faceloom.curation._overlays.patches import PatchProbe
-from faceloom.curation._select.candidates import Candidate, FollowedClip, Span, _candidate
-from faceloom.curation._select.framing import _shape_of
-from faceloom.curation._select.measures import Unseen
-from faceloom.curation._select.trial import Trial
+from faceloom.curation._select.candidates import Candidate, FollowedClip, Span, _build_candidate
+from faceloom.curation._select.framing import _choose_shot_crop_size
+from faceloom.curation._select.measures import UnmeasuredSpan
+from faceloom.curation._select.trial import WindowTrial
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop._crop import render_window
 from faceloom.curation.footage.video import FrameReader
@@ -22,15 +22,15 @@ _MOST_MOVES = 3
 
 
 @dataclass
-class Prober:
+class CropProber:
     """Checks windows of ``clip``. Without a ``probe``, it guesses what the ``store`` lacks, and notes that in ``unseen``."""
 
     clip: FollowedClip
     reader: FrameReader
-    store: Store
+    store: AnalysisStore
     probe: PatchProbe | None
     config: CurationConfig
-    unseen: list[Unseen] = field(default_factory=list)
+    unseen: list[UnmeasuredSpan] = field(default_factory=list)
     _settled: set[Span] = field(default_factory=set)
     """The shots that keep their shape, because a window has passed in it."""
 
@@ -46,10 +46,10 @@ class Prober:
             clip._probed_overlays.sure.extend(found.sure)
             clip._probed_overlays.doubtful.extend(found.doubtful)
             if found.sure and shot in clip._crop_size_by_shot and shot not in self._settled:
-                clip._crop_size_by_shot[shot] = _shape_of(clip, span, config)
+                clip._crop_size_by_shot[shot] = _choose_shot_crop_size(clip, span, config)
             kept = window.crop if moves == _MOST_MOVES else None  # no crop passes unchecked
             before = window
-            window = _candidate(clip, Trial(clip, shot, span, config, kept), config)
+            window = _build_candidate(clip, WindowTrial(clip, shot, span, config, kept), config)
             if first_failure(window.statistics, config):
                 return window
             if window.crop == before.crop:
@@ -57,7 +57,7 @@ class Prober:
         self._settled.add(shot)
         return window
 
-    def _find(self, window: Candidate) -> Overlays:
+    def _find(self, window: Candidate) -> ShotOverlays:
         sampling = self.clip.sampling
         part = slice(window.start, window.stop)
         crop = window.crop
@@ -69,13 +69,15 @@ class Prober:
         def show(at: np.ndarray) -> Iterable[np.ndarray]:
             return (render_window(frame, bare) for frame in self.reader.frames(indices[at], keep=indices))
 
-        def find() -> Overlays:
+        def find() -> ShotOverlays:
             assert self.probe is not None
             return self.probe.find(show, times_s, crop._region, **how)
 
         try:
-            return self.store.get(PATCHES, [times_s, crop, how, self.config.weights.hash_refits("patches")], find)
+            return self.store.get(PATCHES_TABLE, [times_s, crop, how, self.config.weights.hash_refits("patches")], find)
         except NotAnalysed:
-            self.unseen.append(Unseen(PATCHES.name, float(times_s[0]), float(times_s[-1]) + 1 / sampling.fps))
-            stored = {box: None for each in self.store.list_earlier_results(PATCHES) for box in each.sure}
-            return Overlays([box for box in stored if box not in self.clip._probed_overlays.sure], [])
+            self.unseen.append(
+                UnmeasuredSpan(PATCHES_TABLE.name, float(times_s[0]), float(times_s[-1]) + 1 / sampling.fps)
+            )
+            stored = {box: None for each in self.store.list_earlier_results(PATCHES_TABLE) for box in each.sure}
+            return ShotOverlays([box for box in stored if box not in self.clip._probed_overlays.sure], [])

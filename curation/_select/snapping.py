@@ -6,16 +6,16 @@ from dataclasses import dataclass
 from itertools import takewhile
 from pathlib import Path
 
-from faceloom.curation._select.clip_lengths import _ROUNDED_S
+from faceloom.curation._select.clip_lengths import _TIMESTAMP_ERROR_S
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop._crop import CropWindow
 from faceloom.errors import UserError
-from faceloom.shards._decisions.cuts import Pieces, Row
-from faceloom.shards._decisions.decisions import Decision, Place
+from faceloom.shards._decisions.cuts import Row, SourcePieceIndex
+from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision
 from faceloom.shards.schema import HEIGHT, WIDTH
 
 Size = tuple[int, int]
-HOPELESS = {
+UNCUTTABLE_REASONS = {
     "no_face": "no face was found here",
     "damaged": "the video is damaged here",
     "shot_too_short": "the shots here are shorter than the shortest clip",
@@ -26,7 +26,7 @@ _LEAST_PX = 16
 
 
 @dataclass(frozen=True)
-class Room:
+class CutBounds:
     """A cut can lie within ``[t0_s, t1_s)``, with one of the ascending ``lengths`` at ``fps``, in one of the ``sizes``."""
 
     t0_s: float
@@ -36,20 +36,20 @@ class Room:
     sizes: tuple[Size, ...]
 
     @classmethod
-    def from_span(cls, t0_s: float, t1_s: float, config: CurationConfig, *, whole: bool = True) -> "Room":
+    def from_span(cls, t0_s: float, t1_s: float, config: CurationConfig, *, whole: bool = True) -> "CutBounds":
         """Raises :class:`UserError` if no clip fits. Unless it is the ``whole`` piece, it ends with an analysed frame."""
         export = config.export
         window = config._fit_to_take(t1_s - t0_s).window
         fps = export.fps if export.frames else config.video.fps
         lengths = export.frames or range(window.min_frames, window.frames + 1)
-        last_s = 1 / config.video.fps - _ROUNDED_S if export.frames and not whole else 0.5 / fps
+        last_s = 1 / config.video.fps - _TIMESTAMP_ERROR_S if export.frames and not whole else 0.5 / fps
         if not (fitting := tuple(each for each in lengths if (each - 1) / fps + last_s <= t1_s - t0_s)):
             raise UserError(
                 f"this shot shows the face for {t1_s - t0_s:.1f} s, which is too short for a clip of {lengths[0]} frames"
             )
         return cls(t0_s, t1_s, fps, fitting, tuple(export.sizes) or ((WIDTH, HEIGHT),))
 
-    def fit(self, place: Place) -> tuple[float, int]:
+    def fit(self, place: FaceSpan) -> tuple[float, int]:
         """The start and the frames of the clip for ``place``: the longest within it, or else the shortest."""
         t0_s, t1_s = place.span_s
         within = (each for each in self.lengths if (each - 0.5) / self.fps <= t1_s - t0_s)
@@ -57,28 +57,28 @@ class Room:
         return max(self.t0_s, min(t0_s, self.t1_s - frames / self.fps)), frames
 
 
-def find_room(root: Path, place: Place, config: CurationConfig, part: int | None = None) -> Room:
+def find_cut_bounds(root: Path, place: FaceSpan, config: CurationConfig, part: int | None = None) -> CutBounds:
     """The room around the middle of ``place``: its lane, within its piece. Knowing the ``part`` saves time.
 
     Raises :class:`UserError` with the reason why nothing can be cut there.
     """
-    row, at = Pieces(root, [place], None if part is None else [part]).find(place)
+    row, at = SourcePieceIndex(root, [place], None if part is None else [part]).find(place)
     stretches = row["stretches"]
     own = row["stretches"][at]
     if own["lane"] is None:
-        if own["rule"] in HOPELESS:
-            raise UserError(HOPELESS[own["rule"]])
-        return Room.from_span(own["t0_s"], own["t1_s"], config)
+        if own["rule"] in UNCUTTABLE_REASONS:
+            raise UserError(UNCUTTABLE_REASONS[own["rule"]])
+        return CutBounds.from_span(own["t0_s"], own["t1_s"], config)
 
     def is_of_lane(stretch: Row) -> bool:
         return (stretch["lane"], stretch["face"]) == (own["lane"], own["face"])
 
     first, last = ([*takewhile(is_of_lane, side)][-1] for side in (stretches[at::-1], stretches[at:]))
     whole = all(first["t0_s"] <= each["t0_s"] and each["t1_s"] <= last["t1_s"] for each in stretches)
-    return Room.from_span(first["t0_s"], last["t1_s"], config, whole=whole)
+    return CutBounds.from_span(first["t0_s"], last["t1_s"], config, whole=whole)
 
 
-def snap(cut: Decision, room: Room) -> Decision:
+def snap_cut(cut: ReviewDecision, room: CutBounds) -> ReviewDecision:
     """``cut`` with the time that it gets in ``room``. Its crop is fitted when it is made, by :func:`fit_crop`."""
     t0_s, frames = room.fit(cut.places[0])
     times = {"t0_s": round(t0_s, 3), "t1_s": round(t0_s + frames / room.fps, 3), "sample": None}

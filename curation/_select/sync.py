@@ -9,7 +9,7 @@ _LEAST_FIXED_MS = 80
 _SURE_GAIN = 0.3  # SyncNet's delays all have more
 
 
-def late_ms(window: Candidate, config: CurationConfig) -> float:
+def get_audio_delay_ms(window: Candidate, config: CurationConfig) -> float:
     """How much later the sound of ``window`` must come to be in time with the lips; 0 if it stays as it is."""
     offset_ms, gain = (window.statistics.get(name, 0.0) for name in ("sync_offset_ms", "sync_gain"))
     sure = gain >= _SURE_GAIN and abs(offset_ms) >= _LEAST_FIXED_MS

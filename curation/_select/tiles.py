@@ -12,13 +12,13 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from faceloom.curation._analyse.lanes import too_short
+from faceloom.curation._analyse.lanes import reject_too_short
 from faceloom.curation._frames.spans import runs_of
-from faceloom.curation._select.candidates import Candidate, Span, _alone, _candidate
-from faceloom.curation._select.clip_lengths import clip_s, windows_of
-from faceloom.curation._select.judging import Judge
-from faceloom.curation._select.pauses import words_cut
-from faceloom.curation._select.trial import Trial
+from faceloom.curation._select.candidates import Candidate, Span, _build_candidate, _is_alone_in_window
+from faceloom.curation._select.clip_lengths import compute_export_duration_s, map_window_frames_to_seconds
+from faceloom.curation._select.judging import WindowJudge
+from faceloom.curation._select.pauses import count_cut_words
+from faceloom.curation._select.trial import WindowTrial
 from faceloom.curation._select.window import followed
 from faceloom.curation.rules.outcome import Rejected
 
@@ -46,7 +46,7 @@ _ClipDurations = Mapping[int, float]
 
 
 @dataclass(frozen=True, eq=False)
-class Loss:
+class FrameRejection:
     """The reason why some frames are not part of any window.
 
     Attributes:
@@ -62,7 +62,7 @@ class Loss:
 
 @dataclass
 class Tiling:
-    """The result of :func:`tile`.
+    """The result of :func:`tile_lane`.
 
     Attributes:
         losses: One entry per analysed frame. For a frame outside the windows, it holds the rejection reason, or None if
@@ -70,11 +70,11 @@ class Tiling:
         windows: The accepted windows, in chronological order.
     """
 
-    losses: list[Loss | None]
+    losses: list[FrameRejection | None]
     windows: list[Candidate] = field(default_factory=list)
 
 
-def tile(judge: Judge, brief: bool = False) -> Tiling:
+def tile_lane(judge: WindowJudge, brief: bool = False) -> Tiling:
     """Fill each shot with as many valid windows as possible.
 
     The search is greedy: it accepts the earliest window that passes, and continues after it. Full-length windows are
@@ -84,7 +84,7 @@ def tile(judge: Judge, brief: bool = False) -> Tiling:
     Args:
         judge: Holds the tracked face and the configuration, and evaluates the rules.
         brief: Skip the details of rejections. This is faster and gives the same windows and failed rules, but a
-            :class:`Loss` may lack its window and statistics.
+            :class:`FrameRejection` may lack its window and statistics.
     """
     clip = judge.clip
     config = judge.config
@@ -93,8 +93,8 @@ def tile(judge: Judge, brief: bool = False) -> Tiling:
     min_frames = config.window.min_frames
 
     # Frames outside every shot keep these initial reasons. `clip.clear` is False near a second person.
-    face_lost = Loss(*too_short("face_lost", "track_run_s", 0, fps, min_frames))
-    second_face = Loss(*too_short("second_face_in_shot", "single_run_s", 0, fps, min_frames))
+    face_lost = FrameRejection(*reject_too_short("face_lost", "track_run_s", 0, fps, min_frames))
+    second_face = FrameRejection(*reject_too_short("second_face_in_shot", "single_run_s", 0, fps, min_frames))
     tiling = Tiling([face_lost if is_clear else second_face for is_clear in clip.clear])
 
     for shot in clip.shots(config.character.max_gap):
@@ -103,7 +103,7 @@ def tile(judge: Judge, brief: bool = False) -> Tiling:
         if stop - start < min_frames or durations == {}:
             bounded_by_cut = any(frame < len(face_found) and clip.track.starts[frame] for frame in shot)
             cause = ("shot_too_short", "shot_run_s") if bounded_by_cut else ("face_lost", "track_run_s")
-            loss = Loss(*too_short(*cause, stop - start, fps, min_frames))
+            loss = FrameRejection(*reject_too_short(*cause, stop - start, fps, min_frames))
             tiling.losses[start:stop] = [
                 loss if stop - start < min_frames else _make_short_export_loss(judge, shot, *cause)
             ] * (stop - start)
@@ -124,7 +124,7 @@ def tile(judge: Judge, brief: bool = False) -> Tiling:
     return tiling
 
 
-def _get_clip_durations(judge: Judge, shot: Span) -> _ClipDurations:
+def _get_clip_durations(judge: WindowJudge, shot: Span) -> _ClipDurations:
     """Return the window lengths that fit into ``shot``, each with the duration of its export clip.
 
     Window lengths include a safety margin, so a shot can be too short for a window and still hold its clip. In that case
@@ -132,20 +132,24 @@ def _get_clip_durations(judge: Judge, shot: Span) -> _ClipDurations:
     """
     config = judge.config
     shot_length = shot[1] - shot[0]
-    durations = {length: seconds for length, seconds in windows_of(config).items() if length <= shot_length}
-    shot_clip_s = clip_s(shot_length, judge.clip.sampling._span_s(*shot, judge.statistics["source_fps"]), config)
+    durations = {
+        length: seconds for length, seconds in map_window_frames_to_seconds(config).items() if length <= shot_length
+    }
+    shot_clip_s = compute_export_duration_s(
+        shot_length, judge.clip.sampling._span_s(*shot, judge.statistics["source_fps"]), config
+    )
     return durations | {shot_length: shot_clip_s} if shot_clip_s > max(durations.values(), default=0.0) else durations
 
 
-def _make_short_export_loss(judge: Judge, shot: Span, rule: str, statistic: str) -> Loss:
+def _make_short_export_loss(judge: WindowJudge, shot: Span, rule: str, statistic: str) -> FrameRejection:
     """Create the loss for a shot that has enough frames for a window, but is shorter than the shortest export clip."""
     export = judge.config.export
     span_s = judge.clip.sampling._span_s(*shot, judge.statistics["source_fps"])
-    return Loss(Rejected(rule, span_s, (export.frames[0] - 1) / export.fps), {statistic: span_s})
+    return FrameRejection(Rejected(rule, span_s, (export.frames[0] - 1) / export.fps), {statistic: span_s})
 
 
 def _fill_span(
-    judge: Judge,
+    judge: WindowJudge,
     shot: Span,
     span: Span,
     min_length: int,
@@ -161,7 +165,7 @@ def _fill_span(
         span: The frames to fill.
         min_length: The minimum window length, in frames.
         tiling: Its ``losses`` are updated in place. The caller adds the windows.
-        brief: See :func:`tile`.
+        brief: See :func:`tile_lane`.
         durations: If given, only these window lengths are allowed.
     """
     start, stop = span
@@ -185,11 +189,13 @@ def _fill_span(
             window_stop = result.stop
             result = _run_measures(judge, result)
             step = _MEASURED_STEP
-            if isinstance(result, Loss) and (shorter := _shorten_window(judge, shot, (start, window_stop), lengths)):
+            if isinstance(result, FrameRejection) and (
+                shorter := _shorten_window(judge, shot, (start, window_stop), lengths)
+            ):
                 tiling.losses[shorter.stop : window_stop] = [result] * (window_stop - shorter.stop)
                 result = shorter
 
-        if isinstance(result, Loss):
+        if isinstance(result, FrameRejection):
             tiling.losses[start : start + min_length] = [result] * min_length
             if result.rule.rule == _OCCLUSION_RULE:
                 step = min(step, max(_STEP, round(result.rule.value * judge.clip.sampling.fps)))
@@ -218,7 +224,9 @@ def _fill_span(
         follows_fault = False
 
 
-def _find_longest_window(judge: Judge, shot: Span, span: Span, min_length: int, brief: bool) -> Candidate | Loss:
+def _find_longest_window(
+    judge: WindowJudge, shot: Span, span: Span, min_length: int, brief: bool
+) -> Candidate | FrameRejection:
     """Return the longest window at the start of ``span`` that passes the cheap rules.
 
     If the window of ``min_length`` frames fails, its loss is returned and no longer window is tried.
@@ -226,12 +234,14 @@ def _find_longest_window(judge: Judge, shot: Span, span: Span, min_length: int, 
     start, stop = span
     shortest = _check_cheap_rules(judge, shot, (start, start + min_length), brief)
     stops = range(min(stop, start + judge.config.window.frames), start + min_length, -_STEP)
-    return shortest if isinstance(shortest, Loss) else _find_first_passing(judge, shot, start, stops) or shortest
+    return (
+        shortest if isinstance(shortest, FrameRejection) else _find_first_passing(judge, shot, start, stops) or shortest
+    )
 
 
 def _find_export_window(
-    judge: Judge, shot: Span, span: Span, durations: _ClipDurations, brief: bool
-) -> Candidate | Loss:
+    judge: WindowJudge, shot: Span, span: Span, durations: _ClipDurations, brief: bool
+) -> Candidate | FrameRejection:
     """Return the best window at the start of ``span`` that has an export length and passes the cheap rules.
 
     This is normally the longest one, but a shorter window wins if it leaves room for a second clip and the two cover
@@ -244,7 +254,7 @@ def _find_export_window(
     window = _find_first_passing(judge, shot, start, longer_stops[:1])
     if window is None:
         shortest = _check_cheap_rules(judge, shot, (start, shortest_stop), brief)
-        if isinstance(shortest, Loss):
+        if isinstance(shortest, FrameRejection):
             return shortest
         window = _find_first_passing(judge, shot, start, longer_stops[1:]) or shortest
     if len(durations) == 1:
@@ -281,13 +291,13 @@ def _choose_split(durations: _ClipDurations, num_frames: int, single_length: int
     return first_length if total_s > durations[single_length] + _MIN_SPLIT_GAIN_S else None
 
 
-def _find_first_passing(judge: Judge, shot: Span, start: int, stops: Iterable[int]) -> Candidate | None:
+def _find_first_passing(judge: WindowJudge, shot: Span, start: int, stops: Iterable[int]) -> Candidate | None:
     """Try the window ``(start, stop)`` for each of ``stops``, and return the first that passes the cheap rules."""
     results = (_check_cheap_rules(judge, shot, (start, stop), brief=True) for stop in stops)
     return next((result for result in results if isinstance(result, Candidate)), None)
 
 
-def _shorten_window(judge: Judge, shot: Span, rejected_span: Span, lengths: Iterable[int]) -> Candidate | None:
+def _shorten_window(judge: WindowJudge, shot: Span, rejected_span: Span, lengths: Iterable[int]) -> Candidate | None:
     """Return the longest prefix of a rejected window that passes all rules and has one of ``lengths``, or None.
 
     Every attempt runs the measures, so this is a binary search. It starts with the shortest length, and gives up at once
@@ -308,14 +318,14 @@ def _shorten_window(judge: Judge, shot: Span, rejected_span: Span, lengths: Iter
     return best
 
 
-def _run_measures(judge: Judge, window: Candidate) -> Candidate | Loss:
+def _run_measures(judge: WindowJudge, window: Candidate) -> Candidate | FrameRejection:
     """Run the measures on ``window``. Return it with their statistics added, or the loss if a rule fails."""
     window = judge.measure_and_reframe(window)
     failed_rule = judge.find_failed_rule(window)
     return window if failed_rule is None else _make_window_loss(judge, failed_rule, window)
 
 
-def _check_cheap_rules(judge: Judge, shot: Span, span: Span, brief: bool) -> Candidate | Loss:
+def _check_cheap_rules(judge: WindowJudge, shot: Span, span: Span, brief: bool) -> Candidate | FrameRejection:
     """Build the window for ``span``, and return it if it passes the cheap rules. Otherwise return the loss.
 
     With ``brief``, the loss may hold only the failed rule.
@@ -324,27 +334,29 @@ def _check_cheap_rules(judge: Judge, shot: Span, span: Span, brief: bool) -> Can
     config = judge.config
     # The face must be found in enough frames, and no second person may be in view.
     if not followed(clip.track.record.found[slice(*span)], config.character):
-        return Loss(Rejected("no_window", 0.0, 1.0), {"windows": 0.0})
-    if not _alone(clip, span, config):
-        return Loss(*too_short("second_face_in_shot", "single_run_s", 0, clip.sampling.fps, config.window.min_frames))
+        return FrameRejection(Rejected("no_window", 0.0, 1.0), {"windows": 0.0})
+    if not _is_alone_in_window(clip, span, config):
+        return FrameRejection(
+            *reject_too_short("second_face_in_shot", "single_run_s", 0, clip.sampling.fps, config.window.min_frames)
+        )
 
     # A trial computes statistics lazily, so a brief check can stop at the first rule that fails.
-    trial = Trial(clip, shot, span, config)
+    trial = WindowTrial(clip, shot, span, config)
     if brief and (failed_rule := trial.find_failed_rule(judge.statistics)):
-        return Loss(failed_rule, {})
-    window = _candidate(clip, trial, config)
+        return FrameRejection(failed_rule, {})
+    window = _build_candidate(clip, trial, config)
     failed_rule = judge.find_failed_rule(window)
     return window if failed_rule is None else _make_window_loss(judge, failed_rule, window)
 
 
-def _make_window_loss(judge: Judge, rule: Rejected, window: Candidate) -> Loss:
+def _make_window_loss(judge: WindowJudge, rule: Rejected, window: Candidate) -> FrameRejection:
     """Create the loss for a window that failed ``rule``."""
     # Hundreds of windows may fail. To save memory, they share the track's landmarks instead of keeping their own copies.
     shared_landmarks = judge.clip.track.record.frames(slice(window.start, window.stop))
-    return Loss(rule, window.statistics, replace(window, record=shared_landmarks))
+    return FrameRejection(rule, window.statistics, replace(window, record=shared_landmarks))
 
 
-def _shift_to_pause(judge: Judge, shot: Span, window: Candidate, max_shift: int) -> Candidate:
+def _shift_to_pause(judge: WindowJudge, shot: Span, window: Candidate, max_shift: int) -> Candidate:
     """Delay ``window`` by up to ``max_shift`` frames, so that its export clip cuts through as few words as possible.
 
     The window is returned unchanged if the word timings are unknown, or if the delayed window fails a rule.
@@ -354,7 +366,7 @@ def _shift_to_pause(judge: Judge, shot: Span, window: Candidate, max_shift: int)
     if not (judge.config.export.seconds and max_shift) or (word_times := judge.get_word_spans(window)) is None:
         return window
     start_times_s = sampling.times_s[window.start : window.start + max_shift + 1]
-    shift = int(words_cut(start_times_s, judge.export_duration_s(window), word_times).argmin())
+    shift = int(count_cut_words(start_times_s, judge.export_duration_s(window), word_times).argmin())
     shifted = (
         _check_cheap_rules(judge, shot, (window.start + shift, window.stop + shift), brief=True) if shift else None
     )
@@ -362,7 +374,7 @@ def _shift_to_pause(judge: Judge, shot: Span, window: Candidate, max_shift: int)
 
 
 def _shift_past_fault(
-    judge: Judge, shot: Span, window: Candidate, stop: int, durations: _ClipDurations | None
+    judge: WindowJudge, shot: Span, window: Candidate, stop: int, durations: _ClipDurations | None
 ) -> Candidate:
     """Delay a window that directly follows rejected frames, using frames before ``stop`` that no other window needs.
 
@@ -402,7 +414,7 @@ def _shift_past_fault(
 
     # Discard shifts that would cut through more words than the window does now.
     if shifts and judge.config.export.seconds and (word_times := judge.get_word_spans(window)) is not None:
-        num_words_cut = words_cut(
+        num_words_cut = count_cut_words(
             judge.clip.sampling.times_s[window.start :][: shifts[0] + 1], judge.export_duration_s(window), word_times
         )
         shifts = [shift for shift in shifts if num_words_cut[shift] <= num_words_cut[0]]

@@ -9,9 +9,9 @@ import numpy as np
 
 from faceloom.curation._analyse.followed import FollowedClip
 from faceloom.curation._analyse.per_frame import Span
-from faceloom.curation._quality.exposure import JUMP_FRAMES
+from faceloom.curation._quality.exposure import COLOUR_JUMP_FRAMES
 from faceloom.curation._select.framing import frame_window
-from faceloom.curation._shots.repeats import picture_rate, repeated_share
+from faceloom.curation._shots.repeats import estimate_unique_fps, repeated_frame_fraction
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop._crop import CropWindow
 from faceloom.curation.measure.occlusion import occluded
@@ -41,11 +41,11 @@ _GROUPS = {
     "occluded_share": "_occlusion",
     **dict.fromkeys(("upscale", "pad_share", "overlay_share", "passer_share", "headroom", "off_centre"), "_framing"),
 }
-"""For each statistic that a window may have, the property of :class:`Trial` that computes it."""
+"""For each statistic that a window may have, the property of :class:`WindowTrial` that computes it."""
 _RATE_AROUND_S = 3.0
 
 
-class Trial:
+class WindowTrial:
     """A ``window`` in a ``shot`` of ``clip`` that is being judged.
 
     ``crop`` is its crop, which a reviewer may give, and ``around`` has what that was to leave out.
@@ -123,7 +123,7 @@ class Trial:
         return {
             "clipped_share": percentile(clipped[part], 75),
             "contrast": median(contrast[part]),
-            "colour_jump": float(jumps[part.start : max(part.stop - JUMP_FRAMES, 0)].max(initial=0)),
+            "colour_jump": float(jumps[part.start : max(part.stop - COLOUR_JUMP_FRAMES, 0)].max(initial=0)),
         }
 
     @cached_property
@@ -136,13 +136,13 @@ class Trial:
         # The rate is the source's. Judged alone, one of many calm windows would pass by chance.
         first_s = max(times_s[self._shot[0]], times_s[self.window[0]] - _RATE_AROUND_S)
         last_s = min(times_s[self._shot[1] - 1], times_s[self.window[1] - 1] + _RATE_AROUND_S)
-        return picture_rate(changes, head, (first_s, last_s))
+        return estimate_unique_fps(changes, head, (first_s, last_s))
 
     @property
     def _repeats(self) -> dict[str, float]:
         if self._clip.changes is None or (fps := self._config.quality.repeat_fps) is None:
             return {}
-        return {"repeated_share": repeated_share(self.effective_fps, fps)}
+        return {"repeated_share": repeated_frame_fraction(self.effective_fps, fps)}
 
     @cached_property
     def _identity(self) -> dict[str, float]:
@@ -187,7 +187,7 @@ class Trial:
 class _OnDemand(Mapping[str, float]):
     """The statistics of ``trial``, and those ``of_clip`` where it has none of its own."""
 
-    def __init__(self, trial: Trial, of_clip: Mapping[str, float]) -> None:
+    def __init__(self, trial: WindowTrial, of_clip: Mapping[str, float]) -> None:
         self._trial = trial
         self._of_clip = of_clip
 

@@ -3,18 +3,20 @@
 from collections.abc import Callable
 
 from faceloom.curation._select.candidates import Candidate, FollowedClip
-from faceloom.curation.footage._soundtrack.hearing import Hearing
+from faceloom.curation.footage._soundtrack.hearing import VoiceSource
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.measure.view import Shot, SourceWindow
 
-Hear = Callable[[Probe, float, float], Hearing]
+VoiceSourceResolver = Callable[[Probe, float, float], VoiceSource]
 """Says how to hear a shot, from its file, its start and its length in seconds."""
 
 
-class Shots:
+class ShotViews:
     """The shots of ``clip``, which is of the file ``probed``."""
 
-    def __init__(self, clip: FollowedClip, probed: Probe, max_gap: int, hear: Hear | None = None) -> None:
+    def __init__(
+        self, clip: FollowedClip, probed: Probe, max_gap: int, hear: VoiceSourceResolver | None = None
+    ) -> None:
         self._clip = clip
         self._probed = probed
         self._hear = hear
@@ -30,7 +32,7 @@ class Shots:
             times_s = clip.sampling.times_s[part]
             record = clip.track.record.frames(part)
             span = float(times_s[0]), float(times_s[-1] - times_s[0]) + 1 / clip.sampling.fps
-            hearing = Hearing() if self._hear is None else self._hear(self._probed, *span)
+            hearing = VoiceSource() if self._hear is None else self._hear(self._probed, *span)
             panel = clip.census._panel if clip.census else None  # programs that only measure audio give none
             self._made[first] = Shot(
                 self._probed,

@@ -12,7 +12,7 @@ from faceloom.curation.character._character import CharacterConfig
 from faceloom.shards.schema import FRAMES
 
 _MOST_FRAMES = 256
-_MAX_SHARED = 0.5
+_MAX_OVERLAP_FRACTION = 0.5
 """Largest share of a sample's frames that another sample of the same clip may also have."""
 
 
@@ -82,7 +82,10 @@ def top_windows(windows: Sequence[tuple[int, int]], scores: Sequence[float], mos
     for position in sorted(range(len(windows)), key=lambda i: -scores[i]):
         if len(taken) == most:
             break
-        if all(_shared(windows[position], windows[other]) <= _MAX_SHARED * FRAMES for other in taken):
+        if all(
+            _count_overlapping_frames(windows[position], windows[other]) <= _MAX_OVERLAP_FRACTION * FRAMES
+            for other in taken
+        ):
             taken.append(position)
     return taken
 
@@ -92,7 +95,7 @@ def pad_to_window(indices: np.ndarray) -> np.ndarray:
     return np.concatenate([indices, np.repeat(indices[-1:], FRAMES - len(indices), axis=0)])
 
 
-def _shared(a: tuple[int, int], b: tuple[int, int]) -> int:
+def _count_overlapping_frames(a: tuple[int, int], b: tuple[int, int]) -> int:
     return max(0, min(a[1], b[1]) - max(a[0], b[0]))
 
 

@@ -10,9 +10,9 @@ import numpy as np
 from pydantic import Field
 
 from faceloom.config import Section
-from faceloom.curation._frames.changes import Changes, levels
+from faceloom.curation._frames.changes import FrameChanges, to_grey_levels
 from faceloom.curation._frames.spans import runs_of
-from faceloom.curation._shots.repeats import Pace
+from faceloom.curation._shots.repeats import FrameRepeats
 from faceloom.landmarks.landmarker import Box, Region
 
 
@@ -36,7 +36,7 @@ class EditConfig(Section):
     first turn. With ``copies.keep=best``, a sample that repeats others of its source is a copy."""
 
 
-_HEAD, _BODY = np.array([[-0.25, -0.4, 0.25, 0.2], [-1.0, -0.4, 1.0, 1.3]])
+_HEAD, _BODY_MARGINS = np.array([[-0.25, -0.4, 0.25, 0.2], [-1.0, -0.4, 1.0, 1.3]])
 """How far they reach beyond the face's box, in its widths and heights."""
 _BODY_OVER_HEAD = 1.5  # if the head stays, what changes in front of the body is a caption
 _NEAR_S, _LEAST_NEAR = 0.2, 6
@@ -51,7 +51,12 @@ _BLOCK = 1024  # frames at a time, because an hour of them is large as float32
 
 
 def find_edits(
-    changes: Changes, times_s: np.ndarray, faces: np.ndarray, picture: Region, config: EditConfig, _paced: bool = False
+    changes: FrameChanges,
+    times_s: np.ndarray,
+    faces: np.ndarray,
+    picture: Region,
+    config: EditConfig,
+    _paced: bool = False,
 ) -> np.ndarray:
     """Which analysed frames at ``times_s[T]`` follow a jump cut, or a frame of a flash or transition; bool ``[T]``.
 
@@ -60,22 +65,24 @@ def find_edits(
     """
     changes = changes.between(times_s[0], times_s[-1])
     faces = faces[times_s.searchsorted(changes.times_s)]
-    pace = Pace.measure(changes, picture) if _paced else Pace.assume_new(changes)
-    found = (_bursts(changes, picture, config, pace) & pace.is_new) | _wipes(changes, faces, config)
-    return _mark_following(changes.times_s[found | (jump_scores(changes, faces) >= config.min_jump)], times_s)
+    pace = FrameRepeats.measure(changes, picture) if _paced else FrameRepeats.assume_new(changes)
+    found = (_detect_bursts(changes, picture, config, pace) & pace.is_new) | _detect_wipes(changes, faces, config)
+    return _mark_frames_after_edits(
+        changes.times_s[found | (compute_jump_scores(changes, faces) >= config.min_jump)], times_s
+    )
 
 
-def jump_scores(changes: Changes, faces: np.ndarray, span_s: float = 0.0) -> np.ndarray:
+def compute_jump_scores(changes: FrameChanges, faces: np.ndarray, span_s: float = 0.0) -> np.ndarray:
     """For each frame, the measure that ``edits.min_jump`` limits; 0 where ``faces[N, 4]`` is NaN.
 
     Each cell is compared with itself, so a hand that waves does not hide a jump of the head, and a blink is only a few cells.
     With ``span_s``, the cells may jump at any time within that, one after the other.
     """
-    heads, bodies = (faces + np.tile(faces[:, 2:] - faces[:, :2], 2) * reach for reach in (_HEAD, _BODY))
+    heads, bodies = (faces + np.tile(faces[:, 2:] - faces[:, :2], 2) * reach for reach in (_HEAD, _BODY_MARGINS))
     scores = np.zeros(len(faces))
-    near = _near(changes)
+    near = _count_neighbour_frames(changes)
     span = np.ones((round(span_s * changes.fps) | 1, 1), np.uint8)
-    for part, sudden in excess(changes):
+    for part, sudden in iter_excess_surprise(changes):
         found = np.asarray(cv2.dilate(sudden.reshape(len(sudden), -1), span)).reshape(sudden.shape)
         for at in part.start + np.flatnonzero(np.isfinite(faces[part, 0])):
             head, body = (
@@ -91,9 +98,9 @@ def jump_scores(changes: Changes, faces: np.ndarray, span_s: float = 0.0) -> np.
     return scores
 
 
-def excess(changes: Changes) -> Iterator[tuple[slice, np.ndarray]]:
+def iter_excess_surprise(changes: FrameChanges) -> Iterator[tuple[slice, np.ndarray]]:
     """The logarithm of each cell's surprise over the largest just before and after, or 0: some frames, and ``[n, R, C]``."""
-    near = _near(changes)
+    near = _count_neighbour_frames(changes)
     others = np.ones((2 * near + 1, 1), np.uint8)
     others[near] = 0
     for start in range(0, len(changes.times_s), _BLOCK):
@@ -101,49 +108,53 @@ def excess(changes: Changes) -> Iterator[tuple[slice, np.ndarray]]:
         surprise = changes.surprise[first : start + _BLOCK + near]
         around = np.asarray(cv2.dilate(surprise.reshape(len(surprise), -1), others)).reshape(surprise.shape)
         everywhere = np.minimum(
-            _REFRESH * levels(np.quantile(surprise, 0.25, axis=(1, 2), keepdims=True)), _MOST_REFRESH
+            _REFRESH * to_grey_levels(np.quantile(surprise, 0.25, axis=(1, 2), keepdims=True)), _MOST_REFRESH
         )
-        found = np.log(np.maximum((levels(surprise) + _NOISE) / (np.maximum(levels(around), everywhere) + _NOISE), 1))
+        found = np.log(
+            np.maximum(
+                (to_grey_levels(surprise) + _NOISE) / (np.maximum(to_grey_levels(around), everywhere) + _NOISE), 1
+            )
+        )
         yield slice(start, start + _BLOCK), found[start - first :][:_BLOCK]
 
 
-def wide_change(changes: Changes, picture: Region, _pace: Pace | None = None) -> np.ndarray:
+def measure_global_change(changes: FrameChanges, picture: Region, _pace: FrameRepeats | None = None) -> np.ndarray:
     """The change that two thirds of the ``picture`` reach, in grey levels per frame at 30 fps; ``[N]``.
 
     With a ``_pace``, only new pictures count for the rate, and a repeat has the change that brought its picture.
     """
     x, y, width, height = picture
     rows, columns = changes.box_to_cells(Box(x, y, x + width, y + height))
-    wide = levels(np.quantile(changes.change[:, rows, columns], 1 / 3, axis=(1, 2)))
-    pace = _pace or Pace.assume_new(changes)
+    wide = to_grey_levels(np.quantile(changes.change[:, rows, columns], 1 / 3, axis=(1, 2)))
+    pace = _pace or FrameRepeats.assume_new(changes)
     return np.asarray(wide[pace.first] * np.maximum(1.0, changes.fps * pace.new_share / 30).astype(wide.dtype))
 
 
-def _near(changes: Changes) -> int:
+def _count_neighbour_frames(changes: FrameChanges) -> int:
     return max(_LEAST_NEAR, round(_NEAR_S * changes.fps))
 
 
-def _mark_following(edits_s: np.ndarray, times_s: np.ndarray) -> np.ndarray:
+def _mark_frames_after_edits(edits_s: np.ndarray, times_s: np.ndarray) -> np.ndarray:
     found = np.zeros(len(times_s), bool)
     found[times_s.searchsorted(edits_s)] = True
     found[0] = False
     return found
 
 
-def _wipes(changes: Changes, faces: np.ndarray, config: EditConfig) -> np.ndarray:
+def _detect_wipes(changes: FrameChanges, faces: np.ndarray, config: EditConfig) -> np.ndarray:
     """The frames in which head and body jump piece by piece; ``[N]``."""
-    wiped = jump_scores(changes, faces, _WIPE_S)
+    wiped = compute_jump_scores(changes, faces, _WIPE_S)
     found = np.asarray(wiped >= _WIPE * config.min_jump)
     if found.any():
-        scores = jump_scores(changes, np.where(found[:, None], faces, np.nan))
+        scores = compute_jump_scores(changes, np.where(found[:, None], faces, np.nan))
         for start, stop in runs_of(found):
             found[start:stop] = scores[start:stop].max() < 0.5 * wiped[start:stop].max()  # else it is one jump
     return found
 
 
-def _bursts(changes: Changes, picture: Region, config: EditConfig, pace: Pace) -> np.ndarray:
+def _detect_bursts(changes: FrameChanges, picture: Region, config: EditConfig, pace: FrameRepeats) -> np.ndarray:
     """The frames in which most of the ``picture`` changes far more than usual, with those that lead in and out; ``[N]``."""
-    middle = wide_change(changes, picture, pace)
+    middle = measure_global_change(changes, picture, pace)
     fps = changes.fps or 30.0
     reach = round(_USUAL_S * fps)
     found = np.zeros(len(middle), bool)

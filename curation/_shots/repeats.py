@@ -11,7 +11,7 @@ import cv2
 import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
-from faceloom.curation._frames.changes import Changes, levels
+from faceloom.curation._frames.changes import FrameChanges, to_grey_levels
 from faceloom.curation._frames.spans import runs_of
 from faceloom.landmarks.landmarker import Box, Region
 
@@ -36,7 +36,7 @@ _SLOWEST_FPS, _AROUND_S, _LEAST_SHARE = 10, 2.0, 0.12
 
 
 @dataclass(frozen=True)
-class Pace:
+class FrameRepeats:
     """Which of N frames only repeat a picture, because the frame rate was raised.
 
     ``first[N]`` is the frame that brought each frame's picture. ``new_share[N]`` is the share of new pictures around it.
@@ -46,19 +46,19 @@ class Pace:
     new_share: np.ndarray
 
     @classmethod
-    def assume_new(cls, changes: Changes) -> "Pace":
+    def assume_new(cls, changes: FrameChanges) -> "FrameRepeats":
         """Take every frame for a new picture."""
         return cls(np.arange(len(changes.times_s)), np.ones(len(changes.times_s)))
 
     @classmethod
-    def measure(cls, changes: Changes, picture: Region) -> "Pace":
+    def measure(cls, changes: FrameChanges, picture: Region) -> "FrameRepeats":
         """Find the repeats of the ``picture`` (source px). A few do not count: a flash or a blink holds still, too."""
         x, y, width, height = picture
         cells = changes.change[:, *changes.box_to_cells(Box(x, y, x + width, y + height))].reshape(
             len(changes.times_s), -1
         )
         count = min(cells.shape[1], max(_LEAST_CELLS, round(_LIVELIEST * cells.shape[1])))
-        motion = levels(np.sort(cells, kind="stable")[:, -count:]).mean(axis=1)
+        motion = to_grey_levels(np.sort(cells, kind="stable")[:, -count:]).mean(axis=1)
         held, moving = _find_held(motion, max(1, round(changes.fps / _SLOWEST_FPS) - 1))
         kinds = np.column_stack([moving, moving & held, moving & held & ~np.roll(held, 1)]).astype(np.float32)
         around = 1, 2 * round(_AROUND_S * changes.fps) + 1
@@ -73,12 +73,14 @@ class Pace:
         return np.asarray(self.first == np.arange(len(self.first)))
 
 
-def repeated_share(pictures_per_s: float, fps: float) -> float:
+def repeated_frame_fraction(pictures_per_s: float, fps: float) -> float:
     """The share of frames that repeat the previous one, if a source with so many pictures is shown at ``fps``."""
     return max(0.0, 1 - pictures_per_s / fps)
 
 
-def picture_rate(changes: Changes, part: Box | None = None, span_s: tuple[float, float] = (-inf, inf)) -> float:
+def estimate_unique_fps(
+    changes: FrameChanges, part: Box | None = None, span_s: tuple[float, float] = (-inf, inf)
+) -> float:
     """How many of the frames of ``changes`` are new pictures, per second; infinite for a single frame.
 
     Only the frames in ``span_s``, with both ends, and only a ``part`` of the picture (source px) are looked at, if these are
@@ -94,7 +96,7 @@ def picture_rate(changes: Changes, part: Box | None = None, span_s: tuple[float,
     return frames_per_s * (1 - _held_share(_motion(cells), max(1, round(_LONGEST_S * frames_per_s))))
 
 
-def measure_holds(changes: Changes, times_s: np.ndarray, faces: np.ndarray) -> np.ndarray:
+def measure_freezes_s(changes: FrameChanges, times_s: np.ndarray, faces: np.ndarray) -> np.ndarray:
     """For how many seconds the face freezes around each of ``times_s[T]``; 0 if it does not.
 
     ``faces[T, 4]`` are its boxes in source px, or NaN. Somebody who keeps still comes to rest slowly, and is not frozen.
@@ -102,7 +104,7 @@ def measure_holds(changes: Changes, times_s: np.ndarray, faces: np.ndarray) -> n
     changes = changes.between(times_s[0], times_s[-1])
     cells = [changes.box_to_cells(Box(*face)) if face[0] < inf else np.s_[:, :] for face in faces.tolist()]
     nearest = zip(changes.change, times_s.searchsorted(changes.times_s), strict=True)
-    motion = levels(np.array([change[cells[at]].max() for change, at in nearest]))
+    motion = to_grey_levels(np.array([change[cells[at]].max() for change, at in nearest]))
     runs = runs_of(motion <= _LEAST_MOTION)
     # A key frame changes even a frozen picture.
     runs += [(start, stop) for (start, key), (after, stop) in pairwise(runs) if after == key + 1]
@@ -122,7 +124,7 @@ def _motion(cells: np.ndarray) -> np.ndarray:
     total = cells.sum(axis=0)
     count = max(_LEAST_CELLS, round(_LIVELIEST * total.size))
     rows, columns = np.unravel_index(np.argsort(total, axis=None, kind="stable")[-count:], total.shape)
-    return np.asarray(levels(cells[:, rows, columns]).mean(axis=1))
+    return np.asarray(to_grey_levels(cells[:, rows, columns]).mean(axis=1))
 
 
 def _held_share(motion: np.ndarray, longest: int) -> float:

@@ -5,12 +5,12 @@ from dataclasses import dataclass
 import cv2
 import numpy as np
 
-from faceloom.curation._frames.changes import ChangeFinder, Changes, levels
-from faceloom.curation._shots.edits import _near, excess, wide_change
+from faceloom.curation._frames.changes import ChangeFinder, FrameChanges, to_grey_levels
+from faceloom.curation._shots.edits import _count_neighbour_frames, iter_excess_surprise, measure_global_change
 
 FLOW = slice(0, 2)
-CHANGE, REST, DETAIL, LIGHT = range(2, 6)
-MAPS = 6
+CHANGE_CHANNEL, RESIDUAL_CHANNEL, DETAIL_CHANNEL, LIGHT_CHANNEL = range(2, 6)
+NUM_MAP_CHANNELS = 6
 
 _PATCH, _LEAST_EXCESS = (5, 5), 0.38
 """A step is suspect if so many cells have this mean excess."""
@@ -23,8 +23,8 @@ _LEAST_PX = 32  # for the optical flow
 
 
 @dataclass(frozen=True)
-class Steps:
-    """The steps that lead to the source frames at ``times_s[K]``, in the R × C cells of :class:`Changes`.
+class FrameStepMaps:
+    """The steps that lead to the source frames at ``times_s[K]``, in the R × C cells of :class:`FrameChanges`.
 
     ``maps[K, 6, R, C]`` (float16) has the optical ``FLOW`` back to the frame before, as x and y in cells. The others are in
     grey levels: the ``CHANGE`` apart from the light, the ``REST`` of it that the flow does not explain, the ``DETAIL``
@@ -44,8 +44,8 @@ class Steps:
         return self.maps[part].astype(np.float32)
 
 
-class StepFinder:
-    """Finds the :class:`Steps` of the frames that ``watcher`` gets. It holds only the last few seconds of them."""
+class FrameStepFinder:
+    """Finds the :class:`FrameStepMaps` of the frames that ``watcher`` gets. It holds only the last few seconds of them."""
 
     def __init__(self, watcher: ChangeFinder) -> None:
         self._watcher = watcher
@@ -65,21 +65,21 @@ class StepFinder:
             del self._greys[:_BLOCK], self._keys[:_BLOCK]
             self._searched = _MARGIN
 
-    def steps(self) -> Steps:
+    def steps(self) -> FrameStepMaps:
         """The steps of all frames that were added, of which there must be one. Ends the search."""
         self._search(len(self._greys))
         times_s = np.array(sorted(self._maps))
         grid = self._watcher.changes(last=1).change.shape[1:]
-        maps = np.array([self._maps[time_s] for time_s in times_s], np.float16).reshape(-1, MAPS, *grid)
+        maps = np.array([self._maps[time_s] for time_s in times_s], np.float16).reshape(-1, NUM_MAP_CHANNELS, *grid)
         suspects = times_s.searchsorted(np.reshape(self._suspects_s, (-1, 3)))
-        return Steps(times_s, maps, suspects, np.isin(times_s, self._keys_s))
+        return FrameStepMaps(times_s, maps, suspects, np.isin(times_s, self._keys_s))
 
     def _search(self, stop: int) -> None:
         changes = self._watcher.changes(last=len(self._greys))
-        sudden = np.concatenate([found for _, found in excess(changes)])
-        wide = wide_change(changes, (0, 0, *changes.size))
-        near = _near(changes)
-        stir = np.maximum(wide / _LEAST_WIDE, levels(changes.change.mean(axis=(1, 2))) / _LEAST_MEAN)
+        sudden = np.concatenate([found for _, found in iter_excess_surprise(changes)])
+        wide = measure_global_change(changes, (0, 0, *changes.size))
+        near = _count_neighbour_frames(changes)
+        stir = np.maximum(wide / _LEAST_WIDE, to_grey_levels(changes.change.mean(axis=(1, 2))) / _LEAST_MEAN)
         for at in range(max(1, self._searched), stop):
             if cv2.blur(sudden[at], _PATCH).max() >= _LEAST_EXCESS:
                 three = [at, *_find_liveliest(changes, at, sudden[at])]
@@ -88,7 +88,7 @@ class StepFinder:
             elif stir[at] >= 1 and stir[at] == stir[max(0, at - near) : at + near + 1].max():
                 self._measure(changes, [at])
 
-    def _measure(self, changes: Changes, frames: list[int]) -> None:
+    def _measure(self, changes: FrameChanges, frames: list[int]) -> None:
         _, rows, columns = changes.change.shape
         for at in frames:
             if (time_s := changes.times_s[at]) not in self._maps:
@@ -97,12 +97,15 @@ class StepFinder:
                     self._keys_s.append(time_s)
 
 
-def _find_liveliest(changes: Changes, at: int, weights: np.ndarray) -> list[int]:
+def _find_liveliest(changes: FrameChanges, at: int, weights: np.ndarray) -> list[int]:
     """The frames just before and after ``at`` that change most in cells with these ``weights[R, C]``."""
     before = range(max(1, at - _BESIDE), at)
     after = range(at + 1, min(at + 1 + _BESIDE, len(changes.times_s)))
     sides = before or after, after or before
-    return [max(side, key=lambda i: float((levels(changes.change[i]) * weights).sum()), default=at) for side in sides]
+    return [
+        max(side, key=lambda i: float((to_grey_levels(changes.change[i]) * weights).sum()), default=at)
+        for side in sides
+    ]
 
 
 def _measure_step(before: np.ndarray, now: np.ndarray, grid: tuple[int, int]) -> np.ndarray:

@@ -8,11 +8,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation._time.table import source_numbers
-from faceloom.shards._format.photos import without_photos
+from faceloom.shards._format.photos import drop_photo_stretches
 
 
 @dataclass(frozen=True)
-class Cost:
+class OutcomeTime:
     """The time with one ``outcome`` by one ``rule`` or error ("" if kept), and in how many clips and sources it lies."""
 
     outcome: str
@@ -20,7 +20,7 @@ class Cost:
     seconds: float
     person_seconds: float
     full_seconds: float
-    """See :func:`count_in_full`. Costs are ranked by it."""
+    """See :func:`count_full_seconds`. Costs are ranked by it."""
     clips: int
     sources: int
     longest: dict[str, Any]
@@ -28,10 +28,10 @@ class Cost:
 
 
 @dataclass(frozen=True)
-class Account:
+class TimeBreakdown:
     """Where the time of some ``sources`` went. Kept time is the first of the ``costs``, and then the largest."""
 
-    costs: tuple[Cost, ...]
+    costs: tuple[OutcomeTime, ...]
     sources: int
     unmeasured: int
     """Clips of unknown length, which add no time."""
@@ -73,7 +73,7 @@ class Account:
         }
 
 
-def count_in_full(stretches: pa.Table) -> pa.ChunkedArray:
+def count_full_seconds(stretches: pa.Table) -> pa.ChunkedArray:
     """The seconds of each stretch with each person counted, and time without anybody once.
 
     In SQL: ``greatest(seconds, person_seconds)``. With one person in view, these are its ``seconds``.
@@ -81,12 +81,12 @@ def count_in_full(stretches: pa.Table) -> pa.ChunkedArray:
     return pc.max_element_wise(stretches["seconds"], stretches["person_seconds"])
 
 
-def account_of(batches: Iterable[pa.Table]) -> Account:
+def compute_time_breakdown(batches: Iterable[pa.Table]) -> TimeBreakdown:
     """The account of these tables of stretches, each of which has whole sources."""
-    costs: dict[tuple[str, str], Cost] = {}
+    costs: dict[tuple[str, str], OutcomeTime] = {}
     sources = unmeasured = estimated = photos = 0
     for whole in batches:
-        if len(batch := without_photos(whole)) < len(whole):
+        if len(batch := drop_photo_stretches(whole)) < len(whole):
             photos += len(whole["clip_id"].unique()) - len(batch["clip_id"].unique())
         numbers = source_numbers(batch)
         lengths = pc.subtract(batch["t1_s"], batch["t0_s"])
@@ -95,7 +95,7 @@ def account_of(batches: Iterable[pa.Table]) -> Account:
         estimated += pc.sum(batch["estimated"]).as_py() or 0
         order = pc.array_sort_indices(lengths.combine_chunks(), order="descending")
         table = batch.select(["outcome", "seconds", "person_seconds", "clip_id"]).append_column(
-            "full", count_in_full(batch)
+            "full", count_full_seconds(batch)
         )
         table = table.append_column("rule", pc.fill_null(batch["rule"], "")).append_column("source", [numbers])
         table = table.take(order).append_column("row", order)
@@ -104,7 +104,7 @@ def account_of(batches: Iterable[pa.Table]) -> Account:
         for row in table.group_by(["outcome", "rule"], use_threads=False).aggregate(sums).to_pylist():
             key = (row["outcome"], row["rule"])
             (longest,) = batch.slice(row["row_first"], 1).to_pylist()
-            was = costs.get(key) or Cost(*key, 0.0, 0.0, 0.0, 0, 0, longest)
+            was = costs.get(key) or OutcomeTime(*key, 0.0, 0.0, 0.0, 0, 0, longest)
             costs[key] = replace(
                 was,
                 seconds=was.seconds + row["seconds_sum"],
@@ -115,4 +115,4 @@ def account_of(batches: Iterable[pa.Table]) -> Account:
                 longest=max(was.longest, longest, key=lambda each: each["t1_s"] - each["t0_s"]),
             )
     ordered = sorted(costs.values(), key=lambda c: (c.outcome != "kept", -c.full_seconds, -c.seconds, c.rule))
-    return Account(tuple(ordered), sources, unmeasured, estimated, photos)
+    return TimeBreakdown(tuple(ordered), sources, unmeasured, estimated, photos)

@@ -6,23 +6,23 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.shards._format.tracks import track_of
+from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards._side_tables.people import COLUMNS
-from faceloom.shards._side_tables.people_of_samples import has_people, lanes_with
+from faceloom.shards._side_tables.people_of_samples import has_people, read_matching_lanes
 
 _PLACE = ["dataset", "source_key", "lane", "face", "t0_s", "t1_s"]
 
 
-def with_persons(dataset: Path, stretches: pa.Table, ledger: pa.Table) -> pa.Table:
+def add_person_columns(dataset: Path, stretches: pa.Table, ledger: pa.Table) -> pa.Table:
     """The ``stretches`` of these rows of the ``ledger``, with ``person`` and ``person_name`` if ``dataset`` knows its people.
 
     Both are null where nobody is seen, or where the lane has no person.
     """
     if not has_people(dataset):
         return stretches
-    lanes = lanes_with(dataset, "source_key", pc.unique(stretches["source_key"]), [*_PLACE, "track", *COLUMNS])
+    lanes = read_matching_lanes(dataset, "source_key", pc.unique(stretches["source_key"]), [*_PLACE, "track", *COLUMNS])
     # A repack drops the faces of the stretches, but its samples still have their tracks.
-    track = track_of(ledger).take(pc.index_in(stretches["sample"], ledger["clip_id"].combine_chunks()))
+    track = get_track_ids(ledger).take(pc.index_in(stretches["sample"], ledger["clip_id"].combine_chunks()))
     by_track = pc.index_in(track, lanes["track"].combine_chunks(), skip_nulls=True)
     found = pc.coalesce(by_track, _find_lanes(stretches, lanes))
     for name in COLUMNS:

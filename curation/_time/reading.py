@@ -8,19 +8,21 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._time.sources import KEYS, Sources, SourceSurvey
-from faceloom.curation._time.table import COLUMNS, Spans, conformed, stretch_table
-from faceloom.shards._contents.clips import PART, ClipTable
+from faceloom.curation._time.sources import SOURCE_KEY_COLUMNS, SourceBatchIndex, SourceSurvey
+from faceloom.curation._time.table import COLUMNS, SpansByClip, build_stretch_table, conform_ledger_columns
+from faceloom.shards._contents.clips import PART_COLUMN, ClipTable
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import FRAMES, decode_field
 
-LOOKED_UP = 200
+MAX_SPAN_LOOKUPS = 200
 """For so many clips without ``stretches``, the place of the first sample is read from its shard."""
 
 
-def stretch_batches(dataset: Path, surveyed: tuple[ClipTable, Sources] | None = None) -> Iterator[pa.Table]:
-    """All stretches of ``dataset``, in tables that each have whole sources; see :func:`stretch_table`.
+def iter_stretch_batches(
+    dataset: Path, surveyed: tuple[ClipTable, SourceBatchIndex] | None = None
+) -> Iterator[pa.Table]:
+    """All stretches of ``dataset``, in tables that each have whole sources; see :func:`build_stretch_table`.
 
     The ledger is read twice, or once if its sources were ``surveyed`` already. Memory holds a few batches, and a few numbers
     per source. Raises :class:`UserError` if the ledger cannot be read.
@@ -28,50 +30,52 @@ def stretch_batches(dataset: Path, surveyed: tuple[ClipTable, Sources] | None = 
     if surveyed is None:
         clip_table = ClipTable(dataset)
         survey = SourceSurvey()
-        for batch in clip_table.iter_batches(KEYS):
+        for batch in clip_table.iter_batches(SOURCE_KEY_COLUMNS):
             survey.add(batch)
         surveyed = clip_table, survey.finish()
     clip_table, sources = surveyed
-    for _, stretches in rows_and_stretches(dataset, sources, clip_table.iter_batches(COLUMNS)):
+    for _, stretches in iter_rows_and_stretches(dataset, sources, clip_table.iter_batches(COLUMNS)):
         yield stretches
 
 
-def rows_and_stretches(
-    dataset: Path, sources: Sources, batches: Iterable[pa.Table]
+def iter_rows_and_stretches(
+    dataset: Path, sources: SourceBatchIndex, batches: Iterable[pa.Table]
 ) -> Iterator[tuple[pa.Table, pa.Table]]:
-    """Like :func:`stretch_batches`, for callers that read the ledger anyway: rows of whole sources, and their stretches.
+    """Like :func:`iter_stretch_batches`, for callers that read the ledger anyway: rows of whole sources, and their stretches.
 
     ``batches`` need the :data:`COLUMNS`.
     """
-    frames = window_frames(DatasetRecord.load(dataset))
+    frames = get_window_frames(DatasetRecord.load(dataset))
     placed: dict[str, tuple[float, float]] = {}
 
     def looked_up() -> Iterator[pa.Table]:
-        left = LOOKED_UP
+        left = MAX_SPAN_LOOKUPS
         for batch in batches:
             if left:
-                clips = unplaced(batch)[:left]
-                placed.update(places(dataset, batch, clips, frames))
+                clips = list_clips_without_span(batch)[:left]
+                placed.update(read_sample_spans(dataset, batch, clips, frames))
                 left -= len(clips)
             yield batch
 
     for rows in sources.regroup_by_source(looked_up()):
-        yield rows, stretch_table(rows, frames, placed)
+        yield rows, build_stretch_table(rows, frames, placed)
 
 
-def window_frames(record: DatasetRecord) -> int:
+def get_window_frames(record: DatasetRecord) -> int:
     """The frames of a whole window in the dataset of ``record``."""
     return int(record.config.get("window", {}).get("frames", FRAMES))
 
 
-def unplaced(ledger: pa.Table) -> list[str]:
+def list_clips_without_span(ledger: pa.Table) -> list[str]:
     """The ids of the kept clips for which ``ledger`` does not say where their first sample lies."""
-    rows = conformed(ledger)
+    rows = conform_ledger_columns(ledger)
     own = pc.and_(pc.is_null(rows["of_clip"]), pc.is_null(rows["stretches"]))
     return list(rows["clip_id"].filter(pc.and_(own, pc.equal(rows["outcome"], "kept"))).to_pylist())
 
 
-def first_windows(dataset: Path, part: int, ledger: pa.Table, clips: Sequence[str], frames: int) -> Spans:
+def read_part_sample_spans(
+    dataset: Path, part: int, ledger: pa.Table, clips: Sequence[str], frames: int
+) -> SpansByClip:
     """The spans of the samples ``clips`` of ``part``, as far as its shard can be read. A whole window has ``frames``.
 
     A sample has the times of its container, which need not begin at 0. A further window in ``ledger`` tells the difference.
@@ -79,7 +83,7 @@ def first_windows(dataset: Path, part: int, ledger: pa.Table, clips: Sequence[st
     spans: dict[str, tuple[float, float]] = {}
     if not clips:
         return spans
-    rows = conformed(ledger).select(["clip_id", "of_clip", "outcome", "t0_s"])
+    rows = conform_ledger_columns(ledger).select(["clip_id", "of_clip", "outcome", "t0_s"])
     rows = rows.filter(pc.and_(pc.is_in(rows["of_clip"], pa.array(clips)), pc.equal(rows["outcome"], "kept")))
     further = {row["of_clip"]: row for row in rows.to_pylist()}
     # After damage, the other spans are marked as estimates; `faceloom verify` names it.
@@ -96,11 +100,11 @@ def first_windows(dataset: Path, part: int, ledger: pa.Table, clips: Sequence[st
     return spans
 
 
-def places(dataset: Path, rows: pa.Table, clips: Sequence[str], frames: int) -> Spans:
-    """:func:`first_windows` of ``clips`` in any parts. ``rows`` of the ledger have them, and the column ``PART``."""
-    own = rows.select(["clip_id", PART]).filter(pc.is_in(rows["clip_id"], pa.array(clips, pa.string())))
+def read_sample_spans(dataset: Path, rows: pa.Table, clips: Sequence[str], frames: int) -> SpansByClip:
+    """:func:`read_part_sample_spans` of ``clips`` in any parts. ``rows`` of the ledger have them, and the column ``PART``."""
+    own = rows.select(["clip_id", PART_COLUMN]).filter(pc.is_in(rows["clip_id"], pa.array(clips, pa.string())))
     spans: dict[str, tuple[float, float]] = {}
-    for part in pc.unique(own[PART]).to_pylist():
-        ids = own["clip_id"].filter(pc.equal(own[PART], part)).to_pylist()
-        spans |= first_windows(dataset, part, rows.filter(pc.equal(rows[PART], part)), ids, frames)
+    for part in pc.unique(own[PART_COLUMN]).to_pylist():
+        ids = own["clip_id"].filter(pc.equal(own[PART_COLUMN], part)).to_pylist()
+        spans |= read_part_sample_spans(dataset, part, rows.filter(pc.equal(rows[PART_COLUMN], part)), ids, frames)
     return spans

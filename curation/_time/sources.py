@@ -12,11 +12,11 @@ import pyarrow as pa
 
 from faceloom.curation._time.table import source_names
 from faceloom.errors import UserError
-from faceloom.shards._contents.batches import Numbering
-from faceloom.shards._contents.clips import joined
+from faceloom.shards._contents.batches import NameFactorizer
+from faceloom.shards._contents.clips import concat_ledger_rows
 
-KEYS = ("dataset", "source_key")
-SOURCE = "#source"
+SOURCE_KEY_COLUMNS = ("dataset", "source_key")
+SOURCE_NUMBER_COLUMN = "#source"
 """A column that rows get: the number of their source; from 0, in the order in which the sources appear in the ledger."""
 
 _GROUP_ROWS = 65_536
@@ -28,16 +28,16 @@ class SourceSurvey:
     """Notes which sources each batch has, during a first reading of the ledger."""
 
     def __init__(self) -> None:
-        self._names = Numbering()
+        self._names = NameFactorizer()
         self._rows: list[_Numbers] = []
 
     def add(self, batch: pa.Table) -> None:
-        """Note the next batch, which needs the columns :data:`KEYS`."""
+        """Note the next batch, which needs the columns :data:`SOURCE_KEY_COLUMNS`."""
         names = source_names(batch)
         self._names.add(names.dictionary)
         self._rows.append(np.bincount(names.indices.to_numpy()).astype(np.int32))
 
-    def finish(self) -> "Sources":
+    def finish(self) -> "SourceBatchIndex":
         """What the second reading needs to know."""
         found = self._names.finish()
         numbers = np.split(found, np.cumsum([len(rows) for rows in self._rows], dtype=int))[:-1]
@@ -49,10 +49,10 @@ class SourceSurvey:
         self._rows.clear()
         spread = due - first > 1
         due[spread] = len(numbers) + np.cumsum(sizes[spread]) // _GROUP_ROWS
-        return Sources(numbers, due)
+        return SourceBatchIndex(numbers, due)
 
 
-class Sources:
+class SourceBatchIndex:
     """``numbers`` are the sources of each batch. ``due`` has, for each source, the batch that completes it.
 
     Sources that are spread over more than two batches are due in groups, after the last one.
@@ -66,7 +66,7 @@ class Sources:
         return len(self._due)
 
     def regroup_by_source(self, batches: Iterable[pa.Table]) -> Iterator[pa.Table]:
-        """The rows of the surveyed ``batches``, in tables that each have whole sources, with the column :data:`SOURCE`.
+        """The rows of the surveyed ``batches``, in tables that each have whole sources, with the column :data:`SOURCE_NUMBER_COLUMN`.
 
         Rows of spread sources wait in a temporary file. Raises :class:`UserError` if that cannot be written.
         """
@@ -75,15 +75,15 @@ class Sources:
         with tempfile.SpooledTemporaryFile(_SPOOLED_BYTES) as file:
             for at, (batch, numbers) in enumerate(zip(batches, self._numbers, strict=True)):
                 own = numbers[source_names(batch).indices.to_numpy()]
-                for due, rows in _grouped(batch.append_column(SOURCE, [own]), self._due[own]):
+                for due, rows in _grouped(batch.append_column(SOURCE_NUMBER_COLUMN, [own]), self._due[own]):
                     if due < len(self._numbers):
                         waiting[due].append(rows)
                     else:
                         parked[due].append(_park(file, rows))
                 if at in waiting:
-                    yield joined(waiting.pop(at))
+                    yield concat_ledger_rows(waiting.pop(at))
             for _, places in sorted(parked.items()):
-                yield joined(_fetch(file, *place) for place in places)
+                yield concat_ledger_rows(_fetch(file, *place) for place in places)
 
 
 def _grouped(rows: pa.Table, keys: _Numbers) -> Iterator[tuple[int, pa.Table]]:

@@ -11,7 +11,7 @@ _BITS = 39
 """Each group gets its own 2^39 µs, which are six days, on one axis."""
 
 
-def shares(group: Ints, t0_s: Floats, t1_s: Floats, first: Flags, last: Flags | None = None) -> Floats:
+def apportion_seconds(group: Ints, t0_s: Floats, t1_s: Floats, first: Flags, last: Flags | None = None) -> Floats:
     """The seconds of each of N spans, if every instant counts once in its ``group``.
 
     An instant is split equally between the spans that cover it. If some of them are ``first``, the others get nothing.
@@ -32,7 +32,7 @@ def shares(group: Ints, t0_s: Floats, t1_s: Floats, first: Flags, last: Flags | 
     return np.asarray(result.round(1) / 1e6)
 
 
-def gaps(t0_s: Floats, t1_s: Floats, of: Ints, from_s: Floats, to_s: Floats) -> tuple[Ints, Floats, Floats]:
+def subtract_spans(t0_s: Floats, t1_s: Floats, of: Ints, from_s: Floats, to_s: Floats) -> tuple[Ints, Floats, Floats]:
     """What is left of N spans without the parts ``[from_s, to_s)``, each ``of`` one of them: the span, start and end."""
     each = np.arange(len(t0_s))
     group = np.concatenate([each, of, each])

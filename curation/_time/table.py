@@ -6,11 +6,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._time.spans import Flags, Floats, Ints, gaps, shares
+from faceloom.curation._time.spans import Flags, Floats, Ints, apportion_seconds, subtract_spans
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
-from faceloom.shards._format.ledger_columns import STRETCHES, tell_rules
+from faceloom.shards._format.ledger_columns import STRETCHES_TYPE, to_display_rules
 
-NOT_CHOSEN, REMOVED = "not_chosen", "removed"
+NOT_CHOSEN_REASON, REMOVED_REASON = "not_chosen", "removed"
 """More reasons for ``unused`` time: only the best windows were taken, or a repack has left it out."""
 
 COLUMNS = [
@@ -22,7 +22,7 @@ COLUMNS = [
 SCHEMA = pa.schema(
     [
         *((name, pa.string()) for name in ("dataset", "source_key", "clip_id")),
-        *STRETCHES.value_type,
+        *STRETCHES_TYPE.value_type,
         ("seconds", pa.float64()),
         ("person_seconds", pa.float64()),
         ("estimated", pa.bool_()),
@@ -31,10 +31,10 @@ SCHEMA = pa.schema(
 """``seconds`` add up to the footage, and ``person_seconds`` to the time of all lanes. A failed stretch has its error as its
 ``rule``, and no length if that of its clip is unknown. ``estimated`` marks a sample whose place in its clip is a guess."""
 
-Spans = Mapping[str, tuple[float, float]]
+SpansByClip = Mapping[str, tuple[float, float]]
 
 
-def conformed(ledger: pa.Table) -> pa.Table:
+def conform_ledger_columns(ledger: pa.Table) -> pa.Table:
     """The :data:`COLUMNS` of ``ledger``, with null where it lacks one."""
     schema = pa.schema([LEDGER_SCHEMA.field(name) for name in COLUMNS])
     names = set(ledger.column_names)
@@ -42,14 +42,14 @@ def conformed(ledger: pa.Table) -> pa.Table:
     return pa.table(columns, names=COLUMNS)
 
 
-def stretch_table(ledger: pa.Table, window_frames: int, first_windows: Spans) -> pa.Table:
+def build_stretch_table(ledger: pa.Table, window_frames: int, first_windows: SpansByClip) -> pa.Table:
     """The stretches of ``ledger``, which must have all rows of its sources, by source and time: :data:`SCHEMA`.
 
     A second counts once in its source, whatever lanes and clips cover it: as kept if any keeps it, and otherwise in equal
     parts for all that lose it. A ledger without ``stretches`` does not say where a clip's first sample lies.
     ``first_windows`` has those spans that are known, by clip id. A whole window has ``window_frames``.
     """
-    rows = conformed(ledger).combine_chunks()
+    rows = conform_ledger_columns(ledger).combine_chunks()
     recorded = _recorded(rows)
     named = pc.is_in(rows["clip_id"], recorded["sample"].combine_chunks(), skip_nulls=True)
     others = rows.filter(pc.and_(pc.is_null(rows["stretches"]), pc.invert(named)))
@@ -64,8 +64,8 @@ def stretch_table(ledger: pa.Table, window_frames: int, first_windows: Spans) ->
     # A shot in which nobody stays is one such stretch, also where a face is seen briefly.
     faceless = (lane < 0) & _flags(pc.equal(table["rule"], "no_face"))
     for name, seconds in {
-        "seconds": shares(source, t0_s, t1_s, kept, faceless),
-        "person_seconds": np.where(lane < 0, 0.0, shares(person, t0_s, t1_s, kept)),
+        "seconds": apportion_seconds(source, t0_s, t1_s, kept, faceless),
+        "person_seconds": np.where(lane < 0, 0.0, apportion_seconds(person, t0_s, t1_s, kept)),
     }.items():
         table = table.set_column(SCHEMA.get_field_index(name), name, pa.array(seconds))
     sources = _ints(pc.index_in(names.dictionary, source_names(rows).dictionary))[source]
@@ -87,18 +87,18 @@ def _recorded(rows: pa.Table) -> pa.Table:
     """The ledger's own stretches. One that was kept gets the outcome that its sample has now."""
     lists = rows["stretches"].combine_chunks()
     flat = pc.list_flatten(lists)
-    found = {each.name: flat.field(each.name) for each in STRETCHES.value_type}
+    found = {each.name: flat.field(each.name) for each in STRETCHES_TYPE.value_type}
     at = pc.index_in(found["sample"], rows["clip_id"].combine_chunks(), skip_nulls=True)
     now = _verdicts(rows.select(_VERDICT).take(at))
     was_kept = pc.equal(found["outcome"], "kept")
     now["outcome"] = pc.fill_null(now["outcome"], "unused")
-    now["rule"] = pc.if_else(pc.is_null(at), REMOVED, now["rule"])
+    now["rule"] = pc.if_else(pc.is_null(at), REMOVED_REASON, now["rule"])
     found |= {name: pc.if_else(was_kept, column, found[name]) for name, column in now.items()}
-    found["rule"] = tell_rules(found["rule"], found["face"])
+    found["rule"] = to_display_rules(found["rule"], found["face"])
     return _table(rows.select(["dataset", "source_key", "clip_id"]).take(pc.list_parent_indices(lists)), found)
 
 
-def _derived(rows: pa.Table, window_frames: int, first_windows: Spans) -> list[pa.Table]:
+def _derived(rows: pa.Table, window_frames: int, first_windows: SpansByClip) -> list[pa.Table]:
     """Stretches of rows that have none: further windows, first windows, and the rest of each clip."""
     clips = rows.filter(pc.is_null(rows["of_clip"]))
     further = rows.filter(pc.is_valid(rows["of_clip"]))
@@ -111,9 +111,11 @@ def _derived(rows: pa.Table, window_frames: int, first_windows: Spans) -> list[p
 
     kept = _flags(pc.equal(clips["outcome"], "kept"))
     first = np.flatnonzero(kept)
-    from_s, to_s, guessed = _first_windows(clips, t0_s, t1_s, gaps(t0_s, t1_s, *taken), window_frames, first_windows)
+    from_s, to_s, guessed = _first_windows(
+        clips, t0_s, t1_s, subtract_spans(t0_s, t1_s, *taken), window_frames, first_windows
+    )
     taken = [np.concatenate(pair) for pair in zip(taken, (first, from_s[first], to_s[first]), strict=True)]
-    of, start_s, end_s = gaps(t0_s, t1_s, *taken)
+    of, start_s, end_s = subtract_spans(t0_s, t1_s, *taken)
     unmeasured = np.flatnonzero(~kept & (t1_s <= t0_s))
     of = np.append(of, unmeasured)
     start_s = np.append(start_s, t0_s[unmeasured])
@@ -125,7 +127,9 @@ def _derived(rows: pa.Table, window_frames: int, first_windows: Spans) -> list[p
     lost |= {
         "outcome": pc.if_else(kept[of], "unused", lost["outcome"]),
         # Every second of a clip with a lane was tried, so it has lost its stretches in a repack.
-        "rule": pc.if_else(kept[of], pc.if_else(pc.is_valid(rest["lane"]), REMOVED, NOT_CHOSEN), lost["rule"]),
+        "rule": pc.if_else(
+            kept[of], pc.if_else(pc.is_valid(rest["lane"]), REMOVED_REASON, NOT_CHOSEN_REASON), lost["rule"]
+        ),
     }
     faceless = _flags(pc.equal(rest["rule"], "no_face")) | np.isnan(_floats(rest["face_height_px"]))
     windows = {"clip_id": further["of_clip"], "t0_s": starts_s, "t1_s": ends_s}
@@ -146,7 +150,12 @@ def _ends(clips: pa.Table) -> Floats:
 
 
 def _first_windows(
-    clips: pa.Table, t0_s: Floats, t1_s: Floats, free: tuple[Ints, Floats, Floats], window_frames: int, known: Spans
+    clips: pa.Table,
+    t0_s: Floats,
+    t1_s: Floats,
+    free: tuple[Ints, Floats, Floats],
+    window_frames: int,
+    known: SpansByClip,
 ) -> tuple[Floats, Floats, Flags]:
     """Start and end of each clip's first window, and whether it is a guess: the start of the longest ``free`` span."""
     frame_s = 1 / _floats(clips["analysis_fps"])

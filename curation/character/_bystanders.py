@@ -12,7 +12,7 @@ import numpy as np
 from pydantic import Field
 
 from faceloom.config import Section
-from faceloom.curation._frames.spans import _around
+from faceloom.curation._frames.spans import _find_enclosing_range
 from faceloom.curation.character._character import Cast
 from faceloom.landmarks.geometry import MESH_POINTS, CanonicalFace
 from faceloom.landmarks.landmarker import Box, Face
@@ -60,7 +60,7 @@ class Bystander:
         ``times_s[N]`` are the times of the census frames.
         """
         looks = np.array(sorted(self.faces))
-        return [self.faces[int(look)].box for look in looks[_around(times_s[looks], start_s, stop_s)]]
+        return [self.faces[int(look)].box for look in looks[_find_enclosing_range(times_s[looks], start_s, stop_s)]]
 
 
 def bystanders(cast: Cast, size: tuple[int, int], canonical: CanonicalFace, config: BystanderConfig) -> list[Bystander]:

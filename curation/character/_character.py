@@ -102,7 +102,7 @@ def find_cast(times_s: np.ndarray, faces: Sequence[Sequence[Face]]) -> Cast:
     bridges one missed census frame. A main character who leaves and returns stays the main one. A track that never coexists
     with the main one joins it; the checks for shots and continuity must find out whether it is the same person.
     """
-    ranked = sorted(_linked(faces), key=lambda t: -sum(f.box.area * f.score for f in t.values()))
+    ranked = sorted(_link_face_tracks(faces), key=lambda t: -sum(f.box.area * f.score for f in t.values()))
     return _assign_roles(times_s, faces, ranked, lambda track, main: any(frame in main for frame in track))
 
 
@@ -124,7 +124,7 @@ def _assign_roles(
     return Cast(np.asarray(times_s, np.float64), [main.get(i) for i in range(len(faces))], others, rest)
 
 
-def _linked(faces: Sequence[Sequence[Face]]) -> list[dict[int, Face]]:
+def _link_face_tracks(faces: Sequence[Sequence[Face]]) -> list[dict[int, Face]]:
     """The tracks of ``faces[N]``, each from census frame to face, in the order of their first frames."""
     tracks: list[dict[int, Face]] = []
     for frame, present in enumerate(faces):

@@ -17,7 +17,7 @@ _PIXELS = np.arange(CHIP_SIDE) + 1j * np.arange(CHIP_SIDE)[:, None]
 _LEAST_PX = 8
 
 
-def face_chip(picture: np.ndarray, points_px: np.ndarray) -> np.ndarray | None:
+def extract_face_chip(picture: np.ndarray, points_px: np.ndarray) -> np.ndarray | None:
     """The face with landmarks ``points_px`` [478, 2] in ``picture`` (uint8 RGB ``[H, W, 3]``): ``[150, 150, 3]``.
 
     What lies outside the picture is black. None if the five points coincide, or if next to nothing is inside.

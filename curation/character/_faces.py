@@ -140,7 +140,7 @@ class FaceFinder:
         """The ``known`` faces and much smaller ones, largest first. In a photo, these may still have many pixels."""
         faces = [*known]
         regions = tile_regions(photo.shape[1], photo.shape[0], _PHOTO_TILES, TILE_OVERLAP)
-        candidates = _detected(self._landmarker.detector, photo, regions, self._config.min_confidence)
+        candidates = _detect_in_regions(self._landmarker.detector, photo, regions, self._config.min_confidence)
         self._confirm(photo, candidates, faces, unsure=True)
         return sorted(faces, key=lambda face: -face.box.area)
 
@@ -177,7 +177,7 @@ class FaceFinder:
         regions = [(0, 0, width, height)]
         if self._config.tiles > 1:
             regions += tile_regions(width, height, self._config.tiles, self._config.overlap)
-        return _detected(self._landmarker.detector, frame, regions, self._config.min_confidence)
+        return _detect_in_regions(self._landmarker.detector, frame, regions, self._config.min_confidence)
 
     def _detect_in_squares(self, frame: np.ndarray, detector: FaceDetector) -> list[tuple[float, Box]]:
         """The same for BlazeFace's full-range network, in squares of the shorter side."""
@@ -185,7 +185,7 @@ class FaceFinder:
         # The network sees a square at this size. What it skips would make it miss faces.
         small = shrunk(frame, round(width * FULL_RANGE_PX / min(height, width)))
         least = _FULL_RANGE_SCORE * self._config.min_confidence
-        return _detected(detector, small, _squares(*small.shape[1::-1]), least, width / small.shape[1])
+        return _detect_in_regions(detector, small, _squares(*small.shape[1::-1]), least, width / small.shape[1])
 
     def follow(self, frame: np.ndarray, expected: Box) -> Face | None:
         """The face in ``frame`` that continues ``expected``, or None."""
@@ -220,7 +220,7 @@ def is_among(box: Box, places: Iterable[Box]) -> bool:
     return any(box.iou(place) >= _IN_PLACE for place in places)
 
 
-def _detected(
+def _detect_in_regions(
     detector: FaceDetector, picture: np.ndarray, regions: Iterable[Region], min_score: float, scale: float = 1.0
 ) -> list[tuple[float, Box]]:
     """Score and box of everything that the ``detector`` takes for a face in one of the ``regions`` of a ``picture``.

@@ -6,7 +6,7 @@ import cv2
 import numpy as np
 
 from faceloom.curation._frames.shrinking import shrunk
-from faceloom.curation._frames.timed_boxes import around
+from faceloom.curation._frames.timed_boxes import enclose_boxes
 from faceloom.landmarks.landmarker import Box
 
 _WIDTH = 160
@@ -17,7 +17,7 @@ _LEAST_AREA = 0.3  # in faces
 _LEAST_HEIGHT = 0.2  # of the frame; a lower edge is not worth another shape
 
 
-def dark_foreground(frame: np.ndarray, faces: Sequence[Box]) -> Box | None:
+def find_dark_foreground(frame: np.ndarray, faces: Sequence[Box]) -> Box | None:
     """The box around what is black and rises from the lower edge of ``frame`` (uint8 RGB), but not up to the ``faces``."""
     if not faces:
         return None
@@ -34,4 +34,4 @@ def dark_foreground(frame: np.ndarray, faces: Sequence[Box]) -> Box | None:
         and y * scale >= face.y1 + _BELOW * face.height
         and area * scale**2 >= _LEAST_AREA * face.area
     ]
-    return around(found) if any(box.height >= _LEAST_HEIGHT * len(frame) for box in found) else None
+    return enclose_boxes(found) if any(box.height >= _LEAST_HEIGHT * len(frame) for box in found) else None

@@ -7,7 +7,7 @@ import numpy as np
 from pydantic import Field
 
 from faceloom.config import Section
-from faceloom.landmarks._ranks import medians
+from faceloom.landmarks._ranks import column_medians
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.record import LandmarkRecord
 
@@ -64,7 +64,7 @@ def shift_between_halves_cm(rigid: np.ndarray, manner: np.ndarray, found: np.nda
     if len(nearest) < _LEAST_PAIRS:
         return float("nan")
     i, j = np.unravel_index(nearest, apart.shape)
-    difference = medians(rigid[before[i]] - rigid[after[j]])
+    difference = column_medians(rigid[before[i]] - rigid[after[j]])
     return float(np.linalg.norm(difference, axis=1).mean())
 
 

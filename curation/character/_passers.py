@@ -8,8 +8,8 @@ from typing import NamedTuple
 import numpy as np
 import scipy
 
-from faceloom.curation._frames.changes import Changes, levels
-from faceloom.curation._frames.timed_boxes import TimedBox, around
+from faceloom.curation._frames.changes import FrameChanges, to_grey_levels
+from faceloom.curation._frames.timed_boxes import TimedBox, enclose_boxes
 from faceloom.landmarks.landmarker import Box
 
 _MOVING, _CAMERA = 6.0, 2.0  # levels per frame at 30 fps: of a cell, and of half of all cells
@@ -26,14 +26,14 @@ _STEP_S = 0.25
 _BEHIND_S = 0.75  # for so long, somebody is hidden by the person, or cannot be told from them
 
 
-def find_passers(changes: Changes, times_s: np.ndarray, faces: np.ndarray) -> list[TimedBox]:
+def find_passers(changes: FrameChanges, times_s: np.ndarray, faces: np.ndarray) -> list[TimedBox]:
     """Where others pass a person, whose face is at ``faces[T, 4]`` (source px; NaN without it) at ``times_s[T]``."""
     changes = changes.between(times_s[0], times_s[-1])
     seen = np.isfinite(faces[:, 0])
     if not (seen.any() and changes.fps):
         return []
     faces = np.column_stack([np.interp(changes.times_s, times_s[seen], side) for side in faces[seen].T])
-    per_step = levels(np.ones(1))[0] * max(1.0, changes.fps / 30)
+    per_step = to_grey_levels(np.ones(1))[0] * max(1.0, changes.fps / 30)
     moving = changes.change >= _MOVING / per_step
     moving[np.median(changes.change, axis=(1, 2)) >= _CAMERA / per_step] = False
     sizes = faces[:, 2:] - faces[:, :2]
@@ -72,7 +72,7 @@ class _Sweep(NamedTuple):
         return in_line and -_STEP_S <= second.start_s - first.stop_s <= 2 * _BEHIND_S
 
 
-def _sweep(cells: np.ndarray, times_s: np.ndarray, face: Box, own: Box, changes: Changes) -> _Sweep | None:
+def _sweep(cells: np.ndarray, times_s: np.ndarray, face: Box, own: Box, changes: FrameChanges) -> _Sweep | None:
     """What moves in ``cells[n, R, C]`` beside ``face``, if that may be somebody who walks past."""
     areas = cells.sum(axis=(1, 2)) * np.prod(changes.cell_px) / face.area
     large = areas >= _LEAST_AREA
@@ -87,7 +87,7 @@ def _sweep(cells: np.ndarray, times_s: np.ndarray, face: Box, own: Box, changes:
     is_brief = large.sum() < _LEAST_S * changes.fps
     if abs(steady) < (_BRIEF if is_brief else _STEADY) or np.median([box.y0 for box in boxes]) > face.y1:
         return None
-    whole = around(boxes)
+    whole = enclose_boxes(boxes)
     middle = face.centre[0]
     is_long = (
         not is_brief
@@ -100,7 +100,7 @@ def _sweep(cells: np.ndarray, times_s: np.ndarray, face: Box, own: Box, changes:
 
 
 def _way(
-    cells: np.ndarray, large: np.ndarray, times_s: np.ndarray, face: Box, own: Box, changes: Changes
+    cells: np.ndarray, large: np.ndarray, times_s: np.ndarray, face: Box, own: Box, changes: FrameChanges
 ) -> list[TimedBox]:
     """Where ``cells[n, R, C]`` are when, and the face for as long as they may be behind it."""
     found = []

@@ -7,7 +7,7 @@ import cv2
 import numpy as np
 
 from faceloom.curation.character._dlib_resnet import DLIB_FILE, DlibResnet
-from faceloom.curation.character._face_chip import face_chip
+from faceloom.curation.character._face_chip import extract_face_chip
 from faceloom.curation.face_tokens._face_tokens import five_points
 from faceloom.landmarks.landmarker import Face
 from faceloom.weights.models import file_sha256, locate_user_file, sha256_of, user_path
@@ -110,7 +110,7 @@ class Embedder:
         """
         if isinstance(self._network, Recogniser):
             return self._network.embed(picture, face)
-        chip = face_chip(picture, face.points[:, :2] * picture.shape[1::-1])
+        chip = extract_face_chip(picture, face.points[:, :2] * picture.shape[1::-1])
         return np.full(128, np.nan, np.float32) if chip is None else self._network(chip)
 
     def mean(self, embeddings: np.ndarray) -> np.ndarray:

@@ -19,7 +19,7 @@ _PER_LOOK, _MOST_LOOKS = 0.1, 5
 """Somebody who was just seen is preferred: each census frame without them counts like this distance."""
 
 
-def rejoined(faces: Sequence[Sequence[Face]]) -> list[dict[int, Face]]:
+def group_faces_by_person(faces: Sequence[Sequence[Face]]) -> list[dict[int, Face]]:
     """The people in ``faces[N]``, each from census frame to face, in the order of their first frames."""
     people: list[dict[int, Face]] = []
     places = np.zeros((0, 3))  # where each is expected: x, y and height in px

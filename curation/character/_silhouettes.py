@@ -11,8 +11,8 @@ import cv2
 import numpy as np
 
 from faceloom.curation._frames.shrinking import average_areas
-from faceloom.curation._frames.spans import _around, runs_of
-from faceloom.curation._frames.timed_boxes import around
+from faceloom.curation._frames.spans import _find_enclosing_range, runs_of
+from faceloom.curation._frames.timed_boxes import enclose_boxes
 from faceloom.curation.character._character import CharacterConfig
 from faceloom.landmarks.landmarker import Box, Face, Region
 from faceloom.landmarks.litert import load
@@ -47,13 +47,13 @@ class SilhouetteFinder:
         found = {}
         for face in faces:
             region = self._get_search_region(face.box, (0, 0, frame.shape[1], frame.shape[0]))
-            found[id(face)] = others_in(mask_of(region), region, face.box)
+            found[id(face)] = find_others_in_mask(mask_of(region), region, face.box)
         return found
 
     def search_panel(self, frame: np.ndarray, face: Box, panel: Region) -> list[Box]:
         """As :meth:`find_other_people`, for one ``face``. The network sees nothing outside the ``panel``."""
         region = self._get_search_region(face, panel)
-        return others_in(self._mask(frame, region), region, face)
+        return find_others_in_mask(self._mask(frame, region), region, face)
 
     def _get_search_region(self, face: Box, picture: Region) -> Region:
         """The network misses people who are small in its input, so it sees no more than a crop can."""
@@ -73,7 +73,7 @@ class SilhouetteFinder:
         return np.asarray(self._network(square / np.float32(255))[0][0, :, :, 0])
 
 
-def others_in(mask: np.ndarray, region: Region, face: Box) -> list[Box]:
+def find_others_in_mask(mask: np.ndarray, region: Region, face: Box) -> list[Box]:
     """The boxes of the people in ``mask`` besides the one with ``face``, in source px.
 
     ``mask`` (float32, any size) is the probability of a person in each part of ``region``. What is straight above or
@@ -110,7 +110,7 @@ def _beyond_dips(blob: np.ndarray, thick: np.ndarray, column: int, least_area: f
             yield part
 
 
-def lasting(silhouettes: Silhouettes, content: Region) -> dict[int, list[Box]]:
+def keep_lasting_silhouettes(silhouettes: Silhouettes, content: Region) -> dict[int, list[Box]]:
     """Those that are in ``content``, and also in the census frame before or after. Others are mostly hands or errors."""
     x, y, w, h = content
     picture = Box(x, y, x + w, y + h)
@@ -123,11 +123,13 @@ def lasting(silhouettes: Silhouettes, content: Region) -> dict[int, list[Box]]:
     return found
 
 
-def between(silhouettes: Silhouettes, looks_s: np.ndarray, start_s: float, stop_s: float) -> list[Box]:
+def merge_silhouettes_between(
+    silhouettes: Silhouettes, looks_s: np.ndarray, start_s: float, stop_s: float
+) -> list[Box]:
     """One box around the way of each person between two times, the largest first. ``looks_s`` are the census times."""
-    looks = _around(looks_s, start_s - _MISSED_S, stop_s + _MISSED_S)
+    looks = _find_enclosing_range(looks_s, start_s - _MISSED_S, stop_s + _MISSED_S)
     ways: list[Box] = []
     for box in (box for look in looks for box in silhouettes.get(look, ())):
         same = [box, *(way for way in ways if way.iou(box) >= _SAME_IOU)]
-        ways = [*(way for way in ways if way not in same), around(same)]
+        ways = [*(way for way in ways if way not in same), enclose_boxes(same)]
     return sorted(ways, key=lambda way: -way.area)

@@ -15,7 +15,7 @@ from PIL import Image
 from pydantic import Field
 
 from faceloom.config import Section
-from faceloom.landmarks._ranks import median, of_sorted
+from faceloom.landmarks._ranks import interpolate_percentile, median
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.shards.schema import HEIGHT, WIDTH
 
@@ -125,12 +125,12 @@ def choose_window(
 
     With ``tallest``, the crop is no higher than that, and a narrow picture gets bars where it would be enlarged too much.
     """
-    return _window_around(
+    return _choose_crop_around(
         usual_box(head_boxes(boxes)), middle_y(boxes), face_height_px, content, clip_id, config, tallest
     )
 
 
-def _window_around(
+def _choose_crop_around(
     head: Box,
     face_y: float,
     face_height_px: float,
@@ -155,7 +155,7 @@ def _window_around(
     top = head.y0
     right = head.x1
     bottom = head.y1
-    least = max(_tightest_px(head, face_height_px), barred_below)
+    least = max(_min_crop_height_px(head, face_height_px), barred_below)
     fit = min(height, width / _ASPECT)
     low = config.portrait_min_share
     high = config.portrait_max_share
@@ -169,10 +169,10 @@ def _window_around(
     window_w = window_h * WIDTH // HEIGHT
     y = face_y - 0.42 * window_h
     if window_h >= bottom - top:
-        y = _clipped(y, bottom - window_h, top)
+        y = _clamp(y, bottom - window_h, top)
     return CropWindow(
-        x=_inside((left + right) / 2 - window_w / 2, window_w, left_edge, width),
-        y=_inside(y, window_h, top_edge, height),
+        x=_shift_span_inside((left + right) / 2 - window_w / 2, window_w, left_edge, width),
+        y=_shift_span_inside(y, window_h, top_edge, height),
         w=window_w,
         h=window_h,
         mode=mode,
@@ -180,7 +180,7 @@ def _window_around(
     )
 
 
-def _tightest_px(head: Box, face_height_px: float) -> float:
+def _min_crop_height_px(head: Box, face_height_px: float) -> float:
     """The height of the smallest 3:2 crop that holds ``head`` and is not filled by its face."""
     return max(1.05 * head.height, 1.05 * head.width / _ASPECT, face_height_px / 0.65)
 
@@ -188,7 +188,9 @@ def _tightest_px(head: Box, face_height_px: float) -> float:
 def usual_box(boxes: np.ndarray) -> Box:
     """The box around all but 2 % of ``boxes[T, 4]`` on each side."""
     ascending = np.sort(boxes, axis=0)
-    return Box(*of_sorted(ascending[:, :2], 2).tolist(), *of_sorted(ascending[:, 2:], 98).tolist())
+    return Box(
+        *interpolate_percentile(ascending[:, :2], 2).tolist(), *interpolate_percentile(ascending[:, 2:], 98).tolist()
+    )
 
 
 def middle_y(boxes: np.ndarray) -> float:
@@ -223,7 +225,7 @@ def choose_window_without(
     keep = Box(*boxes[:, :2].min(axis=0).tolist(), *boxes[:, 2:].max(axis=0).tolist())
     corners = np.array([[box.x0, box.y0, box.x1, box.y1] for box in shown])
     around = Box(*corners[:, :2].min(axis=0).tolist(), *corners[:, 2:].max(axis=0).tolist())
-    for side in _sides_of(around, content, keep):
+    for side in _list_regions_beside(around, content, keep):
         window = choose_window(boxes, face_height_px, side, clip_id, config)
         allowed = window.upscale <= config.max_upscale and window.pad_share <= config.max_pad_share
         if allowed and not any(window.part_inside(box) > 0 for box in avoid):
@@ -280,15 +282,15 @@ def _release_window(content: Region) -> CropWindow:
     return CropWindow(x - pad, y, width + 2 * pad, height, "release", columns)
 
 
-def _sides_of(avoid: Box, content: Region, keep: Box) -> list[Region]:
+def _list_regions_beside(avoid: Box, content: Region, keep: Box) -> list[Region]:
     """The parts of ``content`` left, right, above and below ``avoid`` that contain all of ``keep``, the largest first."""
     x0, y0, w, h = content
     x1 = x0 + w
     y1 = y0 + h
-    left = floor(_clipped(avoid.x0, x0, x1))
-    right = ceil(_clipped(avoid.x1, x0, x1))
-    above = floor(_clipped(avoid.y0, y0, y1))
-    below = ceil(_clipped(avoid.y1, y0, y1))
+    left = floor(_clamp(avoid.x0, x0, x1))
+    right = ceil(_clamp(avoid.x1, x0, x1))
+    above = floor(_clamp(avoid.y0, y0, y1))
+    below = ceil(_clamp(avoid.y1, y0, y1))
     sides = []
     if keep.x1 <= left:
         sides.append((x0, y0, left - x0, h))
@@ -301,13 +303,13 @@ def _sides_of(avoid: Box, content: Region, keep: Box) -> list[Region]:
     return sorted(sides, key=lambda side: -side[2] * side[3])
 
 
-def _inside(start: float, length: int, low: int, extent: int) -> int:
+def _shift_span_inside(start: float, length: int, low: int, extent: int) -> int:
     """Shift a span back inside ``[low, low + extent]``. A span that is longer covers all of it."""
     spare = extent - length
-    return round(_clipped(start, low + min(0, spare), low + max(0, spare)))
+    return round(_clamp(start, low + min(0, spare), low + max(0, spare)))
 
 
-def _clipped(value: float, low: float, high: float) -> float:
+def _clamp(value: float, low: float, high: float) -> float:
     return float(min(max(value, low), high))
 
 

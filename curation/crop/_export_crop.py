@@ -9,13 +9,13 @@ import numpy as np
 from pydantic import AfterValidator, Field, PositiveInt
 
 from faceloom.config import Section
-from faceloom.curation._frames.timed_boxes import around
-from faceloom.curation.crop._composition import balanced_px, medium_shot_px
+from faceloom.curation._frames.timed_boxes import enclose_boxes
+from faceloom.curation.crop._composition import balanced_crop_height_px, medium_shot_height_px
 from faceloom.curation.crop._crop import (
     CropWindow,
-    _clipped,
-    _inside,
-    _sides_of,
+    _clamp,
+    _list_regions_beside,
+    _shift_span_inside,
     head_boxes,
     middle_y,
     outside_share,
@@ -30,10 +30,10 @@ _Side = Annotated[int, Field(ge=16, le=8192)]
 
 _FACE_SHARES = {"close": 0.5, "upper": 0.25, "wide": 0.0}
 """The face's height as a share of the crop's, as far as the picture and the limits allow."""
-_FACE_Y = 0.42  # of the crop's height, for the centre of a large face
-_HEADROOM = 0.1  # of the crop's height, above a small head
+_FACE_Y_FRACTION = 0.42  # of the crop's height, for the centre of a large face
+_HEADROOM_FRACTION = 0.1  # of the crop's height, above a small head
 _CORE = (-0.15, -0.3, 0.15, 0.1)  # beyond the face, in its widths and heights
-_WHOLE = 0.98
+_MIN_WHOLE_FRACTION = 0.98
 """Share of a face or head from which a crop counts as showing it whole."""
 
 
@@ -78,7 +78,7 @@ class ExportConfig(Section):
         return self.model_copy(update={"sizes": sizes, "small_size": None})
 
 
-class Place(NamedTuple):
+class SubjectPosition(NamedTuple):
     """The usual boxes of ``face`` and ``head`` as far as they are in the picture, and the median ``face_y`` of its centre."""
 
     face: Box
@@ -88,7 +88,7 @@ class Place(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Subject:
+class CropSubject:
     """A face at ``boxes[T, 4]`` (x0, y0, x1, y1) with a median height of ``face_px``, in the picture ``content``.
 
     ``avoid`` are the heads of others. All are in source px.
@@ -99,28 +99,30 @@ class Subject:
     content: Region
     avoid: Sequence[Box] = ()
 
-    def with_avoided_heads(self, avoid: Sequence[Box]) -> "Subject":
+    def with_avoided_heads(self, avoid: Sequence[Box]) -> "CropSubject":
         """The same face, with other heads to ``avoid``. Its place is not computed again."""
         other = replace(self, avoid=avoid)
         vars(other)["place"] = self.place
         return other
 
     @cached_property
-    def place(self) -> Place:
+    def place(self) -> SubjectPosition:
         """Where face and head are over all frames."""
         head = usual_box(head_boxes(self.boxes))
         face = _within(usual_box(self.boxes), self.content)
-        return Place(face, _within(head, self.content), head, middle_y(self.boxes))
+        return SubjectPosition(face, _within(head, self.content), head, middle_y(self.boxes))
 
     @cached_property
     def _core_box(self) -> Box:
         """What no crop should cut, as far as it is in the picture: the face, and the usual place of hair, ears and chin."""
         usual = np.median(self.boxes, axis=0)
         head = Box(*(usual + np.tile(usual[2:] - usual[:2], 2) * _CORE).tolist())
-        return _within(around([head, self.place.face]), self.content)
+        return _within(enclose_boxes([head, self.place.face]), self.content)
 
 
-def choose_frame(subject: Subject, config: ExportConfig, max_upscale: float, min_face_share: float) -> CropWindow:
+def choose_export_crop(
+    subject: CropSubject, config: ExportConfig, max_upscale: float, min_face_share: float
+) -> CropWindow:
     """The best crop in one of ``config.sizes``. It lies within the picture, and the face has ``min_face_share`` of its
     height.
 
@@ -131,24 +133,27 @@ def choose_frame(subject: Subject, config: ExportConfig, max_upscale: float, min
     face = subject.place.face
     head = subject.place.head
     ranked = []
-    for region in dict.fromkeys([*free_regions(subject.content, subject.avoid, face), subject.content]):
+    for region in dict.fromkeys([*find_free_regions(subject.content, subject.avoid, face), subject.content]):
         for size in config.sizes:
             least = max(size[1] / max_upscale, 1.05 * head.height, 1.05 * head.width * size[1] / size[0])
             aspect = size[0] / size[1]
             auto = config.framing == "auto"
             fit = min(region[3], region[2] * size[1] / size[0])
             if auto:
-                wanted = max(least + 1, min(medium_shot_px(subject.face_px, aspect), balanced_px(head, region, aspect)))
+                wanted = max(
+                    least + 1,
+                    min(medium_shot_height_px(subject.face_px, aspect), balanced_crop_height_px(head, region, aspect)),
+                )
             else:
                 share = _FACE_SHARES[config.framing]
                 wanted = max(least + 1, subject.face_px / share) if share else fit
             tall = min(wanted, fit, subject.face_px / min_face_share if min_face_share > 0 else fit)
             crop = _placed(max(2, int(tall)), size, region, face, head, config.framing)
             merits = (
-                crop.part_inside(face) >= _WHOLE,
+                crop.part_inside(face) >= _MIN_WHOLE_FRACTION,
                 -max(crop.upscale, max_upscale),
                 not any(crop.part_inside(box) for box in subject.avoid),
-                round(min(crop.part_inside(head), _WHOLE), 1),
+                round(min(crop.part_inside(head), _MIN_WHOLE_FRACTION), 1),
                 -_imbalance(crop, head) if auto else 0,
             )
             usable = tall if auto else fit
@@ -158,7 +163,7 @@ def choose_frame(subject: Subject, config: ExportConfig, max_upscale: float, min
     return max(alike, key=lambda each: (each[2].size[0] * each[2].size[1], each[1]))[2]
 
 
-def face_in(crop: CropWindow, subject: Subject) -> dict[str, float]:
+def measure_face_in_crop(crop: CropWindow, subject: CropSubject) -> dict[str, float]:
     """The statistics of the face's size and place, with ``crop`` as the picture."""
     return {
         "face_height_px": subject.face_px,
@@ -167,51 +172,53 @@ def face_in(crop: CropWindow, subject: Subject) -> dict[str, float]:
     }
 
 
-def free_regions(content: Region, avoid: Sequence[Box], keep: Box) -> list[Region]:
+def find_free_regions(content: Region, avoid: Sequence[Box], keep: Box) -> list[Region]:
     """The largest parts of ``content`` that hold ``keep`` and nothing of ``avoid``."""
     regions = [content]
     for box in avoid:
         split = {
-            side for region in regions for side in (_sides_of(box, region, keep) if _meets(box, region) else [region])
+            side
+            for region in regions
+            for side in (_list_regions_beside(box, region, keep) if _overlaps_region(box, region) else [region])
         }
         regions = sorted(one for one in split if not any(one != other and _holds(other, one) for other in split))
     return regions
 
 
-def as_sample(crop: CropWindow, face_x: float) -> CropWindow:
+def to_sample_crop(crop: CropWindow, face_x: float) -> CropWindow:
     """The 3:2 crop of the same height that shows nothing but ``crop``. ``face_x`` is the centre of the face, in source px."""
     width = round(crop.h * WIDTH / HEIGHT)
     centre = face_x if width < crop.w else crop.x + crop.w / 2
-    x = _inside(centre - width / 2, width, crop.x, crop.w)
+    x = _shift_span_inside(centre - width / 2, width, crop.x, crop.w)
     return CropWindow(x, crop.y, width, crop.h, crop.mode, (crop.x, crop.x + crop.w))
 
 
 def _placed(tall: int, size: tuple[int, int], region: Region, face: Box, head: Box, mode: str) -> CropWindow:
     wide = max(1, min(round(tall * size[0] / size[1]), region[2]))
     centre_y = face.centre[1]
-    y = centre_y - min(_FACE_Y * tall, _HEADROOM * tall + centre_y - head.y0)
+    y = centre_y - min(_FACE_Y_FRACTION * tall, _HEADROOM_FRACTION * tall + centre_y - head.y0)
     x = head.centre[0] - wide / 2
     for box in (head, face):  # the face comes last, because it matters more
         if tall >= box.height:
-            y = _clipped(y, box.y1 - tall, box.y0)
+            y = _clamp(y, box.y1 - tall, box.y0)
         if wide >= box.width:
-            x = _clipped(x, box.x1 - wide, box.x0)
-    left = _inside(x, wide, region[0], region[2])
-    top = _inside(y, tall, region[1], region[3])
+            x = _clamp(x, box.x1 - wide, box.x0)
+    left = _shift_span_inside(x, wide, region[0], region[2])
+    top = _shift_span_inside(y, tall, region[1], region[3])
     return CropWindow(left, top, wide, tall, mode, (left, left + wide), size)
 
 
 def _imbalance(crop: CropWindow, head: Box) -> int:
     """0 for a ``head`` near the middle and the top of ``crop``, and one more for each tenth of the crop that it is off."""
     aside = abs(head.centre[0] - crop.x - crop.w / 2) / crop.w
-    return int(10 * max(aside, (head.y0 - crop.y) / crop.h - _HEADROOM))
+    return int(10 * max(aside, (head.y0 - crop.y) / crop.h - _HEADROOM_FRACTION))
 
 
 def _within(box: Box, content: Region) -> Box:
     x, y, width, height = content
-    x0 = _clipped(box.x0, x, x + width)
-    x1 = _clipped(box.x1, x, x + width)
-    return Box(x0, _clipped(box.y0, y, y + height), x1, _clipped(box.y1, y, y + height))
+    x0 = _clamp(box.x0, x, x + width)
+    x1 = _clamp(box.x1, x, x + width)
+    return Box(x0, _clamp(box.y0, y, y + height), x1, _clamp(box.y1, y, y + height))
 
 
 def _orientation(crop: CropWindow) -> int:
@@ -219,7 +226,7 @@ def _orientation(crop: CropWindow) -> int:
     return (width > height) - (width < height)
 
 
-def _meets(box: Box, region: Region) -> bool:
+def _overlaps_region(box: Box, region: Region) -> bool:
     x, y, width, height = region
     return box.x0 < x + width and x < box.x1 and box.y0 < y + height and y < box.y1
 

@@ -3,14 +3,14 @@
 from dataclasses import dataclass
 from functools import cached_property
 
-from faceloom.curation.crop._composition import composition
+from faceloom.curation.crop._composition import measure_composition
 from faceloom.curation.crop._crop import CropWindow, outside_share
-from faceloom.curation.crop._export_crop import Subject, face_in
+from faceloom.curation.crop._export_crop import CropSubject, measure_face_in_crop
 from faceloom.curation.crop._surroundings import Surroundings
 
 
 @dataclass(frozen=True)
-class Framed:
+class SubjectCrop:
     """The ``crop`` of a ``subject`` with what is ``around`` it.
 
     Rules judge the source around the default crop, and not the picture ``in_crop``, because that decides what begun datasets
@@ -18,7 +18,7 @@ class Framed:
     """
 
     crop: CropWindow
-    subject: Subject
+    subject: CropSubject
     around: Surroundings
     in_crop: bool
     composed: bool
@@ -29,8 +29,12 @@ class Framed:
         crop = self.crop
         subject = self.subject
         face = (
-            face_in(crop, subject) if self.in_crop else {"outside_share": outside_share(subject.boxes, subject.content)}
+            measure_face_in_crop(crop, subject)
+            if self.in_crop
+            else {"outside_share": outside_share(subject.boxes, subject.content)}
         )
         return (
-            face | self.around.statistics(crop, subject) | (composition(crop, subject.boxes) if self.composed else {})
+            face
+            | self.around.statistics(crop, subject)
+            | (measure_composition(crop, subject.boxes) if self.composed else {})
         )

@@ -12,8 +12,8 @@ import cv2
 import numpy as np
 
 from faceloom.curation.crop._crop import CropWindow, render_window
-from faceloom.curation.footage._exact_rgb import ExactRgb
-from faceloom.curation.footage.colours import _is_wide, _matrix_of
+from faceloom.curation.footage._exact_rgb import ExactRgbReader
+from faceloom.curation.footage.colours import _get_colour_matrix, _is_hdr_or_wide_gamut
 from faceloom.curation.footage.video import FrameReader
 
 _FORMATS = frozenset(f"yuv{full}{layout}p" for full in ("", "j") for layout in (420, 422, 444))
@@ -32,7 +32,7 @@ Picture = av.VideoFrame | np.ndarray
 """In ``yuv420p``, or uint8 RGB ``[H, W, 3]``."""
 
 
-class Cropper:
+class FrameCropper:
     """Does what :func:`render_window` does, with the frames of ``reader`` as they are decoded."""
 
     def __init__(self, reader: FrameReader, window: CropWindow, quick: bool) -> None:
@@ -40,7 +40,7 @@ class Cropper:
         self._probed = reader._probe
         self._window = window
         self._quick = quick
-        self._rgb = ExactRgb(reader)
+        self._rgb = ExactRgbReader(reader)
 
     def read(self, indices: Sequence[int] | np.ndarray) -> Iterator[Picture]:
         """The crops of the frames at ascending ``indices``, which may repeat. Raises like :meth:`FrameReader.frames`."""
@@ -59,7 +59,7 @@ class Cropper:
         converted = _convert_to_bt601(
             render_window(luma, window, self._quick),
             [_render_chroma(each, window, step, moved) for each in colours],
-            _WEIGHTS[_matrix_of(frame)],
+            _WEIGHTS[_get_colour_matrix(frame)],
             full=frame.color_range == _FULL_RANGE or "j" in frame.format.name,
         )
         crop = av.VideoFrame(*window.size, "yuv420p")
@@ -77,8 +77,8 @@ class Cropper:
         size = (frame.width, frame.height)
         return (
             frame.format.name in _FORMATS
-            and _matrix_of(frame) in _WEIGHTS
-            and not _is_wide(frame)
+            and _get_colour_matrix(frame) in _WEIGHTS
+            and not _is_hdr_or_wide_gamut(frame)
             and probed.rotation_deg in _LEFT
             and (size[::-1] if probed.rotation_deg % 180 else size) == (probed.width, probed.height)
             and all(part.aspect == 1 for part in probed.parts)

@@ -4,10 +4,22 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from faceloom.curation.crop._composition import _ABOVE, _OFF_CENTRE, faults_of
+from faceloom.curation.crop._composition import (
+    _MAX_ABOVE_HEAD_FRACTION,
+    _OFF_CENTRE_TOLERANCE,
+    count_composition_faults,
+)
 from faceloom.curation.crop._crop import CropConfig, CropWindow
-from faceloom.curation.crop._export_crop import _FACE_Y, _HEADROOM, _WHOLE, ExportConfig, Subject, _meets, choose_frame
-from faceloom.curation.crop._neighbours import _beyond_middle, corners
+from faceloom.curation.crop._export_crop import (
+    _FACE_Y_FRACTION,
+    _HEADROOM_FRACTION,
+    _MIN_WHOLE_FRACTION,
+    CropSubject,
+    ExportConfig,
+    _overlaps_region,
+    choose_export_crop,
+)
+from faceloom.curation.crop._neighbours import _get_far_half_plane, boxes_to_array
 from faceloom.curation.crop._surroundings import Surroundings
 from faceloom.landmarks.landmarker import Box
 
@@ -31,38 +43,43 @@ _CRAMPED = 0.05  # the same for lost room above the hair, in faces; a vase is no
 
 
 def search_crop(
-    subject: Subject, around: Surroundings, export: ExportConfig, limits: CropConfig, min_face_share: float
+    subject: CropSubject, around: Surroundings, export: ExportConfig, limits: CropConfig, min_face_share: float
 ) -> CropWindow:
     """The crop of least cost in one of ``export.sizes``. It never cuts the head to leave something out."""
-    ideal = choose_frame(subject.with_avoided_heads(()), export, limits.max_upscale * _SPARING, min_face_share)
+    ideal = choose_export_crop(subject.with_avoided_heads(()), export, limits.max_upscale * _SPARING, min_face_share)
     large = around.large or ()
     forbidden = [*subject.avoid, *large, *(around.overlays or ()), *(around.passers or ())]
     people = [*(around.bodies or ()), *around.small, *(box for head in large for box in _guess_body(head, subject))]
     signs = [sign for sign in around.signs if not sign.iou(subject._core_box)]
     boxes = [*forbidden, *people, *signs]
-    is_good = shows_head(ideal, subject, limits) and not faults_of(ideal, subject.boxes, limits)
+    is_good = shows_head(ideal, subject, limits) and not count_composition_faults(ideal, subject.boxes, limits)
     if is_good and not any(map(ideal.part_inside, boxes)):
         return ideal
     costs = [(1.0, _FILLED)] * (len(forbidden) + len(people))
     costs += [(rank**-0.5, 0.0) for rank in range(1, len(signs) + 1)]
     tallest = subject.face_px / min_face_share if min_face_share > 0 else np.inf
-    search = _Search(subject, ideal, limits, tallest, corners(boxes), np.reshape(costs, (-1, 2)), len(forbidden))
+    search = _Search(subject, ideal, limits, tallest, boxes_to_array(boxes), np.reshape(costs, (-1, 2)), len(forbidden))
     return min(map(search.find_best, export.sizes), key=lambda each: each[0])[1]
 
 
-def shows_head(crop: CropWindow, subject: Subject, limits: CropConfig) -> bool:
+def shows_head(crop: CropWindow, subject: CropSubject, limits: CropConfig) -> bool:
     """Whether ``crop`` has hair, ears and chin as far as the source has them, not too low and not enlarged too much."""
     is_low = subject.place.head.y0 - crop.y > (limits.max_above_head or np.inf) * crop.h
-    return not is_low and crop.upscale <= limits.max_upscale and crop.part_inside(subject._core_box) >= _WHOLE
+    return (
+        not is_low and crop.upscale <= limits.max_upscale and crop.part_inside(subject._core_box) >= _MIN_WHOLE_FRACTION
+    )
 
 
-def _guess_body(head: Box, subject: Subject) -> list[Box]:
+def _guess_body(head: Box, subject: CropSubject) -> list[Box]:
     """Where the neighbour with ``head`` may reach: their half of the picture, and their trunk and arms."""
-    if not _meets(head, subject.content):  # in another panel
+    if not _overlaps_region(head, subject.content):  # in another panel
         return []
     beside = _ARMS * head.width
     below = _TRUNK * head.height
-    return [_beyond_middle(subject.place.face, head), Box(head.x0 - beside, head.y1, head.x1 + beside, head.y1 + below)]
+    return [
+        _get_far_half_plane(subject.place.face, head),
+        Box(head.x0 - beside, head.y1, head.x1 + beside, head.y1 + below),
+    ]
 
 
 @dataclass(frozen=True)
@@ -72,7 +89,7 @@ class _Search:
     ``costs[B, 2]`` are for showing any part of a box, and for filling the crop with it.
     """
 
-    subject: Subject
+    subject: CropSubject
     ideal: CropWindow
     limits: CropConfig
     tallest: float
@@ -89,7 +106,7 @@ class _Search:
         h = np.unique(np.clip([*np.geomspace(least, most, _SCALES).round(), self.ideal.h], least, most))[:, None, None]
         w = np.clip((h * aspect).round(), 1, width)
         x = self._place(0, w, head.centre[0] - w / 2)
-        y = self._place(1, h, np.maximum(face.centre[1] - _FACE_Y * h, head.y0 - _HEADROOM * h))
+        y = self._place(1, h, np.maximum(face.centre[1] - _FACE_Y_FRACTION * h, head.y0 - _HEADROOM_FRACTION * h))
         cost = self._weigh_boxes(x, y, w, h) + self._weigh_looks(x, y.swapaxes(1, 2), w, h)
         cost += _ENLARGED * np.where(size[1] / h > self.limits.max_upscale, size[1] / h, 0)
         cost += abs(np.log(np.prod(size) / np.prod(self.ideal.size)))  # where the sizes differ in their px
@@ -99,7 +116,10 @@ class _Search:
 
     def _place(self, axis: int, lengths: np.ndarray, wanted: np.ndarray) -> np.ndarray:
         """Where crops of ``lengths[S, 1, 1]`` may begin along ``axis``, ``[S, N, 1]``: as ``wanted``, or against a box."""
-        (low, high), (edge, extent) = corners([self.subject._core_box])[0, axis::2], self.subject.content[axis::2]
+        (low, high), (edge, extent) = (
+            boxes_to_array([self.subject._core_box])[0, axis::2],
+            self.subject.content[axis::2],
+        )
         starts = np.unique(np.floor(self.boxes[:, axis]))
         stops = np.unique(np.ceil(self.boxes[:, axis + 2]))
         edges = starts[starts >= high], stops[stops <= low][::-1]  # the nearest to the head first
@@ -133,11 +153,11 @@ class _Search:
         bust = share_inside(Box(head.x0, head.y0, head.x1, head.y1 + _SHOULDERS * subject.face_px))
         alike = share_inside(Box(ideal.x, ideal.y, ideal.x + ideal.w, ideal.y + ideal.h))
         return np.asarray(
-            _CUT * (whole < _WHOLE) * (2 - whole)
+            _CUT * (whole < _MIN_WHOLE_FRACTION) * (2 - whole)
             + _AT_EDGE * (at_edge | at_top)
             + _LOW * (head.y0 - y > (self.limits.max_above_head or np.inf) * h)
-            + (np.maximum(np.abs(head.centre[0] - x - w / 2) / w - _OFF_CENTRE, 0) / _ASIDE) ** 2
-            + (np.maximum((head.y0 - y) / h - _ABOVE, 0) / _SUNK) ** 2
+            + (np.maximum(np.abs(head.centre[0] - x - w / 2) / w - _OFF_CENTRE_TOLERANCE, 0) / _ASIDE) ** 2
+            + (np.maximum((head.y0 - y) / h - _MAX_ABOVE_HEAD_FRACTION, 0) / _SUNK) ** 2
             + (np.maximum(y - head.y0, 0) / subject.face_px / _CRAMPED) ** 2
             + ((1 - bust) / _TIGHT) ** 2
             + _UNLIKE * (1 - alike / (1 + w * h / (ideal.w * ideal.h) - alike))

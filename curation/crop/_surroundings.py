@@ -6,10 +6,10 @@ from typing import Final
 
 import numpy as np
 
-from faceloom.curation.crop._composition import faults_of
+from faceloom.curation.crop._composition import count_composition_faults
 from faceloom.curation.crop._crop import CropConfig, CropWindow
-from faceloom.curation.crop._export_crop import Subject
-from faceloom.curation.crop._neighbours import corners, covered, crop_apart
+from faceloom.curation.crop._export_crop import CropSubject
+from faceloom.curation.crop._neighbours import boxes_to_array, crop_without_neighbours, measure_covered_fraction
 from faceloom.landmarks.landmarker import Box, Region
 
 ASIDE: Final = ("poster", "mirror")
@@ -40,11 +40,13 @@ class Surroundings:
     passers: Sequence[Box] | None = None
     searched: bool = False
 
-    def make_subject(self, boxes: np.ndarray, face_px: float, content: Region) -> Subject:
-        """The face at ``boxes[T, 4]`` that has these surroundings. The arguments are those of :class:`Subject`."""
-        return Subject(boxes, face_px, content, [head for kind in ASIDE for head in self.aside[kind]])
+    def make_subject(self, boxes: np.ndarray, face_px: float, content: Region) -> CropSubject:
+        """The face at ``boxes[T, 4]`` that has these surroundings. The arguments are those of :class:`CropSubject`."""
+        return CropSubject(boxes, face_px, content, [head for kind in ASIDE for head in self.aside[kind]])
 
-    def choose_crop(self, subject: Subject, choose: Callable[[Subject], CropWindow], limits: CropConfig) -> CropWindow:
+    def choose_crop(
+        self, subject: CropSubject, choose: Callable[[CropSubject], CropWindow], limits: CropConfig
+    ) -> CropWindow:
         """What ``choose`` makes of ``subject``, apart from the neighbours if they are known.
 
         It leaves out overlays and passers if a crop can that has the head and is valid, and each sign if that costs nothing.
@@ -70,10 +72,10 @@ class Surroundings:
             avoid += wished
         return best
 
-    def statistics(self, crop: CropWindow, subject: Subject) -> dict[str, float]:
+    def statistics(self, crop: CropWindow, subject: CropSubject) -> dict[str, float]:
         """How ``crop`` fits ``subject`` and the picture, and what it shows of the others."""
         heads = {**self.aside} if self.large is None else {**self.aside, "other": self.large}
-        cover = _cover_once if self.searched else covered
+        cover = _cover_once if self.searched else measure_covered_fraction
         return {
             "face_crop_share": subject.face_px / crop.h,
             **{f"{kind}_in_crop": max(map(crop.part_inside, each), default=0.0) for kind, each in heads.items()},
@@ -88,21 +90,23 @@ class Surroundings:
         """How many of these ``crop`` shows, which no rule forbids: a sign, one in a corner, and part of somebody else."""
         shown = [_outwardness(sign, content) for sign in self.signs if crop.part_inside(sign)]
         signs = len(shown) if self.searched else bool(shown)
-        return signs + (max(shown, default=0) >= _CORNER) + (covered(crop, self.bodies or ()) > _SLIVER)
+        return (
+            signs + (max(shown, default=0) >= _CORNER) + (measure_covered_fraction(crop, self.bodies or ()) > _SLIVER)
+        )
 
     def _avoid_neighbours(
-        self, subject: Subject, choose: Callable[[Subject], CropWindow], limits: CropConfig
+        self, subject: CropSubject, choose: Callable[[CropSubject], CropWindow], limits: CropConfig
     ) -> CropWindow:
         if self.large is None:
             return choose(subject)
-        return crop_apart(subject, self.large, self.small, choose, limits, self.bodies or ())
+        return crop_without_neighbours(subject, self.large, self.small, choose, limits, self.bodies or ())
 
 
 def _cover_once(crop: CropWindow, boxes: Sequence[Box]) -> float:
-    """As :func:`covered`, but where boxes overlap, only one counts."""
+    """As :func:`measure_covered_fraction`, but where boxes overlap, only one counts."""
     if not (shown := [*filter(crop.part_inside, boxes)]):
         return 0.0
-    x0, y0, x1, y1 = np.clip((corners(shown) - (crop.x, crop.y) * 2) / ((crop.w, crop.h) * 2), 0, 1).T
+    x0, y0, x1, y1 = np.clip((boxes_to_array(shown) - (crop.x, crop.y) * 2) / ((crop.w, crop.h) * 2), 0, 1).T
     xs = np.unique([x0, x1])
     ys = np.unique([y0, y1])
     across = (x0 <= xs[:-1, None]) & (xs[1:, None] <= x1)
@@ -110,10 +114,10 @@ def _cover_once(crop: CropWindow, boxes: Sequence[Box]) -> float:
     return min(1.0, float(np.diff(xs) @ (across @ down.T) @ np.diff(ys)))
 
 
-def _is_worse(crop: CropWindow, other: CropWindow, subject: Subject, limits: CropConfig) -> bool:
+def _is_worse(crop: CropWindow, other: CropWindow, subject: CropSubject, limits: CropConfig) -> bool:
     """Whether ``crop`` breaks more limits of composition than ``other``, or gains a large gap above the head."""
     gap, other_gap = ((subject.place.head.y0 - each.y) / each.h for each in (crop, other))
-    faults, other_faults = (faults_of(each, subject.boxes, limits) for each in (crop, other))
+    faults, other_faults = (count_composition_faults(each, subject.boxes, limits) for each in (crop, other))
     return faults > other_faults or gap > max(other_gap, _GAP)
 
 

@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from faceloom.curation.crop._crop import _ASPECT, CropConfig, CropWindow, _clipped, _inside
-from faceloom.curation.crop._export_crop import Subject
+from faceloom.curation.crop._crop import _ASPECT, CropConfig, CropWindow, _clamp, _shift_span_inside
+from faceloom.curation.crop._export_crop import CropSubject
 from faceloom.shards.schema import HEIGHT, WIDTH
 
 _MOST_BARS = 0.5
@@ -11,7 +11,7 @@ _MOST_BARS = 0.5
 _ROOM = 0.05  # of the face's height, above the forehead and below the chin
 
 
-def narrow_bars(crop: CropWindow, subject: Subject, config: CropConfig) -> CropWindow:
+def narrow_bars(crop: CropWindow, subject: CropSubject, config: CropConfig) -> CropWindow:
     """Take rows off ``crop`` until bars fill half of it: first the room around the head, then hair.
 
     The crop stays if it has fewer bars, if they hide part of the picture, or if the smaller one would cut the face or be
@@ -26,7 +26,7 @@ def narrow_bars(crop: CropWindow, subject: Subject, config: CropConfig) -> CropW
     bottom = subject.place.face.y1 + room
     if height < max(bottom - top, HEIGHT / config.max_upscale):
         return crop
-    y = _clipped(subject._core_box.centre[1] - height / 2, bottom - height, top)
+    y = _clamp(subject._core_box.centre[1] - height / 2, bottom - height, top)
     crop_width = height * WIDTH // HEIGHT
-    x = _inside(subject.place.whole_head.centre[0] - crop_width / 2, crop_width, left, width)
-    return replace(crop, x=x, y=_inside(y, height, crop.y, crop.h), w=crop_width, h=height)
+    x = _shift_span_inside(subject.place.whole_head.centre[0] - crop_width / 2, crop_width, left, width)
+    return replace(crop, x=x, y=_shift_span_inside(y, height, crop.y, crop.h), w=crop_width, h=height)

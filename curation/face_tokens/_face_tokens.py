@@ -23,7 +23,7 @@ from faceloom.curation.face_tokens import _siglip_weights as siglip_weights
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.device import Device, repeatable_inference, torch_device
-from faceloom.landmarks._eyes import SHUT, keep_open
+from faceloom.landmarks._eyes import SHUT_EYE_THRESHOLD, select_open_eye_frames
 from faceloom.landmarks.topology import EYES, MOUTH_CORNERS
 from faceloom.shards._reading.local_copy import local_model
 from faceloom.shards.schema import FACE_DIM, FACE_SIZE, FACE_TOKENS
@@ -57,7 +57,7 @@ BORDER_RGB = (132, 133, 135)
 _KEY = "face.siglip_model"
 _PAPERS_MODEL = "google/siglip-so400m-patch14-384"
 _PAPERS_SIZE = 384
-_PAPERS_WEIGHTS = "2c04a1468c0b03452b76c1c2b9f0af16acdfd8be7e4cdd1fbdce94b0becdd39b"
+_PAPER_WEIGHTS_DIGEST = "2c04a1468c0b03452b76c1c2b9f0af16acdfd8be7e4cdd1fbdce94b0becdd39b"
 """The digest of its vision tower at the revision in ``models.toml``. With it, a run can be planned before the download."""
 _PAPERS_CHECKSUM = "d646944bc1223641397a1adc7cd29d31648865d30271dba81c1111ccab19f0c3"
 """The quick digest of the same tensors. It spares each worker the sha256 of 1.7 GB."""
@@ -114,11 +114,11 @@ def face_encoder(config: FaceConfig, planned: str | None = None) -> FaceEncoder 
         return PatchTokens() if config.encoder == "patches" else None
     model = config.siglip_model
     encoder = SiglipTokens(model, config.device)
-    if planned is None and _is_papers(model):
-        planned = _siglip_fingerprint(_PAPERS_SIZE, _PAPERS_WEIGHTS)
+    if planned is None and _is_paper_model(model):
+        planned = _siglip_fingerprint(_PAPERS_SIZE, _PAPER_WEIGHTS_DIGEST)
     if planned is not None and encoder.fingerprint != planned:
         raise UserError(
-            f"{_KEY}: {_folder(model)} on {socket.gethostname()} holds other weights than the run was planned with; "
+            f"{_KEY}: {_find_model_folder(model)} on {socket.gethostname()} holds other weights than the run was planned with; "
             "delete that copy of the model and get it again"
         )
     return encoder
@@ -134,12 +134,12 @@ def describe_encoder(config: FaceConfig) -> EncoderDescription | None:
     if config.encoder == "patches":
         return EncoderDescription(PatchTokens.name, PatchTokens.shape, PatchTokens.fingerprint)
     model = config.siglip_model
-    if _is_papers(model):
+    if _is_paper_model(model):
         size = _PAPERS_SIZE
         shape = (FACE_TOKENS, FACE_DIM)
-        weights = _PAPERS_WEIGHTS
+        weights = _PAPER_WEIGHTS_DIGEST
     else:
-        folder = _folder(model)
+        folder = _find_model_folder(model)
         with _loading(model):
             size, shape = _get_sizes(siglip_weights.vision_settings(folder))
             weights = _digest(lambda: siglip_weights.vision_tensors(folder))
@@ -173,16 +173,18 @@ def choose_frame(clip_id: str, purpose: str, found: np.ndarray, yaw_deg: np.ndar
     return int(candidates[draw % len(candidates)])
 
 
-def _choose_open_frame(clip_id: str, purpose: str, found: np.ndarray, yaw_deg: np.ndarray, opening: np.ndarray) -> int:
+def _choose_open_eyes_frame(
+    clip_id: str, purpose: str, found: np.ndarray, yaw_deg: np.ndarray, opening: np.ndarray
+) -> int:
     """As :func:`choose_frame`, among the frames with open eyes. ``opening`` [T] is that of ``measure_opening``.
 
     A turned face with open eyes is preferred to a frontal one with shut eyes.
     """
     first = choose_frame(clip_id, purpose, found, yaw_deg)
-    for wanted in (opening >= SHUT, np.abs(yaw_deg) <= MAX_YAW_DEG):
+    for wanted in (opening >= SHUT_EYE_THRESHOLD, np.abs(yaw_deg) <= MAX_YAW_DEG):
         if (found & wanted).any():
             found = found & wanted
-    suitable = keep_open(found, opening)
+    suitable = select_open_eye_frames(found, opening)
     # A good first draw stands, so that an earlier build's tokens can be reused. Both draws together are still uniform.
     return first if suitable[first] else choose_frame(clip_id, f"{purpose} again", suitable, yaw_deg)
 
@@ -291,12 +293,12 @@ def load_siglip(model: str) -> Any:
     :class:`UserError` if it is not there, or if any parameter would keep its random initial value.
     """
     _fetch(model)  # in front of the imports, which take seconds
-    folder = _folder(model)
+    folder = _find_model_folder(model)
 
     import torch
     from transformers import SiglipVisionModel
 
-    with _loading(model), _without_report():
+    with _loading(model), _suppress_load_warnings():
         tower, report = SiglipVisionModel.from_pretrained(
             folder, dtype=torch.float32, local_files_only=True, use_safetensors=True, output_loading_info=True
         )
@@ -312,7 +314,7 @@ def load_siglip(model: str) -> Any:
 def _load_weights(model: str) -> tuple[dict[str, Any], dict[str, "Tensor"]]:
     """The settings and the tensors of the vision tower. Fetches and raises like :func:`load_siglip`."""
     _fetch(model)
-    folder = _folder(model)
+    folder = _find_model_folder(model)
     with _loading(model):
         return siglip_weights.vision_settings(folder), siglip_weights.map_tensors(folder)
 
@@ -325,14 +327,14 @@ def _get_sizes(settings: Mapping[str, Any]) -> tuple[int, tuple[int, int]]:
 
 def _digest(read_tensors: Callable[[], Iterator[tuple[str, np.ndarray]]]) -> str:
     is_papers = siglip_weights.digest(read_tensors(), quick=True) == _PAPERS_CHECKSUM
-    return _PAPERS_WEIGHTS if is_papers else siglip_weights.digest(read_tensors())
+    return _PAPER_WEIGHTS_DIGEST if is_papers else siglip_weights.digest(read_tensors())
 
 
 def _siglip_fingerprint(size: int, weights: str) -> str:
     return fingerprint(encoder="siglip", version=1, size=size, weights=weights)
 
 
-def _is_papers(model: str) -> bool:
+def _is_paper_model(model: str) -> bool:
     """Whether ``model`` is the paper's at its recorded revision, or will be once it is fetched."""
     row = hub.recorded(model)
     if row is None or model != _PAPERS_MODEL or not hub.is_id(model):
@@ -341,7 +343,7 @@ def _is_papers(model: str) -> bool:
     return folder is None or folder.name == row.revision
 
 
-def _is_mapped(model: str) -> bool:
+def _is_memory_mapped(model: str) -> bool:
     """Whether workers on CPUs share the weights of ``model``. False if that cannot be known without a download."""
     if model == _PAPERS_MODEL and hub.is_id(model):
         return True
@@ -360,7 +362,7 @@ def _fetch(model: str) -> None:
         raise UserError(f"{error}\n{_remedy(model)}") from None
 
 
-def _folder(model: str) -> Path:
+def _find_model_folder(model: str) -> Path:
     path = Path(local_model(model))
     folder = path if path.is_dir() else hub.cached(model)
     if folder is None or not (folder / "config.json").is_file():
@@ -379,7 +381,7 @@ def _loading(model: str) -> Iterator[None]:
 
 
 @contextmanager
-def _without_report() -> Iterator[None]:
+def _suppress_load_warnings() -> Iterator[None]:
     """Keep transformers from listing all tensors of the published SigLIP's text tower, which are left out on purpose."""
     from transformers.utils import logging
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import numpy as np
 from safetensors import safe_open
 
-from faceloom.curation.face_tokens._siglip_weights import _WEIGHTS, PREFIX, vision_settings
+from faceloom.curation.face_tokens._siglip_weights import _WEIGHTS_FILE, PREFIX, vision_settings
 
 _HEAD = f"{PREFIX}head."
 _EPSILON = 1e-6
@@ -15,7 +15,7 @@ class PoolingHead:
     """That of the whole model in ``folder``, which has one file of float32 weights and SigLIP's usual activation."""
 
     def __init__(self, folder: Path) -> None:
-        with safe_open(folder / _WEIGHTS, "np") as stored:
+        with safe_open(folder / _WEIGHTS_FILE, "np") as stored:
             names = [name for name in stored.keys() if name.startswith(_HEAD)]  # noqa: SIM118
             self._weights = weights = {name.removeprefix(_HEAD): stored.get_tensor(name) for name in names}
         heads = vision_settings(folder)["num_attention_heads"]

@@ -28,7 +28,7 @@ _DEFAULTS = {
     "hidden_act": "gelu_pytorch_tanh",
     "layer_norm_eps": 1e-6,
 }
-_WEIGHTS = "model.safetensors"
+_WEIGHTS_FILE = "model.safetensors"
 
 
 def vision_settings(folder: Path) -> dict[str, Any]:
@@ -75,9 +75,9 @@ def has_float32(folder: Path) -> bool:
 
 def _locate_tensors(folder: Path) -> dict[str, tuple[Path, str]]:
     """The file of each tensor, and its name there."""
-    index = folder / f"{_WEIGHTS}.index.json"
-    files = {_WEIGHTS}
-    if index.is_file() and not (folder / _WEIGHTS).is_file():
+    index = folder / f"{_WEIGHTS_FILE}.index.json"
+    files = {_WEIGHTS_FILE}
+    if index.is_file() and not (folder / _WEIGHTS_FILE).is_file():
         files = set(json.loads(index.read_bytes())["weight_map"].values())
     wanted = dict(sorted(_list_shapes(vision_settings(folder))))
     places = {}

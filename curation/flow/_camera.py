@@ -21,7 +21,7 @@ _HEAD, _SHOULDERS = 0.85, 1.7  # from the middle of the face to each side, in it
 _HAIR = 0.45  # above the landmarks, in the face's heights
 
 
-def find_camera(before: np.ndarray, after: np.ndarray, face: np.ndarray | None) -> np.ndarray | None:
+def estimate_camera_flow(before: np.ndarray, after: np.ndarray, face: np.ndarray | None) -> np.ndarray | None:
     """Find the flow that the camera's shift, roll and zoom cause: float32 ``[H, W, 2]``, in px.
 
     ``before`` and ``after`` are uint8 ``[H, W]``. ``face`` ``[N, 2]`` are landmarks in ``before``, as shares of its sides;
@@ -46,14 +46,14 @@ def find_camera(before: np.ndarray, after: np.ndarray, face: np.ndarray | None) 
     return np.asarray(cv2.transform(cv2.merge([columns, rows]), motion))
 
 
-def undo_camera(before: np.ndarray, after: np.ndarray, camera: np.ndarray) -> np.ndarray:
+def undo_camera_motion(before: np.ndarray, after: np.ndarray, camera: np.ndarray) -> np.ndarray:
     """Move ``after`` back by the flow ``camera``. What has left the picture is taken from ``before``."""
     rows, columns = np.indices((len(before), before.shape[1]), np.float32)
     places = columns + camera[..., 0], rows + camera[..., 1]
     return np.asarray(cv2.remap(after, *places, cv2.INTER_CUBIC, before.copy(), cv2.BORDER_TRANSPARENT))
 
 
-def clear_rim(flow: np.ndarray, camera: np.ndarray) -> np.ndarray:
+def zero_border_flow(flow: np.ndarray, camera: np.ndarray) -> np.ndarray:
     """Zero ``flow`` in the rim that ``camera`` moves into or out of the picture, where it is a guess."""
     rim = min(round(2 * float(np.abs(camera).max())), min(flow.shape[:2]) // 16)
     inner = np.s_[rim : len(flow) - rim, rim : flow.shape[1] - rim]

@@ -20,9 +20,9 @@ import numpy as np
 from pydantic import Field
 
 from faceloom.config import Section
-from faceloom.curation.flow._camera import clear_rim, find_camera, undo_camera
-from faceloom.curation.flow._pair_flow import pair_flows
-from faceloom.curation.flow._raft import _convolve_in_bfloat16, _streamline
+from faceloom.curation.flow._camera import estimate_camera_flow, undo_camera_motion, zero_border_flow
+from faceloom.curation.flow._pair_flow import iter_pair_flows
+from faceloom.curation.flow._raft import _convolve_in_bfloat16, _optimise_raft_layers
 from faceloom.curation.flow._raft import load_raft as load_raft
 from faceloom.curation.flow._raft import torchvision_name as torchvision_name  # its former place
 from faceloom.host.device import Device, computes_bfloat16, repeatable_inference, torch_device
@@ -123,12 +123,12 @@ class FlowEstimator:
         self._raft = load_raft(config.model, weights).to(self.device)
         self._quick = config.quick and (self.device.type, self.dtype) == ("cpu", "fp32")
         if self._quick:
-            from faceloom.curation.flow._quick_raft import quicken
+            from faceloom.curation.flow._quick_raft import optimise_raft_for_cpu
 
-            _streamline(self._raft, bfloat16=False)
-            quicken(self._raft)
+            _optimise_raft_layers(self._raft, bfloat16=False)
+            optimise_raft_for_cpu(self._raft)
         elif config.every > 1:  # this changes the last bits, and older datasets keep theirs
-            _streamline(self._raft, self.dtype == "bf16")
+            _optimise_raft_layers(self._raft, self.dtype == "bf16")
         elif self.dtype == "bf16":
             _convolve_in_bfloat16(self._raft)
 
@@ -162,14 +162,16 @@ class FlowEstimator:
         cameras: list[np.ndarray | None] = [None] * (len(frames) - 1)
         if self.config.subtract_camera:
             for at, (before, after) in enumerate(pairwise(cv2.cvtColor(each, cv2.COLOR_RGB2GRAY) for each in frames)):
-                cameras[at] = find_camera(before, after, None if faces is None else faces[at] / (width, height))
+                cameras[at] = estimate_camera_flow(
+                    before, after, None if faces is None else faces[at] / (width, height)
+                )
         if self.config.every > 1:
             flows = self._refined(frames, cameras)
         else:
             both = zip(self._run_raft(frames), cameras, strict=True)
             flows = (flow if camera is None else flow - camera for flow, camera in both)
         for flow, camera in zip(flows, cameras, strict=True):
-            yield flow if camera is None else clear_rim(flow, camera), camera
+            yield flow if camera is None else zero_border_flow(flow, camera), camera
 
     def _refined(self, frames: np.ndarray, cameras: Sequence[np.ndarray | None]) -> Iterator[np.ndarray]:
         """As :meth:`_run_raft` minus ``cameras``, but RAFT sees only some frames. No step spans two latent frames."""
@@ -185,9 +187,9 @@ class FlowEstimator:
             for at, camera in enumerate(cameras[start:stop]):
                 if camera is not None:
                     own = own - _pad(camera)
-                    steadied[at] = undo_camera(greys[start + at], steadied[at], camera)
+                    steadied[at] = undo_camera_motion(greys[start + at], steadied[at], camera)
             step = [*map(_pad, greys[start : stop + 1])]
-            for each in pair_flows(own, step, [*map(_pad, steadied)], coarse=self.config.coarse):
+            for each in iter_pair_flows(own, step, [*map(_pad, steadied)], coarse=self.config.coarse):
                 yield each[:height, :width]
 
     def _run_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:
@@ -196,7 +198,7 @@ class FlowEstimator:
 
         height, width = frames.shape[1:3]
         carried: torch.Tensor | None = None
-        least = _QUICK_BATCH_PX // (_legal_side(height) * _legal_side(width)) if self._quick else 1
+        least = _QUICK_BATCH_PX // (_round_up_raft_side(height) * _round_up_raft_side(width)) if self._quick else 1
         batch = max(self.config.batch_pairs, least)
         for start in range(0, len(frames) - 1, batch):
             with repeatable_inference(tf32=self.dtype == "tf32"):
@@ -215,7 +217,7 @@ class FlowEstimator:
         import torch
 
         images = torch.from_numpy(np.ascontiguousarray(frames)).to(self.device).permute(0, 3, 1, 2).float() / 127.5 - 1
-        right, bottom = (_legal_side(side) - side for side in frames.shape[2:0:-1])
+        right, bottom = (_round_up_raft_side(side) - side for side in frames.shape[2:0:-1])
         return torch.nn.functional.pad(images, (0, right, 0, bottom), mode="replicate")
 
 
@@ -351,11 +353,11 @@ def _shrink(frame: np.ndarray, size: tuple[int, int], coarse: bool) -> np.ndarra
 
 
 def _pad(image: np.ndarray) -> np.ndarray:
-    bottom, right = (_legal_side(side) - side for side in image.shape[:2])
+    bottom, right = (_round_up_raft_side(side) - side for side in image.shape[:2])
     return np.asarray(cv2.copyMakeBorder(image, 0, bottom, 0, right, cv2.BORDER_REPLICATE))
 
 
-def _legal_side(side: int) -> int:
+def _round_up_raft_side(side: int) -> int:
     return max(RAFT_MINIMUM, math.ceil(side / RAFT_MULTIPLE) * RAFT_MULTIPLE)
 
 

@@ -17,7 +17,7 @@ _MOVES, _NEAR_PX = 1.0, 2.0  # grey levels that RAFT's flow must explain in one 
 _BETTER, _AROUND_PX, _EDGE_PX = 0.5, 4.0, 3.0  # in grey levels, on average around a pixel; and how soft the change is
 
 
-def pair_flows(
+def iter_pair_flows(
     flow: np.ndarray, greys: Sequence[np.ndarray], steadied: Sequence[np.ndarray] = (), *, coarse: bool = False
 ) -> Iterator[np.ndarray]:
     """The flow of each pair of ``greys`` (uint8 ``[H, W]``), given the ``flow`` from the first of them to the last.

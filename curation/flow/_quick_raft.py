@@ -11,7 +11,7 @@ _LEAST_CHANNELS = 64
 """With fewer, Winograd's transforms cost more than they save."""
 
 
-def quicken(raft: Any) -> None:
+def optimise_raft_for_cpu(raft: Any) -> None:
     """Rearrange ``raft`` in place. It must be on the CPU, in float32, with its batch norms folded away."""
     raft.update_block = _Update(raft.update_block)
     for parent in list(raft.modules()):

@@ -107,7 +107,7 @@ def _convolve_in_bfloat16(raft: Any) -> None:
             _in_bfloat16(module)
 
 
-def _streamline(raft: Any, bfloat16: bool) -> None:
+def _optimise_raft_layers(raft: Any, bfloat16: bool) -> None:
     """Make ``raft`` compute the same in less time: with channels last throughout, and with its batch norms folded away.
 
     With ``bfloat16``, each encoder stays in that format from end to end; the rest is as in :func:`_convolve_in_bfloat16`.

@@ -9,7 +9,7 @@ from faceloom.curation.footage.video import FrameReader, Probe
 _REACH = 4096  # frames behind the last one that is needed at first
 
 
-class Cursor:
+class DecoderCursor:
     """Goes forward through the frames of ``probed``, from the first of those that are ``needed`` (ascending)."""
 
     def __init__(self, probed: Probe, needed: list[int]) -> None:

@@ -12,9 +12,9 @@ _TAG = "faceloom_display"
 _COLOURS = ("color_primaries", "color_trc", "colorspace", "color_range")
 
 
-def describe_display(stream: av.VideoStream, first: av.VideoFrame) -> dict[str, str]:
+def make_display_tag(stream: av.VideoStream, first: av.VideoFrame) -> dict[str, str]:
     """The tag for a copy of ``stream``, which begins with the frame ``first``."""
-    aspect = read_aspect(stream) or Fraction(0)
+    aspect = read_pixel_aspect(stream) or Fraction(0)
     colours = (getattr(first, name) for name in _COLOURS)
     numbers = *read_orientation(stream, first), aspect.numerator, aspect.denominator, *colours
     return {_TAG: " ".join(str(int(each)) for each in numbers)}
@@ -26,7 +26,7 @@ def read_orientation(stream: av.VideoStream, first: av.VideoFrame) -> tuple[int,
     return (carried[0] % 360, bool(carried[1])) if carried else (first.rotation % 360, _is_mirrored(first))
 
 
-def read_aspect(stream: av.VideoStream) -> Fraction | None:
+def read_pixel_aspect(stream: av.VideoStream) -> Fraction | None:
     """The width of a pixel over its height, if it is stated."""
     carried = _read_tag(stream)
     return (Fraction(carried[2], carried[3] or 1) if carried else stream.sample_aspect_ratio) or None

@@ -6,13 +6,13 @@ import av
 import numpy as np
 from av.video.reformatter import VideoReformatter
 
-from faceloom.curation.footage.colours import _is_wide, _matrix_of
+from faceloom.curation.footage.colours import _get_colour_matrix, _is_hdr_or_wide_gamut
 from faceloom.curation.footage.video import FrameReader
 
 _EXACT = 0x2 | 0x2000 | 0x40000  # SWS_BILINEAR, SWS_FULL_CHR_H_INT and SWS_ACCURATE_RND; PyAV 17 has no names for them
 
 
-class ExactRgb:
+class ExactRgbReader:
     """Gives the frames of ``reader`` as it does, uint8 ``[H, W, 3]``, but rounded to the nearest level."""
 
     def __init__(self, reader: FrameReader) -> None:
@@ -26,8 +26,10 @@ class ExactRgb:
     def convert(self, frame: av.VideoFrame, index: int) -> np.ndarray:
         """The source's frame with this ``index``."""
         form = frame.format
-        if not (form.is_rgb or form.has_palette or _is_wide(frame)):  # wide colours are converted with 16 bits
-            frame.colorspace = _matrix_of(frame)
+        if not (
+            form.is_rgb or form.has_palette or _is_hdr_or_wide_gamut(frame)
+        ):  # wide colours are converted with 16 bits
+            frame.colorspace = _get_colour_matrix(frame)
             wanted = "rgba" if len(form.components) in (2, 4) else "rgb24"
             frame = self._converter.reformat(frame, format=wanted, interpolation=_EXACT, threads=1)
         return self._reader._to_display_rgb(frame, index)

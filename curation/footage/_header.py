@@ -7,7 +7,7 @@ import av
 from faceloom.curation.footage.containers import open_footage
 
 
-def shown_size(path: str) -> tuple[float, float] | None:
+def read_display_size(path: str) -> tuple[float, float] | None:
     """Width and height in px, as the video is shown; None if it is missing or broken."""
     try:
         if not Path(path).is_file():  # opening a pipe would wait forever
@@ -22,7 +22,7 @@ def shown_size(path: str) -> tuple[float, float] | None:
         return None
 
 
-def stated_times(path: str) -> tuple[float | None, float | None, list[str]] | None:
+def read_header_times(path: str) -> tuple[float | None, float | None, list[str]] | None:
     """The duration in seconds, the frame rate and the timecodes, as far as they are stated; None for a bad file."""
     try:
         if not Path(path).is_file():

@@ -9,14 +9,14 @@ import av
 import numpy as np
 from av.filter import Graph
 
-from faceloom.curation.footage.fields import _finished, _graph, _shape
+from faceloom.curation.footage.fields import _build_filter_graph, _drain_filter_graph, _format_buffer_args
 from faceloom.runtime.memory_limit import resident_mib
 
 Indices = Sequence[int] | np.ndarray
 _WORKER_MIB = 896  # what pools allow for besides the frames
 
 
-class KeptFrames:
+class DecodedFrameCache:
     """Holds at most ``room`` frames, by index. It goes beyond ``spare_room`` only for frames that are surely needed."""
 
     def __init__(self, room: int, spare_room: int) -> None:
@@ -48,13 +48,13 @@ class KeptFrames:
 
     def _copy(self, frame: av.VideoFrame) -> av.VideoFrame:
         """``frame`` in one pool for all passes. A decoder frees none of its memory while one of its frames is held."""
-        if (shape := _shape(frame)) not in self._graphs:
+        if (shape := _format_buffer_args(frame)) not in self._graphs:
             free_mib = (self.room - len(self.planned)) * sum(plane.buffer_size for plane in frame.planes) / 2**20
             if resident_mib() > _WORKER_MIB + free_mib:  # fetching the pages again is slow
                 _trim_heap_for(shape)
-            self._graphs = {shape: _graph(frame, "copy")}
+            self._graphs = {shape: _build_filter_graph(frame, "copy")}
         self._graphs[shape].push(frame)
-        copy = next(_finished(self._graphs[shape]))
+        copy = next(_drain_filter_graph(self._graphs[shape]))
         copy.colorspace, copy.color_range = frame.colorspace, frame.color_range  # a graph fills in unstated ones
         return copy
 

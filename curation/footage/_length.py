@@ -6,29 +6,29 @@ from typing import BinaryIO
 import av
 
 from faceloom.curation.footage._composite.names import is_composite
-from faceloom.curation.footage._damage.strays import drop_strays
-from faceloom.curation.footage.containers import _demuxed, _open_stream, _pictures, open_footage
+from faceloom.curation.footage._damage.strays import drop_stray_packets
+from faceloom.curation.footage.containers import _demux_packets, _find_video_stream, _open_stream, open_footage
 
 _END_S = (0.0, 15.0)
 """How long before the stated end reading begins, in turn. A seek to the very end may find no packet."""
 _TAIL_BYTES = 250_000  # as many as FFmpeg has read to state a duration
-FAULTS = (av.FFmpegError, OSError, ValueError, OverflowError)
+BAD_FILE_ERRORS = (av.FFmpegError, OSError, ValueError, OverflowError)
 """What a bad file raises."""
 
 
-def local_length_s(path: str, trusted_below_s: float) -> float | None:
-    """As :func:`length_s`; None for any fault of the file."""
+def read_local_duration_s(path: str, trusted_below_s: float) -> float | None:
+    """As :func:`read_video_duration_s`; None for any fault of the file."""
     if is_composite(path):
         from faceloom.curation.footage._composite.sources import measure_length_s  # readers of plain files start sooner
 
         return measure_length_s(path)
     try:
-        return length_s(path, trusted_below_s) if Path(path).is_file() else None
-    except FAULTS:
+        return read_video_duration_s(path, trusted_below_s) if Path(path).is_file() else None
+    except BAD_FILE_ERRORS:
         return None
 
 
-def length_s(file: str | BinaryIO, trusted_below_s: float = 0.0) -> float | None:
+def read_video_duration_s(file: str | BinaryIO, trusted_below_s: float = 0.0) -> float | None:
     """Seconds from the start of the first frame to the end of the last; None if there is none.
 
     A header may be wrong, so the last packets count. A file that states no duration, as browsers record them, is read to its
@@ -48,7 +48,7 @@ def length_s(file: str | BinaryIO, trusted_below_s: float = 0.0) -> float | None
 
 
 def _length_s(container: av.container.InputContainer, trusted_below_s: float) -> float | None:
-    stream = _pictures(container)
+    stream = _find_video_stream(container)
     if stream is None or not stream.time_base:
         return None
     tick_s = float(stream.time_base)
@@ -77,8 +77,8 @@ def _end_s(container: av.container.InputContainer, stream: av.VideoStream, start
     """When the last of the packets that follow ends. A raw stream has no times, so its frames are counted."""
     end = None
     frames = 0
-    packets = _demuxed(container, stream)
-    for packet in drop_strays(packets) if container.format.name == "mpegts" else packets:
+    packets = _demux_packets(container, stream)
+    for packet in drop_stray_packets(packets) if container.format.name == "mpegts" else packets:
         if packet.size and not packet.is_discard:
             frames += 1
             if (tick := packet.dts if packet.pts is None else packet.pts) is not None:

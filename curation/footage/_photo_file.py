@@ -17,11 +17,11 @@ import pillow_heif
 from PIL import ExifTags, Image, ImageCms
 
 from faceloom.curation.footage._provenance import declares_generated
-from faceloom.curation.footage._tags import GENERATED
-from faceloom.curation.footage.colours import HDR, RgbConverter, _from_adobe_rgb, _is_wide
+from faceloom.curation.footage._tags import GENERATED_STATISTIC
+from faceloom.curation.footage.colours import HDR, RgbConverter, _from_adobe_rgb, _is_hdr_or_wide_gamut
 from faceloom.curation.footage.video import Probe, VideoError
 
-MOST_PIXELS = 128_000_000
+MAX_PHOTO_PIXELS = 128_000_000
 _MOST_MIB = 512
 # No format that needs another program (EPS), and none that is a list of other files.
 _FORMATS = ("JPEG", "HEIF", "PNG", "WEBP", "AVIF", "TIFF", "BMP", "GIF", "PPM")
@@ -50,7 +50,7 @@ def probe_photo(path: str) -> Probe:
         width, height = _upright_size(image)
         # JPEG spreads a C2PA manifest over segments, each with 16 bytes of headers.
         manifest = b"".join(data[16:] for name, data in getattr(image, "applist", ()) if name == "APP11")
-        tags = {GENERATED: float(declares_generated(path, [*image.info.items(), ("C2PA", manifest)]))}
+        tags = {GENERATED_STATISTIC: float(declares_generated(path, [*image.info.items(), ("C2PA", manifest)]))}
     return Probe(
         path, width, height, 0, np.zeros(1), "", "rgb24", False, True, _photo=partial(read_photo, path), _tags=tags
     )
@@ -71,7 +71,7 @@ def read_photo(path: str, size: tuple[int, int]) -> np.ndarray:
     return picture if picture.shape[1::-1] == size else cv2.resize(picture, size, interpolation=cv2.INTER_AREA)
 
 
-def refuse_concealed(path: str) -> None:
+def check_jpeg_damage(path: str) -> None:
     """Raise :class:`UnreadablePhotoError` for a JPEG file with damage that Pillow would silently paint over."""
     if not (data := _read_file(path)).startswith(b"\xff\xd8"):
         return
@@ -86,7 +86,7 @@ def refuse_concealed(path: str) -> None:
 
 
 @contextmanager
-def open_image(data: bytes, name: str, most_pixels: int = MOST_PIXELS) -> Iterator[Image.Image]:
+def open_image(data: bytes, name: str, most_pixels: int = MAX_PHOTO_PIXELS) -> Iterator[Image.Image]:
     """The picture in ``data``, not decoded yet. Errors, also in the block, become the two above and begin with ``name``."""
     most = f"at most {most_pixels / 1e6:.0f} million"
     try:
@@ -185,4 +185,4 @@ def _in_srgb(image: Image.Image) -> np.ndarray:
     # A photo may state its colours as a video does, HDR included.
     frame = av.VideoFrame.from_ndarray(pixels, "rgb24")
     frame.color_primaries, frame.color_trc = codes["color_primaries"], codes["transfer_characteristics"]
-    return RgbConverter()(frame) if _is_wide(frame) else pixels
+    return RgbConverter()(frame) if _is_hdr_or_wide_gamut(frame) else pixels

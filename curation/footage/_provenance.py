@@ -28,7 +28,7 @@ def declares_generated(path: str, tags: Iterable[tuple[object, object]]) -> bool
     """Search the local file's boxes of metadata, and the ``tags`` (name and value) that its decoder has found."""
     named = (_encode(name) + b"=" + _encode(value) for name, value in tags if isinstance(value, str | bytes))
     with Path(path).open("rb") as file:
-        return _declares(b"\0".join(named)[:_MOST_BYTES]) or _declares(b"\0".join(_read_boxes(file)))
+        return _declares(b"\0".join(named)[:_MOST_BYTES]) or _declares(b"\0".join(_read_metadata_boxes(file)))
 
 
 def _encode(value: object) -> bytes:
@@ -40,7 +40,7 @@ def _declares(data: bytes) -> bool:
     return bool(_SOURCE_TYPE.search(data)) or any(_AIGC.match(data, each.end()) for each in labels)
 
 
-def _read_boxes(file: BinaryIO) -> Iterator[bytes]:
+def _read_metadata_boxes(file: BinaryIO) -> Iterator[bytes]:
     """The boxes of metadata, each behind its type, of MP4, QuickTime, HEIF, AVIF, PNG, WebP or AVI."""
     head = file.read(8)
     end = file.seek(0, 2)

@@ -5,46 +5,46 @@ from typing import Any
 
 from faceloom.curation.footage._composite.names import is_composite
 from faceloom.curation.footage._composite.sources import measure_length_s
-from faceloom.curation.footage._length import FAULTS, length_s
+from faceloom.curation.footage._length import BAD_FILE_ERRORS, read_video_duration_s
 from faceloom.errors import UserError
-from faceloom.storage._archives.names import split_member
+from faceloom.storage._archives.names import split_member_path
 from faceloom.storage._archives.reading import is_too_large
-from faceloom.storage._archives.shelf import Shelf
-from faceloom.storage._guard import noting_failures
+from faceloom.storage._archives.shelf import MemberCache
+from faceloom.storage._guard import collect_outage_errors
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts, plain
 
 _RANGE_BYTES = 256 << 10
 
 
-class NoRanges:
+class NoRangeSupport:
     """In place of a length: the server sends only whole files."""
 
 
-class Unreached(NoRanges):
+class StorageUnreachable(NoRangeSupport):
     """In place of a length: an object store has failed. This process is in no run, so only its parent can wait."""
 
 
-def remote_length_s(
-    asked: tuple[str, Shelf | None], storage: StorageConfig, trusted_below_s: float
-) -> float | NoRanges | None:
-    """As :func:`length_s`, for a path and the shelf for a member; None for any fault of the file or a web server."""
-    with noting_failures() as failures:
+def read_remote_duration_s(
+    asked: tuple[str, MemberCache | None], storage: StorageConfig, trusted_below_s: float
+) -> float | NoRangeSupport | None:
+    """As :func:`read_video_duration_s`, for a path and the shelf for a member; None for any fault of the file or a web server."""
+    with collect_outage_errors() as failures:
         found = _read_length_s(*asked, storage, trusted_below_s)
-    return Unreached() if found is None and failures else found
+    return StorageUnreachable() if found is None and failures else found
 
 
 def _read_length_s(
-    url: str, shelf: Shelf | None, storage: StorageConfig, trusted_below_s: float
-) -> float | NoRanges | None:
+    url: str, shelf: MemberCache | None, storage: StorageConfig, trusted_below_s: float
+) -> float | NoRangeSupport | None:
     try:
         with attempts(storage) as transfers:
             if is_composite(url):
                 return measure_length_s(url)
-            if split_member(url):
+            if split_member_path(url):
                 return _of_member(location(url), storage, trusted_below_s, shelf)
             return transfers.run(f"reading {url}", lambda: _by_ranges(location(url), storage, trusted_below_s))
-    except (*FAULTS, UserError):
+    except (*BAD_FILE_ERRORS, UserError):
         return None
 
 
@@ -61,12 +61,12 @@ class _EndingAtFault(io.BufferedReader):
             return b""
 
 
-def _of_member(where: Any, storage: StorageConfig, trusted_below_s: float, shelf: Shelf | None) -> float | None:
+def _of_member(where: Any, storage: StorageConfig, trusted_below_s: float, shelf: MemberCache | None) -> float | None:
     member = where.open("rb").detach()
     with _EndingAtFault(member, _RANGE_BYTES // 2) as file:
         if is_too_large(member.index, member.entry, storage.source_mib << 20):
             return None
-        seconds = length_s(file, trusted_below_s)
+        seconds = read_video_duration_s(file, trusted_below_s)
         if file.has_failed:
             return None
         if shelf is not None:
@@ -74,11 +74,11 @@ def _of_member(where: Any, storage: StorageConfig, trusted_below_s: float, shelf
         return seconds
 
 
-def _by_ranges(where: Any, storage: StorageConfig, trusted_below_s: float) -> float | NoRanges | None:
+def _by_ranges(where: Any, storage: StorageConfig, trusted_below_s: float) -> float | NoRangeSupport | None:
     with where.fs.open(where.path, "rb", block_size=_RANGE_BYTES, **plain(where.fs)) as file:
         size = getattr(file, "size", None)
         if size is None or not file.seekable():
-            return NoRanges()
+            return NoRangeSupport()
         if size > storage.source_mib << 20:
             return None
         if "https" in where.fs.protocol:
@@ -86,6 +86,6 @@ def _by_ranges(where: Any, storage: StorageConfig, trusted_below_s: float) -> fl
                 file.seek(max(0, size - 1))
                 file.read(1)
             except ValueError:  # fsspec's answer if a range comes back as the whole file
-                return NoRanges()
+                return NoRangeSupport()
             file.seek(0)
-        return length_s(file, trusted_below_s)
+        return read_video_duration_s(file, trusted_below_s)

@@ -7,8 +7,8 @@ from itertools import groupby
 import av
 import numpy as np
 
-from faceloom.curation.footage._cursor import Cursor
-from faceloom.curation.footage._kept_frames import Indices, KeptFrames
+from faceloom.curation.footage._cursor import DecoderCursor
+from faceloom.curation.footage._kept_frames import DecodedFrameCache, Indices
 from faceloom.curation.footage.video import FrameReader, Probe, sample_indices
 
 _SPARE_MIB, _LEFT_MIB = 1536, 1024
@@ -27,10 +27,10 @@ class SharedReader(FrameReader):
         super().__init__(probed)
         frame_mib = probed.width * probed.height * self._bytes_per_px / 2**20
         spare_mib = max(_SPARE_MIB, kept_mib - _LEFT_MIB)
-        self._memory = KeptFrames(*(max(0, int((mib - taken_mib) / frame_mib)) for mib in (kept_mib, spare_mib)))
+        self._memory = DecodedFrameCache(*(max(0, int((mib - taken_mib) / frame_mib)) for mib in (kept_mib, spare_mib)))
         self._kept = self._memory.frames
         self._export_fps = export_fps
-        self._cursor: Cursor | None = None
+        self._cursor: DecoderCursor | None = None
         self._keys: list[int] = []
         self._watched_to = -1
 
@@ -85,7 +85,7 @@ class SharedReader(FrameReader):
                 return
             yield frame
 
-    def _find_cursor(self, index: int, needed: list[int]) -> Cursor:
+    def _find_cursor(self, index: int, needed: list[int]) -> DecoderCursor:
         """One that comes to frame ``index``, and on its way to the other ``needed`` ones (ascending)."""
         cursor = self._cursor
         start = 0
@@ -93,7 +93,7 @@ class SharedReader(FrameReader):
             start = bisect_left(needed, cursor.position)
             if not self._is_worth_seeking(cursor.position, needed[start]):
                 return cursor
-        self._cursor = Cursor(self._probe, needed[start:])
+        self._cursor = DecoderCursor(self._probe, needed[start:])
         return self._cursor
 
     def _is_worth_seeking(self, position: int, index: int) -> bool:

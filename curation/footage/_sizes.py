@@ -12,7 +12,7 @@ import av
 import cv2
 import numpy as np
 
-from faceloom.curation.footage._display import read_aspect
+from faceloom.curation.footage._display import read_pixel_aspect
 from faceloom.curation.footage.containers import _is_broadcast, _new_decoder
 
 # The bytes of a key frame that hold its size. They are only compared; a false alarm costs one decoded frame.
@@ -31,12 +31,12 @@ _HEADERS = {
 _HEAD = 4096  # bytes that are searched
 _SAME_SHAPE = 0.01  # sizes are rounded to even numbers
 
-Stored = tuple[int, int, Fraction | None]
+StoredFrameSize = tuple[int, int, Fraction | None]
 """Stored width and height, and the width of a pixel divided by its height, if it is stated."""
 
 
 @dataclass(frozen=True)
-class Part:
+class FrameSizeSpan:
     """The frames from number ``start`` on have this displayed size. A stored pixel is ``aspect`` times as wide as high."""
 
     start: int
@@ -45,7 +45,7 @@ class Part:
     aspect: float
 
 
-class SizeWatch:
+class SizeChangeFinder:
     """Looks at the key frames of ``stream``, in the order of the file."""
 
     def __init__(self, stream: av.VideoStream) -> None:
@@ -57,7 +57,7 @@ class SizeWatch:
         self._extradata = stream.codec_context.extradata
         self._header: bytes | None = None
         self._first: tuple[av.Packet[Any], bytes | None] | None = None
-        self._changes: list[tuple[int, Stored]] = []
+        self._changes: list[tuple[int, StoredFrameSize]] = []
 
     def add(self, number: int, packet: "av.Packet[Any]") -> None:
         """Look at a key frame, which is the stream's packet ``number``."""
@@ -76,12 +76,12 @@ class SizeWatch:
         elif self._changes and self._header and not header:
             self.seekable = False
 
-    def sizes(self, container: av.container.InputContainer) -> list[tuple[int, Stored]]:
+    def sizes(self, container: av.container.InputContainer) -> list[tuple[int, StoredFrameSize]]:
         """Each size with the number of its first packet."""
-        stated = read_aspect(self._stream)
+        stated = read_pixel_aspect(self._stream)
         first = self._decode_size(*self._first) if self._first and self._changes else None
         first = first or (self._stream.codec_context.width, self._stream.codec_context.height, stated)
-        sizes: list[tuple[int, Stored]] = []
+        sizes: list[tuple[int, StoredFrameSize]] = []
         for number, (width, height, aspect) in [(0, first), *self._changes]:
             # What a container states overrules the first header. Broadcasts state nothing themselves.
             overruled = aspect == first[2] and not _is_broadcast(container)
@@ -90,7 +90,7 @@ class SizeWatch:
                 sizes.append((number, size))
         return sizes
 
-    def _decode_size(self, packet: "av.Packet[Any]", extradata: bytes | None) -> Stored | None:
+    def _decode_size(self, packet: "av.Packet[Any]", extradata: bytes | None) -> StoredFrameSize | None:
         decoder = _new_decoder(self._stream.codec_context.name)
         decoder.extradata = extradata
         try:
@@ -102,16 +102,16 @@ class SizeWatch:
         return (decoder.width, decoder.height, decoder.sample_aspect_ratio or None) if decoder.format else None
 
 
-def same_shape(size: tuple[float, float], other: tuple[float, float]) -> bool:
+def has_same_aspect(size: tuple[float, float], other: tuple[float, float]) -> bool:
     """Whether a picture of one size can be resized to the other without distortion."""
     return abs(size[0] * other[1] - size[1] * other[0]) <= _SAME_SHAPE * size[1] * other[0]
 
 
-def fitted(pixels: np.ndarray, shown: tuple[int, int], size: tuple[int, int]) -> np.ndarray:
+def resize_and_letterbox(pixels: np.ndarray, shown: tuple[int, int], size: tuple[int, int]) -> np.ndarray:
     """``pixels[H, W, 3]`` at ``size`` (width, height), between black bars if they are ``shown`` in another shape."""
     width, height = size
     scale = min(width / shown[0], height / shown[1])
-    if not same_shape(shown, size):
+    if not has_same_aspect(shown, size):
         width, height = (max(1, round(side * scale)) for side in shown)
     if pixels.shape[:2] != (height, width):
         pixels = cv2.resize(pixels, (width, height), interpolation=cv2.INTER_AREA if scale < 1 else cv2.INTER_LINEAR)

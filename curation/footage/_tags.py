@@ -9,7 +9,7 @@ from av.sidedata.sidedata import Type
 
 from faceloom.curation.footage._provenance import declares_generated
 
-GENERATED = "declared_generated"
+GENERATED_STATISTIC = "declared_generated"
 _CAPTURE_FPS = "com.android.capture.fps"
 _USUAL_FPS = 23, 61
 _DRIFT, _MOST_CONVERTED = 1.45, 2.9  # ratios of two rates
@@ -28,7 +28,7 @@ def read_tags(stream: av.VideoStream, first: av.VideoFrame, pts_s: np.ndarray) -
         "slowed_by": max(1.0, 1 / speed),
         "sped_up_by": max(1.0, speed),
         "stereo_3d": float(_has_two_views(first, tags.get("stereo_mode"))),
-        GENERATED: float(declares_generated(container.name, named)),
+        GENERATED_STATISTIC: float(declares_generated(container.name, named)),
     }
 
 

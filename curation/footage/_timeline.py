@@ -13,15 +13,15 @@ from typing import Any
 import av
 import numpy as np
 
-SECOND = 90_000
+TICKS_PER_SECOND = 90_000
 """All times here are in the ticks of MPEG's transport and program streams."""
-_JUMP = SECOND // 2
-_LONGEST_GAP = 10 * SECOND  # FFmpeg's dts_delta_threshold; less is taken for a loss of the signal
-_SOUND_JUMP = SECOND // 25
+_MIN_JUMP_TICKS = TICKS_PER_SECOND // 2
+_MAX_GAP_TICKS = 10 * TICKS_PER_SECOND  # FFmpeg's dts_delta_threshold; less is taken for a loss of the signal
+_SOUND_JUMP = TICKS_PER_SECOND // 25
 
 
 @dataclass(frozen=True)
-class Recording:
+class RecordingSpan:
     """The packets of a stream from the byte ``position`` on. With ``shift`` added, its pictures fill ``[start, stop)``."""
 
     position: int = -1
@@ -30,7 +30,7 @@ class Recording:
     stop: float = math.inf
 
 
-class Jumps:
+class ClockJumpDetector:
     """Watches the clock of one stream."""
 
     def __init__(self) -> None:
@@ -40,7 +40,11 @@ class Jumps:
         """How far the clock jumps at the stream's next ``packet``; 0 if it goes on."""
         if packet.dts is None:
             return 0
-        if packet.pts is not None and packet.pts - packet.dts > _LONGEST_GAP and (packet.is_keyframe or not self._last):
+        if (
+            packet.pts is not None
+            and packet.pts - packet.dts > _MAX_GAP_TICKS
+            and (packet.is_keyframe or not self._last)
+        ):
             # Where no decoding times are stored, FFmpeg takes them from earlier frames. Then they jump some frames late.
             last = self._last
             self._last = None
@@ -48,7 +52,7 @@ class Jumps:
         start, stop = self._last or (packet.dts - 1, packet.dts)
         self._last = packet.dts, packet.dts + (packet.duration or 0)
         jump = packet.dts - stop
-        return jump if abs(jump) > _JUMP or (packet.is_keyframe and packet.dts <= start) else 0
+        return jump if abs(jump) > _MIN_JUMP_TICKS or (packet.is_keyframe and packet.dts <= start) else 0
 
 
 @dataclass
@@ -92,14 +96,14 @@ class _Track:
         return slice(*np.searchsorted(self._bytes, [first_byte, last_byte]))
 
 
-def find_recordings(packets: Iterable["av.Packet[Any]"], leading: int) -> dict[int, list[Recording]]:
+def find_recordings(packets: Iterable["av.Packet[Any]"], leading: int) -> dict[int, list[RecordingSpan]]:
     """The recordings in all ``packets`` of a file, by stream. ``leading`` is the index of the pictures; the rest is sound."""
     runs, tracks = _read(packets, leading)
     shifts = [0]
     edges = [-math.inf]
     positions: dict[int, list[int]] = {index: [-1] for index in (leading, *tracks)}
     for before, after in pairwise(runs):
-        brief = after.jump <= _LONGEST_GAP and len(shifts) == 1
+        brief = after.jump <= _MAX_GAP_TICKS and len(shifts) == 1
         woven = after.start <= before.stop  # frames are reordered across a pause, but not across a joint
         if after.jump > 0 and (brief or woven or any(track.goes_on(before, after) for track in tracks.values())):
             continue
@@ -109,14 +113,16 @@ def find_recordings(packets: Iterable["av.Packet[Any]"], leading: int) -> dict[i
         positions[leading].append(after.first_byte)
         for index, track in tracks.items():
             positions[index].append(track.find_switch_byte(before, after, positions[index][-1]))
-    return {index: list(map(Recording, at, shifts, edges, [*edges[1:], math.inf])) for index, at in positions.items()}
+    return {
+        index: list(map(RecordingSpan, at, shifts, edges, [*edges[1:], math.inf])) for index, at in positions.items()
+    }
 
 
 def _read(packets: Iterable["av.Packet[Any]"], leading: int) -> tuple[list[_Run], dict[int, _Track]]:
     runs: list[_Run] = []
     sound: dict[int, list[tuple[int, int, int]]] = defaultdict(list)
     positions: dict[int, int] = defaultdict(int)
-    jumps = Jumps()
+    jumps = ClockJumpDetector()
     for packet in packets:
         if packet.dts is None:
             continue

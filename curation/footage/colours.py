@@ -53,9 +53,9 @@ class RgbConverter:
     def __call__(self, frame: av.VideoFrame) -> np.ndarray:
         """The pixels of ``frame`` as they are stored, uint8 RGB ``[H, W, 3]``. Transparent parts show white."""
         if not (frame.format.is_rgb or frame.format.has_palette):
-            frame.colorspace = _matrix_of(frame)
+            frame.colorspace = _get_colour_matrix(frame)
         opacity = self._opacity(frame)
-        if _is_wide(frame):
+        if _is_hdr_or_wide_gamut(frame):
             frame = self._in_sdr(frame)
         pixels: np.ndarray = self._to_rgb.reformat(frame, format="rgb24", threads=1).to_ndarray()
         if opacity is not None:
@@ -86,12 +86,12 @@ class RgbConverter:
 _DEEP = "gbrp16le"
 
 
-def _is_wide(frame: av.VideoFrame) -> bool:
+def _is_hdr_or_wide_gamut(frame: av.VideoFrame) -> bool:
     """Whether the frame may have colours or light that SDR lacks."""
     return frame.color_primaries in (ColorPrimaries.BT2020, ColorPrimaries.SMPTE432) or frame.color_trc in HDR
 
 
-def _matrix_of(frame: av.VideoFrame) -> int:
+def _get_colour_matrix(frame: av.VideoFrame) -> int:
     return _assumed_matrix(frame) if frame.colorspace == _UNSTATED else frame.colorspace
 
 

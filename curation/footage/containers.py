@@ -17,9 +17,9 @@ from typing import Any, BinaryIO
 
 import av
 
-from faceloom.curation.footage._damage.strays import drop_strays
+from faceloom.curation.footage._damage.strays import drop_stray_packets
 from faceloom.curation.footage._display import restore_colours
-from faceloom.curation.footage._timeline import Jumps, Recording, find_recordings
+from faceloom.curation.footage._timeline import ClockJumpDetector, RecordingSpan, find_recordings
 from faceloom.curation.footage.fields import deinterlaced
 from faceloom.host._pyav import open_input
 
@@ -73,7 +73,7 @@ def _open_stream(stream: BinaryIO) -> av.container.InputContainer:
     return open_input(stream, _OPTIONS | DECODER_OPTIONS)
 
 
-def _pictures(container: av.container.InputContainer) -> av.VideoStream | None:
+def _find_video_stream(container: av.container.InputContainer) -> av.VideoStream | None:
     """The stream of moving pictures, set to one thread; None if there is at most cover art."""
     moving = [s for s in container.streams.video if not s.disposition & av.stream.Disposition.attached_pic]
     if not moving:
@@ -126,9 +126,9 @@ def packets_of(
     that of ``clock``.
     """
     if clock is None or not _is_broadcast(container):
-        yield from (packet for _, packet in _recorded(container, stream))
+        yield from (packet for _, packet in _demux_with_recordings(container, stream))
         return
-    for packet in _demuxed(container, stream):
+    for packet in _demux_packets(container, stream):
         clock.correct(packet)
         yield packet
 
@@ -142,16 +142,16 @@ def frames_of(
 
 
 def _decoded(container: av.container.InputContainer, stream: av.VideoStream) -> Iterator[av.VideoFrame]:
-    decode = _Decoding(_decoder(stream))
+    decode = _ResizeSafeDecoder(_choose_decoder(stream))
     for packet in packets_of(container, stream):
         try:
             yield from decode(packet)
         except av.FFmpegError as error:
-            if not _forgives(container, error):
+            if not _can_ignore_error(container, error):
                 raise
 
 
-class _Decoding:
+class _ResizeSafeDecoder:
     """MPEG-2's decoder forgets the frame that it holds back when the size changes, so it is emptied first."""
 
     def __init__(self, decoder: av.VideoCodecContext) -> None:
@@ -175,12 +175,12 @@ def _is_salvaged(container: av.container.InputContainer) -> bool:
     return _SALVAGING.keys() <= container.options.keys()
 
 
-def _forgives(container: av.container.InputContainer, error: av.FFmpegError) -> bool:
+def _can_ignore_error(container: av.container.InputContainer, error: av.FFmpegError) -> bool:
     """Whether reading goes on: the file was opened to be salvaged, and neither memory nor the disk has failed."""
     return _is_salvaged(container) and error.errno not in (errno.ENOMEM, errno.EIO, errno.ESTALE)
 
 
-def _decoder(stream: av.VideoStream) -> av.VideoCodecContext:
+def _choose_decoder(stream: av.VideoStream) -> av.VideoCodecContext:
     """The decoder for ``stream``. WebM stores transparency beside the pictures, where only libvpx reads it."""
     name = {"vp8": "libvpx", "vp9": "libvpx-vp9"}.get(stream.codec_context.name)
     if name and any(key.lower() == "alpha_mode" and value == "1" for key, value in stream.metadata.items()):
@@ -203,18 +203,18 @@ def _is_broadcast(container: av.container.InputContainer) -> bool:
     return container.format.name in ("mpegts", "mpeg")
 
 
-def _recorded(
+def _demux_with_recordings(
     container: av.container.InputContainer, stream: av.VideoStream | av.AudioStream, joined: bool = False
-) -> Iterator[tuple[Recording, "av.Packet[Any]"]]:
+) -> Iterator[tuple[RecordingSpan, "av.Packet[Any]"]]:
     """As :func:`packets_of`, each with its recording.
 
     Finding the recordings takes a pass over the file. That waits for a jump, unless the file is known to be ``joined``.
     """
-    recording = Recording()
-    jumps = Jumps()
+    recording = RecordingSpan()
+    jumps = ClockJumpDetector()
     broadcast = _is_broadcast(container)
-    recordings: list[Recording] = []
-    for packet in _demuxed(container, stream):
+    recordings: list[RecordingSpan] = []
+    for packet in _demux_packets(container, stream):
         if broadcast and not recordings and (joined or jumps(packet)):
             status = Path(container.name).stat()
             found = _recordings(container.name, _is_salvaged(container), status.st_size, status.st_mtime_ns)
@@ -228,15 +228,15 @@ def _recorded(
 
 
 @lru_cache(maxsize=4)
-def _recordings(path: str, salvage: bool, *_version: int) -> dict[int, list[Recording]]:
+def _recordings(path: str, salvage: bool, *_version: int) -> dict[int, list[RecordingSpan]]:
     with open_footage(path, salvage=salvage) as container:
-        leading = _pictures(container) or container.streams.audio[0]
-        return find_recordings(_demuxed(container, leading, *container.streams.audio), leading.index)
+        leading = _find_video_stream(container) or container.streams.audio[0]
+        return find_recordings(_demux_packets(container, leading, *container.streams.audio), leading.index)
 
 
-def _demuxed(container: av.container.InputContainer, *streams: Any) -> Iterator["av.Packet[Any]"]:
+def _demux_packets(container: av.container.InputContainer, *streams: Any) -> Iterator["av.Packet[Any]"]:
     packets = _read_packets(container, *streams)
-    return drop_strays(packets) if container.format.name == "mpegts" and _is_salvaged(container) else packets
+    return drop_stray_packets(packets) if container.format.name == "mpegts" and _is_salvaged(container) else packets
 
 
 def _read_packets(container: av.container.InputContainer, *streams: Any) -> Iterator["av.Packet[Any]"]:
@@ -246,12 +246,12 @@ def _read_packets(container: av.container.InputContainer, *streams: Any) -> Iter
     except IndexError:
         return
     except av.FFmpegError as error:
-        if not _forgives(container, error):
+        if not _can_ignore_error(container, error):
             raise
-        yield from map(_make_last_packet, streams)
+        yield from map(_make_flush_packet, streams)
 
 
-def _make_last_packet(stream: av.VideoStream | av.AudioStream) -> "av.Packet[Any]":
+def _make_flush_packet(stream: av.VideoStream | av.AudioStream) -> "av.Packet[Any]":
     """The empty packet that flushes the decoder."""
     packet: av.Packet[Any] = av.Packet()
     packet.stream, packet.time_base = stream, stream.time_base or Fraction(1)

@@ -17,7 +17,7 @@ def deinterlaced(frames: Iterable[av.VideoFrame]) -> Iterator[av.VideoFrame]:
     bwdif: _Bwdif | None = None
     try:
         for frame in frames:
-            if bwdif is not None and bwdif.shape != _shape(frame):
+            if bwdif is not None and bwdif.shape != _format_buffer_args(frame):
                 yield from bwdif(None)
                 bwdif = None
             if bwdif is not None:
@@ -34,21 +34,21 @@ def deinterlaced(frames: Iterable[av.VideoFrame]) -> Iterator[av.VideoFrame]:
         yield from bwdif(None)
 
 
-def _shape(frame: av.VideoFrame) -> str:
+def _format_buffer_args(frame: av.VideoFrame) -> str:
     return f"video_size={frame.width}x{frame.height}:pix_fmt={frame.format.name}"
 
 
-def _graph(like: av.VideoFrame, *filters: str) -> Graph:
+def _build_filter_graph(like: av.VideoFrame, *filters: str) -> Graph:
     """A chain of ``filters``, each ``name=arguments``, for frames ``like`` this one."""
     base = like.time_base or Fraction(1, 1000)
     graph = Graph()
     graph.threads = 1
-    chain = f"buffer={_shape(like)}:time_base={base.numerator}/{base.denominator}", *filters, "buffersink"
+    chain = f"buffer={_format_buffer_args(like)}:time_base={base.numerator}/{base.denominator}", *filters, "buffersink"
     graph.link_nodes(*(graph.add(*each.split("=", 1)) for each in chain)).configure()
     return graph
 
 
-def _finished(graph: Graph) -> Iterator[av.VideoFrame]:
+def _drain_filter_graph(graph: Graph) -> Iterator[av.VideoFrame]:
     while True:
         try:
             frame = graph.pull()
@@ -62,8 +62,8 @@ class _Bwdif:
     """FFmpeg's filter for frames of one size, from ``first`` on. It gives a frame when it has the next one."""
 
     def __init__(self, first: av.VideoFrame) -> None:
-        self.shape = _shape(first)
-        self._graph = _graph(first, "bwdif=mode=send_frame:deint=interlaced")
+        self.shape = _format_buffer_args(first)
+        self._graph = _build_filter_graph(first, "bwdif=mode=send_frame:deint=interlaced")
         self._first: av.VideoFrame | None = first
 
     def __call__(self, frame: av.VideoFrame | None) -> Iterator[av.VideoFrame]:
@@ -79,4 +79,4 @@ class _Bwdif:
         self._first = None
         for each in given:
             self._graph.push(each)
-        yield from itertools.islice(_finished(self._graph), surplus, None)
+        yield from itertools.islice(_drain_filter_graph(self._graph), surplus, None)

@@ -6,7 +6,7 @@ from collections.abc import Container, Iterator, Mapping, Sequence
 import av
 
 from faceloom.curation.footage.containers import packets_of
-from faceloom.curation.footage.seeking import _LEADS_S, settling_s
+from faceloom.curation.footage.seeking import _SEEK_LEADS_S, settling_s
 
 SPARING_CODEC = "h264"
 """Others do not say as surely that no picture is made of another: HEVC's upper temporal layers may need those below."""
@@ -39,7 +39,7 @@ def _decode_chosen(
     spared = set[int]()
     keys = {tick: key for key, tick in coming}
     try:
-        for packet in _packets_for(container, stream, coming[0][1]) if seek else packets_of(container, stream):
+        for packet in _seek_packets(container, stream, coming[0][1]) if seek else packets_of(container, stream):
             needed = packet.pts is None or packet.pts in keys
             if needed and packet.pts is not None and keys[packet.pts] in needless:
                 needed = False
@@ -60,7 +60,7 @@ def _decode_chosen(
         return
 
 
-def _packets_for(
+def _seek_packets(
     container: av.container.InputContainer, stream: av.VideoStream, tick: int
 ) -> Iterator["av.Packet[av.VideoStream]"]:
     """The packets from the last key frame by ``tick`` on, if that is found.
@@ -72,7 +72,7 @@ def _packets_for(
         yield from packets_of(container, stream)
         return
     assert stream.time_base
-    for lead_s in filter(None, _LEADS_S):
+    for lead_s in filter(None, _SEEK_LEADS_S):
         container.seek(tick - round(lead_s / stream.time_base), stream=stream)
         packets = packets_of(container, stream)
         held: list[av.Packet[av.VideoStream]] = []

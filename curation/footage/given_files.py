@@ -7,14 +7,14 @@ from pathlib import Path
 import numpy as np
 from PIL import Image
 
-from faceloom.curation.footage._photo_file import MOST_PIXELS, decode_image, open_image
+from faceloom.curation.footage._photo_file import MAX_PHOTO_PIXELS, decode_image, open_image
 from faceloom.curation.footage.video import VideoError
 from faceloom.errors import UserError
 from faceloom.storage.location import AnyPath, location
 
 Picture = np.ndarray  # uint8 RGB [H, W, 3]
 
-MAX_IMAGE_PIXELS = MOST_PIXELS
+MAX_IMAGE_PIXELS = MAX_PHOTO_PIXELS
 """Maximum number of pixels in a picture: more than phones take, unless asked to. A header of a few bytes can ask for
 a thousand times as much memory."""
 

@@ -11,7 +11,7 @@ import av
 import numpy as np
 from av.video.reformatter import VideoReformatter
 
-from faceloom.curation.footage.containers import _pictures, open_footage, packets_of
+from faceloom.curation.footage.containers import _find_video_stream, open_footage, packets_of
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.location import AnyPath, location
 
@@ -23,7 +23,7 @@ _BT601 = 6
 # repeats bit for bit, gives the same bytes as with AVX2, and takes no longer.
 _X264_PARAMS = "threads=1" + (":asm=sse4.2" if platform.machine() in {"x86_64", "AMD64"} else "")
 # The preset ultrafast turns these off, but they save many bytes for little time.
-_CHEAP_TOOLS = ":cabac=1:8x8dct=1:subme=1"
+_CHEAP_X264_PARAMS = ":cabac=1:8x8dct=1:subme=1"
 
 
 def is_video(path: AnyPath) -> bool:
@@ -61,7 +61,7 @@ def _write_with_sound(video: str, sound: np.ndarray, start_s: float, target: str
     ``sound`` is float32 ``[1 or 2, N]`` at 48 kHz, and begins at ``start_s`` on the clock of the pictures.
     """
     with open_footage(video) as source, av.open(target, "w", format="mp4", options={"movflags": "+faststart"}) as out:
-        pictures = _pictures(source)
+        pictures = _find_video_stream(source)
         assert pictures is not None
         copy = out.add_stream_from_template(pictures, opaque=True)
         layout = "mono" if len(sound) == 1 else "stereo"
@@ -112,7 +112,7 @@ class Mp4Writer:
         self._video = self._container.add_stream("libx264", rate=self._rate)
         self._video.codec_context.pix_fmt = self._layout = _layout
         rate = "qp" if _constant_qp else "crf"
-        params = _X264_PARAMS + _CHEAP_TOOLS * (_constant_qp and preset == "ultrafast")
+        params = _X264_PARAMS + _CHEAP_X264_PARAMS * (_constant_qp and preset == "ultrafast")
         self._video.codec_context.options = {rate: str(crf), "preset": preset, "x264-params": params}
         self._video.codec_context.thread_count = 1
         self._video.codec_context.colorspace = _BT601

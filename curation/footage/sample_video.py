@@ -10,8 +10,8 @@ import numpy as np
 from pydantic import Field
 
 from faceloom.config import Section
-from faceloom.curation.footage._soundtrack.mixing import SILENCE, peak
-from faceloom.curation.footage._soundtrack.sound import padded_blocks, track_blocks, tracks_of
+from faceloom.curation.footage._soundtrack.mixing import SILENCE_AMPLITUDE, peak_amplitude
+from faceloom.curation.footage._soundtrack.sound import iter_padded_blocks, iter_track_blocks, list_audio_tracks
 from faceloom.curation.footage.containers import open_footage
 from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
 
@@ -87,25 +87,25 @@ def sound_blocks(
     Raises ``av.FFmpegError`` if the audio cannot be decoded; with ``salvage``, only if none of it can.
     """
     with open_footage(path, salvage=salvage) as container:
-        tracks = tracks_of(container)
+        tracks = list_audio_tracks(container)
         if not tracks:
             if container.streams.audio:
                 raise av.DecoderNotFoundError(0, "no decoder for its sound", path)
             return
         track = tracks[_audible(path, len(tracks), start_s, duration_s, joined, salvage) if len(tracks) > 1 else 0]
-        yield from padded_blocks(container, track, start_s, round(duration_s * rate), joined, rate, most_channels)
+        yield from iter_padded_blocks(container, track, start_s, round(duration_s * rate), joined, rate, most_channels)
 
 
 def _audible(path: str, tracks: int, start_s: float, duration_s: float, joined: bool, salvage: bool) -> int:
     """The number of the first of the ``tracks`` that is more than faint in this time, or else of the loudest."""
     count = round(duration_s * AUDIO_RATE)
-    peaks = [SILENCE] * tracks
+    peaks = [SILENCE_AMPLITUDE] * tracks
     for number in range(tracks):
         with open_footage(path, salvage=salvage) as container, suppress(av.FFmpegError):
-            for _, block in track_blocks(
-                container, tracks_of(container)[number], start_s, count, joined, AUDIO_RATE, 2
+            for _, block in iter_track_blocks(
+                container, list_audio_tracks(container)[number], start_s, count, joined, AUDIO_RATE, 2
             ):
-                peaks[number] = max(peaks[number], peak(block))
+                peaks[number] = max(peaks[number], peak_amplitude(block))
                 if peaks[number] > _FAINT:
                     return number
     return peaks.index(max(peaks))

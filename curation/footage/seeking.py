@@ -14,7 +14,7 @@ from faceloom.curation.footage.containers import frames_of
 
 SAME_INSTANT_S = 1e-4
 
-_LEADS_S = (0.0, 2.0, 12.0)
+_SEEK_LEADS_S = (0.0, 2.0, 12.0)
 """How long before a frame its key frame is looked for, in turn. x264 writes one at least every 250 frames by default."""
 
 
@@ -40,7 +40,7 @@ def frames_from(
     """
     assert stream.time_base
     latest_s = float(pts_s[index]) - settling_s(container)
-    for lead_s in _LEADS_S:
+    for lead_s in _SEEK_LEADS_S:
         if latest_s - lead_s <= pts_s[0]:
             break
         try:

@@ -18,20 +18,20 @@ from av.video.reformatter import VideoReformatter
 from pydantic import Field
 
 from faceloom.config import Section
-from faceloom.curation.footage._combing.repair import Combing
-from faceloom.curation.footage._damage.demuxing import PacketWatch
-from faceloom.curation.footage._damage.log import Lines, capture_log
-from faceloom.curation.footage._damage.packets import Packets
+from faceloom.curation.footage._combing.repair import DecombPlan
+from faceloom.curation.footage._damage.demuxing import PacketDamageScanner
+from faceloom.curation.footage._damage.log import FfmpegLogLines, capture_log
+from faceloom.curation.footage._damage.packets import VideoPacketIndex
 from faceloom.curation.footage._display import read_orientation
-from faceloom.curation.footage._sizes import Part, SizeWatch, Stored, fitted
+from faceloom.curation.footage._sizes import FrameSizeSpan, SizeChangeFinder, StoredFrameSize, resize_and_letterbox
 from faceloom.curation.footage._tags import read_tags
 from faceloom.curation.footage.colours import HDR, RgbConverter
 from faceloom.curation.footage.containers import (
     MAX_FRAMES,
     MAX_PIXELS,
-    _decoder,
-    _pictures,
-    _recorded,
+    _choose_decoder,
+    _demux_with_recordings,
+    _find_video_stream,
     frames_of,
     open_footage,
     packets_of,
@@ -39,7 +39,13 @@ from faceloom.curation.footage.containers import (
 from faceloom.curation.footage.fields import deinterlaced
 from faceloom.curation.footage.frame_skipping import SPARING_CODEC, _decode_chosen
 from faceloom.curation.footage.seeking import SAME_INSTANT_S, frames_from
-from faceloom.storage._file_kinds import ANIMATED, HEAD_BYTES, LFS_POINTER, explain_stand_in, is_animated
+from faceloom.storage._file_kinds import (
+    ANIMATED_IMAGE_MESSAGE,
+    HEAD_BYTES,
+    LFS_POINTER_MESSAGE,
+    explain_placeholder_file,
+    is_animated,
+)
 
 
 class VideoConfig(Section):
@@ -68,7 +74,7 @@ class VideoConfig(Section):
     swapped; and whether the ledger says which files declare that they are generated."""
 
 
-_LONGEST_H = 12
+_MAX_CLIP_HOURS = 12
 """With pieces: the longest clip, in hours."""
 
 
@@ -153,13 +159,13 @@ class Probe:
     interlaced: bool = False
     hdr: str | None = None
     joined: bool = False
-    parts: tuple[Part, ...] = ()
+    parts: tuple[FrameSizeSpan, ...] = ()
     _audio_file: _AudioFile | None = None
-    _combing: Combing | None = None
+    _combing: DecombPlan | None = None
     """What was found in the pictures. For its frames, it replaces the file's flags."""
     _lookout: Callable[[int, av.VideoFrame], None] | None = None
     """Gets each frame that a reader watches, with its number."""
-    _packets: Packets | None = None
+    _packets: VideoPacketIndex | None = None
     """Only if the file is to be salvaged."""
     _lend: Callable[[], Iterator[av.VideoFrame] | None] | None = None
     """May give a reader the frames that it is to watch, because they are being decoded anyway."""
@@ -239,8 +245,12 @@ def _opened(path: str, *, decode: bool = True, salvage: bool = False) -> Iterato
         ) from None
     if status.st_size == 0:
         raise EmptyFileError(f"{path} has zero bytes; download it again or remove it from the manifest")
-    if told := ANIMATED if is_animated(head) and head.startswith((b"RIFF", b"\x89PNG")) else explain_stand_in(head):
-        raise (LfsPointerError if told == LFS_POINTER else NotFootageError)(f"{path} {told}")
+    if (
+        told := ANIMATED_IMAGE_MESSAGE
+        if is_animated(head) and head.startswith((b"RIFF", b"\x89PNG"))
+        else explain_placeholder_file(head)
+    ):
+        raise (LfsPointerError if told == LFS_POINTER_MESSAGE else NotFootageError)(f"{path} {told}")
     try:
         container = open_footage(path, decode=decode, salvage=salvage)
     except av.ArgumentError:
@@ -269,17 +279,17 @@ class _Packet:
     is_discard: bool
 
 
-def _probe(container: av.container.InputContainer, path: str, log: Lines | None = None) -> Probe:
+def _probe(container: av.container.InputContainer, path: str, log: FfmpegLogLines | None = None) -> Probe:
     """With FFmpeg's ``log``, damage is noted instead of refused."""
     stream, promised = _moving(container, path)
-    damage = None if log is None else PacketWatch(container, stream, log)
+    damage = None if log is None else PacketDamageScanner(container, stream, log)
     packets: list[_Packet] = []
     first: av.VideoFrame | None = None
     reason = "there is none"
-    watch = SizeWatch(stream)
-    decoder = _decoder(stream)
+    watch = SizeChangeFinder(stream)
+    decoder = _choose_decoder(stream)
     joined = False
-    for recording, packet in _recorded(container, stream):
+    for recording, packet in _demux_with_recordings(container, stream):
         joined = joined or recording.shift != 0
         # If a file is cut off inside a packet, that packet is still there, but short.
         if packet.size and (damage or not (promised and packet.is_corrupt)):
@@ -361,11 +371,11 @@ def _refuse_restart(path: str, before: _Packet, key_frame: "av.Packet[av.VideoSt
         )
 
 
-def _part(path: str, start: int, size: Stored, rotation_deg: int) -> Part:
+def _part(path: str, start: int, size: StoredFrameSize, rotation_deg: int) -> FrameSizeSpan:
     aspect = float(size[2] or 1)
     width, height = _displayed(size[0], size[1], aspect, rotation_deg)
     _refuse_large(path, width, height)
-    return Part(start, width, height, aspect)
+    return FrameSizeSpan(start, width, height, aspect)
 
 
 def _displayed(width: int, height: int, aspect: float, rotation_deg: int) -> tuple[int, int]:
@@ -373,21 +383,21 @@ def _displayed(width: int, height: int, aspect: float, rotation_deg: int) -> tup
     return (height, width) if rotation_deg in (90, 270) else (width, height)
 
 
-def _commonest_size(parts: Sequence[Part], frames: int) -> tuple[int, int]:
+def _commonest_size(parts: Sequence[FrameSizeSpan], frames: int) -> tuple[int, int]:
     counts: Counter[tuple[int, int]] = Counter()
     for part, stop in zip(parts, [*(part.start for part in parts[1:]), frames], strict=True):
         counts[part.width, part.height] += stop - part.start
     return counts.most_common(1)[0][0]
 
 
-def _part_at(probed: Probe, index: int) -> Part:
+def _part_at(probed: Probe, index: int) -> FrameSizeSpan:
     """The part that frame ``index`` belongs to."""
     return probed.parts[bisect_right(probed.parts, index, key=lambda part: part.start) - 1]
 
 
 def _moving(container: av.container.InputContainer, path: str) -> tuple[av.VideoStream, int]:
     """The stream of moving pictures, and how many frames the container promises."""
-    stream = _pictures(container)
+    stream = _find_video_stream(container)
     if stream is None:
         raise NoVideoStreamError(f"{path} has no video stream; remove it from the manifest")
     if stream.codec_context is None:
@@ -575,7 +585,7 @@ class FrameReader:
         shown = size = self._probe.width, self._probe.height
         if self._probe.parts:
             shown = _displayed(frame.width, frame.height, _part_at(self._probe, index).aspect, self._probe.rotation_deg)
-        return fitted(pixels, shown, size)
+        return resize_and_letterbox(pixels, shown, size)
 
     def _orient_upright(self, pixels: np.ndarray) -> np.ndarray:
         if self._probe.mirrored:
@@ -628,7 +638,7 @@ class FrameReader:
     def _sparingly(self, wanted: list[int], needless: Container[int]) -> Iterator[tuple[int, av.VideoFrame]]:
         """The frames at ``wanted``, at most up to the first that is not as expected. Few others are decoded."""
         with self._probe._open() as container:
-            stream = _pictures(container)
+            stream = _find_video_stream(container)
             assert stream is not None
             assert stream.time_base
             ticks = np.rint(self._probe.pts_s[wanted] / float(stream.time_base)).astype(int).tolist()
@@ -643,14 +653,14 @@ class FrameReader:
         begin = wanted[0] - self._probe.interlaced  # an interlaced frame is completed from the ones around it
         if self._probe.timed and begin > 0 and not self._probe.joined:
             with self._probe._open() as container:
-                stream = _pictures(container)
+                stream = _find_video_stream(container)
                 assert stream is not None
                 decoded = frames_from(container, stream, self._probe.pts_s, begin, as_stored=as_stored)
                 if decoded is not None:
                     yield from self._select_wanted_frames(decoded, wanted, optional)
                     return
         with self._probe._open() as container:
-            stream = _pictures(container)
+            stream = _find_video_stream(container)
             assert stream is not None
             yield from self._select_wanted_frames(frames_of(container, stream, as_stored=as_stored), wanted, optional)
 

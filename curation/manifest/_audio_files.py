@@ -17,7 +17,7 @@ AUDIO_SUFFIXES = frozenset({
 })
 # fmt: on
 
-UNMERGED = re.compile(r"\.f(\d[\w-]*|(?:hls|dash|http|audio|video)[^/]*)$")
+UNMERGED_SUFFIX_PATTERN = re.compile(r"\.f(\d[\w-]*|(?:hls|dash|http|audio|video)[^/]*)$")
 """What yt-dlp puts before the suffix of a part that is still to be merged."""
 # YouTube's numbers for formats without pictures, and how other sites mark theirs.
 _AUDIO_FORMAT = re.compile(
@@ -41,7 +41,7 @@ class _Name:
     def from_path(cls, path: str) -> "_Name":
         folder, _, name = unicodedata.normalize("NFC", path).rpartition("/")
         stem = base = (name.rpartition(".")[0] if "." in name else name).casefold()
-        format_ = UNMERGED.search(stem)
+        format_ = UNMERGED_SUFFIX_PATTERN.search(stem)
         role = None
         if format_:
             base = stem[: format_.start()]
@@ -65,7 +65,7 @@ class _Name:
 
 
 @dataclass
-class Pairs:
+class AudioFilePairs:
     """The ``audio`` file of each video that has one, and the files of those that have ``several``."""
 
     audio: dict[str, str] = field(default_factory=dict)
@@ -99,7 +99,7 @@ def is_audio(name: str) -> bool:
     return f".{name.rpartition('.')[2].lower()}" in AUDIO_SUFFIXES and "." in name
 
 
-def audio_beside(video: Path) -> tuple[str, ...]:
+def find_sidecar_audio(video: Path) -> tuple[str, ...]:
     """The names of the files in the folder of ``video`` that may be its audio; none if that cannot be listed."""
     base = _Name.from_path(video.name).base
     try:
@@ -116,14 +116,14 @@ def _says_audio(path: str) -> bool:
     return (".f" in folded or "audio" in folded) and _Name.from_path(path).says_audio
 
 
-def pairs_of(videos: Sequence[str], audio_files: Iterable[str]) -> Pairs:
+def pair_audio_files(videos: Sequence[str], audio_files: Iterable[str]) -> AudioFilePairs:
     """The pairs among these relative paths. A file with the suffix of a video is audio if the rest of its name says so."""
     by_base: defaultdict[str, list[tuple[str, _Name]]] = defaultdict(list)
     marked = {video for video in videos if _says_audio(video)}
     for path in sorted({*audio_files, *marked}):
         name = _Name.from_path(path)
         by_base[name.base].append((path, name))
-    pairs = Pairs()
+    pairs = AudioFilePairs()
     for video in videos if by_base else ():
         name = _Name.from_path(video)
         found = {

@@ -14,7 +14,7 @@ _MOST_SHARE = 2
 _LEAST_PX = 8
 
 
-def numbers_in(text: str) -> list[float]:
+def parse_box_numbers(text: str) -> list[float]:
     """The numbers of ``[1, 2, 3, 4]``, ``1 2 3 4`` or ``0,1;0,2;0,3;0,4``; none if there is anything else."""
     bare = re.sub(r"[\[\](){}'\"]|Decimal", " ", text).strip()
     try:
@@ -25,7 +25,7 @@ def numbers_in(text: str) -> list[float]:
         return []
 
 
-def checked(corners: Sequence[float]) -> Box:
+def validate_box(corners: Sequence[float]) -> Box:
     """The box with these corners, without what is known to lie outside the frame."""
     if len(corners) != 4 or not all(map(math.isfinite, corners)):
         raise ValueError("is not a box of four numbers")

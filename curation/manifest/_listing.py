@@ -17,12 +17,12 @@ class ListingConfig(Section):
     """The frame rate at which folders of numbered frames are read as videos. Without one, they are not read."""
 
 
-PLAIN = ListingConfig()
+PLAIN_LISTING = ListingConfig()
 """Only files with the name of a video."""
-ASK_FOR_SHAPES = "add --set listing.all_shapes=true (for `faceloom ingest`: --all-shapes)"
-ASK_FOR_FRAMES = (
+ALL_SHAPES_ADVICE = "add --set listing.all_shapes=true (for `faceloom ingest`: --all-shapes)"
+FRAMES_FPS_ADVICE = (
     "if they are frames, add their rate: --set listing.frames_fps=25 (for `faceloom ingest`: --frames-fps 25)"
 )
-ASK_FOR_PHOTOS = "photos are read only by `faceloom build` with --stills N"
+PHOTOS_ADVICE = "photos are read only by `faceloom build` with --stills N"
 RAW_SUFFIXES = (".dng", ".cr2", ".cr3", ".nef", ".nrw", ".arw", ".raf", ".orf", ".rw2", ".pef", ".srw")
 RAW_ADVICE = "RAW photos are not read; export them as JPEG, for --stills"

@@ -8,23 +8,23 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.curation.footage._composite.names import is_composite
-from faceloom.curation.manifest._survey import MISSING, UNKNOWN, Stamp, current_survey
+from faceloom.curation.manifest._survey import MISSING_SIZE, UNKNOWN, Stamp, get_listing_cache
 
-__all__ = ["MISSING", "STAMP", "UNKNOWN", "read_stamps"]
+__all__ = ["MISSING_SIZE", "STAMP_DTYPE", "UNKNOWN", "read_stamps"]
 
-STAMP = np.dtype([("size", "<i8"), ("version", "<u8")])
-"""``size`` is the bytes that a worker gets, :data:`MISSING` or :data:`UNKNOWN`. ``version`` is a hash of size and time, ETag
+STAMP_DTYPE = np.dtype([("size", "<i8"), ("version", "<u8")])
+"""``size`` is the bytes that a worker gets, :data:`MISSING_SIZE` or :data:`UNKNOWN`. ``version`` is a hash of size and time, ETag
 or a member's checksum. It does not depend on the name, and is 0 if the storage does not say."""
 _AT_ONCE = 65_536
 
 
 def read_stamps(paths: Iterable[str]) -> NDArray[Any]:
-    """The :data:`STAMP` of each of the ``paths`` of a manifest. A playlist and frames have a version, but no size."""
-    return np.fromiter(_stamp_each(iter(paths)), STAMP)
+    """The :data:`STAMP_DTYPE` of each of the ``paths`` of a manifest. A playlist and frames have a version, but no size."""
+    return np.fromiter(_stamp_each(iter(paths)), STAMP_DTYPE)
 
 
 def _stamp_each(paths: Iterator[str]) -> Iterator[Stamp]:
-    survey = current_survey()
+    survey = get_listing_cache()
     while group := list(islice(paths, _AT_ONCE)):
         survey.open_containing_archives(group)
         stamps = {}

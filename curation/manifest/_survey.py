@@ -17,27 +17,27 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from unicodedata import normalize
 
-from faceloom.curation.manifest._finding.answers import Answers
-from faceloom.curation.manifest._finding.key_ranges import Keys
-from faceloom.curation.manifest._listing import PLAIN, ListingConfig
+from faceloom.curation.manifest._finding.answers import FileResultCache
+from faceloom.curation.manifest._finding.key_ranges import S3KeyLister
+from faceloom.curation.manifest._listing import PLAIN_LISTING, ListingConfig
 from faceloom.errors import UserError
-from faceloom.host._counting import counting
+from faceloom.host._counting import iter_with_progress
 from faceloom.runtime._tasks import is_connected, map_tasks
 from faceloom.storage._archives.index import read_index
-from faceloom.storage._archives.names import follow_parts, split_member
-from faceloom.storage._archives.scouting import Reads, Spread, map_threads
-from faceloom.storage._versions import etag_of
+from faceloom.storage._archives.names import iter_later_parts, split_member_path
+from faceloom.storage._archives.scouting import ParallelMap, PrefetchedBytes, map_threads
+from faceloom.storage._versions import get_etag
 from faceloom.storage.location import _is_url, location
-from faceloom.storage.transfers import _walk, listing
+from faceloom.storage.transfers import _walk_remote_files, listing
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
-    from faceloom.curation.manifest._finding.contents import Contents
+    from faceloom.curation.manifest._finding.contents import FolderContents
 
 Stamp = tuple[int, int]
 """A file's size in bytes, or one of the two numbers below; and its version, or 0."""
-MISSING = -1
+MISSING_SIZE = -1
 UNKNOWN = -2
 _TIMES = ("LastModified", "last_modified", "updated", "mtime", "created")
 _WIDER = {16: 16_000, 256: 256_000, 4096: 4_096_000}
@@ -54,7 +54,7 @@ _NOT_AS_LISTED = re.compile(r"[^:]/\.{0,2}/|[?#]")
 
 
 @dataclass(slots=True)
-class Folder:
+class FolderListing:
     """The sorted ``names`` of a folder's files, two numbers of ``stamps`` for each, and the names of its ``folders``.
 
     A local folder has only ``names``, of both kinds.
@@ -71,16 +71,16 @@ class Folder:
         self.stamps = array("q", (self.stamps[2 * at + half] for at in order for half in (0, 1)))
 
 
-class Survey:
+class ListingCache:
     """Listings of folders and archives. ``dataset`` keeps the ``answers`` for a later build.
 
     ``join`` joins a running cluster. It is called only for large folders, and for many or large archives.
     """
 
     def __init__(self, dataset: Path | None = None, join: Callable[[], object] = lambda: None) -> None:
-        self.answers = Answers(dataset, join)
+        self.answers = FileResultCache(dataset, join)
         self._join = join
-        self.listing = PLAIN
+        self.listing = PLAIN_LISTING
         """What the adapters list."""
         self.photos = False
         """Whether photos are sources, too."""
@@ -99,7 +99,7 @@ class Survey:
         """If they are wanted: the clips of a list whose files are missing, as rows of a manifest."""
         self.has_unread_rows = False
         """Whether a list has lost other rows."""
-        self.contents: dict[object, Contents] = {}
+        self.contents: dict[object, FolderContents] = {}
         self.playlists: dict[str, Stamp] = {}
         self.problems: dict[str, dict[str, str]] = {}
         """For each opened archive, the members that cannot be read, with the reasons. The name "" is the archive."""
@@ -107,16 +107,16 @@ class Survey:
         self._spelled: dict[str, bool] = {}
         """A zip's member may have two paths, and both are found. Each is walked with this value of ``as_shown``."""
         self._composed: dict[str, dict[str, str]] = {}
-        self._folders: dict[str, Folder | None] = {}
+        self._folders: dict[str, FolderListing | None] = {}
         self._walked: set[str] = set()
         self._listed_below: Counter[str] = Counter()
         self._files_below: Counter[str] = Counter()
 
-    def walk(self, root: str, listing: ListingConfig = PLAIN) -> Iterator[tuple[str, list[str]]]:
+    def walk(self, root: str, listing: ListingConfig = PLAIN_LISTING) -> Iterator[tuple[str, list[str]]]:
         """``root`` and each folder below it, with its files. It is remote or in an archive. Raises ``OSError``."""
-        if inside := split_member(root):
+        if inside := split_member_path(root):
             self.open_archives([inside[0]])
-        elif self._walked.isdisjoint(_climb(root)):
+        elif self._walked.isdisjoint(_iter_path_and_parents(root)):
             self._add_tree(root, _list_tree(root, self._join))
         waiting = [root]
         while waiting:
@@ -133,7 +133,7 @@ class Survey:
         above = self.match_stored_unicode(above)
         stem = name.removesuffix("!")
         if not name.isascii() and above not in self._composed:
-            folder = self.list_folder(above or "/") or Folder()
+            folder = self.list_folder(above or "/") or FolderListing()
             names = {each: each for each in (*folder.names, *folder.folders) if not each.isascii()}
             self._composed[above] = {normalize("NFC", each): each for each in names} | names
         stored = self._composed.get(above, {})
@@ -156,18 +156,18 @@ class Survey:
 
     def open_containing_archives(self, paths: Iterable[str]) -> None:
         """Open the archives of the members among ``paths`` side by side, and not each when it is first needed."""
-        self.open_archives(dict.fromkeys(inside[0] for inside in map(split_member, paths) if inside))
+        self.open_archives(dict.fromkeys(inside[0] for inside in map(split_member_path, paths) if inside))
 
-    def list_folder(self, path: str) -> Folder | None:
+    def list_folder(self, path: str) -> FolderListing | None:
         """None if the folder cannot be listed. One that does not exist is empty."""
         if path not in self._folders:
-            if inside := split_member(path):
+            if inside := split_member_path(path):
                 self.open_archives([inside[0]])
-            elif self._walked.isdisjoint(_climb(path)):
+            elif self._walked.isdisjoint(_iter_path_and_parents(path)):
                 self._folders[path] = folder = _list_folder(path, self._join)
                 if path.startswith(_S3):
                     self._widen(path, len(folder.names) if folder else 0)
-        return self._folders[path] if path in self._folders else Folder()
+        return self._folders[path] if path in self._folders else FolderListing()
 
     def stamp(self, path: str) -> Stamp:
         """The stamp of a file or a member. A remote one comes from the listing of its folder."""
@@ -179,9 +179,9 @@ class Survey:
         at = bisect_left(folder.names, name)
         if folder.names[at : at + 1] == [name]:
             return folder.stamps[2 * at], folder.stamps[2 * at + 1]
-        if (inside := split_member(path)) and any(each in self.problems[inside[0]] for each in ("", inside[1])):
-            return MISSING if self.stamp(inside[0])[0] == MISSING else UNKNOWN, 0
-        return UNKNOWN if _NOT_AS_LISTED.search(path) else MISSING, 0
+        if (inside := split_member_path(path)) and any(each in self.problems[inside[0]] for each in ("", inside[1])):
+            return MISSING_SIZE if self.stamp(inside[0])[0] == MISSING_SIZE else UNKNOWN, 0
+        return UNKNOWN if _NOT_AS_LISTED.search(path) else MISSING_SIZE, 0
 
     def version(self, path: str) -> str | None:
         """A text that changes with the file, even if its date is set back; None if there is none."""
@@ -200,7 +200,7 @@ class Survey:
         def is_much(new: list[str]) -> bool:
             return len(new) >= _CLUSTER_ARCHIVES or sum(sizes[each] for each in new) >= _CLUSTER_BYTES
 
-        sizes = {each: (measure(each) or 0) + sum(follow_parts(each, measure)) for each in versions}
+        sizes = {each: (measure(each) or 0) + sum(iter_later_parts(each, measure)) for each in versions}
         large = max(_CLUSTER_BYTES, _LARGE_SHARE * sum(sizes.values()))
         others = dict(versions)
         for each, size in sizes.items():
@@ -209,18 +209,20 @@ class Survey:
                 yield from self.answers.read_cached(read, {each: others.pop(each)}, "archive")
         yield from self.answers.read_cached(_list_members, others, "archive", is_much)
 
-    def _spread_scouts(self, scout: Callable[[int], Reads], starts: Sequence[int]) -> Iterator[Reads]:
+    def _spread_scouts(
+        self, scout: Callable[[int], PrefetchedBytes], starts: Sequence[int]
+    ) -> Iterator[PrefetchedBytes]:
         if are_many := len(starts) >= _CLUSTER_SCOUTS:
             self._join()
         return map_tasks(scout, starts, "range") if are_many and is_connected() else map_threads(scout, starts)
 
     def _version_parts(self, archive: str) -> str | None:
         first = self.version(archive)
-        return first and " ".join([first, *follow_parts(archive, self.version)])
+        return first and " ".join([first, *iter_later_parts(archive, self.version)])
 
     def _widen(self, listed: str, files: int) -> None:
         """A list may name a million videos in a folder each, or three in a bucket of a billion files."""
-        above = list(_climb(listed))[1:]
+        above = list(_iter_path_and_parents(listed))[1:]
         self._listed_below.update(above)
         self._files_below.update(dict.fromkeys(above, files))
         if root := next((each for each in above if self._listed_below[each] in _WIDER), None):
@@ -230,7 +232,7 @@ class Survey:
 
     def _add_tree(self, root: str, files: Iterator[tuple[str, Stamp]], most: int | None = None) -> None:
         """Take all ``files`` below ``root``, unless they are more than ``most``."""
-        found: defaultdict[str, Folder] = defaultdict(Folder, {root: Folder()})
+        found: defaultdict[str, FolderListing] = defaultdict(FolderListing, {root: FolderListing()})
         for path, stamp in islice(files, most):
             above, _, name = f"{root}/{path}".rpartition("/")
             if name:  # some tools store an empty object for a folder
@@ -241,7 +243,7 @@ class Survey:
         linked = {root}
         for path in list(found):
             found[path].sort()
-            for each in _climb(path):
+            for each in _iter_path_and_parents(path):
                 if each in linked:
                     break
                 linked.add(each)
@@ -251,18 +253,18 @@ class Survey:
         self._walked.add(root)
 
 
-_current: ContextVar[Survey | None] = ContextVar("survey", default=None)
+_current: ContextVar[ListingCache | None] = ContextVar("survey", default=None)
 
 
-def current_survey() -> Survey:
-    """The survey of the surrounding :func:`surveying`, or else a new one."""
-    return _current.get() or Survey()
+def get_listing_cache() -> ListingCache:
+    """The survey of the surrounding :func:`use_listing_cache`, or else a new one."""
+    return _current.get() or ListingCache()
 
 
 @contextmanager
-def surveying(dataset: Path | None = None, join: Callable[[], object] = lambda: None) -> Iterator[Survey]:
+def use_listing_cache(dataset: Path | None = None, join: Callable[[], object] = lambda: None) -> Iterator[ListingCache]:
     """Share all listings in the block, and with a surrounding one. Later changes to the folders are not seen."""
-    token = _current.set(survey := _current.get() or Survey(dataset, join))
+    token = _current.set(survey := _current.get() or ListingCache(dataset, join))
     try:
         yield survey
     finally:
@@ -274,7 +276,7 @@ def hash_version(*values: object) -> int:
     return int.from_bytes(hashlib.blake2b(ascii(values).encode(), digest_size=8).digest()) >> 1
 
 
-def _climb(path: str) -> Iterator[str]:
+def _iter_path_and_parents(path: str) -> Iterator[str]:
     """``path`` and the folders above it."""
     while path and not path.endswith(":/"):
         yield path
@@ -285,7 +287,7 @@ def _stamp_local(path: str) -> Stamp:
     try:
         status = os.stat(location(path) if "://" in path else path)  # noqa: PTH116 - a Path costs more than the call
     except (FileNotFoundError, NotADirectoryError, ValueError):
-        return MISSING, 0
+        return MISSING_SIZE, 0
     except OSError:
         return UNKNOWN, 0
     return status.st_size, hash_version(status.st_size, status.st_mtime_ns)
@@ -293,33 +295,36 @@ def _stamp_local(path: str) -> Stamp:
 
 def _stamp_entry(entry: Mapping[str, Any]) -> Stamp:
     size = entry.get("size", entry.get("Size"))
-    mark = etag_of(entry) or next((str(entry[name]) for name in _TIMES if entry.get(name)), None)
+    mark = get_etag(entry) or next((str(entry[name]) for name in _TIMES if entry.get(name)), None)
     return UNKNOWN if size is None else int(size), hash_version(size, mark) if mark else 0
 
 
 def _list_tree(root: str, join: Callable[[], object], most: float = math.inf) -> Iterator[tuple[str, Stamp]]:
     if root.startswith(_S3):
-        pages = Keys(root, _stamp_entry).list_pages(join, most)
+        pages = S3KeyLister(root, _stamp_entry).list_pages(join, most)
         files = (
             (name, (page.stamps[2 * at], page.stamps[2 * at + 1]))
             for page in pages
             for at, name in enumerate(page.names)
         )
-        return counting(files, None, "file")
+        return iter_with_progress(files, None, "file")
     remote: Any = location(f"{root}/")
     above = remote.path.rstrip("/") + "/"
-    return ((key.removeprefix(above), _stamp_entry(entry)) for key, entry in counting(_walk(remote), None, "file"))
+    return (
+        (key.removeprefix(above), _stamp_entry(entry))
+        for key, entry in iter_with_progress(_walk_remote_files(remote), None, "file")
+    )
 
 
-def _list_folder(path: str, join: Callable[[], object]) -> Folder | None:
+def _list_folder(path: str, join: Callable[[], object]) -> FolderListing | None:
     if path.startswith(("http://", "https://")):  # a web server need not list its files
         return None
-    folder = Folder()
+    folder = FolderListing()
     try:
         where = location(f"{path}/" if path else ".")
         if not _is_url(path):
-            return Folder(sorted(os.listdir(where)))  # noqa: PTH208 - only names are needed
-        for page in Keys(path, _stamp_entry, flat=True).list_pages(join) if path.startswith(_S3) else ():
+            return FolderListing(sorted(os.listdir(where)))  # noqa: PTH208 - only names are needed
+        for page in S3KeyLister(path, _stamp_entry, flat=True).list_pages(join) if path.startswith(_S3) else ():
             folder.names += page.names
             folder.stamps += page.stamps
             folder.folders += page.folders
@@ -338,7 +343,7 @@ def _list_folder(path: str, join: Callable[[], object]) -> Folder | None:
     return folder
 
 
-def _list_members(archive: str, spread: Spread = map_threads) -> list[Any]:
+def _list_members(archive: str, spread: ParallelMap = map_threads) -> list[Any]:
     """The files with their stamps, the problems by name, and then each name that has a former one, with that."""
     index = read_index(archive, spread=spread)
     files = []

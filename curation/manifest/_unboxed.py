@@ -9,11 +9,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.curation.manifest.clips import _IDENTITY, Clip, Manifest, _make_ids
+from faceloom.curation.manifest.clips import _IDENTITY_COLUMNS, Clip, Manifest, _make_ids
 from faceloom.shards._side_tables.receipts import KeptOut
 
 
-def decided_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) -> list[str]:
+def find_curated_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) -> list[str]:
     """The ids of the clips with a box that the ledger has under the id of their span alone.
 
     That is the first box of a span, as later ones were dropped as repeats. If a span with several boxes gave no sample, all
@@ -24,10 +24,10 @@ def decided_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) -> li
     if not (tables := list(fragments)):
         return []
     listed = pa.concat_tables(
-        pa.table({"clip_id": rows["clip_id"], "span": _make_ids(rows[name] for name in _IDENTITY[:4])}).filter(
+        pa.table({"clip_id": rows["clip_id"], "span": _make_ids(rows[name] for name in _IDENTITY_COLUMNS[:4])}).filter(
             rows["revision"].is_null()
         )
-        for _, rows in manifest._iter_row_batches(None, ["clip_id", *_IDENTITY])
+        for _, rows in manifest._iter_row_batches(None, ["clip_id", *_IDENTITY_COLUMNS])
     )
     ledger = pa.concat_tables(tables, promote_options="default")
     ledger = ledger.filter(pc.is_in(ledger["clip_id"], listed["span"]))
@@ -38,7 +38,7 @@ def decided_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) -> li
     return [ids[0] for span, ids in of_span.items() if span not in ids and (kept[span] or len(ids) == 1)]
 
 
-def stays_out(clip: Clip, taken_down: KeptOut) -> bool:
+def is_clip_taken_down(clip: Clip, taken_down: KeptOut) -> bool:
     """Whether a clip of a manifest was taken down, with its box or without."""
     if not taken_down:
         return False
@@ -50,5 +50,5 @@ def find_taken_down(manifest: Manifest, asked: NDArray[np.bool_], taken_down: Ke
     """Which of the clips of ``manifest`` that are ``asked`` for stay out."""
     found = np.zeros(len(asked), bool)
     if taken_down:
-        found[asked] = [stays_out(clip, taken_down) for clip in manifest._iter_chosen_clips(asked)]
+        found[asked] = [is_clip_taken_down(clip, taken_down) for clip in manifest._iter_chosen_clips(asked)]
     return found

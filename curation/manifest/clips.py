@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from faceloom.curation.manifest.edited import as_meant
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.storage._whole_files import write_atomic
 from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.overwriting import has_columns
@@ -95,7 +95,7 @@ class Clip:
         return _make_id(self.dataset, self.source_key, self.t0_s, self.t1_s, self.box, self.revision)
 
 
-_IDENTITY = ("dataset", "source_key", "t0_s", "t1_s", "box", "revision")
+_IDENTITY_COLUMNS = ("dataset", "source_key", "t0_s", "t1_s", "box", "revision")
 
 
 def _make_id(
@@ -114,12 +114,12 @@ def _make_id(
 
 
 def _make_ids(columns: Iterable[pa.Array]) -> pa.Array:
-    """The ids of clips with the first columns of :data:`_IDENTITY`, four at least."""
+    """The ids of clips with the first columns of :data:`_IDENTITY_COLUMNS`, four at least."""
     return pa.array(list(map(_make_id, *(column.to_pylist() for column in columns))), pa.string())
 
 
 def _with_ids(columns: dict[str, pa.Array]) -> pa.RecordBatch:
-    ids = _make_ids(columns[name] for name in _IDENTITY)
+    ids = _make_ids(columns[name] for name in _IDENTITY_COLUMNS)
     return pa.RecordBatch.from_arrays([ids, *(columns[name] for name in _CLIP_COLUMNS)], schema=SCHEMA)
 
 
@@ -341,6 +341,6 @@ def _refuse_repeats(table: pa.Table, label: str) -> None:
     if repeated.num_rows:
         names = ", ".join(repeated["source_key_min"].to_pylist()[:3])
         raise UserError(
-            f"{label}: {counted(repeated.num_rows, 'clip is', 'clips are')} listed more than once ({names}); "
+            f"{label}: {pluralize(repeated.num_rows, 'clip is', 'clips are')} listed more than once ({names}); "
             "list each source once"
         )

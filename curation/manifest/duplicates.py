@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from stat import S_ISREG
 
 from faceloom.curation.footage._composite.names import is_composite
-from faceloom.curation.manifest._survey import current_survey
-from faceloom.host._counting import counting
+from faceloom.curation.manifest._survey import get_listing_cache
+from faceloom.host._counting import iter_with_progress
 from faceloom.storage.location import _is_url, location
 
 _HEAD_BYTES = 1 << 16
@@ -36,7 +36,7 @@ def file_size(path: str) -> int:
     if is_composite(path):
         return 0
     if _is_url(path):
-        return 0 if "://" in path else max(current_survey().stamp(path)[0], 0)
+        return 0 if "://" in path else max(get_listing_cache().stamp(path)[0], 0)
     is_plain = "://" not in path and not path.endswith(("/", "."))
     try:
         status = os.stat(path if is_plain else location(path))  # noqa: PTH116 - a Path is slow
@@ -55,7 +55,7 @@ def duplicates(candidates: Iterable[Candidate]) -> dict[int, str]:
     for candidate in candidates:
         by_size[candidate.size].append(candidate)
     found: dict[int, str] = {}
-    for equal_size in counting(by_size.values(), len(by_size), "comparison"):
+    for equal_size in iter_with_progress(by_size.values(), len(by_size), "comparison"):
         for equal_head in _groups(equal_size, _head):
             for equal in _groups(equal_head, _sha256):
                 first: dict[object, str] = {}

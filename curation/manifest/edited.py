@@ -14,7 +14,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation.manifest._box_values import checked, numbers_in
+from faceloom.curation.manifest._box_values import parse_box_numbers, validate_box
 from faceloom.errors import UserError
 from faceloom.inputs.cell_values import is_missing, seconds, truth
 
@@ -99,9 +99,9 @@ def _truth(value: object) -> bool:
 
 def _box(value: object) -> list[float] | None:
     if isinstance(value, str):  # from a CSV file
-        value = numbers_in(value) or value
+        value = parse_box_numbers(value) or value
     if not isinstance(value, list) or not all(isinstance(each, int | float | Decimal | None) for each in value):
         raise ValueError("is not a box of four numbers")
     if all(map(is_missing, value)):
         return None
-    return list(checked([math.nan if each is None else float(each) for each in value]))
+    return list(validate_box([math.nan if each is None else float(each) for each in value]))

@@ -18,22 +18,22 @@ from typing import IO, BinaryIO
 import numpy as np
 import pyarrow as pa
 
-from faceloom.curation.manifest._finding.archives import is_packed
+from faceloom.curation.manifest._finding.archives import is_read_as_folder
 from faceloom.curation.manifest._listing import (
-    ASK_FOR_FRAMES,
-    ASK_FOR_PHOTOS,
-    ASK_FOR_SHAPES,
+    ALL_SHAPES_ADVICE,
+    FRAMES_FPS_ADVICE,
+    PHOTOS_ADVICE,
     RAW_ADVICE,
     RAW_SUFFIXES,
     ListingConfig,
 )
-from faceloom.curation.manifest._survey import current_survey, surveying
+from faceloom.curation.manifest._survey import get_listing_cache, use_listing_cache
 from faceloom.curation.manifest.adapters.entries import Entry, Ignored, LeftOut, Notice
 from faceloom.curation.manifest.adapters.table import FOLDER, LIST, Dataset
 from faceloom.curation.manifest.clips import SCHEMA, Clip, is_manifest, record_batches, write_batches
 from faceloom.curation.manifest.duplicates import Candidate, duplicates, file_size
 from faceloom.errors import UserError
-from faceloom.host._counting import counting
+from faceloom.host._counting import iter_with_progress
 from faceloom.shards._format.photos import is_photo
 from faceloom.storage._archives.names import is_parquet
 from faceloom.storage._whole_files import write_atomic
@@ -107,7 +107,7 @@ def ingest(
     """
     exclusions = None if exclusions is None else location(exclusions)
     write = partial(_ingest, dataset, location(root), location(out), name, licence, exclusions, columns)
-    with surveying() as survey:
+    with use_listing_cache() as survey:
         survey.listing = ListingConfig(all_shapes=bool(all_shapes), as_shown=as_shown, frames_fps=frames_fps)
         try:
             return write()
@@ -132,7 +132,12 @@ def _ingest(
     columns: Sequence[str],
 ) -> Report:
     tally = _Tally()
-    if dataset is LIST and not columns and is_parquet(root.name) and is_packed(root, current_survey().listing):
+    if (
+        dataset is LIST
+        and not columns
+        and is_parquet(root.name)
+        and is_read_as_folder(root, get_listing_cache().listing)
+    ):
         dataset = FOLDER
     entries = dataset.entries(root, columns) if columns else dataset.entries(root)
     if exclusions is not None and not is_remote(out) and exclusions.resolve() == out.resolve():
@@ -149,7 +154,7 @@ def _ingest(
     with TemporaryDirectory(prefix="faceloom-ingest-") as scratch:
         spool = _Spool(Path(scratch) / "clips.arrow")
         with (Path(scratch) / "exclusions.csv").open("w+", encoding="utf-8", newline="") as named:
-            clips = counting(_clips(entries, tally, named), None, "clip")
+            clips = iter_with_progress(_clips(entries, tally, named), None, "clip")
             if name is not None or licence is not None:
                 clips = (_renamed(clip, name, licence) for clip in clips)
             spool.write(record_batches(clips))
@@ -157,10 +162,10 @@ def _ingest(
                 _write(exclusions, "--exclusions", lambda: _copy(named, exclusions))
         if not spool.rows:
             where = f"no clip in {root}" if root.is_file() else f"no video below {root}"
-            remedies = [text for text in tally.notices if text.endswith((ASK_FOR_SHAPES, ASK_FOR_FRAMES))]
+            remedies = [text for text in tally.notices if text.endswith((ALL_SHAPES_ADVICE, FRAMES_FPS_ADVICE))]
             remedies = remedies or [f"expected: {dataset.layout}"]
-            if dataset.name == FOLDER.name and any(map(is_photo, tally.ignored)) and not current_survey().photos:
-                remedies.insert(0, ASK_FOR_PHOTOS)
+            if dataset.name == FOLDER.name and any(map(is_photo, tally.ignored)) and not get_listing_cache().photos:
+                remedies.insert(0, PHOTOS_ADVICE)
             if not tally.ignored.keys().isdisjoint(RAW_SUFFIXES):
                 remedies.insert(0, RAW_ADVICE)
             raise UserError(f"{where} ({tally.describe_found_files()}); {'; '.join(remedies)}")
@@ -198,7 +203,7 @@ def _clips(entries: Iterable[Entry], tally: _Tally, named: IO[str]) -> Iterator[
             case Clip():
                 yield entry
             case LeftOut():
-                label = _printable(entry.name)
+                label = _escape_unprintable(entry.name)
                 rows.writerow((label, entry.reason))
                 reason = tally.reasons.setdefault(entry.reason, Reason(entry.reason))
                 reason.count += 1
@@ -214,7 +219,7 @@ def _renamed(clip: Clip, name: str | None, licence: str | None) -> Clip:
     return replace(clip, dataset=name or clip.dataset, licence=licence or clip.licence)
 
 
-def _printable(name: str) -> str:
+def _escape_unprintable(name: str) -> str:
     """``name`` with escapes for characters that a terminal must not receive: it may come from an untrusted file or table."""
     if name.isprintable():
         return name

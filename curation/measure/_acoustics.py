@@ -5,7 +5,7 @@ from pydantic import Field
 
 from faceloom.curation._audio.acoustics import measure_bandwidth_hz, measure_snr_db
 from faceloom.curation._audio.music import read_weights, score_music
-from faceloom.curation.footage._soundtrack.mixing import SILENCE, peak
+from faceloom.curation.footage._soundtrack.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SOUND_RATE, Window
 from faceloom.weights.models import file_sha256
@@ -46,7 +46,7 @@ class Acoustics(Measure):
         audio = window.audio()
         if audio is not None:
             audio = np.trim_zeros(np.nan_to_num(audio, posinf=0, neginf=0))  # padding would count as a clean pause
-        if audio is None or len(audio) < SOUND_RATE or peak(audio) <= SILENCE:
+        if audio is None or len(audio) < SOUND_RATE or peak_amplitude(audio) <= SILENCE_AMPLITUDE:
             return dict.fromkeys(self.statistics)
         return {
             "music": score_music(audio, self.loaded),

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import numpy as np
 from pydantic import Field
 
-from faceloom.curation._overlays.patches import load_describer
+from faceloom.curation._overlays.patches import load_patch_encoder
 from faceloom.curation._quality.covers import DINO_FILE
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SourceWindow, Window
@@ -38,9 +38,9 @@ class Company(Measure):
 
     def load(self, device: str) -> Callable[[np.ndarray], float]:
         """A function from a frame to its share. ``python -m bench.company`` fits the weights."""
-        describe = load_describer()
+        describe = load_patch_encoder()
         fitted = np.load(self._own_versions.locate("company"), allow_pickle=False)
-        return lambda frame: measure_share(describe(frame), fitted)
+        return lambda frame: measure_company_fraction(describe(frame), fitted)
 
     def __call__(self, window: Window) -> dict[str, float | None]:
         """The share in the middle frame; if it has any, the median of three. A blurred hand may look like somebody else."""
@@ -51,6 +51,6 @@ class Company(Measure):
         return {"share": float(np.median([share, *map(self.loaded, more)]))}
 
 
-def measure_share(patches: np.ndarray, fitted: np.ndarray) -> float:
+def measure_company_fraction(patches: np.ndarray, fitted: np.ndarray) -> float:
     """The share of ``patches[R, C, 384]`` that show somebody else."""
     return float(np.mean(patches @ fitted[:-1] + fitted[-1] > 0))

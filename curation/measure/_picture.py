@@ -10,7 +10,14 @@ from safetensors.numpy import load_file
 
 from faceloom.curation._frames.regions import blank_outside
 from faceloom.curation._quality.enlargement import find_enlargement
-from faceloom.curation._quality.picture_network import COARSE_PX, EYES, FINE_PX, MOUTH, cut_patch, run_network
+from faceloom.curation._quality.picture_network import (
+    COARSE_PX,
+    EYES,
+    FINE_PX,
+    MOUTH_CORNER_INDICES,
+    cut_patch,
+    run_quality_model,
+)
 from faceloom.curation.character._character import face_height_px
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SourceWindow, Window
@@ -108,7 +115,7 @@ class Picture(Measure):
             ratio = 1.0  # only the background was enlarged
         return {
             **found,
-            "face_stretch": round(measure_stretch(points, window.shot.canonical), 2),
+            "face_stretch": round(measure_aspect_distortion(points, window.shot.canonical), 2),
             "enlargement": round(ratio, 2),
             "upscale": round(HEIGHT * ratio / min(size), 2) if ratio > 1 else None,
         }
@@ -122,12 +129,12 @@ def measure_face(weights: Mapping[str, np.ndarray], frame: np.ndarray, points: n
     """The statistics of the face at ``points[478, 2]``, in px of ``frame`` (uint8 RGB ``[H, W, 3]``)."""
     height_px = max(float(face_height_px(points, 1, 1)), 1.0)
     eyes = points[np.array(EYES)]
-    centre = (eyes.mean(axis=(0, 1)) + points[MOUTH].mean(axis=0)) / 2
+    centre = (eyes.mean(axis=(0, 1)) + points[MOUTH_CORNER_INDICES].mean(axis=0)) / 2
     patch = cut_patch(frame, centre, COARSE_PX / height_px)
-    coarse, _, compression = run_network(weights, patch)
+    coarse, _, compression = run_quality_model(weights, patch)
     detail_px = COARSE_PX * np.exp(coarse)
     if handed := np.interp(detail_px, _HANDOVER_PX, (0, 1)):
-        fine = [run_network(weights, cut_patch(frame, eye.mean(axis=0), FINE_PX / height_px))[1] for eye in eyes]
+        fine = [run_quality_model(weights, cut_patch(frame, eye.mean(axis=0), FINE_PX / height_px))[1] for eye in eyes]
         detail_px += handed * (FINE_PX * np.exp(np.mean(fine)) - detail_px)
     x, y, w, h = landmark_box(points, 1, 1).square(_AROUND, frame.shape[1], frame.shape[0])
     step = 1 + max(w, h) // 64
@@ -147,7 +154,7 @@ def measure_face(weights: Mapping[str, np.ndarray], frame: np.ndarray, points: n
     }
 
 
-def measure_stretch(points: np.ndarray, canonical: CanonicalFace) -> float:
+def measure_aspect_distortion(points: np.ndarray, canonical: CanonicalFace) -> float:
     """How much more the picture scales a face with ``points[T, 478, 2]`` (px) along x than along y, in any pose."""
     projections = np.linalg.pinv(canonical.vertices - canonical.vertices.mean(axis=0)) @ points[:, :MESH_POINTS]
     along_x, along_y = np.linalg.norm(projections, axis=1).T

@@ -5,7 +5,7 @@ from typing import Any
 
 import numpy as np
 
-from faceloom.curation.face_tokens._face_tokens import _without_report, siglip_pixels
+from faceloom.curation.face_tokens._face_tokens import _suppress_load_warnings, siglip_pixels
 from faceloom.errors import UserError
 from faceloom.host.device import repeatable_inference, torch_device
 from faceloom.weights import hub
@@ -38,7 +38,7 @@ def load_model(folder: Path, key: str) -> Any:
     had_bar = logging.is_progress_bar_enabled()
     logging.disable_progress_bar()
     try:
-        with _without_report():
+        with _suppress_load_warnings():
             model, report = SiglipModel.from_pretrained(
                 folder, dtype=torch.float32, local_files_only=True, use_safetensors=True, output_loading_info=True
             )

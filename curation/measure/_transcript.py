@@ -11,11 +11,11 @@ from pydantic import Field
 from safetensors import SafetensorError, safe_open
 
 from faceloom.curation._audio import whisper_folder
-from faceloom.curation._audio.roles import other_voice
+from faceloom.curation._audio.roles import describe_other_voice
 from faceloom.curation._audio.speech import SPEECH_FILE, SpeechFinder
-from faceloom.curation._audio.transcribing import Recording, Tools
-from faceloom.curation._audio.whisper import MODEL_KEY, SCRIPTS, Heard, Whisper
-from faceloom.curation.footage._soundtrack.hearing import heard_blocks
+from faceloom.curation._audio.transcribing import LazyTranscriber, TranscriptionTools
+from faceloom.curation._audio.whisper import CHINESE_SCRIPT_PROMPTS, MODEL_KEY, Whisper, WhisperResult
+from faceloom.curation.footage._soundtrack.hearing import iter_voice_blocks
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.view import SOUND_RATE, Shot, SourceWindow, Window
 from faceloom.errors import UserError
@@ -74,15 +74,15 @@ class Transcription(Measure):
         if row := hub.recorded(self.model):
             return [*super().weight_hashes(), row.revision]
         folder = self._fetch_model_folder()
-        files = (*sorted(folder.glob("*.safetensors")), *whisper_folder.files(folder))
+        files = (*sorted(folder.glob("*.safetensors")), *whisper_folder.list_model_files(folder))
         return [*super().weight_hashes(), *map(file_sha256, files)]
 
-    def load(self, device: str) -> Tools:
+    def load(self, device: str) -> TranscriptionTools:
         """The speech detector and Whisper."""
         return self._make_tools(Whisper(self._fetch_model_folder(), device, keep_signs=self.keep_signs))
 
-    def _make_tools(self, whisper: Callable[[np.ndarray, str | None], Heard]) -> Tools:
-        return Tools(SpeechFinder(model_path(SPEECH_FILE, "measures.transcript")), whisper, self.language)
+    def _make_tools(self, whisper: Callable[[np.ndarray, str | None], WhisperResult]) -> TranscriptionTools:
+        return TranscriptionTools(SpeechFinder(model_path(SPEECH_FILE, "measures.transcript")), whisper, self.language)
 
     def __call__(self, window: Window) -> dict[str, Any]:
         """All is None without audio, and if the measure ``speaker`` has found another voice."""
@@ -90,14 +90,14 @@ class Transcription(Measure):
         length_s = window.length / window.fps
         clip = around = start_s, start_s + length_s
         if isinstance(window, SourceWindow):
-            recording = None if other_voice(window._statistics) else self._recording(window.shot)
+            recording = None if describe_other_voice(window._statistics) else self._recording(window.shot)
             clip = start_s, start_s + (window.clip_s or length_s)
             # The longer window has a frame at both of its ends, and a rounded number of them.
             more_s = max(0.0, (round(window.longer_s * window.fps) + 1 - window.length) / window.fps)
             around = start_s - more_s, max(clip[1], around[1] + more_s)
         else:
-            audio = None if other_voice(window._statistics) else window.audio()
-            recording = None if audio is None else Recording.from_audio(audio, start_s, self.loaded)
+            audio = None if describe_other_voice(window._statistics) else window.audio()
+            recording = None if audio is None else LazyTranscriber.from_audio(audio, start_s, self.loaded)
         if recording is None:
             return dict.fromkeys([*self.statistics, *self.text_columns])
         stored = recording.transcribe(max(around[0], recording.start_s), min(around[1], recording.end_s))
@@ -120,20 +120,20 @@ class Transcription(Measure):
         said = recording.transcribe(recording.start_s, recording.end_s)
         return np.array(sorted([*(word[1:] for word in said.words), *said.missed]), float).reshape(-1, 2)
 
-    def _recording(self, shot: Shot) -> Recording | None:
+    def _recording(self, shot: Shot) -> LazyTranscriber | None:
         """None if the shot has no audio that can be decoded."""
         probed = shot.probed
 
         def read(start_s: float, duration_s: float) -> Iterator[np.ndarray]:
-            return heard_blocks(probed, shot._hearing, start_s, duration_s, SOUND_RATE, 1)
+            return iter_voice_blocks(probed, shot._hearing, start_s, duration_s, SOUND_RATE, 1)
 
         if self.name not in shot.memo:
             span = float(shot.times_s[0]) - _BEYOND_S, float(shot.times_s[-1]) + 1 / shot.fps + _BEYOND_S
             try:
-                shot.memo[self.name] = Recording(read, *span, self.loaded) if probed.has_audio else None
+                shot.memo[self.name] = LazyTranscriber(read, *span, self.loaded) if probed.has_audio else None
             except (av.FFmpegError, ValueError):  # as when the sample's own audio is read
                 shot.memo[self.name] = None
-        recording: Recording | None = shot.memo[self.name]
+        recording: LazyTranscriber | None = shot.memo[self.name]
         return recording
 
     def _count_parameters(self) -> float:
@@ -151,18 +151,18 @@ class Transcription(Measure):
     def _fetch_model_folder(self) -> Path:
         folder = hub.fetch(self.model, wanted_by=MODEL_KEY) or Path(self.model)
         remedy = f"give a folder with Whisper in the format of transformers, or an id such as {CPU_MODEL}"
-        lacking = [file.name for file in whisper_folder.files(folder) if not file.is_file()]
+        lacking = [file.name for file in whisper_folder.list_model_files(folder) if not file.is_file()]
         if lacking or not any(folder.glob("*.safetensors")):
             raise UserError(f"{MODEL_KEY}: {self.model!r} has no {[*lacking, '*.safetensors'][0]}; {remedy}")
         try:
-            kind = whisper_folder.settings(folder).get("model_type")
-            known = [*whisper_folder.languages(folder)]
+            kind = whisper_folder.read_generation_config(folder).get("model_type")
+            known = [*whisper_folder.read_language_tokens(folder)]
             hub.weights_in(folder)
         except (ValueError, AttributeError, KeyError, TypeError) as error:
             raise UserError(f"{MODEL_KEY}: the settings of {self.model!r} are damaged ({error}); {remedy}") from None
         if kind != "whisper":
             raise UserError(f"{MODEL_KEY}: {self.model!r} is a model of the type {kind}; {remedy}")
-        known = sorted([*known, *(SCRIPTS if "zh" in known else ())]) or ["en"]
+        known = sorted([*known, *(CHINESE_SCRIPT_PROMPTS if "zh" in known else ())]) or ["en"]
         if self.language is not None and self.language not in known:
             raise UserError(
                 f"measures.transcript.language: {self.model} does not know {self.language!r}; choose one of: "

@@ -70,7 +70,7 @@ class Hands(Measure):
     def __call__(self, window: Window) -> dict[str, float]:
         """Searches the source's frames, because a hand may reach beyond the crop."""
         assert isinstance(window, SourceWindow)
-        looks = _looks(0, window.length, window.fps)
+        looks = _sample_frame_indices(0, window.length, window.fps)
 
         def hands(at: np.ndarray) -> int:
             return _with_hand(window.source_frames(at), window.record.points[at], self.loaded)
@@ -81,7 +81,7 @@ class Hands(Measure):
         return {"hand_share": (found and found + hands(looks[::2])) / len(looks)}
 
 
-def _looks(start: int, stop: int, fps: float) -> np.ndarray:
+def _sample_frame_indices(start: int, stop: int, fps: float) -> np.ndarray:
     """The frames of ``[start, stop)`` that are searched. The audit shows the same ones."""
     return np.arange(start, stop, round(fps / LOOKS_PER_S))
 

@@ -9,7 +9,7 @@ from pydantic import Field
 
 from faceloom.config import Section
 from faceloom.curation.measure.hands import Hands
-from faceloom.landmarks._ranks import medians, percentile
+from faceloom.landmarks._ranks import column_medians, percentile
 from faceloom.landmarks.angles import angles_to_mean_deg
 from faceloom.landmarks.geometry import MESH_POINTS, CanonicalFace
 from faceloom.landmarks.landmarker import Face
@@ -78,10 +78,10 @@ def occluded(
     found = np.isfinite(skin).all(axis=(1, 2))
     result = np.zeros(len(skin), bool)
     if found.any():
-        change, light = (colours - medians(colours) for colours in (skin[found], forehead[found]))
+        change, light = (colours - column_medians(colours) for colours in (skin[found], forehead[found]))
         # A change of light also changes the forehead, which is seldom covered. With the skin's own median, a hand would pass
         # for light.
-        changed = np.abs(change - medians(light.swapaxes(0, 1))[:, None]) > config.max_point_change
+        changed = np.abs(change - column_medians(light.swapaxes(0, 1))[:, None]) > config.max_point_change
         result[found] = (changed[..., 0] | changed[..., 1] | changed[..., 2]).mean(axis=1) > config.max_point_share
         if pose is not None and result.any() and (free := found & ~result).any():
             angles = angles_to_mean_deg(pose)

@@ -12,13 +12,13 @@ import numpy as np
 from pydantic import Field, model_validator
 
 from faceloom.curation._audio.lip_sync import LEAST_GAIN, LipSync, lip_features, sound_features
-from faceloom.curation._audio.roles import REVISION, keeps_silent
+from faceloom.curation._audio.roles import TURNS_REVISION, is_silent_or_listening
 from faceloom.curation._audio.speech import FRAME_S, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.footage._soundtrack import hearing
-from faceloom.curation.footage._soundtrack.mixing import SILENCE, peak
+from faceloom.curation.footage._soundtrack.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.curation.footage.video import FrameReader
-from faceloom.curation.measure._speaker import judge_window
-from faceloom.curation.measure._turns import lips_of, turns_around
+from faceloom.curation.measure._speaker import measure_speaker_role
+from faceloom.curation.measure._turns import find_shot_turns, measure_shot_lips
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SOUND_RATE as SOUND_RATE
 from faceloom.curation.measure.view import Shot, SourceWindow, Window
@@ -134,7 +134,7 @@ class SoundConfig(Measure):
 
     def weight_hashes(self) -> list[str]:
         """The hashes of the speech detector, and of what compares lips and audio."""
-        turns = [f"turns {REVISION}"] if self.own_turns or self.allow_silent else []
+        turns = [f"turns {TURNS_REVISION}"] if self.own_turns or self.allow_silent else []
         if not self.syncnet:
             return [*super().weight_hashes(), self._read_fit().fingerprint, *turns]
         from faceloom.curation._audio.syncnet import SyncNet
@@ -163,9 +163,9 @@ class SoundConfig(Measure):
 
     def _is_silent(self, window: SourceWindow) -> bool:
         """A muted track does not tell whether the person speaks."""
-        found = judge_window(window, self.loaded.speech, self._own_versions.lip_sync)
-        audio = window.audio() if keeps_silent(found["role"], found["speaking_s"]) else None
-        return audio is not None and peak(audio) > SILENCE
+        found = measure_speaker_role(window, self.loaded.speech, self._own_versions.lip_sync)
+        audio = window.audio() if is_silent_or_listening(found["role"], found["speaking_s"]) else None
+        return audio is not None and peak_amplitude(audio) > SILENCE_AMPLITUDE
 
     def _read_fit(self) -> LipSync:
         return LipSync.read(self.sync_fit, self._own_versions.lip_sync)
@@ -231,7 +231,7 @@ def _turn_statistics(window: SourceWindow, tools: SoundTools, version: int) -> d
     and not by the stretches that happen to match.
     """
     shot = window.shot
-    turns = turns_around(window, tools.speech, version)
+    turns = find_shot_turns(window, tools.speech, version)
     heard = _heard(shot, tools)
     window_s = _times(shot, window.start, window.start + window.length)
     if heard is None:
@@ -268,13 +268,13 @@ def _hear(shot: Shot, tools: SoundTools) -> _Heard | None:
     probed = shot.probed
     start_s, stop_s = _times(shot, 0, len(shot.times_s))
     try:
-        blocks = hearing.heard_blocks(probed, shot._hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
+        blocks = hearing.iter_voice_blocks(probed, shot._hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
         speech = tools.speech.probabilities(blocks) >= SPEECH
     except (av.FFmpegError, ValueError):  # as when the sample's own audio is read
         return None
     if not len(speech):
         return None
-    lips = lips_of(shot).shape
+    lips = measure_shot_lips(shot).shape
     return _Heard(lips, speech, _still(shot, lips[:, 0], len(speech)))
 
 
@@ -309,7 +309,7 @@ def _sync(
     found = np.isfinite(heard.lips[compared]).all(axis=1)
     if speech.mean() < least_speech or found.mean() < _LEAST_FOUND:
         return {}
-    sound = hearing.heard(probed, shot._hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
+    sound = hearing.read_voice_audio(probed, shot._hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
     if sound is None:
         return {}
     if tools.syncnet is None:

@@ -12,7 +12,7 @@ import numpy as np
 from faceloom.curation._audio.speech import SOUND_RATE as SOUND_RATE
 from faceloom.curation.crop._crop import CropWindow, render_window
 from faceloom.curation.face_tokens._face_tokens import align_face
-from faceloom.curation.footage._soundtrack.hearing import Hearing, heard
+from faceloom.curation.footage._soundtrack.hearing import VoiceSource, read_voice_audio
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Region
@@ -86,7 +86,7 @@ class Shot:
     record: LandmarkRecord
     canonical: CanonicalFace
     memo: dict[str, Any] = field(default_factory=dict)
-    _hearing: Hearing = field(default_factory=Hearing)
+    _hearing: VoiceSource = field(default_factory=VoiceSource)
     _skin: np.ndarray | None = None
     """The colours of nose, cheeks and chin, ``[T, P, 3]``; NaN where the face was lost."""
     _panel: Region | None = None
@@ -138,7 +138,7 @@ class SourceWindow(Window):
         if not probed.has_audio:
             return None
         try:
-            sound = heard(probed, self.shot._hearing, start_s, self.length / self.fps, SOUND_RATE, 1)
+            sound = read_voice_audio(probed, self.shot._hearing, start_s, self.length / self.fps, SOUND_RATE, 1)
         except (av.FFmpegError, ValueError):  # the sample will have no audio either
             return None
         return None if sound is None else np.asarray(sound[0], np.float32)

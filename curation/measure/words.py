@@ -36,7 +36,7 @@ class Phrase(Section):
     """Highest score that is kept."""
 
 
-_DRAWN = Phrase(
+_DRAWN_FACE_PHRASE = Phrase(
     text=(
         *("a drawing of a face", "a painting of a face", "a digital illustration of a face"),
         *("a cartoon character", "an anime character", "a 3d render of a face"),
@@ -98,25 +98,28 @@ class Words(Measure):
         """A model that Faceloom knows by its revision need not be downloaded for this."""
         return hash_model(self.model, _KEY)
 
-    def load(self, device: str) -> "_Siglip":
+    def load(self, device: str) -> "_PhraseScorer":
         """Embeds the phrases, and keeps only the vision tower."""
         stored = describe_encoder(FaceConfig(encoder="siglip", siglip_model=self.model))
         assert stored is not None
-        texts = [text for each in (_DRAWN, *self.phrases.values()) for text in (*each.text, *each.against)]
-        return _Siglip(fetch_model(self.model, _KEY), stored.fingerprint, texts, device)
+        texts = [text for each in (_DRAWN_FACE_PHRASE, *self.phrases.values()) for text in (*each.text, *each.against)]
+        return _PhraseScorer(fetch_model(self.model, _KEY), stored.fingerprint, texts, device)
 
     def __call__(self, window: Window) -> dict[str, float]:
         """Takes the middle frame, or for the face a sample's stored tokens, which saves the vision tower's time."""
-        siglip: _Siglip = self.loaded
+        siglip: _PhraseScorer = self.loaded
         once = window.fps / window.length
         stored = window.face_tokens(siglip.fingerprint)
         images = {"face": siglip.pool_tokens(siglip.encode_image(window.faces(once)[0]) if stored is None else stored)}
         if any(phrase.of == "frame" for phrase in self.phrases.values()):
             images["frame"] = siglip.pool_tokens(siglip.encode_image(window.frames(once)[0]))
-        return {name: siglip.score(images[each.of], each) for name, each in {"drawn": _DRAWN, **self.phrases}.items()}
+        return {
+            name: siglip.score(images[each.of], each)
+            for name, each in {"drawn": _DRAWN_FACE_PHRASE, **self.phrases}.items()
+        }
 
 
-class _Siglip(VisionTower):
+class _PhraseScorer(VisionTower):
     """The vision tower, and the embeddings of ``texts``."""
 
     def __init__(self, folder: Path, fingerprint: str, texts: Sequence[str], device: str) -> None:

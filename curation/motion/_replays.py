@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import cv2
 import numpy as np
 
-from faceloom.curation._frames.changes import Changes
+from faceloom.curation._frames.changes import FrameChanges
 from faceloom.curation._frames.spans import runs_of
 from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.record import LandmarkRecord
@@ -27,7 +27,7 @@ _NOISE = 0.003
 
 
 def find_replays(
-    changes: Changes, times_s: np.ndarray, record: LandmarkRecord, faces: np.ndarray, views: np.ndarray
+    changes: FrameChanges, times_s: np.ndarray, record: LandmarkRecord, faces: np.ndarray, views: np.ndarray
 ) -> np.ndarray:
     """When each frame at ``times_s[T]`` was last shown: ``[T]``, -inf if never, and inf from the turn of a boomerang on.
 
@@ -75,7 +75,7 @@ def _find_turns(forth: np.ndarray, back: np.ndarray, fps: float, share: float = 
             )
 
 
-def _locate_change(changes: Changes, face: np.ndarray) -> np.ndarray:
+def _locate_change(changes: FrameChanges, face: np.ndarray) -> np.ndarray:
     """Which cells around ``face[4]`` change more than they usually do, as unit vectors ``[N, cells]``."""
     cells = changes.change[:, *changes.box_to_cells(Box(*face + np.tile(face[2:] - face[:2], 2) * _BODY))]
     # An encoder gives frames more or fewer bits in a cycle, which is no loop.

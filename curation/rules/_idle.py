@@ -16,7 +16,9 @@ _WEIGHTS = {"covers": "cover", "company": "company", "picture": "picture", "musi
 """The measure that reads each."""
 
 
-def tell_idle(config: CurationConfig, usual: CurationConfig | None = None, *, builds: bool = True) -> Iterator[str]:
+def describe_ineffective_settings(
+    config: CurationConfig, usual: CurationConfig | None = None, *, builds: bool = True
+) -> Iterator[str]:
     """A note for each cause. Only the settings that the user has given count, and only if they differ from ``usual``."""
     was = leaves(values(usual or CurationConfig()))
     now = leaves(values(config))

@@ -4,14 +4,14 @@ from dataclasses import dataclass
 from enum import StrEnum
 from functools import cache
 
-from faceloom.curation.measure._loading.code import READY
-from faceloom.curation.measure._loading.own import configured
+from faceloom.curation.measure._loading.code import BUILTIN_MEASURES
+from faceloom.curation.measure._loading.own import configure_measure
 from faceloom.curation.measure.base import Limit
 
 _SHOWN_UNITS = {"share": "%", "deg": "°", "score": "", "0..1": "", "ratio": ""}
 
 
-class Curve(StrEnum):
+class RuleCurve(StrEnum):
     """What ``inspect`` draws over time. The first suits every rule on windows; the others are measured in each frame."""
 
     WINDOWS = "the rule's value in the best window that has the frame"
@@ -36,7 +36,7 @@ class Curve(StrEnum):
 
 
 @dataclass(frozen=True)
-class Told:
+class RuleDisplay:
     """``label`` is a few words. ``says`` is the reason, with ``{}`` for the value in its ``unit``; a share has ``%``.
 
     ``at_zero`` replaces the reason for a value of 0: nobody says that something lasts for 0 s.
@@ -45,11 +45,11 @@ class Told:
     label: str = ""
     says: str = ""
     unit: str = ""
-    curve: Curve = Curve.WINDOWS
+    curve: RuleCurve = RuleCurve.WINDOWS
     at_zero: str = ""
 
     @classmethod
-    def from_limit(cls, limit: Limit, unit: str, prefix: str) -> "Told":
+    def from_limit(cls, limit: Limit, unit: str, prefix: str) -> "RuleDisplay":
         """For a measure's ``limit`` on a statistic in this ``unit``. The measure's columns begin with ``prefix``."""
         label = limit.label or find_label(prefix + limit.rule) or f"{limit.rule.replace('_', ' ')} ({prefix[:-1]})"
         return cls(label, limit.says or f"{prefix}{limit.statistic} is {{}}", _SHOWN_UNITS.get(unit, unit))
@@ -59,5 +59,5 @@ class Told:
 def find_label(rule: str) -> str:
     """The label of a rule of Faceloom's optional measures, which datasets do not record; empty for any other."""
     measure, _, name = rule.partition("_")
-    limits = configured(measure, {}).limits if measure in READY else ()
+    limits = configure_measure(measure, {}).limits if measure in BUILTIN_MEASURES else ()
     return next((each.label for each in limits if each.rule == name), "")

@@ -16,7 +16,7 @@ from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.rules.expressions import Less, minimum, setting, statistic
 from faceloom.curation.rules.statistics import STATISTICS, Scope
 from faceloom.shards.schema import FRAMES, HEIGHT
-from faceloom.weights._own import list_used_by
+from faceloom.weights._own import list_measure_weights
 
 Kind = Literal["threshold", "measurement", "sample", "nothing"]
 """What a setting affects. ``threshold``: only the rules that read it. ``measurement``: a change makes statistics stale,
@@ -83,8 +83,8 @@ def _own_effects(config: CurationConfig | None) -> Iterator[Effect]:
         why = f"changes what the measure {declared.name} computes"
         stale = frozenset([*map(declared.column_name, declared.statistics), *declared.text_column_meanings])
         yield Effect((f"measures.{declared.name}",), "measurement", why, stale)
-        for name in () if declared.code else list_used_by(declared.name):
-            shared = SoundConfig.statistics if name in list_used_by(SoundConfig.name) else ()
+        for name in () if declared.code else list_measure_weights(declared.name):
+            shared = SoundConfig.statistics if name in list_measure_weights(SoundConfig.name) else ()
             yield Effect((f"weights.{name}",), "measurement", why, stale.union(shared))
 
 

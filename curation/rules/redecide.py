@@ -17,7 +17,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import statistics_under
 from faceloom.curation.rules.table import rules_under
-from faceloom.shards._format.ledger_columns import CUT
+from faceloom.shards._format.ledger_columns import CUT_COLUMN
 
 OUTCOMES: Final = ("kept", "rejected", "failed", "unknown")
 """A decision's ``outcome`` is a position in this table. ``unknown`` means that no measured statistic breaks a rule, but the
@@ -84,13 +84,13 @@ def recorded(ledger: pa.Table, config: CurationConfig | None = None) -> Decision
     )
 
 
-def _without_cuts(
+def _mask_reviewer_cuts(
     statistics: Mapping[str, npt.NDArray[np.float64]], ledger: pa.Table
 ) -> Mapping[str, npt.NDArray[np.float64]]:
     """``statistics`` with NaN for the samples of ``ledger`` that a reviewer has cut, so that they break no rule."""
-    if CUT not in ledger.column_names or ledger[CUT].null_count == len(ledger):
+    if CUT_COLUMN not in ledger.column_names or ledger[CUT_COLUMN].null_count == len(ledger):
         return statistics
-    return {name: np.where(ledger[CUT].is_valid(), np.nan, values) for name, values in statistics.items()}
+    return {name: np.where(ledger[CUT_COLUMN].is_valid(), np.nan, values) for name, values in statistics.items()}
 
 
 def redecide(

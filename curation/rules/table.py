@@ -12,10 +12,10 @@ from typing import Any, get_args
 
 import numpy as np
 
-from faceloom.curation._audio.roles import LISTENER_SPEAKS_S, LISTENING_COLUMN, SPEAKING_COLUMN
+from faceloom.curation._audio.roles import LISTENING_COLUMN, MAX_LISTENER_SPEECH_S, SPEAKING_COLUMN
 from faceloom.curation.config import CurationConfig, built_in, declarations
 from faceloom.curation.measure.base import Limit
-from faceloom.curation.rules._telling import Curve, Told
+from faceloom.curation.rules._telling import RuleCurve, RuleDisplay
 from faceloom.curation.rules.expressions import (
     Applied,
     Choice,
@@ -55,7 +55,7 @@ class Rule:
     value: Expression
     threshold: Expression
     at_most: bool = False
-    told: Told = field(default=Told(), compare=False)
+    told: RuleDisplay = field(default=RuleDisplay(), compare=False)
     """Every page, sheet, card and message takes the rule's words from here."""
 
     def __post_init__(self) -> None:
@@ -89,10 +89,15 @@ def _rule_of(limit: Limit, unit: str, section: str, prefix: str = "", *, allow_s
     if (section, limit.rule, limit.setting) == ("measures.picture", "enlarged", "max_upscale"):
         threshold = maximum(threshold, setting("crop.max_upscale"))  # where a small original passes, so does its copy
     if allow_silent and prefix + limit.statistic == LISTENING_COLUMN:
-        value = where(Measured(SPEAKING_COLUMN) < LISTENER_SPEAKS_S, 0, value)
+        value = where(Measured(SPEAKING_COLUMN) < MAX_LISTENER_SPEECH_S, 0, value)
     value = abs(value) if limit.absolute else value
     return Rule(
-        prefix + limit.rule, "window", value, threshold, bool(limit.at_most), Told.from_limit(limit, unit, prefix)
+        prefix + limit.rule,
+        "window",
+        value,
+        threshold,
+        bool(limit.at_most),
+        RuleDisplay.from_limit(limit, unit, prefix),
     )
 
 
@@ -142,7 +147,7 @@ RULES: tuple[Rule, ...] = (
         statistic("duplicate"),
         constant(0),
         at_most=True,
-        told=Told("copy of another file", "an earlier clip has the same bytes"),
+        told=RuleDisplay("copy of another file", "an earlier clip has the same bytes"),
     ),
     Rule(
         "photo",
@@ -150,7 +155,7 @@ RULES: tuple[Rule, ...] = (
         statistic("photo"),
         constant(0),
         at_most=True,
-        told=Told("a photo, only for stills", "is a photo, which can give a still but no clip"),
+        told=RuleDisplay("a photo, only for stills", "is a photo, which can give a still but no clip"),
     ),
     Rule(
         "audio_only",
@@ -158,7 +163,7 @@ RULES: tuple[Rule, ...] = (
         statistic("audio_only"),
         constant(0),
         at_most=True,
-        told=Told("audio file without pictures", "is an audio file, without pictures"),
+        told=RuleDisplay("audio file without pictures", "is an audio file, without pictures"),
     ),
     Rule(
         "damaged",
@@ -166,7 +171,9 @@ RULES: tuple[Rule, ...] = (
         statistic("damaged"),
         constant(0),
         at_most=True,
-        told=Told("damaged or missing in the file", "the file is damaged or cut off here; download or copy it again"),
+        told=RuleDisplay(
+            "damaged or missing in the file", "the file is damaged or cut off here; download or copy it again"
+        ),
     ),
     Rule(
         "stereo_3d",
@@ -174,7 +181,7 @@ RULES: tuple[Rule, ...] = (
         statistic("stereo_3d"),
         constant(0),
         at_most=True,
-        told=Told("3D video", "is tagged as 3D, with two views; save one of them at its true size"),
+        told=RuleDisplay("3D video", "is tagged as 3D, with two views; save one of them at its true size"),
     ),
     Rule(
         "slow_motion",
@@ -182,7 +189,7 @@ RULES: tuple[Rule, ...] = (
         statistic("slowed_by"),
         constant(1),
         at_most=True,
-        told=Told("slow motion", "is tagged as slow motion, slowed down {} times"),
+        told=RuleDisplay("slow motion", "is tagged as slow motion, slowed down {} times"),
     ),
     Rule(
         "time_lapse",
@@ -190,14 +197,14 @@ RULES: tuple[Rule, ...] = (
         statistic("sped_up_by"),
         constant(1),
         at_most=True,
-        told=Told("time-lapse", "is tagged as a time-lapse, sped up {} times"),
+        told=RuleDisplay("time-lapse", "is tagged as a time-lapse, sped up {} times"),
     ),
     Rule(
         "too_short",
         "probe",
         statistic("duration_s"),
         _LEAST_S,
-        told=Told("clip too short", "lasts {}", "s", at_zero="has only one frame"),
+        told=RuleDisplay("clip too short", "lasts {}", "s", at_zero="has only one frame"),
     ),
     Rule(
         "too_few_frames",
@@ -205,7 +212,7 @@ RULES: tuple[Rule, ...] = (
         statistic("repeated_share"),
         setting("video.max_repeated_share"),
         at_most=True,
-        told=Told("frame rate too low", "the source is too slow: {} of the frames are repeats", "%"),
+        told=RuleDisplay("frame rate too low", "the source is too slow: {} of the frames are repeats", "%"),
     ),
     Rule(
         "crowd",
@@ -213,7 +220,7 @@ RULES: tuple[Rule, ...] = (
         statistic("people"),
         setting("character.max_people"),
         at_most=True,
-        told=Told("too many people", "shows {} people at once"),
+        told=RuleDisplay("too many people", "shows {} people at once"),
     ),
     Rule(
         "sideways",
@@ -221,7 +228,9 @@ RULES: tuple[Rule, ...] = (
         statistic("sideways"),
         constant(0),
         at_most=True,
-        told=Told("on its side or upside down", "the face lies on its side or is upside down; turn the video upright"),
+        told=RuleDisplay(
+            "on its side or upside down", "the face lies on its side or is upside down; turn the video upright"
+        ),
     ),
     Rule(
         "swapped_colours",
@@ -229,7 +238,7 @@ RULES: tuple[Rule, ...] = (
         statistic("swapped_colours"),
         constant(0),
         at_most=True,
-        told=Told(
+        told=RuleDisplay(
             "red and blue swapped", "red and blue are swapped, so the skin is blue; convert the video from BGR to RGB"
         ),
     ),
@@ -238,7 +247,7 @@ RULES: tuple[Rule, ...] = (
         "census",
         statistic("face_run_s"),
         _LEAST_S,
-        told=Told("no face", "the face is gone after {}", "s", Curve.NO_FACE, at_zero="no face is found"),
+        told=RuleDisplay("no face", "the face is gone after {}", "s", RuleCurve.NO_FACE, at_zero="no face is found"),
     ),
     Rule(
         "second_face",
@@ -246,7 +255,7 @@ RULES: tuple[Rule, ...] = (
         _count_contested(_LEAST_S),
         setting("character.max_contested_share"),
         at_most=True,
-        told=Told("a second face", "shows a second face in {} of the frames", "%", Curve.SECOND_FACE),
+        told=RuleDisplay("a second face", "shows a second face in {} of the frames", "%", RuleCurve.SECOND_FACE),
     ),
     Rule(
         "inset",
@@ -254,7 +263,7 @@ RULES: tuple[Rule, ...] = (
         statistic("inset"),
         setting("inset.max_support"),
         at_most=True,
-        told=Told(
+        told=RuleDisplay(
             "face in an inset picture", "the face is in an inset picture, with {} of its faintest edge visible", "%"
         ),
     ),
@@ -263,18 +272,18 @@ RULES: tuple[Rule, ...] = (
         "census",
         statistic("face_height_px"),
         setting("character.min_face_px"),
-        told=Told("face too small", "the face is {} high", "px", Curve.FACE_PX),
+        told=RuleDisplay("face too small", "the face is {} high", "px", RuleCurve.FACE_PX),
     ),
     Rule(
         "face_too_small_in_window",
         "census",
         statistic("face_height_px") / (HEIGHT / setting("crop.max_upscale")),
         setting("character.min_face_window_share"),
-        told=Told(
+        told=RuleDisplay(
             "face too small for the crop",
             "the face fills {} of the height of the tightest crop",
             "%",
-            Curve.FACE_IN_CROP,
+            RuleCurve.FACE_IN_CROP,
         ),
     ),
     Rule(
@@ -283,7 +292,7 @@ RULES: tuple[Rule, ...] = (
         statistic("face_frame_share"),
         setting("character.max_face_frame_share"),
         at_most=True,
-        told=Told("face too close", "the face fills {} of the picture's height", "%", Curve.FACE_SHARE),
+        told=RuleDisplay("face too close", "the face fills {} of the picture's height", "%", RuleCurve.FACE_SHARE),
     ),
     Rule(
         NOT_IN_PHOTOS,
@@ -291,7 +300,7 @@ RULES: tuple[Rule, ...] = (
         statistic("photo_distance"),
         setting("people.max_photo_distance"),
         at_most=True,
-        told=Told(
+        told=RuleDisplay(
             "not the person in the photos", "is somebody else: the distance from the nearest photo of --person is {}"
         ),
     ),
@@ -300,11 +309,11 @@ RULES: tuple[Rule, ...] = (
         "track",
         statistic("track_run_s"),
         _LEAST_S,
-        told=Told(
+        told=RuleDisplay(
             "face turned away, hidden or gone",
             "the face can be followed for {}",
             "s",
-            Curve.LOST,
+            RuleCurve.LOST,
             at_zero="the face cannot be followed",
         ),
     ),
@@ -313,11 +322,11 @@ RULES: tuple[Rule, ...] = (
         "track",
         statistic("shot_run_s"),
         _LEAST_S,
-        told=Told(
+        told=RuleDisplay(
             "shot too short",
             "the face can be followed for {} without a cut",
             "s",
-            Curve.LOST_OR_CUT,
+            RuleCurve.LOST_OR_CUT,
             at_zero="the face cannot be followed without a cut",
         ),
     ),
@@ -326,11 +335,11 @@ RULES: tuple[Rule, ...] = (
         "track",
         statistic("single_run_s"),
         _LEAST_S,
-        told=Told(
+        told=RuleDisplay(
             "not alone for long enough",
             "the face is alone in the picture for {} without a cut",
             "s",
-            Curve.UNUSABLE,
+            RuleCurve.UNUSABLE,
             at_zero="the face is not alone in the picture",
         ),
     ),
@@ -339,7 +348,7 @@ RULES: tuple[Rule, ...] = (
         "track",
         statistic("windows"),
         constant(1),
-        told=Told("face lost too often", "the face is lost too often for any window", curve=Curve.UNUSABLE),
+        told=RuleDisplay("face lost too often", "the face is lost too often for any window", curve=RuleCurve.UNUSABLE),
     ),
     Rule(
         "face_outside",
@@ -347,11 +356,11 @@ RULES: tuple[Rule, ...] = (
         statistic("outside_share"),
         setting("crop.max_outside_share"),
         at_most=True,
-        told=Told(
+        told=RuleDisplay(
             "face partly out of the picture",
             "part of the face is outside the picture in {} of the frames",
             "%",
-            Curve.OUTSIDE,
+            RuleCurve.OUTSIDE,
         ),
     ),
     Rule(
@@ -360,7 +369,7 @@ RULES: tuple[Rule, ...] = (
         statistic("poster_in_crop"),
         constant(0),
         at_most=True,
-        told=Told(
+        told=RuleDisplay(
             "motionless face, as on a poster",
             "the crop shows {} of a face that does not move, as on a poster or screen",
             "%",
@@ -372,7 +381,7 @@ RULES: tuple[Rule, ...] = (
         statistic("mirror_in_crop"),
         constant(0),
         at_most=True,
-        told=Told("mirror image", "the crop shows {} of the face's mirror image", "%"),
+        told=RuleDisplay("mirror image", "the crop shows {} of the face's mirror image", "%"),
     ),
     Rule(
         "other_face",
@@ -380,7 +389,7 @@ RULES: tuple[Rule, ...] = (
         statistic("other_in_crop"),
         constant(0),
         at_most=True,
-        told=Told("another person in every crop", "no crop leaves out the other people"),
+        told=RuleDisplay("another person in every crop", "no crop leaves out the other people"),
     ),
     Rule(
         "other_body",
@@ -388,7 +397,7 @@ RULES: tuple[Rule, ...] = (
         statistic("silhouette_share"),
         setting("character.max_silhouette_share"),
         at_most=True,
-        told=Told("another person's body in the crop", "other people cover {} of the crop", "%"),
+        told=RuleDisplay("another person's body in the crop", "other people cover {} of the crop", "%"),
     ),
     Rule(
         "frozen",
@@ -396,7 +405,7 @@ RULES: tuple[Rule, ...] = (
         statistic("frozen_share"),
         setting("quality.max_frozen_share"),
         at_most=True,
-        told=Told("still picture", "the picture does not change in {} of the frames", "%", Curve.CHANGE),
+        told=RuleDisplay("still picture", "the picture does not change in {} of the frames", "%", RuleCurve.CHANGE),
     ),
     Rule(
         "held",
@@ -404,7 +413,7 @@ RULES: tuple[Rule, ...] = (
         statistic("held_s"),
         setting("quality.max_held_s"),
         at_most=True,
-        told=Told("picture freezes", "the picture freezes for {}", "s"),
+        told=RuleDisplay("picture freezes", "the picture freezes for {}", "s"),
     ),
     Rule(
         "replayed",
@@ -412,7 +421,7 @@ RULES: tuple[Rule, ...] = (
         statistic("replayed_share"),
         constant(0),
         at_most=True,
-        told=Told("loop or boomerang", "frames come again, as in a loop or a boomerang"),
+        told=RuleDisplay("loop or boomerang", "frames come again, as in a loop or a boomerang"),
     ),
     # Before the sharpness, which falls with the contrast.
     Rule(
@@ -421,14 +430,14 @@ RULES: tuple[Rule, ...] = (
         statistic("clipped_share"),
         setting("quality.max_clipped_share"),
         at_most=True,
-        told=Told("overexposed face", "the face is overexposed: {} of its skin is clipped", "%"),
+        told=RuleDisplay("overexposed face", "the face is overexposed: {} of its skin is clipped", "%"),
     ),
     Rule(
         "washed_out",
         "window",
         statistic("contrast"),
         setting("quality.min_contrast"),
-        told=Told("too little contrast", "the picture is washed out: its contrast is {}", "%"),
+        told=RuleDisplay("too little contrast", "the picture is washed out: its contrast is {}", "%"),
     ),
     Rule(
         "colour_jump",
@@ -436,14 +445,14 @@ RULES: tuple[Rule, ...] = (
         statistic("colour_jump"),
         setting("quality.max_colour_jump"),
         at_most=True,
-        told=Told("jump of colour", "the colour of the skin jumps by {}", "%"),
+        told=RuleDisplay("jump of colour", "the colour of the skin jumps by {}", "%"),
     ),
     Rule(
         "blurred",
         "window",
         statistic("sharpness"),
         setting("quality.min_sharpness"),
-        told=Told("blurred face", "the face has a sharpness of {}", "levels²", Curve.SHARPNESS),
+        told=RuleDisplay("blurred face", "the face has a sharpness of {}", "levels²", RuleCurve.SHARPNESS),
     ),
     Rule(
         "passer",
@@ -451,7 +460,7 @@ RULES: tuple[Rule, ...] = (
         statistic("passer_share"),
         setting("character.max_passer_share"),
         at_most=True,
-        told=Told("somebody walks past", "somebody walks through {} of the crop", "%"),
+        told=RuleDisplay("somebody walks past", "somebody walks through {} of the crop", "%"),
     ),
     Rule(
         "overlay",
@@ -459,7 +468,7 @@ RULES: tuple[Rule, ...] = (
         statistic("overlay_share"),
         setting("overlays.max_share"),
         at_most=True,
-        told=Told(
+        told=RuleDisplay(
             "caption or logo in every crop", "no crop leaves out the captions, logos or watermarks, which cover {}", "%"
         ),
     ),
@@ -468,7 +477,9 @@ RULES: tuple[Rule, ...] = (
         "window",
         statistic("headroom"),
         setting("crop.min_headroom"),
-        told=Told("head cut off", "the head is cut off: the room above the forehead is {} of the face's height", "%"),
+        told=RuleDisplay(
+            "head cut off", "the head is cut off: the room above the forehead is {} of the face's height", "%"
+        ),
     ),
     Rule(
         "off_centre",
@@ -476,7 +487,7 @@ RULES: tuple[Rule, ...] = (
         statistic("off_centre"),
         setting("crop.max_off_centre"),
         at_most=True,
-        told=Told(
+        told=RuleDisplay(
             "person at the edge", "the person is at the edge of every crop, {} of its width from the middle", "%"
         ),
     ),
@@ -486,7 +497,7 @@ RULES: tuple[Rule, ...] = (
         statistic("identity_shift_cm"),
         setting("identity_check.max_shift_cm"),
         at_most=True,
-        told=Told("person changes", "the shape of the head changes by {}", "cm"),
+        told=RuleDisplay("person changes", "the shape of the head changes by {}", "cm"),
     ),
     Rule(
         "identity_in_shot",
@@ -494,14 +505,14 @@ RULES: tuple[Rule, ...] = (
         statistic("shot_identity_shift_cm"),
         setting("identity_check.max_shift_cm"),
         at_most=True,
-        told=Told("person changes within the shot", "the shape of the head changes by {} within the shot", "cm"),
+        told=RuleDisplay("person changes within the shot", "the shape of the head changes by {} within the shot", "cm"),
     ),
     Rule(
         "identity_looks",
         "window",
         statistic("identity_similarity"),
         setting("identity_check.min_similarity"),
-        told=Told("face does not look the same throughout", "the face's similarity to itself drops to {}"),
+        told=RuleDisplay("face does not look the same throughout", "the face's similarity to itself drops to {}"),
     ),
     Rule(
         "yaw",
@@ -509,7 +520,7 @@ RULES: tuple[Rule, ...] = (
         statistic("yaw_p95_deg"),
         setting("motion.max_yaw_deg"),
         at_most=True,
-        told=Told("head turned to the side", "the head turns {} to the side", "°", Curve.YAW),
+        told=RuleDisplay("head turned to the side", "the head turns {} to the side", "°", RuleCurve.YAW),
     ),
     Rule(
         "profile",
@@ -517,7 +528,7 @@ RULES: tuple[Rule, ...] = (
         statistic("yaw_p10_deg"),
         setting("motion.max_held_yaw_deg"),
         at_most=True,
-        told=Told("head stays turned away", "the head stays turned {} or more to the side", "°", Curve.YAW),
+        told=RuleDisplay("head stays turned away", "the head stays turned {} or more to the side", "°", RuleCurve.YAW),
     ),
     Rule(
         "pitch_median",
@@ -525,7 +536,7 @@ RULES: tuple[Rule, ...] = (
         abs(statistic("pitch_median_deg")),
         setting("motion.max_pitch_deg"),
         at_most=True,
-        told=Told("head held up or down", "the head is held {} up or down", "°", Curve.PITCH),
+        told=RuleDisplay("head held up or down", "the head is held {} up or down", "°", RuleCurve.PITCH),
     ),
     Rule(
         "pitch",
@@ -533,7 +544,7 @@ RULES: tuple[Rule, ...] = (
         statistic("pitch_p95_deg"),
         setting("motion.max_pitch_deg"),
         at_most=True,
-        told=Told("head nods too far", "the head nods by {}", "°", Curve.NOD),
+        told=RuleDisplay("head nods too far", "the head nods by {}", "°", RuleCurve.NOD),
     ),
     Rule(
         "roll",
@@ -541,7 +552,7 @@ RULES: tuple[Rule, ...] = (
         statistic("roll_p95_deg"),
         setting("motion.max_roll_deg"),
         at_most=True,
-        told=Told("head tilted", "the head tilts {} to the side", "°", Curve.ROLL),
+        told=RuleDisplay("head tilted", "the head tilts {} to the side", "°", RuleCurve.ROLL),
     ),
     Rule(
         "pose",
@@ -549,7 +560,9 @@ RULES: tuple[Rule, ...] = (
         statistic("pose_p95"),
         POSE_LIMIT,
         at_most=True,
-        told=Told("head turned and tilted", "the head's angles reach {} of their default limits", "%", Curve.POSE),
+        told=RuleDisplay(
+            "head turned and tilted", "the head's angles reach {} of their default limits", "%", RuleCurve.POSE
+        ),
     ),
     Rule(
         "occluded",
@@ -557,7 +570,7 @@ RULES: tuple[Rule, ...] = (
         statistic("occluded_share"),
         setting("occlusion.max_occluded_share"),
         at_most=True,
-        told=Told("face covered", "something covers the face in {} of the frames", "%", Curve.COVERED),
+        told=RuleDisplay("face covered", "something covers the face in {} of the frames", "%", RuleCurve.COVERED),
     ),
     Rule(
         "speed",
@@ -565,21 +578,21 @@ RULES: tuple[Rule, ...] = (
         statistic("speed_p95_deg_s"),
         setting("motion.max_speed_deg_s"),
         at_most=True,
-        told=Told("head moves too fast", "the head turns at {}", "°/s", Curve.SPEED),
+        told=RuleDisplay("head moves too fast", "the head turns at {}", "°/s", RuleCurve.SPEED),
     ),
     Rule(
         "motion",
         "window",
         MOTION_RATIO,
         constant(1),
-        told=Told("too little motion", "head, mouth and expression reach {} of the required motion", "%"),
+        told=RuleDisplay("too little motion", "head, mouth and expression reach {} of the required motion", "%"),
     ),
     Rule(
         "weak_expression",
         "window",
         statistic("expression_strength"),
         setting("motion.min_expression_strength"),
-        told=Told("expression too weak", "the expression has a strength of {}"),
+        told=RuleDisplay("expression too weak", "the expression has a strength of {}"),
     ),
     Rule(
         "upscale",
@@ -587,7 +600,7 @@ RULES: tuple[Rule, ...] = (
         statistic("upscale"),
         setting("crop.max_upscale"),
         at_most=True,
-        told=Told("resolution too low", "a clean crop would be enlarged {} times"),
+        told=RuleDisplay("resolution too low", "a clean crop would be enlarged {} times"),
     ),
     Rule(
         "padding",
@@ -595,7 +608,7 @@ RULES: tuple[Rule, ...] = (
         statistic("pad_share"),
         setting("crop.max_pad_share"),
         at_most=True,
-        told=Told("black bars too wide", "black bars would fill {} of the width", "%"),
+        told=RuleDisplay("black bars too wide", "black bars would fill {} of the width", "%"),
     ),
     # It takes what no_speech would reject, and names the cause. So it is off when that is.
     Rule(
@@ -604,7 +617,7 @@ RULES: tuple[Rule, ...] = (
         statistic("no_audio"),
         0 * setting("sound.min_speech_share"),
         at_most=True,
-        told=Told("video without audio", "the video has no audio"),
+        told=RuleDisplay("video without audio", "the video has no audio"),
     ),
     *(
         _rule_of(limit, measure.statistics[limit.statistic][0], section)

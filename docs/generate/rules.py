@@ -7,7 +7,7 @@ from docs.generate.formulas import formula
 from docs.generate.markdown import table, text
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig, added_measures
-from faceloom.curation.measure._loading.code import READY
+from faceloom.curation.measure._loading.code import BUILTIN_MEASURES
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.statistics import STATISTICS
@@ -44,7 +44,7 @@ def page() -> Iterator[str]:
     )
     yield table(("statistic", "scope", "unit", "meaning", "noise"), rows)
     yield from ("## Optional measures", _OF_MEASURES)
-    yield from _of_measures(added_measures({}, list(READY)).items())
+    yield from _of_measures(added_measures({}, list(BUILTIN_MEASURES)).items())
 
 
 def _rule(rule: Rule, configs: Iterable[CurationConfig]) -> tuple[str, ...]:

@@ -8,13 +8,13 @@ from typing import Any
 
 from docs.generate.formulas import formula
 from docs.generate.markdown import is_long, table, text
-from faceloom._history import FIXED
-from faceloom.building._hardware import Hardware
-from faceloom.building._recipe import Recipe
+from faceloom._history import HISTORY_ONLY_SETTINGS
+from faceloom.building._hardware import ClusterHardware
+from faceloom.building._recipe import BuildRecipe
 from faceloom.cli.settings import _CONFIGS
 from faceloom.config import Setting, leaves, load, settings_of, values
 from faceloom.curation.config import CurationConfig, added_measures
-from faceloom.curation.measure._loading.code import READY
+from faceloom.curation.measure._loading.code import BUILTIN_MEASURES
 from faceloom.curation.rules.effects import EFFECTS
 
 _NODE = {"CPU": 64.0, "memory": 512.0 * 2**30}
@@ -85,8 +85,10 @@ def _value(value: Any) -> str:
 
 def _of_curation(meanings: _Meanings) -> Iterator[str]:
     """The blocks of a user's choices, and last the table of the appendix."""
-    builds = (Recipe().make_config(Hardware([node])) for node in (_NODE, _NODE | {"GPU": 1.0}))
-    on_cpus, on_gpus = (FIXED | {each.key: each.value for each in settings_of(build)} for build in builds)
+    builds = (BuildRecipe().make_config(ClusterHardware([node])) for node in (_NODE, _NODE | {"GPU": 1.0}))
+    on_cpus, on_gpus = (
+        HISTORY_ONLY_SETTINGS | {each.key: each.value for each in settings_of(build)} for build in builds
+    )
 
     def row(setting: Setting) -> tuple[str, ...]:
         cpu, gpu = on_cpus[setting.key], on_gpus[setting.key]
@@ -101,18 +103,18 @@ def _of_curation(meanings: _Meanings) -> Iterator[str]:
 
     headings = "setting", "`build`", "`curate`", "meaning"
     of_steps = list(settings_of(CurationConfig()))
-    choices = (each for each in of_steps if each.key not in FIXED)
+    choices = (each for each in of_steps if each.key not in HISTORY_ONLY_SETTINGS)
     for section, settings in groupby(choices, lambda each: each.key.partition(".")[0]):
         yield f"### {section}"
         yield table(headings, map(row, settings))
-    measures = added_measures({}, list(READY))
+    measures = added_measures({}, list(BUILTIN_MEASURES))
     of_measures = [each for name, measure in measures.items() for each in settings_of(measure, f"measures.{name}.")]
-    yield _defaults([each for each in of_measures if each.key not in FIXED], meanings, "measures")
-    yield table(headings, (row(each) for each in of_steps + of_measures if each.key in FIXED))
+    yield _defaults([each for each in of_measures if each.key not in HISTORY_ONLY_SETTINGS], meanings, "measures")
+    yield table(headings, (row(each) for each in of_steps + of_measures if each.key in HISTORY_ONLY_SETTINGS))
 
 
 def _of_targets() -> str:
-    plain, *others = (leaves(values(Recipe(target).make_config())) for target in (None, *_TARGETS))
+    plain, *others = (leaves(values(BuildRecipe(target).make_config())) for target in (None, *_TARGETS))
     keys = dict.fromkeys(key for other in others for key in other if other[key] != plain.get(key))
     rows = ((f"`{key}`", *(_value(each.get(key)) for each in (plain, *others))) for key in keys)
     return table(("setting", "plain", *(f"`--for {target}`" for target in _TARGETS)), rows)

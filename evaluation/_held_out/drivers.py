@@ -8,12 +8,12 @@ from pathlib import Path
 
 from faceloom.errors import UserError
 from faceloom.host._commands import format_command
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.managing._people.sources import list_people_by_source
 from faceloom.shards.reader import ShardedDataset
 
 
-def choose_drivers(
+def choose_driving_samples(
     root: Path, samples: ShardedDataset, numbers: Mapping[str, int], most: int, say: Callable[[str], None]
 ) -> dict[str, str]:
     """For the first ``most`` ids of ``numbers``, the id of a sample whose source shares no known person with theirs.
@@ -43,7 +43,7 @@ def choose_drivers(
             "people, or set held_out_motion=self"
         )
     if alone := len(portraits) - len(drivers):
-        say(f"left out: {counted(alone, 'sample')} for which no video shows only other people")
+        say(f"left out: {pluralize(alone, 'sample')} for which no video shows only other people")
     if any(len(name_people(name)) == 1 for name in (*drivers, *uses)):
         find = format_command("people", root)
         say(f"some people are unknown, so a pair may show one person in two videos; find them with: {find}")

@@ -9,7 +9,7 @@ from typing import Any
 import cv2
 import numpy as np
 
-from faceloom.curation._pipeline.fetch import _look_at
+from faceloom.curation._pipeline.fetch import _read_version_and_checksum
 from faceloom.curation.footage.video import VideoError
 from faceloom.errors import UserError
 from faceloom.evaluation.footage import of_file
@@ -43,7 +43,7 @@ def measure(candidate: Candidate, max_seconds: float) -> Row:
         ]
         found |= compare(*views)
         for side, path in zip(SIDES, candidate, strict=True):
-            found[f"{side}_state"] += f" {_look_at(str(path))[1]}"
+            found[f"{side}_state"] += f" {_read_version_and_checksum(str(path))[1]}"
         return found | {f"{side}_boxes": _boxes(seen) for side, seen in zip(SIDES, views, strict=True)}
     except (VideoError, UserError) as error:
         # The text after the last semicolon is a remedy for other commands.

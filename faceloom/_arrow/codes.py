@@ -6,6 +6,6 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 
-def codes(values: pa.Array | pa.ChunkedArray) -> NDArray[np.int64]:
+def factorize(values: pa.Array | pa.ChunkedArray) -> NDArray[np.int64]:
     """The same number for equal ``values``, from 0 in the order of their first appearance; -1 for null."""
     return np.asarray(pc.index_in(values, values.drop_null().unique()).fill_null(-1), np.int64)

@@ -7,6 +7,6 @@ from numpy.typing import NDArray
 Flags = NDArray[np.bool_]
 
 
-def flags(column: pa.Array | pa.ChunkedArray) -> Flags:
+def to_numpy_mask(column: pa.Array | pa.ChunkedArray) -> Flags:
     """A new array, in which null is False."""
     return np.array(column.fill_null(False), bool)

@@ -3,7 +3,7 @@
 import os
 from collections.abc import Sequence
 
-from faceloom._opening.dataset import Dataset, _locate
+from faceloom._opening.dataset import Dataset, _parse_location
 from faceloom.errors import UserError
 
 _Path = str | os.PathLike[str]
@@ -23,9 +23,9 @@ def open(path: _Path | Sequence[_Path], weights: Sequence[float] | None = None) 
     datasets = [_open_one(each) for each in paths]
     if len(datasets) == 1 and weights is None:
         return datasets[0]
-    from faceloom._opening.mixing.mix import Mix
+    from faceloom._opening.mixing.mix import DatasetMix
 
-    mix = Mix(datasets, weights)
+    mix = DatasetMix(datasets, weights)
     return mix if len(datasets) > 1 else datasets[0]
 
 
@@ -38,6 +38,6 @@ def _open_one(path: _Path) -> Dataset:
         refusal = error
     from faceloom._opening.export import find_export
 
-    if (export := find_export(_locate(path))) is None:
+    if (export := find_export(_parse_location(path))) is None:
         raise refusal
     return export

@@ -6,8 +6,8 @@ from typing import Any
 
 import torch.utils.data
 
-from faceloom._opening.decoding import Decoder
-from faceloom._opening.shapes import Groups, ShapePlan, ShapeSampler
+from faceloom._opening.decoding import SampleDecoder
+from faceloom._opening.shapes import ShapeGroups, ShapePlan, ShapeSampler
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
 
@@ -15,18 +15,18 @@ Shapes = Mapping[tuple[int, int, int], tuple[int, ...]]
 """By frames, height and width, in the order of the samples' numbers: how many samples each shard has."""
 
 
-class Clips(torch.utils.data.Dataset[dict[str, Any]]):
+class ClipDataset(torch.utils.data.Dataset[dict[str, Any]]):
     """A map-style dataset. ``shapes`` counts its samples by frames, height and width."""
 
-    def __init__(self, reader: ShardedDataset, shapes: Shapes, decoder: Decoder) -> None:
+    def __init__(self, reader: ShardedDataset, shapes: Shapes, decoder: SampleDecoder) -> None:
         self._reader = reader
         self._sizes = shapes
         self._decoder = decoder
-        self._groups: Groups = list(shapes.values())
+        self._groups: ShapeGroups = list(shapes.values())
         self.shapes = {shape: sum(sizes) for shape, sizes in shapes.items()}
 
     @property
-    def _members(self) -> Sequence["Clips"]:
+    def _members(self) -> Sequence["ClipDataset"]:
         """The clips of each dataset; a mix has several."""
         return [self]
 

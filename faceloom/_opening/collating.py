@@ -19,7 +19,7 @@ class _Plain(dict[str, Any]):
         return OrderedDict, (), None, None, iter(self.items())
 
 
-class Clip(_Plain):
+class DecodedClip(_Plain):
     """A decoded sample."""
 
     def __missing__(self, key: object) -> NoReturn:
@@ -28,11 +28,11 @@ class Clip(_Plain):
         raise KeyError(lost if key == 0 else key)
 
 
-class Meta(_Plain):
+class MetaDict(_Plain):
     """A ``meta.json``. Values may be null, and keys differ between samples."""
 
 
-def collate_clips(clips: Sequence[Clip], **_: object) -> dict[str, Any]:
+def collate_clips(clips: Sequence[DecodedClip], **_: object) -> dict[str, Any]:
     """A batch. Audio is padded with silence, because frame rates may differ. Raises :class:`UserError` for mixed shapes."""
     batch = {}
     for field, first in clips[0].items():
@@ -61,7 +61,7 @@ def _stack(field: str, values: list[Any]) -> Any:
         ) from error
 
 
-def _collate_metas(metas: Sequence[Meta], **_: object) -> dict[str, Any]:
+def _collate_metas(metas: Sequence[MetaDict], **_: object) -> dict[str, Any]:
     """What PyTorch cannot stack stays a list."""
     batch = {key: [meta.get(key) for meta in metas] for key in {key: None for meta in metas for key in meta}}
     for key, values in batch.items():
@@ -70,4 +70,4 @@ def _collate_metas(metas: Sequence[Meta], **_: object) -> dict[str, Any]:
     return batch
 
 
-default_collate_fn_map.update({Clip: collate_clips, Meta: _collate_metas})
+default_collate_fn_map.update({DecodedClip: collate_clips, MetaDict: _collate_metas})

@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom._opening.notebook import Sample, html_table
+from faceloom._opening.notebook import NotebookSample, render_html_table
 from faceloom._opening.packages import explain_missing_package
-from faceloom._opening.searching import find_direction, read_best, score_samples
-from faceloom._opening.selection import Selection
+from faceloom._opening.searching import get_query_vector, read_best_matches, score_samples
+from faceloom._opening.selection import SelectedSamples
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
-from faceloom.shards._contents.columns import LEFT_OUT
-from faceloom.shards._contents.table import IN_META, SampleTable, Scope
-from faceloom.shards._decisions.left_out import count_reasons
+from faceloom.host._plural import pluralize
+from faceloom.shards._contents.columns import LEFT_OUT_COLUMN
+from faceloom.shards._contents.table import META_JSON_COLUMNS, SampleTable, Scope
+from faceloom.shards._decisions.left_out import summarise_reasons
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.unfinished import warn_of_missing_steps
 from faceloom.shards.dataset import DatasetRecord
@@ -26,12 +26,12 @@ from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.storage.location import location
 
 if TYPE_CHECKING:
-    from faceloom._opening.clips import Clips
+    from faceloom._opening.clips import ClipDataset
     from faceloom._opening.streaming import SampleStream
     from faceloom.shards.cache import ShardCache
     from faceloom.shards.loader import Loader
 
-_FIRST = ("clip_id", "source_key", *IN_META, LEFT_OUT)
+_FIRST = ("clip_id", "source_key", *META_JSON_COLUMNS, LEFT_OUT_COLUMN)
 _USUAL = ("video", "landmarks", "valid", "prompt")
 
 
@@ -59,7 +59,7 @@ class Dataset:
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
         with explain_missing_package("this storage"):
-            self.path = find_dataset(_locate(path)).absolute()
+            self.path = find_dataset(_parse_location(path)).absolute()
         warn_of_missing_steps(self.path, SampleTable(self.path).record.checksum)
 
     def count(self, scope: Scope = "training") -> int:
@@ -110,32 +110,32 @@ class Dataset:
         if limit is not None and not (isinstance(limit, Integral) and limit > 0):
             raise UserError(f"limit must be a whole number above 0, or None for all samples, not {limit!r}")
         table = SampleTable(self.path)
-        scores = score_samples(self.path, find_direction(self.path, phrase, like))
+        scores = score_samples(self.path, get_query_vector(self.path, phrase, like))
         if (ids := _select(table, where, scope)) is not None:
             scores = scores.filter(pc.is_in(scores["clip_id"], ids))
-        return read_best(table, scores, [columns] if isinstance(columns, str) else columns, scope, limit)
+        return read_best_matches(table, scores, [columns] if isinstance(columns, str) else columns, scope, limit)
 
     def sql(self, query: str) -> pa.Table:
         """Answer one SELECT over the views of ``faceloom audit sql``, such as ``ledger``, ``stretches`` and ``people``."""
         with explain_missing_package("sql()", "faceloom"):
-            from faceloom.audit.sql import _execute
+            from faceloom.audit.sql import _execute_query
 
-        with _execute(self.path, query) as found:
+        with _execute_query(self.path, query) as found:
             return found.to_arrow_table()
 
-    def sample(self, which: int | str = 0, *, scope: Scope = "training") -> Sample:
+    def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
         """One sample, by its row in :meth:`samples` or by its clip id in any scope. In a notebook, it plays.
 
         Arrays and JSON are decoded; videos and images are bytes. Raises ``IndexError`` if there is no such row.
         """
         table = self._read_table()
         if isinstance(which, str):
-            selection = Selection(table, "stored", pa.array([which]))
+            selection = SelectedSamples(table, "stored", pa.array([which]))
             row = 0
             if not len(selection):
                 raise NothingFound(f"{self.path} has no sample {which!r}; samples(['clip_id']) lists them")
         else:
-            selection = Selection(table, scope)
+            selection = SelectedSamples(table, scope)
             row = which
         if not -len(selection) <= row < len(selection):
             raise IndexError(f"sample {row} of {len(selection)}")
@@ -152,7 +152,7 @@ class Dataset:
         scope: Scope = "training",
         audio_rate: int = 16_000,
         cache: "ShardCache | None" = None,
-    ) -> "Clips":
+    ) -> "ClipDataset":
         """Decoded samples with a length and an index, for a ``DataLoader``.
 
         Only ``fields`` are read, by default the first three of these and ``prompt``:
@@ -229,9 +229,9 @@ class Dataset:
     def _read_checksum(self) -> str:
         return DatasetRecord.load(self.path).checksum
 
-    def _select_samples(self, fields: Sequence[str] | None, where: str | None, scope: Scope) -> Selection:
+    def _select_samples(self, fields: Sequence[str] | None, where: str | None, scope: Scope) -> SelectedSamples:
         table = self._read_table()
-        if not len(selection := Selection(table, scope, _select(table, where, scope), fields)):
+        if not len(selection := SelectedSamples(table, scope, _select(table, where, scope), fields)):
             raise _no_samples(table, where)
         return selection
 
@@ -243,7 +243,7 @@ class Dataset:
         audio_rate: int,
         cache: "ShardCache | None",
         state: Mapping[str, Any] | None,
-    ) -> "Clips":
+    ) -> "ClipDataset":
         with explain_missing_package("torch()"):
             from faceloom._opening.labelled import make_decoder, open_clips
 
@@ -266,7 +266,7 @@ class Dataset:
         """Whether training gets the sample with this id."""
         return any(clip_id in batch[0].to_pylist() for batch in self.batches(["clip_id"]))
 
-    def __getitem__(self, which: int | str) -> Sample:
+    def __getitem__(self, which: int | str) -> NotebookSample:
         """As :meth:`sample`. It opens the dataset each time, so train with :meth:`torch`."""
         return self.sample(which)
 
@@ -282,18 +282,18 @@ class Dataset:
         size = f"{sum(file.bytes for file in record.shards) / 1e9:,.2f} GB" if record.complete else "unfinished"
         summary = {
             "dataset": self.path,
-            "training gets": counted(table.count(), "sample", grouped=True),
+            "training gets": pluralize(table.count(), "sample", grouped=True),
             "each sample": f"{FRAMES} frames, {HEIGHT} px high and {WIDTH} wide; an export has its own shapes",
-            "left out": count_reasons(left_out),
-            "stored": f"{counted(table.count('stored'), 'sample', grouped=True)}, {size}",
+            "left out": summarise_reasons(left_out),
+            "stored": f"{pluralize(table.count('stored'), 'sample', grouped=True)}, {size}",
             "people with samples": len(people),
             "trigger": table.sources.captions.trigger,
             "licences": ", ".join(record.licences),
         }
-        return html_table(summary)
+        return render_html_table(summary)
 
 
-def _locate(path: str | os.PathLike[str]) -> Path:
+def _parse_location(path: str | os.PathLike[str]) -> Path:
     if not isinstance(path, str | os.PathLike) and not hasattr(path, "iterdir"):  # a remote path may have only that
         raise UserError(f"{path!r} is no path or URL; to mix datasets, write faceloom.open([a, b], weights=[3, 1])")
     return location(os.path.expanduser(path) if isinstance(path, str | Path) else path)  # noqa: PTH111

@@ -9,14 +9,14 @@ import numpy as np
 import numpy.typing as npt
 import torch
 
-from faceloom._opening.collating import Clip, Meta
+from faceloom._opening.collating import DecodedClip, MetaDict
 from faceloom._opening.packages import explain_missing_package
 from faceloom.errors import UserError
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards.index import DamageError
 from faceloom.shards.schema import HEIGHT, WIDTH
 
-META = "meta.json"
+META_FIELD = "meta.json"
 _VIDEO = "video.mp4"
 _CODES = "landmarks.u16.npy"
 _DRAWN = {"control": "landmarks", "face_mask": "face-mask", "lip_mask": "lip-mask"}
@@ -24,7 +24,7 @@ _DRAWN = {"control": "landmarks", "face_mask": "face-mask", "lip_mask": "lip-mas
 _MEDIA = (".mp4", ".jpg")
 
 
-class Decoder:
+class SampleDecoder:
     """Makes ``fields`` from samples of ``root`` that can have the ``stored`` fields, and these ``keys`` in their meta.
 
     ``keys`` maps each to what stands for null. A field that is named with its extension stays as it is stored.
@@ -37,14 +37,14 @@ class Decoder:
         if not isinstance(audio_rate, int) or audio_rate < 1:
             raise UserError(f"audio_rate={audio_rate!r}: give the samples per second, such as 16000")
         own = {name.partition(".")[0]: name for name in stored}
-        own = own | {"audio": _VIDEO, "valid": own.get("valid", META)}
+        own = own | {"audio": _VIDEO, "valid": own.get("valid", META_FIELD)}
         own |= dict.fromkeys(_DRAWN if _CODES in stored else (), _CODES)
-        sources = dict.fromkeys(keys, META) | own
+        sources = dict.fromkeys(keys, META_FIELD) | own
         for field in (field for field in fields if "." not in field and field not in sources):
             if field in _DRAWN:
                 raise UserError(f"{root} has no {field}; make an export with --control {_DRAWN[field]}")
             near = "".join(f" (did you mean {each}?)" for each in difflib.get_close_matches(field, sources, 1))
-            others = "a column of samples()" if _CODES in stored else f"a key of its {META}"
+            others = "a column of samples()" if _CODES in stored else f"a key of its {META_FIELD}"
             raise UserError(f"{root} has no field {field!r}{near}; give {', '.join(own)}, or {others}")
         self._root = str(root)
         self._audio_rate = audio_rate
@@ -53,15 +53,15 @@ class Decoder:
         self.keys = {field: keys[field] for field in fields if field in keys and field not in own}
         decoded = [source for field, source in self._sources.items() if field != source]
         self.is_needed = bool(decoded)
-        self.stored = list(dict.fromkeys([*self._sources.values(), *[META] * (_CODES in decoded)]))
+        self.stored = list(dict.fromkeys([*self._sources.values(), *[META_FIELD] * (_CODES in decoded)]))
         """The fields that it must be given."""
         if any(source.endswith(_MEDIA) for source in decoded):
             with explain_missing_package("decoding"):
                 import_module("av")
 
-    def __call__(self, sample: Mapping[str, Any]) -> Clip:
+    def __call__(self, sample: Mapping[str, Any]) -> DecodedClip:
         """Raises :class:`DamageError` if a video or image cannot be decoded."""
-        clip = Clip(__key__=sample["__key__"])
+        clip = DecodedClip(__key__=sample["__key__"])
         for field, source in self._sources.items():
             value = self._decode(field, source, sample)
             clip[field] = torch.from_numpy(value) if isinstance(value, np.ndarray) else value
@@ -75,16 +75,16 @@ class Decoder:
             if isinstance(found, list):
                 return np.array(found)
             return null if found is None else float(found) if isinstance(null, float) else found
-        if source == META and field == "valid":
+        if source == META_FIELD and field == "valid":
             return np.array(value["found"], bool) & (np.arange(len(value["found"])) < value["n_valid"])
         if source.endswith(".json"):
-            return Meta(value)
+            return MetaDict(value)
         if field == source:
             return value
         if source.endswith(_MEDIA):
             return self._decode_media(field, source, sample)
         if source == _CODES:
-            points = _place(np.asarray(value), sample[META])
+            points = _place(np.asarray(value), sample[META_FIELD])
             return _draw(field, points) if field in _DRAWN else points
         if field == "blendshapes":  # a dataset has them as float16
             return np.asarray(value).astype(np.float32)

@@ -12,13 +12,13 @@ import pyarrow.parquet as pq
 
 from faceloom._opening.packages import explain_missing_package
 from faceloom.errors import UserError
-from faceloom.shards._contents.columns import _look_up
+from faceloom.shards._contents.columns import _look_up_rows
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.build_folder import DATASET_FOLDER
-from faceloom.shards._format.clip_shards import ClipShard, ClipShards, Shape
+from faceloom.shards._format.clip_shards import ClipShape, ClipShard, ClipShardList
 from faceloom.shards._format.finding import is_build
 from faceloom.shards._reading.ranges import map_ahead
-from faceloom.shards._side_tables.measures import mentions
+from faceloom.shards._side_tables.measures import mentions_columns
 from faceloom.shards.index import read_field, read_index
 from faceloom.storage._whole_files import read_bytes
 
@@ -36,7 +36,7 @@ class ExportTable:
     Everything here raises :class:`UserError`, and :class:`DamageError` for a damaged shard.
     """
 
-    def __init__(self, root: Path, listed: ClipShards) -> None:
+    def __init__(self, root: Path, listed: ClipShardList) -> None:
         self._root = root
         self._shards = {Path(each.file).stem: each for each in listed.shards}
 
@@ -54,7 +54,7 @@ class ExportTable:
         hint = f"{self._root} has the columns {', '.join(own)}, and inside its build those of the dataset"
         if unknown := [name for name in columns if name not in known]:
             raise UserError(f"there is no column {unknown[0]!r}; {hint}")
-        named = [name for name in known if name in (*columns, *_ORDER) or mentions(where or "", [name])]
+        named = [name for name in known if name in (*columns, *_ORDER) or mentions_columns(where or "", [name])]
         rows = self._read_contents([name for name in named if name in _LISTED.names])
         if keys := [name for name in named if name in self.meta_keys and name not in rows.column_names]:
             tables = map_ahead(partial(self._read_keys, ["clip_id", *keys]), self._shards.values())
@@ -73,7 +73,7 @@ class ExportTable:
                 raise UserError(f"where {where}: {str(error).splitlines()[0]}; {hint}") from None
         return rows.sort_by([(name, "ascending") for name in _ORDER]).select(columns)
 
-    def iter_shard_runs(self, where: str) -> Iterator[tuple[Shape, str, str, int, str]]:
+    def iter_shard_runs(self, where: str) -> Iterator[tuple[ClipShape, str, str, int, str]]:
         """The fields of each :class:`Run` of the samples that meet the condition."""
         groups = self.read(_ORDER, where).group_by(_ORDER[:-1], use_threads=False).aggregate([("clip_id", "list")])
         texts = pc.binary_join(groups["clip_id_list"], " ").to_pylist()
@@ -105,5 +105,5 @@ class ExportTable:
 
 
 def _join(rows: pa.Table, more: pa.Table) -> pa.Table:
-    found = _look_up(rows["clip_id"], more)
+    found = _look_up_rows(rows["clip_id"], more)
     return pa.table([*rows.columns, *found.columns[1:]], [*rows.column_names, *found.column_names[1:]])

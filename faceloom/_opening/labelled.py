@@ -15,23 +15,23 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom._arrow.id_index import IdIndex, is_among
-from faceloom._opening.clips import Clips
-from faceloom._opening.decoding import META, Decoder
+from faceloom._opening.clips import ClipDataset
+from faceloom._opening.decoding import META_FIELD, SampleDecoder
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.shards._contents.table import IN_META, SampleTable, Scope
-from faceloom.shards._decisions.left_out import group_by_part
+from faceloom.shards._contents.table import META_JSON_COLUMNS, SampleTable, Scope
+from faceloom.shards._decisions.left_out import group_ids_by_part
 from faceloom.shards._reading import skipped
 from faceloom.shards.cache import FetchError, ShardCache, shared_cache
 from faceloom.shards.dataset import ledger_path
-from faceloom.shards.reader import _KNOWN_SHARDS, ShardedDataset
+from faceloom.shards.reader import _MAX_CACHED_INDEXES, ShardedDataset
 from faceloom.shards.schema import BASE_LAYER, FIELDS, FRAMES, HEIGHT, WIDTH, layer_fields
 from faceloom.storage.location import is_remote
 
 _OF_META = {"fps": 0.0, "n_valid": 0, "valid_x0x1": None}
 
 
-def make_decoder(table: SampleTable, fields: Sequence[str], audio_rate: int) -> Decoder:
+def make_decoder(table: SampleTable, fields: Sequence[str], audio_rate: int) -> SampleDecoder:
     """The decoder for a dataset. Columns with texts or numbers are fields, too."""
     keys: dict[str, Any] = {}
     for column in table.schema if any("." not in field for field in fields) else ():
@@ -40,17 +40,17 @@ def make_decoder(table: SampleTable, fields: Sequence[str], audio_rate: int) -> 
         elif pa.types.is_floating(kind) or pa.types.is_integer(kind) or pa.types.is_boolean(kind):
             keys[column.name] = math.nan
     stored = [field.name for field in layer_fields(BASE_LAYER, FIELDS)]
-    return Decoder(table.root, fields, stored, keys | _OF_META, audio_rate)
+    return SampleDecoder(table.root, fields, stored, keys | _OF_META, audio_rate)
 
 
 def open_clips(
     table: SampleTable,
     scope: Scope,
     ids: pa.Array | None,
-    decoder: Decoder,
+    decoder: SampleDecoder,
     cache: ShardCache | None,
     state: Mapping[str, Any] | None = None,
-) -> Clips:
+) -> ClipDataset:
     """The samples in ``scope``, or only the ones among ``ids``. With a loader's ``state``, those that it began with."""
     if not state:
         unwanted = table.read_left_out(scope)
@@ -58,9 +58,9 @@ def open_clips(
             rows = table.read(["clip_id", "part"], "stored")
             wanted = pc.and_not(is_among(rows["clip_id"], ids), is_among(rows["clip_id"], unwanted["clip_id"]))
             unwanted = rows.filter(pc.invert(wanted))
-        state = {skipped.KEY: skipped.stored(table.record.checksum, group_by_part(unwanted))}
+        state = {skipped.LEFT_OUT_KEY: skipped.serialise_skipped(table.record.checksum, group_ids_by_part(unwanted))}
     reader = _LabelledDataset(table, decoder, cache or (shared_cache() if is_remote(table.root) else None), state)
-    return Clips(reader, {(FRAMES, HEIGHT, WIDTH): reader.shard_sizes}, decoder)
+    return ClipDataset(reader, {(FRAMES, HEIGHT, WIDTH): reader.shard_sizes}, decoder)
 
 
 class _CachedTable(SampleTable):
@@ -91,18 +91,18 @@ class _LabelledDataset(ShardedDataset):
     """Its ``meta.json`` has each sample's caption and person."""
 
     def __init__(
-        self, table: SampleTable, decoder: Decoder, cache: ShardCache | None, begun: Mapping[str, Any]
+        self, table: SampleTable, decoder: SampleDecoder, cache: ShardCache | None, begun: Mapping[str, Any]
     ) -> None:
         self._table = table
         self._connected = os.getpid()
         self._columns = [
             "clip_id",
-            *IN_META,
+            *META_JSON_COLUMNS,
             *table.corrected_meta_keys,
             *(key for key in decoder.keys if key not in _OF_META),
         ]
         super().__init__(str(table.root), decoder.stored, cache=cache, resuming=begun)
-        if META in decoder.stored:
+        if META_FIELD in decoder.stored:
             # This loads the people, decisions and receipts once, for all workers and all copies of the table.
             table.read(self._columns, "stored", ())
             _ = table.sources.tracks, table.sources.captions
@@ -118,7 +118,7 @@ class _LabelledDataset(ShardedDataset):
         cache = self._join.files.cache
         self._labelling = threading.Lock()  # or each thread would fetch the labels of a new shard
 
-        @lru_cache(maxsize=_KNOWN_SHARDS)
+        @lru_cache(maxsize=_MAX_CACHED_INDEXES)
         def read_labels(part: int) -> pa.Table:
             source = table if cache is None or part in watch.gaps.parts else _CachedTable(table, cache)
             return source.read(columns, "stored", [part])
@@ -129,13 +129,13 @@ class _LabelledDataset(ShardedDataset):
     def __getstate__(self) -> dict[str, Any]:
         return super().__getstate__() | {name: vars(self)[name] for name in ("_table", "_connected", "_columns")}
 
-    def _serialise_left_out(self) -> skipped.Stored:
+    def _serialise_left_out(self) -> skipped.SkippedSamples:
         # The checksum alone lets the run resume after the dataset has grown.
-        return super()._serialise_left_out() or skipped.stored(self._join.base, {})
+        return super()._serialise_left_out() or skipped.serialise_skipped(self._join.base, {})
 
     def _read_file(self, i: int, field: str) -> Any:
         value = super()._read_file(i, field)
-        if field != META:
+        if field != META_FIELD:
             return value
         shard, row = self._locate(i)
         with self._labelling:

@@ -7,14 +7,14 @@ from typing import Any
 
 import torch
 
-from faceloom._opening.clips import Clips
+from faceloom._opening.clips import ClipDataset
 from faceloom._opening.collating import collate_clips
-from faceloom._opening.mixing.clips import MixedClips
-from faceloom._opening.mixing.keys import DATASET, STATES
-from faceloom._opening.ranks import find_rank, is_asked_by_lightning, resume_in_lightning
+from faceloom._opening.mixing.clips import MixedClipDataset
+from faceloom._opening.mixing.keys import DATASET_INDEX_KEY, DATASET_STATES_KEY
+from faceloom._opening.ranks import find_rank, is_called_by_lightning, resume_in_lightning
 from faceloom.errors import UserError
 from faceloom.shards._reading import skipped
-from faceloom.shards.loader import Loader, _Pending, resume
+from faceloom.shards.loader import Loader, _PendingBatch, resume
 from faceloom.shards.reader import ShardedDataset
 
 _State = Mapping[str, Any]
@@ -31,7 +31,7 @@ class ClipLoader(Loader):
 
     def __init__(
         self,
-        open_clips: Callable[[_State | None], Clips],
+        open_clips: Callable[[_State | None], ClipDataset],
         global_batch: int,
         state: _State | None,
         seed: int,
@@ -45,23 +45,27 @@ class ClipLoader(Loader):
         self._finishing = threading.Lock()
         self._open(state, open_clips(state))
 
-    def _open(self, state: _State | None, clips: Clips) -> None:
+    def _open(self, state: _State | None, clips: ClipDataset) -> None:
         batch = self._global_batch
         has_shapes = len(clips.shapes) > 1
         plan = clips._make_plan(self._seed, batch)
         if state and state["digest"] != plan.digest:
-            if STATES in state:
+            if DATASET_STATES_KEY in state:
                 raise UserError(
-                    f"the state is of another mix; open the {len(state[STATES])} datasets of that run in the same order, "
+                    f"the state is of another mix; open the {len(state[DATASET_STATES_KEY])} datasets of that run in the same order, "
                     f"with its weights{', layers and global_batch' if has_shapes else ' and layers'}, or start a new run"
                 )
             if has_shapes:
                 raise UserError("with several shapes, a run resumes only with the global_batch that it began with")
         self._clips, self._decoders = clips, {each._reader: each._decoder for each in clips._members}
         self._decodes = has_shapes or any(each.is_needed for each in self._decoders.values())
-        self._places = dict(zip(self._decoders, clips._places, strict=True)) if isinstance(clips, MixedClips) else {}
-        listed = clips._listed if isinstance(clips, MixedClips) else ()
-        self._states = [None if each is None else {skipped.KEY: each._reader._serialise_left_out()} for each in listed]
+        self._places = (
+            dict(zip(self._decoders, clips._places, strict=True)) if isinstance(clips, MixedClipDataset) else {}
+        )
+        listed = clips._listed if isinstance(clips, MixedClipDataset) else ()
+        self._states = [
+            None if each is None else {skipped.LEFT_OUT_KEY: each._reader._serialise_left_out()} for each in listed
+        ]
         rank, world = find_rank(*self._given)
         super().__init__(
             list(self._decoders),
@@ -89,8 +93,8 @@ class ClipLoader(Loader):
         """As in every loader. A mix keeps apart what its datasets leave out, because all exports use one key for it."""
         state = super().state()
         if self._states:
-            state.pop(skipped.KEY, None)
-            state[STATES] = self._states
+            state.pop(skipped.LEFT_OUT_KEY, None)
+            state[DATASET_STATES_KEY] = self._states
         return state
 
     def state_dict(self) -> dict[str, Any]:
@@ -104,7 +108,7 @@ class ClipLoader(Loader):
 
     def __len__(self) -> int:
         """Without a length, Lightning reads one batch ahead, and loses it at each epoch's end and in each checkpoint."""
-        if not is_asked_by_lightning():
+        if not is_called_by_lightning():
             raise TypeError("a loader never ends")
         return _ENDLESS
 
@@ -119,18 +123,20 @@ class ClipLoader(Loader):
         per_pixel = sum(_BYTES_PER_PIXEL.get(field, 0) for field in self._clips._members[0]._decoder.fields)
         return super()._estimate_sample_nbytes() + per_pixel * max(map(math.prod, self._clips.shapes))
 
-    def _submit_batch(self, positions: range) -> _Pending:
+    def _submit_batch(self, positions: range) -> _PendingBatch:
         if not self._decodes:
             return super()._submit_batch(positions)
         assert self._pool is not None
         batch = {"__position__": torch.arange(positions.start, positions.stop), _ROWS: [None] * len(positions)}
-        return _Pending(batch, [self._pool.submit(self._fill_row, batch, {}, *each) for each in enumerate(positions)])
+        return _PendingBatch(
+            batch, [self._pool.submit(self._fill_row, batch, {}, *each) for each in enumerate(positions)]
+        )
 
     def _read_row(
         self, dataset: ShardedDataset, batch: dict[str, Any], rows: Mapping[str, Any], row: int, sample: int
     ) -> None:
         if self._places:
-            batch.setdefault(DATASET, torch.empty_like(batch["__position__"]))[row] = self._places[dataset]
+            batch.setdefault(DATASET_INDEX_KEY, torch.empty_like(batch["__position__"]))[row] = self._places[dataset]
         if not self._decodes:
             super()._read_row(dataset, batch, rows, row, sample)
             return

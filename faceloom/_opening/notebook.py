@@ -11,12 +11,12 @@ from faceloom.shards.schema import decode_field
 _SHOWN = ("source_key", "caption", "person", "person_name", "licence")
 
 
-class Sample(dict[str, Any]):
+class NotebookSample(dict[str, Any]):
     """The fields of a sample by name, with its clip id as ``__key__``. In a notebook, its video plays."""
 
-    def decode(self) -> "Sample":
+    def decode(self) -> "NotebookSample":
         """The sample with its arrays and JSON decoded."""
-        return Sample(
+        return NotebookSample(
             (name, decode_field(name.rpartition("/")[2], value) if isinstance(value, bytes) else value)
             for name, value in self.items()
         )
@@ -29,14 +29,14 @@ class Sample(dict[str, Any]):
         meta = self.get("meta.json", {})
         video = self.get("video.mp4")
         meta = json.loads(meta) if isinstance(meta, bytes) else meta
-        table = html_table({"clip_id": self.get("__key__")} | {name: meta.get(name) for name in _SHOWN})
+        table = render_html_table({"clip_id": self.get("__key__")} | {name: meta.get(name) for name in _SHOWN})
         if not isinstance(video, bytes):
             return table
         source = f"data:video/mp4;base64,{base64.b64encode(video).decode()}"
         return f'<video controls autoplay loop muted playsinline width="480" src="{source}"></video>{table}'
 
 
-def html_table(rows: Mapping[str, object]) -> str:
+def render_html_table(rows: Mapping[str, object]) -> str:
     """A row for each value that is not empty. No text becomes markup or a formula."""
     cells = (
         f'<tr><th>{escape(name)}</th><td style="text-align: left">{escape(str(value))}</td></tr>'

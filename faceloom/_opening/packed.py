@@ -11,16 +11,16 @@ from itertools import accumulate, groupby
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-from faceloom._opening.shapes import draw_alike
+from faceloom._opening.shapes import draw_replacements
 from faceloom.errors import UserError
-from faceloom.shards._format.clip_shards import CLIP_LAYER, SHARDS_NAME, ClipShards, Shape
+from faceloom.shards._format.clip_shards import CLIP_LAYER, SHARDS_NAME, ClipShape, ClipShardList
 from faceloom.shards._reading import origin, skipped
 from faceloom.shards._reading.files import DatasetFiles
-from faceloom.shards._reading.gaps import GAP, Gaps
+from faceloom.shards._reading.gaps import GAP, TakedownGaps
 from faceloom.shards._reading.join import FieldName, Join, Part
 from faceloom.shards._reading.ranges import map_ahead
 from faceloom.shards._reading.rows import LayerRows, parse_rows
-from faceloom.shards._reading.watch import Watch
+from faceloom.shards._reading.watch import TakedownWatcher
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.dataset import LayerFile
 from faceloom.shards.index import DamageError
@@ -36,10 +36,10 @@ _PAUSE_S = 2
 _T = TypeVar("_T")
 
 
-class Run(NamedTuple):
+class ShardRun(NamedTuple):
     """The wanted samples of one shape in one tar, as they were when the reader began."""
 
-    shape: Shape
+    shape: ClipShape
     file: str
     sha256: str
     samples: int
@@ -47,18 +47,18 @@ class Run(NamedTuple):
     """With spaces between them. Without them, the samples are the first of that shape in today's tar."""
 
 
-def list_runs(listed: ClipShards) -> list[Run]:
+def list_runs(listed: ClipShardList) -> list[ShardRun]:
     """All samples of an export."""
-    return [Run(shape, each.file, each.sha256, count) for each in listed.shards for shape, count in each.shapes]
+    return [ShardRun(shape, each.file, each.sha256, count) for each in listed.shards for shape, count in each.shapes]
 
 
-def restore_runs(state: Mapping[str, Any]) -> list[Run]:
+def restore_shard_runs(state: Mapping[str, Any]) -> list[ShardRun]:
     """What a loader began with; nothing if it read no export."""
-    stored = state.get(skipped.KEY, {}).get(CLIP_LAYER, {})
-    return [Run(tuple(shape), *rest) for shape, *rest in json.loads(stored.get("runs", "[]"))]
+    stored = state.get(skipped.LEFT_OUT_KEY, {}).get(CLIP_LAYER, {})
+    return [ShardRun(tuple(shape), *rest) for shape, *rest in json.loads(stored.get("runs", "[]"))]
 
 
-class PackedDataset(ShardedDataset):
+class ExportShardReader(ShardedDataset):
     """The ``runs`` of the export ``root``, by default all, sorted by shape. A sample that leaves it counts as taken down."""
 
     _join: "_Runs"
@@ -66,8 +66,8 @@ class PackedDataset(ShardedDataset):
     def __init__(
         self,
         root: Path,
-        listed: ClipShards,
-        runs: Sequence[Run] | None,
+        listed: ClipShardList,
+        runs: Sequence[ShardRun] | None,
         fields: Sequence[str],
         cache: ShardCache | None,
     ) -> None:
@@ -92,17 +92,17 @@ class PackedDataset(ShardedDataset):
         self._initialise_reading()
 
     @property
-    def shapes(self) -> dict[Shape, tuple[int, ...]]:
+    def shapes(self) -> dict[ClipShape, tuple[int, ...]]:
         """The sizes of the runs of each."""
         groups = groupby(self._join.runs, lambda run: run.shape)
         return {shape: tuple(run.samples for run in runs) for shape, runs in groups}
 
-    def _serialise_left_out(self) -> skipped.Stored:
+    def _serialise_left_out(self) -> skipped.SkippedSamples:
         return {CLIP_LAYER: {"runs": json.dumps(self._join.runs)}}
 
     def _draw_stand_ins(self, i: int) -> Iterator[int]:
         own = int(i) % len(self)
-        yield from draw_alike([0, *accumulate(map(sum, self.shapes.values()))], own, "stand-in", own)
+        yield from draw_replacements([0, *accumulate(map(sum, self.shapes.values()))], own, "stand-in", own)
 
     def _read_sample(self, i: int) -> dict[str, Any]:
         while True:  # if another thread notices an update between two fields, they may be of different samples
@@ -121,10 +121,10 @@ class _Files(DatasetFiles):
     _record = SHARDS_NAME
 
 
-class _Today(Gaps):
+class _Today(TakedownGaps):
     """One version of the list of shards."""
 
-    def __init__(self, listed: ClipShards) -> None:
+    def __init__(self, listed: ClipShardList) -> None:
         super().__init__()
         self.shards = {each.file: each for each in listed.shards}
         self.is_complete = listed.complete
@@ -135,20 +135,20 @@ class _Today(Gaps):
     def locate(self, file: LayerFile) -> tuple[LayerFile, ...]:
         return (file.model_copy(update=self.shards[file.file].model_dump(exclude={"shapes"})),)
 
-    def make_part(self, number: int, run: Run) -> Part:
+    def make_part(self, number: int, run: ShardRun) -> Part:
         """Its ``bytes`` are the run's share of the tar. :meth:`locate` fills in the rest."""
         nbytes = shard.bytes * run.samples // shard.samples if (shard := self.shards.get(run.file)) else 0
         hashes = {"sha256": run.sha256, "index_sha256": run.sha256}
         file = LayerFile(part=number, layer=CLIP_LAYER, file=run.file, samples=run.samples, bytes=nbytes, **hashes)
         return Part({CLIP_LAYER: file}, file)
 
-    def name_samples(self, run: Run, files: DatasetFiles) -> Run:
+    def name_samples(self, run: ShardRun, files: DatasetFiles) -> ShardRun:
         with suppress(DamageError):  # it is reported when a sample is read
             index = files.read_index(*self.locate(self.make_part(0, run).base))
             return run._replace(ids=" ".join(self.list_samples(run, parse_rows(index, ()).keys)))
         return run
 
-    def list_samples(self, run: Run, keys: Sequence[str]) -> tuple[str, ...]:
+    def list_samples(self, run: ShardRun, keys: Sequence[str]) -> tuple[str, ...]:
         """The clip ids of ``run``, with gaps, from the ``keys`` of its tar."""
         shapes = (shape for shape, count in self.shards[run.file].shapes for _ in range(count))
         alike = {key: key for key, shape in zip(keys, shapes, strict=True) if shape == run.shape}
@@ -161,16 +161,16 @@ class _Runs(Join):
     """Each run is a part."""
 
     gaps: _Today
-    runs: tuple[Run, ...]
+    runs: tuple[ShardRun, ...]
 
     def list_samples(self, part: Part, rows: Mapping[str, LayerRows]) -> tuple[str, ...]:
         return self.gaps.list_samples(self.runs[part.base.part], rows[CLIP_LAYER].keys)
 
 
-class _Watch(Watch):
+class _Watch(TakedownWatcher):
     gaps: _Today
 
-    def read_with_retry(self, read: Callable[[Gaps], _T]) -> _T:
+    def read_with_retry(self, read: Callable[[TakedownGaps], _T]) -> _T:
         """A rewritten tar is listed only when the whole update has ended, so a failed read waits for that."""
         for _ in range(_PATIENCE_S // _PAUSE_S):
             today = self.gaps
@@ -194,6 +194,6 @@ class _Watch(Watch):
         if not origin.has_checksum(self._root, self._seen, SHARDS_NAME):
             data = origin.read_file(self._root, SHARDS_NAME)
             was = self.gaps
-            listed = ClipShards.from_bytes(data, Path(SHARDS_NAME), "run the export's command again")
+            listed = ClipShardList.from_bytes(data, Path(SHARDS_NAME), "run the export's command again")
             self.gaps, self._faults, self._seen = _Today(listed), set(), listed.checksum
             self.forget({each.sha256 for each in was.shards.values()})

@@ -22,7 +22,7 @@ _SPLITTERS = "BatchSamplerShard", "IterableDatasetShard", "DataLoaderDispatcher"
 _LOOPS = "lightning.pytorch.loops.", "pytorch_lightning.loops."
 
 
-class Caller(NamedTuple):
+class CallingFramework(NamedTuple):
     """The ``framework`` that is reading, its ``epoch``, and whether it ``splits`` what it gets over the ranks."""
 
     framework: Literal["accelerate", "lightning"] | None = None
@@ -36,7 +36,7 @@ class Caller(NamedTuple):
         return (0, 1) if self.splits or (self.is_prepared and world is None) else find_rank(rank, world, reads=reads)
 
 
-def find_caller() -> Caller:
+def find_calling_framework() -> CallingFramework:
     """Read in ``data_loader.py`` of Accelerate 1.15, and in the loops of Lightning 2.6."""
     splits = is_prepared = False
     for frame in _walk_stack():
@@ -45,14 +45,14 @@ def find_caller() -> Caller:
             splits |= type(owner).__name__ in _SPLITTERS
             is_prepared |= type(owner).__name__ == "DataLoaderShard"
             if (epoch := getattr(owner, "iteration", None)) is not None:
-                return Caller("accelerate", epoch, splits, is_prepared)
+                return CallingFramework("accelerate", epoch, splits, is_prepared)
         elif module.startswith(_LOOPS) and (trainer := getattr(frame.f_locals.get("self"), "trainer", None)):
             # In a resumed run, `current_epoch` is still one behind when the workers start.
             loop = trainer.fit_loop
             epochs = loop.epoch_progress.current
             has_ended = loop.epoch_loop.batch_progress.is_last_batch
-            return Caller("lightning", epochs.started if loop.restarting and has_ended else epochs.processed)
-    return Caller(splits=splits, is_prepared=is_prepared)
+            return CallingFramework("lightning", epochs.started if loop.restarting and has_ended else epochs.processed)
+    return CallingFramework(splits=splits, is_prepared=is_prepared)
 
 
 def has_accelerator() -> bool:
@@ -60,7 +60,7 @@ def has_accelerator() -> bool:
     return (state := sys.modules.get("accelerate.state")) is not None and bool(state.is_initialized())
 
 
-def is_asked_by_script() -> bool:
+def is_called_by_script() -> bool:
     """Whether no framework is asking. Transformers' ``Trainer`` reads a loader as it has measured it."""
     frameworks = "accelerate.data_loader", "transformers.trainer", "lightning.", "pytorch_lightning."
     return not any(_name_module(frame).startswith(frameworks) for frame in _walk_stack())
@@ -84,12 +84,12 @@ def _name_module(frame: FrameType) -> str:
     return str(frame.f_globals.get("__name__"))
 
 
-def is_asked_by_lightning() -> bool:
+def is_called_by_lightning() -> bool:
     """Whether Lightning or its Fabric has called the function that calls this."""
     return _name_module(sys._getframe(2)).startswith(("lightning", "pytorch_lightning"))
 
 
-def has_group() -> bool:
+def has_process_group() -> bool:
     """Whether ranks may wait for each other."""
     return torch.distributed.is_available() and torch.distributed.is_initialized()
 
@@ -100,7 +100,7 @@ def find_rank(rank: int | None = None, world: int | None = None, *, reads: bool 
     Warns if a process ``reads`` as the only one, while its launcher has started several.
     """
     if rank is None and world is None:
-        if has_group():
+        if has_process_group():
             return torch.distributed.get_rank(), torch.distributed.get_world_size()
         if not {"RANK", "WORLD_SIZE"} <= os.environ.keys():
             for name in ("WORLD_SIZE", "SLURM_STEP_NUM_TASKS", "OMPI_COMM_WORLD_SIZE") if reads else ():
@@ -119,7 +119,7 @@ def find_rank(rank: int | None = None, world: int | None = None, *, reads: bool 
 
 
 @dataclass
-class Epochs:
+class EpochCounter:
     """The epochs of one reader: as the user has set them, else as the framework counts, else one for each pass."""
 
     upcoming: int = 0
@@ -130,12 +130,12 @@ class Epochs:
 
     def set(self, epoch: int) -> None:
         """Choose the next. Accelerate calls this before each pass, and would undo the user's choice."""
-        if find_caller().framework != "accelerate":
+        if find_calling_framework().framework != "accelerate":
             self.upcoming = epoch
             self.was_set = True
             self._is_pinned = True
 
-    def begin(self, caller: Caller) -> int:
+    def begin(self, caller: CallingFramework) -> int:
         """The epoch of the pass that begins. A pass counts even if it is broken off."""
         epoch = self.upcoming
         if caller.framework and not self._is_pinned:

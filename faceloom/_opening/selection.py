@@ -12,17 +12,17 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom._arrow.id_index import is_among
-from faceloom._opening.notebook import Sample
+from faceloom._opening.notebook import NotebookSample
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.shards._contents.stored_layer import _read_listed
-from faceloom.shards._contents.table import IN_META, SampleTable, Scope
+from faceloom.shards._contents.stored_layer import _read_verified_bytes
+from faceloom.shards._contents.table import META_JSON_COLUMNS, SampleTable, Scope
 from faceloom.shards._format.inventory import has_file
 from faceloom.shards._reading.files import index_of
-from faceloom.shards._reading.gaps import Gaps, find_among, read_first
+from faceloom.shards._reading.gaps import TakedownGaps, find_matching_keys, read_first_available
 from faceloom.shards._reading.join import FieldName
-from faceloom.shards._reading.ranges import Member, coalesce, map_ahead, read_run
-from faceloom.shards._reading.watch import Watch
+from faceloom.shards._reading.ranges import TarMember, coalesce_members, map_ahead, read_adjacent_members
+from faceloom.shards._reading.watch import TakedownWatcher
 from faceloom.shards.dataset import DatasetRecord, LayerFile
 from faceloom.shards.index import DamageError, Entry, _parse_index
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, amended_meta, unfinished
@@ -36,7 +36,7 @@ _Index = dict[str, dict[str, Entry]]
 """By clip id and field."""
 
 
-class Span(NamedTuple):
+class SampleRange(NamedTuple):
     """The selected samples of ``part`` from ``start`` up to ``stop``."""
 
     part: int
@@ -44,7 +44,7 @@ class Span(NamedTuple):
     stop: int
 
 
-class Selection:
+class SelectedSamples:
     """The samples of ``table`` in ``scope``, or only the ones among ``ids``, with these ``fields``.
 
     Raises :class:`UserError` if the dataset or a layer is unfinished, or a field is missing.
@@ -58,7 +58,7 @@ class Selection:
         self._scope = scope
         record = table.record if table.record.complete else DatasetRecord.load_complete(table.root)
         base = record.checksum
-        self._watch = Watch(str(self.root), base, seen=base, gaps=Gaps(), looked=time.time())
+        self._watch = TakedownWatcher(str(self.root), base, seen=base, gaps=TakedownGaps(), looked=time.time())
         self.sizes = Counter({file.part: file.samples for file in record.shards})
         self.sizes -= _count_parts(table.read_left_out(scope))
         self._chosen = None
@@ -78,17 +78,17 @@ class Selection:
     def __len__(self) -> int:
         return self.sizes.total()
 
-    def slice(self, start: int, stop: int, parts: Iterable[int] | None = None) -> list[Span]:
+    def slice(self, start: int, stop: int, parts: Iterable[int] | None = None) -> list[SampleRange]:
         """The samples from ``start`` up to ``stop``, if the ``parts`` come in this order."""
         spans = []
         before = 0
         for part in self.sizes if parts is None else parts:
-            span = Span(part, max(start - before, 0), min(stop - before, self.sizes[part]))
+            span = SampleRange(part, max(start - before, 0), min(stop - before, self.sizes[part]))
             spans += [span] if span.start < span.stop else []
             before += self.sizes[part]
         return spans
 
-    def read(self, spans: Sequence[Span], random: Random | None = None) -> Iterator[Sample]:
+    def read(self, spans: Sequence[SampleRange], random: Random | None = None) -> Iterator[NotebookSample]:
         """The samples of ``spans``, shuffled within each by ``random``. A sample that a layer lacks is skipped.
 
         So is one that was taken down. Raises :class:`DamageError` if a byte is not as it was written.
@@ -99,11 +99,13 @@ class Selection:
             if sample is not None and not self._watch.poll_gaps().is_removed(sample["__key__"]):
                 yield sample
 
-    def _plan_reads(self, spans: Sequence[Span], random: Random | None) -> Iterator[Callable[[Gaps], Sample | None]]:
+    def _plan_reads(
+        self, spans: Sequence[SampleRange], random: Random | None
+    ) -> Iterator[Callable[[TakedownGaps], NotebookSample | None]]:
         # One part at a time: for several scattered ones, the table would read a volume of the catalogue for each.
         for part, start, stop in spans:
             rows = self._table.read(
-                ["clip_id", *IN_META, *self._table.corrected_meta_keys], "stored", [part]
+                ["clip_id", *META_JSON_COLUMNS, *self._table.corrected_meta_keys], "stored", [part]
             ).to_pylist()
             labels = {row.pop("clip_id"): row for row in rows}
             indexes = lru_cache(1)(partial(self._read_indexes, part))
@@ -112,15 +114,20 @@ class Selection:
                 random.shuffle(keys)
             yield from (partial(self._read_sample, part, key, labels[key], indexes) for key in keys if key in labels)
 
-    def _list_samples(self, part: int, indexes: Callable[[Gaps], dict[str, _Index]], gaps: Gaps) -> list[str]:
+    def _list_samples(
+        self, part: int, indexes: Callable[[TakedownGaps], dict[str, _Index]], gaps: TakedownGaps
+    ) -> list[str]:
         """The selected samples of ``part``, with gaps, so that a takedown moves none to another worker."""
         keys = gaps.restore_keys(self._files[BASE_LAYER][part], indexes(gaps)[BASE_LAYER])
         rows = self._table.read_left_out(self._scope) if self._chosen is None else self._chosen
-        named = find_among(keys, rows["clip_id"].filter(pc.equal(rows["part"], part)).to_pylist())
+        named = find_matching_keys(keys, rows["clip_id"].filter(pc.equal(rows["part"], part)).to_pylist())
         return [key for key in keys if (key in named) == (self._chosen is not None)]
 
-    def _read_indexes(self, part: int, gaps: Gaps) -> dict[str, _Index]:
-        return {layer: read_first(gaps.locate(files[part]), self._read_index) for layer, files in self._files.items()}
+    def _read_indexes(self, part: int, gaps: TakedownGaps) -> dict[str, _Index]:
+        return {
+            layer: read_first_available(gaps.locate(files[part]), self._read_index)
+            for layer, files in self._files.items()
+        }
 
     def _resolve_fields(self, fields: Sequence[str] | None) -> dict[str, FieldName]:
         """Where each field is read from. The layers of ``faceloom add`` override the base."""
@@ -138,7 +145,7 @@ class Selection:
 
     def _read_index(self, file: LayerFile) -> _Index:
         try:
-            data = _read_listed(path := self.root / index_of(file), file.index_sha256)
+            data = _read_verified_bytes(path := self.root / index_of(file), file.index_sha256)
         except DamageError as error:
             raise DamageError(f"{error}; run: faceloom verify {quote_path(self.root)}") from None
         entries: _Index = {}
@@ -147,16 +154,23 @@ class Selection:
         return entries
 
     def _read_sample(
-        self, part: int, key: str, row: dict[str, Any], indexes: Callable[[Gaps], dict[str, _Index]], gaps: Gaps
-    ) -> Sample | None:
+        self,
+        part: int,
+        key: str,
+        row: dict[str, Any],
+        indexes: Callable[[TakedownGaps], dict[str, _Index]],
+        gaps: TakedownGaps,
+    ) -> NotebookSample | None:
         entries = {layer: index.get(key, {}) for layer, index in indexes(gaps).items()}
         if not all(entries.values()):
             return None
         data: dict[FieldName, bytes] = {}
         for layer, members in entries.items():
             wanted = [entry for field, entry in members.items() if FieldName(layer, field) in self._fields.values()]
-            data |= read_first(gaps.locate(self._files[layer][part]), partial(self._read_members, entries=wanted))
-        sample = Sample(__key__=key, __url__=str(self.root / self._files[BASE_LAYER][part].file))
+            data |= read_first_available(
+                gaps.locate(self._files[layer][part]), partial(self._read_members, entries=wanted)
+            )
+        sample = NotebookSample(__key__=key, __url__=str(self.root / self._files[BASE_LAYER][part].file))
         sample.update((field, data[name]) for field, name in self._fields.items())
         flow = json.loads(sample.pop(_FLOW_META, "null"))
         sample[_META] = encode_field(
@@ -167,10 +181,10 @@ class Selection:
     def _read_members(self, file: LayerFile, entries: Sequence[Entry]) -> dict[FieldName, bytes]:
         fields = {}
         tar = self.root / file.file
-        members = {Member(each.offset, each.nbytes, each.crc32c): each for each in entries}
-        for run in coalesce(members):
+        members = {TarMember(each.offset, each.nbytes, each.crc32c): each for each in entries}
+        for run in coalesce_members(members):
             try:
-                found = read_run(partial(read_range, tar), run)
+                found = read_adjacent_members(partial(read_range, tar), run)
             except FileNotFoundError:
                 raise DamageError(f"{tar}: missing") from None
             for member, data in found.items():

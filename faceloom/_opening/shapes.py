@@ -12,13 +12,19 @@ import numpy as np
 import numpy.typing as npt
 import torch.utils.data
 
-from faceloom._opening.ranks import Epochs, find_caller, has_accelerator, is_asked_by_lightning, is_asked_by_script
+from faceloom._opening.ranks import (
+    EpochCounter,
+    find_calling_framework,
+    has_accelerator,
+    is_called_by_lightning,
+    is_called_by_script,
+)
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
-from faceloom.shards.plan import DatasetShape, Draw, Plan, _draw_numbers, _Order, permutation
+from faceloom.host._plural import pluralize
+from faceloom.shards.plan import DatasetShape, Draw, Plan, _draw_numbers, _EpochOrder, permutation
 
 
-class Order(Protocol):
+class ShapeOrder(Protocol):
     """The samples of one shape, epoch after epoch."""
 
     def __len__(self) -> int:
@@ -29,10 +35,10 @@ class Order(Protocol):
 
 
 class _Mixed(Protocol):
-    def make_orders(self, seed: int) -> list[Order]: ...
+    def make_orders(self, seed: int) -> list[ShapeOrder]: ...
 
 
-Groups = Sequence[tuple[int, ...]] | _Mixed
+ShapeGroups = Sequence[tuple[int, ...]] | _Mixed
 """For each shape, the number of its samples in each shard. A mix makes its own orders."""
 _TOO_SHORT = (
     "before Accelerate's prepare, len(loader) gave the batches of one rank, so a schedule of that length ends early; "
@@ -47,9 +53,9 @@ _TOO_LONG = (
 class _BatchSize(int):
     """Lightning makes a batch sampler anew, from a sampler of its own and this attribute. So it carries the rest."""
 
-    groups: Groups
+    groups: ShapeGroups
     seed: int
-    epochs: Epochs
+    epochs: EpochCounter
 
 
 class ShapeSampler(torch.utils.data.Sampler[list[int]]):
@@ -57,7 +63,7 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
 
     def __init__(
         self,
-        groups: Groups | torch.utils.data.Sampler[int],
+        groups: ShapeGroups | torch.utils.data.Sampler[int],
         batch_size: int,
         seed: int = 0,
         drop_last: bool = False,
@@ -66,7 +72,7 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
     ) -> None:
         if batch_size < 1:
             raise UserError(f"batch_size={batch_size}: give 1 or more")
-        self._epochs = Epochs()
+        self._epochs = EpochCounter()
         if isinstance(groups, torch.utils.data.Sampler):
             assert isinstance(batch_size, _BatchSize)
             rank = getattr(groups, "rank", None)
@@ -80,7 +86,7 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
         self._seed = seed
         self._given = (rank, world)
         self._counts = [self._divide(len(order), batch_size) for order in _make_orders(groups, seed)[0]]
-        self._count_steps(find_caller().find_effective_rank(rank, world)[1])  # refuses early what it can
+        self._count_steps(find_calling_framework().find_effective_rank(rank, world)[1])  # refuses early what it can
         self._has_split = False
         self._told_all: bool | None = None
         """Whether a script has got the length for all ranks or for one, if it has asked since the last pass began."""
@@ -88,7 +94,7 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
     @property
     def batch_size(self) -> int:
         """The samples in a full batch."""
-        if not is_asked_by_lightning():
+        if not is_called_by_lightning():
             return self._batch_size
         size = _BatchSize(self._batch_size)
         size.groups, size.seed, size.epochs = self._groups, self._seed, self._epochs
@@ -101,8 +107,8 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
     epoch = property(lambda self: self._epochs.upcoming, set_epoch)
 
     def __len__(self) -> int:
-        _, world = find_caller().find_effective_rank(*self._given)
-        if world > 1 and is_asked_by_script():
+        _, world = find_calling_framework().find_effective_rank(*self._given)
+        if world > 1 and is_called_by_script():
             # Accelerate's scripts size their schedule before `prepare`, and it then takes a step for each rank.
             self._told_all = has_accelerator() and self._given == (None, None) and not self._has_split
             if self._told_all:
@@ -112,13 +118,13 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
     def _count_steps(self, world: int) -> int:
         if not (steps := self._divide(sum(self._counts), world)):
             raise UserError(
-                f"too few samples of one shape to give {counted(world, 'rank')} a batch of {self._batch_size}; "
+                f"too few samples of one shape to give {pluralize(world, 'rank')} a batch of {self._batch_size}; "
                 "make it smaller, or leave out drop_last"
             )
         return steps
 
     def __iter__(self) -> Iterator[list[int]]:
-        epoch = self._epochs.begin(caller := find_caller())
+        epoch = self._epochs.begin(caller := find_calling_framework())
         rank, world = caller.find_effective_rank(*self._given, reads=True)
         self._has_split = world > 1
         if self._told_all and self._has_split:
@@ -148,7 +154,7 @@ class ShapePlan(Plan):
     neither left out nor, in the long run, seen more often.
     """
 
-    def __init__(self, datasets: Sequence[DatasetShape], groups: Groups, seed: int, batch: int) -> None:
+    def __init__(self, datasets: Sequence[DatasetShape], groups: ShapeGroups, seed: int, batch: int) -> None:
         super().__init__(datasets, seed, fixed_windows=False)
         self._batch = batch
         self._shapes, self._starts = _make_orders(groups, seed)
@@ -172,7 +178,7 @@ class ShapePlan(Plan):
 
     def _draw_replacements(self, position: int, dataset: int) -> Iterator[Draw]:
         own = self.at(position)
-        for sample in draw_alike(self._starts, own.sample, "replacement", self.seed, position):
+        for sample in draw_replacements(self._starts, own.sample, "replacement", self.seed, position):
             yield Draw(dataset, sample, own.epoch)
 
     def _compute_batch(self, batch: int) -> tuple[int, int]:
@@ -188,7 +194,7 @@ class ShapePlan(Plan):
         return [-(-epoch * len(order) // self._batch) for order in self._shapes]
 
 
-def draw_alike(starts: Sequence[int], own: int, *key: int | str) -> Iterator[int]:
+def draw_replacements(starts: Sequence[int], own: int, *key: int | str) -> Iterator[int]:
     """All samples but ``own``, first those of its shape. If that has none left, a whole batch moves on to the next."""
     for step in range(len(starts) - 1):
         shape = (bisect_right(starts, own) - 1 + step) % (len(starts) - 1)
@@ -196,12 +202,12 @@ def draw_alike(starts: Sequence[int], own: int, *key: int | str) -> Iterator[int
         yield from (start + each for each in _draw_numbers(stop - start, None if step else own - start, *key))
 
 
-def _make_orders(groups: Groups, seed: int) -> tuple[Sequence[Order], list[int]]:
+def _make_orders(groups: ShapeGroups, seed: int) -> tuple[Sequence[ShapeOrder], list[int]]:
     """The order within each shape, and the sample numbers from which the orders count. Their end comes last."""
     if not isinstance(groups, Sequence):
         mixed = groups.make_orders(seed)
         return mixed, [0] * len(mixed)
-    orders = [_Order(DatasetShape(str(at), sizes), seed, fixed_windows=False) for at, sizes in enumerate(groups)]
+    orders = [_EpochOrder(DatasetShape(str(at), sizes), seed, fixed_windows=False) for at, sizes in enumerate(groups)]
     return orders, [0, *accumulate(map(len, orders))]
 
 

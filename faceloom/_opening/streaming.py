@@ -10,10 +10,10 @@ from typing import Any
 import torch.utils.data
 import webdataset
 
-from faceloom._opening.collating import Meta
-from faceloom._opening.notebook import Sample
-from faceloom._opening.ranks import Caller, Epochs, find_caller, find_rank, has_group
-from faceloom._opening.selection import Selection
+from faceloom._opening.collating import MetaDict
+from faceloom._opening.notebook import NotebookSample
+from faceloom._opening.ranks import CallingFramework, EpochCounter, find_calling_framework, find_rank, has_process_group
+from faceloom._opening.selection import SelectedSamples
 from faceloom.errors import UserError
 from faceloom.storage.location import is_remote
 
@@ -21,7 +21,7 @@ from faceloom.storage.location import is_remote
 class SampleStream(webdataset.WebDataset):  # type: ignore[misc]
     """The library's own first stages deal out whole tars, which leaves ranks with unequal shares, or with none."""
 
-    def __init__(self, selection: Selection, seed: int | None, rank: int | None, world: int | None) -> None:
+    def __init__(self, selection: SelectedSamples, seed: int | None, rank: int | None, world: int | None) -> None:
         webdataset.DataPipeline.__init__(self, _Share(selection, seed, rank, world))
 
     def set_epoch(self, epoch: int) -> None:
@@ -39,41 +39,43 @@ class SampleStream(webdataset.WebDataset):  # type: ignore[misc]
 
 def _mark_meta(sample: dict[str, Any]) -> dict[str, Any]:
     if type(meta := sample.get("meta.json")) is dict:
-        sample["meta.json"] = Meta(meta)
+        sample["meta.json"] = MetaDict(meta)
     return sample
 
 
 class _Share:
     """The first stage: the samples of this rank and worker."""
 
-    def __init__(self, selection: Selection, seed: int | None, rank: int | None, world: int | None) -> None:
+    def __init__(self, selection: SelectedSamples, seed: int | None, rank: int | None, world: int | None) -> None:
         find_rank(rank, world)
         self._process = os.getpid()
         self._selection = selection
         self._seed = seed
         self._given = (rank, world)
         self._passes = 0
-        self.epochs = Epochs()
+        self.epochs = EpochCounter()
         self._order = ""
-        self._caller, self._has_group = Caller(), False
+        self._caller, self._has_group = CallingFramework(), False
         """What the parent of a spawned worker has found."""
-        self._reader = Caller()
+        self._reader = CallingFramework()
 
     def begin(self) -> None:
         """Start an epoch. With ``with_epoch``, it may have several passes."""
-        found = find_caller()
+        found = find_calling_framework()
         caller = found if found.framework else self._caller
-        self._reader = Caller(splits=found.splits or caller.splits, is_prepared=found.is_prepared or caller.is_prepared)
+        self._reader = CallingFramework(
+            splits=found.splits or caller.splits, is_prepared=found.is_prepared or caller.is_prepared
+        )
         epoch = self.epochs.begin(caller)
         if caller.framework or self.epochs.was_set:
             self._order = f"epoch {epoch}"
             self._passes = 0
 
-    def __call__(self) -> Iterator[Sample]:
+    def __call__(self) -> Iterator[NotebookSample]:
         worker = torch.utils.data.get_worker_info()
         rank, world = self._reader.find_effective_rank(*self._given, reads=True)
         # A rank with a step more than the others would wait for them until the timeout.
-        pads = world > 1 and (self._has_group or has_group())
+        pads = world > 1 and (self._has_group or has_process_group())
         share = self._find_worker_range(
             rank, world, *((worker.id, worker.num_workers) if worker else (0, 1)), pads=pads
         )
@@ -90,7 +92,7 @@ class _Share:
         if pads and lacking:  # after a takedown
             yield from islice(self._read(range(len(self._selection)), f"{order} {share}"), lacking)
 
-    def _read(self, share: range, order: str) -> Iterator[Sample]:
+    def _read(self, share: range, order: str) -> Iterator[NotebookSample]:
         if self._seed is None:
             return self._selection.read(self._selection.slice(share.start, share.stop))
         # The shares depend on the seed alone, so they stay apart even if ranks are in different passes.
@@ -110,9 +112,9 @@ class _Share:
 
     def __getstate__(self) -> dict[str, Any]:
         """A spawned worker has neither the process group nor the stack."""
-        caller = find_caller()
+        caller = find_calling_framework()
         found = caller.find_effective_rank(*self._given)
-        known = {"_given": found, "_has_group": has_group()} if found[1] > 1 else {}
+        known = {"_given": found, "_has_group": has_process_group()} if found[1] > 1 else {}
         return vars(self) | known | {"_caller": caller}
 
 

@@ -6,17 +6,24 @@ from typing import Annotated, Any
 import pyarrow.compute as pc
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from faceloom._review.cutting import Cut, Subject, mark_stretch
-from faceloom._review.state import State
-from faceloom.curation._time.words import clock
+from faceloom._review.cutting import CutRequest, CutTarget, mark_stretch
+from faceloom._review.state import ReviewState
+from faceloom.curation._time.words import format_video_time
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
-from faceloom.managing._people.names import check_name
-from faceloom.shards._decisions.decisions import IN_DOUBT, MOST_CHARACTERS, Action, Decision, Place, Scope
-from faceloom.shards._decisions.places import anchors, place_of
-from faceloom.shards._decisions.stills import place_of_still
+from faceloom.host._plural import pluralize
+from faceloom.managing._people.names import validate_person_name
+from faceloom.shards._decisions.decisions import (
+    MAX_TEXT_CHARACTERS,
+    TAKEDOWN_DOUBT_RULE,
+    FaceSpan,
+    ReviewAction,
+    ReviewDecision,
+    Scope,
+)
+from faceloom.shards._decisions.places import choose_anchor_spans, get_face_span
+from faceloom.shards._decisions.stills import get_still_span
 
-MOST_AT_ONCE = 10_000
+MAX_BATCH_DECISIONS = 10_000
 """Decisions of one wish. Every reader of the dataset applies each of them."""
 _MOST_OTHERS = 2_000
 
@@ -29,7 +36,7 @@ class Conflict(UserError):
         self.now = now
 
 
-class Wish(BaseModel):
+class DecisionRequest(BaseModel):
     """What the page sends. The page chooses the ``id``, so a wish that is sent twice counts once.
 
     ``target`` is the id of a clip (also for its shot), a person or a stretch, or of the decision to undo; without one, the
@@ -42,7 +49,7 @@ class Wish(BaseModel):
 
     id: Annotated[str, Field(pattern="^[0-9a-f]{16}$")]
     edition: str
-    action: Action
+    action: ReviewAction
     of: Scope | None = None
     target: str = ""
     text: str = ""
@@ -51,15 +58,15 @@ class Wish(BaseModel):
     only: bool = False
     other: str = ""
     lanes: tuple[str, ...] = ()
-    cut: Cut | None = None
+    cut: CutRequest | None = None
 
 
-def decide(state: State, wish: Wish) -> str:
+def apply_decision_request(state: ReviewState, wish: DecisionRequest) -> str:
     """Save and apply what is wished, and say what that was. Raises :class:`UserError`, and ``OSError`` if saving fails."""
-    return save(state, wish.id, lambda: _make(state, wish))
+    return save_decisions(state, wish.id, lambda: _make(state, wish))
 
 
-def save(state: State, name: str, make: Callable[[], Iterable[Decision]]) -> str:
+def save_decisions(state: ReviewState, name: str, make: Callable[[], Iterable[ReviewDecision]]) -> str:
     """Save the decisions of the wish ``name``, unless it is known, and say what they were.
 
     Their ids are ``name``, ``name+1`` and so on, by which one undo finds them all.
@@ -72,34 +79,34 @@ def save(state: State, name: str, make: Callable[[], Iterable[Decision]]) -> str
     return _tell(state, batch)
 
 
-def _find_batch(state: State, member: str) -> list[Decision]:
+def _find_batch(state: ReviewState, member: str) -> list[ReviewDecision]:
     name = member.partition("+")[0]
     return [each for each in state.decisions if each.id.partition("+")[0] == name]
 
 
-def _make(state: State, wish: Wish) -> Iterator[Decision]:
+def _make(state: ReviewState, wish: DecisionRequest) -> Iterator[ReviewDecision]:
     if wish.action == "undo":
-        yield from (Decision(action="undo", undoes=each.id) for each in _to_undo(state, wish.target))
+        yield from (ReviewDecision(action="undo", undoes=each.id) for each in _to_undo(state, wish.target))
         return
     if wish.only and (wish.action, wish.of) == ("keep", "person"):
         # The keep comes last, so that it holds if one of the others is merged with this person later.
         yield from _drop_others(state, _find_person(state, wish))
     if wish.of == "stretch" and wish.edition != state.edition:
         raise UserError("the dataset has changed; reload the page")
-    if len(wish.text) > MOST_CHARACTERS:
-        raise UserError(f"the text has {len(wish.text):,} characters; shorten it to {MOST_CHARACTERS:,}")
+    if len(wish.text) > MAX_TEXT_CHARACTERS:
+        raise UserError(f"the text has {len(wish.text):,} characters; shorten it to {MAX_TEXT_CHARACTERS:,}")
     try:
         if wish.action == "cut" and wish.of in ("clip", "stretch"):
-            yield from Subject.find(state, str(wish.of), wish.target).make_decisions(wish.cut)
+            yield from CutTarget.find(state, str(wish.of), wish.target).make_decisions(wish.cut)
         elif wish.action in ("keep", "drop") and wish.of == "stretch":
             yield from mark_stretch(state, wish.target, wish.action == "keep")
         else:
-            yield Decision(action=wish.action, of=wish.of, **_details(state, wish))
+            yield ReviewDecision(action=wish.action, of=wish.of, **_details(state, wish))
     except ValidationError as error:
         raise UserError(error.errors()[0]["msg"]) from None
 
 
-def _details(state: State, wish: Wish) -> dict[str, Any]:
+def _details(state: ReviewState, wish: DecisionRequest) -> dict[str, Any]:
     if wish.of == "still":
         return _of_still(state, wish)
     if wish.of == "person":
@@ -114,10 +121,10 @@ def _details(state: State, wish: Wish) -> dict[str, Any]:
     ):
         raise Conflict(state.get_caption(row))
     (sample,) = state.clips.samples.slice(row, 1).to_pylist()
-    return {"places": [place_of(sample, wish.target)], "text": wish.text.strip() or None}
+    return {"places": [get_face_span(sample, wish.target)], "text": wish.text.strip() or None}
 
 
-def _shot(state: State, row: int, wish: Wish) -> list[Place]:
+def _shot(state: ReviewState, row: int, wish: DecisionRequest) -> list[FaceSpan]:
     """To restore a shot, it is taken as it was dropped; the clip at hand may know of another span."""
     if wish.target in state.clips.replaced.restored:
         raise UserError("the video of this clip was overwritten; keep or drop its clips one by one")
@@ -125,7 +132,7 @@ def _shot(state: State, row: int, wish: Wish) -> list[Place]:
     return dropped if dropped and wish.action == "keep" else state.people.find_shot_spans(row)
 
 
-def _of_still(state: State, wish: Wish) -> dict[str, Any]:
+def _of_still(state: ReviewState, wish: DecisionRequest) -> dict[str, Any]:
     still = state.stills.find(wish.target)
     if still["status"] == "rejected":
         if wish.action != "keep":
@@ -134,15 +141,15 @@ def _of_still(state: State, wish: Wish) -> dict[str, Any]:
     now = still["caption"] or ""
     if wish.action == "caption" and wish.was is not None and now not in (wish.was, wish.text.strip()):
         raise Conflict(now)
-    return {"places": [place_of_still(still)], "text": wish.text.strip() or None}
+    return {"places": [get_still_span(still)], "text": wish.text.strip() or None}
 
 
-def _find_person(state: State, wish: Wish) -> int:
+def _find_person(state: ReviewState, wish: DecisionRequest) -> int:
     people = state.people
     return int(people.of_lane[people.find_lane_row(wish.lane)]) if wish.lane else people.find_row(wish.target)
 
 
-def _drop_others(state: State, person: int) -> Iterator[Decision]:
+def _drop_others(state: ReviewState, person: int) -> Iterator[ReviewDecision]:
     people = state.people
     others = [row for row in range(len(people.ids)) if row != person]
     if not others:
@@ -150,22 +157,26 @@ def _drop_others(state: State, person: int) -> Iterator[Decision]:
     if len(others) > _MOST_OTHERS:
         raise UserError(f"there are over {_MOST_OTHERS:,} others; give build --person {people.ids[person]} instead")
     for row in others:
-        yield Decision(action="drop", of="person", places=anchors(people.lanes.take(people.find_person_lanes(row))))
+        yield ReviewDecision(
+            action="drop", of="person", places=choose_anchor_spans(people.lanes.take(people.find_person_lanes(row)))
+        )
 
 
-def _of_person(state: State, wish: Wish) -> dict[str, Any]:
+def _of_person(state: ReviewState, wish: DecisionRequest) -> dict[str, Any]:
     people = state.people
     row = _find_person(state, wish)
     lanes = people.lanes.take(people.find_person_lanes(row))
     if wish.action == "name":
-        return {"places": anchors(lanes), "text": check_name(wish.text) or None}
+        return {"places": choose_anchor_spans(lanes), "text": validate_person_name(wish.text) or None}
     if wish.action == "merge":
         other = people.find_row(wish.other)
         if other == row:
             raise UserError("choose another person to merge with")
         # The first keeps its name and id.
         first, second = sorted((row, other), key=lambda at: (not people.names[at].is_valid, -people.seen_s[at]))
-        places, others = (anchors(people.lanes.take(people.find_person_lanes(at))) for at in (first, second))
+        places, others = (
+            choose_anchor_spans(people.lanes.take(people.find_person_lanes(at))) for at in (first, second)
+        )
         return {"places": places, "others": others}
     if wish.action == "split":
         leaves = pc.field("lane_id").isin(wish.lanes or [""])
@@ -175,19 +186,19 @@ def _of_person(state: State, wish: Wish) -> dict[str, Any]:
             raise UserError("choose faces of this person to split off")
         if not len(staying):
             raise UserError("this person has no other face, so there is nothing to split")
-        return {"places": [place_of(lane) for lane in leaving.to_pylist()], "others": anchors(staying)}
-    return {"places": anchors(lanes)}
+        return {"places": [get_face_span(lane) for lane in leaving.to_pylist()], "others": choose_anchor_spans(staying)}
+    return {"places": choose_anchor_spans(lanes)}
 
 
-def _to_undo(state: State, target: str) -> list[Decision]:
+def _to_undo(state: ReviewState, target: str) -> list[ReviewDecision]:
     # Nobody must bring a doubtful track back by taking back what they think is their own last step.
-    newest = next((each.id for each in reversed(state.in_force) if each.rule != IN_DOUBT), "")
+    newest = next((each.id for each in reversed(state.in_force) if each.rule != TAKEDOWN_DOUBT_RULE), "")
     if not (batch := _find_batch(state, target or newest)):
         raise UserError("there is nothing to undo")
     return batch
 
 
-def _tell(state: State, batch: list[Decision]) -> str:
+def _tell(state: ReviewState, batch: list[ReviewDecision]) -> str:
     first = batch[0]
     if first.undoes:
         words = _tell(state, undone) if (undone := _find_batch(state, first.undoes)) else "a decision"
@@ -195,16 +206,16 @@ def _tell(state: State, batch: list[Decision]) -> str:
     if len(batch) == 1 or first.action == "cut" or first.of == "stretch":
         return _in_words(first)
     if first.of == "person":
-        return f"kept only one person, and dropped {counted(len(batch) - 1, 'other')}"
+        return f"kept only one person, and dropped {pluralize(len(batch) - 1, 'other')}"
     verb = {"drop": "dropped", "keep": "kept"}.get(first.action, "changed the captions of")
-    return f"{verb} {counted(len(batch), str(first.of))}"
+    return f"{verb} {pluralize(len(batch), str(first.of))}"
 
 
-def _in_words(decision: Decision) -> str:
+def _in_words(decision: ReviewDecision) -> str:
     place = decision.places[0]
-    where = f"{place.source} at {clock(place.t0_s)}" if place.t0_s is not None else place.source
+    where = f"{place.source} at {format_video_time(place.t0_s)}" if place.t0_s is not None else place.source
     if decision.action == "cut":
-        return f"cut a clip from {place.source}, {' to '.join(map(clock, place.span_s))}"
+        return f"cut a clip from {place.source}, {' to '.join(map(format_video_time, place.span_s))}"
     if decision.of == "stretch":
         but = f"; it gives no clip, because {decision.text}" if decision.text else ""
         return f"marked {where} as {'rightly' if decision.action == 'drop' else 'wrongly'} rejected{but}"

@@ -4,21 +4,21 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom._review.texts import Texts
-from faceloom.building._overview.doubt import Doubts
-from faceloom.building._overview.ranking import OF_DOUBTS
-from faceloom.building._overview.run import Overview
+from faceloom._review.texts import SampleTexts
+from faceloom.building._overview.doubt import LimitProximity
+from faceloom.building._overview.ranking import PROXIMITY_COLUMNS
+from faceloom.building._overview.run import ReviewOverview
 from faceloom.curation.config import recorded_config
 from faceloom.errors import UserError
 
 
-class Clips:
+class ReviewClips:
     """``samples`` has the columns ``SAMPLES``, and ``order`` their rows by doubt. ``default`` is the export's caption.
 
     Raises :class:`UserError` if the dataset is damaged.
     """
 
-    def __init__(self, overview: Overview, default: str) -> None:
+    def __init__(self, overview: ReviewOverview, default: str) -> None:
         self.overview = overview
         table = overview.table
         self.config = recorded_config(table.record.config)
@@ -28,8 +28,8 @@ class Clips:
         self._rows = ranking["row"]
         self.order = np.asarray(ranking["order"], np.intp)
         self.samples = self.select(stored)
-        self.doubts = Doubts(self.config, *(np.asarray(ranking[name]) for name in OF_DOUBTS))
-        self.texts = Texts(table, self.samples, default)
+        self.doubts = LimitProximity(self.config, *(np.asarray(ranking[name]) for name in PROXIMITY_COLUMNS))
+        self.texts = SampleTexts(table, self.samples, default)
         if not overview.is_large:
             self.texts.read_all()
 

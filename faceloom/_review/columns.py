@@ -10,17 +10,17 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom._arrow.nulls import null_where
-from faceloom._review.clips import Clips
-from faceloom._review.matches import Matches
+from faceloom._review.clips import ReviewClips
+from faceloom._review.matches import SearchRanker
 from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import statistics_under
 from faceloom.curation.rules.table import find_rule
 from faceloom.errors import UserError
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._selecting.sample_view import visible_columns
+from faceloom.shards._selecting.sample_view import list_visible_columns
 
-MOST_CONDITIONS = 8
-_REMEMBERED = MOST_CONDITIONS + 2  # also the one that is being written, and the order
+MAX_CONDITIONS = 8
+_REMEMBERED = MAX_CONDITIONS + 2  # also the one that is being written, and the order
 _USUAL = {
     "face_height_px": "face height (px)",
     "face_crop_share": "face size in the clip (0 to 1)",
@@ -35,21 +35,23 @@ _USUAL = {
 }
 
 
-class Columns:
+class ReviewColumns:
     """Those of the ``clips`` of ``dataset``."""
 
-    def __init__(self, dataset: Path, clips: Clips) -> None:
+    def __init__(self, dataset: Path, clips: ReviewClips) -> None:
         self._dataset = dataset
         self._clips = clips
         self._read: dict[str, pa.Array] = {}
-        self.matches = Matches(dataset, clips)
+        self.matches = SearchRanker(dataset, clips)
 
     @cached_property
     def kinds(self) -> dict[str, str]:
         """``text`` or ``number`` by name. Lists are left out."""
         table = SampleTable(self._dataset)
         fields = (
-            field for field in map(table.schema.field, visible_columns(table)) if not pa.types.is_nested(field.type)
+            field
+            for field in map(table.schema.field, list_visible_columns(table))
+            if not pa.types.is_nested(field.type)
         )
         return {field.name: "text" if field.type in (pa.string(), pa.bool_()) else "number" for field in fields}
 

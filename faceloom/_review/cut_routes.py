@@ -5,12 +5,12 @@ from collections.abc import Awaitable, Callable
 from aiohttp import web
 from pydantic import BaseModel, FiniteFloat
 
-from faceloom._review.cutting import Subject
-from faceloom._review.media.media import Media
-from faceloom._review.state import State
+from faceloom._review.cutting import CutTarget
+from faceloom._review.media.media import MediaService
+from faceloom._review.state import ReviewState
 from faceloom.errors import UserError
 
-CUT_PATH = "cut/{of:clip|stretch}/{id}/{form:scene|video}"
+CUT_ROUTE = "cut/{of:clip|stretch}/{id}/{form:scene|video}"
 
 
 class _Asked(BaseModel):
@@ -20,17 +20,19 @@ class _Asked(BaseModel):
     at: FiniteFloat | None = None
 
 
-async def answer_editor(
-    request: web.Request, with_state: Callable[[Callable[[State], Subject]], Awaitable[Subject]], media: Media
+async def handle_editor_request(
+    request: web.Request,
+    with_state: Callable[[Callable[[ReviewState], CutTarget]], Awaitable[CutTarget]],
+    media: MediaService,
 ) -> web.StreamResponse:
-    """The video around the clip or stretch of :data:`CUT_PATH`, or what the editor must know about it."""
+    """The video around the clip or stretch of :data:`CUT_ROUTE`, or what the editor must know about it."""
     asked = _Asked.model_validate(dict(request.query))
     path = request.match_info
 
-    def find(state: State) -> Subject:
+    def find(state: ReviewState) -> CutTarget:
         if asked.edition != state.edition:
             raise UserError("the dataset has changed; reload the page")
-        return Subject.find(state, path["of"], path["id"])
+        return CutTarget.find(state, path["of"], path["id"])
 
     subject = await with_state(find)
     item = subject.get_surrounding_footage(asked.at)

@@ -7,18 +7,18 @@ from typing import Any
 import pyarrow.compute as pc
 from pydantic import BaseModel, ConfigDict
 
-from faceloom._review.media.jobs import LONGEST_S, Item
-from faceloom._review.state import State
-from faceloom.curation._select.snapping import Room, find_room, snap
+from faceloom._review.media.jobs import MAX_STRETCH_VIDEO_S, MediaItem
+from faceloom._review.state import ReviewState
+from faceloom.curation._select.snapping import CutBounds, find_cut_bounds, snap_cut
 from faceloom.errors import UserError
-from faceloom.shards._decisions.decisions import Decision, Place
-from faceloom.shards._decisions.places import SLACK_S, is_same_face, place_of
+from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision
+from faceloom.shards._decisions.places import OVERLAP_TOLERANCE_S, get_face_span, is_same_face
 
 _AROUND_S, _BEYOND_S = 4.0, 0.7
 """How much is shown on each side of a clip, and outside the room that it has."""
 
 
-class Cut(BaseModel):
+class CutRequest(BaseModel):
     """What the editor sends. ``crop`` is as in a decision."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False)
@@ -29,7 +29,7 @@ class Cut(BaseModel):
 
 
 @dataclass(frozen=True)
-class Subject:
+class CutTarget:
     """A clip or stretch that can be cut, with its ``unmade`` cut. Clips can begin every ``step_s``.
 
     ``others`` are the times of the other clips of its face, as they will be after the update.
@@ -37,38 +37,38 @@ class Subject:
 
     is_clip: bool
     row: Mapping[str, Any]
-    room: Room
+    room: CutBounds
     step_s: float
-    unmade: Decision | None
+    unmade: ReviewDecision | None
     others: list[tuple[float, float]]
 
     @classmethod
-    def find(cls, state: State, of: str, name: str) -> "Subject":
+    def find(cls, state: ReviewState, of: str, name: str) -> "CutTarget":
         """Raises :class:`UserError` with the reason why it cannot be cut."""
         samples = state.clips.samples
         config = state.clips.config
         is_clip = of == "clip"
         row = samples.slice(state.clips.find_row(name), 1).to_pylist()[0] if is_clip else state.rejected.find(name)
-        room = find_room(state.dataset, place_of(row, row["clip_id"]), config, row["part"])
+        room = find_cut_bounds(state.dataset, get_face_span(row, row["clip_id"]), config, row["part"])
         is_near = (pc.field("part") == row["part"]) & (pc.field("source_key") == row["source_key"])
         is_near &= (pc.field("t1_s") > room.t0_s) & (pc.field("t0_s") < room.t1_s) & (pc.field("clip_id") != name)
         unmade = state.cuts.find_pending_cut(of, row)
         waiting = [cut for cut in state.cuts.waiting if cut is not unmade]
         moved = {place.sample for cut in waiting for place in cut.others}
-        near = [place_of(each) for each in samples.filter(is_near).to_pylist() if each["clip_id"] not in moved]
+        near = [get_face_span(each) for each in samples.filter(is_near).to_pylist() if each["clip_id"] not in moved]
         near += [place for cut in waiting for place in cut.places if place.source == row["source_key"]]
         others = [place.span_s for place in near if is_same_face(place.face, row["face"])]
         return cls(is_clip, row, room, 1 / config.video.fps, unmade, others)
 
-    def get_surrounding_footage(self, at_s: float | None) -> Item:
+    def get_surrounding_footage(self, at_s: float | None) -> MediaItem:
         """The footage around the second ``at_s``, or around the cut that the editor begins with."""
         room = self.room
         (start_s, frames) = self._propose()
         at_s = start_s + frames / room.fps / 2 if at_s is None else min(max(at_s, room.t0_s), room.t1_s)
-        half_s = min(room.lengths[-1] / room.fps / 2 + _AROUND_S, LONGEST_S / 2)
+        half_s = min(room.lengths[-1] / room.fps / 2 + _AROUND_S, MAX_STRETCH_VIDEO_S / 2)
         t0_s = max(0.0, room.t0_s - _BEYOND_S, at_s - half_s)
         t1_s = min(room.t1_s + _BEYOND_S, at_s + half_s)
-        return Item(self.row["part"], self.row["clip_id"], t0_s, t1_s)
+        return MediaItem(self.row["part"], self.row["clip_id"], t0_s, t1_s)
 
     def describe(self, scene: Mapping[str, Any]) -> dict[str, Any]:
         """``scene`` (see ``Media.scene``) with what the editor snaps to, and the ``cut`` that it begins with."""
@@ -95,27 +95,27 @@ class Subject:
             "cut": {"start": start_s, "frames": frames, "crop": crop},
         }
 
-    def make_decisions(self, cut: Cut | None) -> Iterator[Decision]:
+    def make_decisions(self, cut: CutRequest | None) -> Iterator[ReviewDecision]:
         """The decision for ``cut``, which takes the place of an unmade one.
 
         Without ``cut``, it is for the proposed clip. Raises :class:`UserError` if that would cost another.
         """
         if cut is None:
             start_s, frames = self._propose()
-            cut = Cut(t0_s=start_s, t1_s=start_s + frames / self.room.fps)
-            if any(min(t1_s, cut.t1_s) - max(t0_s, start_s) > SLACK_S for t0_s, t1_s in self.others):
+            cut = CutRequest(t0_s=start_s, t1_s=start_s + frames / self.room.fps)
+            if any(min(t1_s, cut.t1_s) - max(t0_s, start_s) > OVERLAP_TOLERANCE_S for t0_s, t1_s in self.others):
                 raise UserError("the shortest clip would replace a neighbour here; press C to cut it anyway")
-        decision = Decision(
+        decision = ReviewDecision(
             action="cut",
             of="clip" if self.is_clip else "stretch",
             rule=self.row.get("rule"),
             places=(self._make_face_span(cut.t0_s, cut.t1_s),),
-            others=(place_of(self.row, self.row["clip_id"]),) if self.is_clip else (),
+            others=(get_face_span(self.row, self.row["clip_id"]),) if self.is_clip else (),
             crop=cut.crop,
         )
-        yield snap(decision, self.room)
+        yield snap_cut(decision, self.room)
         if self.unmade:
-            yield Decision(action="undo", undoes=self.unmade.id)
+            yield ReviewDecision(action="undo", undoes=self.unmade.id)
 
     def _propose(self) -> tuple[float, int]:
         """Start and frames of the unmade cut, or of the longest clip in the middle, which the page has played."""
@@ -130,11 +130,11 @@ class Subject:
         middle_s = max(low_s + half_s, min(middle_s, high_s - half_s))  # a short stretch grows away from its neighbours
         return self.room.fit(self._make_face_span(middle_s - half_s, middle_s + half_s))
 
-    def _make_face_span(self, t0_s: float, t1_s: float) -> Place:
-        return place_of({**self.row, "t0_s": t0_s, "t1_s": t1_s})
+    def _make_face_span(self, t0_s: float, t1_s: float) -> FaceSpan:
+        return get_face_span({**self.row, "t0_s": t0_s, "t1_s": t1_s})
 
 
-def mark_stretch(state: State, name: str, keep: bool) -> Iterator[Decision]:
+def mark_stretch(state: ReviewState, name: str, keep: bool) -> Iterator[ReviewDecision]:
     """Keeping the stretch ``name`` cuts a clip from it, and dropping takes that back. The mark is for ``calibrate``.
 
     If a rejected stretch can give no clip, its mark has the reason as its text. Any other raises :class:`UserError`.
@@ -144,15 +144,15 @@ def mark_stretch(state: State, name: str, keep: bool) -> Iterator[Decision]:
     unmade = state.cuts.find_pending_cut("stretch", row)
     if keep and not unmade:
         try:
-            yield from Subject.find(state, "stretch", name).make_decisions(None)
+            yield from CutTarget.find(state, "stretch", name).make_decisions(None)
         except UserError as error:
             if row["outcome"] != "rejected":
                 raise
             why = str(error)
-    places = (place_of(row, row["clip_id"]),)
+    places = (get_face_span(row, row["clip_id"]),)
     if row["outcome"] == "rejected":
-        yield Decision(action="keep" if keep else "drop", of="stretch", places=places, rule=row["rule"], text=why)
+        yield ReviewDecision(action="keep" if keep else "drop", of="stretch", places=places, rule=row["rule"], text=why)
     elif unmade and keep:
         raise UserError("this stretch has a cut already; press C to change it")
     if unmade and not keep:
-        yield Decision(action="undo", undoes=unmade.id)
+        yield ReviewDecision(action="undo", undoes=unmade.id)

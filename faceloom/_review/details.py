@@ -12,7 +12,7 @@ from faceloom.storage._whole_files import map_parts
 _REMEMBERED = 100_000
 
 
-class Details:
+class SampleDetailCache:
     """``locate`` gives the part and the id of a sample, and ``read`` the table of a part in ``root``, with ``clip_id``."""
 
     def __init__(self, root: Path, locate: Callable[[int], tuple[int, str]], read: Callable[[int], pa.Table]) -> None:

@@ -31,7 +31,7 @@ _HEADERS = {
 
 
 @dataclass(frozen=True)
-class Proxy:
+class ProxyAddress:
     """Where browsers reach the server. ``origin`` is spelled as they send it; ``prefix`` is a decoded path, or empty."""
 
     origin: str
@@ -59,7 +59,7 @@ class Proxy:
         return name == urlsplit(self.origin).hostname or bool(re.fullmatch(r"\d+(\.\d+){3}", name))
 
 
-def guard(token: str, proxy: Proxy | None) -> Middleware:
+def make_guard_middleware(token: str, proxy: ProxyAddress | None) -> Middleware:
     """Answers 403 to all other requests."""
 
     @web.middleware
@@ -71,13 +71,13 @@ def guard(token: str, proxy: Proxy | None) -> Middleware:
     return check
 
 
-async def add_headers(_: web.Request, response: web.StreamResponse) -> None:
+async def add_security_headers(_: web.Request, response: web.StreamResponse) -> None:
     """Keeps other sites from embedding or reading what is served."""
     for name, value in _HEADERS.items():
         response.headers.setdefault(name, value)
 
 
-def _refusal(request: web.Request, token: str, proxy: Proxy | None) -> str | None:
+def _refusal(request: web.Request, token: str, proxy: ProxyAddress | None) -> str | None:
     host = request.headers.get("Host", "")
     name = _name_in(host)
     if name not in _LOCAL and not (proxy and proxy.may_send(name)):

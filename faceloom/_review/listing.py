@@ -8,12 +8,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from pydantic import BaseModel, ConfigDict, Field
 
-from faceloom._arrow.flags import Flags, flags
-from faceloom._review.columns import MOST_CONDITIONS
-from faceloom._review.state import DROPPED, LEFT_OUT, STATUSES, State
+from faceloom._arrow.flags import Flags, to_numpy_mask
+from faceloom._review.columns import MAX_CONDITIONS
+from faceloom._review.state import DROPPED, LEFT_OUT, STATUSES, ReviewState
 from faceloom.building._overview.ranking import sort_rows
 from faceloom.errors import UserError
-from faceloom.shards._decisions.places import Rows
+from faceloom.shards._decisions.places import RowIndices
 
 NEAR = "near:"
 _COMPARISONS = {">=": pc.greater_equal, "<=": pc.less_equal, "=": pc.equal, "!=": pc.not_equal}
@@ -28,7 +28,7 @@ class Condition(NamedTuple):
     value: str
 
 
-class Query(BaseModel):
+class ListingQuery(BaseModel):
     """What the page asks for. An empty text sets no condition.
 
     ``status`` is one of ``STATUSES``, or ``all``; without it, samples that are left out and people without any are hidden.
@@ -52,7 +52,7 @@ class Query(BaseModel):
     value: str = ""
     sort: str = "doubt"
     reverse: bool = False
-    conditions: tuple[Condition, ...] = Field((), max_length=MOST_CONDITIONS)
+    conditions: tuple[Condition, ...] = Field((), max_length=MAX_CONDITIONS)
     search: str = Field("", max_length=1000)
     like: str = Field("", max_length=64)
     by_source: bool = True
@@ -68,9 +68,9 @@ class Query(BaseModel):
         return [*self.conditions, *[last] * bool(self.column and self.value)]
 
 
-def rows_for(state: State, query: Query) -> Rows:
+def find_matching_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
     """The rows of the view that meet ``query``, in its order. Raises :class:`UserError` for a wrong column or value."""
-    views: dict[str, Callable[[State, Query], Rows]] = {
+    views: dict[str, Callable[[ReviewState, ListingQuery], RowIndices]] = {
         "clips": _clips,
         "people": _people,
         "rejected": _rejected,
@@ -79,7 +79,7 @@ def rows_for(state: State, query: Query) -> Rows:
     return views[query.view](state, query)
 
 
-def position_of(state: State, query: Query, rows: Rows, card_id: str) -> int | None:
+def find_card_position(state: ReviewState, query: ListingQuery, rows: RowIndices, card_id: str) -> int | None:
     """Where the card with this id is among ``rows``, if it is."""
     if query.view == "rejected":
         row = int(card_id) if card_id.isdecimal() else -1
@@ -91,20 +91,20 @@ def position_of(state: State, query: Query, rows: Rows, card_id: str) -> int | N
     return int(found[0]) if len(found) else None
 
 
-def column_of(state: State, name: str) -> pa.Array:
+def read_sample_column(state: ReviewState, name: str) -> pa.Array:
     """A column for each sample. Captions are as on the page, and ``near:RULE`` has that rule's values."""
     if name.startswith(NEAR):
         return state.columns.apply_rule(name.removeprefix(NEAR))[0]
     return state.get_all_captions() if name == "caption" else state.columns.read_column(name)
 
 
-def count_filters(state: State, query: Query) -> dict[str, int]:
+def count_filter_matches(state: ReviewState, query: ListingQuery) -> dict[str, int]:
     """The clips with the ``status``, and how many of them each other filter lets through by itself."""
     passing = _filter_clips(state, query)
     return {name: int(np.count_nonzero(each & passing["status"])) for name, each in passing.items()}
 
 
-def _filter_clips(state: State, query: Query) -> dict[str, Flags]:
+def _filter_clips(state: ReviewState, query: ListingQuery) -> dict[str, Flags]:
     """Which clips pass each filter that is set, by its field. Conditions go by their position."""
     samples = state.clips.samples
     people = state.people
@@ -119,17 +119,17 @@ def _filter_clips(state: State, query: Query) -> dict[str, Flags]:
         shown &= state.not_exported
     passing = {"status": shown}
     if query.person:
-        passing["person"] = flags(people.broadcast_to_clips(pa.array(_named(state, query.person))))
+        passing["person"] = to_numpy_mask(people.broadcast_to_clips(pa.array(_named(state, query.person))))
     if query.source:
         passing["source"] = _has(samples["source_key"], query.source)
     if query.text:
         found = _has(state.get_all_captions(), query.text) | _has(state.clips.texts.read_all()["words"], query.text)
-        passing["text"] = found | flags(pc.equal(samples["clip_id"], query.text.strip()))
+        passing["text"] = found | to_numpy_mask(pc.equal(samples["clip_id"], query.text.strip()))
     conditions = enumerate(query.list_conditions())
-    return passing | {str(at): _meets(column_of(state, each.column), each) for at, each in conditions}
+    return passing | {str(at): _meets(read_sample_column(state, each.column), each) for at, each in conditions}
 
 
-def _clips(state: State, query: Query) -> Rows:
+def _clips(state: ReviewState, query: ListingQuery) -> RowIndices:
     samples = state.clips.samples
     matches = state.columns.matches
     shown = np.logical_and.reduce(list(_filter_clips(state, query).values()))
@@ -143,52 +143,52 @@ def _clips(state: State, query: Query) -> Rows:
     if query.sort.startswith(NEAR):
         values, limit = state.columns.apply_rule(query.sort.removeprefix(NEAR))
         return _ordered(samples, pc.abs(pc.subtract(values, limit)), shown, query)
-    return _ordered(samples, column_of(state, query.sort), shown, query)
+    return _ordered(samples, read_sample_column(state, query.sort), shown, query)
 
 
-def _people(state: State, query: Query) -> Rows:
+def _people(state: ReviewState, query: ListingQuery) -> RowIndices:
     people = state.people
     clips = people.count_clips_per_person(np.ones(len(state.status), bool)) + people.align_counts(state.stills.found)
     shown = _named(state, query.person) if query.person else np.ones(len(clips), bool)
     if query.status == STATUSES[DROPPED]:
-        shown &= flags(pc.is_in(people.ids, pa.array(state.dropped_people, pa.string())))
+        shown &= to_numpy_mask(pc.is_in(people.ids, pa.array(state.dropped_people, pa.string())))
     elif query.status != "all":
         shown &= clips > 0
     if query.status == "doubtful":
         shown &= np.bincount(people.doubts[:, 0], minlength=len(shown)) > 0
-    order: Rows = np.lexsort((-people.seen_s, -clips))
+    order: RowIndices = np.lexsort((-people.seen_s, -clips))
     return order.compress(shown[order])
 
 
-def _stills(state: State, query: Query) -> Rows:
+def _stills(state: ReviewState, query: ListingQuery) -> RowIndices:
     names = ("status", "person", "source_key", "caption", "reason", "still_id")
     rows = pa.Table.from_pylist(state.stills.kept + state.stills.rejected, pa.schema(dict.fromkeys(names, pa.string())))
     shown = _has(rows["source_key"], query.source)
     if not query.status:
-        shown &= flags(pc.not_equal(rows["status"], STATUSES[LEFT_OUT]))
+        shown &= to_numpy_mask(pc.not_equal(rows["status"], STATUSES[LEFT_OUT]))
     elif query.status != "all":
-        shown &= flags(pc.equal(rows["status"], query.status))
+        shown &= to_numpy_mask(pc.equal(rows["status"], query.status))
     if query.person:
-        shown &= flags(pc.is_in(rows["person"], state.people.ids.filter(_named(state, query.person))))
+        shown &= to_numpy_mask(pc.is_in(rows["person"], state.people.ids.filter(_named(state, query.person))))
     if query.text:
         found = _has(rows["caption"], query.text) | _has(rows["reason"], query.text)
-        shown &= found | flags(pc.equal(rows["still_id"], query.text.strip()))
+        shown &= found | to_numpy_mask(pc.equal(rows["still_id"], query.text.strip()))
     return np.flatnonzero(shown)
 
 
-def _rejected(state: State, query: Query) -> Rows:
+def _rejected(state: ReviewState, query: ListingQuery) -> RowIndices:
     rows = state.rejected.rows
     shown = _has(rows["source_key"], query.source)
     if query.rule:
-        shown &= flags(pc.equal(rows["rule"], query.rule))
+        shown &= to_numpy_mask(pc.equal(rows["rule"], query.rule))
     return _ordered(rows, None if query.sort == "time" else pc.negate(rows["doubt"]), shown, query)
 
 
-def _named(state: State, text: str) -> Flags:
+def _named(state: ReviewState, text: str) -> Flags:
     """For each person, whether ``text`` is their id or name, or else a part of their name."""
     ids = state.people.ids
     names = state.people.names
-    exact = flags(pc.equal(ids, text.strip())) | flags(pc.equal(names, text.strip()))
+    exact = to_numpy_mask(pc.equal(ids, text.strip())) | to_numpy_mask(pc.equal(names, text.strip()))
     return exact if exact.any() else _has(names, text)
 
 
@@ -197,17 +197,17 @@ def _meets(values: pa.Array, condition: Condition) -> Flags:
     if comparison == "has":
         return _has(values.cast(pa.large_string()), value)
     if not pa.types.is_floating(values.type):
-        return flags(_COMPARISONS[comparison](values, value))
+        return to_numpy_mask(_COMPARISONS[comparison](values, value))
     try:
-        return flags(_COMPARISONS[comparison](values, float(value)))
+        return to_numpy_mask(_COMPARISONS[comparison](values, float(value)))
     except ValueError:
         raise UserError(f"{column} holds numbers, and {value!r} is none; write it like 0.5") from None
 
 
-def _ordered(rows: pa.Table, key: pa.Array | None, shown: Flags, query: Query) -> Rows:
+def _ordered(rows: pa.Table, key: pa.Array | None, shown: Flags, query: ListingQuery) -> RowIndices:
     order = sort_rows(rows, key, reverse=query.reverse)
     return order[shown[order]]
 
 
 def _has(texts: pa.Array | pa.ChunkedArray, part: str) -> Flags:
-    return flags(pc.match_substring(texts, part.strip(), ignore_case=True))
+    return to_numpy_mask(pc.match_substring(texts, part.strip(), ignore_case=True))

@@ -4,25 +4,25 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from faceloom.curation._time.words import clock
+from faceloom.curation._time.words import format_video_time
 from faceloom.shards._decisions.cuts import list_cuts, read_cuts
-from faceloom.shards._decisions.decisions import Decision
-from faceloom.shards._decisions.places import is_same_face, place_of
+from faceloom.shards._decisions.decisions import ReviewDecision
+from faceloom.shards._decisions.places import get_face_span, is_same_face
 
 
-class OwnCuts:
+class ReviewerCuts:
     """``behind`` counts the cuts that wait to be made or undone. Raises :class:`UserError` if the ledger is damaged."""
 
-    def __init__(self, dataset: Path, decisions: Sequence[Decision]) -> None:
+    def __init__(self, dataset: Path, decisions: Sequence[ReviewDecision]) -> None:
         self.in_force = list_cuts(decisions)
         self._cuts = read_cuts(dataset, decisions)
         self.behind = len(self._cuts.waiting) + len(self._cuts.undone)
         self.waiting = [cut for cut in self.in_force if cut.id in self._cuts.waiting]
         self._unmade = [cut for cut in self.in_force if cut.id in self._cuts.waiting or cut.id in self._cuts.refused]
 
-    def find_pending_cut(self, of: str, row: Mapping[str, Any]) -> Decision | None:
+    def find_pending_cut(self, of: str, row: Mapping[str, Any]) -> ReviewDecision | None:
         """The newest cut of the clip or stretch ``row`` that waits, or was refused."""
-        own = place_of(row, row["clip_id"])
+        own = get_face_span(row, row["clip_id"])
         for cut in reversed(self._unmade):
             # By time, because ids change when a neighbour is cut.
             for place in (cut.others or cut.places) if cut.of == of else ():
@@ -42,5 +42,9 @@ class OwnCuts:
         if name in self._cuts.refused:
             return {"id": name, "state": "refused", "note": self._cuts.refused[name]}
         if unmade:
-            return {"id": name, "state": "waiting", "note": " to ".join(map(clock, unmade.places[0].span_s))}
+            return {
+                "id": name,
+                "state": "waiting",
+                "note": " to ".join(map(format_video_time, unmade.places[0].span_s)),
+            }
         return {"id": name, "state": "undone" if name in self._cuts.undone else "made", "note": ""}

@@ -10,22 +10,22 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom._review.clips import Clips
+from faceloom._review.clips import ReviewClips
 from faceloom.errors import UserError
-from faceloom.shards._decisions.decisions import Place
-from faceloom.shards._decisions.places import Places, Rows, place_of
+from faceloom.shards._decisions.decisions import FaceSpan
+from faceloom.shards._decisions.places import FaceSpanIndex, RowIndices, get_face_span
 
 _BORDER_S = 0.25
 """Lanes on both sides of the border between two pieces of a source are no further apart."""
 
 
-class People:
+class ReviewPeople:
     """``lanes`` is ``people.parquet``. ``ids`` and ``names`` have a row for each person.
 
     ``of_lane`` and ``of_clip`` are rows of those; -1 where it is not known. Row numbers hold within one ``edition``.
     """
 
-    def __init__(self, stored: pa.Table, clips: Clips) -> None:
+    def __init__(self, stored: pa.Table, clips: ReviewClips) -> None:
         self.stored = stored
         """With the replaced lanes, by which a decision may give a person."""
         self.lanes = clips.replaced.drop_replaced(self.stored)
@@ -41,11 +41,11 @@ class People:
         self.seen_s = np.bincount(self.of_lane, self._lane_s, len(self.ids))
 
     @cached_property
-    def clip_person_rows(self) -> Rows:
+    def clip_person_rows(self) -> RowIndices:
         """``[N]``."""
         return np.append(self.of_lane, [-1])[self.find_lanes(self._clips.samples["track"])]
 
-    def find_lanes(self, tracks: pa.ChunkedArray) -> Rows:
+    def find_lanes(self, tracks: pa.ChunkedArray) -> RowIndices:
         """The row of the lane of each of ``tracks``, or -1."""
         known = self.lanes["track"]
         rows = np.arange(len(self.lanes))
@@ -55,12 +55,12 @@ class People:
         return np.append(rows, [-1])[np.asarray(pc.index_in(tracks, known).fill_null(-1), np.intp)]
 
     @cached_property
-    def places(self) -> Places:
+    def places(self) -> FaceSpanIndex:
         """The index of the lanes."""
-        return Places(self.lanes)
+        return FaceSpanIndex(self.lanes)
 
     @cached_property
-    def doubts(self) -> Rows:
+    def doubts(self) -> RowIndices:
         """``[M, 2]``: for each doubt of a lane, the two people who may be one, in both orders."""
         may_be = self.lanes["may_be"].combine_chunks()
         other = pc.index_in(pc.list_flatten(may_be), self.ids)
@@ -86,7 +86,7 @@ class People:
         """That row of the lanes."""
         return dict(self.lanes.slice(row, 1).to_pylist()[0])
 
-    def find_person_lanes(self, person: int) -> Rows:
+    def find_person_lanes(self, person: int) -> RowIndices:
         """The lanes of a person, from the most typical to the most doubtful."""
         rows = np.flatnonzero(self.of_lane == person)
         own = self.lanes.select(["sure", "track"]).take(rows)
@@ -96,11 +96,11 @@ class People:
         """The name, or else the id."""
         return str(self.names[person].as_py() or self.ids[person].as_py())
 
-    def count_clips_per_person(self, clips: NDArray[np.bool_]) -> Rows:
+    def count_clips_per_person(self, clips: NDArray[np.bool_]) -> RowIndices:
         """``[P]``: how many of the ``clips``, a flag for each sample, show each person."""
         return np.bincount(self.clip_person_rows[clips & (self.clip_person_rows >= 0)], minlength=len(self.ids))
 
-    def align_counts(self, counts: Counter[str]) -> Rows:
+    def align_counts(self, counts: Counter[str]) -> RowIndices:
         """``[P]``: the ``counts`` of their ids."""
         return np.array([counts[person] for person in self.ids.to_pylist()], np.intp)
 
@@ -108,7 +108,7 @@ class People:
         """For each sample, the one of ``values[P]`` that its person has, or null."""
         return values.take(pa.array(self.clip_person_rows, mask=self.clip_person_rows < 0))
 
-    def find_shot_spans(self, row: int) -> list[Place]:
+    def find_shot_spans(self, row: int) -> list[FaceSpan]:
         """Where the shot of the sample ``row`` lies, with everybody in it."""
         samples = self._clips.samples
         if (lane := int(self.find_lanes(samples["track"][row : row + 1])[0])) >= 0 and samples["t0_s"][row].is_valid:
@@ -117,12 +117,12 @@ class People:
                 "t0_s": self._find_boundary_lane(lane, "t0_s")["t0_s"],
                 "t1_s": self._find_boundary_lane(lane, "t1_s")["t1_s"],
             }
-            return [place_of(own | span | {"face": None})]
+            return [get_face_span(own | span | {"face": None})]
         track = samples.filter(pc.equal(samples["track"], samples["track"][row]))
         if track["t0_s"].null_count:
-            return [place_of(each, each["clip_id"]) for each in track.to_pylist()]
+            return [get_face_span(each, each["clip_id"]) for each in track.to_pylist()]
         span = {"t0_s": pc.min(track["t0_s"]).as_py(), "t1_s": pc.max(track["t1_s"]).as_py()}
-        return [place_of(track.slice(0, 1).to_pylist()[0] | span | {"face": None})]
+        return [get_face_span(track.slice(0, 1).to_pylist()[0] | span | {"face": None})]
 
     def _find_boundary_lane(self, row: int, end: str) -> dict[str, Any]:
         """The lane at this ``end`` of the shot of the lane ``row``. A shot goes on in the next piece of a long source."""
@@ -131,7 +131,7 @@ class People:
         lane = self.get_lane(row)
         while True:
             passed.add(lane["clip_id"])
-            around = place_of(lane | {"t0_s": lane[end] - 1, "t1_s": lane[end] + 1})
+            around = get_face_span(lane | {"t0_s": lane[end] - 1, "t1_s": lane[end] + 1})
             following = [
                 each
                 for each in self.lanes.take(self.places.find_overlapping(around)).to_pylist()

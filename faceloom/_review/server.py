@@ -13,25 +13,25 @@ from pathlib import Path
 
 from aiohttp import web
 
-from faceloom._review.behind import note_on
-from faceloom._review.guard import Proxy, add_headers, guard
-from faceloom._review.routes import Routes, as_messages
-from faceloom._review.spot_check import SpotRoutes, begin_check
-from faceloom._review.state import State, writer_of
-from faceloom._takedown.beside import Beside
-from faceloom.audit._marking.marks import take_marks
+from faceloom._review.behind import describe_unexported_decisions
+from faceloom._review.guard import ProxyAddress, add_security_headers, make_guard_middleware
+from faceloom._review.routes import ReviewRoutes, error_middleware
+from faceloom._review.spot_check import SpotCheckRoutes, begin_spot_check
+from faceloom._review.state import ReviewState, find_active_writer
+from faceloom._takedown.beside import BuildOutputs
+from faceloom.audit._marking.marks import import_marks
 from faceloom.curation._card.card import update_card
 from faceloom.errors import UserError
 from faceloom.exports._packing.card import refresh_cards
 from faceloom.host._commands import quote_path
-from faceloom.host._plural import counted
-from faceloom.managing._people.reviewing import shows
+from faceloom.host._plural import pluralize
+from faceloom.managing._people.reviewing import reflects_decisions
 from faceloom.managing._people.run import _is_outdated, find_people
 from faceloom.runtime.lease_file import lease_path, read_holder
-from faceloom.shards._decisions.decisions import deciding, in_force, read_decisions
-from faceloom.shards._decisions.spot_checks import list_checks
+from faceloom.shards._decisions.decisions import lease_for_decisions, list_active_decisions, read_decisions
+from faceloom.shards._decisions.spot_checks import list_spot_checks
 from faceloom.shards._format.finding import find_build
-from faceloom.shards._format.leases import writing
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage._whole_files import remove_files, write_atomic
 from faceloom.storage.location import is_remote
@@ -40,16 +40,16 @@ HOST = "127.0.0.1"
 _LAST_REQUESTS_S = 2.0
 
 
-def open_folder(folder: Path) -> tuple[Path, Path | None]:
+def find_dataset_and_export(folder: Path) -> tuple[Path, Path | None]:
     """The dataset of ``folder``, a build or a dataset, and its export. Raises :class:`UserError` if it is being written."""
     if str(folder).startswith(("http://", "https://")):
         raise UserError(f"{folder} is on a web server; review needs a folder, or a storage such as s3://")
     folder = find_build(folder)
     is_build = not (folder / RECORD_NAME).exists() and (folder / "dataset").is_dir()
     dataset = (folder / "dataset" if is_build else folder).absolute()
-    writer = writer_of(dataset, None)
-    export = None if writer else Beside.from_dataset(dataset).export
-    if writer := writer or writer_of(dataset, export):
+    writer = find_active_writer(dataset, None)
+    export = None if writer else BuildOutputs.from_dataset(dataset).export
+    if writer := writer or find_active_writer(dataset, export):
         raise UserError(
             f"{folder} is still being written by {writer}; review it when that has ended "
             f"(faceloom status {quote_path(dataset)})"
@@ -57,7 +57,7 @@ def open_folder(folder: Path) -> tuple[Path, Path | None]:
     return dataset, export
 
 
-def review(
+def serve_review(
     folder: Path,
     port: int,
     marks: Sequence[Path],
@@ -72,16 +72,16 @@ def review(
     A proxy may show the page at the address ``origin``, and reach the server at ``host``.
     Raises :class:`UserError` if the dataset cannot be read, is being written or reviewed, or if the port is taken.
     """
-    proxy = None if origin is None else Proxy.from_url(origin)
+    proxy = None if origin is None else ProxyAddress.from_url(origin)
     if host != HOST and proxy is None:
         raise UserError("--host is for a proxy on another machine; name its address with --origin")
-    dataset, export = open_folder(folder)
+    dataset, export = find_dataset_and_export(folder)
     read_only = None
     if not _is_writable(dataset):
         read_only = f"{dataset} is read-only, so you can look, but not decide; make it writable, or review a copy"
     with ExitStack() as held:
         if read_only is None:
-            lease = deciding(dataset, "review")
+            lease = lease_for_decisions(dataset, "review")
             if (other := read_holder(lease.path)) is not None and other.doing == "review" and other.alive:
                 raise UserError(
                     f"{folder} is already served by {other}; open the address that it has printed, or stop it"
@@ -90,7 +90,7 @@ def review(
         listener = held.enter_context(_listen(host, port))
         if read_only is None:
             if marks:
-                say(f"{counted(take_marks(dataset, marks, say), 'mark')} became decisions")
+                say(f"{pluralize(import_marks(dataset, marks, say), 'mark')} became decisions")
         elif marks or spot_check:
             raise UserError(read_only)
         else:
@@ -98,26 +98,32 @@ def review(
         name = find_build(folder).absolute().name
         before = read_decisions(dataset)
         if spot_check:
-            begin_check(dataset, spot_check, say)
-            asyncio.run(_serve(partial(SpotRoutes, dataset, export, name), None, listener, proxy, say))
+            begin_spot_check(dataset, spot_check, say)
+            asyncio.run(_serve(partial(SpotCheckRoutes, dataset, export, name), None, listener, proxy, say))
             after = read_decisions(dataset)
-            note = note_on(State(dataset, export)) if export and in_force(after) != in_force(before) else None
+            note = (
+                describe_unexported_decisions(ReviewState(dataset, export))
+                if export and list_active_decisions(after) != list_active_decisions(before)
+                else None
+            )
         else:
             state = _read_state(dataset, export, writable=read_only is None)
-            asyncio.run(_serve(partial(Routes, state, name, read_only), read_only, listener, proxy, say))
-            after, note = state.decisions, note_on(state)
+            asyncio.run(_serve(partial(ReviewRoutes, state, name, read_only), read_only, listener, proxy, say))
+            after, note = state.decisions, describe_unexported_decisions(state)
         if note:
             say(note)
         if marks or spot_check or len(after) != len(before):
             _update_card(dataset, say)
-            if list_checks(after):  # the page has their figure, and says whether the dataset has changed since
+            if list_spot_checks(after):  # the page has their figure, and says whether the dataset has changed since
                 _update_page(dataset, say)
 
 
-def _read_state(dataset: Path, export: Path | None, *, writable: bool) -> State:
-    state = State(dataset, export, stores=writable)
+def _read_state(dataset: Path, export: Path | None, *, writable: bool) -> ReviewState:
+    state = ReviewState(dataset, export, stores=writable)
     people = state.people.stored
-    if writable and (_is_outdated(people, state.clips.overview.table.record) or not shows(people, state.decisions)):
+    if writable and (
+        _is_outdated(people, state.clips.overview.table.record) or not reflects_decisions(people, state.decisions)
+    ):
         find_people(dataset, "review")
         state.refresh()
     return state
@@ -138,21 +144,21 @@ def _is_writable(dataset: Path) -> bool:
 def _update_card(dataset: Path, say: Callable[[str], None]) -> None:
     """The card says how many samples training gets."""
     try:
-        with writing(dataset, "review", "card"):
+        with lease_for_writing(dataset, "review", "card"):
             update_card(dataset)
-        refresh_cards(dataset, Beside.from_dataset(dataset).export)
+        refresh_cards(dataset, BuildOutputs.from_dataset(dataset).export)
     except UserError as error:
         say(f"note: the card was not updated: {error}")
 
 
 def _update_page(dataset: Path, say: Callable[[str], None]) -> None:
-    from faceloom.audit.page.page import _shows_checks
-    from faceloom.building._finishing.audit_page import update_page  # imports the decoders
+    from faceloom.audit.page.page import _has_current_spot_checks
+    from faceloom.building._finishing.audit_page import update_audit_page  # imports the decoders
 
     try:
-        if (page := Beside.from_dataset(dataset).audit) and not _shows_checks(page, dataset):
+        if (page := BuildOutputs.from_dataset(dataset).audit) and not _has_current_spot_checks(page, dataset):
             say(f"Updating the spot check in {page}")
-            update_page(dataset, page)
+            update_audit_page(dataset, page)
     except UserError as error:
         say(f"note: the audit page was not updated: {error}")
 
@@ -170,10 +176,10 @@ def _listen(host: str, port: int) -> socket.socket:
 
 
 async def _serve(
-    make_routes: Callable[[], Routes | SpotRoutes],
+    make_routes: Callable[[], ReviewRoutes | SpotCheckRoutes],
     read_only: str | None,
     listener: socket.socket,
-    proxy: Proxy | None,
+    proxy: ProxyAddress | None,
     say: Callable[[str], None],
 ) -> None:
     token = secrets.token_hex(16)
@@ -182,9 +188,9 @@ async def _serve(
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
             asyncio.get_running_loop().add_signal_handler(number, stopped.set)
-    application = web.Application(middlewares=[guard(token, proxy), as_messages])
+    application = web.Application(middlewares=[make_guard_middleware(token, proxy), error_middleware])
     application.add_routes(routes.list_routes(f"/{{prefix:.*}}{token}"))  # the guard has checked the prefix
-    application.on_response_prepare.append(add_headers)
+    application.on_response_prepare.append(add_security_headers)
     # The paths have the token, so they are not logged. A picture that was scrolled past is not made.
     runner = web.AppRunner(application, access_log=None, handler_cancellation=True, shutdown_timeout=_LAST_REQUESTS_S)
     await runner.setup()

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from faceloom.shards._side_tables.measures import MEASURES_FOLDER, RECORD_NAME
-from faceloom.storage._remote_files import list_entries, version_in
+from faceloom.storage._remote_files import get_entry_version, list_entries
 from faceloom.storage.location import is_remote
 
 _RELIST_S = 60.0
@@ -19,7 +19,7 @@ def _read_local(path: Path) -> object:
     return tuple((each.st_mtime_ns, each.st_size) for each in map(Path.stat, [path, *inner]))
 
 
-class Stamps:
+class ChangeStamps:
     """A remote folder has no time of its own, and may be large. So it is listed only every :data:`_RELIST_S`."""
 
     def __init__(self) -> None:
@@ -32,7 +32,7 @@ class Stamps:
         listed = {folder: list_entries(folder) for folder in {path.parent for path in paths}}
         entries = {path: listed[path.parent].get(path.name) for path in paths}
         return {
-            path: each and (version_in(each) if each["type"] == "file" else self._read_folder(path))
+            path: each and (get_entry_version(each) if each["type"] == "file" else self._read_folder(path))
             for path, each in entries.items()
         }
 
@@ -42,6 +42,6 @@ class Stamps:
 
     def _read_folder(self, folder: Path) -> object:
         if folder not in self._folders or time.monotonic() - self._folders[folder][0] > _RELIST_S:
-            versions = frozenset((name, version_in(each)) for name, each in list_entries(folder).items())
+            versions = frozenset((name, get_entry_version(each)) for name, each in list_entries(folder).items())
             self._folders[folder] = time.monotonic(), hash(versions)
         return self._folders[folder][1]

@@ -14,45 +14,45 @@ from numpy.typing import NDArray
 
 from faceloom._arrow.flags import Flags
 from faceloom._arrow.nulls import null_where
-from faceloom._review.clips import Clips
-from faceloom._review.columns import Columns
-from faceloom._review.exported import Exported
-from faceloom._review.own_cuts import OwnCuts
-from faceloom._review.people import People
-from faceloom._review.rejected import Rejected
-from faceloom._review.stamps import Stamps
-from faceloom._review.stills import Stills
-from faceloom._takedown.beside import Beside
-from faceloom.building._overview.run import Overview
+from faceloom._review.clips import ReviewClips
+from faceloom._review.columns import ReviewColumns
+from faceloom._review.exported import ExportedClips
+from faceloom._review.own_cuts import ReviewerCuts
+from faceloom._review.people import ReviewPeople
+from faceloom._review.rejected import RejectedStretches
+from faceloom._review.stamps import ChangeStamps
+from faceloom._review.stills import ReviewStills
+from faceloom._takedown.beside import BuildOutputs
+from faceloom.building._overview.run import ReviewOverview
 from faceloom.exports._stills import STILLS_LIST
 from faceloom.exports.plan import RECORD, read_record
 from faceloom.exports.targets import CAPTION
 from faceloom.managing._people.run import find_people
 from faceloom.runtime.lease import EXPIRY_S
 from faceloom.runtime.lease_file import Holder, lease_path, read_holder
-from faceloom.shards._contents.kinds import KINDS
+from faceloom.shards._contents.kinds import DATASET_FILE_KINDS
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions.cuts import list_cuts, read_cut_samples
 from faceloom.shards._decisions.decisions import (
     DECISIONS_NAME,
-    Decision,
+    ReviewDecision,
     append_decisions,
-    in_force,
+    list_active_decisions,
     read_decisions,
     write_decisions,
 )
 from faceloom.shards._decisions.stills import STILLS_NAME
-from faceloom.shards._decisions.verdicts import Judge
+from faceloom.shards._decisions.verdicts import DecisionResolver
 from faceloom.shards._side_tables.people import read_people
-from faceloom.shards._side_tables.trigger import with_trigger
-from faceloom.storage._reading_once import reading_once
+from faceloom.shards._side_tables.trigger import add_trigger_word
+from faceloom.storage._reading_once import cache_reads
 
 STATUSES = ("new", "kept", "dropped", "left out")
 NEW, KEPT, DROPPED, LEFT_OUT = range(len(STATUSES))
 _ABOUT_PEOPLE = ("name", "merge", "split", "undo")
 
 
-def writer_of(dataset: Path, export: Path | None) -> Holder | None:
+def find_active_writer(dataset: Path, export: Path | None) -> Holder | None:
     """The command that is changing the dataset or its export, if there is one."""
     leases = [lease_path(dataset), lease_path(dataset, "build"), *([lease_path(export)] if export else [])]
     for holder in filter(None, map(read_holder, leases)):
@@ -62,7 +62,7 @@ def writer_of(dataset: Path, export: Path | None) -> Holder | None:
     return None
 
 
-class State:
+class ReviewState:
     """Not for several threads at once. Making and refreshing one raise :class:`UserError` if a file cannot be read.
 
     ``status[N]`` is one of :data:`STATUSES` for each sample. ``edition`` changes when rows get other numbers, and
@@ -74,11 +74,11 @@ class State:
         self.dataset = dataset
         self.export = export
         self._stores = stores
-        self.stamps = Stamps()
+        self.stamps = ChangeStamps()
         self.revision = 0
         self._stamps: dict[str, list[object]] = {}
-        self._rejected: Rejected | None = None
-        self._cuts: OwnCuts | None = None
+        self._rejected: RejectedStretches | None = None
+        self._cuts: ReviewerCuts | None = None
         self._behind: Flags | None = None
         self._unsorted = False
         self._read()
@@ -89,15 +89,17 @@ class State:
             find_people(self.dataset, "review")
             self._unsorted = False
         if self.export is None and (self.dataset.with_name("export") / RECORD).exists():
-            self.export = Beside.from_dataset(self.dataset).export
+            self.export = BuildOutputs.from_dataset(self.dataset).export
         self._read()
 
-    @reading_once()
+    @cache_reads()
     def _read(self) -> None:
         files = {
-            "clips": [self.dataset / kind.name for kind in KINDS if kind.affects == "samples"],
+            "clips": [self.dataset / kind.name for kind in DATASET_FILE_KINDS if kind.affects == "samples"],
             "people": [
-                self.dataset / kind.name for kind in KINDS if kind.affects == "scope" and kind.name != DECISIONS_NAME
+                self.dataset / kind.name
+                for kind in DATASET_FILE_KINDS
+                if kind.affects == "scope" and kind.name != DECISIONS_NAME
             ],
             "export": [self.export / RECORD, self.export / "outcomes", self.export / STILLS_LIST]
             if self.export
@@ -114,38 +116,38 @@ class State:
         record = read_record(self.export) if self.export and stamps["export"][0] else None
         default = CAPTION if record is None else record.caption
         anew = "clips" in changed or default != self.clips.texts.default
-        overview = Overview(self.dataset, stores=self._stores) if anew else self.clips.overview
+        overview = ReviewOverview(self.dataset, stores=self._stores) if anew else self.clips.overview
         with ThreadPoolExecutor(1) as beside:
             scope = (
                 beside.submit(copy_context().run, _read_scope, self.dataset) if anew or "people" in changed else None
             )
-            clips = Clips(overview, default) if anew else self.clips
+            clips = ReviewClips(overview, default) if anew else self.clips
         decisions = read_decisions(self.dataset) if "decisions" in changed else self.decisions
         exported = None
         if self.export is not None and record is not None:
-            exported = Exported(self.export, record, clips) if anew or "export" in changed else self.exported
-        people = People(scope.result()[0], clips) if scope else self.people
-        stills = Stills(self.dataset, self.export if record else None, clips, people)
-        stills.apply(in_force(decisions))
+            exported = ExportedClips(self.export, record, clips) if anew or "export" in changed else self.exported
+        people = ReviewPeople(scope.result()[0], clips) if scope else self.people
+        stills = ReviewStills(self.dataset, self.export if record else None, clips, people)
+        stills.apply(list_active_decisions(decisions))
         if scope:
             cuts = read_cut_samples(self.dataset, clips.replaced)
             self._others, self._instead = clips.align_columns(
                 scope.result()[1].select(["clip_id", "reason", "instead"])
             )
-            self._judge = Judge(
+            self._judge = DecisionResolver(
                 clips.samples, people.stored, clips.replaced.read_samples(), cuts, clips.replaced.restored
             )
             self._find_people = cache(self._judge.find_people)
-            self.columns = Columns(self.dataset, clips)
+            self.columns = ReviewColumns(self.dataset, clips)
         if anew or "stills" in changed:
             self.edition = secrets.token_hex(4)
             self._rejected = None
             self._cuts = None
-        self.clips: Clips = clips
-        self.people: People = people
+        self.clips: ReviewClips = clips
+        self.people: ReviewPeople = people
         self.stills = stills
-        self.decisions: list[Decision] = decisions
-        self.exported: Exported | None = exported
+        self.decisions: list[ReviewDecision] = decisions
+        self.exported: ExportedClips | None = exported
         self.left_out, self._stands_in = self._others, np.zeros(len(clips.samples), np.bool_)
         if exported is not None:
             # An export takes a copy if it cannot have the better one.
@@ -154,7 +156,7 @@ class State:
         self._stamps = stamps
         self._apply_decisions()
 
-    def add(self, *decisions: Decision) -> None:
+    def add(self, *decisions: ReviewDecision) -> None:
         """Save all ``decisions`` or none, and apply them; people follow with :meth:`refresh`. Raises ``OSError``."""
         path = self.dataset / DECISIONS_NAME
         known = [self.stamps.read([path])[path]] == self._stamps["decisions"]
@@ -169,23 +171,23 @@ class State:
         self._unsorted |= any(each.action in _ABOUT_PEOPLE for each in decisions)
 
     def find_writer(self) -> Holder | None:
-        """See :func:`writer_of`."""
-        if writer := writer_of(self.dataset, self.export):
+        """See :func:`find_active_writer`."""
+        if writer := find_active_writer(self.dataset, self.export):
             self.stamps.forget()
         return writer
 
     @property
-    def rejected(self) -> Rejected:
+    def rejected(self) -> RejectedStretches:
         """Read when they are first needed."""
         if self._rejected is None:
-            self._rejected = Rejected(self.dataset, self.clips.config)
+            self._rejected = RejectedStretches(self.dataset, self.clips.config)
         return self._rejected
 
     @property
-    def cuts(self) -> OwnCuts:
+    def cuts(self) -> ReviewerCuts:
         """Read again only when the dataset or the cuts in force have changed."""
         if self._cuts is None:
-            self._cuts = OwnCuts(self.dataset, self.decisions)
+            self._cuts = ReviewerCuts(self.dataset, self.decisions)
         return self._cuts
 
     def get_caption(self, row: int) -> str:
@@ -215,19 +217,21 @@ class State:
             )
         return self._behind
 
-    def _compare_with_export(self, exported: Exported) -> Flags:
+    def _compare_with_export(self, exported: ExportedClips) -> Flags:
         behind: Flags = exported.listed != ((self.status <= KEPT) & np.asarray(exported.unfit.is_null()))
         ever = [each for each in self.decisions if each.action == "caption" and each.text]
         rows = [row for row in self._judge.resolve(ever).captions if exported.listed[row]]
         exported.rows.fetch(rows)
         self.clips.texts.fetch([row for row in rows if row not in self.verdicts.captions])
         for row in rows:
-            behind[row] |= not exported.has_caption(row, with_trigger(self.get_caption(row), self.clips.texts.trigger))
+            behind[row] |= not exported.has_caption(
+                row, add_trigger_word(self.get_caption(row), self.clips.texts.trigger)
+            )
         return behind
 
     def _apply_decisions(self) -> None:
         self._behind = None
-        self.in_force = in_force(self.decisions)
+        self.in_force = list_active_decisions(self.decisions)
         if self._cuts is not None and self._cuts.in_force != list_cuts(self.in_force):
             self._cuts = None
         self.stills.apply(self.in_force)

@@ -5,18 +5,18 @@ from collections.abc import Sequence
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom._review.details import Details
-from faceloom.curation._audio.said import TRANSCRIPT
+from faceloom._review.details import SampleDetailCache
+from faceloom.curation._audio.said import TRANSCRIPT_MEASURE
 from faceloom.exports._prompts.given_caption import choose_caption
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._side_tables.captions import COLUMNS
 
-_WORDS = f"{TRANSCRIPT}_text"
+_WORDS = f"{TRANSCRIPT_MEASURE}_text"
 _SCHEMA = pa.schema([("clip_id", pa.string()), ("caption", pa.large_string()), ("words", pa.large_string())])
 _MOST_FETCHED = 10_000
 
 
-class Texts:
+class SampleTexts:
     """Of these ``samples`` of ``table``. Everything raises :class:`UserError` for damage.
 
     Captions are those that hold without a reviewer's, for an export whose caption is ``default``. They lack the
@@ -30,7 +30,7 @@ class Texts:
         self.trigger = table.sources.captions.trigger
         self._columns = ["clip_id", *COLUMNS, *{_WORDS}.intersection(table.schema.names)]
         self._all: pa.Table | None = None
-        self._details = Details(
+        self._details = SampleDetailCache(
             table.root,
             lambda row: (samples["part"][row].as_py(), samples["clip_id"][row].as_py()),
             lambda part: table.read(self._columns, None, [part]),

@@ -13,9 +13,9 @@ from pathlib import Path
 import pyarrow as pa
 
 from faceloom._takedown.lanes import LostLanes
-from faceloom._takedown.survey import Survey
+from faceloom._takedown.survey import TakedownSurvey
 from faceloom.shards._format.catalogue_files import erase_blocks
-from faceloom.shards._format.spreading import count_bytes, map_large
+from faceloom.shards._format.spreading import count_shard_bytes, map_large_parts
 from faceloom.shards._side_tables.analysis import (
     ANALYSIS_FOLDER,
     EXPORT_TABLE,
@@ -34,11 +34,11 @@ from faceloom.storage._whole_files import part_numbers, read_bytes, remove_files
 
 logger = getLogger("faceloom.shards.takedown")
 
-ByBlock = Mapping[int, Collection[str]]
+ClipIdsByBlock = Mapping[int, Collection[str]]
 """Ids of clips, by the number of their block."""
 
 
-def clips_by_block(rows: pa.Table) -> dict[int, set[str]]:
+def group_clips_by_block(rows: pa.Table) -> dict[int, set[str]]:
     """The clips of the manifest that ``rows`` of a ledger, with their ``part``, belong to."""
     clips: dict[int, set[str]] = {}
     for row in rows.select(["part", "clip_id", "of_clip"]).to_pylist():
@@ -46,12 +46,14 @@ def clips_by_block(rows: pa.Table) -> dict[int, set[str]]:
     return clips
 
 
-def with_analysis(survey: Survey, clips: ByBlock) -> ByBlock:
+def find_analysed_clips(survey: TakedownSurvey, clips: ClipIdsByBlock) -> ClipIdsByBlock:
     """Those of ``clips`` that have more than embeddings in the analysis, or may have, because it is damaged."""
     root = survey.root
     parts = sorted(clips.keys() & survey.records.keys())
     blocks = ((part, set(clips[part])) for part in parts)
-    found = map_large([root], partial(_find_stored, root), blocks, len(parts), count_bytes(survey.record, parts))
+    found = map_large_parts(
+        [root], partial(_find_stored, root), blocks, len(parts), count_shard_bytes(survey.record, parts)
+    )
     return {part: stored for part, stored in zip(parts, found, strict=True) if stored}
 
 
@@ -71,7 +73,7 @@ def _find_stored(root: Path, block: tuple[int, set[str]]) -> set[str]:
     return stored
 
 
-def remove_untrusted(survey: Survey) -> None:
+def remove_untrusted_analysis(survey: TakedownSurvey) -> None:
     """Delete each file of the suspect blocks that no whole record of a committed block vouches for: it may hold anybody.
 
     That is what killed runs leave, what is damaged or foreign, and what a takedown by an older version has left behind.
@@ -81,7 +83,9 @@ def remove_untrusted(survey: Survey) -> None:
     for folder in (root / ANALYSIS_FOLDER, *(root / ANALYSIS_FOLDER / name for name in survey.tables)):
         remove_temporaries(folder)
     blocks = ((part, {name for name, found in survey.tables.items() if part in found}) for part in parts)
-    whole = map_large([root], partial(_clean, root), blocks, len(parts), count_bytes(survey.record, parts), root)
+    whole = map_large_parts(
+        [root], partial(_clean, root), blocks, len(parts), count_shard_bytes(survey.record, parts), root
+    )
     damaged = [part for part, is_whole in zip(parts, whole, strict=True) if not is_whole]
     erase_blocks(root, survey.committed.intersection(damaged))
     _remove_damaged(survey, damaged)
@@ -103,7 +107,7 @@ def _clean(root: Path, block: tuple[int, set[str]]) -> bool:
     return True
 
 
-def _remove_damaged(survey: Survey, parts: Iterable[int]) -> None:
+def _remove_damaged(survey: TakedownSurvey, parts: Iterable[int]) -> None:
     for part in parts:
         remove_files([record_path(survey.root, part)])
         remove_files([table_path(survey.root, name, part) for name, found in survey.tables.items() if part in found])
@@ -122,7 +126,9 @@ def _has_whole_export_table(root: Path, part: int) -> bool:
     return True
 
 
-def prepare_without(survey: Survey, prepared: Path, clips: ByBlock, lost: LostLanes | None = None) -> None:
+def prepare_analysis_without(
+    survey: TakedownSurvey, prepared: Path, clips: ClipIdsByBlock, lost: LostLanes | None = None
+) -> None:
     """Write into ``prepared`` the analysis without ``clips``, and a new record for each ledger fragment that is there.
 
     Their embeddings stay, but for those of the ``lost`` lanes.
@@ -133,7 +139,7 @@ def prepare_without(survey: Survey, prepared: Path, clips: ByBlock, lost: LostLa
     parts = sorted(fragments.union(clips, lost.doubtful_parts if lost else ()).intersection(survey.records))
     blocks = ((part, clips.get(part, ()), part in fragments) for part in parts)
     work = partial(_prepare_block, root, prepared, set(survey.tables), lost)
-    whole = map_large([prepared], work, blocks, len(parts), count_bytes(survey.record, parts), prepared)
+    whole = map_large_parts([prepared], work, blocks, len(parts), count_shard_bytes(survey.record, parts), prepared)
     _remove_damaged(survey, [part for part, is_whole in zip(parts, whole, strict=True) if not is_whole])
 
 

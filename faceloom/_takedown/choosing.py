@@ -14,18 +14,25 @@ import pyarrow.compute as pc
 from faceloom._arrow.changed_columns import with_columns
 from faceloom._takedown.contents import find_same_content, list_content_keys
 from faceloom._takedown.findings import Request
-from faceloom._takedown.identity import find_namesakes, find_same_tracks, find_taken_down, list_track_keys
-from faceloom._takedown.lanes import Lane
-from faceloom._takedown.rows import add_stored_checksums, are_kept, equal, join, qualify, sharing
-from faceloom._takedown.survey import Survey
+from faceloom._takedown.identity import find_same_tracks, find_taken_down, find_track_id_collisions, list_track_keys
+from faceloom._takedown.lanes import StoredLane
+from faceloom._takedown.rows import (
+    add_stored_checksums,
+    join_columns,
+    mask_equal,
+    mask_kept,
+    mask_same_id,
+    qualify_names,
+)
+from faceloom._takedown.survey import TakedownSurvey
 from faceloom.errors import UserError
-from faceloom.managing._people.ids import is_id
+from faceloom.managing._people.ids import is_person_id
 from faceloom.managing.relations import SCHEMA as RELATIONS
 from faceloom.managing.relations import clip_of
-from faceloom.shards._format.tracks import track_of
-from faceloom.shards._side_tables.receipts import KeptOut, _name_key, file_key, key_of
+from faceloom.shards._format.tracks import get_track_ids
+from faceloom.shards._side_tables.receipts import KeptOut, _hash_person_name, file_key, key_of
 from faceloom.shards._side_tables.relations import related
-from faceloom.storage._archives.names import split_member
+from faceloom.storage._archives.names import split_member_path
 
 _RECOGNISED = "recognised"
 _REPLACED = "replaced"
@@ -34,7 +41,7 @@ _FIRST = re.compile(r"~1(?=(\.[^./]*)?$)")
 """``talks/a~1.mp4`` is the source ``talks/a.mp4``, and no path. The next file of that name has the key ``a~2.mp4``."""
 
 
-class Choice:
+class TakedownSelection:
     """Which rows of a ledger are chosen, and why; the reason is empty for the others."""
 
     def __init__(self, ledger: pa.Table, taken_before: KeptOut) -> None:
@@ -51,8 +58,8 @@ class Choice:
     def find_listed_tracks(self, persons: Sequence[str]) -> pa.Array:
         """The tracks that have one of these names in the user's list."""
         names = pa.array(persons, pa.string())
-        columns = self._ledger["person_id"], qualify(self._ledger, "person_id")
-        return track_of(self._ledger.filter(pc.or_(*(pc.is_in(column, names) for column in columns))))
+        columns = self._ledger["person_id"], qualify_names(self._ledger, "person_id")
+        return get_track_ids(self._ledger.filter(pc.or_(*(pc.is_in(column, names) for column in columns))))
 
     def add_named(self, request: Request, known: Collection[str]) -> list[str]:
         """Choose what the request names. Returns the names that nothing has, unless they are of ``known`` people."""
@@ -65,16 +72,18 @@ class Choice:
             for name in names:
                 rows = np.zeros(len(self._ledger), bool)
                 for column in columns:
-                    rows |= equal(self._ledger[column], name)
+                    rows |= mask_equal(self._ledger[column], name)
                 if kind != "licence":
-                    rows |= equal(qualify(self._ledger, columns[0]), name)
+                    rows |= mask_equal(qualify_names(self._ledger, columns[0]), name)
                 if kind == "source":
                     rows = self._find_source(name, rows)
                     rows |= self._same_bytes(rows)
                     rows |= find_same_content(self._ledger, rows)
                 self._add(rows, kind)
                 if kind == "person":
-                    maybe = equal(self._ledger["may_show"], name) | equal(qualify(self._ledger, "may_show"), name)
+                    maybe = mask_equal(self._ledger["may_show"], name) | mask_equal(
+                        qualify_names(self._ledger, "may_show"), name
+                    )
                     self._add(maybe, "may show the person")
                     rows |= maybe
                 if not rows.any() and not (kind == "person" and name in known):
@@ -88,7 +97,7 @@ class Choice:
         """
         missing = []
         for name in samples:
-            named = equal(self._ledger["clip_id"], name) | equal(self._ledger["track"], name)
+            named = mask_equal(self._ledger["clip_id"], name) | mask_equal(self._ledger["track"], name)
             if not named.any():
                 missing.append(f"the sample {name!r}")
                 continue
@@ -99,23 +108,23 @@ class Choice:
             )
         return missing
 
-    def add_lanes(self, root: int, rows: Collection[str], lanes: Sequence[Lane]) -> None:
+    def add_lanes(self, root: int, rows: Collection[str], lanes: Sequence[StoredLane]) -> None:
         """Choose the tracks and clips with the ids ``rows`` in ``root``, and note the clips that lose one of ``lanes``."""
         if not rows and not lanes:
             return
         ids = self._ledger["clip_id"]
         names = pa.array(rows, pa.string())
-        named = pc.or_(pc.is_in(ids, names), pc.is_in(track_of(self._ledger), names)).to_numpy()
+        named = pc.or_(pc.is_in(ids, names), pc.is_in(get_track_ids(self._ledger), names)).to_numpy()
         self._add(find_same_tracks(self._ledger, named & (self._roots == root)), _RECOGNISED)
         self._with_lanes |= pc.is_in(ids, pa.array([lane.clip_id for lane in lanes], pa.string())).to_numpy()
 
     def list_tracks(self, root: int, why: str) -> pa.Array:
         """The tracks of the dataset ``root`` that are chosen for this reason."""
-        return track_of(self._ledger.filter((self.why == why) & (self._roots == root)))
+        return get_track_ids(self._ledger.filter((self.why == why) & (self._roots == root)))
 
     def add_found_tracks(self, root: int, tracks: pa.ChunkedArray, why: str) -> None:
         """Choose the ``tracks`` of the dataset ``root``."""
-        named = np.asarray(pc.is_in(track_of(self._ledger), tracks), bool) & (self._roots == root)
+        named = np.asarray(pc.is_in(get_track_ids(self._ledger), tracks), bool) & (self._roots == root)
         self._add(find_same_tracks(self._ledger, named), why)
 
     def add_people(self, clips: Sequence[str], relations: Sequence[pa.Table]) -> list[str]:
@@ -123,7 +132,7 @@ class Choice:
         missing = []
         groups = self._of_relations("person_group", relations)
         for name in clips:
-            named = equal(self._ledger["clip_id"], name) | equal(self._ledger["source_key"], name)
+            named = mask_equal(self._ledger["clip_id"], name) | mask_equal(self._ledger["source_key"], name)
             of_people = groups.filter(pa.array(named)).drop_null().unique()
             rows = named | pc.is_in(groups, of_people).to_numpy(zero_copy_only=False)
             self._add(self._same_bytes(rows), "same person")  # a track or piece without a sample has no group
@@ -138,48 +147,48 @@ class Choice:
             return
         clips = _name_clips(self._ledger)
         for why in ("person", "may show the person", "licence"):
-            self._add(sharing(clips, (self.why == why) & ~is_derived) & is_derived, why)
-        has_returned = sharing(clips, ~is_derived)  # with another licence
+            self._add(mask_same_id(clips, (self.why == why) & ~is_derived) & is_derived, why)
+        has_returned = mask_same_id(clips, ~is_derived)  # with another licence
         self._add(self._before.among("unlicensed", clips) & ~has_returned, "licence")
 
     def add_duplicates(self) -> None:
         """Choose files with the same bytes as a source of which nothing stays, except originals that name another person."""
-        unnamed = pc.is_null(pc.coalesce(qualify(self._ledger, "person_id"), self._ledger["may_show"])).to_numpy()
-        duplicate = pc.is_valid(qualify(self._ledger, "duplicate_of")).to_numpy()
+        unnamed = pc.is_null(pc.coalesce(qualify_names(self._ledger, "person_id"), self._ledger["may_show"])).to_numpy()
+        duplicate = pc.is_valid(qualify_names(self._ledger, "duplicate_of")).to_numpy()
         self._add(find_same_content(self._ledger, self._of_whole_files()) & unnamed, "copy")
         self._add(self._same_bytes(self._of_whole_sources()) & (unnamed | duplicate), "copy")
 
     def add_copies(self, relations: Sequence[pa.Table]) -> None:
         """Choose the copies of what is chosen, unless it is chosen for its licence alone."""
-        best = pc.coalesce(self._of_relations("copy_of", relations), track_of(self._ledger))
+        best = pc.coalesce(self._of_relations("copy_of", relations), get_track_ids(self._ledger))
         chosen = (self.why != "") & (self.why != "licence")
-        self._add(sharing(best, chosen) & ~find_namesakes(self._ledger, chosen), "copy")
+        self._add(mask_same_id(best, chosen) & ~find_track_id_collisions(self._ledger, chosen), "copy")
 
     def add_same_footage(self, root: int, copies: pa.Table) -> None:
         """Like :meth:`add_copies`, for the ``copies`` that the build of the dataset ``root`` has found."""
         if len(copies):
-            footage = copies["footage"].take(pc.index_in(track_of(self._ledger), copies["track"].combine_chunks()))
+            footage = copies["footage"].take(pc.index_in(get_track_ids(self._ledger), copies["track"].combine_chunks()))
             known = footage.is_valid().to_numpy() & (self._roots == root)
-            found = known & sharing(footage, known & (self.why != "") & (self.why != "licence"))
+            found = known & mask_same_id(footage, known & (self.why != "") & (self.why != "licence"))
             self._add(find_same_tracks(self._ledger, found), "copy")
 
     def add_replaced(self) -> None:
         """Choose the replaced rows of sources that lose anything. They may show the same face under other ids."""
-        losing = sharing(qualify(self._ledger, "source_key"), self._losing() & (self.why != "licence"))
+        losing = mask_same_id(qualify_names(self._ledger, "source_key"), self._losing() & (self.why != "licence"))
         self._add(losing & self._ledger["replaced"].to_numpy(), _REPLACED)
         # A corrected licence is only in the rows that count.
-        unlicensed = sharing(qualify(self._ledger, "source_key"), self.why == "licence")
+        unlicensed = mask_same_id(qualify_names(self._ledger, "source_key"), self.why == "licence")
         self._add(unlicensed & self._ledger["replaced"].to_numpy(), "licence")
 
     def collect_keys(self, request: Request) -> frozenset[str]:
         """By what the chosen clips are recognised if they come again."""
-        sources = qualify(self._ledger, "source_key")
+        sources = qualify_names(self._ledger, "source_key")
         found = {key_of("licence", name) for name in request.licences}
         datasets = self._ledger["dataset"].unique().drop_null().to_pylist()
         for kind, names in (("source", request.sources), ("person", request.persons)):
             for name in names:
                 found |= {key_of(kind, qualified) for qualified in (name, *(f"{each}/{name}" for each in datasets))}
-        found.update(map(_name_key, self._list_names(request.persons)))
+        found.update(map(_hash_person_name, self._list_names(request.persons)))
         # Of a source that stays in part, only these clips are recognised.
         gone = (self.why != "") & (self.why != "licence") & (self.why != _REPLACED)
         whole = self._of_whole_sources()
@@ -191,7 +200,7 @@ class Choice:
         # The id of a clip would also bar its other tracks, which name it as their ``of_clip``.
         alone = self._single_tracks()
         found.update(list_track_keys(self._ledger, alone & ~(whole & self._taken_before)))
-        unlicensed = _name_clips(self._ledger.filter((self.why == "licence") & are_kept(self._ledger)))
+        unlicensed = _name_clips(self._ledger.filter((self.why == "licence") & mask_kept(self._ledger)))
         found |= {key_of("unlicensed", clip) for clip in unlicensed.unique().to_pylist()}
         closed = self._find_closed_rows() | self._same_bytes(
             (self.why == _RECOGNISED) | (self._with_lanes & (self.why == ""))
@@ -202,7 +211,7 @@ class Choice:
         clips = self._ledger["clip_id"].filter(pa.array(gone & ~whole & ~alone)).to_pylist()
         return frozenset(found | {key_of("clip", clip) for clip in clips})
 
-    def collect_content_keys(self, surveys: Sequence[Survey]) -> set[str]:
+    def collect_content_keys(self, surveys: Sequence[TakedownSurvey]) -> set[str]:
         """By what their videos are recognised under other names. Footage may come back with another licence."""
         ledger = self._ledger
         losing = self._losing() & (self.why != "licence")
@@ -214,8 +223,8 @@ class Choice:
 
     def list_other_tracks(self) -> pa.Table:
         """``root`` and ``track`` of the tracks with samples that stay in closed sources."""
-        stay = self._find_closed_rows() & (self.why == "") & are_kept(self._ledger)
-        rows = pa.table({"root": self._ledger["root"], "track": track_of(self._ledger)}).filter(pa.array(stay))
+        stay = self._find_closed_rows() & (self.why == "") & mask_kept(self._ledger)
+        rows = pa.table({"root": self._ledger["root"], "track": get_track_ids(self._ledger)}).filter(pa.array(stay))
         return rows.group_by(rows.column_names).aggregate([])
 
     def get_named_source_rows(self) -> pa.Table:
@@ -230,14 +239,14 @@ class Choice:
     def get_neighbouring_samples(self) -> pa.Table:
         """The rows of the samples that stay in sources from which a person goes."""
         losing = self._same_bytes(self._losing() & (self.why != "licence"))
-        return self._ledger.filter(pa.array(losing & (self.why == "") & are_kept(self._ledger)))
+        return self._ledger.filter(pa.array(losing & (self.why == "") & mask_kept(self._ledger)))
 
     def get_affected_source_rows(self, keys: frozenset[str]) -> pa.Table:
         """All rows of the files that lose any row, or have lost one by ``keys``, and of files with the same bytes."""
         losing = self._losing()
         for column, key in (
             (self._ledger["path"], file_key),
-            (qualify(self._ledger, "source_key"), partial(key_of, "closed")),
+            (qualify_names(self._ledger, "source_key"), partial(key_of, "closed")),
         ):
             names = [name for name in column.unique().drop_null().to_pylist() if key(name) in keys]
             losing |= pc.is_in(column, pa.array(names, pa.string())).to_numpy()
@@ -246,10 +255,14 @@ class Choice:
     def _list_names(self, persons: Sequence[str]) -> set[str]:
         """The names of the ``persons`` that other lists may use. ``DATASET/NAME`` means that list alone."""
         ledger = self._ledger
-        names = {name for name in persons if not is_id(name) and not equal(qualify(ledger, "person_id"), name).any()}
-        if any(map(is_id, persons)):
+        names = {
+            name
+            for name in persons
+            if not is_person_id(name) and not mask_equal(qualify_names(ledger, "person_id"), name).any()
+        }
+        if any(map(is_person_id, persons)):
             losing, staying = (
-                ledger["person_id"].filter(rows & are_kept(ledger))
+                ledger["person_id"].filter(rows & mask_kept(ledger))
                 for rows in (self.why == _RECOGNISED, self.why == "")
             )
             names |= {*filter(None, losing.unique().to_pylist())} - {*staying.unique().to_pylist()}
@@ -258,12 +271,12 @@ class Choice:
     def _find_source(self, name: str, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]:
         """The ``rows`` that have this key or path, or else what ``name`` means today. Refuses a name of different videos."""
         ledger = self._ledger
-        sources = qualify(self._ledger, "source_key")
-        if not rows.any() and (first := equal(sources, _FIRST.sub("", name))).any():
+        sources = qualify_names(self._ledger, "source_key")
+        if not rows.any() and (first := mask_equal(sources, _FIRST.sub("", name))).any():
             return first
         if not rows.any() and (inside := self._match_container(name)).any():
             return inside
-        at_path = equal(ledger["path_now"], str(Path(name).absolute())) | equal(
+        at_path = mask_equal(ledger["path_now"], str(Path(name).absolute())) | mask_equal(
             ledger["path_now"], os.path.realpath(name)
         )
         has_name = pc.ends_with(ledger["path_now"], f"/{name}").fill_null(False).to_numpy()
@@ -271,7 +284,7 @@ class Choice:
         today = has_name & ~pc.ends_with(keys, f"/{name}").fill_null(False).to_numpy()
         if not rows.any() and today.any() and len(paths := ledger["path_now"].filter(has_name).unique()) > 1:
             raise UserError(f"--source {name} may mean {paths[0]} or {paths[1]}; give its whole path")
-        rivals = at_path if equal(sources, name).any() else at_path | (today & self._is_renamed)
+        rivals = at_path if mask_equal(sources, name).any() else at_path | (today & self._is_renamed)
         rows = rows if rows.any() else np.asarray(today | at_path, bool)
         meant = with_columns(ledger, name=sources).filter((rows | rivals) & ~ledger["replaced"].to_numpy())
         if len(choices := _list_videos(meant)) > 1:
@@ -318,16 +331,16 @@ class Choice:
 
     def _of_whole_sources(self) -> npt.NDArray[np.bool_]:
         """The rows of sources of which nothing stays, unless they are chosen for their licence alone."""
-        sources = qualify(self._ledger, "source_key")
-        stays = sharing(sources, (self.why == "") & ~self._ledger["replaced"].to_numpy())
+        sources = qualify_names(self._ledger, "source_key")
+        stays = mask_same_id(sources, (self.why == "") & ~self._ledger["replaced"].to_numpy())
         return np.asarray((self.why != "") & (self.why != "licence") & ~stays, bool)
 
     def _of_whole_files(self) -> npt.NDArray[np.bool_]:
         """The rows of :meth:`_of_whole_sources` that stand for all of their file. A list may have only a span of it."""
-        sources = qualify(self._ledger, "source_key")
+        sources = qualify_names(self._ledger, "source_key")
         whole = self._of_whole_sources()
         ends = self._ledger["t0_s"].to_numpy() == 0, self._ledger["t1_s"].is_null().to_numpy()
-        is_covered = np.all([sharing(sources, whole & end) for end in ends], axis=0)
+        is_covered = np.all([mask_same_id(sources, whole & end) for end in ends], axis=0)
         return np.asarray(whole & (is_covered | (self.why == "source")), bool)
 
     def _add(self, rows: npt.NDArray[np.bool_], why: str) -> None:
@@ -335,7 +348,7 @@ class Choice:
 
     def _same_bytes(self, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]:
         """The rows of files with the same bytes as the sources of ``rows``."""
-        sources, originals = (qualify(self._ledger, name) for name in ("source_key", "duplicate_of"))
+        sources, originals = (qualify_names(self._ledger, name) for name in ("source_key", "duplicate_of"))
         original = pc.coalesce(originals, sources)
         return np.asarray(pc.is_in(original, original.filter(pa.array(rows)).unique()).to_numpy(), bool)
 
@@ -360,12 +373,12 @@ def _list_videos(rows: pa.Table) -> list[str]:
 
 
 def _name_clips(rows: pa.Table) -> pa.ChunkedArray:
-    return join(pa.table({"clip": clip_of(rows), "file": rows["file_checksum"]}), "clip", "file")
+    return join_columns(pa.table({"clip": clip_of(rows), "file": rows["file_checksum"]}), "clip", "file")
 
 
 def _find_holder(path: str) -> str | None:
     """The archive or the folder of frames that holds the source at ``path``."""
-    if member := split_member(path):
+    if member := split_member_path(path):
         return member[0]
     folder, _, name = path.rpartition("/")
     return folder if "{n}" in name else None

@@ -10,66 +10,66 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom._takedown.lanes import Lane
-from faceloom._takedown.people_shown import Track, track_of_lane
-from faceloom._takedown.recognised import Recognised, lanes_of
-from faceloom.shards._decisions.decisions import Decision
-from faceloom.shards._format.tracks import track_of
+from faceloom._takedown.lanes import StoredLane
+from faceloom._takedown.people_shown import TrackSummary, lane_to_track
+from faceloom._takedown.recognised import RecognisedLanes, to_stored_lanes
+from faceloom.shards._decisions.decisions import ReviewDecision
+from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards._side_tables.receipts import KeptOut
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import decode_field
 
-MAY_BE = "may be the person"
-IN_CROP = "the person may be in the crop"
+MAY_BE_PERSON_REASON = "may be the person"
+IN_CROP_REASON = "the person may be in the crop"
 _SAME_S = 0.05
 
 
 @dataclass(frozen=True)
-class Doubt:
+class DoubtfulTrack:
     """A ``lane`` with samples about which the user must decide, and ``why``. A new ``drop`` keeps it out until then."""
 
-    lane: Lane
+    lane: StoredLane
     why: str
-    drop: Decision | None = None
+    drop: ReviewDecision | None = None
 
     @property
-    def track(self) -> Track:
+    def track(self) -> TrackSummary:
         """Its name, time and place."""
-        return track_of_lane(self.lane)
+        return lane_to_track(self.lane)
 
 
-def doubts_in(root: Path, found: Recognised, staying: pa.Table, before: KeptOut) -> list[Doubt]:
+def find_doubtful_tracks(root: Path, found: RecognisedLanes, staying: pa.Table, before: KeptOut) -> list[DoubtfulTrack]:
     """The doubtful tracks of the dataset ``root``, by source and time.
 
     ``staying`` are the ledger's rows of the samples that stay, with ``part``. ``before`` is as in :func:`recognise`.
     """
-    others = found.people.filter(pc.is_in(found.people["track"], track_of(staying), skip_nulls=True))
+    others = found.people.filter(pc.is_in(found.people["track"], get_track_ids(staying), skip_nulls=True))
     tracks = set(others["track"].to_pylist())
-    beside = [*lanes_of(others.filter(before.among("beside", others["track"])))]
+    beside = [*to_stored_lanes(others.filter(before.among("beside", others["track"])))]
     beside += _showing(root, found.theirs, others, staying)
     doubts = {
-        lane.track: Doubt(lane, why)
-        for why, lanes in ((IN_CROP, beside), (MAY_BE, found.doubtful))
+        lane.track: DoubtfulTrack(lane, why)
+        for why, lanes in ((IN_CROP_REASON, beside), (MAY_BE_PERSON_REASON, found.doubtful))
         for lane in lanes
         if lane.track in tracks
     }
     return sorted(doubts.values(), key=lambda each: (each.track.source, each.lane.t0_s, each.lane.lane))
 
 
-def _showing(root: Path, theirs: Sequence[Lane], others: pa.Table, samples: pa.Table) -> Iterator[Lane]:
+def _showing(root: Path, theirs: Sequence[StoredLane], others: pa.Table, samples: pa.Table) -> Iterator[StoredLane]:
     """Those of the lanes ``others`` in which a crop covers the usual place of one of ``theirs``, while that is seen."""
-    by_source: defaultdict[tuple[str, str], list[Lane]] = defaultdict(list)
+    by_source: defaultdict[tuple[str, str], list[StoredLane]] = defaultdict(list)
     for lane in theirs:
         by_source[lane.dataset, lane.source_key].append(lane)
-    near: dict[str | None, tuple[Lane, list[list[float]]]] = {}
+    near: dict[str | None, tuple[StoredLane, list[list[float]]]] = {}
     keys = pa.array({key for _, key in by_source}, pa.string())
-    for other in lanes_of(others.filter(pc.is_in(others["source_key"], keys))):
+    for other in to_stored_lanes(others.filter(pc.is_in(others["source_key"], keys))):
         seen = by_source[other.dataset, other.source_key]
         at_once = (each for each in seen if min(each.t1_s, other.t1_s) - max(each.t0_s, other.t0_s) > _SAME_S)
         if faces := [each.face for each in at_once if each.face]:
             near[other.track] = other, faces
-    rows = pa.table({"part": samples["part"], "clip_id": samples["clip_id"], "track": track_of(samples)})
+    rows = pa.table({"part": samples["part"], "clip_id": samples["clip_id"], "track": get_track_ids(samples)})
     rows = rows.filter(pc.is_in(rows["track"], pa.array(near.keys(), pa.string()))).sort_by("part")
     for part, of_part in groupby(rows.to_pylist(), lambda row: row["part"]):
         tracks = {row["clip_id"]: near[row["track"]] for row in of_part}

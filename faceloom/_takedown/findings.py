@@ -11,15 +11,15 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from faceloom._takedown.analysis import ByBlock
-from faceloom._takedown.decisions import DecisionsLeft
-from faceloom._takedown.doubts import Doubt
-from faceloom._takedown.lanes import Lane
-from faceloom._takedown.people_shown import Track, track_of_lane
-from faceloom._takedown.rows import are_kept, equal, qualify
-from faceloom._takedown.survey import Survey
-from faceloom._takedown.unsearched import Gap
-from faceloom.host._plural import counted
+from faceloom._takedown.analysis import ClipIdsByBlock
+from faceloom._takedown.decisions import RemainingDecisions
+from faceloom._takedown.doubts import DoubtfulTrack
+from faceloom._takedown.lanes import StoredLane
+from faceloom._takedown.people_shown import TrackSummary, lane_to_track
+from faceloom._takedown.rows import mask_equal, mask_kept, qualify_names
+from faceloom._takedown.survey import TakedownSurvey
+from faceloom._takedown.unsearched import SearchGap
+from faceloom.host._plural import pluralize
 from faceloom.managing.relations import clip_of
 from faceloom.shards._side_tables.receipts import Receipt
 
@@ -58,22 +58,22 @@ class Found:
     rows: pa.Table
     other_tracks: int = 0
     """How many tracks with samples stay in the sources that lose only some."""
-    tracks: tuple[Track, ...] = ()
+    tracks: tuple[TrackSummary, ...] = ()
     """The tracks with samples, also those that stay, of the sources that were named or that lose a track."""
     shares_audio: bool = False
     """Whether samples stay in a source from which a person goes. Their audio may have the person's voice."""
-    analysed: ByBlock = field(default_factory=dict)
+    analysed: ClipIdsByBlock = field(default_factory=dict)
     """The clips that lose their stored analysis, also those that stay."""
-    lanes: tuple[Lane, ...] = ()
+    lanes: tuple[StoredLane, ...] = ()
     """The lanes in which the people were recognised, and the doubtful ones without samples."""
-    doubts: tuple[Doubt, ...] = ()
+    doubts: tuple[DoubtfulTrack, ...] = ()
     """The tracks that stay, but may show the people."""
     unsearched: tuple[str, ...] = ()
     """Where the people may be without having been found, in words."""
-    reviewed: DecisionsLeft | None = None
+    reviewed: RemainingDecisions | None = None
     """What stays of the decisions of reviewers, if there are any."""
-    survey: Survey | None = field(default=None, compare=False, repr=False)
-    _gaps: tuple[Gap, ...] = ()
+    survey: TakedownSurvey | None = field(default=None, compare=False, repr=False)
+    _gaps: tuple[SearchGap, ...] = ()
     """``unsearched``, with its sources."""
     _keys: frozenset[str] | None = None
     _runs: tuple[str, ...] = ()
@@ -90,22 +90,22 @@ class Found:
         return bool(len(self.rows) or self.lanes or any(each.drop for each in self.doubts))
 
     @property
-    def _unsure(self) -> list[Track]:
+    def _unsure(self) -> list[TrackSummary]:
         """The tracks that go, although they may show somebody else."""
-        tracks = (track_of_lane(lane) for lane in self.lanes if lane.track and not lane.sure)
+        tracks = (lane_to_track(lane) for lane in self.lanes if lane.track and not lane.sure)
         return sorted(tracks, key=lambda each: (each.source, each.spans))
 
     @property
-    def bare_lanes(self) -> list[Track]:
+    def bare_lanes(self) -> list[TrackSummary]:
         """Those of the lanes that have no samples."""
-        return [track_of_lane(lane) for lane in self.lanes if lane.track is None]
+        return [lane_to_track(lane) for lane in self.lanes if lane.track is None]
 
-    def _with_gaps(self, gaps: Sequence[Gap]) -> "Found":
+    def _with_gaps(self, gaps: Sequence[SearchGap]) -> "Found":
         return replace(self, unsearched=tuple(gap.warning for gap in gaps), _gaps=tuple(gaps))
 
-    def loses(self, track: Track) -> bool:
+    def loses(self, track: TrackSummary) -> bool:
         """Whether ``track`` is to be removed."""
-        return bool(equal(self.rows["track"], track.name).any())
+        return bool(mask_equal(self.rows["track"], track.name).any())
 
     @property
     def clips(self) -> int:
@@ -115,12 +115,12 @@ class Found:
     @property
     def samples(self) -> int:
         """Number of samples."""
-        return int(np.count_nonzero(are_kept(self.rows)))
+        return int(np.count_nonzero(mask_kept(self.rows)))
 
     @property
     def shards(self) -> int:
         """Number of shards that hold samples to be removed."""
-        return len(self.rows.filter(pa.array(are_kept(self.rows)))["part"].unique())
+        return len(self.rows.filter(pa.array(mask_kept(self.rows)))["part"].unique())
 
     @property
     def analysed_clips(self) -> int:
@@ -131,7 +131,7 @@ class Found:
     def sources(self) -> "list[FoundSource]":
         """What is to be removed of each source."""
         rows = self.rows
-        columns = qualify(rows, "source_key"), rows["why"], clip_of(rows), rows["outcome"]
+        columns = qualify_names(rows, "source_key"), rows["why"], clip_of(rows), rows["outcome"]
         clips: dict[tuple[str, str], set[str]] = {}
         samples: Counter[tuple[str, str]] = Counter()
         for name, why, clip, outcome in zip(*(column.to_pylist() for column in columns), strict=True):
@@ -169,7 +169,7 @@ class FoundSource:
     samples: int
 
     def __str__(self) -> str:
-        return f"{self.source} ({self.why}): {counted(self.clips, 'clip')}, {counted(self.samples, 'sample')}"
+        return f"{self.source} ({self.why}): {pluralize(self.clips, 'clip')}, {pluralize(self.samples, 'sample')}"
 
 
 @dataclass(frozen=True)

@@ -10,8 +10,8 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from faceloom._takedown.rows import join, sharing
-from faceloom.shards._format.tracks import track_of
+from faceloom._takedown.rows import join_columns, mask_same_id
+from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards._side_tables.receipts import SPARED, KeptOut, key_of
 
 _Flags = npt.NDArray[np.bool_]
@@ -19,24 +19,28 @@ _TRAITS = ("file_checksum", "lane_start", "lane_name")
 """Two tracks with one id differ if both know one of these, and disagree. Older receipts lack the last."""
 
 
-def find_namesakes(ledger: pa.Table, rows: _Flags) -> _Flags:
+def find_track_id_collisions(ledger: pa.Table, rows: _Flags) -> _Flags:
     """The rows that have the track id of one of ``rows``, but are another track."""
-    found = sharing(track_of(ledger), rows)
+    found = mask_same_id(get_track_ids(ledger), rows)
     near = _describe(ledger, found)
     chosen = rows[found]
     differs = np.zeros(len(near), bool)
     for trait in _TRAITS:
         knows = near[trait].is_valid().to_numpy()
-        differs |= knows & sharing(near["track"], chosen & knows) & ~sharing(join(near, "track", trait), chosen)
+        differs |= (
+            knows
+            & mask_same_id(near["track"], chosen & knows)
+            & ~mask_same_id(join_columns(near, "track", trait), chosen)
+        )
     found[found.copy()] = differs
     return found
 
 
 def find_same_tracks(ledger: pa.Table, rows: _Flags) -> _Flags:
     """All rows of the tracks of ``rows``, in every dataset, whatever their ids are there."""
-    found = sharing(track_of(ledger), rows) & ~find_namesakes(ledger, rows)
-    near = sharing(ledger["lane_name"], found & ledger["lane_name"].is_valid().to_numpy())
-    near[near.copy()] = sharing(_name_shots(ledger.filter(near)), found[near])
+    found = mask_same_id(get_track_ids(ledger), rows) & ~find_track_id_collisions(ledger, rows)
+    near = mask_same_id(ledger["lane_name"], found & ledger["lane_name"].is_valid().to_numpy())
+    near[near.copy()] = mask_same_id(_name_shots(ledger.filter(near)), found[near])
     return found | near
 
 
@@ -65,16 +69,16 @@ def find_taken_down(ledger: pa.Table, taken_down: KeptOut) -> _Flags:
     return found | taken_down.among("shot", _name_shots(ledger)) if taken_down.knows("shot") else found
 
 
-def spare_namesakes(keys: frozenset[str], staying: pa.Table) -> frozenset[str]:
+def spare_colliding_tracks(keys: frozenset[str], staying: pa.Table) -> frozenset[str]:
     """``keys`` for the receipt of a dataset in which these rows are ``staying``. Its readers know only their ids."""
-    tracks = track_of(staying).unique()
+    tracks = get_track_ids(staying).unique()
     spared = {key_of("track", track) for track in tracks.filter(KeptOut(keys).among("track", tracks)).to_pylist()}
     return keys - spared | {SPARED + key for key in spared}
 
 
 def _describe(ledger: pa.Table, rows: _Flags) -> pa.Table:
     near = ledger.filter(rows)
-    return near.select(list(_TRAITS)).append_column("track", track_of(near))
+    return near.select(list(_TRAITS)).append_column("track", get_track_ids(near))
 
 
 def _make_trait_keys(row: dict[str, str], trait: str) -> tuple[str, str]:
@@ -83,4 +87,4 @@ def _make_trait_keys(row: dict[str, str], trait: str) -> tuple[str, str]:
 
 
 def _name_shots(rows: pa.Table) -> pa.ChunkedArray:
-    return join(rows, "lane_name", "file_checksum")
+    return join_columns(rows, "lane_name", "file_checksum")

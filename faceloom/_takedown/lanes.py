@@ -9,14 +9,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom._arrow.changed_columns import with_columns
-from faceloom.managing._people.lanes import lane_id
-from faceloom.shards._format.tracks import TAKEN_DOWN, Span, is_within, track_of
+from faceloom.managing._people.lanes import compute_lane_id
+from faceloom.shards._format.tracks import TAKEN_DOWN_RULE, Span, get_track_ids, is_span_covered
 
 _READ_ROWS = 8192
 
 
 @dataclass(frozen=True)
-class Lane:
+class StoredLane:
     """One face in one shot, as ``people.parquet`` has it. ``name`` is the same in every build with its census."""
 
     name: str
@@ -32,8 +32,8 @@ class Lane:
     sure: bool
 
 
-def by_clip(lanes: Iterable[Lane]) -> defaultdict[str, list[Span]]:
-    """``lanes`` as :func:`is_within` takes them, by the id of their clip."""
+def group_lanes_by_clip(lanes: Iterable[StoredLane]) -> defaultdict[str, list[Span]]:
+    """``lanes`` as :func:`is_span_covered` takes them, by the id of their clip."""
     found: defaultdict[str, list[Span]] = defaultdict(list)
     for lane in lanes:
         found[lane.clip_id].append(vars(lane))
@@ -46,11 +46,11 @@ class LostLanes:
     The ``doubtful`` lanes stay, but lose the embedding of their ``stranger``, who may be the person that goes.
     """
 
-    def __init__(self, rows: pa.Table, lanes: Iterable[Lane] = (), doubtful: Sequence[Lane] = ()) -> None:
+    def __init__(self, rows: pa.Table, lanes: Iterable[StoredLane] = (), doubtful: Sequence[StoredLane] = ()) -> None:
         self._gone = set(rows["clip_id"].to_pylist())
-        self._tracks = set(track_of(rows).to_pylist())
-        self.spans = by_clip(lanes)
-        self._doubtful = by_clip(doubtful)
+        self._tracks = set(get_track_ids(rows).to_pylist())
+        self.spans = group_lanes_by_clip(lanes)
+        self._doubtful = group_lanes_by_clip(doubtful)
         self._heirs: dict[str, str] = {}
         self.doubtful_parts = {lane.part for lane in doubtful}
 
@@ -60,13 +60,13 @@ class LostLanes:
         if "stretches" not in fragment.column_names:
             return
         for row in fragment.select(["clip_id", "stretches"]).to_pylist():
-            if blanked := [each for each in row["stretches"] or () if each["rule"] == TAKEN_DOWN]:
+            if blanked := [each for each in row["stretches"] or () if each["rule"] == TAKEN_DOWN_RULE]:
                 self.spans[row["clip_id"]] += blanked
 
     def filter_embeddings(self, embeddings: pa.Table) -> pa.Table:
         """What stays of some rows of that table of the analysis."""
         if "stranger" in embeddings.column_names:
-            doubtful = [is_within(row, self._doubtful.get(row["clip_id"], ())) for row in _rows(embeddings)]
+            doubtful = [is_span_covered(row, self._doubtful.get(row["clip_id"], ())) for row in _rows(embeddings)]
             kept = pa.array(np.arange(len(doubtful)), mask=np.array(doubtful, bool))
             embeddings = with_columns(embeddings, stranger=embeddings["stranger"].take(kept))
         return self._filter_rows(embeddings)
@@ -76,7 +76,7 @@ class LostLanes:
         people = self._filter_rows(people)
         moved = pc.is_in(people["clip_id"], pa.array(self._heirs.values(), pa.string())).combine_chunks()
         lanes = people.filter(moved).select(["clip_id", "lane", "t0_s", "face"]).to_pylist()
-        ids = pa.array([lane_id(**lane) for lane in lanes], pa.string())
+        ids = pa.array([compute_lane_id(**lane) for lane in lanes], pa.string())
         people = with_columns(people, lane_id=pc.replace_with_mask(people["lane_id"].combine_chunks(), moved, ids))
         lists = people["may_be"].combine_chunks()
         others = pc.list_flatten(lists)
@@ -93,7 +93,7 @@ class LostLanes:
     def _clip_of(self, lane: Span) -> str | None:
         """None if ``lane`` goes."""
         clip: str = lane["clip_id"]
-        if is_within(lane, self.spans.get(clip, ())):
+        if is_span_covered(lane, self.spans.get(clip, ())):
             return None
         # A repacked dataset has no heirs: its other tracks stay without the clip's own row.
         goes = lane["track"] in self._tracks if lane.get("track") else clip in self._gone and clip not in self._heirs

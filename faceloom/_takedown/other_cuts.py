@@ -12,18 +12,18 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom._arrow.changed_columns import with_columns
-from faceloom._arrow.codes import codes
-from faceloom._takedown.rows import join, qualify, sharing
-from faceloom._takedown.survey import Survey
-from faceloom.managing._people.overlaps import Pairs, find_crossing, measure_seconds, pair_lanes
+from faceloom._arrow.codes import factorize
+from faceloom._takedown.rows import join_columns, mask_same_id, qualify_names
+from faceloom._takedown.survey import TakedownSurvey
+from faceloom.managing._people.overlaps import LaneOverlaps, compute_lane_durations_s, find_crossing_lanes, pair_lanes
 from faceloom.managing.relations import clip_of
 from faceloom.shards._side_tables.receipts import Receipt, key_of
-from faceloom.shards._side_tables.sources import strip_audio
+from faceloom.shards._side_tables.sources import strip_audio_checksums
 from faceloom.shards._side_tables.stored_checksums import read_stored_checksums
 
-PERSON_AT, DOUBT_AT, TRACK_AT = "person-at", "doubt-at", "track-at"
+PERSON_MARK, DOUBT_MARK, TRACK_MARK = "person-at", "doubt-at", "track-at"
 """The kinds of marks."""
-PARTLY, LIKELY, SURELY = 1, 2, 3
+PARTIAL_MATCH, LIKELY_MATCH, SURE_MATCH = 1, 2, 3
 """A lane may show a marked face; it mostly does, so that its person is in doubt; it shows nobody else."""
 _MARKS = pa.schema(
     dict.fromkeys(("source", "file", "seat"), pa.string())
@@ -38,12 +38,12 @@ _Flags = npt.NDArray[np.bool_]
 _Grades = npt.NDArray[np.int8]
 
 
-class OtherCuts:
+class CrossCutMatcher:
     """``ledger`` has the rows of all datasets, and ``receipts`` a list for each. A takedown continues ``earlier``."""
 
     def __init__(
         self,
-        surveys: Sequence[Survey],
+        surveys: Sequence[TakedownSurvey],
         ledger: pa.Table,
         receipts: Sequence[Sequence[Receipt]],
         earlier: Sequence[Receipt],
@@ -53,10 +53,11 @@ class OtherCuts:
         self._repacked = [bool(each.record.repacked) for each in surveys]
         # The doubts of another takedown were about somebody else.
         self._had = [
-            _list_marks(own, PERSON_AT, TRACK_AT) | _list_marks((each for each in own if each in earlier), DOUBT_AT)
+            _list_marks(own, PERSON_MARK, TRACK_MARK)
+            | _list_marks((each for each in own if each in earlier), DOUBT_MARK)
             for own in receipts
         ]
-        self.keys = _list_marks(earlier, PERSON_AT, DOUBT_AT, TRACK_AT)
+        self.keys = _list_marks(earlier, PERSON_MARK, DOUBT_MARK, TRACK_MARK)
         """All marks so far."""
 
     def needs_search(self, kind: str) -> bool:
@@ -71,8 +72,8 @@ class OtherCuts:
         people = [lanes.select(_OF_LANES) for lanes in people]
         names = pa.chunked_array([chunk for lanes in people for chunk in lanes["name"].chunks], pa.string())
         repacked = np.repeat(self._repacked, [*map(len, people)])
-        chosen = chosen & ~(repacked & sharing(names, chosen & ~repacked))  # its original makes the better mark
-        for number, own in enumerate(split_by(people, chosen)):
+        chosen = chosen & ~(repacked & mask_same_id(names, chosen & ~repacked))  # its original makes the better mark
+        for number, own in enumerate(split_by_tables(people, chosen)):
             if own.any():
                 made = set(self._make_marks(kind, number, people[number], own))
                 self._had[number] |= made
@@ -83,12 +84,12 @@ class OtherCuts:
             found.append(self._search(number, lanes, marks - self._had[number]))
             self._had[number] |= marks
         grades = np.concatenate(found)
-        for grade in (PARTLY, LIKELY, SURELY):
-            grades[sharing(names, grades == grade) & (grades < grade)] = grade
+        for grade in (PARTIAL_MATCH, LIKELY_MATCH, SURE_MATCH):
+            grades[mask_same_id(names, grades == grade) & (grades < grade)] = grade
         return grades
 
     def _make_marks(self, kind: str, number: int, lanes: pa.Table, chosen: _Flags) -> Iterator[str]:
-        near = sharing(lanes["clip_id"], chosen)
+        near = mask_same_id(lanes["clip_id"], chosen)
         for row in self._describe(number, lanes.filter(near)).filter(chosen[near]).select(_MARKS.names).to_pylist():
             if row["face"]:
                 crossing = row["crossing"] or self._repacked[number]  # a repack may lack the other face
@@ -99,7 +100,7 @@ class OtherCuts:
         found = np.zeros(len(lanes), np.int8)
         if keys and len(lanes):
             marks = pa.Table.from_pylist([*map(_parse_mark, keys)], _MARKS)
-            is_named = pc.is_in(_hash(qualify(lanes, "source_key")), marks["source"])
+            is_named = pc.is_in(_hash(qualify_names(lanes, "source_key")), marks["source"])
             has_file = pc.is_in(_hash(self._find_files(number, lanes)), marks["file"], skip_nulls=True)
             if (near := pc.or_(is_named, has_file).to_numpy()).any():
                 found[near] = _grade(self._describe(number, lanes.filter(near)), marks, self._repacked[number])
@@ -115,13 +116,15 @@ class OtherCuts:
         if older := lanes["part"].filter(files.is_null()).unique().to_pylist():
             stored = read_stored_checksums(self._surveys[number].root, older)
             at = pc.index_in(lanes["clip_id"], stored["clip_id"])
-            files = pc.coalesce(files, strip_audio(stored["source"]).take(at))
-        source = _hash(qualify(lanes, "source_key"))
-        seat = _hash(join(lanes, "clip_id", "lane"))
-        return with_columns(lanes, source=source, file=_hash(files), seat=seat, crossing=pa.array(find_crossing(lanes)))
+            files = pc.coalesce(files, strip_audio_checksums(stored["source"]).take(at))
+        source = _hash(qualify_names(lanes, "source_key"))
+        seat = _hash(join_columns(lanes, "clip_id", "lane"))
+        return with_columns(
+            lanes, source=source, file=_hash(files), seat=seat, crossing=pa.array(find_crossing_lanes(lanes))
+        )
 
 
-def split_by(tables: Sequence[pa.Table], values: np.ndarray) -> list[np.ndarray]:
+def split_by_tables(tables: Sequence[pa.Table], values: np.ndarray) -> list[np.ndarray]:
     """The part of ``values`` for the rows of each table."""
     return np.split(values, np.cumsum([*map(len, tables)])[:-1])
 
@@ -145,30 +148,32 @@ def _parse_mark(key: str) -> dict[str, object]:
 def _grade(lanes: pa.Table, marks: pa.Table, is_repack: bool) -> _Grades:
     found = np.zeros(len(lanes), np.int8)
     is_open = np.ones(len(marks), bool)
-    ways = {"file": SURELY, "source": LIKELY}  # without a checksum, a name may be another video's
+    ways = {"file": SURE_MATCH, "source": LIKELY_MATCH}  # without a checksum, a name may be another video's
     if not is_repack:  # nobody was left out, so a face that is not at its place has moved
-        ways["seat"] = LIKELY
+        ways["seat"] = LIKELY_MATCH
     for by, most in ways.items():
         pairs = pair_lanes(lanes, marks, by, anywhere=by == "seat")
         agree = pc.equal(lanes["file"].take(pairs.first), marks["file"].take(pairs.second)).fill_null(True)
         pairs = pairs.select(np.asarray(agree, bool) & is_open[pairs.second])
         np.maximum.at(found, pairs.first, _grade_pairs(lanes, marks, pairs).clip(max=most))
-        is_open[pairs.second[_is_whole(pairs.sum_seconds(pairs.second), measure_seconds(marks)[pairs.second])]] = False
+        is_open[
+            pairs.second[_is_whole(pairs.sum_seconds(pairs.second), compute_lane_durations_s(marks)[pairs.second])]
+        ] = False
     return found
 
 
-def _grade_pairs(lanes: pa.Table, marks: pa.Table, pairs: Pairs) -> _Grades:
+def _grade_pairs(lanes: pa.Table, marks: pa.Table, pairs: LaneOverlaps) -> _Grades:
     """Either analysis may have missed a cut between two people, so both the lane and the mark must be one person's."""
     lane = pairs.first
     mark = pairs.second
-    lane_s = measure_seconds(lanes)[lane]
-    mark_s = measure_seconds(marks)[mark]
+    lane_s = compute_lane_durations_s(lanes)[lane]
+    mark_s = compute_lane_durations_s(marks)[mark]
     marked_s = pairs.sum_seconds(lane)
-    own_s = pairs.sum_seconds(mark, codes(lanes["person"])[lane])
+    own_s = pairs.sum_seconds(mark, factorize(lanes["person"])[lane])
     crosses = lanes["crossing"].to_numpy()[lane] | marks["crossing"].to_numpy()[mark]
     is_likely = ~crosses & (marked_s > lane_s / 2) & (own_s > mark_s / 2)
     is_sure = is_likely & _is_whole(marked_s, lane_s) & _is_whole(own_s, mark_s)
-    return np.select([is_sure, is_likely], [SURELY, LIKELY], PARTLY).astype(np.int8)
+    return np.select([is_sure, is_likely], [SURE_MATCH, LIKELY_MATCH], PARTIAL_MATCH).astype(np.int8)
 
 
 def _is_whole(part_s: npt.NDArray[np.float64], whole_s: npt.NDArray[np.float64]) -> _Flags:

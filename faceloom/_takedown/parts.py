@@ -9,16 +9,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.shards._contents.stored_layer import StoredLayer, read_fragment
-from faceloom.shards._format.tracks import Span, without_tracks
+from faceloom.shards._format.tracks import Span, prepare_track_removal
 from faceloom.shards._repairing.gaps import describe_rewrite
-from faceloom.shards.dataset import DatasetRecord, LayerFile, _Rewritten
+from faceloom.shards.dataset import DatasetRecord, LayerFile, _RewrittenPart
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import BASE_LAYER
 
 
 @dataclass(frozen=True)
-class Prepared:
-    """A part that was written again. ``stretches`` and ``heirs`` come from :func:`without_tracks`."""
+class PreparedPart:
+    """A part that was written again. ``stretches`` and ``heirs`` come from :func:`prepare_track_removal`."""
 
     stretches: pa.Table
     heirs: Mapping[str, str]
@@ -26,7 +26,7 @@ class Prepared:
     """The new tars, by layer."""
     ledger: dict[str, str] = field(default_factory=dict)
     """The sha256 of the new fragments, by layer."""
-    rewritten: list[_Rewritten] = field(default_factory=list)
+    rewritten: list[_RewrittenPart] = field(default_factory=list)
     """The same changes, for readers that have begun."""
 
 
@@ -40,15 +40,17 @@ class PartWriter:
     layers: Sequence[tuple[LayerRecord, set[int]]]
     lanes: Mapping[str, Sequence[Span]]
 
-    def prepare(self, job: tuple[int, list[str]]) -> Prepared:
+    def prepare(self, job: tuple[int, list[str]]) -> PreparedPart:
         """Write a part without the rows with these ids: each ledger fragment that changes and, if need be, its tar."""
         part = job[0]
         ids = pa.array(job[1], pa.string())
         record = self.record
         if part >= record.manifest.blocks:  # a run is adding it
             record = record.model_copy(update={"complete": False})
-        table, heirs = without_tracks(read_fragment(self.root, record, part), ids, self.lanes)
-        made = Prepared(table.select([name for name in ("clip_id", "stretches") if name in table.column_names]), heirs)
+        table, heirs = prepare_track_removal(read_fragment(self.root, record, part), ids, self.lanes)
+        made = PreparedPart(
+            table.select([name for name in ("clip_id", "stretches") if name in table.column_names]), heirs
+        )
         stored = [StoredLayer(self.root, BASE_LAYER, record, "kept", table, np.full(len(table), part))]
         for other in (other for other, parts in self.layers if part in parts):
             table = read_fragment(self.root, other, part)

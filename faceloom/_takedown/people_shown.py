@@ -10,7 +10,7 @@ from typing import Any
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from faceloom._takedown.lanes import Lane
+from faceloom._takedown.lanes import StoredLane
 from faceloom.shards.dataset import ledger_path
 from faceloom.storage._whole_files import parquet_sources
 
@@ -22,7 +22,7 @@ _EDGES = (0.42, 0.58), (0.28, 0.6)
 
 
 @dataclass(frozen=True)
-class Track:
+class TrackSummary:
     """One person in one shot. ``spans`` are start and end of each sample in s, and ``centre`` is that of the face.
 
     x and y of the centre are shares of the frame.
@@ -47,13 +47,13 @@ class Track:
         return {"track": self.name or None, "source": "/".join(self.source), "place": self.place, "spans_s": self.spans}
 
 
-def track_of_lane(lane: Lane) -> Track:
+def lane_to_track(lane: StoredLane) -> TrackSummary:
     """``lane`` with all its time as one span. Without samples, it has no name."""
     centre = ((lane.face[0] + lane.face[2]) / 2, (lane.face[1] + lane.face[3]) / 2) if lane.face else None
-    return Track(lane.track or "", (lane.dataset, lane.source_key), ((lane.t0_s, lane.t1_s),), centre)
+    return TrackSummary(lane.track or "", (lane.dataset, lane.source_key), ((lane.t0_s, lane.t1_s),), centre)
 
 
-def tracks_in(root: Path, parts: Collection[int], sources: Collection[tuple[str, str]]) -> list[Track]:
+def list_source_tracks(root: Path, parts: Collection[int], sources: Collection[tuple[str, str]]) -> list[TrackSummary]:
     """The tracks with samples that ``sources`` have in these ``parts``, by source, time and place.
 
     There are none in a dataset without stretches.
@@ -66,7 +66,7 @@ def tracks_in(root: Path, parts: Collection[int], sources: Collection[tuple[str,
         faces = [each["face"] for each in stretches if each["face"]]
         x, y = ([(face[axis] + face[axis + 2]) / 2 for face in faces] for axis in (0, 1))
         spans = tuple(sorted((each["t0_s"], each["t1_s"]) for each in stretches))
-        tracks.append(Track(name, source, spans, (fmean(x), fmean(y)) if faces else None))
+        tracks.append(TrackSummary(name, source, spans, (fmean(x), fmean(y)) if faces else None))
     return sorted(tracks, key=lambda track: (track.source, track.spans[0][0], track.centre or ()))
 
 

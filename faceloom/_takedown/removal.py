@@ -13,28 +13,33 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from faceloom._takedown.analysis import ByBlock, clips_by_block, prepare_without, remove_untrusted
-from faceloom._takedown.decisions import DecisionsLeft
-from faceloom._takedown.lanes import Lane, LostLanes, by_clip
+from faceloom._takedown.analysis import (
+    ClipIdsByBlock,
+    group_clips_by_block,
+    prepare_analysis_without,
+    remove_untrusted_analysis,
+)
+from faceloom._takedown.decisions import RemainingDecisions
+from faceloom._takedown.lanes import LostLanes, StoredLane, group_lanes_by_clip
 from faceloom._takedown.parts import PartWriter
-from faceloom._takedown.survey import Survey
+from faceloom._takedown.survey import TakedownSurvey
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
 from faceloom.managing.relations import RELATIONS_NAME, find_relations
-from faceloom.shards._contents.erasing import Loss, erase_rows, read_suspect_table
-from faceloom.shards._contents.kinds import find_kind
+from faceloom.shards._contents.erasing import DatasetErasure, erase_rows, read_table_for_takedown
+from faceloom.shards._contents.kinds import find_file_kind
 from faceloom.shards._decisions.decisions import DECISIONS_NAME, write_decisions
-from faceloom.shards._decisions.places import fragments, read_samples
-from faceloom.shards._decisions.stills import read_stills, remove_unlisted, write_stills
-from faceloom.shards._format.catalogue_files import erase_blocks, remove_stale
+from faceloom.shards._decisions.places import iter_ledger_fragments, read_sample_spans
+from faceloom.shards._decisions.stills import read_stills, remove_unlisted_images, write_stills
+from faceloom.shards._format.catalogue_files import erase_blocks, remove_stale_volumes
 from faceloom.shards._format.inventory import read_inventory, write_inventory
-from faceloom.shards._format.spreading import count_bytes, map_large, map_small
+from faceloom.shards._format.spreading import count_shard_bytes, map_large_parts, map_small_files
 from faceloom.shards._repairing.discarding import _remove_unfinished_blocks
 from faceloom.shards._side_tables.captions import CAPTIONS_FOLDER, captions_file
 from faceloom.shards._side_tables.people import read_people, write_people
 from faceloom.shards._side_tables.receipts import Receipt, key_of, write_receipt
-from faceloom.shards._side_tables.reviewed_people import as_found
-from faceloom.shards._side_tables.worse_copies import base_of
+from faceloom.shards._side_tables.reviewed_people import revert_review
+from faceloom.shards._side_tables.worse_copies import get_base_checksum
 from faceloom.shards.dataset import (
     _PRECUT_FOLDER,
     NEXT_RECORD_NAME,
@@ -42,8 +47,8 @@ from faceloom.shards.dataset import (
     DatasetRecord,
     LayerFile,
     ManifestSummary,
-    _Rewritten,
-    _Takedown,
+    _RewrittenPart,
+    _TakedownEntry,
     ledger_path,
 )
 from faceloom.shards.index import DamageError
@@ -67,12 +72,12 @@ def remove_clips(
     root: Path,
     rows: pa.Table,
     receipt: Receipt,
-    analysed: ByBlock | None = None,
-    lanes: Sequence[Lane] = (),
-    doubtful: Sequence[Lane] = (),
-    reviewed: DecisionsLeft | None = None,
-    survey: Survey | None = None,
-    withheld: Sequence[Lane] = (),
+    analysed: ClipIdsByBlock | None = None,
+    lanes: Sequence[StoredLane] = (),
+    doubtful: Sequence[StoredLane] = (),
+    reviewed: RemainingDecisions | None = None,
+    survey: TakedownSurvey | None = None,
+    withheld: Sequence[StoredLane] = (),
 ) -> Receipt:
     """Remove these rows of the ledger of ``root``, with their samples. Returns the receipt, with the files that changed.
 
@@ -86,24 +91,28 @@ def remove_clips(
     Raises :class:`UserError` if the dataset is damaged where it would be rewritten, or cannot be written.
     """
     if survey is None:
-        remove_strays(root, survey := Survey(root, thorough=True))
+        remove_strays(root, survey := TakedownSurvey(root, thorough=True))
     with _explained(root):
         return _Removal(survey, rows, lanes, doubtful).carry_out(receipt, analysed or {}, reviewed, withheld)
 
 
 def remove_analysed(
-    root: Path, analysed: ByBlock, receipt: Receipt, reviewed: DecisionsLeft | None = None, survey: Survey | None = None
+    root: Path,
+    analysed: ClipIdsByBlock,
+    receipt: Receipt,
+    reviewed: RemainingDecisions | None = None,
+    survey: TakedownSurvey | None = None,
 ) -> Receipt:
     """Like :func:`remove_clips`, for a dataset that loses only some analysis or decisions. Its record stays as it is."""
     record = DatasetRecord.load(root)
     with _explained(root):
         prepared = _prepare(root)
         erase_blocks(root, set(analysed))
-        prepare_without(survey or Survey(root, thorough=True), prepared, analysed)
+        prepare_analysis_without(survey or TakedownSurvey(root, thorough=True), prepared, analysed)
         if reviewed is not None and reviewed.count:
             write_decisions(prepared, reviewed.decisions)
             if not reviewed.people.equals(before := read_people(root), check_metadata=True):
-                write_people(prepared, reviewed.people, base_of(before) or "")
+                write_people(prepared, reviewed.people, get_base_checksum(before) or "")
         return _replace(root, record, record, receipt)
 
 
@@ -140,23 +149,23 @@ def _explained(root: Path) -> Iterator[None]:
         ) from None
 
 
-def remove_strays(root: Path, survey: Survey | None = None) -> None:
+def remove_strays(root: Path, survey: TakedownSurvey | None = None) -> None:
     """Delete what belongs to no row of the ledger, and so cannot be told from what is taken down.
 
     Interrupted runs leave such files. Released versions also wrote captions of clips that were taken down meanwhile.
     An analysis that cannot be trusted goes, too. Files that the ``survey`` trusts are not read.
     """
-    survey = survey or Survey(root, thorough=True)
+    survey = survey or TakedownSurvey(root, thorough=True)
     with _explained(root):
         _remove_uncommitted(root)
-        remove_stale(root, survey.record)
+        remove_stale_volumes(root, survey.record)
         erase_blocks(root, set(range(len(survey.record.ledger))) - survey.committed)  # fragments deleted by hand
         if survey.thorough:  # a backup may have brought back a volume from before a takedown
             erase_blocks(root, survey.rewritten)
-        remove_untrusted(survey)
+        remove_untrusted_analysis(survey)
         searched = survey.committed - survey.find_trusted_parts(CAPTIONS_FOLDER)
         parts = sorted(searched.intersection(part_numbers(root / CAPTIONS_FOLDER)))
-        for part, left in zip(parts, map_small(root, partial(_without_stray_captions, root), parts), strict=True):
+        for part, left in zip(parts, map_small_files(root, partial(_without_stray_captions, root), parts), strict=True):
             if left is not None:
                 erase_blocks(root, [part])
                 write_table(root / captions_file(part), left)
@@ -165,7 +174,7 @@ def remove_strays(root: Path, survey: Survey | None = None) -> None:
 def _without_stray_captions(root: Path, part: int) -> pa.Table | None:
     """The captions of the clips that ``part`` has; None if there are no others."""
     clips = pq.read_table(parquet_source(ledger_path(root, part)), columns=["clip_id"])["clip_id"]
-    table = read_suspect_table(path := root / captions_file(part), parquet_source(path))
+    table = read_table_for_takedown(path := root / captions_file(part), parquet_source(path))
     left = table.filter(pc.is_in(table["clip_id"], clips.combine_chunks()))
     return left if len(left) < len(table) else None
 
@@ -177,7 +186,7 @@ def remove_stray_stills(root: Path) -> None:
             stay = pc.is_in(stills["lane_id"], read_people(root, ["lane_id"])["lane_id"])
             if not pc.all(stay).as_py():
                 write_stills(root, stills := stills.filter(stay))
-        remove_unlisted(root, stills)
+        remove_unlisted_images(root, stills)
 
 
 def rename_groups(root: Path, gone: Collection[str]) -> None:
@@ -212,28 +221,34 @@ class _Changed:
 class _Removal:
     """The removal of some rows from one dataset."""
 
-    def __init__(self, survey: Survey, rows: pa.Table, lanes: Sequence[Lane], doubtful: Sequence[Lane]) -> None:
+    def __init__(
+        self, survey: TakedownSurvey, rows: pa.Table, lanes: Sequence[StoredLane], doubtful: Sequence[StoredLane]
+    ) -> None:
         self._survey = survey
         self._root = survey.root
         self._next = _prepare(survey.root)
         self._rows = rows
         self._lost = LostLanes(rows, lanes, doubtful)
-        self._clips = clips_by_block(rows)
+        self._clips = group_clips_by_block(rows)
         for lane in lanes:
             self._clips.setdefault(lane.part, set()).add(lane.clip_id)
-        self._lanes = by_clip(lanes)
+        self._lanes = group_lanes_by_clip(lanes)
         self._gone: defaultdict[int, list[str]] = defaultdict(list)
         for part, clip in zip(rows["part"].to_pylist(), rows["clip_id"].to_pylist(), strict=True):
             self._gone[part].append(clip)
         self._heirs: dict[int, int] = {}
         """By part: how many clips lose their own row, and stay."""
-        self._rewritten: list[_Rewritten] = []
+        self._rewritten: list[_RewrittenPart] = []
         self._record = survey.record
         self._in_work = self._record.in_work(self._root)
         """Differs from the record while clips are being added."""
 
     def carry_out(
-        self, receipt: Receipt, analysed: ByBlock, reviewed: DecisionsLeft | None, withheld: Sequence[Lane]
+        self,
+        receipt: Receipt,
+        analysed: ClipIdsByBlock,
+        reviewed: RemainingDecisions | None,
+        withheld: Sequence[StoredLane],
     ) -> Receipt:
         record = self._record
         layers = [LayerRecord.load(self._root, name, record, may_lag=True) for name in layer_names(self._root)]
@@ -265,19 +280,19 @@ class _Removal:
             remove_files([self._root / NEXT_RECORD_NAME])  # a finished run may have left it, with the ids of these rows
         clips = {part: {*analysed.get(part, ()), *self._clips.get(part, ())} for part in {*analysed, *self._clips}}
         self._write_beside(new, reviewed, {*clips, *self._lost.doubtful_parts})
-        prepare_without(self._survey, self._next, clips, self._lost)
+        prepare_analysis_without(self._survey, self._next, clips, self._lost)
         return _replace(self._root, record, new, receipt.model_copy(update={"base": record.checksum}))
 
-    def _tell_readers(self, withheld: Sequence[Lane]) -> dict[str, object]:
+    def _tell_readers(self, withheld: Sequence[StoredLane]) -> dict[str, object]:
         """The fields of the new record by which a run that has begun goes on."""
         record = self._record
         tracks = pa.array({lane.track for lane in withheld}, pa.string())
         # A repack spreads the samples of a track over its parts.
         parts = self._survey.committed if withheld and record.repacked else {lane.part for lane in withheld}
-        samples = read_samples(self._root, sorted(self._survey.committed & parts))
+        samples = read_sample_spans(self._root, sorted(self._survey.committed & parts))
         ids = samples["clip_id"].filter(pc.is_in(samples["track"], tracks)).to_pylist()
-        doubtful = tuple(sorted(map(_Takedown.hash_id, ids)))
-        done = _Takedown(base=record.checksum, rewritten=tuple(self._rewritten), doubtful=doubtful)
+        doubtful = tuple(sorted(map(_TakedownEntry.hash_id, ids)))
+        done = _TakedownEntry(base=record.checksum, rewritten=tuple(self._rewritten), doubtful=doubtful)
         return {
             "grown_from": {**record.grown_from, done.base: record.manifest.blocks},
             "removals": (*record.removals, done),
@@ -298,8 +313,8 @@ class _Removal:
         present = [(layer, set(part_numbers(self._root / LAYERS_FOLDER / layer.layer))) for layer in layers]
         writer = PartWriter(self._root, self._next, self._record, present, self._lanes)
         jobs = ((part, self._gone[part]) for part in parts)
-        written = map_large(
-            [self._next], writer.prepare, jobs, len(parts), count_bytes(self._record, parts), self._next
+        written = map_large_parts(
+            [self._next], writer.prepare, jobs, len(parts), count_shard_bytes(self._record, parts), self._next
         )
         changed: defaultdict[str, _Changed] = defaultdict(_Changed)
         for part, made in zip(parts, written, strict=True):
@@ -329,22 +344,24 @@ class _Removal:
         if not record.complete:
             return record.licences
         left: set[str] = set()
-        for part, table in fragments(self._root, ["clip_id", "licence"], sorted(self._survey.committed)):
+        for part, table in iter_ledger_fragments(self._root, ["clip_id", "licence"], sorted(self._survey.committed)):
             if "licence" not in table.column_names:
                 return record.licences
             stay = pc.invert(pc.is_in(table["clip_id"], pa.array(self._gone[part], pa.string())))
             left.update(table["licence"].filter(stay).unique().to_pylist())
         return tuple(licence for licence in record.licences if licence in left)
 
-    def _write_beside(self, new: DatasetRecord, reviewed: DecisionsLeft | None, parts: set[int]) -> None:
+    def _write_beside(self, new: DatasetRecord, reviewed: RemainingDecisions | None, parts: set[int]) -> None:
         """Prepare the files beside the ledger. Folders of the user's own tables lose these clips, too."""
-        people = self._lost.filter_people(as_found(read_people(self._root))) if reviewed is None else reviewed.people
+        people = (
+            self._lost.filter_people(revert_review(read_people(self._root))) if reviewed is None else reviewed.people
+        )
         decisions = None if reviewed is None else reviewed.decisions
         checksums = (self._record.checksum, new.checksum)
         trusted = self._survey.find_trusted_parts
-        loss = Loss(self._root, self._next, self._rows, *checksums, people, decisions, parts, trusted)
+        loss = DatasetErasure(self._root, self._next, self._rows, *checksums, people, decisions, parts, trusted)
         for name in sorted(file_names(self._root) | {DECISIONS_NAME}):  # a doubt may be the first decision
-            erase = erase_rows if (kind := find_kind(name)) is None else kind.takedown
+            erase = erase_rows if (kind := find_file_kind(name)) is None else kind.takedown
             if callable(erase):
                 erase(loss, name)
 

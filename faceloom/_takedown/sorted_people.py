@@ -14,15 +14,15 @@ from faceloom._arrow.changed_columns import with_columns
 from faceloom._arrow.nulls import null_where
 from faceloom._takedown.lanes import LostLanes
 from faceloom.fingerprint import fingerprint
-from faceloom.managing._people.names import tidy_name
-from faceloom.managing._people.reviewing import relinked, reviewed, sorting_in_force
-from faceloom.managing._people.sorting import Mark, Sorting
-from faceloom.shards._decisions.decisions import Decision, Place
-from faceloom.shards._decisions.places import Rows, anchors
-from faceloom.shards._side_tables.people import has_choice, with_choice
+from faceloom.managing._people.names import normalise_person_name
+from faceloom.managing._people.reviewing import apply_people_decisions, list_active_people_edits, remap_may_be
+from faceloom.managing._people.sorting import PeopleEditor, PersonMark
+from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision
+from faceloom.shards._decisions.places import RowIndices, choose_anchor_spans
+from faceloom.shards._side_tables.people import has_person_choice, mark_chosen_people
 
 
-class People:
+class PeopleDecisionRewriter:
     """Those of the table ``found``, which loses the ``lost`` lanes, after all ``decisions``.
 
     ``stays`` judges a place at which the table has no lane. ``names`` are those that the takedown was given.
@@ -32,25 +32,25 @@ class People:
         self,
         found: pa.Table,
         lost: LostLanes,
-        decisions: Sequence[Decision],
-        stays: Callable[[Place], bool],
+        decisions: Sequence[ReviewDecision],
+        stays: Callable[[FaceSpan], bool],
         names: Collection[str],
     ) -> None:
         self._found = found
         self._stays_unknown = stays
-        self._sorting = Sorting(found)
+        self._sorting = PeopleEditor(found)
         left = lost.filter_people(found.append_column("row", [np.arange(len(found))]))
         self.left = left.drop_columns("row")
         self._stay = np.isin(np.arange(len(found)), left["row"].to_numpy())
-        self._marks: dict[str, Mark] = {}
-        self._rewritten: dict[str, Decision | None] = {}
+        self._marks: dict[str, PersonMark] = {}
+        self._rewritten: dict[str, ReviewDecision | None] = {}
         self._stands_for: dict[int, int] = {}
         """For a person whose merge or split goes, the one who takes their place from then on."""
         self._becomes: dict[int, tuple[str, str | None]] = {}
         """The id and the list's name that such a one gets."""
         self._splits: dict[int, str] = {}
         """The id of the decision that made each person, from which their own id comes."""
-        in_force = sorting_in_force(decisions)
+        in_force = list_active_people_edits(decisions)
         for each in decisions:
             if each.action == "merge":
                 self._merge(each, applied=each.id in in_force)
@@ -64,13 +64,13 @@ class People:
         now = self._sorting.list_names()
         person_of = self._sorting.person
         had, have = ({now[each] for each in np.unique(some).tolist()} for some in (person_of, person_of[self._stay]))
-        self._gone_names = {*had, *map(tidy_name, names)} - have
+        self._gone_names = {*had, *map(normalise_person_name, names)} - have
 
-    def rewrite_decision(self, decision: Decision) -> Decision | None:
+    def rewrite_decision(self, decision: ReviewDecision) -> ReviewDecision | None:
         """A ``decision`` about a person as it stays; None if it goes."""
         if decision.id in self._rewritten:
             return self._rewritten[decision.id]
-        if decision.text and tidy_name(decision.text) in self._gone_names:
+        if decision.text and normalise_person_name(decision.text) in self._gone_names:
             return None
         if (mark := self._marks.get(decision.id)) is None:
             return _with_places(decision, places=tuple(filter(self._is_remaining, decision.places)))
@@ -80,33 +80,33 @@ class People:
         meant = self._filter_remaining(np.intersect1d(mark.lanes, theirs))
         return _with_places(decision, places=self._choose_anchors(decision.places, meant if len(meant) else theirs))
 
-    def restore_names(self, decisions: Sequence[Decision]) -> tuple[list[Decision], pa.Table]:
+    def restore_names(self, decisions: Sequence[ReviewDecision]) -> tuple[list[ReviewDecision], pa.Table]:
         """All ``decisions`` that stay and the table after them, with any name or choice that came from one who goes."""
         person = self._sorting.person[self._stay]
         names = self._sorting.list_names()
         found = self._renamed()
         decisions = list(decisions)
-        people = reviewed(found, decisions)
+        people = apply_people_decisions(found, decisions)
         # A name of the list that came to somebody who had none is that of a person whom they were taken for.
         unnamed = np.array([name is None for name in names], bool)[person]
         if len(stray := people["person_name"].filter(unnamed).drop_null().unique()):
             listed = null_where(pc.is_in(found["person_name"], stray), found["person_name"])
-            people = reviewed(with_columns(found, person_name=listed), decisions)
+            people = apply_people_decisions(with_columns(found, person_name=listed), decisions)
         shown = people["person_name"].to_pylist()
         for each, first in np.column_stack(np.unique(person, return_index=True)).tolist():
             if shown[first] != names[each]:
-                places = anchors(people.filter(person == each))
+                places = choose_anchor_spans(people.filter(person == each))
                 made = fingerprint(after=[one.id for one in decisions], person=self._sorting.ids[each])[:16]
                 time = decisions[-1].time if decisions else ""
                 decisions.append(
-                    Decision(time=time, action="name", of="person", text=names[each], places=places, id=made)
+                    ReviewDecision(time=time, action="name", of="person", text=names[each], places=places, id=made)
                 )
         chosen = np.array(self._sorting.list_chosen_flags(), bool)[person]
-        if has_choice(self._found) and not np.array_equal(chosen, people["chosen"].to_numpy()):
-            people = with_choice(people, people["person"].filter(chosen).unique())
-        return decisions, reviewed(people, decisions)
+        if has_person_choice(self._found) and not np.array_equal(chosen, people["chosen"].to_numpy()):
+            people = mark_chosen_people(people, people["person"].filter(chosen).unique())
+        return decisions, apply_people_decisions(people, decisions)
 
-    def _merge(self, decision: Decision, *, applied: bool) -> None:
+    def _merge(self, decision: ReviewDecision, *, applied: bool) -> None:
         sorting = self._sorting
         person = sorting.find_person_at(decision.places)
         other = sorting.find_person_at(decision.others)
@@ -118,7 +118,7 @@ class People:
             if others and not places and person is not None and other is not None:
                 self._replace(person, other)
 
-    def _split(self, decision: Decision, *, applied: bool) -> None:
+    def _split(self, decision: ReviewDecision, *, applied: bool) -> None:
         sorting = self._sorting
         lanes = sorting.find_all_lanes_at(decision.places)
         person = int(sorting.person[lanes[0]]) if len(lanes) else sorting.find_person_at(decision.others)
@@ -153,12 +153,12 @@ class People:
         known = pa.array(ids, pa.string())
         for lane in np.flatnonzero(np.isin(found, list(self._becomes))).tolist():
             names[lane] = self._becomes[found[lane]][1]
-        may_be = relinked(self.left["may_be"].combine_chunks(), known, heirs, heirs[found])
+        may_be = remap_may_be(self.left["may_be"].combine_chunks(), known, heirs, heirs[found])
         return with_columns(
             self.left, person=known.take(heirs[found]), person_name=pa.array(names, pa.string()), may_be=may_be
         )
 
-    def _choose_anchors(self, places: Sequence[Place], lanes: Rows) -> tuple[Place, ...]:
+    def _choose_anchors(self, places: Sequence[FaceSpan], lanes: RowIndices) -> tuple[FaceSpan, ...]:
         """What gives the person of ``lanes`` from now on: their ``places``, if those can. Nothing if the person goes."""
         if not len(lanes):  # this dataset does not have them
             return tuple(filter(self._is_remaining, places))
@@ -169,15 +169,15 @@ class People:
             and np.isin(self._sorting.find_all_lanes_at(places), lanes).all()
         ):
             return tuple(places)
-        return anchors(self._found.take(staying))
+        return choose_anchor_spans(self._found.take(staying))
 
-    def _filter_remaining(self, lanes: Rows) -> Rows:
+    def _filter_remaining(self, lanes: RowIndices) -> RowIndices:
         return lanes[self._stay[lanes]]
 
-    def _is_remaining(self, place: Place) -> bool:
+    def _is_remaining(self, place: FaceSpan) -> bool:
         lanes = self._sorting.find_lanes_at(place)
         return bool(self._stay[lanes].all()) if len(lanes) else self._stays_unknown(place)
 
 
-def _with_places(decision: Decision, **places: tuple[Place, ...]) -> Decision | None:
+def _with_places(decision: ReviewDecision, **places: tuple[FaceSpan, ...]) -> ReviewDecision | None:
     return decision.model_copy(update=places) if all(places.values()) else None

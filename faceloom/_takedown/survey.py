@@ -11,9 +11,9 @@ from pathlib import Path
 import pyarrow.compute as pc
 
 from faceloom.errors import UserError
-from faceloom.shards._decisions.places import fragments
-from faceloom.shards._format.catalogue import LEAST_BLOCKS, may_have_catalogue
-from faceloom.shards._side_tables.analysis import ANALYSIS_FOLDER, EXPORT_TABLE, analysis_folders
+from faceloom.shards._decisions.places import iter_ledger_fragments
+from faceloom.shards._format.catalogue import MIN_CATALOGUE_BLOCKS, may_have_catalogue
+from faceloom.shards._side_tables.analysis import ANALYSIS_FOLDER, EXPORT_TABLE, list_analysis_folders
 from faceloom.shards._side_tables.captions import CAPTIONS_FOLDER, StoredCaptions
 from faceloom.shards._side_tables.measures import MEASURES_FOLDER
 from faceloom.shards._side_tables.receipts import RECEIPTS_FOLDER, read_receipts
@@ -24,7 +24,7 @@ from faceloom.storage._whole_files import change_times
 _PART = re.compile(r"part-([0-9]+)\.")
 
 
-class Survey:
+class TakedownSurvey:
     """The dataset ``root`` before a takedown. It trusts no file if it is ``thorough``, or the dataset small and local."""
 
     def __init__(self, root: Path, *, thorough: bool) -> None:
@@ -49,7 +49,7 @@ class Survey:
         if receipts and any(file.startswith(f"{ANALYSIS_FOLDER}/") for file in receipts[-1].files):
             self._cleaned = change_times(root / RECEIPTS_FOLDER).get(receipts[-1].name, 0.0)
         self.records = _part_times(root / ANALYSIS_FOLDER, ".json")
-        self.tables = {folder.name: _part_times(folder) for folder in analysis_folders(root)[1:]}
+        self.tables = {folder.name: _part_times(folder) for folder in list_analysis_folders(root)[1:]}
         newest = dict(self.records)
         for part, time in (each for name in self.tables.keys() - {EXPORT_TABLE} for each in self.tables[name].items()):
             if part in newest:
@@ -72,7 +72,9 @@ class Survey:
     def _with_own_captions(self) -> set[int]:
         """Captions may be written at any time, but the catalogue follows their content."""
         parts = sorted(self.unchanged)
-        blocks = zip(fragments(self.root, ["clip_id"], parts), StoredCaptions(self.root).read(parts), strict=True)
+        blocks = zip(
+            iter_ledger_fragments(self.root, ["clip_id"], parts), StoredCaptions(self.root).read(parts), strict=True
+        )
         try:
             return {
                 part
@@ -83,7 +85,7 @@ class Survey:
             return set()
 
     def _is_large(self) -> bool:
-        return len(self.committed) >= LEAST_BLOCKS or may_have_catalogue(self.root)
+        return len(self.committed) >= MIN_CATALOGUE_BLOCKS or may_have_catalogue(self.root)
 
     def _in_turn(self, times: dict[int, float]) -> set[int]:
         parts = self.unchanged.intersection(times).difference(() if self._cleaned else self.rewritten)

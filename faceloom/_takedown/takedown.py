@@ -18,35 +18,42 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom._takedown.analysis import ByBlock, clips_by_block, with_analysis
-from faceloom._takedown.choosing import Choice
-from faceloom._takedown.contents import recall_content_keys
-from faceloom._takedown.decisions import decisions_left
-from faceloom._takedown.doubts import IN_CROP, MAY_BE, doubts_in
+from faceloom._takedown.analysis import ClipIdsByBlock, find_analysed_clips, group_clips_by_block
+from faceloom._takedown.choosing import TakedownSelection
+from faceloom._takedown.contents import recover_content_keys
+from faceloom._takedown.decisions import find_remaining_decisions
+from faceloom._takedown.doubts import IN_CROP_REASON, MAY_BE_PERSON_REASON, find_doubtful_tracks
 from faceloom._takedown.findings import Findings, Found, FoundSource, Request
-from faceloom._takedown.identity import spare_namesakes
-from faceloom._takedown.other_cuts import SURELY, TRACK_AT, OtherCuts, split_by
-from faceloom._takedown.people_shown import tracks_in
-from faceloom._takedown.recognised import Recognised, finds_people, lanes_of, recognise, rows_of, with_names
+from faceloom._takedown.identity import spare_colliding_tracks
+from faceloom._takedown.other_cuts import SURE_MATCH, TRACK_MARK, CrossCutMatcher, split_by_tables
+from faceloom._takedown.people_shown import list_source_tracks
+from faceloom._takedown.recognised import (
+    RecognisedLanes,
+    add_lane_names,
+    find_lane_row_ids,
+    has_face_embeddings,
+    recognise_people,
+    to_stored_lanes,
+)
 from faceloom._takedown.removal import remove_analysed, remove_clips, remove_stray_stills, remove_strays, rename_groups
-from faceloom._takedown.rows import are_kept, equal, qualify, read_ledger
-from faceloom._takedown.survey import Survey
-from faceloom._takedown.unsearched import find_gaps, find_other_names, recall_gaps
-from faceloom._takedown.withholding import withhold
+from faceloom._takedown.rows import mask_equal, mask_kept, qualify_names, read_ledger
+from faceloom._takedown.survey import TakedownSurvey
+from faceloom._takedown.unsearched import find_alias_gaps, find_search_gaps, recall_search_gaps
+from faceloom._takedown.withholding import plan_withholding
 from faceloom.curation._card.card import update_card
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path, quote_word
 from faceloom.managing.relations import find_relations, read_relations
 from faceloom.runtime.lease_file import read_holder
-from faceloom.shards._decisions.cuts import find_successors
-from faceloom.shards._decisions.decisions import deciding
-from faceloom.shards._decisions.places import fragments
-from faceloom.shards._decisions.sample_places import PLACES
+from faceloom.shards._decisions.cuts import find_recut_sample_ids
+from faceloom.shards._decisions.decisions import lease_for_decisions
+from faceloom.shards._decisions.places import iter_ledger_fragments
+from faceloom.shards._decisions.sample_places import SAMPLE_SPANS_TABLE
 from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._format.catalogue_files import list_extracts
-from faceloom.shards._format.leases import taking_down
-from faceloom.shards._format.ledger_reading import LEDGER
-from faceloom.shards._format.tracks import track_of
+from faceloom.shards._format.catalogue_files import list_catalogue_tables
+from faceloom.shards._format.leases import lease_for_takedown
+from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards._side_tables.captions import CAPTIONS
 from faceloom.shards._side_tables.measures import catalogue_measures
 from faceloom.shards._side_tables.people import read_people
@@ -78,14 +85,18 @@ def reserved(roots: Sequence[Path]) -> Iterator[None]:
     """Keep runs away from the datasets during the block. Raises :class:`UserError` if one is at work."""
     with ExitStack() as held:
         for root in roots:
-            if (holder := read_holder(deciding(root, "takedown").path)) and holder.alive and holder.doing == "review":
+            if (
+                (holder := read_holder(lease_for_decisions(root, "takedown").path))
+                and holder.alive
+                and holder.doing == "review"
+            ):
                 raise UserError(
                     f"{root} is being reviewed ({holder}), and a takedown changes its decisions; end the review with Ctrl-C, "
                     "which loses nothing, then run the same command again"
                 )
         for root in roots:
             DatasetRecord.load(root)
-            held.enter_context(taking_down(root))
+            held.enter_context(lease_for_takedown(root))
             discard_prepared(root)
         yield
 
@@ -93,7 +104,7 @@ def reserved(roots: Sequence[Path]) -> Iterator[None]:
 def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] = ()) -> Findings:
     """Find what ``request`` concerns. An empty one stands for all that was ever taken down from one of the datasets.
 
-    That is how a restored backup is cleaned, so it trusts no file: see :class:`Survey`.
+    That is how a restored backup is cleaned, so it trusts no file: see :class:`TakedownSurvey`.
     A source also stands for files with the same bytes. If a build or ``faceloom copies`` has looked for copies, those are
     found as well. Raises :class:`UserError` if a dataset cannot be read, and for a name that none of them has.
     The ``_derived`` datasets were not named by the user, and need no ``faceloom copies`` of their own.
@@ -110,7 +121,7 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
         raise UserError(
             "nothing was ever taken down from these datasets; say what to remove, for example --source NAME"
         )
-    surveys = [Survey(root, thorough=not request) for root in roots]
+    surveys = [TakedownSurvey(root, thorough=not request) for root in roots]
     ledger = pa.concat_tables(read_ledger(number, survey) for number, survey in enumerate(surveys))
     # A repack may have had only one person of a source, and then its receipt bars all of that source.
     originals = [at for at, root in enumerate(roots) if root not in _derived and not records[at].repacked]
@@ -120,15 +131,17 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     for number, root in enumerate(roots) if not request and not taken_before.knows("licence") else ():
         if root not in _derived and any(each.complete is None for each in of_root[number]):
             rest = taken_before.without(ledger.filter(pc.field("root") == number))
-            taken_before = KeptOut(taken_before.keys.union(recall_content_keys(root, rest)))
-    chosen = Choice(ledger, taken_before)
+            taken_before = KeptOut(taken_before.keys.union(recover_content_keys(root, rest)))
+    chosen = TakedownSelection(ledger, taken_before)
     finished = [record.in_work(root).complete for root, record in zip(roots, records, strict=True)]
     # A user who decides on a doubtful track adds it to a request whose person may be gone by now.
     former = {name: [each for each in receipts if key_of("person", name) in each.keys] for name in request.persons}
     before = _join_keys(earlier := [*chain(done, *former.values())])
-    cuts = OtherCuts(surveys, ledger, of_root, earlier)
+    cuts = CrossCutMatcher(surveys, ledger, of_root, earlier)
     taken = [chosen.list_tracks(number, "taken down") for number in range(len(roots))]
-    people, known = recognise(roots, request.persons, chosen.find_listed_tracks(request.persons), before, taken, cuts)
+    people, known = recognise_people(
+        roots, request.persons, chosen.find_listed_tracks(request.persons), before, taken, cuts
+    )
     missing = chosen.add_named(request, known | {name for name, found in former.items() if found})
     missing += _choose_more(chosen, request, surveys, people, _derived)
     people = _follow_tracks(roots, people, chosen, "track", cuts)
@@ -143,41 +156,41 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     named = chosen.get_named_source_rows()
     beside = chosen.get_neighbouring_samples()
     staying = [chosen.get_remaining_rows(number) for number in range(len(roots))]
-    samples = (rest.filter(are_kept(rest)) for rest in staying)
+    samples = (rest.filter(mask_kept(rest)) for rest in staying)
     is_new = any(key_of("lane", lane.name) not in before.keys for each in people for lane in each.theirs)
-    doubted = withhold(
-        roots, [doubts_in(*each, before) for each in zip(roots, people, samples, strict=True)], is_new=is_new
+    doubted = plan_withholding(
+        roots, [find_doubtful_tracks(*each, before) for each in zip(roots, people, samples, strict=True)], is_new=is_new
     )
     keys = chosen.collect_keys(request).union(
         chosen.collect_content_keys(surveys), taken_before.keys, *(each.keys for each in people)
     )
-    keys |= cuts.keys | {key_of("beside", each.track.name) for each in chain(*doubted) if each.why == IN_CROP}
+    keys |= cuts.keys | {key_of("beside", each.track.name) for each in chain(*doubted) if each.why == IN_CROP_REASON}
     of_losing_sources = lru_cache(2)(chosen.get_affected_source_rows)
     found = []
     for number, (root, survey, rest) in enumerate(zip(roots, surveys, staying, strict=True)):
         own, own_before = pc.field("root") == number, KeptOut.of(of_root[number]).keys
         listed = named.filter(own)
         sources = set(zip(listed["dataset"].to_pylist(), listed["source_key"].to_pylist(), strict=True))
-        tracks = tuple(tracks_in(root, listed["part"].unique().to_pylist(), sources))
-        analysed: ByBlock = {}
+        tracks = tuple(list_source_tracks(root, listed["part"].unique().to_pylist(), sources))
+        analysed: ClipIdsByBlock = {}
         if survey.records:
-            losing = clips_by_block(of_losing_sources(keys).filter(own))
+            losing = group_clips_by_block(of_losing_sources(keys).filter(own))
             if survey.uncleaned and own_before - keys:
-                more = clips_by_block(of_losing_sources(keys | own_before).filter(own))
+                more = group_clips_by_block(of_losing_sources(keys | own_before).filter(own))
                 losing |= {part: clips for part, clips in more.items() if part in survey.uncleaned}
-            analysed = with_analysis(survey, losing)
+            analysed = find_analysed_clips(survey, losing)
         lost = rows.filter(own)
         lanes = tuple(people[number].lanes_to_remove)
         doubts = doubted[number]
-        own_keys = spare_namesakes(keys, rest)
+        own_keys = spare_colliding_tracks(keys, rest)
         drops = [each.drop for each in doubts if each.drop]
         taken_down = KeptOut(own_keys | own_before)
-        reviewed = decisions_left(root, ledger.filter(own), lost, lanes, taken_down, request.persons, drops)
-        gaps = tuple(find_other_names(rest, KeptOut(keys), taken_down))
-        if (request.persons or lanes) and any(map(finds_people, records)):
-            gaps += tuple(find_gaps(root, rest, people[number].people, finished=finished[number]))
+        reviewed = find_remaining_decisions(root, ledger.filter(own), lost, lanes, taken_down, request.persons, drops)
+        gaps = tuple(find_alias_gaps(rest, KeptOut(keys), taken_down))
+        if (request.persons or lanes) and any(map(has_face_embeddings, records)):
+            gaps += tuple(find_search_gaps(root, rest, people[number].people, finished=finished[number]))
         missed = frozenset(key for each in of_root[number] if not request or each in earlier for key in each.unsearched)
-        gaps += tuple(recall_gaps(rest, KeptOut(missed.difference(*(gap.keys for gap in gaps)))))
+        gaps += tuple(recall_search_gaps(rest, KeptOut(missed.difference(*(gap.keys for gap in gaps)))))
         stay = len(others.filter(own))
         shares_audio = bool(len(beside.filter(own)))
         made = Found(root, lost, stay, tracks, shares_audio, analysed, lanes, doubts, (), reviewed, survey)
@@ -190,15 +203,19 @@ def _join_keys(receipts: Sequence[Receipt]) -> KeptOut:
 
 
 def _choose_more(
-    chosen: Choice, request: Request, surveys: Sequence[Survey], people: Sequence[Recognised], derived: Collection[Path]
+    chosen: TakedownSelection,
+    request: Request,
+    surveys: Sequence[TakedownSurvey],
+    people: Sequence[RecognisedLanes],
+    derived: Collection[Path],
 ) -> list[str]:
     """Choose tracks and faces, and the same clips under other labels. Returns the ids that nothing has."""
     roots = [survey.root for survey in surveys]
     missing = chosen.add_tracks(request.tracks)
     for number, (root, recognised) in enumerate(zip(roots, people, strict=True)):
-        chosen.add_lanes(number, rows_of(root, recognised.theirs), recognised.lanes_to_remove)
+        chosen.add_lanes(number, find_lane_row_ids(root, recognised.theirs), recognised.lanes_to_remove)
         if request.tracks and root not in derived:
-            chosen.add_tracks(find_successors(root, request.tracks, of_lane=True), number)
+            chosen.add_tracks(find_recut_sample_ids(root, request.tracks, of_lane=True), number)
     if request.same_person:
         compared = [read_relations(each.root, each.record) for each in surveys if each.root not in derived]
         missing += chosen.add_people(request.same_person, compared)
@@ -206,7 +223,7 @@ def _choose_more(
     return missing
 
 
-def _choose_copies(chosen: Choice, roots: Sequence[Path]) -> None:
+def _choose_copies(chosen: TakedownSelection, roots: Sequence[Path]) -> None:
     chosen.add_duplicates()
     chosen.add_copies([table for root in roots if (table := find_relations(root)) is not None])
     for number, root in enumerate(roots):
@@ -214,27 +231,27 @@ def _choose_copies(chosen: Choice, roots: Sequence[Path]) -> None:
 
 
 def _follow_tracks(
-    roots: Sequence[Path], found: Sequence[Recognised], chosen: Choice, why: str, cuts: OtherCuts
-) -> list[Recognised]:
+    roots: Sequence[Path], found: Sequence[RecognisedLanes], chosen: TakedownSelection, why: str, cuts: CrossCutMatcher
+) -> list[RecognisedLanes]:
     """Choose in other cuts the tracks that are ``chosen`` for this reason. Returns ``found`` with new doubts."""
     tracks = [chosen.list_tracks(number, why) for number in range(len(roots))]
-    if not any(map(len, tracks)) and not cuts.needs_search(TRACK_AT):
+    if not any(map(len, tracks)) and not cuts.needs_search(TRACK_MARK):
         return list(found)
-    tables = [each.people or with_names(read_people(root)) for root, each in zip(roots, found, strict=True)]
+    tables = [each.people or add_lane_names(read_people(root)) for root, each in zip(roots, found, strict=True)]
     own = np.concatenate(
         [np.asarray(pc.is_in(table["track"], some), bool) for table, some in zip(tables, tracks, strict=True)]
     )
-    grades = split_by(tables, cuts.mark_and_match(TRACK_AT, tables, own))
+    grades = split_by_tables(tables, cuts.mark_and_match(TRACK_MARK, tables, own))
     followed = []
     for number, (each, table, grade) in enumerate(zip(found, tables, grades, strict=True)):
-        chosen.add_found_tracks(number, table["track"].filter(grade == SURELY), why)
-        unsure = [lane for lane in lanes_of(table.filter((grade > 0) & (grade < SURELY))) if lane.track]
-        followed.append(Recognised(table, each.theirs, [*each.doubtful, *unsure]) if unsure else each)
+        chosen.add_found_tracks(number, table["track"].filter(grade == SURE_MATCH), why)
+        unsure = [lane for lane in to_stored_lanes(table.filter((grade > 0) & (grade < SURE_MATCH))) if lane.track]
+        followed.append(RecognisedLanes(table, each.theirs, [*each.doubtful, *unsure]) if unsure else each)
     return followed
 
 
 def _explain_missing(
-    surveys: Sequence[Survey], ledger: pa.Table, request: Request, missing: Sequence[str]
+    surveys: Sequence[TakedownSurvey], ledger: pa.Table, request: Request, missing: Sequence[str]
 ) -> UserError:
     fault = f"no clip of {', '.join(str(each.root) for each in surveys)} has {' or '.join(missing)}"
     if near := _same_file_name(ledger, request.sources):
@@ -242,7 +259,11 @@ def _explain_missing(
     first = surveys[0]
     of_tracks = "clip_id, track, " if request.tracks else ""
     query = f"SELECT DISTINCT {of_tracks}dataset, source_key, person_id, may_show, licence FROM ledger"  # noqa: S608
-    ids = f", or faceloom people {quote_path(first.root)}" if request.persons and finds_people(first.record) else ""
+    ids = (
+        f", or faceloom people {quote_path(first.root)}"
+        if request.persons and has_face_embeddings(first.record)
+        else ""
+    )
     return UserError(f'{fault}; see what there is: faceloom audit sql {quote_path(first.root)} "{query}"{ids}')
 
 
@@ -255,11 +276,11 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
     request = findings.request.digest
     # Groups that go as a whole keep their names, so that an interrupted request still finds all their clips.
     alone = (each.rows.filter(pc.field("why") != "same person") for each in findings.found)
-    gone = {clip for rows in alone for clip in track_of(rows).to_pylist()}
+    gone = {clip for rows in alone for clip in get_track_ids(rows).to_pylist()}
     for each in findings.found:
         rename_groups(each.root, gone)
     written = {}
-    extracts = {each.root: list_extracts(each.root) for each in findings.found}
+    extracts = {each.root: list_catalogue_tables(each.root) for each in findings.found}
     for each in findings.found:
         receipt = Receipt(
             when=_now(),
@@ -280,7 +301,7 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
             receipt = receipt.model_copy(update={"when": later.strftime(_TIME)})
         remove_strays(each.root, each.survey)
         if each.changes:
-            doubtful = [doubt.lane for doubt in each.doubts if doubt.why == MAY_BE]
+            doubtful = [doubt.lane for doubt in each.doubts if doubt.why == MAY_BE_PERSON_REASON]
             withheld = [doubt.lane for doubt in each.doubts]
             receipt = remove_clips(
                 each.root, each.rows, receipt, each.analysed, each.lanes, doubtful, each.reviewed, each.survey, withheld
@@ -303,10 +324,15 @@ def _fill_catalogue(root: Path, names: Collection[str]) -> None:
     """Bring up to date what readers and the next takedown need, if it was there. The next build does the rest."""
     if not names:
         return
-    from faceloom.managing._people.lanes import LANES_EXTRACT
+    from faceloom.managing._people.lanes import LANES_CATALOGUE_TABLE
 
     try:
-        Catalogue(root).update([LEDGER, *(each for each in (PLACES, CAPTIONS, LANES_EXTRACT) if each.name in names)])
+        Catalogue(root).update(
+            [
+                LEDGER_CATALOGUE_TABLE,
+                *(each for each in (SAMPLE_SPANS_TABLE, CAPTIONS, LANES_CATALOGUE_TABLE) if each.name in names),
+            ]
+        )
         if any(name.startswith("measure_") for name in names):
             catalogue_measures(root, lambda store, volumes, _: map(store, volumes))
     except (UserError, OSError) as error:
@@ -328,13 +354,13 @@ def _now() -> str:
 
 def _same_file_name(ledger: pa.Table, names: Sequence[str]) -> list[str]:
     """A few source keys with the file name of one of ``names`` that is not a source's own."""
-    known = (ledger["source_key"], ledger["path"], qualify(ledger, "source_key"))
-    files = {Path(name).name for name in names if not any(equal(column, name).any() for column in known)}
+    known = (ledger["source_key"], ledger["path"], qualify_names(ledger, "source_key"))
+    files = {Path(name).name for name in names if not any(mask_equal(column, name).any() for column in known)}
     keys = ledger["source_key"].unique().drop_null().to_pylist() if files else []
     return [key for key in keys if key.rpartition("/")[2] in files][:5]
 
 
 def surely_lacks(root: Path, sources: KeptOut) -> bool:
     """Whether no row is of these ``sources``. Without checksums, one may be there under another name."""
-    blocks = (rows for _, rows in fragments(root, [*COLUMNS]))
+    blocks = (rows for _, rows in iter_ledger_fragments(root, [*COLUMNS]))
     return all("file_checksum" in rows.column_names and not sources.rows(rows).any() for rows in blocks)

@@ -12,16 +12,23 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
-from faceloom._text.cells import ABSENT, SPREADSHEET_ERROR, one_line, plain, strip_codes, unguarded
+from faceloom._text.cells import (
+    MISSING_VALUE_TEXTS,
+    SPREADSHEET_ERROR,
+    plain,
+    strip_terminal_codes,
+    to_single_line,
+    unguarded,
+)
 from faceloom._text.placeholders import strip_placeholders
-from faceloom._text.wording import count_words, no_caption, seems_spoken
+from faceloom._text.wording import count_words, find_caption_problem, is_likely_transcript
 
-HEADINGS = ("caption", "prompt", "cap", "text", "txt", "description")
+CAPTION_HEADINGS = ("caption", "prompt", "cap", "text", "txt", "description")
 """The best first. Each may be in the plural, and have a number or words of ``_KINDS`` around it."""
-SEVERAL = "where a video has several captions, the first is used"
+SEVERAL_CAPTIONS_NOTE = "where a video has several captions, the first is used"
 _VAGUE = ("text", "txt", "description")
 _KINDS = "video|clip|image|text|en|english|long|dense|detailed|detail|full|refined|positive|re|short|brief|summarized"
-_HEADING = re.compile(rf"((?:{_KINDS})*)({'|'.join(HEADINGS)})s?((?:{_KINDS}|list|txt)*\d*)")
+_HEADING = re.compile(rf"((?:{_KINDS})*)({'|'.join(CAPTION_HEADINGS)})s?((?:{_KINDS}|list|txt)*\d*)")
 _ALIKE = re.compile("caption|prompt|descri|^desc$|summary|^sentences?$|描述|提示词")
 _FILE = re.compile(r"\S+\.(?:txt|json|srt|vtt|pt|npy|safetensors)", re.IGNORECASE)
 _ABOUT = ("meta", "info", "annotation", "data", "video", "clip", "label", "json")
@@ -42,7 +49,7 @@ def _rank(heading: str) -> tuple[int, ...]:
     if not (found := _HEADING.fullmatch(plain(heading))):
         return ()
     kind = found[1] + found[3]
-    return "short" in kind or "brief" in kind, found[2] in _VAGUE, bool(kind), HEADINGS.index(found[2])
+    return "short" in kind or "brief" in kind, found[2] in _VAGUE, bool(kind), CAPTION_HEADINGS.index(found[2])
 
 
 def list_captions(cell: object, *, by_form: bool = True) -> list[str]:
@@ -67,8 +74,12 @@ def split_cell(cell: object, *, by_form: bool = True) -> list[str]:
     if not isinstance(cell, str):
         return []
     cell = strip_placeholders(cell)
-    text = unguarded(" ".join(cell.split()) if cell.isprintable() else one_line(strip_codes(cell) if by_form else cell))
-    return [] if text in ABSENT or SPREADSHEET_ERROR.fullmatch(text) or _FILE.fullmatch(text) else [text]
+    text = unguarded(
+        " ".join(cell.split())
+        if cell.isprintable()
+        else to_single_line(strip_terminal_codes(cell) if by_form else cell)
+    )
+    return [] if text in MISSING_VALUE_TEXTS or SPREADSHEET_ERROR.fullmatch(text) or _FILE.fullmatch(text) else [text]
 
 
 def find_captions(
@@ -79,7 +90,7 @@ def find_captions(
     return next(filter(None, (list_captions(cells.get(heading), by_form=by_form) for heading in ranked)), [])
 
 
-def read_list(cell: object) -> list[Any] | None:
+def parse_list_cell(cell: object) -> list[Any] | None:
     """The items of a list, also as JSON, pandas or NumPy spell one; None for any other cell."""
     if isinstance(cell, str) and cell.lstrip().startswith("[") and cell.rstrip().endswith("]"):
         # Python cannot read "nan", nor NumPy's "[1. 2.]" and "np.float64(1.0)".
@@ -92,7 +103,7 @@ def _respell(found: re.Match[str]) -> str:
     return found[1] or ("None" if found[2] else "," if found[3] else found[0])
 
 
-def lift_nested(cells: Mapping[str, object]) -> dict[str, object]:
+def flatten_nested_cells(cells: Mapping[str, object]) -> dict[str, object]:
     """``cells``, with those of the objects under keys such as ``meta``. An object may be spelt as JSON."""
     lifted: dict[str, object] = {}
     for key, cell in cells.items():
@@ -135,8 +146,8 @@ def choose_headings(
 
 
 def _is_doubtful(text: str, *, by_form: bool) -> bool:
-    is_spoken = by_form and seems_spoken(text, plainly=True)
-    return is_spoken or bool(no_caption(text, 0, by_form=by_form)) or not any(map(str.isalpha, text))
+    is_spoken = by_form and is_likely_transcript(text, plainly=True)
+    return is_spoken or bool(find_caption_problem(text, 0, by_form=by_form)) or not any(map(str.isalpha, text))
 
 
 def _has_sentences(heading: str, rows: Sequence[Mapping[str, object]]) -> bool:

@@ -3,7 +3,7 @@
 import re
 import unicodedata
 
-ABSENT = frozenset({"", "nan", "NaN", "<NA>", "NaT", "None", "null", "NULL", "n/a", "N/A", "#N/A"})
+MISSING_VALUE_TEXTS = frozenset({"", "nan", "NaN", "<NA>", "NaT", "None", "null", "NULL", "n/a", "N/A", "#N/A"})
 """What programs write into a cell without a value."""
 SPREADSHEET_ERROR = re.compile(r"#(REF!|NAME\?|VALUE!|DIV/0!|NUM!|NULL!|#+)")
 _TERMINAL_CODE = re.compile(r"\x1b(?:\[[0-?]*[@-~]|\(B|\][^\x07\x1b]*(?:\x07|\x1b\\))")
@@ -26,12 +26,12 @@ def plain(heading: str) -> str:
     return re.sub(r"[\W_]+", "", unicodedata.normalize("NFKC", heading).casefold())
 
 
-def strip_codes(text: str) -> str:
+def strip_terminal_codes(text: str) -> str:
     """``text`` without a terminal's codes for colours and the cursor, as a captioner's redirected output has them."""
     return _TERMINAL_CODE.sub("", text)
 
 
-def one_line(text: str) -> str:
+def to_single_line(text: str) -> str:
     """``text`` with single spaces in place of line breaks, control characters and halves of characters."""
     kept = (" " if unicodedata.category(each) in ("Cc", "Cs") else each for each in text.replace("\ufeff", ""))
     return " ".join("".join(kept).split())

@@ -30,7 +30,7 @@ def strip_placeholders(text: str) -> str:
     return text if stripped == text else re.sub(" +", " ", stripped).strip()
 
 
-def share_text(text: str, videos: int) -> list[str]:
+def split_text_by_video(text: str, videos: int) -> list[str]:
     """What a text says about each of so many ``videos``, without marks. The nth placeholder stands for the nth video.
 
     As in Data-Juicer, a chunk describes the videos in it. Raises ``ValueError`` if placeholders and videos do not pair up.

@@ -3,9 +3,9 @@
 import re
 from collections import Counter
 
-from faceloom._text.cells import one_line
+from faceloom._text.cells import to_single_line
 
-LONG_S = 60
+LONG_VIDEO_S = 60
 """From this length on, a video has a dozen samples, and no detailed text is true of each."""
 _MOST_WORDS, _MOST_WORDS_IF_LONG = 600, 60
 """Text encoders of video models read about 512 tokens. People say 120 words a minute, or more."""
@@ -31,16 +31,16 @@ _FIELD = re.compile(r"visual|speech|dialog(?:ue)?|sounds?|audio|text|scene|shot|
 _OF_LRS = re.compile(r"\A\s*Text:.*\n\s*Conf:")
 _NUMBER = re.compile(r"(?<![^\s,;|\[(])-?\d+(?:\.\d+)?(?:e[-+]?\d+)?(?![^\s,;|\])])")
 _MEASURED_LINE = re.compile(r"^[^:=\n]{1,30}[:=][ \t]*-?\d[\d.]*(?: \w+)?[ \t]*$", re.MULTILINE)
-MAY_BE_SPOKEN = f"it is used, but may be a transcript; if so, {_FIX}, and put spoken words in quotes"
+MAYBE_TRANSCRIPT_NOTE = f"it is used, but may be a transcript; if so, {_FIX}, and put spoken words in quotes"
 _UNSPACED = re.compile("[\u0e00-\u0e7f\u3040-\u30ff\u3400-\u9fff]")
 
 
-def no_caption(text: str, video_s: float, *, by_form: bool = True) -> str | None:
+def find_caption_problem(text: str, video_s: float, *, by_form: bool = True) -> str | None:
     """Why ``text`` is not the caption of a video of ``video_s`` seconds, and the fix; None if it is.
 
     ``by_form`` is the setting ``beside.by_form``.
     """
-    line = one_line(text)
+    line = to_single_line(text)
     text = "\n".join(text.splitlines())
     words = count_words(line)
     if not line:
@@ -58,15 +58,15 @@ def no_caption(text: str, video_s: float, *, by_form: bool = True) -> str | None
         return f"it reads like a transcript; {_FIX}, and put spoken words in quotes"
     if _LINK.search(unquoted):
         return f"it has a link, like the description of an upload; {_FIX}"
-    if video_s >= LONG_S and words > _MOST_WORDS_IF_LONG:
+    if video_s >= LONG_VIDEO_S and words > _MOST_WORDS_IF_LONG:
         return (
-            f"it has over {_MOST_WORDS_IF_LONG} words about a video of {LONG_S} s or more, and a sample shows a few "
+            f"it has over {_MOST_WORDS_IF_LONG} words about a video of {LONG_VIDEO_S} s or more, and a sample shows a few "
             "seconds; keep only what is true of each"
         )
     return f"it has over {_MOST_WORDS} words, too many for a caption; shorten it" if words > _MOST_WORDS else None
 
 
-def seems_spoken(line: str, *, plainly: bool = False) -> bool:
+def is_likely_transcript(line: str, *, plainly: bool = False) -> bool:
     """Guess from pronouns whether it is a transcript. Unless it must be one ``plainly``, other languages mislead this."""
     unquoted = _unquote(line)
     return _has_pronouns(unquoted) and (not plainly or _ADDRESSING.search(unquoted) is not None)

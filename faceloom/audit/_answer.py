@@ -14,15 +14,15 @@ from rich.text import Text
 from faceloom.audit._watermarks import WITHOUT_WATERMARKS, find_watermarked
 from faceloom.audit.explain import Story
 from faceloom.audit.limits import rounded
-from faceloom.curation._time.words import clock, label, reason
+from faceloom.curation._time.words import describe_stretch_outcome, format_video_time, label_outcome
 from faceloom.curation.config import CurationConfig, reconfigured
 from faceloom.curation.rules.expressions import evaluate, read_setting, settings_in, statistics_in
 from faceloom.curation.rules.statistics import statistics_under
 from faceloom.curation.rules.table import Rule, find_rule
 from faceloom.errors import UserError
-from faceloom.host._commands import format_command, guard_name
-from faceloom.host._plural import counted
-from faceloom.shards._format.ledger_columns import CUT
+from faceloom.host._commands import escape_positional, format_command
+from faceloom.host._plural import pluralize
+from faceloom.shards._format.ledger_columns import CUT_COLUMN
 
 _MOST_ROWS = 10
 _SHORTEST_S, _SHORTEST_EXPORT_S = 1.0, 2.7
@@ -30,7 +30,9 @@ _SHORTEST_S, _SHORTEST_EXPORT_S = 1.0, 2.7
 _Stretch = Mapping[str, Any]
 
 
-def answer(story: Story, config: CurationConfig, dataset: Path, asked: str) -> Iterator[RenderableType]:
+def render_short_explanation(
+    story: Story, config: CurationConfig, dataset: Path, asked: str
+) -> Iterator[RenderableType]:
     """For the clip that the user has ``asked`` for in ``dataset``."""
     clip = story.clip
     outcome = story.outcome
@@ -42,7 +44,7 @@ def answer(story: Story, config: CurationConfig, dataset: Path, asked: str) -> I
     story = replace(story, stretches=tuple(now)) if "redecided_from" in story.made_by else story
     kept = [each for each in story.stretches if each["outcome"] == "kept"]
     used = sum(each["sample"] not in story.left_out for each in kept)
-    samples = counted(len(kept), "sample") + f", {used} for training" * (used < len(kept)) if kept else "no sample"
+    samples = pluralize(len(kept), "sample") + f", {used} for training" * (used < len(kept)) if kept else "no sample"
     yield Text(f"{clip['source_key']}: {samples}", style="bold")
     if outcome["outcome"] == "failed":
         yield Text(f"failed in {outcome['stage']}: {outcome['error']}: {outcome['message']}")
@@ -57,7 +59,7 @@ def answer(story: Story, config: CurationConfig, dataset: Path, asked: str) -> I
         whole = clip["of_clip"] or clip["clip_id"]
         marked = find_watermarked(dataset, story.part, whole, rejected) if config.overlays.watermarks else []
         yield from map(Text, _advise([each for each in rejected if each not in marked], config, dataset, bool(marked)))
-        yield Text(f"pictures: {format_command('inspect', dataset, *guard_name(asked))}")
+        yield Text(f"pictures: {format_command('inspect', dataset, *escape_positional(asked))}")
     yield Text("every rule and statistic: add --all")
 
 
@@ -73,7 +75,7 @@ def _list_stretches(story: Story, config: CurationConfig, asked: str) -> Iterato
     for each in filter(shown.__contains__, story.stretches):
         lane = f"lane {each['lane']}" if several and each["lane"] is not None else None
         who = each.get("person_name") or (lane and each.get("person")) or lane
-        when = f"  {'about ' * each['estimated']}{clock(each['t0_s'])} to {clock(each['t1_s'])}"
+        when = f"  {'about ' * each['estimated']}{format_video_time(each['t0_s'])} to {format_video_time(each['t1_s'])}"
         table.add_row(
             when,
             Text(f"{who}: " * bool(who) + _describe(each, story, config)),
@@ -81,7 +83,7 @@ def _list_stretches(story: Story, config: CurationConfig, asked: str) -> Iterato
         )
     yield table
     if more := len(story.stretches) - len(shown):
-        yield Text(f"  and {counted(more, 'shorter stretch', 'shorter stretches')}")
+        yield Text(f"  and {pluralize(more, 'shorter stretch', 'shorter stretches')}")
 
 
 def _describe(stretch: _Stretch, story: Story, config: CurationConfig) -> str:
@@ -89,10 +91,10 @@ def _describe(stretch: _Stretch, story: Story, config: CurationConfig) -> str:
     rule = stretch["rule"]
     sample = stretch["sample"]
     if outcome == "rejected":
-        return f"rejected, {label(outcome, rule, config)} ({rule}): {reason(stretch, config)}"
+        return f"rejected, {label_outcome(outcome, rule, config)} ({rule}): {describe_stretch_outcome(stretch, config)}"
     if outcome != "kept":
-        return f"{outcome}: {reason(stretch, config)}"
-    cut = ", cut by a reviewer" * bool(story.clip.get(CUT) and sample == story.clip["clip_id"])
+        return f"{outcome}: {describe_stretch_outcome(stretch, config)}"
+    cut = ", cut by a reviewer" * bool(story.clip.get(CUT_COLUMN) and sample == story.clip["clip_id"])
     why = story.left_out.get(sample)
     if differs := story.export.get(sample):
         return f"kept as {sample}{cut}" + f"; {why}" * bool(why) + f"; {differs}"

@@ -8,34 +8,34 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from faceloom.audit._reselect.block import _CLIP, _canonical
-from faceloom.curation._analyse.footage import Footage
-from faceloom.curation._analyse.lanes import Analyst, Lane
-from faceloom.curation._analyse.parts import Part
-from faceloom.curation._analyse.store import NotAnalysed, Store, results_in
+from faceloom.audit._reselect.block import _CLIP_COLUMNS, _load_canonical_face
+from faceloom.curation._analyse.footage import SegmentReader
+from faceloom.curation._analyse.lanes import AnalysedLane, SegmentAnalyser
+from faceloom.curation._analyse.parts import SourceSegment
+from faceloom.curation._analyse.store import AnalysisStore, NotAnalysed, iter_stored_results
 from faceloom.curation._analyse.tables import PARTS
 from faceloom.curation._clock import StepClock
 from faceloom.curation._frames.spans import runs_of
-from faceloom.curation._time.words import CUTS, SHORT_SHOT
+from faceloom.curation._time.words import CUT_TIMES_KEY, SHORT_SHOT_RULE
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.managing._stills.stored_rows import read_clips
+from faceloom.managing._stills.stored_rows import read_clip_analyses
 from faceloom.shards._contents.looking_up import ClipFinder
-from faceloom.shards._side_tables.analysis import AnalysisError, Tables, read_record
+from faceloom.shards._side_tables.analysis import AnalysisError, ClipTables, read_record
 from faceloom.shards.dataset import DatasetRecord
 
 _ROUNDING_S = 0.002
 _Row = Mapping[str, Any]
-_Shots = Sequence[Sequence[Lane]]
+_Shots = Sequence[Sequence[AnalysedLane]]
 """The lanes of each shot."""
 
 
-class Cut(NamedTuple):
+class ShotBoundary(NamedTuple):
     """A cut or transition between two analysed frames of ``part``, at the positions ``before`` and ``after``."""
 
-    part: Part
+    part: SourceSegment
     before: int
     after: int
 
@@ -50,9 +50,9 @@ class Cut(NamedTuple):
         return t0_s, t0_s if self.after - self.before <= 2 else self.frame_time_s(self.after)
 
 
-def find_cuts(shots: _Shots, stretches: Sequence[_Row]) -> list[Cut]:
+def find_cuts(shots: _Shots, stretches: Sequence[_Row]) -> list[ShotBoundary]:
     """The cuts in these ``stretches`` and at their ends, in the order of time. Jump cuts count for their own lane."""
-    starts: dict[int, tuple[Part, np.ndarray]] = {}
+    starts: dict[int, tuple[SourceSegment, np.ndarray]] = {}
     numbers = {each["lane"] for each in stretches}
     for lanes in shots:
         part = lanes[0].part
@@ -64,7 +64,9 @@ def find_cuts(shots: _Shots, stretches: Sequence[_Row]) -> list[Cut]:
             if lane.followed and lane.number in numbers:
                 own[first + 1 : first + len(lane.sampling.times_s)] |= lane.followed.track.starts[1:]
     # Each frame of a transition begins a shot, and so does a part's first frame.
-    cuts = [Cut(part, int(start), int(stop)) for part, own in starts.values() for start, stop in runs_of(own[1:])]
+    cuts = [
+        ShotBoundary(part, int(start), int(stop)) for part, own in starts.values() for start, stop in runs_of(own[1:])
+    ]
     spans = [(each["t0_s"] - _ROUNDING_S, each["t1_s"] + _ROUNDING_S) for each in stretches]
     near = {
         cut.span_s: cut
@@ -74,13 +76,15 @@ def find_cuts(shots: _Shots, stretches: Sequence[_Row]) -> list[Cut]:
     return [near[span_s] for span_s in sorted(near)]
 
 
-def add_cuts(dataset: Path, config: CurationConfig, stretches: Iterable[_Row], clips: Iterable[_Row]) -> list[_Row]:
+def add_cut_times(
+    dataset: Path, config: CurationConfig, stretches: Iterable[_Row], clips: Iterable[_Row]
+) -> list[_Row]:
     """The ``stretches``. A stretch of too short shots gains ``cuts_s`` if the stored analysis can be read.
 
     ``clips`` are their rows of the ledger, each with its ``part``. Reads no video, and only the blocks that it needs.
     """
     stretches = list(stretches)
-    wanted = {each["clip_id"] for each in stretches if each["rule"] == SHORT_SHOT and config._fills_shots}
+    wanted = {each["clip_id"] for each in stretches if each["rule"] == SHORT_SHOT_RULE and config._fills_shots}
     by_part: defaultdict[int, dict[str, _Row]] = defaultdict(dict)
     for row in clips:
         if row["clip_id"] in wanted:
@@ -88,25 +92,32 @@ def add_cuts(dataset: Path, config: CurationConfig, stretches: Iterable[_Row], c
     for part, rows in by_part.items():
         with suppress(AnalysisError, UserError):  # the ledger's own words remain
             record = read_record(dataset, part)
-            for clip_id, tables in read_clips(dataset, part, record, record.tables, rows).items():
+            for clip_id, tables in read_clip_analyses(dataset, part, record, record.tables, rows).items():
                 shots = list(_read_shots(rows[clip_id], tables, config))
                 for at, each in enumerate(stretches):
-                    if (each["clip_id"], each["rule"]) == (clip_id, SHORT_SHOT) and (cuts := find_cuts(shots, [each])):
-                        stretches[at] = {**each, CUTS: [cut.span_s for cut in cuts]}
+                    if (each["clip_id"], each["rule"]) == (clip_id, SHORT_SHOT_RULE) and (
+                        cuts := find_cuts(shots, [each])
+                    ):
+                        stretches[at] = {**each, CUT_TIMES_KEY: [cut.span_s for cut in cuts]}
     return stretches
 
 
-def look_up_cuts(dataset: Path, config: CurationConfig, stretch: _Row) -> _Row:
-    """As :func:`add_cuts`, for one ``stretch`` whose clip must first be found."""
+def look_up_cut_times(dataset: Path, config: CurationConfig, stretch: _Row) -> _Row:
+    """As :func:`add_cut_times`, for one ``stretch`` whose clip must first be found."""
     clips = ClipFinder(dataset, DatasetRecord.load(dataset), SCHEMA).find_rows([stretch["clip_id"]], "clip_id")
-    return add_cuts(dataset, config, [stretch], clips.to_pylist())[0]
+    return add_cut_times(dataset, config, [stretch], clips.to_pylist())[0]
 
 
-def _read_shots(row: _Row, tables: Tables, config: CurationConfig) -> Iterator[Sequence[Lane]]:
-    clip = Clip(**{name: row[name] for name in _CLIP if name in row})
-    stored = list(results_in(tables, PARTS))
+def _read_shots(row: _Row, tables: ClipTables, config: CurationConfig) -> Iterator[Sequence[AnalysedLane]]:
+    clip = Clip(**{name: row[name] for name in _CLIP_COLUMNS if name in row})
+    stored = list(iter_stored_results(tables, PARTS))
     for source, part in stored:
         own, clock = config._fit_to_take(part.statistics["duration_s"]) if len(stored) == 1 else config, StepClock()
-        footage = Footage(part, Store(row["clip_id"], source, tables, footage=False), None, own, clock, None)
+        footage = SegmentReader(
+            part, AnalysisStore(row["clip_id"], source, tables, footage=False), None, own, clock, None
+        )
         with suppress(NotAnalysed):
-            yield from (shot.lanes for shot in Analyst(clip, footage, _canonical(), own, clock).analyse_shots())
+            yield from (
+                shot.lanes
+                for shot in SegmentAnalyser(clip, footage, _load_canonical_face(), own, clock).analyse_shots()
+            )

@@ -15,7 +15,7 @@ _TITLE_WIDTH = 160
 _TEXT_SIZE = 20
 
 
-def lay_heat(frame: Picture, cells: np.ndarray, highest: float) -> Picture:
+def overlay_heatmap(frame: Picture, cells: np.ndarray, highest: float) -> Picture:
     """Turn a frame grey, and lay ``cells`` [h, w] over it: dark at 0, and above that from purple to yellow at ``highest``."""
     # The root keeps a talking face visible in a clip with one fast gesture.
     shares = np.sqrt(np.clip(cells.astype(np.float32) / highest, 0, 1))
@@ -28,14 +28,14 @@ def lay_heat(frame: Picture, cells: np.ndarray, highest: float) -> Picture:
 
 
 def draw_legend(title: str, highest: float) -> Picture:
-    """Draw five colours of :func:`lay_heat` over middle grey, each with its value: RGB [32, 720, 3]."""
+    """Draw five colours of :func:`overlay_heatmap` over middle grey, each with its value: RGB [32, 720, 3]."""
     legend: Picture = np.full((LEGEND_HEIGHT, WIDTH, 3), BACKGROUND, np.uint8)
     write_text(legend, GAP, 1, title, size=_TEXT_SIZE)
     grey = np.full((LEGEND_HEIGHT - GAP, LEGEND_HEIGHT, 3), 128, np.uint8)
     for at, share in enumerate(_SHARES):
         x = _TITLE_WIDTH + at * (WIDTH - _TITLE_WIDTH) // len(_SHARES)
         value = share * highest
-        paste(legend, x, GAP // 2, lay_heat(grey, np.full((1, 1), value), highest))
+        paste(legend, x, GAP // 2, overlay_heatmap(grey, np.full((1, 1), value), highest))
         label = f"{value:.2g}" if value < 10 else f"{value:.0f}"
         write_text(legend, x + LEGEND_HEIGHT + GAP, 1, label + "+" * (share == 1), size=_TEXT_SIZE)
     return legend

@@ -5,17 +5,23 @@ from pathlib import Path
 
 import pyarrow.compute as pc
 
-from faceloom.curation._time.words import clock
-from faceloom.shards._decisions.stills import STILLS_FOLDER, UNUSED, Still, judge_stills, read_stills
+from faceloom.curation._time.words import format_video_time
+from faceloom.shards._decisions.stills import (
+    STILLS_FOLDER,
+    UNUSED_OUTCOME,
+    StillRow,
+    read_stills,
+    resolve_still_decisions,
+)
 
 
-def find_tries(dataset: Path, name: str) -> list[Still]:
-    """The rows with this id or source key, by time. The kept ones are as :func:`judge_stills` gives them."""
+def find_still_attempts(dataset: Path, name: str) -> list[StillRow]:
+    """The rows with this id or source key, by time. The kept ones are as :func:`resolve_still_decisions` gives them."""
     stills = read_stills(dataset)
     rows = (
         stills.filter((pc.field("still_id") == name) | (pc.field("source_key") == name)).sort_by("time_s").to_pylist()
     )
-    judged = {row["still_id"]: row for row in judge_stills(dataset, stills=stills)} if rows else {}
+    judged = {row["still_id"]: row for row in resolve_still_decisions(dataset, stills=stills)} if rows else {}
     for row in rows:
         row |= {key: value for key, value in judged.get(row["still_id"], {}).items() if key not in ("drops", "fine")}
         del row["look"]
@@ -23,15 +29,15 @@ def find_tries(dataset: Path, name: str) -> list[Still]:
     return list(rows)
 
 
-def describe_tries(dataset: Path, tries: Sequence[Still]) -> Iterator[str]:
+def describe_still_attempts(dataset: Path, tries: Sequence[StillRow]) -> Iterator[str]:
     """A line for each. A single one also gets its details."""
     for row in tries:
-        when = "" if row["time_s"] is None else f" at {clock(row['time_s'])}"
+        when = "" if row["time_s"] is None else f" at {format_video_time(row['time_s'])}"
         fate = f"{row['outcome']} ({row['rule']}): {row['reason']}"
         if row["outcome"] == "kept":
             fate = row.get("left_out") or f"kept, {row['width']}×{row['height']}"
             fate += f" (by a reviewer, although {row['reason']})" if row["rule"] and not row.get("left_out") else ""
-        elif row["outcome"] == UNUSED:
+        elif row["outcome"] == UNUSED_OUTCOME:
             fate = "was not tried, because others came first; raise --stills"
         yield f"still {row['still_id']} of {row['source_key']}{when}: {fate}"
         if len(tries) == 1:

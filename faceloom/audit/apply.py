@@ -22,19 +22,19 @@ from faceloom.audit.what_if import WhatIf, what_if
 from faceloom.config import set_leaf
 from faceloom.curation.config import CurationConfig, other_than_default, reconfigured, recorded_config
 from faceloom.curation.ledger import read_ledger
-from faceloom.curation.manifest._unboxed import stays_out
+from faceloom.curation.manifest._unboxed import is_clip_taken_down
 from faceloom.curation.manifest.clips import Clip, is_manifest, write_manifest
 from faceloom.curation.rules.redecide import KEPT, NO_RULE, OUTCOMES, UNKNOWN
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
 from faceloom.host._commands import format_command
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.managing.repack import Repacked, open_source, rewrite
-from faceloom.shards._decisions.replaced import Replaced
+from faceloom.shards._decisions.replaced import ReplacedRows
 from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.tracks import with_decided_stretches
+from faceloom.shards._format.tracks import update_stretch_outcomes
 from faceloom.shards._side_tables.receipts import KeptOut, kept_out, refuse_put_back
-from faceloom.shards._side_tables.sources import Moves
+from faceloom.shards._side_tables.sources import MovedSources
 from faceloom.storage._whole_files import make_folder, write_atomic
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import begins_with, refuse_foreign
@@ -77,18 +77,18 @@ def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: 
     now = reconfigured(was, source, overrides)
     whole = read_ledger(dataset)
     refuse_put_back(dataset, whole)
-    replaced = Replaced(dataset, record)
+    replaced = ReplacedRows(dataset, record)
     ledger = replaced.drop_replaced(whole)
     result = what_if(ledger, was, now)
     _refuse(dataset, result)
     decided = redecided(ledger, result)
     if "kept" not in decided["outcome"].unique().to_pylist():
         raise UserError(
-            f"no sample of {dataset} would be kept, and {counted(result.count(result.recompute), 'clip')} would have to "
+            f"no sample of {dataset} would be kept, and {pluralize(result.count(result.recompute), 'clip')} would have to "
             "be curated again; run `faceloom what-if` to see why"
         )
     # Written before the dataset: once the dataset exists, the work counts as done.
-    recompute = _write_recompute(Moves(dataset).update_paths(ledger), result, now, out, kept_out(dataset))
+    recompute = _write_recompute(MovedSources(dataset).update_paths(ledger), result, now, out, kept_out(dataset))
     if replaced:  # their rows stay as they are, and the new record lists them too
         decided = pa.concat_tables([decided, whole.filter(replaced.is_replaced(whole))])
         decided = decided.take(pc.index_in(whole["clip_id"], decided["clip_id"]))
@@ -135,7 +135,7 @@ def redecided(ledger: pa.Table, result: WhatIf) -> pa.Table:
     for name, column in columns.items():
         field = ledger.schema.field(name)
         ledger = ledger.set_column(ledger.schema.get_field_index(name), field, column.cast(field.type))
-    return with_decided_stretches(ledger)
+    return update_stretch_outcomes(ledger)
 
 
 def _with_changes(config: Mapping[str, Any], result: WhatIf) -> dict[str, Any]:
@@ -153,10 +153,10 @@ def _write_recompute(
     """Write manifest and settings of the clips to curate again. If there are none, write nothing and return None."""
     rows = ledger.filter(pa.array(result.recompute & _of_themselves(ledger)))
     # The next run writes another dataset, where no receipt keeps out a track that was taken down.
-    closed = np.fromiter((stays_out(clip, taken_down) for clip in _clips(rows)), bool, len(rows))
+    closed = np.fromiter((is_clip_taken_down(clip, taken_down) for clip in _clips(rows)), bool, len(rows))
     if closed.any():
         logger.warning(
-            "not listed, because a track was taken down from the source: %s", counted(int(closed.sum()), "clip")
+            "not listed, because a track was taken down from the source: %s", pluralize(int(closed.sum()), "clip")
         )
     rows = rows.filter(pa.array(~closed))
     if not len(rows):

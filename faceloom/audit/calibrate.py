@@ -13,8 +13,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.audit._marking.learning import caveats, learn
-from faceloom.audit._marking.marked import read_marks, with_spot_marks
+from faceloom.audit._marking.learning import describe_mark_caveats, propose_limits_from_marks
+from faceloom.audit._marking.marked import merge_spot_check_marks, read_marks
 from faceloom.audit.limits import Limit, Values, limits_under
 from faceloom.audit.proposals import LEAST_CORRECTED, against_noise
 from faceloom.audit.reviews import Review, RuleScore, score
@@ -23,7 +23,7 @@ from faceloom.config import set_leaf
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.rules.statistics import Statistic, statistics_under
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._decisions.decisions import read_decisions
 from faceloom.shards._format.finding import find_dataset
@@ -127,11 +127,13 @@ def calibrate(
         cuts = _cuts(calibrated)
         reasons = dict.fromkeys(cuts, _QUANTILE)
         return Calibration(len(ledger), calibrated, cuts, config, tuple(notes), reasons, nothing=_ALIKE)
-    decisions = with_spot_marks(read_decisions(dataset))
+    decisions = merge_spot_check_marks(read_decisions(dataset))
     kept = pc.equal(rows["outcome"], "kept").to_numpy()
     marks, missing = read_marks(dataset, config, [labels] if labels else [], "--labels", decisions, columns)
-    asked_for, learnt = learn(marks, limits, {name: column[kept] for name, column in everywhere.items()})
-    notes += [*missing, *caveats(marks, decisions, int(kept.sum())), *learnt]
+    asked_for, learnt = propose_limits_from_marks(
+        marks, limits, {name: column[kept] for name, column in everywhere.items()}
+    )
+    notes += [*missing, *describe_mark_caveats(marks, decisions, int(kept.sum())), *learnt]
     proposals = [*against_noise([limit for limit in limits if limit.statistic in columns]), *asked_for]
     notes += [
         f"{each.setting}={each.value:g} is not proposed, because only {each.corrects} reviewed "
@@ -190,7 +192,7 @@ def _notes(
     clips = len(ledger)
     fewest = min((row.clips for row in calibrated if row.clips and row.statistic.scope != "flow"), default=_FEW)
     if fewest < _FEW:
-        some = counted(fewest, "clip")
+        some = pluralize(fewest, "clip")
         yield f"some statistics are based on {some}; with fewer than {_FEW}, the outer percentiles are single clips"
     measured_all = bool(record.config.get("run", {}).get("all_statistics"))
     because = pc.if_else(pc.equal(ledger["outcome"], "failed"), _FAILURE, ledger["rule"])

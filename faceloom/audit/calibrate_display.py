@@ -8,7 +8,7 @@ from faceloom.audit.calibrate import PERCENTILES, Calibrated, Calibration
 from faceloom.audit.limits import Limit
 from faceloom.audit.reviews import as_json
 from faceloom.curation.rules.expressions import read_setting
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 
 
 def calibration_lines(calibration: Calibration) -> Iterator[str]:
@@ -18,7 +18,7 @@ def calibration_lines(calibration: Calibration) -> Iterator[str]:
     for row in calibration.statistics:
         yield _row(row)
     yield ""
-    yield f"based on {counted(calibration.clips, 'decided clip')} of the manifest, each with the window that was judged"
+    yield f"based on {pluralize(calibration.clips, 'decided clip')} of the manifest, each with the window that was judged"
     for note in calibration.notes:
         yield f"note: {note}"
     yield ""
@@ -28,14 +28,14 @@ def calibration_lines(calibration: Calibration) -> Iterator[str]:
     yield from _proposal_lines(calibration)
 
 
-def _brief_lines(calibration: Calibration) -> Iterator[str]:
+def _format_brief_calibration(calibration: Calibration) -> Iterator[str]:
     """The same, without the statistics whose limits reject nothing and stay as they are."""
     rows = calibration.statistics
     shown = tuple(
         row for row in rows if any(row.clips and (share < 1 or cut is not None) for _, share, cut in row.limits)
     )
     if hidden := len(rows) - len(shown):
-        note = f"no clip fails on {counted(hidden, 'other statistic')}; --statistic NAME shows one, and --json all"
+        note = f"no clip fails on {pluralize(hidden, 'other statistic')}; --statistic NAME shows one, and --json all"
         calibration = replace(calibration, statistics=shown, notes=(*calibration.notes, note))
     yield from calibration_lines(calibration)
 
@@ -44,9 +44,9 @@ def _review_lines(calibration: Calibration) -> Iterator[str]:
     """What the reviews say of the kept and rejected clips, and of each rule."""
     keep = [review.keep for outcome, _, review in calibration.reviewed if outcome == "kept"]
     drop = [not review.keep for outcome, _, review in calibration.reviewed if outcome == "rejected"]
-    yield f"reviewed: {counted(len(calibration.reviewed), 'clip')}"
-    kept = counted(len(keep), "kept clip")
-    rejected = counted(len(drop), "rejected clip")
+    yield f"reviewed: {pluralize(len(calibration.reviewed), 'clip')}"
+    kept = pluralize(len(keep), "kept clip")
+    rejected = pluralize(len(drop), "rejected clip")
     yield f"{sum(keep)} of {kept} and {sum(drop)} of {rejected} were classified correctly"
     yield f"{'rule':<26}{'rejected':>9}{'correct':>9}{'precision':>11}{'meant':>7}{'caught':>8}{'recall':>8}"
     for each in calibration.scores:
@@ -56,7 +56,7 @@ def _review_lines(calibration: Calibration) -> Iterator[str]:
         ).rstrip()
     if unnamed := calibration.unnamed:
         yield (
-            f"note: {counted(unnamed, 'clip')} should not have been kept, but no rule is named for them; "
+            f"note: {pluralize(unnamed, 'clip')} should not have been kept, but no rule is named for them; "
             "begin their notes with its name, such as `yaw: in profile`"
         )
 

@@ -11,7 +11,7 @@ import numpy as np
 from faceloom.curation._audio.lip_sync import MARK, LipSync, lip_features, lip_shape, sound_features
 from faceloom.curation._audio.speech import SPEECH_FILE, SpeechFinder
 from faceloom.curation._audio.sync_fit import Talk, fit, found_share, speech_in_steps
-from faceloom.curation.config import _read_weights
+from faceloom.curation.config import _read_weight_versions
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.measure.sound import SOUND_RATE
 from faceloom.curation.samples import kept_clips
@@ -83,7 +83,7 @@ def calibrate_sync(
     for fold in range(_FOLDS):
         others = fit([talk for i, talk in enumerate(talks) if i % _FOLDS != fold])
         found.append(found_share(others, talks[fold::_FOLDS]))
-    version = _read_weights(DatasetRecord.load(dataset).config).lip_sync
+    version = _read_weight_versions(DatasetRecord.load(dataset).config).lip_sync
     before = found_share(LipSync.read(version=version), talks)
     made = SyncCalibration(fit(talks), len(talks), speech_s, float(np.mean(found)), before)
     made_from = {"dataset": str(dataset), "samples": made.talks, "speech_s": round(speech_s)}

@@ -12,12 +12,12 @@ from rich.text import Text
 from faceloom.audit.explain import Story, source_text, span
 from faceloom.audit.moves import Move, Verdict
 from faceloom.audit.what_if import Label, WhatIf
-from faceloom.curation._time.words import clock, describe_rejection, reason
+from faceloom.curation._time.words import describe_rejection, describe_stretch_outcome, format_video_time
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.statistics import statistics_under
-from faceloom.host._plural import counted
-from faceloom.shards._format.ledger_columns import CUT
+from faceloom.host._plural import pluralize
+from faceloom.shards._format.ledger_columns import CUT_COLUMN
 from faceloom.shards.dataset import LEDGER_FOLDER, part_name
 
 _MOST_MOVES = 12
@@ -64,7 +64,7 @@ def what_if_tables(result: WhatIf) -> Iterator[RenderableType]:
         change = each.change
         notes = [change.effect.why]
         if change.effect.kind == "measurement":
-            notes.append(f"up to {counted(result.count(each.rows), 'clip')} must be measured again")
+            notes.append(f"up to {pluralize(result.count(each.rows), 'clip')} must be measured again")
         changed.add_row(change.setting, _plain(change.before), _plain(change.now), "; ".join(notes))
     if result.affected:
         yield changed
@@ -168,10 +168,10 @@ def _stretches_table(story: Story, config: CurationConfig | None) -> Table:
     for column in (*who, "outcome", "sample or reason"):
         table.add_column(column, overflow="fold")
     for each in story.stretches:
-        said = [each["sample"], reason(each, config) if each["outcome"] != "kept" else None]
+        said = [each["sample"], describe_stretch_outcome(each, config) if each["outcome"] != "kept" else None]
         said.append("its place in the clip is a guess" if each["estimated"] else None)
         table.add_row(
-            *(clock(each["t0_s"]), clock(each["t1_s"]), _plain(each["lane"])),
+            *(format_video_time(each["t0_s"]), format_video_time(each["t1_s"]), _plain(each["lane"])),
             *(Text(each["person_name"] or each[name] or "") for name in who),
             Text(_words((each["outcome"], each["rule"] or ""))),
             Text(": ".join(filter(None, said))),
@@ -211,7 +211,7 @@ def _headlines(story: Story, config: CurationConfig | None) -> Iterator[tuple[st
     yield "outcome", outcome["outcome"] + words.get(outcome["outcome"], "")
     if any(asked.rule == outcome["rule"] for asked in story.rules) and outcome["value"] is not None:
         yield "reason", describe_rejection({**clip, **outcome, "stretches": story.stretches}, config)
-    if cut := clip.get(CUT):
+    if cut := clip.get(CUT_COLUMN):
         yield "cut by", f"a reviewer, so no rule applies (decision {cut})"
     if revision := clip.get("revision"):
         yield "revision", f"{revision}: it was decided again, and its earlier rows no longer count"
@@ -255,12 +255,12 @@ def _what_is_not_known(result: WhatIf) -> Iterator[str]:
     kept = result.count(result.would_be_kept)
     unmeasured = result.count(result.not_measured)
     if kept:
-        yield f"unknown: {counted(kept, 'clip passes', 'clips pass')} every rule and would be kept, once curated again"
+        yield f"unknown: {pluralize(kept, 'clip passes', 'clips pass')} every rule and would be kept, once curated again"
     if unmeasured:
-        yield f"unknown: {counted(unmeasured, 'clip was', 'clips were')} not fully measured, with no rule failed so far"
+        yield f"unknown: {pluralize(unmeasured, 'clip was', 'clips were')} not fully measured, with no rule failed so far"
     others = result.count(result.other_window)
     if others:
-        some = counted(others, "rejected clip has", "rejected clips have")
+        some = pluralize(others, "rejected clip has", "rejected clips have")
         yield f"{some} other windows, which the ledger does not record and which may pass"
 
 

@@ -9,15 +9,15 @@ import numpy.typing as npt
 from faceloom.curation._analyse.census import Census
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._select.candidates import Candidate, FollowedClip
-from faceloom.curation._select.trial import Trial
+from faceloom.curation._select.trial import WindowTrial
 from faceloom.curation.character._character import face_height_px
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop._crop import outside
 from faceloom.curation.footage.video import FrameReader
-from faceloom.curation.measure.hands import _looks, hand_before
+from faceloom.curation.measure.hands import _sample_frame_indices, hand_before
 from faceloom.curation.measure.occlusion import occluded
 from faceloom.curation.motion._motion import pose_ratio
-from faceloom.curation.rules._telling import Curve
+from faceloom.curation.rules._telling import RuleCurve
 from faceloom.curation.rules.table import find_rule
 from faceloom.landmarks.angles import angular_speed_deg_s, head_pose_deg
 from faceloom.landmarks.hand_networks import HandFinder
@@ -27,7 +27,7 @@ from faceloom.shards.schema import HEIGHT
 Flags = npt.NDArray[np.bool_]
 Values = npt.NDArray[np.float64]
 
-_AXES: Final = {Curve.YAW: 0, Curve.PITCH: 1, Curve.NOD: 1, Curve.ROLL: 2}
+_AXES: Final = {RuleCurve.YAW: 0, RuleCurve.PITCH: 1, RuleCurve.NOD: 1, RuleCurve.ROLL: 2}
 
 
 @dataclass
@@ -63,7 +63,7 @@ def evidence(
     """What ``rule``, which rejected a clip at its ``threshold``, saw in it; None if the ``trace`` ended before that."""
     declared = find_rule(rule, config)
     sampling = trace.sampling
-    scope, curve = (declared.scope, declared.told.curve) if declared else ("window", Curve.WINDOWS)
+    scope, curve = (declared.scope, declared.told.curve) if declared else ("window", RuleCurve.WINDOWS)
     if scope == "census" and trace.census is not None and sampling is not None:
         at = np.searchsorted(sampling.times_s, trace.census.cast.times_s)
         found = _of_census(curve, threshold, trace.census, at, config)
@@ -83,7 +83,7 @@ def _nothing(frames: npt.NDArray[np.int64]) -> Evidence:
     return Evidence(frames, "", np.full(len(frames), np.nan), None, np.zeros(len(frames), bool))
 
 
-def _limited(
+def _make_limit_evidence(
     frames: npt.NDArray[np.int64], what: str, values: npt.ArrayLike, limit: float, at_most: bool = True
 ) -> Evidence:
     numbers = np.asarray(values, np.float64)
@@ -91,82 +91,82 @@ def _limited(
     return Evidence(frames, what, numbers, limit, np.asarray(beyond, bool))
 
 
-def _flagged(frames: npt.NDArray[np.int64], what: str, flags: npt.ArrayLike) -> Evidence:
+def _make_flag_evidence(frames: npt.NDArray[np.int64], what: str, flags: npt.ArrayLike) -> Evidence:
     decided = np.asarray(flags, bool)
     return Evidence(frames, what, decided.astype(np.float64), None, decided)
 
 
 def _of_census(
-    curve: Curve, threshold: float, census: Census, at: npt.NDArray[np.int64], config: CurationConfig
+    curve: RuleCurve, threshold: float, census: Census, at: npt.NDArray[np.int64], config: CurationConfig
 ) -> Evidence:
     main = census.cast.main
     (width, height) = census.size
-    if curve is Curve.NO_FACE:
-        return _flagged(at, curve, [face is None for face in main])
-    if curve is Curve.SECOND_FACE:
-        return _flagged(at, curve, census.contest)
+    if curve is RuleCurve.NO_FACE:
+        return _make_flag_evidence(at, curve, [face is None for face in main])
+    if curve is RuleCurve.SECOND_FACE:
+        return _make_flag_evidence(at, curve, census.contest)
     px = np.array([np.nan if face is None else face_height_px(face.points, width, height) for face in main], np.float64)
     match curve:
-        case Curve.FACE_PX:
-            return _limited(at, curve, px, threshold, at_most=False)
-        case Curve.FACE_IN_CROP:
-            return _limited(at, curve, px * config.crop.max_upscale / HEIGHT, threshold, at_most=False)
-        case Curve.FACE_SHARE:
-            return _limited(at, curve, px / census.content[3], threshold)
+        case RuleCurve.FACE_PX:
+            return _make_limit_evidence(at, curve, px, threshold, at_most=False)
+        case RuleCurve.FACE_IN_CROP:
+            return _make_limit_evidence(at, curve, px * config.crop.max_upscale / HEIGHT, threshold, at_most=False)
+        case RuleCurve.FACE_SHARE:
+            return _make_limit_evidence(at, curve, px / census.content[3], threshold)
     return _nothing(at)
 
 
-def _of_track(curve: Curve, clip: FollowedClip) -> Evidence:
+def _of_track(curve: RuleCurve, clip: FollowedClip) -> Evidence:
     lost = ~clip.track.record.found
     frames = np.arange(len(lost))
-    if curve is Curve.LOST:
-        return _flagged(frames, curve, lost)
-    if curve is Curve.LOST_OR_CUT:
-        return _flagged(frames, curve, lost | clip.track.starts)
-    return _flagged(frames, curve, lost | clip.track.starts | ~clip.clear)
+    if curve is RuleCurve.LOST:
+        return _make_flag_evidence(frames, curve, lost)
+    if curve is RuleCurve.LOST_OR_CUT:
+        return _make_flag_evidence(frames, curve, lost | clip.track.starts)
+    return _make_flag_evidence(frames, curve, lost | clip.track.starts | ~clip.clear)
 
 
 def _of_hands(trace: Trace, window: Candidate, hands: HandFinder) -> Evidence:
     assert trace.sampling is not None
     assert trace.reader is not None
-    looks = _looks(window.start, window.stop, trace.sampling.fps)
+    looks = _sample_frame_indices(window.start, window.stop, trace.sampling.fps)
     points = window.record.points[looks - window.start]
     pictures = trace.reader.frames(trace.sampling.indices[looks])
     seen = [hand_before(picture, face, hands) for picture, face in zip(pictures, points, strict=True)]
-    return _flagged(looks, "1 where a hand is in front of the face", seen)
+    return _make_flag_evidence(looks, "1 where a hand is in front of the face", seen)
 
 
 def _of_window(
-    curve: Curve, threshold: float, clip: FollowedClip, window: Candidate, config: CurationConfig
+    curve: RuleCurve, threshold: float, clip: FollowedClip, window: Candidate, config: CurationConfig
 ) -> Evidence:
     frames = np.arange(window.start, window.stop)
     part = slice(window.start, window.stop)
     track = clip.track
     record = clip.track.record.frames(part)
     span = window.start, window.stop
-    view = Trial(clip, span, span, config)
+    view = WindowTrial(clip, span, span, config)
     if curve in _AXES:
         angles = head_pose_deg(view.pose)[:, _AXES[curve]]
-        level = np.nanmedian(angles) if curve is Curve.NOD else 0.0
-        return _limited(frames, curve, np.abs(angles - level), threshold)
+        level = np.nanmedian(angles) if curve is RuleCurve.NOD else 0.0
+        return _make_limit_evidence(frames, curve, np.abs(angles - level), threshold)
     match curve:
-        case Curve.POSE:
-            return _limited(frames, curve, pose_ratio(view.pose), threshold)
-        case Curve.SPEED:
+        case RuleCurve.POSE:
+            return _make_limit_evidence(frames, curve, pose_ratio(view.pose), threshold)
+        case RuleCurve.SPEED:
             speed = np.append([np.nan], angular_speed_deg_s(view.pose, clip.sampling.fps))
-            return _limited(frames, curve, speed, threshold)
-        case Curve.COVERED:
+            return _make_limit_evidence(frames, curve, speed, threshold)
+        case RuleCurve.COVERED:
             covered = occluded(track.skin[part], track.forehead[part], config.occlusion, view.pose)
-            return _flagged(frames, curve, covered)
-        case Curve.OUTSIDE:
+            return _make_flag_evidence(frames, curve, covered)
+        case RuleCurve.OUTSIDE:
             boxes = [landmark_box(points, record.width, record.height) for points in record.points[record.found]]
             away = np.zeros(len(frames), bool)
             away[record.found] = outside(np.array([[b.x0, b.y0, b.x1, b.y1] for b in boxes]), view.judged_region)
-            return _flagged(frames, curve, away)
-        case Curve.CHANGE:
+            return _make_flag_evidence(frames, curve, away)
+        case RuleCurve.CHANGE:
             change = np.where(np.isfinite(view.change), view.change, np.nan)
             still = np.nextafter(config.quality.still_change, np.inf)  # a repeat may change by just that much
-            return _limited(frames, curve, change, float(still), at_most=False)
-        case Curve.SHARPNESS:
-            return _limited(frames, curve, track.sharpness[part], threshold, at_most=False)
+            return _make_limit_evidence(frames, curve, change, float(still), at_most=False)
+        case RuleCurve.SHARPNESS:
+            return _make_limit_evidence(frames, curve, track.sharpness[part], threshold, at_most=False)
     return _nothing(frames)

@@ -12,10 +12,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from faceloom.curation._time.people import with_persons
-from faceloom.curation._time.reading import first_windows, unplaced, window_frames
-from faceloom.curation._time.table import COLUMNS, stretch_table
-from faceloom.curation._time.words import SHORT_SHOT
+from faceloom.curation._time.people import add_person_columns
+from faceloom.curation._time.reading import get_window_frames, list_clips_without_span, read_part_sample_spans
+from faceloom.curation._time.table import COLUMNS, build_stretch_table
+from faceloom.curation._time.words import SHORT_SHOT_RULE
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.ledger import SCHEMA, TELEMETRY_FOLDER
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
@@ -27,17 +27,17 @@ from faceloom.exports._updating.differences import describe_differences
 from faceloom.host._commands import quote_path
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.looking_up import ClipFinder
-from faceloom.shards._decisions.left_out import REPLACED
+from faceloom.shards._decisions.left_out import REPLACED_REASON
 from faceloom.shards._decisions.replaced import read_replaced
 from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.inventory import open_if_there
-from faceloom.shards._format.ledger_columns import CUT
+from faceloom.shards._format.inventory import open_if_exists
+from faceloom.shards._format.ledger_columns import CUT_COLUMN
 from faceloom.shards._format.ustar import BLOCK, padding
-from faceloom.shards._side_tables.people_of_samples import lanes_with
+from faceloom.shards._side_tables.people_of_samples import read_matching_lanes
 from faceloom.shards.dataset import DatasetRecord, index_path, part_name, tar_path
 from faceloom.shards.layers import layer_names
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.storage._reading_once import reading_once
+from faceloom.storage._reading_once import cache_reads
 from faceloom.storage.location import AnyPath
 
 _WINDOW = ("clip_id", "window", "t0_s", "t1_s", "outcome", "rule", "value", "threshold")
@@ -108,7 +108,7 @@ def explain(dataset: AnyPath, clip: str) -> Story:
     A source key finds the clip of the manifest; an id also finds a further window. Raises :class:`UserError` if no clip
     matches, or if several do, and then lists their ids.
     """
-    with reading_once():
+    with cache_reads():
         return _tell(find_dataset(dataset), clip)
 
 
@@ -126,7 +126,7 @@ def _tell(dataset: Path, clip: str) -> Story:
     left_out = finder.find_left_out(of_clip["clip_id"].to_pylist())
     samples = of_clip.filter(pc.field("outcome") == "kept")["clip_id"].to_pylist()
     return Story(
-        clip={name: row.get(name) for name in (*MANIFEST_SCHEMA.names, "of_clip", "window", CUT)}
+        clip={name: row.get(name) for name in (*MANIFEST_SCHEMA.names, "of_clip", "window", CUT_COLUMN)}
         | _person(dataset, row),
         outcome={name: row[name] for name in _OUTCOME},
         part=part,
@@ -144,8 +144,8 @@ def _tell(dataset: Path, clip: str) -> Story:
             **{name: record.config[name] for name in ("repacked_from", "redecided_from") if name in record.config},
         },
         texts={name: row[name] for name in own_texts(config) if row.get(name) is not None},
-        stretches=tuple(_stretches(dataset, config, window_frames(record), of_clip, part)),
-        left_out=left_out | dict.fromkeys(replaced & {row["clip_id"]}, REPLACED),
+        stretches=tuple(_stretches(dataset, config, get_window_frames(record), of_clip, part)),
+        left_out=left_out | dict.fromkeys(replaced & {row["clip_id"]}, REPLACED_REASON),
         export=describe_differences(dataset, record, part, {*samples} - replaced, left_out),
     )
 
@@ -209,14 +209,14 @@ def _row(finder: ClipFinder, dataset: Path, clip: str, replaced: set[str]) -> tu
 def _person(dataset: Path, row: Mapping[str, Any]) -> dict[str, Any]:
     """What ``people.parquet`` says of the track of ``row``; nothing if it does not have it."""
     track = pa.array([row.get("track") or row.get("of_clip") or row["clip_id"]])
-    lanes = lanes_with(dataset, "track", track, ["person", "person_name", "may_be"]).to_pylist()
+    lanes = read_matching_lanes(dataset, "track", track, ["person", "person_name", "may_be"]).to_pylist()
     return dict(lanes[0]) if lanes else {}
 
 
 def _read_rows(dataset: Path, file: str, column: str, clip: str) -> list[dict[str, Any]]:
     """The rows of ``file`` that have ``clip`` in ``column``; none if there is no such file."""
     try:
-        if (source := open_if_there(dataset, file)) is None:
+        if (source := open_if_exists(dataset, file)) is None:
             return []
         with pq.ParquetFile(source) as opened:
             rows = opened.read(use_threads=False)
@@ -258,13 +258,15 @@ def _stretches(
     dataset: Path, config: CurationConfig, frames: int, of_clip: pa.Table, part: int
 ) -> list[dict[str, Any]]:
     rows = of_clip.select(list(dict.fromkeys([*COLUMNS, "track"])))
-    table = stretch_table(rows, frames, first_windows(dataset, part, rows, unplaced(rows), frames))
-    table = with_persons(dataset, table, rows)
+    table = build_stretch_table(
+        rows, frames, read_part_sample_spans(dataset, part, rows, list_clips_without_span(rows), frames)
+    )
+    table = add_person_columns(dataset, table, rows)
     stretches = table.drop_columns(["dataset", "source_key", "seconds", "person_seconds"]).to_pylist()
-    if any(each["rule"] == SHORT_SHOT for each in stretches):
-        from faceloom.audit._cuts import add_cuts  # slow to import
+    if any(each["rule"] == SHORT_SHOT_RULE for each in stretches):
+        from faceloom.audit._cuts import add_cut_times  # slow to import
 
-        stretches = add_cuts(dataset, config, stretches, of_clip.to_pylist())
+        stretches = add_cut_times(dataset, config, stretches, of_clip.to_pylist())
     return [{name: value for name, value in each.items() if name != "clip_id"} for each in stretches]
 
 

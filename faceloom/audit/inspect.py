@@ -14,7 +14,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.audit._heat import FLOW_TITLE, LEGEND_HEIGHT, draw_legend, lay_heat
+from faceloom.audit._heat import FLOW_TITLE, LEGEND_HEIGHT, draw_legend, overlay_heatmap
 from faceloom.audit._stretch_evidence import Row
 from faceloom.audit.explain import _resolve_name
 from faceloom.audit.rejected_sheet import _write_sheets
@@ -46,9 +46,9 @@ from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.ledger_columns import tell_rules
+from faceloom.shards._format.ledger_columns import to_display_rules
 from faceloom.shards._reading.motion_weight import motion_weight
-from faceloom.shards._side_tables.people import COLUMNS, read_people, with_people
+from faceloom.shards._side_tables.people import COLUMNS, join_people_columns, read_people
 from faceloom.shards._side_tables.people_of_samples import has_people
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.shards.video import decode_video
@@ -110,7 +110,7 @@ def _find_rejected(
     left = sys.maxsize if most is None else most
     for batch in batches:
         flat = pc.list_flatten(batch["stretches"])
-        of_stretches = tell_rules(flat.field("rule"), flat.field("face"))
+        of_stretches = to_display_rules(flat.field("rule"), flat.field("face"))
         if rules and {*of_stretches.unique().to_pylist(), *batch["rule"].unique().to_pylist()}.isdisjoint(rules):
             continue
         told = iter(of_stretches.to_pylist())
@@ -166,7 +166,7 @@ def _people(dataset: Path, samples: set[str]) -> dict[str, dict[str, Any]]:
         return {}
     rows = pa.concat_tables(ClipTable(dataset).iter_samples(["of_clip", "track"]), promote_options="default")
     rows = rows.filter(pc.is_in(rows["clip_id"], pa.array(samples, pa.string())))
-    rows = with_people(rows, read_people(dataset, ["track", *COLUMNS]))
+    rows = join_people_columns(rows, read_people(dataset, ["track", *COLUMNS]))
     return {row.pop("clip_id"): row for row in rows.select(["clip_id", *COLUMNS]).to_pylist()}
 
 
@@ -180,7 +180,7 @@ def draw_sheet(sample: Mapping[str, Any]) -> Picture:
     shown = range(0, FRAMES, _STEP)
     assert len(shown) == THUMBS
 
-    heading = [*_heading(meta), *_legend(meta, has_flow=flow is not None)]
+    heading = [*_format_sheet_heading(meta), *_legend(meta, has_flow=flow is not None)]
     top = 2 * GAP + LINE * (len(heading) + 1)
     row = THUMB_HEIGHT + LINE + GAP
     y = top + (row if flow is None else 2 * row + LEGEND_HEIGHT)
@@ -193,11 +193,11 @@ def draw_sheet(sample: Mapping[str, Any]) -> Picture:
     for i, frame in enumerate(shown):
         x = GAP + i * (THUMB_WIDTH + GAP)
         paste(sheet, x, top, draw_on(_thumb(video[frame]), points_px[frame] * (THUMB_WIDTH / WIDTH)))
-        write_text(sheet, x, top + THUMB_HEIGHT, _frame_caption(meta, frame), FAINT)
+        write_text(sheet, x, top + THUMB_HEIGHT, _format_frame_caption(meta, frame), FAINT)
         if flow is not None:
             latent = frame // STRIDE
             p995 = meta["flow"]["p995"]
-            paste(sheet, x, top + row, _thumb(lay_heat(video[frame], flow[latent], _fastest(meta))))
+            paste(sheet, x, top + row, _thumb(overlay_heatmap(video[frame], flow[latent], _fastest(meta))))
             masked = (flow[latent] > 0).mean()
             weight = motion_weight(flow, p995)[latent].mean()
             caption = f"latent {latent}, mask {masked:.0%}, paper's weight {weight:.3f}"
@@ -215,7 +215,7 @@ def draw_sheet(sample: Mapping[str, Any]) -> Picture:
     return sheet
 
 
-def _heading(meta: Mapping[str, Any]) -> Sequence[str]:
+def _format_sheet_heading(meta: Mapping[str, Any]) -> Sequence[str]:
     x, y, w, h = meta["crop_xywh"]
     x0, x1 = meta["valid_x0x1"]
     bars = "" if (x0, x1) == (0, WIDTH) else f", content in columns {x0} to {x1}"
@@ -245,7 +245,7 @@ def _fastest(meta: Mapping[str, Any]) -> float:
     return max(float(meta["flow"]["p995"]), 1.0)
 
 
-def _frame_caption(meta: Mapping[str, Any], frame: int) -> str:
+def _format_frame_caption(meta: Mapping[str, Any], frame: int) -> str:
     note = ", repeated" if frame >= meta["n_valid"] else "" if meta["found"][frame] else ", landmarks interpolated"
     return f"frame {frame}, {meta['pts_s'][frame]:.2f} s{note}"
 

@@ -10,7 +10,7 @@ from typing import Any, BinaryIO
 import numpy as np
 import pyarrow as pa
 
-from faceloom.audit.what_if import WhatIf, _Decided
+from faceloom.audit.what_if import WhatIf, _WhatIfBatch
 from faceloom.curation.rules.redecide import NO_RULE, OUTCOMES, Decisions
 from faceloom.curation.rules.table import Rule, rules_under
 from faceloom.errors import UserError
@@ -49,7 +49,7 @@ class Move:
     now: Verdict
 
 
-def moves_of(ledger: pa.Table, result: WhatIf | _Decided) -> Iterator[Move]:
+def moves_of(ledger: pa.Table, result: WhatIf | _WhatIfBatch) -> Iterator[Move]:
     """The clips of the manifest that move, in the order of ``ledger``, of which ``result`` was computed."""
     before = result.before
     now = result.now
@@ -62,7 +62,7 @@ def moves_of(ledger: pa.Table, result: WhatIf | _Decided) -> Iterator[Move]:
             yield Move(*span, _verdict(before, row, rules), _verdict(now, row, rules))
 
 
-def _write_list(moves: Iterable[Move], out: Path) -> int:
+def _write_moves_csv(moves: Iterable[Move], out: Path) -> int:
     refuse_foreign(out, _is_list)
     count = 0
 
@@ -82,7 +82,7 @@ def _write_list(moves: Iterable[Move], out: Path) -> int:
     return count
 
 
-def _as_json(move: Move) -> Mapping[str, Any]:
+def _move_to_json(move: Move) -> Mapping[str, Any]:
     clip = {name: value for name, value in vars(move).items() if name not in ("before", "now")}
     return {**clip, "from": vars(move.before), "to": vars(move.now)}
 

@@ -60,7 +60,7 @@ def from_reviews(
     """
     rows = np.array(sorted(reviews), int)
     keep = np.array([reviews[row].keep for row in rows.tolist()], bool)
-    for own, sign, worst in _by_setting(limits, {name: column[rows] for name, column in columns.items()}):
+    for own, sign, worst in _group_limits_by_setting(limits, {name: column[rows] for name, column in columns.items()}):
         rules = {limit.rule for limit in own}
         meant = np.array([reviews[row].rule in rules for row in rows.tolist()], bool)
         wanted, unwanted = (worst[chosen & ~np.isnan(worst)] for chosen in (keep, meant))
@@ -69,7 +69,9 @@ def from_reviews(
             yield proposal
 
 
-def _by_setting(limits: Sequence[Limit], columns: Mapping[str, Values]) -> Iterator[tuple[list[Limit], float, Values]]:
+def _group_limits_by_setting(
+    limits: Sequence[Limit], columns: Mapping[str, Values]
+) -> Iterator[tuple[list[Limit], float, Values]]:
     """For each setting that reviews can move: its limits, a sign, and the value of each row times that sign.
 
     So larger is worse, also for a lower limit. If a setting limits several statistics, the worst one decides.

@@ -14,19 +14,19 @@ import cv2
 import numpy as np
 import pyarrow as pa
 
-from faceloom.audit._cuts import Cut, find_cuts
+from faceloom.audit._cuts import ShotBoundary, find_cuts
 from faceloom.audit._stretch_evidence import (
     Row,
+    evaluate_span_as_window,
     locate_stretch,
     narrow_evidence,
-    read_measured,
+    read_measure_results,
     trace_cover,
     trace_windows,
-    try_window,
 )
 from faceloom.audit.evidence import Evidence, Trace, evidence
 from faceloom.audit.explain import source_text
-from faceloom.audit.page._sources import WITHHELD, unreadable
+from faceloom.audit.page._sources import WITHHELD_NOTE, explain_unreadable
 from faceloom.audit.sheets import (
     BACKGROUND,
     FAINT,
@@ -46,17 +46,17 @@ from faceloom.audit.sheets import (
     write_sheet,
     write_text,
 )
-from faceloom.curation._analyse.lanes import Lane
+from faceloom.curation._analyse.lanes import AnalysedLane
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation._pipeline.fetch import SourceChangedError
-from faceloom.curation._pipeline.judged import Finder, Judged
-from faceloom.curation._time.words import SHORT_SHOT, describe_cuts, reason
+from faceloom.curation._pipeline.judged import CuratedSource, SourceFinder
+from faceloom.curation._time.words import SHORT_SHOT_RULE, describe_cuts, describe_stretch_outcome
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.rules._telling import Curve
+from faceloom.curation.rules._telling import RuleCurve
 from faceloom.curation.rules.reasons import in_words, name_rule
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES, find_rule
@@ -94,9 +94,9 @@ class Seen:
     """If there are any, the frames are pairs, from before and after each."""
 
 
-class _Asked(NamedTuple):
+class _RejectedSheetRequest(NamedTuple):
     row: Row
-    source: Judged
+    source: CuratedSource
     stretches: Sequence[Row | None]
     measured: Sequence[Row]
 
@@ -118,11 +118,17 @@ def _write_sheets(
     is_vague = not all(KeptOut.of([each]).knows("file") for each in read_receipts(dataset) if each.keys)
     missing = []
     asked = []
-    for row, part, source, own in zip(clips, parts, Finder(dataset, config).find(clips, parts), wanted, strict=True):
+    for row, part, source, own in zip(
+        clips, parts, SourceFinder(dataset, config).find(clips, parts), wanted, strict=True
+    ):
         is_withheld = any(own) and (is_vague or taken_down.may_show(row))
-        missing.append(WITHHELD if is_withheld else unreadable(source.clip.path, source.clip.path))
-        asked += [] if missing[-1] else [_Asked(row, source, own, read_measured(dataset, part, row["clip_id"]))]
-    seen = apart(_look, asked, cores(), _DEADLINE_S, partial(_start, task_file, config))
+        missing.append(WITHHELD_NOTE if is_withheld else explain_unreadable(source.clip.path, source.clip.path))
+        asked += (
+            []
+            if missing[-1]
+            else [_RejectedSheetRequest(row, source, own, read_measure_results(dataset, part, row["clip_id"]))]
+        )
+    seen = apart(_collect_evidence, asked, cores(), _DEADLINE_S, partial(_start, task_file, config))
     try:
         for row, own, why in zip(clips, wanted, missing, strict=True):
             found = why or next(seen) or f"{row['path']}: its decoder crashed, or took more than {_DEADLINE_S:g} s"
@@ -143,7 +149,7 @@ def _write_sheets(
 def draw_rejected(row: Mapping[str, Any], seen: Seen, config: CurationConfig | None = None) -> Picture:
     """The sheet of a clip, RGB ``[H, W, 3]``, from its ``row`` of the ledger and what was ``seen`` again."""
     why = in_words(row["rule"], row["value"], row["threshold"], config) if find_rule(row["rule"], config) else ""
-    why = reason(row, config) if "face" in row else why  # a stretch
+    why = describe_stretch_outcome(row, config) if "face" in row else why  # a stretch
     why = describe_cuts(seen._cuts_s, row["threshold"]) if seen._cuts_s else why
     measured = {name: row[name] for name in STATISTICS if row.get(name) is not None}
     top = 2 * GAP + 3 * LINE
@@ -186,7 +192,7 @@ def _start(task_file: Path, config: CurationConfig) -> None:
     _tools = FaceTools.load(task_file, config), config
 
 
-def _look(asked: _Asked) -> list[Seen] | str:
+def _collect_evidence(asked: _RejectedSheetRequest) -> list[Seen] | str:
     """What was seen of each stretch, or why nothing was."""
     try:
         if asked.row["rule"] == "damaged":
@@ -199,9 +205,9 @@ def _look(asked: _Asked) -> list[Seen] | str:
         return f"{asked.source.clip.path} can no longer be read: {type(error).__name__}: {error}"
 
 
-def _decide_again(asked: _Asked, probed: Probe) -> Iterator[Seen]:
+def _decide_again(asked: _RejectedSheetRequest, probed: Probe) -> Iterator[Seen]:
     assert _tools is not None
-    (tools, config), shots = _tools, list[list[Lane]]()
+    (tools, config), shots = _tools, list[list[AnalysedLane]]()
     clip = Clip(**{name: asked.row[name] for name in _CLIP if name in asked.row})
     pipeline = ClipPipeline(clip, tools, config, StepClock())
     pipeline.on_shots = shots.extend
@@ -209,7 +215,7 @@ def _decide_again(asked: _Asked, probed: Probe) -> Iterator[Seen]:
     lanes = [lane for shot in shots for lane in shot]
     for stretch in asked.stretches:
         row = stretch or asked.row
-        if row["rule"] == SHORT_SHOT and (cuts := _find_own_cuts(shots, selection.lane, stretch, asked.row)):
+        if row["rule"] == SHORT_SHOT_RULE and (cuts := _find_own_cuts(shots, selection.lane, stretch, asked.row)):
             yield _see_cuts(cuts, pipeline)
             continue
         lane, span = (locate_stretch(stretch, lanes) or (None, None)) if stretch else (selection.lane, None)
@@ -217,7 +223,7 @@ def _decide_again(asked: _Asked, probed: Probe) -> Iterator[Seen]:
             yield Seen(_DAMAGED if row["rule"] == "damaged" else _CHANGED)
             continue
         reader = pipeline.get_reader(lane.part.probed)
-        window = try_window(lane, span, config) if span else selection.window
+        window = evaluate_span_as_window(lane, span, config) if span else selection.window
         trace = Trace(reader, lane.sampling, lane.census, lane.followed, window)
         found = evidence(rule.name, row["threshold"], trace, config, tools.hands)
         assert found is not None  # a lane has its sampling
@@ -231,15 +237,17 @@ def _decide_again(asked: _Asked, probed: Probe) -> Iterator[Seen]:
         yield _seen(rule.name, found, trace, reader, float(zero_s))
 
 
-def _find_own_cuts(shots: Sequence[Sequence[Lane]], lane: Lane | None, stretch: Row | None, row: Row) -> list[Cut]:
+def _find_own_cuts(
+    shots: Sequence[Sequence[AnalysedLane]], lane: AnalysedLane | None, stretch: Row | None, row: Row
+) -> list[ShotBoundary]:
     """The cuts of the ``stretch``, or else of all that ``row`` lost to short shots. Plain ``curate`` has one ``lane``."""
     if not shots and lane:
         return find_cuts([[lane]], [{"lane": lane.number, "t0_s": 0.0, "t1_s": np.inf}])
-    lost = [each for each in row.get("stretches") or () if each["rule"] == SHORT_SHOT]
+    lost = [each for each in row.get("stretches") or () if each["rule"] == SHORT_SHOT_RULE]
     return find_cuts(shots, [stretch] if stretch else lost)
 
 
-def _see_cuts(cuts: Sequence[Cut], pipeline: ClipPipeline) -> Seen:
+def _see_cuts(cuts: Sequence[ShotBoundary], pipeline: ClipPipeline) -> Seen:
     """A frame from each side of the first ``cuts``."""
     frames: list[tuple[Picture, str]] = []
     for cut in cuts[:_MOST_CUTS]:
@@ -248,7 +256,7 @@ def _see_cuts(cuts: Sequence[Cut], pipeline: ClipPipeline) -> Seen:
         pictures = pipeline.get_reader(cut.part.probed).frames(cut.part.sampling.indices[[*sides.values()]])
         for (side, at), picture in zip(sides.items(), pictures, strict=True):
             frames.append(
-                (_marked(picture, at, SHORT_SHOT, Trace()), f"{cut.frame_time_s(at):.2f} s, {side} the {kind}")
+                (_marked(picture, at, SHORT_SHOT_RULE, Trace()), f"{cut.frame_time_s(at):.2f} s, {side} the {kind}")
             )
     which = f" of the first {_MOST_CUTS}; `explain --json` has all times" * (len(cuts) > _MOST_CUTS)
     return Seen(f"a frame from each side{which}", None, tuple(frames), [cut.span_s for cut in cuts])
@@ -265,7 +273,7 @@ def _seen(rule: str, found: Evidence, trace: Trace, reader: FrameReader, zero_s:
         caption = f"{times_s[at]:.2f} s{value}{' !' if found.decided[i] else ''}"
         pictures.append((_marked(picture, int(at), rule, trace), caption))
     note = f"{found.what}; ! marks frames that fail the rule" if found.what else "frames that the rule checked"
-    if found.what == Curve.WINDOWS:  # the frame itself may be fine
+    if found.what == RuleCurve.WINDOWS:  # the frame itself may be fine
         note = f"{found.what} (the title has one window's); ! marks frames that are in no window that passes"
     return Seen(note, _chart(found, times_s), tuple(pictures))
 

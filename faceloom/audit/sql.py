@@ -20,17 +20,17 @@ import pyarrow as pa
 import pyarrow.dataset as ds
 import pyarrow.parquet as pq
 
-from faceloom.audit.views import _BESIDE, _dataset, _join, views
-from faceloom.curation._time.reading import stretch_batches
+from faceloom.audit.views import _BESIDE_LEDGER_TABLE, _join_added_columns, _open_parquet_dataset, views
+from faceloom.curation._time.reading import iter_stretch_batches
 from faceloom.curation._time.table import SCHEMA as STRETCH_SCHEMA
 from faceloom.errors import UserError
 from faceloom.inputs.cell_values import guarded
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.places import committed_parts
+from faceloom.shards._decisions.places import list_committed_parts
 from faceloom.shards._decisions.replaced import read_replaced
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._selecting.closed_sql import closed_database
-from faceloom.shards._selecting.sample_view import people_hint
+from faceloom.shards._selecting.sample_view import format_people_hint
 from faceloom.shards._side_tables import people
 from faceloom.shards._side_tables.people_of_samples import has_people
 from faceloom.shards._side_tables.worse_copies import read_copies
@@ -66,22 +66,22 @@ def ask(dataset: AnyPath, query: str, manifest: AnyPath | None = None) -> Answer
     """
     dataset = find_dataset(dataset)
     manifest = None if manifest is None else location(manifest)
-    with _execute(dataset, query, manifest) as found:
+    with _execute_query(dataset, query, manifest) as found:
         return Answer(tuple(str(column[0]) for column in found.description or ()), tuple(found.fetchall()))
 
 
 @contextmanager
-def _execute(dataset: Path, query: str, manifest: Path | None = None) -> Iterator[duckdb.DuckDBPyRelation]:
+def _execute_query(dataset: Path, query: str, manifest: Path | None = None) -> Iterator[duckdb.DuckDBPyRelation]:
     """The result of :func:`ask`, to be fetched within the block."""
     tables = views(dataset, manifest)
-    table = SampleTable(dataset, parts=committed_parts(dataset))
+    table = SampleTable(dataset, parts=list_committed_parts(dataset))
     if "copies" in query.lower():
         tables["copies"] = ds.dataset(read_copies(dataset))
     if has_people(dataset):
-        tables["people"] = _dataset([dataset / people.PEOPLE_NAME], people.SCHEMA)
+        tables["people"] = _open_parquet_dataset([dataset / people.PEOPLE_NAME], people.SCHEMA)
         if table.sources.replaced and "people" in query.lower():
             tables["people"] = ds.dataset(table.sources.replaced.drop_replaced(tables["people"].to_table()))
-    joined, selects = _join(table, tables, query)
+    joined, selects = _join_added_columns(table, tables, query)
     if "outcomes" in query.lower():
         joined["replaced"] = pa.table({"clip_id": read_replaced(dataset).ids})
         selects["outcomes"] = "SELECT * FROM ledger ANTI JOIN replaced USING (clip_id)"
@@ -92,10 +92,14 @@ def _execute(dataset: Path, query: str, manifest: Path | None = None) -> Iterato
                 raise UserError(f"the query must be one SELECT, not: {query.strip() or 'nothing'}")
             yield connection.sql(statements[0])
         except duckdb.CatalogException as error:
-            hint = ("" if "manifest" in tables else "; manifest needs --manifest FILE") + people_hint(table, query)
+            hint = ("" if "manifest" in tables else "; manifest needs --manifest FILE") + format_people_hint(
+                table, query
+            )
             raise UserError(f"{error}\navailable views: {', '.join(tables)}, stretches, outcomes{hint}") from None
         except (duckdb.Error, pa.ArrowException, OSError) as error:
-            raise joined[_BESIDE].error or UserError(f"the query failed: {error}{people_hint(table, query)}") from None
+            raise joined[_BESIDE_LEDGER_TABLE].error or UserError(
+                f"the query failed: {error}{format_people_hint(table, query)}"
+            ) from None
 
 
 @contextmanager
@@ -108,7 +112,7 @@ def _stretches(dataset: Path, query: str) -> Iterator[dict[str, ds.Dataset]]:
         file = Path(folder) / "stretches.parquet"
         try:
             with pq.ParquetWriter(file, STRETCH_SCHEMA) as writer:
-                for batch in stretch_batches(dataset):
+                for batch in iter_stretch_batches(dataset):
                     writer.write_table(batch)
         except OSError as error:
             raise UserError(f"cannot write {file}: {error}; free some space, or set TMPDIR to another folder") from None

@@ -17,16 +17,16 @@ from faceloom.curation.manifest.clips import open_manifest
 from faceloom.errors import UserError
 from faceloom.managing.captions import store as captions
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.places import committed_parts
-from faceloom.shards._selecting.sample_view import SampleView, visible_columns
+from faceloom.shards._decisions.places import list_committed_parts
+from faceloom.shards._selecting.sample_view import SampleView, list_visible_columns
 from faceloom.shards._side_tables import relations
-from faceloom.shards._side_tables.measures import mentions
+from faceloom.shards._side_tables.measures import mentions_columns
 from faceloom.shards.dataset import LEDGER_FOLDER, SHARD_FOLDER, DatasetRecord
 from faceloom.shards.index import INDEX_SCHEMA
 from faceloom.storage._whole_files import is_temporary, parquet_source
 from faceloom.storage.location import AnyPath, is_remote, location
 
-_BESIDE = "beside_ledger"
+_BESIDE_LEDGER_TABLE = "beside_ledger"
 _LEDGER = pa.schema([*LEDGER_SCHEMA, *(pa.field(name, pa.string()) for name in relations.COLUMNS + captions.COLUMNS)])
 
 
@@ -43,15 +43,15 @@ def views(dataset: AnyPath, manifest: AnyPath | None = None) -> dict[str, ds.Dat
     ledger, telemetry, indexes = (_parts(dataset / name) for name in (LEDGER_FOLDER, TELEMETRY_FOLDER, SHARD_FOLDER))
     layer = (pa.field("layer", pa.string()), [path.stem.partition(".")[2] for path in indexes])
     tables = {
-        "ledger": _dataset(ledger, _schema(ledger, _LEDGER), _part(ledger)),
-        "samples": _dataset(indexes, INDEX_SCHEMA, _part(indexes), layer),
-        "telemetry": _dataset(telemetry, TELEMETRY_SCHEMA, _part(telemetry)),
+        "ledger": _open_parquet_dataset(ledger, _schema(ledger, _LEDGER), _part(ledger)),
+        "samples": _open_parquet_dataset(indexes, INDEX_SCHEMA, _part(indexes), layer),
+        "telemetry": _open_parquet_dataset(telemetry, TELEMETRY_SCHEMA, _part(telemetry)),
     }
     if manifest is not None:
         opened = open_manifest(manifest)
         if opened.sha256 != record.manifest.sha256:
             raise UserError(f"{manifest} is not the manifest that {dataset} was curated from; pass that one")
-        tables["manifest"] = _dataset([opened.file], _schema([opened.file], MANIFEST_SCHEMA))
+        tables["manifest"] = _open_parquet_dataset([opened.file], _schema([opened.file], MANIFEST_SCHEMA))
     return tables
 
 
@@ -61,24 +61,27 @@ def joined(dataset: AnyPath, tables: Mapping[str, ds.Dataset]) -> tuple[dict[str
     These are the columns of the table of samples, such as ``caption``, ``person`` and added measures.
     """
     dataset = location(dataset)
-    return _join(SampleTable(dataset, parts=committed_parts(dataset)), tables)
+    return _join_added_columns(SampleTable(dataset, parts=list_committed_parts(dataset)), tables)
 
 
-def _join(
+def _join_added_columns(
     table: SampleTable, tables: Mapping[str, ds.Dataset], query: str = ""
 ) -> tuple[dict[str, Any], dict[str, str]]:
     """DuckDB scans the fragments itself, so that a query over a large ledger needs little memory."""
-    added = [name for name in visible_columns(table, query) if name in table.added_columns]
+    added = [name for name in list_visible_columns(table, query) if name in table.added_columns]
     stored = tables["ledger"].schema.names
     replaced = ", ".join(f'b."{name}" AS "{name}"' for name in added if name in stored)
     further = "".join(f', b."{name}"' for name in added if name not in stored)
-    select = f"SELECT f.* REPLACE ({replaced}){further} FROM fragments f LEFT JOIN {_BESIDE} b USING (part, clip_id)"  # noqa: S608
+    select = f"SELECT f.* REPLACE ({replaced}){further} FROM fragments f LEFT JOIN {_BESIDE_LEDGER_TABLE} b USING (part, clip_id)"  # noqa: S608
     found = {name: each for name, each in tables.items() if name != "ledger"}
-    found |= {"fragments": tables["ledger"], _BESIDE: SampleView(table, added, None, on=("part", "clip_id"))}
-    if (not query or mentions(query, ["relations"])) and table.sources.relations is not None:
+    found |= {
+        "fragments": tables["ledger"],
+        _BESIDE_LEDGER_TABLE: SampleView(table, added, None, on=("part", "clip_id")),
+    }
+    if (not query or mentions_columns(query, ["relations"])) and table.sources.relations is not None:
         found["relations"] = table.sources.relations
-    if not query or mentions(query, ["captions"]):
-        found["captions"] = _dataset(_parts(table.root / captions.CAPTIONS_FOLDER), captions.SCHEMA)
+    if not query or mentions_columns(query, ["captions"]):
+        found["captions"] = _open_parquet_dataset(_parts(table.root / captions.CAPTIONS_FOLDER), captions.SCHEMA)
     return found, {"ledger": select}
 
 
@@ -119,7 +122,7 @@ def _schema(paths: Sequence[Path], default: pa.Schema) -> pa.Schema:
     return pa.schema([*schema, *later])
 
 
-def _dataset(paths: Sequence[Path], schema: pa.Schema, *constants: _Constant) -> ds.Dataset:
+def _open_parquet_dataset(paths: Sequence[Path], schema: pa.Schema, *constants: _Constant) -> ds.Dataset:
     """The files as one table. ``constants`` are columns that are added to it."""
     for field, _ in constants:
         schema = schema.append(field)

@@ -23,7 +23,7 @@ from faceloom.curation.rules.redecide import (
     REJECTED,
     UNKNOWN,
     Decisions,
-    _without_cuts,
+    _mask_reviewer_cuts,
     recorded,
     redecide,
     statistic_columns,
@@ -31,10 +31,10 @@ from faceloom.curation.rules.redecide import (
 )
 from faceloom.curation.rules.table import Rule, rules_under
 from faceloom.shards._contents import clips as _clips
-from faceloom.shards._contents.batches import Numbering
+from faceloom.shards._contents.batches import NameFactorizer
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.ledger_columns import CUT
+from faceloom.shards._format.ledger_columns import CUT_COLUMN
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import AnyPath
 
@@ -130,7 +130,7 @@ def what_if(ledger: pa.Table, was: CurationConfig, config: CurationConfig) -> Wh
     was written with them.
     """
     batches = [ledger.slice(start, _clips.BATCH_ROWS) for start in range(0, len(ledger), _clips.BATCH_ROWS)]
-    deciding = _Deciding(was, config, batches)
+    deciding = _WhatIfEvaluator(was, config, batches)
     for batch in batches:
         deciding.add(batch)
     return deciding.finish()
@@ -145,8 +145,8 @@ def what_if_of(dataset: AnyPath, source: str | None = None, overrides: Sequence[
     dataset = find_dataset(dataset)
     was = recorded_config(DatasetRecord.load(dataset).config)
     clip_table = ClipTable(dataset)
-    deciding = _Deciding(was, reconfigured(was, source, overrides), _batches_of(clip_table, was))
-    for batch in _batches_of(clip_table, was):
+    deciding = _WhatIfEvaluator(was, reconfigured(was, source, overrides), _iter_ledger_batches(clip_table, was))
+    for batch in _iter_ledger_batches(clip_table, was):
         deciding.add(batch)
     return deciding.finish()
 
@@ -155,10 +155,10 @@ def ledger_columns(config: CurationConfig | None = None) -> list[str]:
     """The ledger columns that :func:`what_if` reads."""
     asked = [effect.only for effect in EFFECTS if effect.only is not None]
     read = statistics_of_rules(config).union(*(statistics_in(less.low) | statistics_in(less.high) for less in asked))
-    return ["clip_id", "of_clip", "outcome", "rule", "value", "threshold", "leap_marks", CUT, *sorted(read)]
+    return ["clip_id", "of_clip", "outcome", "rule", "value", "threshold", "leap_marks", CUT_COLUMN, *sorted(read)]
 
 
-def _batches_of(clip_table: ClipTable, was: CurationConfig, *more: str) -> Iterator[pa.Table]:
+def _iter_ledger_batches(clip_table: ClipTable, was: CurationConfig, *more: str) -> Iterator[pa.Table]:
     """Batches with the :func:`ledger_columns` and ``more``."""
     marks = SCHEMA.field("leap_marks")
     # A later version may have resumed the run. Then the earlier rows count as rows without marks.
@@ -169,7 +169,7 @@ def _batches_of(clip_table: ClipTable, was: CurationConfig, *more: str) -> Itera
 
 
 @dataclass(frozen=True)
-class _Decided:
+class _WhatIfBatch:
     """The fields of a :class:`WhatIf` that a batch has by itself."""
 
     before: Decisions
@@ -178,7 +178,7 @@ class _Decided:
     config: CurationConfig
 
 
-class _Deciding:
+class _WhatIfEvaluator:
     """Decides a ledger again, batch by batch. What depends on other rows is settled at the end.
 
     ``ahead`` gives the same rows. They are read only if a rule was switched on, and only until one has its statistics.
@@ -195,11 +195,11 @@ class _Deciding:
         self._names = sorted(statistics_of_rules(was))
         self._recorded, self._lacking_if_kept = np.zeros((2, len(self._names)), bool)
         self._asks_for_less = False
-        self._clips = Numbering()
+        self._clips = NameFactorizer()
         self._columns: defaultdict[str, list[npt.NDArray[Any]]] = defaultdict(list)
         self._unasked = self._is_unasked(ahead)
 
-    def add(self, batch: pa.Table) -> _Decided:
+    def add(self, batch: pa.Table) -> _WhatIfBatch:
         """Decide the next batch."""
         was = self._was
         config = self._config
@@ -211,7 +211,7 @@ class _Deciding:
         kept = before.outcome == KEPT
         base = before.outcome.copy()
         base[kept & np.any([np.full(rows, self._unasked), *affected], axis=0)] = UNKNOWN
-        now = redecide(_without_cuts(fresh, batch), base, config)
+        now = redecide(_mask_reviewer_cuts(fresh, batch), base, config)
 
         self._recorded |= [name in statistics for name in self._names]
         self._lacking_if_kept |= (_lacking(statistics, self._names, rows) & kept).any(axis=1)
@@ -229,7 +229,7 @@ class _Deciding:
                 columns[f"{when} {name}"] = column if self._values or name in ("outcome", "rule") else np.zeros(0)
         for name, column in columns.items():
             self._columns[name].append(column)
-        return _Decided(before, now, clip, config)
+        return _WhatIfBatch(before, now, clip, config)
 
     def finish(self) -> WhatIf:
         """The result for all batches."""
@@ -340,10 +340,10 @@ def _for_its_window(decisions: Decisions, config: CurationConfig) -> Flags:
 
 def _asks_for_less(statistics: Columns, was: CurationConfig, config: CurationConfig) -> bool:
     """Whether any rule about windows is more lenient towards any row under ``config``."""
-    return any(rule.scope == "window" for rule in _looser_rules(statistics, was, config))
+    return any(rule.scope == "window" for rule in _find_looser_rules(statistics, was, config))
 
 
-def _looser_rules(statistics: Columns, was: CurationConfig, config: CurationConfig) -> Iterator[Rule]:
+def _find_looser_rules(statistics: Columns, was: CurationConfig, config: CurationConfig) -> Iterator[Rule]:
     """The rules that are more lenient towards any row under ``config``."""
     changed = {change.setting for change in changes(was, config)}
     for rule in rules_under(config):

@@ -4,13 +4,13 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, overload
 
-from faceloom.building._request import Request
+from faceloom.building._request import BuildRequest
 from faceloom.building._result import BuildResult
-from faceloom.building._run import Build
+from faceloom.building._run import BuildRunner
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
-from faceloom.runtime._calls import calling, expanded, list_paths, overrides_of
-from faceloom.shards._selecting.selection import selection_of
+from faceloom.runtime._calls import api_call_context, expand_path, format_overrides, list_paths
+from faceloom.shards._selecting.selection import parse_sample_quota
 from faceloom.storage.location import local_path
 
 if TYPE_CHECKING:
@@ -109,24 +109,24 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
             raise UserError(f"{name}={given!r}: give a number of clips, at least {least}")
     if fps is not None and (type(fps) is not int or not 1 <= fps <= 120):
         raise UserError(f"fps={fps!r}: give a whole number from 1 to 120")
-    if not (paths := list(map(expanded, list_paths(footage)))):
+    if not (paths := list(map(expand_path, list_paths(footage)))):
         raise UserError("footage is empty; give a video, a folder of videos, a list of clips or manifests")
-    request = Request(
+    request = BuildRequest(
         footage=paths[0],
         more_footage=paths[1:],
-        out=expanded(out),
+        out=expand_path(out),
         target=target,
         person=list_paths(person),
         caption=caption,
         trigger=trigger,
         captioner=captioner,
-        config=None if config is None else str(expanded(config)),
-        overrides=overrides_of(settings),
+        config=None if config is None else str(expand_path(config)),
+        overrides=format_overrides(settings),
         frames=frames,
         size=size,
         framing=framing,
         stills=stills,
-        selection=selection_of(max_per_person, max_per_source, take, seed),
+        selection=parse_sample_quota(max_per_person, max_per_source, take, seed),
         other_voices=other_voices,
         voice_references=voice_references,
         fps=fps,
@@ -136,12 +136,12 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
         retry_failed=retry_failed,
         repair=repair,
         restore=[restore] if isinstance(restore, str) else restore,
-        reuse=list(map(expanded, list_paths(reuse))),
-        pairs=None if pairs is None else local_path(expanded(pairs)),
+        reuse=list(map(expand_path, list_paths(reuse))),
+        pairs=None if pairs is None else local_path(expand_path(pairs)),
         address=address,
         measures=[measures] if isinstance(measures, str | Measure | type) else list(measures),
         columns=[f"{heading}={meaning}" for heading, meaning in (columns or {}).items()],
     )
-    with calling(quiet) as console:
-        job = Build(request, console)
+    with api_call_context(quiet) as console:
+        job = BuildRunner(request, console)
         return job.run() if sample is None else job.estimate(sample)

@@ -3,14 +3,14 @@
 from pathlib import Path
 
 from faceloom.runtime._tasks import map_tasks
-from faceloom.shards._decisions.sample_places import EXTRACTS
+from faceloom.shards._decisions.sample_places import READER_CATALOGUE_TABLES
 from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._format.leases import writing
-from faceloom.shards._side_tables.stored_checksums import FILES_EXTRACT
+from faceloom.shards._format.leases import lease_for_writing
+from faceloom.shards._side_tables.stored_checksums import FILES_CATALOGUE_TABLE
 
 
 def update_catalogue(dataset: Path, with_checksums: bool = False) -> None:
     """Bring the catalogue of the complete ``dataset`` up to date. Raises :class:`UserError` if the dataset is in use."""
     if Catalogue(dataset).is_worthwhile:
-        with writing(dataset, "build", "build"):
-            Catalogue(dataset).update([*EXTRACTS, *[FILES_EXTRACT] * with_checksums], map_tasks)
+        with lease_for_writing(dataset, "build", "build"):
+            Catalogue(dataset).update([*READER_CATALOGUE_TABLES, *[FILES_CATALOGUE_TABLE] * with_checksums], map_tasks)

@@ -9,20 +9,26 @@ from dataclasses import replace
 from itertools import count, filterfalse, islice, takewhile
 from pathlib import Path
 
-from faceloom._history import FIXES, HISTORY
-from faceloom._takedown.beside import Beside
-from faceloom.building._hardware import GPU_FLOW
-from faceloom.building._recipe import SPEAKER_RULES, Recipe
-from faceloom.building._request import Request
+from faceloom._history import CURRENT_FIX_LEVEL, FORMER_SETTINGS
+from faceloom._takedown.beside import BuildOutputs
+from faceloom.building._hardware import GPU_FLOW_SETTINGS
+from faceloom.building._recipe import SPEAKER_LIMITS, BuildRecipe
+from faceloom.building._request import BuildRequest
 from faceloom.building._reuse import EarlierBuild
 from faceloom.config import leaves, load, values
-from faceloom.curation.config import CurationConfig, _list_packaged, _with_own, own_measures, reconfigured
-from faceloom.curation.measure._loading.own import Own
+from faceloom.curation.config import (
+    CurationConfig,
+    _attach_measures,
+    _list_packaged_measures,
+    own_measures,
+    reconfigured,
+)
+from faceloom.curation.measure._loading.own import DeclaredMeasure
 from faceloom.errors import UserError
 from faceloom.exports._targets.control import parse_control
-from faceloom.exports._targets.frames import AUTO, Frames, Lengths, as_option
+from faceloom.exports._targets.frames import AUTO, Frames, Lengths, format_frames_option
 from faceloom.exports._targets.shapes import resolve_lengths
-from faceloom.exports._targets.sizes import spelled
+from faceloom.exports._targets.sizes import format_sizes
 from faceloom.exports.plan import read_record
 from faceloom.exports.targets import Target, target_of
 from faceloom.host._commands import format_command
@@ -38,25 +44,25 @@ _NO_SIGNS = "measures.transcript.keep_signs=false"
 _HINT = "FILE.py:CLASS"
 
 
-def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
+def recover_recipe(dataset: Path, was: CurationConfig) -> BuildRecipe:
     """The options that give the settings ``was`` of a build, but for the hardware.
 
     A user's own measure is only hinted at. Raises :class:`UserError` if the build is for a trainer, and has no export yet.
     """
-    recipe = Recipe()
+    recipe = BuildRecipe()
     if was.export.seconds:
-        if (folder := Beside.from_dataset(dataset).export) is None:
+        if (folder := BuildOutputs.from_dataset(dataset).export) is None:
             raise UserError(f"{dataset} has no export beside it yet; run the same `faceloom build` again to finish it")
         record = read_record(folder)
         target = target_of(record.trainer, record.fps)
-        usual = Recipe(record.trainer).make_config()
+        usual = BuildRecipe(record.trainer).make_config()
         limits = was.measures.get("speaker", {})
-        recipe = Recipe(
+        recipe = BuildRecipe(
             record.trainer,
             _as_asked(record.lengths, target),
-            None if was.export.sizes == usual.export.sizes else spelled(was.export.sizes),
+            None if was.export.sizes == usual.export.sizes else format_sizes(was.export.sizes),
             None if was.export.framing == usual.export.framing else was.export.framing,
-            other_voices=target.hears and all(limits.get(name) is None for name in SPEAKER_RULES),
+            other_voices=target.hears and all(limits.get(name) is None for name in SPEAKER_LIMITS),
             fps=record.fps,
             control=record.control or None,
             silent_share=record.silent_share,
@@ -69,7 +75,7 @@ def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
     on_cpus = load(CurationConfig, "build").flow
     formerly = on_cpus.model_copy(update={"model": unchosen.model, "coarse": False})
     paced = on_cpus.model_copy(update={"every": was.flow.every})
-    flows = unchosen, paced, formerly, unchosen.model_copy(update=GPU_FLOW)
+    flows = unchosen, paced, formerly, unchosen.model_copy(update=GPU_FLOW_SETTINGS)
     inherited = {name: getattr(was.flow, name) for name in ("device", "quick", "subtract_camera")}
     of_hardware = was.flow in [flow.model_copy(update=inherited) for flow in flows]
     own_pace = paced != on_cpus and was.flow == paced.model_copy(update=inherited)
@@ -86,19 +92,19 @@ def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
         or (key == "sample_video.constant_qp" and value and was.sample_video != usual.sample_video)
     ]
     overrides += [f"measures.{name}=false" for name in usual.measures if name not in (*was.measures, *_OF_TRAINERS)]
-    if "transcript" in _list_packaged(was) and "keep_signs" not in was.measures["transcript"]:
+    if "transcript" in _list_packaged_measures(was) and "keep_signs" not in was.measures["transcript"]:
         overrides.append(_NO_SIGNS)
     return replace(recipe, overrides=overrides, measures=[_HINT] * len(_foreign(was)))
 
 
-def changed(
-    recipe: Recipe,
+def override_recipe(
+    recipe: BuildRecipe,
     target: str | None = None,
     frames: Frames | None = None,
     size: str | None = None,
     framing: str | None = None,
     overrides: Sequence[str] = (),
-) -> Recipe:
+) -> BuildRecipe:
     """``recipe`` with what is given. Another ``target`` has its own usual length and size."""
     if target not in (None, recipe.target):
         unread = "flow.", "face.encoder", "face.siglip_model", "face.device", "face.per"  # by any trainer
@@ -106,7 +112,7 @@ def changed(
         of_words = [each for each in needed if each.startswith("measures.transcript.")]
         if target and of_words == [_NO_SIGNS] and not target_of(target, None)._has_transcripts:
             needed.remove(_NO_SIGNS)  # it would turn transcripts on
-        recipe = Recipe(
+        recipe = BuildRecipe(
             target, framing=recipe.framing, config=recipe.config, overrides=needed, measures=recipe.measures
         )
     keys = {each.partition("=")[0].strip() for each in overrides}
@@ -118,16 +124,16 @@ def changed(
     return replace(recipe, overrides=[*earlier, *overrides])
 
 
-def replace_config(recipe: Recipe, config: str) -> Recipe:
+def replace_config(recipe: BuildRecipe, config: str) -> BuildRecipe:
     """``recipe`` with ``config`` in place of its overrides. An older analysis still serves, unless that asks for more."""
     loaded = load(CurationConfig, config)
     asked = leaves(values(loaded))
-    kept = [row.override for row in HISTORY if row.is_search and asked.get(row.key, row.value) == row.value]
+    kept = [row.override for row in FORMER_SETTINGS if row.is_search and asked.get(row.key, row.value) == row.value]
     kept += [f"weights.{name}=" for name, _ in loaded.weights if name not in loaded.weights.model_fields_set]
     return replace(recipe, config=config, overrides=[each for each in recipe.overrides if each.startswith(tuple(kept))])
 
 
-def settings_of(recipe: Recipe, was: CurationConfig) -> CurationConfig:
+def resolve_recipe_config(recipe: BuildRecipe, was: CurationConfig) -> CurationConfig:
     """The settings of ``recipe``, with the user's own measures of ``was``, whose code is not needed."""
     recipe.refuse_export_options()
     foreign = _foreign(was)
@@ -139,10 +145,12 @@ def settings_of(recipe: Recipe, was: CurationConfig) -> CurationConfig:
     settings = config.measures | {name: reconfigured(was, None, theirs).measures[name] for name in names}
     by_name = {each.declaration.name: each for each in (*own_measures(config), *foreign)}
     own = [by_name[name] for name in sorted(settings)]
-    return _with_own(config, settings, own)
+    return _attach_measures(config, settings, own)
 
 
-def second_cut(footage: object, build: Path, recipe: Recipe, more: Sequence[str] = (), number: int = 0) -> str:
+def format_rebuild_command(
+    footage: object, build: Path, recipe: BuildRecipe, more: Sequence[str] = (), number: int = 0
+) -> str:
     """The command that builds ``footage`` by ``recipe`` in a new folder, with the analysis of ``build``.
 
     ``more`` begins with the further manifests, if there are any. Commands that are shown together need a ``number`` each,
@@ -152,7 +160,7 @@ def second_cut(footage: object, build: Path, recipe: Recipe, more: Sequence[str]
     manifests = list(takewhile(lambda word: not word.startswith("-"), more))
     more = more[len(manifests) :]
     words = ["build", footage, *manifests, "--out", out, "--reuse", build]
-    frames = as_option(recipe.frames) if recipe.frames else None
+    frames = format_frames_option(recipe.frames) if recipe.frames else None
     options = {"--for": recipe.target, "--frames": frames, "--size": recipe.size, "--framing": recipe.framing}
     control = ",".join(parse_control(recipe.control)) or None
     extras = {"--fps": recipe.fps, "--control": control, "--silent-share": recipe.silent_share}
@@ -171,7 +179,7 @@ def second_cut(footage: object, build: Path, recipe: Recipe, more: Sequence[str]
     return format_command(*words, *more, *(word for each in overrides for word in ("--set", each)))
 
 
-def list_options(request: Request, recipe: Recipe) -> list[str]:
+def list_rebuild_options(request: BuildRequest, recipe: BuildRecipe) -> list[str]:
     """The further manifests of ``request``, and its options that a second cut by ``recipe`` neither has nor inherits."""
     more = [f"./{path}" if str(path).startswith("-") else str(path) for path in request.more_footage]
     more += [word for each in request.columns for word in ("--column", each)]
@@ -183,11 +191,11 @@ def list_options(request: Request, recipe: Recipe) -> list[str]:
     return more + ["--voice-references"] * request.voice_references
 
 
-def redirect_request(request: Request, config: CurationConfig) -> str:
+def suggest_rebuild_command(request: BuildRequest, config: CurationConfig) -> str:
     """The second cut for a ``request`` whose folder was begun with other settings than its ``config``."""
     recipe = asked = request.recipe
     with suppress(UserError):  # there is no export yet that tells the trainer
-        begun = recipe_of(request.dataset, config)  # the request need not repeat what the build was begun with
+        begun = recover_recipe(request.dataset, config)  # the request need not repeat what the build was begun with
         if asked.config:
             given = leaves(values(asked.make_config()))
             wanted = leaves(values(config))
@@ -198,12 +206,12 @@ def redirect_request(request: Request, config: CurationConfig) -> str:
             ]
             needed = dict.fromkeys(each for each in (*begun.overrides, *flow) if not each.startswith(same))
             begun = replace(begun, overrides=list(needed))
-        begun = changed(begun, asked.target, overrides=asked.overrides)
-        options = {name: value for name, value in vars(asked).items() if value != getattr(Recipe, name)}
+        begun = override_recipe(begun, asked.target, overrides=asked.overrides)
+        options = {name: value for name, value in vars(asked).items() if value != getattr(BuildRecipe, name)}
         recipe = replace(begun, **options | {"overrides": begun.overrides})
     staying = {"--caption": request.caption, "--trigger": request.trigger, "--stills": request.stills}
     more = [word for option, value in staying.items() if value is not None for word in (option, str(value))]
-    return second_cut(request.footage, request.out, recipe, [*list_options(request, recipe), *more])
+    return format_rebuild_command(request.footage, request.out, recipe, [*list_rebuild_options(request, recipe), *more])
 
 
 def _choose_folder(build: Path, number: int) -> Path:
@@ -219,14 +227,14 @@ def _choose_folder(build: Path, number: int) -> Path:
     return next(islice(filterfalse(is_taken, folders), number, None))
 
 
-def _list_inherited(earlier: EarlierBuild, recipe: Recipe) -> set[str]:
+def _list_inherited(earlier: EarlierBuild, recipe: BuildRecipe) -> set[str]:
     """Overrides that a second cut by ``recipe`` gets from the ``earlier`` build without being told."""
-    kept = set() if recipe.config else set(earlier.inherit_settings(Recipe(recipe.target)))
+    kept = set() if recipe.config else set(earlier.inherit_settings(BuildRecipe(recipe.target)))
     encoder = {each for each in recipe.overrides if each.startswith("sample_video.")}
-    former = {row.override for row in HISTORY if row.key.startswith("sample_video.")}
+    former = {row.override for row in FORMER_SETTINGS if row.key.startswith("sample_video.")}
     kept = kept | encoder if encoder == former and kept & encoder else kept - encoder
     # The first comes with the reused --stills. The others need not be told either: a new build takes every fix.
-    return kept | {"people.short_shots=true", *(f"history.fixes={number}" for number in range(FIXES))}
+    return kept | {"people.short_shots=true", *(f"history.fixes={number}" for number in range(CURRENT_FIX_LEVEL))}
 
 
 def _as_asked(lengths: Lengths, target: Target) -> Frames | None:
@@ -242,5 +250,5 @@ def _as_typed(value: object) -> str:
     return str(value) if plain else json.dumps(value, ensure_ascii=False)
 
 
-def _foreign(config: CurationConfig) -> list[Own]:
+def _foreign(config: CurationConfig) -> list[DeclaredMeasure]:
     return [own for own in own_measures(config) if own.declaration.code]

@@ -4,11 +4,11 @@ from pathlib import Path
 
 from faceloom.curation._card.card import is_card_outdated, update_card
 from faceloom.host._commands import quote_path
-from faceloom.shards._contents.presence import forget_lost, refuse_lost, take_inventory
+from faceloom.shards._contents.presence import forget_lost_files, raise_if_files_lost, update_inventory
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions.stills import STILLS_NAME
 from faceloom.shards._format.inventory import INVENTORY_NAME, has_file
-from faceloom.shards._format.leases import writing
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._side_tables.prompts import PROMPTS_NAME
 from faceloom.shards._side_tables.worse_copies import COPIES_NAME
 
@@ -17,17 +17,17 @@ def check_contents(dataset: Path, *, cuts_stills: bool = False) -> None:
     """Raise :class:`UserError` if ``dataset`` has lost a file. The prompts look after their own."""
     if not has_file(dataset, INVENTORY_NAME):
         # An older version may have been killed before it looked for copies.
-        forget_lost(dataset, COPIES_NAME)
+        forget_lost_files(dataset, COPIES_NAME)
     if cuts_stills and has_file(dataset, INVENTORY_NAME):
-        forget_lost(dataset, STILLS_NAME)
-    refuse_lost(dataset, but=[PROMPTS_NAME])
+        forget_lost_files(dataset, STILLS_NAME)
+    raise_if_files_lost(dataset, but=[PROMPTS_NAME])
 
 
 def record_contents(table: SampleTable, *, exported: bool) -> list[str]:
     """Bring the inventory and the card up to date. Returns a note if the plain tars are not what training gets."""
     dataset = table.root
-    with writing(dataset, "build", "build"):
-        take_inventory(dataset)
+    with lease_for_writing(dataset, "build", "build"):
+        update_inventory(dataset)
         if is_card_outdated(dataset, table.record, table.read_left_out()):
             update_card(dataset, table.record)
     if note := table.describe_training_subset():

@@ -3,23 +3,25 @@
 from collections.abc import Iterator
 from functools import partial
 
-from faceloom.building._hardware import Hardware
-from faceloom.building._result import BuildResult, Reason
-from faceloom.curation._stretches import LIMIT
-from faceloom.curation._time.words import amount, describe_share, label
+from faceloom.building._hardware import ClusterHardware
+from faceloom.building._result import BuildResult, LossReason
+from faceloom.curation._stretches import LIMIT_REASON
+from faceloom.curation._time.words import format_footage_duration, format_time_percent, label_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.display import _name_flow_pool
 from faceloom.curation.preflight import PoolSizes
-from faceloom.exports._storage import as_trainer_sees
+from faceloom.exports._storage import get_trainer_path
 from faceloom.host._commands import quote_path
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.managing._next_steps import suggest_preparing
 from faceloom.storage.location import is_remote
 
 _REASONS = 5
 
 
-def choice_lines(config: CurationConfig, hardware: Hardware, sizes: PoolSizes, *, begun: bool) -> Iterator[str]:
+def describe_chosen_settings(
+    config: CurationConfig, hardware: ClusterHardware, sizes: PoolSizes, *, begun: bool
+) -> Iterator[str]:
     """What is computed, and where. ``begun`` says that an earlier run chose it."""
     flow = config.flow
     exact = "" if flow.model == "none" else f" at scale {flow.scale:g} with {flow.iterations} iterations"
@@ -34,7 +36,7 @@ def choice_lines(config: CurationConfig, hardware: Hardware, sizes: PoolSizes, *
     yield f"workers: {sizes.face} face{later}{measure} (the cluster has {hardware})"
 
 
-def yield_lines(result: BuildResult, config: CurationConfig) -> Iterator[str]:
+def describe_yield(result: BuildResult, config: CurationConfig) -> Iterator[str]:
     """Footage in and out, and where the rest went."""
     if result.videos or not result.photos:
         yield from _video_lines(result, config)
@@ -53,53 +55,54 @@ def _video_lines(result: BuildResult, config: CurationConfig) -> Iterator[str]:
     unknown = result.clips_of_unknown_length if failed else 0
     unread = f", with {_count(unknown, 'clip')} of unknown length" if unknown else ""
     of_read = " of what could be read" if unknown else ""
-    describe = partial(describe_share, whole_s=total_s, has_failures=bool(failed))
+    describe = partial(format_time_percent, whole_s=total_s, has_failures=bool(failed))
     share = f" ({describe(result.seconds_out)}{of_read})" if total_s else ""
-    out = amount(result.seconds_out, total_s)
-    people = amount(result.person_seconds_out, total_s)
+    out = format_footage_duration(result.seconds_out, total_s)
+    people = format_footage_duration(result.person_seconds_out, total_s)
     each = "" if people == out else f", {people} with each person counted"
     if not result.samples and result.reasons:
         main = result.reasons[0]
         share_lost = f", in {describe(main.seconds)}{of_read or ' of the footage'}" if total_s else ""
-        yield f"no samples: {label(main.outcome, main.name, config)} ({main.name}){share_lost}"
-    yield f"in:   {amount(total_s, total_s)} in {_count(result.videos, 'video')}{unread}"
+        yield f"no samples: {label_outcome(main.outcome, main.name, config)} ({main.name}){share_lost}"
+    yield f"in:   {format_footage_duration(total_s, total_s)} in {_count(result.videos, 'video')}{unread}"
     yield f"out:  {about}{out}{share} in {_count(result.samples, 'sample')}{each}: {result.dataset}"
     ranked = sorted(result.reasons, key=lambda reason: -reason.full_seconds)
     lost = [reason for reason in ranked if reason.outcome != "failed" and reason.full_seconds]
     shown = [reason for reason in ranked if reason in lost[:_REASONS] + failed[:_REASONS]]
     rest = [
-        (amount(reason.seconds, total_s), _count_each([reason], total_s) + _words(reason, config)) for reason in shown
+        (format_footage_duration(reason.seconds, total_s), _count_each([reason], total_s) + _words(reason, config))
+        for reason in shown
     ]
     if others := lost[_REASONS:] + failed[_REASONS:]:
         what = _count_each(others, total_s) + _count(len(others), "other reason")
-        rest.append((amount(sum(reason.seconds for reason in others), total_s), what))
+        rest.append((format_footage_duration(sum(reason.seconds for reason in others), total_s), what))
     width = max((len(time) for time, _ in rest), default=0)
     for number, (time, what) in enumerate(rest):
         yield f"{'' if number else 'rest:':6}{time:>{width}}  {what}"
 
 
-def review_lines(result: BuildResult) -> list[str]:
+def suggest_review_command(result: BuildResult) -> list[str]:
     """How to see the clips, if there are any and the page can show them."""
     shown = (result.samples or result.stills) and not is_remote(result.dataset)
     return [f"see:  faceloom review {quote_path(result.dataset.parent)}"] if shown else []
 
 
-def _count_each(reasons: list[Reason], total_s: float) -> str:
+def _count_each(reasons: list[LossReason], total_s: float) -> str:
     """What ``reasons`` cost with each person counted, if that is more than their footage."""
-    full = amount(sum(reason.full_seconds for reason in reasons), total_s)
-    is_same = full == amount(sum(reason.seconds for reason in reasons), total_s)
+    full = format_footage_duration(sum(reason.full_seconds for reason in reasons), total_s)
+    is_same = full == format_footage_duration(sum(reason.seconds for reason in reasons), total_s)
     return "" if is_same else f"({full} with each person counted) "
 
 
-def _words(reason: Reason, config: CurationConfig) -> str:
-    what = f"{label(reason.outcome, reason.name)} ({reason.name}) in {_count(reason.videos, 'video')}"
-    if reason.name == LIMIT:
+def _words(reason: LossReason, config: CurationConfig) -> str:
+    what = f"{label_outcome(reason.outcome, reason.name)} ({reason.name}) in {_count(reason.videos, 'video')}"
+    if reason.name == LIMIT_REASON:
         per_minute = f", window.per_minute={config.window.per_minute}" if config.window.per_minute else ""
         return f"{what}: window.most={config.window.most}{per_minute}"
     return what if reason.outcome == "unused" else f"{what}, such as {reason.example}"
 
 
-def next_command(
+def suggest_next_command(
     result: BuildResult,
     target: str | None,
     config: CurationConfig,
@@ -115,7 +118,7 @@ def next_command(
         return f"faceloom review {dataset}"
     if target is not None and result.export is not None and is_remote(result.export):
         return (
-            f"faceloom export-clips {quote_path(as_trainer_sees(result.export))} --for {target} --check    "
+            f"faceloom export-clips {quote_path(get_trainer_path(result.export))} --for {target} --check    "
             f"(after downloading it)"
         )
     if target is not None:
@@ -124,4 +127,4 @@ def next_command(
 
 
 def _count(number: int, thing: str) -> str:
-    return counted(number, thing, grouped=True)
+    return pluralize(number, thing, grouped=True)

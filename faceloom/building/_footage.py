@@ -7,12 +7,12 @@ from dataclasses import replace
 from pathlib import Path
 
 from faceloom.curation.footage._composite.names import is_playlist
-from faceloom.curation.manifest._audio_files import audio_beside
-from faceloom.curation.manifest._finding.archives import is_packed
+from faceloom.curation.manifest._audio_files import find_sidecar_audio
+from faceloom.curation.manifest._finding.archives import is_read_as_folder
 from faceloom.curation.manifest._finding.names import is_video
-from faceloom.curation.manifest._finding.unsuffixed import has_video_content, is_vague
-from faceloom.curation.manifest._listing import ASK_FOR_PHOTOS, PLAIN, ListingConfig
-from faceloom.curation.manifest._survey import current_survey, surveying
+from faceloom.curation.manifest._finding.unsuffixed import has_ambiguous_suffix, has_video_content
+from faceloom.curation.manifest._listing import PHOTOS_ADVICE, PLAIN_LISTING, ListingConfig
+from faceloom.curation.manifest._survey import get_listing_cache, use_listing_cache
 from faceloom.curation.manifest.adapters.entries import Entry
 from faceloom.curation.manifest.adapters.folder import entries_of_tree
 from faceloom.curation.manifest.adapters.table import FOLDER, LIST
@@ -32,7 +32,12 @@ _is_manifest = has_columns(lambda names: {"dataset", "source_key", "path", "t0_s
 
 
 def list_footage(
-    footage: Path, manifest: Path, columns: Sequence[str] = (), listing: ListingConfig = PLAIN, *, photos: bool = False
+    footage: Path,
+    manifest: Path,
+    columns: Sequence[str] = (),
+    listing: ListingConfig = PLAIN_LISTING,
+    *,
+    photos: bool = False,
 ) -> list[str]:
     """Write the clips of ``footage`` to the local file ``manifest``. Returns lines about videos that are not among them.
 
@@ -40,13 +45,13 @@ def list_footage(
     """
     if not footage.exists():
         raise UserError(f"{footage} does not exist; give a video, a folder of videos, a list of clips or a manifest")
-    if not footage.is_file() or is_packed(footage, listing):
+    if not footage.is_file() or is_read_as_folder(footage, listing):
         kind = _FOLDER
     elif is_photo(footage.name):
         if not photos:
-            raise UserError(f"{footage}: {ASK_FOR_PHOTOS}")
+            raise UserError(f"{footage}: {PHOTOS_ADVICE}")
         kind = _VIDEO
-    elif not is_list(footage, listing):
+    elif not is_clip_list(footage, listing):
         kind = _VIDEO
     elif is_given_manifest(footage, columns):
         if is_remote(footage):
@@ -58,7 +63,7 @@ def list_footage(
         kind = LIST
     if columns and kind is not LIST:
         raise UserError(f"--column is for a list of clips, and {footage} is not one; leave it out")
-    with surveying() as survey:
+    with use_listing_cache() as survey:
         survey.photos = photos and kind is _FOLDER
         report = ingest(
             kind,
@@ -72,10 +77,10 @@ def list_footage(
     return list(report.warning_lines())
 
 
-def is_list(footage: Path, listing: ListingConfig | None = None) -> bool:
+def is_clip_list(footage: Path, listing: ListingConfig | None = None) -> bool:
     """Whether ``footage`` is a list of clips or a manifest."""
     has_pictures = any(is_kind(footage.name) for is_kind in (is_photo, is_video, is_playlist))
-    has_pictures = has_pictures or is_packed(footage, listing or current_survey().listing)
+    has_pictures = has_pictures or is_read_as_folder(footage, listing or get_listing_cache().listing)
     return not has_pictures and footage.is_file() and not _is_unsuffixed_video(footage)
 
 
@@ -87,7 +92,7 @@ def is_given_manifest(footage: Path, columns: Sequence[str]) -> bool:
 def video_entries(video: Path) -> Iterator[Entry]:
     """The clip that ``video`` would be in its folder, so that the rest of the folder can be added later."""
     key = unicodedata.normalize("NFC", video.name)
-    return entries_of_tree(Tree(absolute(video.parent), (key,), (), (), {key: video.name}, audio_beside(video)))
+    return entries_of_tree(Tree(absolute(video.parent), (key,), (), (), {key: video.name}, find_sidecar_audio(video)))
 
 
 def folder_entries(root: Path) -> Iterator[Entry]:
@@ -99,7 +104,7 @@ def folder_entries(root: Path) -> Iterator[Entry]:
 
 def _is_unsuffixed_video(file: Path) -> bool:
     try:
-        return (not file.suffix or is_vague(file.name)) and has_video_content(str(file))
+        return (not file.suffix or has_ambiguous_suffix(file.name)) and has_video_content(str(file))
     except OSError:  # reading it as a list gives the message
         return False
 

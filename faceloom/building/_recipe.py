@@ -6,37 +6,37 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.building._hardware import (
-    Hardware,
-    face_settings,
-    flow_settings,
-    measure_settings,
-    pool_settings,
-    transcript_settings,
+    ClusterHardware,
+    choose_face_defaults,
+    choose_flow_defaults,
+    choose_measure_defaults,
+    choose_pool_defaults,
+    choose_transcript_defaults,
 )
 from faceloom.config import _packaged_settings, load, values
-from faceloom.curation._audio.roles import MOST_LISTENING_S, MOST_OVERLAP_S
-from faceloom.curation._select.clip_lengths import own_frames, window_frames
+from faceloom.curation._audio.roles import MAX_LISTENING_S, MAX_OVERLAP_S
+from faceloom.curation._select.clip_lengths import count_analysed_frames, count_window_frames
 from faceloom.curation.config import (
     CurationConfig,
-    _keep_weights,
-    _list_packaged,
-    _read_weights,
+    _keep_weight_versions,
+    _list_packaged_measures,
+    _read_weight_versions,
     _restore_recipe,
     with_measures,
 )
 from faceloom.curation.crop._export_crop import ExportConfig
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
-from faceloom.exports._choosing.audio_rules import audio_limits, has_limits
+from faceloom.exports._choosing.audio_rules import get_audio_limits, has_limits
 from faceloom.exports._targets.frames import Frames, Lengths
-from faceloom.exports._targets.shapes import crops_of, resolve_lengths
+from faceloom.exports._targets.shapes import resolve_export_crops, resolve_lengths
 from faceloom.exports.cutting import later_by
 from faceloom.exports.plan import frames_of
 from faceloom.exports.targets import Target, target_of
 
 NAME = "build"
 """The name of the packaged config."""
-SPEAKER_RULES = {"max_listening_s": MOST_LISTENING_S, "max_overlap_s": MOST_OVERLAP_S}
+SPEAKER_LIMITS = {"max_listening_s": MAX_LISTENING_S, "max_overlap_s": MAX_OVERLAP_S}
 """The limits of the measure ``speaker`` that keep other voices from a model that trains on audio."""
 _FOR_TRAINERS = {"preset": "ultrafast", "crf": 13, "constant_qp": False}
 """Trainers mostly read a clip once, to cache its latents, so time counts for more than bytes. See bench.presets."""
@@ -45,7 +45,7 @@ _LONGEST_S = 10.0
 
 
 @dataclass(frozen=True)
-class Recipe:
+class BuildRecipe:
     """The options of a build that decide its settings. Needs no footage, no output folder and no model.
 
     Every method raises :class:`UserError` for a target, length, size or setting that is not valid.
@@ -63,7 +63,9 @@ class Recipe:
     control: str | Sequence[str] | None = None
     silent_share: float | None = None
 
-    def make_config(self, hardware: Hardware | None = None, begun: Mapping[str, Any] | None = None) -> CurationConfig:
+    def make_config(
+        self, hardware: ClusterHardware | None = None, begun: Mapping[str, Any] | None = None
+    ) -> CurationConfig:
         """The settings of a new build, or of one that was ``begun`` with this tree of settings.
 
         Without ``hardware``, flow, devices and pools have the defaults of ``curate``. None of these affects what is selected.
@@ -73,24 +75,28 @@ class Recipe:
         def complete(*fitted: Mapping[str, Any]) -> CurationConfig:
             config = self._load_config(defaults, *fitted)
             if begun is not None:  # a user's config that extends the packaged one would bring later choices
-                config = _keep_weights(config, _read_weights(begun))
+                config = _keep_weight_versions(config, _read_weight_versions(begun))
                 if self.config is not None:
                     config = _restore_recipe(config, load(CurationConfig, None, defaults=[begun]))
             return with_measures(config, self.measures)
 
         asked = complete()
-        if begun is None and "transcript" in _list_packaged(asked):
+        if begun is None and "transcript" in _list_packaged_measures(asked):
             defaults["measures"].setdefault("transcript", {})["keep_signs"] = True
             asked = complete()
         if hardware is None:
             return asked
         networks: dict[str, Any] = {}
         if begun is None:
-            networks = flow_settings(asked, hardware) | face_settings(asked, hardware) | transcript_settings(asked)
-        measuring = measure_settings(asked, hardware)
+            networks = (
+                choose_flow_defaults(asked, hardware)
+                | choose_face_defaults(asked, hardware)
+                | choose_transcript_defaults(asked)
+            )
+        measuring = choose_measure_defaults(asked, hardware)
         if measuring or "measures" in networks:  # both change the memory that workers need
             asked = complete(networks, measuring)
-        return complete(networks, measuring, pool_settings(asked, hardware))
+        return complete(networks, measuring, choose_pool_defaults(asked, hardware))
 
     def is_enabled_by_user(self, section: str, name: str) -> bool:
         """Whether the user's config or overrides turn this setting on, whatever its default is."""
@@ -99,7 +105,7 @@ class Recipe:
 
     def make_crops(self, target: Target, known: ExportConfig, lengths: Lengths) -> ExportConfig:
         """The sizes and the framing of the export; those of ``known`` where none are asked for."""
-        crops = crops_of(target, self.size, self.framing or known.framing, known, lengths)
+        crops = resolve_export_crops(target, self.size, self.framing or known.framing, known, lengths)
         assert crops is not None  # a build always has the model's own sizes
         return crops
 
@@ -156,8 +162,8 @@ class Recipe:
         written = [*map(target.written, lengths)]
         fps = given.video.fps
         window = {
-            "frames": window_frames(written[-1] + later_by(target), target.fps, fps),
-            "min_frames": own_frames(written[0], target.fps, fps),
+            "frames": count_window_frames(written[-1] + later_by(target), target.fps, fps),
+            "min_frames": count_analysed_frames(written[0], target.fps, fps),
         }
         export = {"seconds": round(written[-1] / target.fps, 4), "frames": written, "fps": target.fps}
         tree["sample_video"] |= _FOR_TRAINERS
@@ -171,12 +177,12 @@ class Recipe:
         tree["window"] |= {key: max(frames, given.window.min_frames) for key, frames in window.items()}
         tree["quality"]["repeat_fps"] = target.fps
         if target.hears:
-            tree["sound"] = sound | {"required": True, **audio_limits(self._load_config({"sound": sound}).sound)}
+            tree["sound"] = sound | {"required": True, **get_audio_limits(self._load_config({"sound": sound}).sound)}
             tree["sound"]["allow_silent"] = bool(self.silent_share)
             tree["measures"]["acoustics"] = {}
             if not self.other_voices:  # what the export would leave out is not worth encoding
-                tree["measures"]["speaker"] = dict(SPEAKER_RULES)
+                tree["measures"]["speaker"] = dict(SPEAKER_LIMITS)
         if target._has_transcripts:
             tree["measures"]["transcript"] = {}
-            tree["measures"] |= transcript_settings(self._load_config(tree)).get("measures", {})
+            tree["measures"] |= choose_transcript_defaults(self._load_config(tree)).get("measures", {})
         return tree

@@ -12,7 +12,7 @@ import faceloom
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.shards._format.catalogue import may_have_catalogue
-from faceloom.shards._format.leases import writing
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.memos import read_memo, write_memo
 from faceloom.shards.dataset import DatasetRecord
 
@@ -21,7 +21,7 @@ _REVISION = 3
 _Json = TypeVar("_Json")
 
 
-def remember(
+def memoise_in_catalogue(
     dataset: Path,
     name: str,
     compute: Callable[[], _Json],
@@ -47,7 +47,7 @@ def remember(
         return cast(_Json, json.loads(memo[0][0].as_py()))
     result = compute()
     if record.complete and lasts(result):
-        with suppress(OSError, UserError), writing(dataset, "build", "build"):
+        with suppress(OSError, UserError), lease_for_writing(dataset, "build", "build"):
             # A result may name a sample that has been taken down meanwhile, or count blocks that are being added.
             if DatasetRecord.load(dataset).in_work(dataset).ledger == record.ledger:
                 write_memo(dataset, name, pa.table({"result": [json.dumps(result)]}), {"stamp": stamp})

@@ -5,33 +5,33 @@ from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Any
 
-from faceloom.building._recipe import SPEAKER_RULES, Recipe
+from faceloom.building._recipe import SPEAKER_LIMITS, BuildRecipe
 from faceloom.curation.config import CurationConfig, other_than_default, recorded_config
 from faceloom.curation.crop._export_crop import ExportConfig
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.preflight import _OtherRunError
 from faceloom.errors import UserError
-from faceloom.exports._choosing.silence import refuse_silence
-from faceloom.exports._references.voices import OPTION, refuse_voices
-from faceloom.exports._targets.control import parse_control, with_control
+from faceloom.exports._choosing.silence import validate_silent_share
+from faceloom.exports._references.voices import VOICE_REFERENCES_OPTION, validate_voice_references
+from faceloom.exports._targets.control import add_control_videos, parse_control
 from faceloom.exports._targets.frames import Frames, Lengths
-from faceloom.exports._targets.shapes import crops_of, window_seconds
-from faceloom.exports._targets.sizes import Size, spelled
+from faceloom.exports._targets.shapes import resolve_export_crops, window_seconds
+from faceloom.exports._targets.sizes import Size, format_sizes
 from faceloom.exports.folders import exported_frames
-from faceloom.exports.plan import RECORD, ExportRecord, _lengths_in, read_record, refuse_unpaired
+from faceloom.exports.plan import RECORD, ExportRecord, _resolve_export_lengths, read_record, refuse_unpaired
 from faceloom.exports.targets import Target, target_of
 from faceloom.host._commands import quote_path
-from faceloom.runtime._job import without_jobs
+from faceloom.runtime._job import exclude_job_files
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.build_folder import (
     AUDIT_NAME,
     DATASET_FOLDER,
     EXPORT_FOLDER,
     MANIFEST_NAME,
-    SHEET_NAME,
+    PEOPLE_SHEET_NAME,
 )
-from faceloom.shards._selecting.selection import Selection
-from faceloom.shards._side_tables.analysis import analysed_parts
+from faceloom.shards._selecting.selection import SampleQuota
+from faceloom.shards._side_tables.analysis import list_analysed_parts
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.storage._whole_files import file_names
 
@@ -43,7 +43,7 @@ class ExportOptions:
     frames: Lengths
     size: str | None
     framing: str | None
-    selection: Selection | None = None
+    selection: SampleQuota | None = None
     other_voices: bool = False
     voice_references: bool = False
     fps: int | None = None
@@ -58,15 +58,15 @@ class ExportOptions:
 
     def make_crops(self, target: Target, config: CurationConfig) -> ExportConfig | None:
         """The crops that :func:`prepare` will choose."""
-        return crops_of(target, self.as_arguments()["size"], self.framing, config.export, self.frames)
+        return resolve_export_crops(target, self.as_arguments()["size"], self.framing, config.export, self.frames)
 
     def make_target(self, trainer: str) -> Target:
         """What ``trainer`` reads with these options, apart from voices."""
-        return with_control(trainer, target_of(trainer, self.fps), self.control)
+        return add_control_videos(trainer, target_of(trainer, self.fps), self.control)
 
 
 @dataclass(frozen=True)
-class Request:
+class BuildRequest:
     """The arguments of :func:`faceloom.build`, and the paths in ``out``."""
 
     footage: Path
@@ -81,7 +81,7 @@ class Request:
     measures: Sequence[str | Measure | type[Measure]] = ()
     size: str | None = None
     framing: str | None = None
-    selection: Selection | None = None
+    selection: SampleQuota | None = None
     other_voices: bool = False
     voice_references: bool = False
     limit: int | None = None
@@ -111,8 +111,8 @@ class Request:
         return " + ".join(map(str, self.all_footage))
 
     @property
-    def recipe(self) -> Recipe:
-        return Recipe(**{field.name: getattr(self, field.name) for field in fields(Recipe)})
+    def recipe(self) -> BuildRecipe:
+        return BuildRecipe(**{field.name: getattr(self, field.name) for field in fields(BuildRecipe)})
 
     @property
     def reused_build_names(self) -> str:
@@ -134,7 +134,7 @@ class Request:
     @property
     def people_sheet(self) -> Path:
         """Shows the people among whom a photo could not decide."""
-        return self.out / SHEET_NAME
+        return self.out / PEOPLE_SHEET_NAME
 
     @property
     def export(self) -> Path:
@@ -150,7 +150,9 @@ class Request:
         Raises :class:`UserError` for all that would stop the export, so that nobody learns of it after days of curation.
         """
         if self.target is None:
-            self.recipe.refuse_export_options({"--pairs": self.pairs, OPTION: self.voice_references or None})
+            self.recipe.refuse_export_options(
+                {"--pairs": self.pairs, VOICE_REFERENCES_OPTION: self.voice_references or None}
+            )
             if self.selection is not None:
                 raise UserError(
                     f"{next(iter(self.selection.limits))} selects the clips for another trainer; name that with --for, or "
@@ -176,20 +178,22 @@ class Request:
             control = before.control
         elif fps is None and target._packed and config.export.seconds and config.export.fps != target.fps:
             fps = config.export.fps or None  # as the build began; released versions give a folder 24 from any build
-        target = with_control(self.target, target_of(self.target, fps), control)
+        target = add_control_videos(self.target, target_of(self.target, fps), control)
         seconds = window_seconds(config)
         if config.export.seconds:  # a short clip has a longer window
             seconds = min(seconds, config.export.seconds - 0.5 / target.fps)
         wanted = self.frames or (before and before.lengths) or None
-        frames = _lengths_in(self.target, target, wanted, config, window_seconds(config) if wanted else seconds)
+        frames = _resolve_export_lengths(
+            self.target, target, wanted, config, window_seconds(config) if wanted else seconds
+        )
         crops = self.recipe.make_crops(target, (before and before.crops) or config.export, frames)
         target._trainer.validate_buckets(frames, crops.sizes)
         if before is not None and before.crops is None and not (self.size or self.framing):
             options = ExportOptions(frames, None, None)
         else:
-            options = ExportOptions(frames, spelled(crops.sizes), crops.framing, small_size=crops.small_size)
+            options = ExportOptions(frames, format_sizes(crops.sizes), crops.framing, small_size=crops.small_size)
         same = before is not None and (before.lengths, before.crops) == (frames, crops if options.size else None)
-        if not same and (names := without_jobs(file_names(self.export))):
+        if not same and (names := exclude_job_files(file_names(self.export))):
             holds = "an export for another trainer, length or size" if RECORD in names else "other files"
             raise _OtherRunError(f"{self.export} holds {holds}; move it away, or choose another --out")
         if before is not None and self.selection not in (None, before.selection):
@@ -198,10 +202,10 @@ class Request:
         if selection := before.selection if before else self.selection:
             selection.check_fits_one_sample(target.written(frames[-1]) / target.fps)
         if self.voice_references:
-            refuse_voices(self.target, self.dataset, config)
+            validate_voice_references(self.target, self.dataset, config)
             if before is not None and not before.voice_references:
                 raise _OtherRunError(
-                    f"{self.export} holds an export without {OPTION}; move it away, or choose another --out"
+                    f"{self.export} holds an export without {VOICE_REFERENCES_OPTION}; move it away, or choose another --out"
                 )
         options = replace(options, voice_references=before.voice_references if before else self.voice_references)
         share = self._silent_share(config, before, options.voice_references)
@@ -222,7 +226,7 @@ class Request:
         """The share stays until another is given."""
         if self.target is None or self.silent_share is None:
             return before.silent_share if before else None
-        refuse_silence(self.silent_share, self.target, self.dataset, config, has_voices=has_voices)
+        validate_silent_share(self.silent_share, self.target, self.dataset, config, has_voices=has_voices)
         if before is not None and before.silent_share is None:
             raise _OtherRunError(
                 f"{self.export} holds an export without --silent-share; move it away, or choose another --out"
@@ -234,7 +238,7 @@ class Request:
         if not (self.other_voices and target.hears):
             return before is not None and before.other_voices
         limits = config.measures.get("speaker", {})
-        if self.read_stored_settings() is not None and all(limits.get(name) is not None for name in SPEAKER_RULES):
+        if self.read_stored_settings() is not None and all(limits.get(name) is not None for name in SPEAKER_LIMITS):
             raise _OtherRunError(f"--other-voices: {self.dataset} was begun without them; choose another --out")
         if before is not None and not before.other_voices:
             raise _OtherRunError(
@@ -249,5 +253,5 @@ def read_settings(dataset: Path) -> dict[str, Any] | None:
         return None
     tree = other_than_default(recorded_config(DatasetRecord.load(dataset).in_work(dataset).config))
     # The record has no settings of the run, but the blocks so far show this one.
-    stores = bool(analysed_parts(dataset)) or not ClipTable(dataset).parts
+    stores = bool(list_analysed_parts(dataset)) or not ClipTable(dataset).parts
     return {**tree, "run": {"store_analysis": stores}}

@@ -9,17 +9,17 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.building._remembering import remember
-from faceloom.building._request import Request
+from faceloom.building._remembering import memoise_in_catalogue
+from faceloom.building._request import BuildRequest
 from faceloom.curation._blame import is_defect
-from faceloom.curation._time.account import Account, Cost, account_of
-from faceloom.curation._time.reading import stretch_batches
-from faceloom.curation._time.words import CUTS, SHORT_SHOT, clock, reason
+from faceloom.curation._time.account import OutcomeTime, TimeBreakdown, compute_time_breakdown
+from faceloom.curation._time.reading import iter_stretch_batches
+from faceloom.curation._time.words import CUT_TIMES_KEY, SHORT_SHOT_RULE, describe_stretch_outcome, format_video_time
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.notes import why_not_kept
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._decisions.replaced import Replaced
+from faceloom.shards._decisions.replaced import ReplacedRows
 from faceloom.shards._format.photos import are_photos
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord
@@ -28,7 +28,7 @@ _COLUMNS = ["of_clip", "source_key", "path", "outcome", "rule", "value", "thresh
 
 
 @dataclass(frozen=True)
-class Reason:
+class LossReason:
     """The footage that one rule rejected, that failed with one error, or that is unused for one reason."""
 
     outcome: str
@@ -66,7 +66,7 @@ class BuildResult:
     """The duration of the footage, as far as it is known: ``seconds_out`` plus the seconds of all ``reasons``."""
     seconds_out: float
     """How much of that the samples show. A second counts once, however many samples show it."""
-    reasons: tuple[Reason, ...]
+    reasons: tuple[LossReason, ...]
     """The one that costs most footage comes first."""
     videos: int = 0
     """The sources. A long one is several ``clips``."""
@@ -76,7 +76,7 @@ class BuildResult:
     """Whether the seconds are estimates, which needs many clips in which only the best windows were tried."""
     photos: int = 0
     """They count as ``clips`` that are ``rejected`` or have ``failed``, since they give no sample, but not as ``videos``."""
-    photo_reasons: tuple[Reason, ...] = ()
+    photo_reasons: tuple[LossReason, ...] = ()
     """Why photos were not even tried as stills: they cannot be read, are copies, or show no face."""
     stills: int = 0
     """The pictures in the export."""
@@ -114,9 +114,9 @@ def may_retry(result: BuildResult) -> bool:
     return bool(result.failed) and not (errors and errors <= {"LfsPointerError", "NotFootageError"})
 
 
-def keep_account(root: Path, ledger: Sequence[str], account: Account) -> None:
-    """Spare :func:`result_of` the ``account`` of the blocks with the checksums ``ledger``."""
-    remember(root, "time", lambda: asdict(account), ledger)
+def cache_time_breakdown(root: Path, ledger: Sequence[str], account: TimeBreakdown) -> None:
+    """Spare :func:`compute_build_result` the ``account`` of the blocks with the checksums ``ledger``."""
+    memoise_in_catalogue(root, "time", lambda: asdict(account), ledger)
 
 
 def _count_outcomes(root: Path) -> dict[str, Any]:
@@ -143,30 +143,38 @@ def _count_outcomes(root: Path) -> dict[str, Any]:
 
 
 def _with_cuts(root: Path, config: CurationConfig, stretch: dict[str, Any]) -> dict[str, Any]:
-    from faceloom.audit._cuts import look_up_cuts  # slow to import
+    from faceloom.audit._cuts import look_up_cut_times  # slow to import
 
-    return stretch | {CUTS: remember(root, "cuts", lambda: look_up_cuts(root, config, stretch).get(CUTS))}
+    return stretch | {
+        CUT_TIMES_KEY: memoise_in_catalogue(
+            root, "cuts", lambda: look_up_cut_times(root, config, stretch).get(CUT_TIMES_KEY)
+        )
+    }
 
 
-def result_of(request: Request, exported: int | None) -> BuildResult:
+def compute_build_result(request: BuildRequest, exported: int | None) -> BuildResult:
     """Count the complete dataset of ``request``."""
     root = request.dataset
     record = DatasetRecord.load_complete(root)
     config = recorded_config(record.config)
-    counts = remember(root, "outcomes", lambda: _count_outcomes(root))
+    counts = memoise_in_catalogue(root, "outcomes", lambda: _count_outcomes(root))
     outcomes = Counter[str](counts["clips"])
     failures = counts["failures"]
-    time = remember(root, "time", lambda: asdict(account_of(stretch_batches(root))), record.ledger)
-    time["costs"] = tuple(Cost(**cost) for cost in time["costs"])
-    account = Account(**time)
+    time = memoise_in_catalogue(
+        root, "time", lambda: asdict(compute_time_breakdown(iter_stretch_batches(root))), record.ledger
+    )
+    time["costs"] = tuple(OutcomeTime(**cost) for cost in time["costs"])
+    account = TimeBreakdown(**time)
     reasons = []
     for cost in account.costs:
         if cost.outcome != "kept":
-            stretch = _with_cuts(root, config, cost.longest) if cost.rule == SHORT_SHOT else cost.longest
-            when = f" at {clock(stretch['t0_s'])}" if stretch["t0_s"] else ""
-            example = failures.get(cost.rule) or f"{stretch['source_key']}{when}: {reason(stretch, config)}"
+            stretch = _with_cuts(root, config, cost.longest) if cost.rule == SHORT_SHOT_RULE else cost.longest
+            when = f" at {format_video_time(stretch['t0_s'])}" if stretch["t0_s"] else ""
+            example = (
+                failures.get(cost.rule) or f"{stretch['source_key']}{when}: {describe_stretch_outcome(stretch, config)}"
+            )
             reasons.append(
-                Reason(cost.outcome, cost.rule, cost.clips, cost.seconds, example, cost.sources, cost.full_seconds)
+                LossReason(cost.outcome, cost.rule, cost.clips, cost.seconds, example, cost.sources, cost.full_seconds)
             )
     return BuildResult(
         manifest=request.manifest,
@@ -177,7 +185,7 @@ def result_of(request: Request, exported: int | None) -> BuildResult:
         kept=outcomes["kept"],
         rejected=outcomes["rejected"],
         failed=outcomes["failed"],
-        samples=sum(shard.samples for shard in record.shards) - len(Replaced(root, record).read_samples()),
+        samples=sum(shard.samples for shard in record.shards) - len(ReplacedRows(root, record).read_samples()),
         exported=exported,
         seconds_in=account.seconds,
         seconds_out=account.kept_seconds,
@@ -188,7 +196,7 @@ def result_of(request: Request, exported: int | None) -> BuildResult:
         clips_of_unknown_length=account.unmeasured,
         photos=sum(counts["photos"].values()),
         photo_reasons=tuple(
-            Reason(outcome, name, counts["photos"][name], 0.0, example)
+            LossReason(outcome, name, counts["photos"][name], 0.0, example)
             for name, (outcome, example) in counts["examples"].items()
         ),
     )

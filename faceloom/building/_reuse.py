@@ -4,25 +4,25 @@ from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
-from faceloom._history import HISTORY
+from faceloom._history import FORMER_SETTINGS
 from faceloom._takedown.derivatives.finding import record_origin
-from faceloom.building._recipe import Recipe
+from faceloom.building._recipe import BuildRecipe
 from faceloom.config import leaves, values
-from faceloom.curation._planning.pieces import same_pieces
+from faceloom.curation._planning.pieces import get_matching_piece_settings
 from faceloom.curation.config import CurationConfig, recorded_config
-from faceloom.curation.manifest._unboxed import stays_out
+from faceloom.curation.manifest._unboxed import is_clip_taken_down
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.errors import UserError
 from faceloom.host._commands import format_command, quote_path
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._contents.kinds import KINDS
-from faceloom.shards._contents.presence import refuse_lost
+from faceloom.shards._contents.kinds import DATASET_FILE_KINDS
+from faceloom.shards._contents.presence import raise_if_files_lost
 from faceloom.shards._decisions.decisions import read_decisions
 from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.leases import writing
-from faceloom.shards._side_tables.analysis import analysed_parts
-from faceloom.shards._side_tables.derivatives import Derivative, register
-from faceloom.shards._side_tables.people import has_choice, read_people
+from faceloom.shards._format.leases import lease_for_writing
+from faceloom.shards._side_tables.analysis import list_analysed_parts
+from faceloom.shards._side_tables.derivatives import Derivative, register_derivative
+from faceloom.shards._side_tables.people import has_person_choice, read_people
 from faceloom.shards._side_tables.receipts import KeptOut, file_key, kept_out, read_receipts, write_receipt
 from faceloom.shards._side_tables.relations import RELATIONS_NAME
 from faceloom.shards._side_tables.worse_copies import COPIES_NAME
@@ -63,17 +63,17 @@ class EarlierBuild:
                 f"--reuse {given}: a takedown from it is not finished; finish it first: "
                 f"faceloom status {quote_path(dataset)}"
             )
-        refuse_lost(dataset, but=[COPIES_NAME, RELATIONS_NAME])  # a new cut reads neither
+        raise_if_files_lost(dataset, but=[COPIES_NAME, RELATIONS_NAME])  # a new cut reads neither
         read_decisions(dataset)  # a bad line is refused now, and not after the curation
         return cls(dataset, new)
 
     def list_required_overrides(self, config: CurationConfig) -> list[str]:
         """What a new build with ``config`` must set so that its clips are those that were analysed."""
-        return same_pieces(self.dataset, config) if analysed_parts(self.dataset) else []
+        return get_matching_piece_settings(self.dataset, config) if list_analysed_parts(self.dataset) else []
 
-    def inherit_settings(self, recipe: Recipe) -> list[str]:
+    def inherit_settings(self, recipe: BuildRecipe) -> list[str]:
         """List the former settings that a new build keeps to reuse this one's work, unless ``recipe`` chooses others."""
-        if not analysed_parts(self.dataset):
+        if not list_analysed_parts(self.dataset):
             return []
         config = recorded_config(DatasetRecord.load(self.dataset).config)
         asked = recipe.make_config()
@@ -87,7 +87,7 @@ class EarlierBuild:
         was = leaves(values(config))
         return [
             row.override
-            for row in HISTORY
+            for row in FORMER_SETTINGS
             if row.inherited_with and is_reused[row.inherited_with] and was[row.key] == row.value
             if not (row.value is False and recipe.is_enabled_by_user(*row.key.split(".")))
         ]
@@ -114,7 +114,11 @@ class EarlierBuild:
         if not (taken_down := kept_out(self.dataset)):
             return
         clips = chain.from_iterable(open_manifest(manifest).blocks(_READ_CLIPS))
-        let_in = [clip for clip in clips if file_key(clip.path) in taken_down.keys and not stays_out(clip, taken_down)]
+        let_in = [
+            clip
+            for clip in clips
+            if file_key(clip.path) in taken_down.keys and not is_clip_taken_down(clip, taken_down)
+        ]
         if not let_in:
             return
         ledger = ClipTable(self.dataset).read(["dataset", "source_key"])
@@ -131,7 +135,7 @@ class EarlierBuild:
         if not kept_out(self.new).find_lacking(self.read_takedowns().keys):
             return
         make_folder(self.new)
-        with writing(self.new, "build", "build"):
+        with lease_for_writing(self.new, "build", "build"):
             # One takedown may have named two of the builds that are joined.
             own = {each.name: each.keys for each in read_receipts(self.new)}
             for receipt in read_receipts(self.dataset):
@@ -142,13 +146,13 @@ class EarlierBuild:
         """Tell each dataset of the other: before the new one's first block, and again once it has an id."""
         record = DatasetRecord.load(self.new) if RECORD_NAME in file_names(self.new) else None
         new_id = record._id if record and record.complete else None
-        register(self.dataset, Derivative.from_output(self.dataset, "second cut", self.new, new_id))
+        register_derivative(self.dataset, Derivative.from_output(self.dataset, "second cut", self.new, new_id))
         record_origin(self.new, self.dataset)
 
     def list_notes(self) -> list[str]:
         """What the user should know before the run."""
         notes = []
-        if not analysed_parts(self.dataset):
+        if not list_analysed_parts(self.dataset):
             notes.append(f"{self.dataset} has no stored analysis, so all footage is analysed again")
         if keys := kept_out(self.dataset).keys:
             whole = "; a video from which one person was removed stays out as a whole" if _closes(keys) else ""
@@ -158,11 +162,13 @@ class EarlierBuild:
     def describe_uninherited(self) -> list[str]:
         """What was chosen in the earlier dataset or added to it, and is missing in the new one."""
         notes = []
-        if has_choice(read_people(self.dataset, ["chosen"])) and not has_choice(read_people(self.new, ["chosen"])):
+        if has_person_choice(read_people(self.dataset, ["chosen"])) and not has_person_choice(
+            read_people(self.new, ["chosen"])
+        ):
             notes.append(
                 f"note: {self.dataset} has chosen people, but this build keeps everybody; to choose, add --person"
             )
-        for kind in (kind for kind in KINDS if kind.reuse == "left" and kind.command):
+        for kind in (kind for kind in DATASET_FILE_KINDS if kind.reuse == "left" and kind.command):
             for name in sorted(_entries(self.dataset, kind.name) - _entries(self.new, kind.name)):
                 command = "add" if name.removeprefix(f"{LAYERS_FOLDER}/") in ADDED_LAYERS else kind.command
                 notes.append(

@@ -9,22 +9,27 @@ from pathlib import Path
 
 from rich.console import Console
 
-from faceloom.building._display import choice_lines
+from faceloom.building._display import describe_chosen_settings
 from faceloom.building._footage import is_given_manifest, list_footage
-from faceloom.building._hardware import Hardware, _cuda_fault, memory_note, whisper_note
+from faceloom.building._hardware import (
+    ClusterHardware,
+    _find_cuda_fault,
+    describe_cpu_whisper,
+    describe_memory_shortage,
+)
 from faceloom.building._neighbours.corpora import advise_ingest
-from faceloom.building._neighbours.run import Neighbours
-from faceloom.building._person.wanted import Wanted, with_export
-from faceloom.building._prompts.run import Prompts
-from faceloom.building._request import Request
+from faceloom.building._neighbours.run import SidecarFiles
+from faceloom.building._person.wanted import PersonQuery, inherit_export_target
+from faceloom.building._prompts.run import BuildPrompts
+from faceloom.building._request import BuildRequest
 from faceloom.building._reuse import EarlierBuild
-from faceloom.building._sources.combining import Part, combine_manifests, describe_parts
-from faceloom.building._sources.run import compare_sources, name_missing
-from faceloom.building._stills.option import recall_stills, refuse_stills
+from faceloom.building._sources.combining import CorpusManifest, combine_manifests, describe_manifests
+from faceloom.building._sources.run import compare_sources, describe_missing_files
+from faceloom.building._stills.option import restore_stills_option, validate_stills_option
 from faceloom.building._transcripts import LateTranscripts
-from faceloom.curation._planning.lengths import Reading
+from faceloom.curation._planning.lengths import LengthReadOptions
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.manifest._survey import surveying
+from faceloom.curation.manifest._survey import use_listing_cache
 from faceloom.curation.manifest.clips import is_manifest
 from faceloom.curation.model_files import flow_weights, weights
 from faceloom.curation.notes import plan_notes
@@ -32,19 +37,19 @@ from faceloom.curation.preflight import (
     CurationPlan,
     PoolSizes,
     _OtherRunError,
-    _prepare,
+    _prepare_plan,
     inside_noise,
     large_block,
     measures_on_cpus,
     pool_sizes,
 )
-from faceloom.curation.rules._idle import tell_idle
+from faceloom.curation.rules._idle import describe_ineffective_settings
 from faceloom.errors import UserError
 from faceloom.host._advice import filter_advice
-from faceloom.runtime._keepers import keeping_sources
+from faceloom.runtime._keepers import cache_sources_on_nodes
 from faceloom.runtime._nodes import foreseen
-from faceloom.runtime._nodes.needs import require
-from faceloom.runtime._nodes.roster import is_checking
+from faceloom.runtime._nodes.needs import require_on_nodes
+from faceloom.runtime._nodes.roster import is_checking_nodes
 from faceloom.runtime._tasks import is_connected
 from faceloom.runtime.cluster import connect
 from faceloom.shards._decisions.decisions import read_decisions
@@ -63,14 +68,14 @@ _NOT_SMIRK = (
 )
 
 
-class Setup:
+class BuildSetup:
     """The settings and inputs of ``request``. Writes nothing to the output. Everything here raises :class:`UserError`."""
 
-    def __init__(self, request: Request, console: Console) -> None:
-        request, self.transcripts = LateTranscripts.split_off(with_export(request))
+    def __init__(self, request: BuildRequest, console: Console) -> None:
+        request, self.transcripts = LateTranscripts.split_off(inherit_export_target(request))
         self.console = console
         self.said: list[str] = []
-        self._parts: list[Part] = []
+        self._parts: list[CorpusManifest] = []
         self._begun = request.read_stored_settings()
         found = (EarlierBuild.from_path(given, request.dataset) for given in request.reuse)
         self.earlier = list({resolve(each.dataset): each for each in found}.values())
@@ -85,17 +90,17 @@ class Setup:
             if kept := first.inherit_settings(request.recipe):
                 request = replace(request, overrides=[*kept, *request.overrides])
                 self._notes.append(f"these settings stay as in {name}, to reuse its work: {', '.join(kept)}")
-        self.request = recall_stills(request, self.reused, is_begun=self._begun is not None)
+        self.request = restore_stills_option(request, self.reused, is_begun=self._begun is not None)
         if self.request.stills and self._begun is None:
             self.request = replace(self.request, overrides=["people.short_shots=true", *request.overrides])
         self.config = self.request.recipe.make_config(begun=self._begun)
-        self.print_lines(tell_idle(self.config))
+        self.print_lines(describe_ineffective_settings(self.config))
         if request.target is None and self._begun is None and self.config.landmarks.backend != "smirk":
             self.print_lines([_NOT_SMIRK])
         with self._offering_second_cut():
             self.options = request.make_export_options(self.config)
-        refuse_stills(request, self.config)
-        self.prompts = Prompts(request, self.reused, new=self._begun is None)
+        validate_stills_option(request, self.config)
+        self.prompts = BuildPrompts(request, self.reused, new=self._begun is None)
         if self.transcripts is not None:
             self.transcripts.check(self.config)
         read_decisions(request.dataset)  # refuses a bad line
@@ -113,7 +118,7 @@ class Setup:
         footage = self.request.footage
         with (
             attempts(self.config.storage) as transfers,
-            surveying(self.request.dataset, self._join_running_cluster),
+            use_listing_cache(self.request.dataset, self._join_running_cluster),
             ExitStack() as self._until_the_end,
         ):
             manifest = transfers.scratch.file(".parquet")
@@ -126,7 +131,7 @@ class Setup:
                 for each in self.earlier:
                     each.refuse_renamed(manifest)
                 given = is_given_manifest(footage, self.request.columns)
-                self.neighbours = Neighbours(
+                self.neighbours = SidecarFiles(
                     footage,
                     manifest,
                     self.config.beside,
@@ -136,7 +141,9 @@ class Setup:
                     join=self._join_running_cluster,
                 )
                 self.print_lines(advise_ingest(self.neighbours.corpora))
-                self.wanted = Wanted.from_request(self.request, self.config, manifest, self.reused, downloads=downloads)
+                self.wanted = PersonQuery.from_request(
+                    self.request, self.config, manifest, self.reused, downloads=downloads
+                )
                 self.config = self.wanted.apply_to_config(self.config)
                 self.print_lines(self.wanted.notes)
                 yield manifest
@@ -156,8 +163,8 @@ class Setup:
         photos = self.request.stills is not None
         if request.more_footage:
             self._parts = combine_manifests(request, manifest, is_new=self._begun is None)
-            return list(describe_parts(self._parts))
-        with surveying() as survey:
+            return list(describe_manifests(self._parts))
+        with use_listing_cache() as survey:
             survey.captions = self.config.beside.metadata
             survey.by_form = self.config.beside.by_form
             return list_footage(request.footage, manifest, request.columns, self.config.listing, photos=photos)
@@ -167,7 +174,7 @@ class Setup:
             self.print_lines(self.write_listing(manifest))
         except UserError:
             if self._begun is not None:
-                self.print_lines(name_missing(self.request))
+                self.print_lines(describe_missing_files(self.request))
             raise
 
     def prepare_plan(
@@ -185,12 +192,12 @@ class Setup:
         A plan that only ``is_shown`` lists missing models instead of refusing them.
         """
         request = self.request
-        reading = Reading(most_read, request.dataset if stores else None, self._join_running_cluster)
+        reading = LengthReadOptions(most_read, request.dataset if stores else None, self._join_running_cluster)
         inherited = KeptOut(
             frozenset().union(*(each.read_takedowns().keys for each in self.earlier))
         )  # a plan gets no receipts
         with self.console.status("reading the lengths of the clips"), self._offering_second_cut():
-            plan = _prepare(
+            plan = _prepare_plan(
                 config,
                 manifest,
                 request.dataset,
@@ -211,45 +218,50 @@ class Setup:
         try:
             yield
         except _OtherRunError as error:
-            from faceloom.building._changes import redirect_request  # slow to import
+            from faceloom.building._changes import suggest_rebuild_command  # slow to import
 
             if self._begun is None:
                 raise
-            command = redirect_request(self.request, self.config)
+            command = suggest_rebuild_command(self.request, self.config)
             raise UserError(
                 f"{error}\nto build it in a new folder, with this analysis and review:\n  {command}"
             ) from None
 
     def _join_running_cluster(self) -> float:
-        resources = foreseen.resources(self.request.address)
+        resources = foreseen.predict_total_resources(self.request.address)
         return resources.get("CPU", 0.0) if is_connected() else 0.0
 
-    def count_resources(self, other: Hardware | None) -> dict[str, float]:
+    def count_resources(self, other: ClusterHardware | None) -> dict[str, float]:
         """Ray's totals for the cluster, or for ``other`` hardware whose nodes are alike."""
         if other is None:
-            return foreseen.resources(self.request.address)
+            return foreseen.predict_total_resources(self.request.address)
         return {kind: other.total(kind) for kind in other.nodes[0]}
 
     def fit_plan(
-        self, manifest: Path, earlier: CurationPlan | None, other: Hardware | None = None
+        self, manifest: Path, earlier: CurationPlan | None, other: ClusterHardware | None = None
     ) -> tuple[CurationPlan, PoolSizes]:
         """Choose the settings for the cluster or for ``other`` hardware, and say what they are.
 
         Without an ``earlier`` plan, this one is only to be shown.
         """
         resources = self.count_resources(other)
-        hardware = other or Hardware.from_cluster(self.request.address)
+        hardware = other or ClusterHardware.from_cluster(self.request.address)
         begun = self._begun is not None
         config = self.wanted.apply_to_config(self.request.recipe.make_config(hardware, self._begun))
         most_read = math.inf if earlier else _PLANNED_FILES
         plan = self.prepare_plan(config, manifest, earlier, most_read, stores=False, is_shown=earlier is None)
         sizes = pool_sizes(config.run, resources, config)
-        working = other or Hardware.from_cluster(self.request.address, checked=True)
-        self.print_lines(choice_lines(plan.config, working, sizes, begun=begun))
-        notes = [*self._notes, *plan_notes(plan, config), memory_note(config, hardware), large_block(plan.config)]
+        working = other or ClusterHardware.from_cluster(self.request.address, checked=True)
+        self.print_lines(describe_chosen_settings(plan.config, working, sizes, begun=begun))
+        notes = [
+            *self._notes,
+            *plan_notes(plan, config),
+            describe_memory_shortage(config, hardware),
+            large_block(plan.config),
+        ]
         notes += [
-            whisper_note(config, hardware),
-            None if _cuda_fault(hardware) else measures_on_cpus(config, resources),
+            describe_cpu_whisper(config, hardware),
+            None if _find_cuda_fault(hardware) else measures_on_cpus(config, resources),
         ]
         self.print_lines(f"note: {note}" for note in [*notes, *inside_noise(config.motion)] if note)
         return plan, sizes
@@ -260,10 +272,10 @@ class Setup:
         later = {} if is_settled else flow_weights(plan.config)  # the hardware chooses the size of RAFT
         bring_to_node({name: key for name, key in weights(plan.config).items() if name not in later})
         connect(self.request.address)
-        if is_checking():
-            require("source", *plan._list_first_files())
+        if is_checking_nodes():
+            require_on_nodes("source", *plan._list_first_files())
         if self.request.target is not None and plan.config.storage.kept_mib and plan._original_manifest._has_urls():
-            self._until_the_end.enter_context(keeping_sources(plan.config.storage))
+            self._until_the_end.enter_context(cache_sources_on_nodes(plan.config.storage))
         plan, sizes = self.fit_plan(manifest, plan)
         bring_to_node(flow_weights(plan.config))
         return plan, sizes

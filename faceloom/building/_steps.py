@@ -9,8 +9,8 @@ from typing import ParamSpec, TypeVar
 from rich.console import Console
 from rich.status import Status
 
-from faceloom.host._counting import Throttle, format_count
-from faceloom.runtime._job import Job
+from faceloom.host._counting import ProgressThrottle, format_count
+from faceloom.runtime._job import JobLease
 
 logger = getLogger("faceloom.build")
 
@@ -19,7 +19,7 @@ _Arguments = ParamSpec("_Arguments")
 _Result = TypeVar("_Result")
 
 
-class Step(Enum):
+class BuildStep(Enum):
     """The steps in the order in which a build takes them."""
 
     LIST = "listing the footage"
@@ -42,25 +42,32 @@ class Step(Enum):
     NOTES = "looking at the samples"
 
 
-_WITH_OWN_DISPLAY = {Step.CURATE, Step.TRANSCRIPTS, Step.SEARCH, Step.PROMPTS, Step.STILLS, Step.EXPORT}
+_WITH_OWN_DISPLAY = {
+    BuildStep.CURATE,
+    BuildStep.TRANSCRIPTS,
+    BuildStep.SEARCH,
+    BuildStep.PROMPTS,
+    BuildStep.STILLS,
+    BuildStep.EXPORT,
+}
 """These get no spinner, because they start a live display of their own."""
 
 
 class StepDisplay:
     """Prints a line with the place and name of each step, but for the ``hidden`` ones, which are not counted either."""
 
-    def __init__(self, console: Console, hidden: Collection[Step] = (), job: Job | None = None) -> None:
+    def __init__(self, console: Console, hidden: Collection[BuildStep] = (), job: JobLease | None = None) -> None:
         self._job = job
         self._console = console
-        self._shown = [step for step in Step if step not in hidden]
+        self._shown = [step for step in BuildStep if step not in hidden]
         self._name = ""
-        self._throttle = Throttle()
+        self._throttle = ProgressThrottle()
         self._spun_s = 0.0
         self._spinner: Status | None = None
 
-    def announce(self, step: Step) -> None:
+    def announce(self, step: BuildStep) -> None:
         """Say that ``step`` begins."""
-        self._name, self._throttle, self._spinner = step.value, Throttle(), None
+        self._name, self._throttle, self._spinner = step.value, ProgressThrottle(), None
         if self._job is not None:
             self._job.update_state(step=step.value)
         if step in self._shown:
@@ -68,7 +75,7 @@ class StepDisplay:
             logger.info("step started: %s", step.value, extra={"step": step.value})
 
     def run(
-        self, step: Step, work: Callable[_Arguments, _Result], *args: _Arguments.args, **kwargs: _Arguments.kwargs
+        self, step: BuildStep, work: Callable[_Arguments, _Result], *args: _Arguments.args, **kwargs: _Arguments.kwargs
     ) -> _Result:
         """Announce ``step``, and return the result of its ``work``."""
         self.announce(step)

@@ -13,10 +13,10 @@ from rich.table import Table
 from faceloom.audit.sql import ask
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.curation.preflight import _NO_LIMIT, SAMPLE_MIB, CurationPlan, prepare
+from faceloom.curation.preflight import _UNLIMITED_WINDOWS, SAMPLE_MIB, CurationPlan, prepare
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
-from faceloom.shards._side_tables.analysis import BlockAnalysis, analysed_parts
+from faceloom.host._plural import pluralize
+from faceloom.shards._side_tables.analysis import BlockAnalysis, list_analysed_parts
 from faceloom.shards.dataset import TRIAL_FOLDER
 from faceloom.shards.plan import permutation
 from faceloom.storage._whole_files import remove_folder
@@ -65,7 +65,7 @@ class Budget:
 
     def table(self) -> Table:
         """What is printed for people."""
-        told = f"estimate for {counted(self.clips, 'clip')}, from {self.decided} of them"
+        told = f"estimate for {pluralize(self.clips, 'clip')}, from {self.decided} of them"
         few = self.decided < min(_FEW, self.clips)
         hint = f"The intervals are too narrow for fewer than {_FEW} clips: raise --sample." if few else None
         table = Table(title=told, title_justify="left", caption=hint, caption_justify="left")
@@ -78,7 +78,7 @@ class Budget:
             "storage, GB": self.storage_gb,
         }.items():
             if estimate is not None:
-                value, low, high = (_rounded(number) for number in vars(estimate).values())
+                value, low, high = (_format_two_digits(number) for number in vars(estimate).values())
                 table.add_row(name, value, f"{low} to {high}")
         return table
 
@@ -125,14 +125,14 @@ def budget(plan: CurationPlan, count: int, decide: Callable[[CurationPlan], obje
 
 def _analysis_bytes(trial: Path, clips: int) -> npt.NDArray[np.float64]:
     """The bytes of the stored analysis of each of the ``clips`` of a trial, in any order."""
-    blocks = (BlockAnalysis(trial, part) for part in analysed_parts(trial))
+    blocks = (BlockAnalysis(trial, part) for part in list_analysed_parts(trial))
     sizes = [block.count_stored_bytes(clip_id) for block in blocks for clip_id in block.clip_ids]
     return np.array([*sizes, *[0] * (clips - len(sizes))], np.float64)
 
 
 def _most_samples(config: CurationConfig) -> int | None:
     """The most samples that a clip can give; None if there is no limit to speak of."""
-    return config.window.most if config.window.most < _NO_LIMIT else None
+    return config.window.most if config.window.most < _UNLIMITED_WINDOWS else None
 
 
 def sample(plan: CurationPlan, count: int) -> tuple[list[Clip], int]:
@@ -172,6 +172,6 @@ def _times(estimate: Estimate, factor: float) -> Estimate:
     return Estimate(estimate.value * factor, estimate.low * factor, high)
 
 
-def _rounded(value: float | None) -> str:
+def _format_two_digits(value: float | None) -> str:
     """Two digits: the third is never known."""
     return "unknown" if value is None else f"{float(f'{value:.2g}'):,.10g}"

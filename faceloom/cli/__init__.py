@@ -42,15 +42,15 @@ from faceloom.cli import (
     takedown,
     train,
 )
-from faceloom.cli._repeats import note_repeats
+from faceloom.cli._repeats import warn_on_repeated_options
 from faceloom.errors import CheckFailed, UserError
-from faceloom.host._defects import describe_missing
+from faceloom.host._defects import describe_missing_package
 from faceloom.host._system import WINDOWS, refuse_windows
 from faceloom.host.system_libraries import missing_library
 from faceloom.host.terminal import PlainConsole
 from faceloom.host.text_encoding import escape_unprintable, restart_in_utf8
 from faceloom.runtime import _termination, logs
-from faceloom.runtime._nodes.needs import needing
+from faceloom.runtime._nodes.needs import requirement_scope
 from faceloom.storage.storage_errors import is_of_storage, reason, remedy
 
 _INTERRUPTED = 128 + signal.SIGINT
@@ -96,7 +96,7 @@ app = typer.Typer(
     pretty_exceptions_enable=False,
 )
 for _commands in (
-    *(build.commands, ingest.group, runs.commands, runs.encoding, dataset.commands, audit.commands, audit.group),
+    *(build.commands, ingest.group, runs.commands, runs.encode_commands, dataset.commands, audit.commands, audit.group),
     *(landmarks.group, copies.commands, captions.commands, shards.group, takedown.commands, train.commands),
     *(animate.commands, evaluate.commands, pairs.commands, models.group, settings.commands, doctor.commands),
     *(add.commands, measure.commands, shards.commands, card.commands, people.commands, review.commands),
@@ -111,23 +111,23 @@ def main(arguments: Sequence[str] | None = None) -> None:
         restart_in_utf8()
     escape_unprintable()
     logs.set_up()
-    interrupting.listen()
-    with _termination.Termination() as termination:
+    interrupting.install_interrupt_handler()
+    with _termination.SigtermHandler() as termination:
         try:
             _run(arguments)
         except BaseException as end:
             code = end.code if isinstance(end, SystemExit) else 1
             # Libraries turn the interruption into errors of their own.
-            if not code or not (code == _INTERRUPTED or interrupting.interrupted() or termination.received):
+            if not code or not (code == _INTERRUPTED or interrupting.was_interrupted() or termination.received):
                 raise
-            if arguments is None and (command := interrupting.resumption()):
+            if arguments is None and (command := interrupting.format_resume_command()):
                 _complain("stopped", f"to continue, run: {command}")
-            sys.exit(_termination.EXIT_CODE if termination.received else _INTERRUPTED)
+            sys.exit(_termination.SIGTERM_EXIT_CODE if termination.received else _INTERRUPTED)
 
 
 def _run(arguments: Sequence[str] | None) -> None:
     try:
-        with needing():
+        with requirement_scope():
             _build_command()(arguments, prog_name="faceloom")
     except UserError as error:
         _complain("error", str(error))
@@ -136,7 +136,9 @@ def _run(arguments: Sequence[str] | None) -> None:
         _complain("failed", str(error))
         sys.exit(1)
     except Exception as error:
-        if isinstance(error, ImportError) and (lacking := missing_library(str(error)) or describe_missing(error)):
+        if isinstance(error, ImportError) and (
+            lacking := missing_library(str(error)) or describe_missing_package(error)
+        ):
             _complain("error", lacking)
             sys.exit(2)
         if "No usable temporary directory" in str(error):
@@ -154,7 +156,7 @@ def _run(arguments: Sequence[str] | None) -> None:
 def _build_command() -> Any:
     command = typer.main.get_command(app)
     _show_plain_flags(command)
-    note_repeats(command)
+    warn_on_repeated_options(command)
     if WINDOWS:
         _leave_only_help(command)
     return command

@@ -6,10 +6,10 @@ from typing import Any
 import typer
 
 
-def note_repeats(command: Any) -> None:
+def warn_on_repeated_options(command: Any) -> None:
     """Make ``command``, and all commands in it, print these notes on standard error."""
     for inner in getattr(command, "commands", {}).values():
-        note_repeats(inner)
+        warn_on_repeated_options(inner)
     parse = command.parse_args
 
     def parse_and_note(context: typer.Context, arguments: list[str]) -> Any:

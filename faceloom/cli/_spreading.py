@@ -5,19 +5,19 @@ from contextlib import contextmanager
 
 import typer
 
-from faceloom.host._counting import Throttle, format_count, showing_counts
+from faceloom.host._counting import ProgressThrottle, format_count, use_progress_display
 
 
 @contextmanager
-def spreading(doing: str, address: str | None) -> Iterator[None]:
+def cluster_with_progress(doing: str, address: str | None) -> Iterator[None]:
     """Allow the block a cluster, and say on standard error how far its long loops are."""
-    from faceloom.shards._format.spreading import allowing_cluster
+    from faceloom.shards._format.spreading import allow_cluster
 
-    throttle = Throttle()
+    throttle = ProgressThrottle()
 
     def tell(done: int, total: int | None, unit: str) -> None:
         if throttle.is_due(done):
             typer.echo(f"{doing}: {format_count(done, total, unit)}", err=True)
 
-    with allowing_cluster(address), showing_counts(tell):
+    with allow_cluster(address), use_progress_display(tell):
         yield

@@ -13,7 +13,7 @@ from faceloom.cli.options import ConfigSource, DatasetFolder, LogFile, Overrides
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
 from faceloom.runtime import logs
-from faceloom.runtime._nodes.needs import require
+from faceloom.runtime._nodes.needs import require_on_nodes
 from faceloom.storage.transfers import attempts
 
 commands = typer.Typer()
@@ -44,7 +44,7 @@ def add(
     The settings are those of `faceloom curate`. Like `faceloom build`, it fits workers and a new flow to the hardware.
     Search takes measures.search.model, run.face.* and run.measure.gpus; later builds extend it.
     """
-    from faceloom.shards._format.unfinished import making_layer
+    from faceloom.shards._format.unfinished import make_layer_job
     from faceloom.shards._side_tables.measures import MEASURES_FOLDER
     from faceloom.shards.layers import layer_record_path
     from faceloom.shards.schema import ADDED_LAYERS
@@ -54,7 +54,7 @@ def add(
         for layer in () if plan else sorted({*layers} & {*ADDED_LAYERS, "search"}):
             record = layer_record_path(dataset, layer) if layer in ADDED_LAYERS else dataset / MEASURES_FOLDER / layer
             job = jobs.enter_context(ExitStack())
-            job.enter_context(making_layer(dataset, "add", layer, record))
+            job.enter_context(make_layer_job(dataset, "add", layer, record))
             ends[layer] = job.close
         _add(dataset, layers, source, overrides, plan, address, log_file, phrases, ends)
 
@@ -80,7 +80,7 @@ def _add(
         raise UserError(
             f"search and its --phrase need a command of their own: faceloom add {quote_path(dataset)} search"
         )
-    from faceloom.building._hardware import Hardware, flow_settings, pool_settings
+    from faceloom.building._hardware import ClusterHardware, choose_flow_defaults, choose_pool_defaults
     from faceloom.curation.face_tokens._face_tokens import fetch_encoder
     from faceloom.curation.model_files import flow_weights
     from faceloom.managing._next_steps import suggest_preparing
@@ -88,16 +88,16 @@ def _add(
     from faceloom.managing.adding.plan import pool_size, prepare
     from faceloom.managing.adding.run import AddRunner
     from faceloom.runtime._nodes import foreseen
-    from faceloom.runtime._nodes.outside import refuse_outside
+    from faceloom.runtime._nodes.outside import refuse_external_driver
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
     from faceloom.shards._deriving.layer_ledger import read_outcomes, summary_lines
     from faceloom.weights.node_models import bring_to_node
 
     @cache
-    def find_hardware() -> Hardware:
-        require("folder", dataset)
-        return Hardware.from_cluster(address)
+    def find_hardware() -> ClusterHardware:
+        require_on_nodes("folder", dataset)
+        return ClusterHardware.from_cluster(address)
 
     console = text_console()
     say = partial(console.print, highlight=False, soft_wrap=True)
@@ -108,14 +108,14 @@ def _add(
             layer,
             source,
             overrides or (),
-            _fit_flow=lambda asked: flow_settings(asked, find_hardware()),
-            _fit_pools=lambda asked: pool_settings(asked, find_hardware()),
+            _fit_flow=lambda asked: choose_flow_defaults(asked, find_hardware()),
+            _fit_pools=lambda asked: choose_pool_defaults(asked, find_hardware()),
         )
         for layer in layers
     }
     for prepared in plans.values():
         if not plan and not prepared.finished:
-            refuse_outside(address)
+            refuse_external_driver(address)
             bring_to_node(flow_weights(prepared.config))
             fetch_encoder(prepared.config.face)
     for layer, prepared in plans.items():
@@ -123,7 +123,7 @@ def _add(
         if prepared.finished:
             say(f"nothing to do: {dataset} already has {layer} ({model_words(prepared)})")
         else:
-            resources = foreseen.resources(address) if plan else connect(address)
+            resources = foreseen.predict_total_resources(address) if plan else connect(address)
             workers = pool_size(settings, resources)
             if note := advice(prepared, resources):
                 say(f"note: {note}")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 import typer
 
 from faceloom import config
-from faceloom.cli.answers import note_idle, print_json, text_console
+from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import AsJson, ConfigSource, LogFile, Overrides, RayAddress
 from faceloom.errors import UserError
 from faceloom.host._commands import find_free_name, format_command
@@ -27,7 +27,7 @@ Checkpoint = Annotated[
     str,
     typer.Option(metavar="DIR", help="Folder or URL of what `faceloom export` wrote, or of the SkyReels-A1 release."),
 ]
-Adapter = Annotated[
+AdapterOption = Annotated[
     str | None,
     typer.Option(
         metavar="DIR", help="Folder or URL of an adapter for the checkpoint, from `faceloom export --layout adapter`."
@@ -117,7 +117,7 @@ def animate(
     address: RayAddress = None,
     log_file: LogFile = None,
     as_json: AsJson = False,
-    adapter: Adapter = None,
+    adapter: AdapterOption = None,
 ) -> None:
     """Animate a portrait with the motion of a driving video. With --batch, animate many pairs; exit 1 if one fails."""
     from faceloom.animation.animate_config import AnimateConfig
@@ -136,7 +136,7 @@ def animate(
             inputs = (word for option in ("--references", "--driving", "--truth") for word in (option, batch.parent))
             typer.echo(f"next: {format_command('evaluate', '--results', out, *inputs, '--out', batch.parent.parent)}")
         return
-    note_idle({"--address": address, "--log-file": log_file}, "--batch")
+    warn_ignored_options({"--address": address, "--log-file": log_file}, "--batch")
     if portrait is None or driving is None:
         raise UserError("faceloom animate needs --portrait IMAGE and --driving VIDEO, or --batch PAIRS.csv")
     from faceloom.animation.animate import Pair, prepare
@@ -192,7 +192,7 @@ def _animate_batch(
     from faceloom.animation.display import outcome_lines
     from faceloom.animation.pairs import read_pairs, refuse_absent
     from faceloom.landmarks.landmarker import landmarker_file
-    from faceloom.runtime._nodes.outside import refuse_outside
+    from faceloom.runtime._nodes.outside import refuse_external_driver
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
     from faceloom.runtime.workers import idle_gpus_note
@@ -202,7 +202,7 @@ def _animate_batch(
         table, settings.seed, lambda note: console.print(f"note: {note}", highlight=False, soft_wrap=True)
     )
     refuse_absent(rows, table)
-    refuse_outside(address)
+    refuse_external_driver(address)
     found = find_checkpoint(checkpoint, settings.load.siglip_model, settings.load.adapter)
     _tell_of_idle_tiling(console, found, settings)
     plan = plan_batch(found.folder, settings, rows, out)
@@ -255,7 +255,7 @@ def serve_app(
     port: Annotated[int, typer.Option(min=1, max=65535, help="Port to listen on.")] = 7860,
     source: ConfigSource = None,
     overrides: Overrides = None,
-    adapter: Adapter = None,
+    adapter: AdapterOption = None,
 ) -> None:
     """Serve a web page to animate uploaded portraits with uploaded driving videos, until Ctrl-C."""
     import time

@@ -14,7 +14,7 @@ def text_console(*, stderr: bool = False) -> Console:
     return PlainConsole(markup=False, emoji=False, stderr=stderr)
 
 
-def note_idle(options: Mapping[str, object], needed: str) -> None:
+def warn_ignored_options(options: Mapping[str, object], needed: str) -> None:
     """Say on standard error which ``options`` have no effect without ``needed``: those whose value is not None.
 
     They are not refused, because scripts may have them.

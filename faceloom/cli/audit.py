@@ -11,10 +11,19 @@ from rich.text import Text
 from typer.core import TyperGroup
 
 from faceloom.cli.answers import print_json, text_console
-from faceloom.cli.options import AsJson, ConfigSource, DatasetFolder, Frames, Framing, NewDataset, Overrides, Size
+from faceloom.cli.options import (
+    AsJson,
+    ConfigSource,
+    DatasetFolder,
+    Frames,
+    FramingOption,
+    NewDataset,
+    Overrides,
+    SizeOption,
+)
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.storage.location import local_path, location
 
 
@@ -63,7 +72,7 @@ def audit_page(
     Kept clips are shown from the export of the build, if there is one.
     """
     from faceloom.audit.page.page import write_page
-    from faceloom.building._finishing.audit_page import export_beside, list_second_cuts
+    from faceloom.building._finishing.audit_page import find_build_export, list_rebuild_commands
 
     console = text_console()
     with console.status("reading the ledger") as status:
@@ -73,11 +82,11 @@ def audit_page(
             status.update,
             review=review,
             frames_of=frames_of or (),
-            export=export_beside(dataset),
-            _second_cuts=lambda count: list_second_cuts(dataset, count),
+            export=find_build_export(dataset),
+            _second_cuts=lambda count: list_rebuild_commands(dataset, count),
         )
     typer.echo(
-        f"{out}: {counted(page.rows, 'row', grouped=True)}, {counted(page.previews, 'preview')}, {page.bytes / 1e6:.1f} MB"
+        f"{out}: {pluralize(page.rows, 'row', grouped=True)}, {pluralize(page.previews, 'preview')}, {page.bytes / 1e6:.1f} MB"
     )
     if page.sampled:
         typer.echo(
@@ -130,7 +139,7 @@ def calibrate(
     if out is not None:
         raise UserError("--out is the file that --sync writes; add --sync, or leave it out")
     from faceloom.audit.calibrate import calibrate as calibrate_dataset
-    from faceloom.audit.calibrate_display import _brief_lines, calibration_json, calibration_lines
+    from faceloom.audit.calibrate_display import _format_brief_calibration, calibration_json, calibration_lines
 
     if quantile is not None and labels is not None:
         raise UserError("--quantile and --labels cannot be combined; choose one")
@@ -138,7 +147,7 @@ def calibrate(
     if as_json:
         print_json(calibration_json(calibration))
         return
-    for line in (calibration_lines if statistic else _brief_lines)(calibration):
+    for line in (calibration_lines if statistic else _format_brief_calibration)(calibration):
         typer.echo(line)
 
 
@@ -147,7 +156,7 @@ def _calibrate_sync(dataset: Path, out: Path) -> None:
 
     with text_console().status("reading the samples") as status:
         made = calibrate_sync(dataset, out, status.update)
-    typer.echo(f"{out}: fitted to {counted(made.talks, 'sample')} with {made.speech_s:.0f} s of speech")
+    typer.echo(f"{out}: fitted to {pluralize(made.talks, 'sample')} with {made.speech_s:.0f} s of speech")
     if made.speech_s < ENOUGH_S:
         typer.echo(f"note: {ENOUGH_S:.0f} s of speech or more make a better fit")
     typer.echo(
@@ -176,8 +185,8 @@ def what_if(
         str | None, typer.Option("--for", metavar="TRAINER[:MODEL]", help="Select clips for this trainer instead.")
     ] = None,
     frames: Frames = None,
-    size: Size = None,
-    framing: Framing = None,
+    size: SizeOption = None,
+    framing: FramingOption = None,
     samples: Annotated[
         Path | None,
         typer.Option(
@@ -193,18 +202,18 @@ def what_if(
     For a build, it selects the samples again from the stored analysis. Otherwise it applies the thresholds to the ledger.
     Starts from the dataset's own configuration, or from the one given with --config, and applies --set to it.
     """
-    from faceloom.audit._what_if_report import report
+    from faceloom.audit._what_if_report import make_what_if_report
     from faceloom.audit.display import moves_table, what_if_as_json, what_if_tables
-    from faceloom.audit.moves import _as_json
+    from faceloom.audit.moves import _move_to_json
     from faceloom.curation.config import reconfigured, recorded_config
-    from faceloom.curation.rules._idle import tell_idle
-    from faceloom.shards._side_tables.analysis import analysed_parts
+    from faceloom.curation.rules._idle import describe_ineffective_settings
+    from faceloom.shards._side_tables.analysis import list_analysed_parts
     from faceloom.shards.dataset import DatasetRecord
 
     record = DatasetRecord.load(dataset)
     with suppress(UserError):  # another config or trainer may make these settings valid
         was = recorded_config(record.config)
-        for note in tell_idle(reconfigured(was, None, overrides or ()), was):
+        for note in describe_ineffective_settings(reconfigured(was, None, overrides or ()), was):
             typer.echo(note, err=True)
     if not record.complete:
         typer.echo(f"note: {dataset} is not finished; this covers the clips decided so far", err=True)
@@ -212,22 +221,22 @@ def what_if(
     cut = None
     if reshaped and out is not None:
         raise UserError("--out lists clips under other thresholds; with another trainer, length or crop, use --samples")
-    if reshaped or samples or analysed_parts(dataset):
-        from faceloom.building._recipe import Recipe
-        from faceloom.building._reporting.what_if import foresee
+    if reshaped or samples or list_analysed_parts(dataset):
+        from faceloom.building._recipe import BuildRecipe
+        from faceloom.building._reporting.what_if import predict_rebuild
 
-        asked = Recipe(target, frames, size, framing, config=source, overrides=overrides or ())
-        cut = foresee(dataset, asked, hours, limit, samples)
+        asked = BuildRecipe(target, frames, size, framing, config=source, overrides=overrides or ())
+        cut = predict_rebuild(dataset, asked, hours, limit, samples)
     found = (
         None
         if reshaped or (cut and not as_json and out is None)
-        else report(dataset, source, overrides or (), limit, out)
+        else make_what_if_report(dataset, source, overrides or (), limit, out)
     )
     moved = sum(found.result.moves().values()) if found else 0
     if as_json:
         answer: dict[str, Any] = {"dataset": str(dataset)}
         if found:
-            answer |= {**what_if_as_json(found.result), "moved_clips": list(map(_as_json, found.first))}
+            answer |= {**what_if_as_json(found.result), "moved_clips": list(map(_move_to_json, found.first))}
         if found and found.time:
             answer["time"] = found.time.as_json() | (cut.report.get_exact_totals() if cut else {})
         print_json(answer | ({"selection": cut.report.as_json() | {"command": cut.command}} if cut else {}))
@@ -242,7 +251,7 @@ def what_if(
         if found.first:
             text_console().print(moves_table(found.first, moved, found.result.config), highlight=False)
     if out is not None:
-        typer.echo(f"{out}: {counted(moved, 'clip')}", err=as_json)
+        typer.echo(f"{out}: {pluralize(moved, 'clip')}", err=as_json)
 
 
 @commands.command("explain", epilog="Example: faceloom explain talks woman.mp4")
@@ -257,27 +266,29 @@ def explain(
     ] = False,
 ) -> None:
     """Say what became of each second of a video, by which rule, and which setting would keep it."""
-    from faceloom.audit._answer import answer
-    from faceloom.audit._stills import describe_tries, find_tries
+    from faceloom.audit._answer import render_short_explanation
+    from faceloom.audit._stills import describe_still_attempts, find_still_attempts
     from faceloom.audit.display import story_as_json, story_tables
     from faceloom.audit.explain import explain as story_of
     from faceloom.curation.config import recorded_config
     from faceloom.shards.dataset import DatasetRecord
-    from faceloom.storage._reading_once import reading_once
+    from faceloom.storage._reading_once import cache_reads
 
-    with reading_once():
-        tries = find_tries(dataset, clip)
+    with cache_reads():
+        tries = find_still_attempts(dataset, clip)
         story = None if any(each["still_id"] == clip for each in tries) else story_of(dataset, clip)
         if story and story.clip["source_key"] != clip:
-            tries = find_tries(dataset, story.clip["source_key"])
+            tries = find_still_attempts(dataset, story.clip["source_key"])
     if as_json:
         print_json((story_as_json(story) if story else {}) | ({"stills": tries} if tries else {}))
         return
     if story and all(each["time_s"] is not None for each in tries):  # the rules for clips say nothing of a photo
         recorded = recorded_config(DatasetRecord.load(dataset).config)
-        for part in story_tables(story, recorded) if everything else answer(story, recorded, dataset, clip):
+        for part in (
+            story_tables(story, recorded) if everything else render_short_explanation(story, recorded, dataset, clip)
+        ):
             text_console().print(part, highlight=False, soft_wrap=isinstance(part, Text))
-    for line in describe_tries(dataset, tries):
+    for line in describe_still_attempts(dataset, tries):
         text_console().print(line, highlight=False, soft_wrap=True)
 
 
@@ -344,14 +355,14 @@ def audit_apply(
     for name in applied.made.left_out:
         typer.echo(f"left out layer {name}, which is not complete", err=True)
     console.print(
-        f"{out}: {counted(applied.made.samples, 'sample')} in {counted(applied.made.shards, 'shard')}; "
+        f"{out}: {pluralize(applied.made.samples, 'sample')} in {pluralize(applied.made.shards, 'shard')}; "
         f"layers: {', '.join(applied.made.layers)}",
         soft_wrap=True,
     )
     again = applied.recompute
     if again is not None:
         console.print(
-            f"{again.manifest}: {counted(again.clips, 'clip')} to curate again; run:\n{again.command}", soft_wrap=True
+            f"{again.manifest}: {pluralize(again.clips, 'clip')} to curate again; run:\n{again.command}", soft_wrap=True
         )
 
 

@@ -8,31 +8,31 @@ from typing import Annotated, Any
 import typer
 from typer.core import TyperCommand
 
-from faceloom.cli.answers import note_idle, print_json, text_console
+from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import (
     ConfigSource,
-    Control,
+    ControlOption,
     Fps,
     Frames,
-    Framing,
-    Limit,
+    FramingOption,
+    LimitOption,
     ListColumns,
     MaxPerPerson,
     MaxPerSource,
-    Measures,
+    MeasuresOption,
     OtherVoices,
     Overrides,
-    Pairs,
+    PairsOption,
     PlanOnly,
+    PlanSampleOption,
     RayAddress,
-    Repair,
+    RepairOption,
     RetryFailed,
-    Sample,
     SelectionSeed,
     SilentShare,
-    Size,
-    Take,
-    Trainer,
+    SizeOption,
+    TakeOption,
+    TrainerOption,
     VoiceReferences,
 )
 from faceloom.errors import CheckFailed, UserError
@@ -101,7 +101,7 @@ def build(
             "--out", metavar="DIR", parser=location, help="Folder for manifest, dataset, audit page and export."
         ),
     ],
-    target: Trainer = None,
+    target: TrainerOption = None,
     person: Annotated[
         list[str] | None,
         typer.Option(
@@ -140,20 +140,20 @@ def build(
     source: ConfigSource = None,
     overrides: Overrides = None,
     frames: Frames = None,
-    size: Size = None,
-    framing: Framing = None,
+    size: SizeOption = None,
+    framing: FramingOption = None,
     max_per_person: MaxPerPerson = None,
     max_per_source: MaxPerSource = None,
-    take: Take = None,
+    take: TakeOption = None,
     seed: SelectionSeed = None,
     other_voices: OtherVoices = False,
-    measures: Measures = None,
-    pairs: Pairs = None,
+    measures: MeasuresOption = None,
+    pairs: PairsOption = None,
     columns: ListColumns = None,
     address: RayAddress = None,
     plan: PlanOnly = False,
-    sample: Sample = None,
-    limit: Limit = None,
+    sample: PlanSampleOption = None,
+    limit: LimitOption = None,
     reuse: Annotated[
         list[Path] | None,
         typer.Option(
@@ -187,7 +187,7 @@ def build(
             "videos. It stays until you give another number; 0 takes it back.",
         ),
     ] = None,
-    repair: Repair = False,
+    repair: RepairOption = False,
     restore: Annotated[
         list[str] | None,
         typer.Option(
@@ -196,7 +196,7 @@ def build(
         ),
     ] = None,
     fps: Fps = None,
-    control: Control = None,
+    control: ControlOption = None,
     silent_share: SilentShare = None,
     as_json: Annotated[
         bool,
@@ -228,11 +228,11 @@ def build(
     It fits the packaged config `build` to your hardware; `faceloom settings build` prints the result. The same command
     resumes an interrupted run, and picks up new and changed footage.
     """
-    from faceloom.building._reporting.verdict import Limits
-    from faceloom.building._request import Request
-    from faceloom.building._run import Build
+    from faceloom.building._reporting.verdict import BuildSuccessLimits
+    from faceloom.building._request import BuildRequest
+    from faceloom.building._run import BuildRunner
     from faceloom.runtime._calls import list_paths
-    from faceloom.shards._selecting.selection import selection_of
+    from faceloom.shards._selecting.selection import parse_sample_quota
 
     for option, given in {"--machine": machine, "--hours": hours}.items():
         if given is not None and (sample or not plan):
@@ -243,11 +243,11 @@ def build(
         raise UserError(f"--hours {hours:g}: give a number from {_FEWEST_HOURS} to {_MOST_HOURS}")
     if plan and as_json and not sample:
         raise UserError("the forecast of --plan is only text; leave out --json, or add --sample N for an estimate")
-    limits = Limits(min_yield, max_failed)
+    limits = BuildSuccessLimits(min_yield, max_failed)
     if not plan:
-        note_idle({"--sample": sample}, "--plan")
+        warn_ignored_options({"--sample": sample}, "--plan")
     first, *more_footage = list_paths(footage)
-    request = Request(
+    request = BuildRequest(
         first,
         out,
         target,
@@ -260,7 +260,7 @@ def build(
         measures or (),
         size,
         framing,
-        selection=selection_of(max_per_person, max_per_source, take, seed),
+        selection=parse_sample_quota(max_per_person, max_per_source, take, seed),
         other_voices=other_voices,
         voice_references=voice_references,
         limit=limit,
@@ -280,9 +280,9 @@ def build(
     )
     console = text_console(stderr=True) if as_json else text_console()
     if as_json and logs._wants_json():
-        console = PlainConsole(file=logs._TextAsJson(), markup=False, emoji=False, force_terminal=False)
+        console = PlainConsole(file=logs._JsonTextStream(), markup=False, emoji=False, force_terminal=False)
     with redirect_stdout(sys.stderr) if as_json else nullcontext():  # a library or a user's measure may print
-        job = Build(request, console, limits)
+        job = BuildRunner(request, console, limits)
         if plan and sample:
             answer: dict[str, Any] = {"estimate": job.estimate(sample).as_json()}
         elif plan:

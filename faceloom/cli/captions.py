@@ -6,10 +6,10 @@ from typing import Annotated
 
 import typer
 
-from faceloom.cli.answers import note_idle, print_json, text_console
+from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import AsJson, DatasetFolder, RayAddress
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.storage.location import local_path
 
 commands = typer.Typer()
@@ -74,9 +74,9 @@ def captions(
     if endpoint is not None and model is None:
         raise UserError("--endpoint needs --model, the name of the model to request")
     if model is None:
-        note_idle({"--max-tokens": max_tokens}, "--model")
+        warn_ignored_options({"--max-tokens": max_tokens}, "--model")
     if model is None or endpoint is not None:
-        note_idle({"--address": address}, "a --model that Faceloom runs itself")
+        warn_ignored_options({"--address": address}, "a --model that Faceloom runs itself")
     prompt = prompt or sources.PROMPT
     key = None
     if key_from is not None and (key := os.environ.get(key_from)) is None:
@@ -84,23 +84,23 @@ def captions(
     console = text_console()
     matched = None
     if model is not None and endpoint is None:
-        from faceloom.managing.captions._model_run import ModelRunner
-        from faceloom.runtime._nodes.outside import refuse_outside
+        from faceloom.managing.captions._model_run import CaptionModelRunner
+        from faceloom.runtime._nodes.outside import refuse_external_driver
         from faceloom.runtime.cluster import connect
         from faceloom.runtime.progress import progress_display
 
-        refuse_outside(address)
+        refuse_external_driver(address)
         with progress_display(text_console(stderr=True), "writing captions") as report:
-            runner = ModelRunner(dataset, model, prompt, max_tokens, report)
+            runner = CaptionModelRunner(dataset, model, prompt, max_tokens, report)
             connect(address)
             found = runner.run(replace=replace)
     else:
         source = sources.MEASURED
         if table is not None:
-            from faceloom.managing.captions._table import match_table
+            from faceloom.managing.captions._table import match_caption_table
 
-            matched = match_table(table, dataset)
-            source = sources._of_texts(matched.texts)
+            matched = match_caption_table(table, dataset)
+            source = sources._make_table_source(matched.texts)
         if endpoint is not None and model is not None:
             source = sources.of_model(endpoint, model, prompt, key, at_once, max_tokens)
         with console.status("writing captions") as status:
@@ -126,4 +126,4 @@ def captions(
 
 
 def _samples_have(number: int) -> str:
-    return counted(number, "sample has", "samples have", grouped=True)
+    return pluralize(number, "sample has", "samples have", grouped=True)

@@ -11,19 +11,19 @@ commands = typer.Typer()
 @commands.command("card", epilog="Example: faceloom card talks")
 def card(dataset: DatasetFolder) -> None:
     """Write a dataset's README.md, with sources, licences, rules and counts. Hugging Face `datasets` needs it."""
-    from faceloom._takedown.beside import Beside
+    from faceloom._takedown.beside import BuildOutputs
     from faceloom.curation._card.card import update_card
     from faceloom.exports._packing.card import refresh_cards
     from faceloom.shards._contents.kinds import CARD_NAME
     from faceloom.shards._format.finding import find_build, find_dataset
-    from faceloom.shards._format.leases import writing
+    from faceloom.shards._format.leases import lease_for_writing
     from faceloom.shards.dataset import DatasetRecord
 
     dataset = find_dataset(find_build(dataset))
     DatasetRecord.load_complete(dataset)  # no lease is written into a folder that is no dataset
-    with writing(dataset, "card"):
+    with lease_for_writing(dataset, "card"):
         if not update_card(dataset):
             raise UserError(f"the card of {dataset} was not written")
     typer.echo(dataset / CARD_NAME)
-    if (export := Beside.from_dataset(dataset).export) and refresh_cards(dataset, export):
+    if (export := BuildOutputs.from_dataset(dataset).export) and refresh_cards(dataset, export):
         typer.echo(export / CARD_NAME)

@@ -7,7 +7,7 @@ import typer
 
 from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson, locate_dataset
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 
 commands = typer.Typer()
 
@@ -43,13 +43,13 @@ def copies(
     if as_json:
         print_json(vars(found))
         return
-    typer.echo(f"{counted(found.clips, 'clip', grouped=True)}: {found.copies:,} are copies of a better one")
+    typer.echo(f"{pluralize(found.clips, 'clip', grouped=True)}: {found.copies:,} are copies of a better one")
     typer.echo(
-        f"{counted(found.groups, 'group', grouped=True)} of people; "
-        f"the largest has {counted(found.largest, 'clip', grouped=True)}"
+        f"{pluralize(found.groups, 'group', grouped=True)} of people; "
+        f"the largest has {pluralize(found.largest, 'clip', grouped=True)}"
     )
     if found.unsigned:
-        unsigned = counted(found.unsigned, "clip was", "clips were", grouped=True)
+        unsigned = pluralize(found.unsigned, "clip was", "clips were", grouped=True)
         typer.echo(f"{unsigned} not compared, because an earlier version curated them", err=True)
     if found.recognised < found.clips:
         typer.echo(

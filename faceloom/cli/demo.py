@@ -32,7 +32,7 @@ commands = typer.Typer()
 
 _SMALL_FACES = ["character.min_face_px=36", "crop.max_upscale=6"]
 """The man in the car is filmed at 176 × 144, and his face is 57 px high."""
-FOOTAGE = [*_SMALL_FACES, "run.block_clips=4", "flow.model=raft-small", "flow.coarse=true"]
+DEMO_BUILD_OVERRIDES = [*_SMALL_FACES, "run.block_clips=4", "flow.model=raft-small", "flow.coarse=true"]
 """Overrides of the recipe of ``faceloom build``. Every other threshold has its default."""
 
 _STEPS = {"base": 60, "motion": 10, "identity": 10, "joint": 2}
@@ -88,7 +88,7 @@ def demo(
     console.print(told, highlight=False, soft_wrap=True)
     console.print("note: cut_short.mp4 is broken on purpose, so one clip will fail", highlight=False, soft_wrap=True)
     # The recipe extends the config `quick`. Naming that keeps the flow on the CPU on any machine.
-    curating = [*FOOTAGE, *of["curate"], f"face.encoder={encoder}"]
+    curating = [*DEMO_BUILD_OVERRIDES, *of["curate"], f"face.encoder={encoder}"]
     _make_dataset(out, "quick", curating, of["encode"], console)
     page = out / "audit.html"
     sheets = out / "contact-sheets"
@@ -141,11 +141,11 @@ def _tell_next_steps(out: Path, preview: Path | None, long: bool) -> None:
 
 def _choose_steps(run: Path) -> list[str]:
     """Choose the steps of each stage, as overrides. A run that has begun keeps its own."""
-    from faceloom.training._steering.known import find_record
+    from faceloom.training._steering.known import find_run_record
 
     begun = {}
     with suppress(UserError):  # training sets a damaged run aside
-        begun = {stage["name"]: stage["steps"] for stage in find_record(run).get("config", {}).get("stages", ())}
+        begun = {stage["name"]: stage["steps"] for stage in find_run_record(run).get("config", {}).get("stages", ())}
     return [f"stages.{name}.steps={begun.get(name, steps)}" for name, steps in _STEPS.items()]
 
 
@@ -171,14 +171,14 @@ def _animate_astronaut(folder: Path, videos: Path, settings: "AnimateConfig", co
     from faceloom.animation.animate import Pair, animate, prepare
     from faceloom.animation.checkpoint import find_checkpoint
     from faceloom.animation.loading import load_pipeline
-    from faceloom.curation.demo import _outdated
+    from faceloom.curation.demo import _is_outdated
     from faceloom.landmarks.face_reader import FaceReader
     from faceloom.training.export import export
     from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS, EXPORT_RECORD
 
     run = folder / "run"
     model = folder / "model"
-    if model.exists() and _outdated(model / EXPORT_RECORD, *(run / CHECKPOINTS).glob(f"*/{CHECKPOINT_RECORD}")):
+    if model.exists() and _is_outdated(model / EXPORT_RECORD, *(run / CHECKPOINTS).glob(f"*/{CHECKPOINT_RECORD}")):
         _set_aside(model, console)
     if not model.exists():
         export(run, "diffusers", model)
@@ -187,7 +187,7 @@ def _animate_astronaut(folder: Path, videos: Path, settings: "AnimateConfig", co
     used = folder / "animate.json"  # other settings make it newer than the videos
     if not used.is_file() or used.read_text("utf-8") != settings.model_dump_json():
         write_atomic(used, settings.model_dump_json().encode())
-    if any(_outdated(video, model / EXPORT_RECORD, used) for video in (pair.out, folder / _BESIDE)):
+    if any(_is_outdated(video, model / EXPORT_RECORD, used) for video in (pair.out, folder / _BESIDE)):
         console.print("animating the astronaut", highlight=False)
         with FaceReader(settings.landmarks or found.trained_on.backend, "faceloom demo", found.extra_models) as reader:
             prepared = prepare(pair, found.trained_on, reader, settings)
@@ -211,16 +211,16 @@ def _make_dataset(out: Path, settings: str, curating: list[str], encoding: list[
     manifest = out / "manifest.parquet"
     dataset = out / "dataset"
     ingest(DEMO, out / "videos", manifest)
-    if dataset.exists() and not goes_on(manifest, dataset, settings, curating, encoding):
+    if dataset.exists() and not can_resume_demo(manifest, dataset, settings, curating, encoding):
         _set_aside(dataset, console)
     build(footage=[manifest], out=out, source=settings, overrides=curating)
     verify(dataset)
     _encode(dataset=dataset, source="demo", overrides=encoding)
 
 
-def goes_on(manifest: Path, dataset: Path, settings: str, curating: list[str], encoding: list[str]) -> bool:
+def can_resume_demo(manifest: Path, dataset: Path, settings: str, curating: list[str], encoding: list[str]) -> bool:
     """Whether the commands that follow can resume with the content of ``dataset``."""
-    from faceloom.building._recipe import Recipe
+    from faceloom.building._recipe import BuildRecipe
     from faceloom.building._request import read_settings
     from faceloom.curation.preflight import prepare
     from faceloom.runtime.lease_file import lease_path, sighting
@@ -235,7 +235,7 @@ def goes_on(manifest: Path, dataset: Path, settings: str, curating: list[str], e
         # The first build chose this setting by the hardware, and the next one keeps it.
         per = (read_settings(dataset) or {}).get("face", {}).get("per", "sample")
         plan = prepare(
-            Recipe(config=settings, overrides=[f"face.per={per}", *curating]).make_config(), manifest, dataset
+            BuildRecipe(config=settings, overrides=[f"face.per={per}", *curating]).make_config(), manifest, dataset
         )
         if plan.finished:
             prepare_encoding(config.load(EncodeConfig, "demo", encoding), dataset)

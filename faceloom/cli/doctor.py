@@ -18,8 +18,8 @@ from faceloom.cli.options import AsJson
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host import installation, machine
 from faceloom.host._commands import format_command
-from faceloom.host._defects import REINSTALL, describe_broken
-from faceloom.host._old_gpus import list_old_names
+from faceloom.host._defects import REINSTALL_ADVICE, describe_broken_install
+from faceloom.host._old_gpus import list_old_gpu_names
 from faceloom.host.device import computes_bfloat16
 from faceloom.host.machine import Gpu
 from faceloom.runtime.subprocesses import apart
@@ -124,23 +124,23 @@ def _broken() -> Iterator[str]:
 def _try_libraries_apart() -> tuple[list[str], list[str]]:
     """What works and what is broken. A library that was built for another processor ends its process."""
     (answer,) = apart(_try_libraries, [_LANDMARKER], 1, _TRIAL_S)
-    return answer or ([], [f"a library for video or faces has crashed or hung; {REINSTALL}"])
+    return answer or ([], [f"a library for video or faces has crashed or hung; {REINSTALL_ADVICE}"])
 
 
 def _try_libraries(landmarker: str) -> tuple[list[str], list[str]]:
     works = []
     try:
-        from faceloom.curation._running.self_test import check_face_network, check_video
+        from faceloom.curation._running.self_test import check_face_model, check_video
 
         check_video()
         works.append(_VIDEO)
         if task_file := models.locate(landmarker).path:
-            check_face_network(task_file)
+            check_face_model(task_file)
             works.append(_FACES)
     except UserError as error:
         return works, [str(error)]
     except Exception as error:  # an import may raise anything
-        return works, [describe_broken("load its libraries", error)]
+        return works, [describe_broken_install("load its libraries", error)]
     return works, []
 
 
@@ -148,7 +148,7 @@ def _advice(found: Sequence[Gpu]) -> Iterator[str]:
     """What keeps the machine from being used fully, with the remedy."""
     if found and (fault := installation.cuda_fault(found[0].driver)):
         yield fault
-    if found and (fault := installation._conv3d_fault()):
+    if found and (fault := installation._check_conv3d_bug()):
         yield fault
     if found and os.environ.get("CUDA_VISIBLE_DEVICES", "0") in ("", "-1"):
         yield "CUDA_VISIBLE_DEVICES hides the GPU from all programs; unset it"
@@ -196,7 +196,7 @@ def _expectations(found: Sequence[Gpu]) -> dict[str, str]:
         from faceloom.animation.memory_plan import plan_memory
 
         free = found[0].free_mib
-        old = list_old_names()
+        old = list_old_gpu_names()
         half = "fp16" if found[0].name in old else "bf16"
         memory = free and f"with SkyReels-A1: {plan_memory(free * 2**20, dtype=half).told}"
         trained = f"fp32, with twice the memory, as the {old[0]} has no fused attention for bf16" if old else "bf16"

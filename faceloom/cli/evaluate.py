@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 import typer
 
 from faceloom import config
-from faceloom.cli.animate import Adapter, _adapter_setting, _animate_batch
-from faceloom.cli.answers import note_idle, print_json, text_console
+from faceloom.cli.animate import AdapterOption, _adapter_setting, _animate_batch
+from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import AsJson, ConfigSource, Overrides, RayAddress, locate_dataset
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host._commands import format_command, quote_path
-from faceloom.host._launchers import address_words
-from faceloom.host._plural import counted
+from faceloom.host._launchers import format_address_option
+from faceloom.host._plural import pluralize
 from faceloom.storage.location import local_path
 
 if TYPE_CHECKING:
@@ -95,7 +95,7 @@ def evaluate(
             help="With --held-out: first animate the samples with this model. Change how with --set animate.KEY=VALUE.",
         ),
     ] = None,
-    adapter: Adapter = None,
+    adapter: AdapterOption = None,
     address: RayAddress = None,
 ) -> None:
     """Compare animated portraits with their driving videos, their portraits and, if available, the ground truth.
@@ -116,29 +116,29 @@ def evaluate(
     if (checkpoint or adapter) and (results or not (checkpoint and held_out)):
         raise UserError("to animate and measure at once, give --checkpoint and --held-out, and leave out --results")
     if held_out is None or results is not None:
-        note_idle({"--address": address}, "--held-out and --checkpoint")
+        warn_ignored_options({"--address": address}, "--held-out and --checkpoint")
     animating = [each for each in overrides or () if checkpoint and each.startswith("animate.")]
     settings = config.load(EvaluateConfig, source, [each for each in overrides or () if each not in animating])
     model_note = None
     if held_out is not None:
         from faceloom.evaluation._held_out.inputs import FOLDER, TABLE, pair_results, write_inputs
-        from faceloom.training._steering.known import SPLIT, find_held_out, find_run
+        from faceloom.training._steering.known import SPLIT_KEY, find_held_out, find_run_unless_dataset
 
         if pairs or references or driving or truth:
             raise UserError("--held-out gives all inputs; leave out --pairs, --references, --driving and --truth")
         check_folder(out)
-        run = find_run(held_out)
+        run = find_run_unless_dataset(held_out)
         dataset, skipped = find_held_out(held_out, run) if run else (held_out, None)
         names = write_inputs(dataset, out / FOLDER, settings.held_out_samples, skipped, settings.held_out_motion, note)
         motion = "self" if settings.held_out_motion == "self" else "relative"
-        if (by := run.get(SPLIT, {}).get("by", "people")) != "people":
+        if (by := run.get(SPLIT_KEY, {}).get("by", "people")) != "people":
             typer.echo(f"note: {held_out} holds out {by} of one person, which say nothing about other faces", err=True)
         if checkpoint:
             results = out / "results"
             chosen = [*config.by_part(animating)["animate"], *_adapter_setting(adapter)]
             model_note = _animate(checkpoint, out / FOLDER / TABLE, results, source, chosen, run, motion, address)
         if results is None:
-            options = [*address_words(address), *(("--config", source) if source else ())]
+            options = [*format_address_option(address), *(("--config", source) if source else ())]
             options += ["--set", "batch.gpus=1"] if not as_json and any(count_gpus(address)) else []
             _tell_next_steps(out / FOLDER / TABLE, len(names), out / "results", motion, options, as_json)
             return
@@ -237,6 +237,6 @@ def _tell_next_steps(
         "--set",
         f"motion={motion}",
     )
-    typer.echo(f"{table}: {counted(samples, 'sample')}")
+    typer.echo(f"{table}: {pluralize(samples, 'sample')}")
     typer.echo(f"next: {format_command('animate', *words, *options)}")
     typer.echo(f"then run this command again with: --results {quote_path(results)}")

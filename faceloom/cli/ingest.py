@@ -14,7 +14,7 @@ from faceloom.cli.options import AsJson, ListColumns
 from faceloom.curation.manifest.adapters.table import DATASETS, DEMO, FOLDER, LIST, PANDA70M, Dataset
 from faceloom.errors import UserError
 from faceloom.host._commands import find_free_name, format_command
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.storage.location import local_path, location
 
 
@@ -98,7 +98,7 @@ def _ingest_command(dataset: Dataset) -> Callable[..., None]:
         if as_json:
             print_json(asdict(report))
             return
-        typer.echo(f"{out}: {counted(report.clips, 'clip')}, {report.duplicates} of them identical to an earlier one")
+        typer.echo(f"{out}: {pluralize(report.clips, 'clip')}, {report.duplicates} of them identical to an earlier one")
         for line in report.ignored_lines():
             typer.echo(line)
         for line in report.warning_lines():

@@ -15,19 +15,19 @@ _RESUMABLE = dict.fromkeys(("build", "curate", "add", "measure", "encode", "demo
 """Commands that go on where they stopped if they are run again, and the option that they need for it."""
 
 
-def listen() -> None:
+def install_interrupt_handler() -> None:
     """Handle Ctrl-C from now on, unless it is ignored, as in the background of a shell script."""
     in_main_thread = threading.current_thread() is threading.main_thread()
     if in_main_thread and signal.getsignal(signal.SIGINT) in (signal.default_int_handler, signal.SIG_DFL):
         signal.signal(signal.SIGINT, _interrupt)
 
 
-def interrupted() -> bool:
+def was_interrupted() -> bool:
     """Whether Ctrl-C was pressed. Then the next one ends the process at once."""
     return signal.getsignal(signal.SIGINT) == signal.SIG_DFL
 
 
-def resumption() -> str | None:
+def format_resume_command() -> str | None:
     """Return the command line that resumes the command of this process. None if it cannot be resumed."""
     arguments = sys.argv[1:]
     command = arguments[0] if arguments else ""

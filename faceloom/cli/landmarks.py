@@ -102,9 +102,9 @@ def landmarks_retarget(
     if like is not None:
         if (style, backend) != ("a1_3d", "mediapipe"):
             raise UserError("--like draws as the export does; leave out --style and --backend")
-        from faceloom.exports._driving import retarget_like
+        from faceloom.exports._driving import retarget_for_export
 
-        retarget_like(like, portrait, driving, out, frames, smoothed, typer.echo)
+        retarget_for_export(like, portrait, driving, out, frames, smoothed, typer.echo)
         return
     if frames is not None:
         raise UserError("--frames is for control videos; add --like EXPORT, or leave it out")

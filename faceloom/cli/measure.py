@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from faceloom.cli.answers import text_console
-from faceloom.cli.options import ConfigSource, DatasetFolder, LogFile, Measures, Overrides, PlanOnly, RayAddress
+from faceloom.cli.options import ConfigSource, DatasetFolder, LogFile, MeasuresOption, Overrides, PlanOnly, RayAddress
 from faceloom.errors import UserError
 from faceloom.storage.location import local_path
 
@@ -16,7 +16,7 @@ commands = typer.Typer()
 @commands.command("measure", epilog="Example: faceloom measure talks --measure my_file.py:Brightness")
 def measure(
     dataset: DatasetFolder,
-    measures: Measures = None,
+    measures: MeasuresOption = None,
     source: ConfigSource = None,
     overrides: Overrides = None,
     table: Annotated[
@@ -63,11 +63,11 @@ def measure(
     if idle := [option for option, value in (of_table if measures else of_measures).items() if value]:
         raise UserError(f"{idle[0]} works only with {'--table' if measures else '--measure'}; leave it out")
     if table is None:
-        from faceloom.managing.adding._columns.api import carry_out
-        from faceloom.managing.adding._columns.plan import prepare
+        from faceloom.managing.adding._columns.api import run_measure_plans
+        from faceloom.managing.adding._columns.plan import prepare_measure_plans
 
-        plans = prepare(dataset, measures or (), source, overrides or (), replace=replace)
-        carry_out(plans, text_console(), address, log_file, plan_only=plan)
+        plans = prepare_measure_plans(dataset, measures or (), source, overrides or (), replace=replace)
+        run_measure_plans(plans, text_console(), address, log_file, plan_only=plan)
         return
     from faceloom.exports._updating.outdated import describe_old_choices
     from faceloom.managing.adding._columns.table import join_table

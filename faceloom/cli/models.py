@@ -9,7 +9,7 @@ from rich.table import Table
 
 from faceloom import config
 from faceloom.cli.answers import print_json, text_console
-from faceloom.cli.options import AsJson, ConfigSource, Measures, Overrides
+from faceloom.cli.options import AsJson, ConfigSource, MeasuresOption, Overrides
 from faceloom.errors import CheckFailed, UserError
 from faceloom.weights import _own, hub, models
 
@@ -76,7 +76,7 @@ def models_fetch(
     ] = None,
     source: ConfigSource = None,
     overrides: Overrides = None,
-    measures: Measures = None,
+    measures: MeasuresOption = None,
     captioner: Annotated[
         str | None, typer.Option("--captioner", metavar="MODEL", help="Also fetch the captioner of a build.")
     ] = None,
@@ -87,9 +87,11 @@ def models_fetch(
     without GPUs. Files that are up to date are kept.
     """
     if captioner:
-        from faceloom.building._prompts.captioner import fetch, normalised
+        from faceloom.building._prompts.captioner import fetch_captioner_model, normalise_captioner
 
-        typer.echo(f"{captioner}: {fetch(normalised(captioner)) or 'a server needs no download'}")
+        typer.echo(
+            f"{captioner}: {fetch_captioner_model(normalise_captioner(captioner)) or 'a server needs no download'}"
+        )
     of_run = for_config or source or overrides or measures
     _fetch(names or ([] if of_run or captioner else [*models.files()]))
     if of_run:
@@ -133,18 +135,18 @@ def _fetch(names: Sequence[str]) -> None:
 def _fetch_for_run(asked: str | None, source: str | None, overrides: Sequence[str], measures: Sequence[str]) -> None:
     """``asked`` is the value of ``--for``."""
     from faceloom.building._models import BuildModels
-    from faceloom.building._recipe import Recipe
+    from faceloom.building._recipe import BuildRecipe
     from faceloom.exports.targets import TARGETS
 
     if asked is None or asked in TARGETS or source is not None:
-        needed = BuildModels.from_recipe(Recipe(asked, config=source, overrides=overrides, measures=measures))
+        needed = BuildModels.from_recipe(BuildRecipe(asked, config=source, overrides=overrides, measures=measures))
         _fetch(needed.files)
         needed.fetch_large()
         return
     files = models_of(asked, overrides)
     # Only warnings: images are built with this command where the hub's cache, or the code of a measure, comes only later.
     try:
-        needed = BuildModels.from_recipe(Recipe(config=asked, overrides=overrides, measures=measures))
+        needed = BuildModels.from_recipe(BuildRecipe(config=asked, overrides=overrides, measures=measures))
         files += needed.files
         needed.fetch_large()
     except UserError as error:
@@ -162,7 +164,7 @@ def _list_own() -> Iterator[dict[str, Any]]:
                 "licence": "Apache-2.0",
                 "note": setting.meaning,
                 "path": str(_own.locate_weights(setting.key, version)),
-                **vars(_own.read_about(setting.key, version)),
+                **vars(_own.read_provenance(setting.key, version)),
             }
 
 

@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from faceloom.exports._trainers.table import list_names
+from faceloom.exports._trainers.table import list_target_names
 from faceloom.storage.location import local_path
 
 
@@ -44,7 +44,7 @@ RayAddress = Annotated[
     typer.Option("--address", help="Ray cluster to join. Default: $RAY_ADDRESS, or a new one on this machine."),
 ]
 PlanOnly = Annotated[bool, typer.Option("--plan", help="Check everything, print what would be done, and stop.")]
-Limit = Annotated[
+LimitOption = Annotated[
     int | None,
     typer.Option(
         "--limit",
@@ -53,7 +53,7 @@ Limit = Annotated[
         help="Decide only the first N videos or listed clips. A later run can decide more.",
     ),
 ]
-Sample = Annotated[
+PlanSampleOption = Annotated[
     int | None,
     typer.Option(
         "--sample",
@@ -80,16 +80,16 @@ NewDataset = Annotated[
     Path,
     typer.Option("--out", metavar="NEW", parser=local_path, help="Folder for the new dataset. Must not exist yet."),
 ]
-TRAINERS = (
-    f"{', '.join(list_names())}. webdataset is for shards, and folder for any other trainer. "
+TRAINERS_HELP = (
+    f"{', '.join(list_target_names())}. webdataset is for shards, and folder for any other trainer. "
     "Without a model, all but ltx2 are for Wan's image- and text-to-video models."
 )
-Trainer = Annotated[
+TrainerOption = Annotated[
     str | None,
     typer.Option(
         "--for",
         metavar="TRAINER[:MODEL]",
-        help=f"Export clips for another trainer, and compute no flow or face tokens: {TRAINERS}",
+        help=f"Export clips for another trainer, and compute no flow or face tokens: {TRAINERS_HELP}",
     ),
 ]
 Frames = Annotated[
@@ -101,13 +101,13 @@ Frames = Annotated[
         "longest clips that fit. Default: the model's usual number.",
     ),
 ]
-Pairs = Annotated[
+PairsOption = Annotated[
     Path | None,
     typer.Option(
         metavar="FILE", parser=local_path, help="Pairs that `faceloom pairs` has found. Needed for Wan-Animate 2."
     ),
 ]
-Measures = Annotated[
+MeasuresOption = Annotated[
     list[str] | None,
     typer.Option(
         "--measure",
@@ -116,7 +116,7 @@ Measures = Annotated[
         "noise) or `transcript` (what is said). Its settings are measures.NAME.KEY. May be repeated.",
     ),
 ]
-Size = Annotated[
+SizeOption = Annotated[
     str | None,
     typer.Option(
         "--size",
@@ -125,7 +125,7 @@ Size = Annotated[
         "the one that fits it best.",
     ),
 ]
-Framing = Annotated[
+FramingOption = Annotated[
     str | None,
     typer.Option(
         "--framing",
@@ -154,7 +154,7 @@ SilentShare = Annotated[
         "listens. Their prompts say so.",
     ),
 ]
-Control = Annotated[
+ControlOption = Annotated[
     str | None,
     typer.Option(
         "--control",
@@ -182,7 +182,7 @@ MaxPerPerson = Annotated[
 MaxPerSource = Annotated[
     str | None, typer.Option("--max-per-source", metavar="AMOUNT", help="Take at most this much of each source.")
 ]
-Take = Annotated[
+TakeOption = Annotated[
     str | None,
     typer.Option(
         "--take",
@@ -195,7 +195,7 @@ SelectionSeed = Annotated[
     int | None, typer.Option("--seed", metavar="SEED", help="Seed for --take and the caps. Default: 0.")
 ]
 RetryFailed = Annotated[bool, typer.Option("--retry-failed", help="Decide the clips that have failed again.")]
-Repair = Annotated[
+RepairOption = Annotated[
     bool,
     typer.Option(
         "--repair", help="Read all blocks and a build's export, and make what is damaged again from the footage."

@@ -10,7 +10,7 @@ from faceloom import config
 from faceloom.cli.answers import print_json
 from faceloom.cli.options import AsJson, ConfigSource, Overrides
 from faceloom.errors import CheckFailed
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.storage.location import local_path
 
 commands = typer.Typer()
@@ -58,7 +58,7 @@ def pairs(
     else:
         told = ", ".join(f"{count} × {rule}" for rule, count in rules.most_common())
         typer.echo(
-            f"{out}: {counted(outcomes['kept'], 'pair')} kept, {outcomes['rejected']} rejected"
+            f"{out}: {pluralize(outcomes['kept'], 'pair')} kept, {outcomes['rejected']} rejected"
             f"{f' ({told})' if told else ''}, {outcomes['failed']} failed"
         )
     if outcomes["failed"] == len(rows):

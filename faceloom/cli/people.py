@@ -10,7 +10,7 @@ from rich.table import Table
 from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson, locate_dataset
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 
 commands = typer.Typer()
 
@@ -33,7 +33,7 @@ def people(
 
     from faceloom.managing._people.listing import list_people
     from faceloom.managing._people.run import find_people
-    from faceloom.shards._decisions.replaced import Replaced
+    from faceloom.shards._decisions.replaced import ReplacedRows
     from faceloom.shards._selecting.traits import read_traits
     from faceloom.shards.dataset import DatasetRecord
 
@@ -45,7 +45,7 @@ def people(
                 f"{dataset} was made without people.find, so its faces were not compared; build into a new folder "
                 "with --reuse and --set people.find=true"
             )
-        replaced = Replaced(dataset, record)
+        replaced = ReplacedRows(dataset, record)
         samples = read_traits(dataset, record)
         current = replaced.drop_replaced(lanes)
         kept_s = (samples.track.names.take(samples.track.codes), samples.seconds)
@@ -73,14 +73,14 @@ def people(
     rest = f", and {len(former):,} more only in replaced footage" if former else ""
     if unlisted := len(found) + len(former) - len(listed):
         rest += f"; --all lists the other {unlisted:,}"
-    typer.echo(f"{counted(len(found), 'person', 'people', grouped=True)}, {kept:,} with samples{rest}")
+    typer.echo(f"{pluralize(len(found), 'person', 'people', grouped=True)}, {kept:,} with samples{rest}")
 
 
 def _cells(person: Mapping[str, Any]) -> list[str]:
-    from faceloom.curation._time.words import name_moment
+    from faceloom.curation._time.words import format_source_time
 
     seen = person["seen"]
-    where = name_moment(seen["source_key"], seen["time_s"])
+    where = format_source_time(seen["source_key"], seen["time_s"])
     if face := seen["face"]:
         where += ", " + ("left", "middle", "right")[min(2, int(3 * (face[0] + face[2]) / 2))]
     kept = f"{person['kept_s'] / 60:,.2f}" + (

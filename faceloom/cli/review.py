@@ -54,7 +54,7 @@ def review(
         console.print(line, soft_wrap=True, highlight=False)
 
     if not update:
-        server.review(folder, port, marks or [], say, origin, host, spot_check)
+        server.serve_review(folder, port, marks or [], say, origin, host, spot_check)
         return
     from faceloom.building._finishing.update import update_export
 
@@ -62,7 +62,7 @@ def review(
         raise UserError("--spot-check needs the page; leave out --update-export")
     if marks:
         raise UserError("--marks needs the page; leave out --update-export, and press the page's button")
-    dataset, export = server.open_folder(folder)
+    dataset, export = server.find_dataset_and_export(folder)
     if export is None:
         raise UserError(f"{folder} has no export; faceloom build --for and faceloom export-clips make one")
     for line in update_export(dataset, export):

@@ -7,29 +7,29 @@ from typing import Annotated
 import typer
 
 from faceloom import config
-from faceloom.cli.answers import note_idle, print_json, text_console
+from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import (
     ConfigSource,
     DatasetFolder,
-    Limit,
+    LimitOption,
     LogFile,
-    Measures,
+    MeasuresOption,
     Overrides,
     PlanOnly,
+    PlanSampleOption,
     RayAddress,
-    Repair,
+    RepairOption,
     RetryFailed,
-    Sample,
 )
 from faceloom.host._advice import filter_advice
 from faceloom.host._commands import format_command
 from faceloom.runtime import logs
-from faceloom.runtime._nodes.needs import require
+from faceloom.runtime._nodes.needs import require_on_nodes
 from faceloom.storage.location import location
 from faceloom.storage.transfers import attempts
 
 commands = typer.Typer()
-encoding = typer.Typer()
+encode_commands = typer.Typer()
 
 
 @commands.command("curate", epilog="Example: faceloom curate --config demo --manifest demo.parquet --out dataset")
@@ -52,9 +52,9 @@ def curate(
     source: ConfigSource = None,
     overrides: Overrides = None,
     plan: PlanOnly = False,
-    sample: Sample = None,
+    sample: PlanSampleOption = None,
     as_json: Annotated[bool, typer.Option("--json", help="With --plan: print JSON instead of text.")] = False,
-    limit: Limit = None,
+    limit: LimitOption = None,
     all_statistics: Annotated[
         bool, typer.Option("--all-statistics", help="Measure all statistics, even after a rule has failed. For audits.")
     ] = False,
@@ -64,47 +64,49 @@ def curate(
     ] = False,
     address: RayAddress = None,
     log_file: LogFile = None,
-    measures: Measures = None,
+    measures: MeasuresOption = None,
     retry_failed: RetryFailed = False,
-    repair: Repair = False,
+    repair: RepairOption = False,
 ) -> None:
     """Decide every clip of a manifest, and write the kept ones as WebDataset shards with checksums."""
-    from faceloom.curation._planning.revisions import find_failed, plan_revision
+    from faceloom.curation._planning.revisions import find_failed_clips, plan_revision
     from faceloom.curation._repair.run import repair_blocks
     from faceloom.curation.config import CurationConfig, with_measures
     from faceloom.curation.display import outcome_table, plan_rows, plan_table
     from faceloom.curation.manifest.clips import open_manifest
     from faceloom.curation.model_files import fetch_large_models, weights
-    from faceloom.curation.notes import _small_faces_note, plan_notes
-    from faceloom.curation.preflight import _prepare, advice, pool_sizes
-    from faceloom.curation.rules._idle import tell_idle
+    from faceloom.curation.notes import _describe_small_faces, plan_notes
+    from faceloom.curation.preflight import _prepare_plan, advice, pool_sizes
+    from faceloom.curation.rules._idle import describe_ineffective_settings
     from faceloom.curation.run import Runner
     from faceloom.runtime._nodes import foreseen
-    from faceloom.runtime._nodes.outside import refuse_outside
+    from faceloom.runtime._nodes.outside import refuse_external_driver
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
     from faceloom.shards._contents.clips import ClipTable
-    from faceloom.shards._repairing.damage import find_damaged
-    from faceloom.storage._runs import driving
+    from faceloom.shards._repairing.damage import find_damaged_blocks
+    from faceloom.storage._runs import run_as_driver
     from faceloom.weights.node_models import bring_to_node
 
     if not plan:
-        note_idle({"--sample": sample, "--json": as_json or None}, "--plan")
+        warn_ignored_options({"--sample": sample, "--json": as_json or None}, "--plan")
     console = text_console(stderr=plan and as_json)
     chosen = [*(overrides or ()), *(["sound.fix_sync=true"] if fix_sync else [])]
     settings = with_measures(config.load(CurationConfig, source, chosen), measures or ())
-    for note in tell_idle(settings, builds=False):
+    for note in describe_ineffective_settings(settings, builds=False):
         typer.echo(note, err=True)
-    refuse_outside(address)
-    with attempts(settings.storage), nullcontext() if plan else driving(settings.storage.wait_s):
+    refuse_external_driver(address)
+    with attempts(settings.storage), nullcontext() if plan else run_as_driver(settings.storage.wait_s):
         if not plan or sample:
             fetch_large_models(settings)
-        if not plan and (damaged := find_damaged(out, thorough=repair)):
+        if not plan and (damaged := find_damaged_blocks(out, thorough=repair)):
             with progress_display(console, "repairing") as report:
                 lines = repair_blocks(out, damaged, settings, [open_manifest(manifest)], address, report)
             console.print("\n".join(lines), highlight=False, soft_wrap=True)
-        failed = find_failed(out, open_manifest(manifest), limit) if retry_failed else []
-        prepared = _prepare(settings, manifest, out, limit, all_statistics, revision=plan_revision(out, clips=failed))
+        failed = find_failed_clips(out, open_manifest(manifest), limit) if retry_failed else []
+        prepared = _prepare_plan(
+            settings, manifest, out, limit, all_statistics, revision=plan_revision(out, clips=failed)
+        )
         for note in plan_notes(prepared, settings):
             console.print(f"note: {note}", highlight=False, soft_wrap=True)
         if prepared.finished and not plan:
@@ -114,10 +116,10 @@ def curate(
         else:
             if not plan or sample:
                 bring_to_node(weights(settings))
-            require("folder", out)
+            require_on_nodes("folder", out)
             if plan:
-                require("source", *prepared._list_first_files())
-            resources = foreseen.resources(address) if plan and not sample else connect(address)
+                require_on_nodes("source", *prepared._list_first_files())
+            resources = foreseen.predict_total_resources(address) if plan and not sample else connect(address)
             sizes = pool_sizes(settings.run, resources, settings)
             for note in advice(prepared.config, resources):
                 console.print(f"note: {note}", soft_wrap=True)
@@ -140,11 +142,11 @@ def curate(
             with logs.log_file(log, command="curate"), progress_display(console, "curating") as report:
                 Runner(prepared, sizes, report).run()
         console.print(outcome_table(ClipTable(out).read(["of_clip", "outcome", "rule", "error"])))
-        if small := _small_faces_note(out, prepared.config):
+        if small := _describe_small_faces(out, prepared.config):
             console.print(f"note: {small}", highlight=False, soft_wrap=True)
 
 
-@encoding.command("encode", epilog="Example: faceloom encode talks --set codec.codec=pixels")
+@encode_commands.command("encode", epilog="Example: faceloom encode talks --set codec.codec=pixels")
 def encode(
     dataset: DatasetFolder,
     source: ConfigSource = None,
@@ -171,12 +173,12 @@ def _encode(
     log_file: Path | None = None,
 ) -> str | None:
     """Returns the next command; None for a plan."""
-    from faceloom.shards._format.unfinished import making_layer
+    from faceloom.shards._format.unfinished import make_layer_job
     from faceloom.shards.layers import layer_record_path
-    from faceloom.training.encoding.plan import _check_name
+    from faceloom.training.encoding.plan import _check_layer_name
 
-    _check_name(layer)
-    with nullcontext() if plan else making_layer(dataset, "encode", layer, layer_record_path(dataset, layer)):
+    _check_layer_name(layer)
+    with nullcontext() if plan else make_layer_job(dataset, "encode", layer, layer_record_path(dataset, layer)):
         return _encode_layer(dataset, source, overrides, layer, plan, address, log_file)
 
 
@@ -190,9 +192,9 @@ def _encode_layer(
     log_file: Path | None,
 ) -> str | None:
     from faceloom.landmarks.backend import load_backend
-    from faceloom.managing._next_steps import find_halves, find_layer
+    from faceloom.managing._next_steps import find_layer, find_split_halves
     from faceloom.runtime._nodes import foreseen
-    from faceloom.runtime._nodes.outside import refuse_outside
+    from faceloom.runtime._nodes.outside import refuse_external_driver
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
     from faceloom.runtime.workers import idle_gpus_note
@@ -200,14 +202,14 @@ def _encode_layer(
     from faceloom.shards.dataset import DatasetRecord
     from faceloom.training.config import EncodeConfig
     from faceloom.training.encoding.display import (
-        _describe_kept,
+        _describe_kept_settings,
         next_command,
         outcome_lines,
         plan_table,
         stand_in_note,
     )
     from faceloom.training.encoding.ledger import read_outcomes
-    from faceloom.training.encoding.plan import _prepare, pool_size
+    from faceloom.training.encoding.plan import _prepare_encode_plan, pool_size
     from faceloom.training.encoding.run import EncodeRunner
     from faceloom.training.encoding.vae import fetch_vae
     from faceloom.training.estimates._encoding.surplus import describe_surplus
@@ -220,12 +222,12 @@ def _encode_layer(
     settings = config.load(EncodeConfig, source, overrides or ())
     if not plan:
         DatasetRecord.load(dataset)  # a wrong path is reported before a download
-        refuse_outside(address)
+        refuse_external_driver(address)
         fetch_vae(settings.codec)
-    prepared = _prepare(settings, dataset, layer, is_shown=plan)
+    prepared = _prepare_encode_plan(settings, dataset, layer, is_shown=plan)
     if note := SampleTable(dataset, prepared.base).describe_training_subset():
         advise(f"{note}; all are encoded, since that can change")
-    for note in _describe_kept(prepared, settings):
+    for note in _describe_kept_settings(prepared, settings):
         advise(note)
     if prepared.finished and not plan:
         console.print(f"nothing to do: layer {layer} of {dataset} is complete", highlight=False, soft_wrap=True)
@@ -235,32 +237,34 @@ def _encode_layer(
         if not plan:
             # Missing models are downloaded or reported here, not by workers.
             load_backend(prepared.backend, str(dataset))
-        require("folder", dataset)
-        resources = foreseen.resources(address) if plan else connect(address)
+        require_on_nodes("folder", dataset)
+        resources = foreseen.predict_total_resources(address) if plan else connect(address)
         workers = pool_size(prepared.config.run, resources)
         idle = idle_gpus_note(settings.codec.device, settings.run.gpus, resources, "run.gpus")
         if idle and settings.codec.codec == "vae":
             advise(idle)
         if plan:
-            from faceloom.training.estimates._encoding.hours import describe_hours
+            from faceloom.training.estimates._encoding.hours import describe_encoding_time
 
             console.print(plan_table(prepared, resources, workers))
-            hours = describe_hours(prepared.config, prepared.samples - prepared.samples_done, resources, workers)
+            hours = describe_encoding_time(
+                prepared.config, prepared.samples - prepared.samples_done, resources, workers
+            )
             for line in (f"time: {hours}", *(f"missing: {model}" for model in prepared._lacking)):
                 console.print(line, highlight=False, soft_wrap=True)
             return None
         if settings.codec.codec == "vae" and not prepared.config.run.gpus:
-            from faceloom.host._cpu_time import warn_of_cpus
+            from faceloom.host._cpu_time import warn_about_cpu_time
             from faceloom.training.estimates._encoding.hours import count_sample_flops
 
             flops = count_sample_flops(prepared.config.codec) * (prepared.samples - prepared.samples_done)
-            warn_of_cpus("the VAE", flops, workers * prepared.config.run.cpus)
+            warn_about_cpu_time("the VAE", flops, workers * prepared.config.run.cpus)
         log = log_file or logs.default_file(dataset, f"encode.{layer}")
         with logs.log_file(log, command="encode", layer=layer), progress_display(console, "encoding") as report:
             EncodeRunner(prepared, workers, report).run()
     for line in outcome_lines(prepared, read_outcomes(dataset, layer, len(prepared.parts))):
         console.print(line, highlight=False, soft_wrap=True)
-    for half in find_halves(dataset):
+    for half in find_split_halves(dataset):
         if not find_layer(half, layer):
             options = [("--config", source), ("--layer", layer), ("--address", address)]
             options += [("--set", setting) for setting in overrides or ()]

@@ -13,14 +13,14 @@ from faceloom.cli.options import (
     ConfigSource,
     Fps,
     Frames,
-    Framing,
-    Measures,
+    FramingOption,
+    MeasuresOption,
     OtherVoices,
     Overrides,
     RayAddress,
     SilentShare,
-    Size,
-    Trainer,
+    SizeOption,
+    TrainerOption,
 )
 from faceloom.errors import UserError
 
@@ -44,11 +44,11 @@ def settings(
     ],
     source: ConfigSource = None,
     overrides: Overrides = None,
-    measures: Measures = None,
-    target: Trainer = None,
+    measures: MeasuresOption = None,
+    target: TrainerOption = None,
     frames: Frames = None,
-    size: Size = None,
-    framing: Framing = None,
+    size: SizeOption = None,
+    framing: FramingOption = None,
     other_voices: OtherVoices = False,
     address: RayAddress = None,
     fps: Fps = None,
@@ -62,13 +62,13 @@ def settings(
     if measures and command not in ("build", "curate"):
         raise UserError("--measure adds settings to build and curate only; run: faceloom settings build --measure …")
     if command == "build":
-        from faceloom.building._hardware import Hardware
-        from faceloom.building._recipe import Recipe
+        from faceloom.building._hardware import ClusterHardware
+        from faceloom.building._recipe import BuildRecipe
 
-        recipe = Recipe(target, frames, size, framing, other_voices, source, overrides or (), measures or ())
+        recipe = BuildRecipe(target, frames, size, framing, other_voices, source, overrides or (), measures or ())
         recipe = replace(recipe, fps=fps, silent_share=silent_share)
         recipe.refuse_export_options()
-        loaded: config.Section = recipe.make_config(Hardware.from_cluster(address))
+        loaded: config.Section = recipe.make_config(ClusterHardware.from_cluster(address))
     else:
         given = {"--for": target, "--frames": frames, "--size": size, "--framing": framing, "--address": address}
         more = {"--other-voices": other_voices, "--fps": fps, "--silent-share": silent_share}

@@ -7,29 +7,29 @@ from typing import Annotated
 import typer
 from rich.table import Table
 
-from faceloom.cli._spreading import spreading
-from faceloom.cli.answers import note_idle, print_json, text_console
+from faceloom.cli._spreading import cluster_with_progress
+from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import (
-    TRAINERS,
+    TRAINERS_HELP,
     AsJson,
-    Control,
+    ControlOption,
     DatasetFolder,
     Fps,
-    Framing,
+    FramingOption,
     MaxPerPerson,
     MaxPerSource,
     OtherVoices,
-    Pairs,
+    PairsOption,
     RayAddress,
     SelectionSeed,
     SilentShare,
-    Size,
-    Take,
+    SizeOption,
+    TakeOption,
     VoiceReferences,
 )
 from faceloom.errors import CheckFailed, UserError
-from faceloom.host._plural import counted
-from faceloom.runtime._nodes.needs import require
+from faceloom.host._plural import pluralize
+from faceloom.runtime._nodes.needs import require_on_nodes
 from faceloom.storage.location import local_path, location
 
 _Where = Annotated[
@@ -62,9 +62,9 @@ def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
         state = "complete" if layer.complete else "unfinished"
         console.print(f"{layer.layer}: {state}, fingerprint {layer.fingerprint[:12]}", highlight=False)
         spread = f"{layer.shard_samples_min} / {layer.shard_samples_median:g} / {layer.shard_samples_max}"
-        size = f"{layer.bytes / 1e6:.1f} MB in {layer.shards} of {counted(layer.parts, 'shard')}"
+        size = f"{layer.bytes / 1e6:.1f} MB in {layer.shards} of {pluralize(layer.parts, 'shard')}"
         console.print(
-            f"  {counted(layer.samples, 'sample')}, {size}; samples per shard: {spread} (min / median / max)",
+            f"  {pluralize(layer.samples, 'sample')}, {size}; samples per shard: {spread} (min / median / max)",
             soft_wrap=True,
         )
         table = Table("  field", box=None, header_style="bold")
@@ -77,7 +77,9 @@ def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
         console.print(table)
     if analysis is not None:
         size = f"{sum(analysis.tables.values()) / 1e6:.1f} MB"
-        console.print(f"analysis: {size} for {analysis.blocks} of {counted(layers[0].parts, 'block')}", highlight=False)
+        console.print(
+            f"analysis: {size} for {analysis.blocks} of {pluralize(layers[0].parts, 'block')}", highlight=False
+        )
         table = Table("  table", box=None, header_style="bold")
         table.add_column("MB", justify="right")
         for name, nbytes in analysis.tables.items():
@@ -94,7 +96,7 @@ def shards_composition(
     where: _Where = None,
     max_per_person: MaxPerPerson = None,
     max_per_source: MaxPerSource = None,
-    take: Take = None,
+    take: TakeOption = None,
     seed: SelectionSeed = None,
     as_json: AsJson = False,
 ) -> None:
@@ -104,23 +106,23 @@ def shards_composition(
     """
     from faceloom.shards._contents.table import SampleTable
     from faceloom.shards._decisions.left_out import describe_barred
-    from faceloom.shards._selecting.choosing import choose
-    from faceloom.shards._selecting.composition import choice_lines, composition, composition_lines
-    from faceloom.shards._selecting.selection import selection_of
-    from faceloom.shards._selecting.traits import read_traits, samples_meeting
+    from faceloom.shards._selecting.choosing import choose_samples
+    from faceloom.shards._selecting.composition import compute_composition, describe_selection, format_composition
+    from faceloom.shards._selecting.selection import parse_sample_quota
+    from faceloom.shards._selecting.traits import mask_matching_samples, read_traits
     from faceloom.shards.dataset import DatasetRecord
 
-    selection = selection_of(max_per_person, max_per_source, take, seed)
+    selection = parse_sample_quota(max_per_person, max_per_source, take, seed)
     record = DatasetRecord.load(dataset)
     table = SampleTable(dataset, record)
     traits = read_traits(dataset, record)
     dropped = traits.mask_clips(table.read_left_out("not_dropped")["clip_id"])
-    shown = allowed = samples_meeting(table, traits, where) & ~dropped
+    shown = allowed = mask_matching_samples(table, traits, where) & ~dropped
     told: tuple[str, ...] = ()
     if selection is not None:
-        shown = choose(traits, selection, allowed)
-        told = choice_lines(traits, selection, allowed, shown)
-    made = composition(traits.take(shown), top)
+        shown = choose_samples(traits, selection, allowed)
+        told = describe_selection(traits, selection, allowed, shown)
+    made = compute_composition(traits.take(shown), top)
     if dropped.any():
         made["notes"].append(f"not counted: {describe_barred(table.read_left_out('not_dropped'))}")
     if note := table.describe_training_subset(traits.clip_id.filter(shown)):
@@ -132,7 +134,7 @@ def shards_composition(
         return
     console = text_console()
     notes = dict.fromkeys([*told[1:], *(f"note: {note}" for note in made["notes"])])
-    for line in (*told[:1], *composition_lines(made), *notes):
+    for line in (*told[:1], *format_composition(made), *notes):
         console.print(line, highlight=False, markup=False, emoji=False, soft_wrap=True)
 
 
@@ -167,7 +169,7 @@ def shards_repack(
     ] = None,
     max_per_person: MaxPerPerson = None,
     max_per_source: MaxPerSource = None,
-    take: Take = None,
+    take: TakeOption = None,
     seed: SelectionSeed = None,
     scope: Annotated[
         str,
@@ -183,7 +185,7 @@ def shards_repack(
     from faceloom.managing._next_steps import find_layer, suggest_preparing, suggest_training
     from faceloom.managing.repack import repack
 
-    with spreading("repacking", address):
+    with cluster_with_progress("repacking", address):
         made = repack(
             dataset,
             out,
@@ -200,14 +202,14 @@ def shards_repack(
     for name in made.left_out:
         typer.echo(f"left out: layer {name}, which is not complete", err=True)
     typer.echo(
-        f"{out}: {counted(made.samples, 'sample')} in {counted(made.shards, 'shard')}; layers: {', '.join(made.layers)}"
+        f"{out}: {pluralize(made.samples, 'sample')} in {pluralize(made.shards, 'shard')}; layers: {', '.join(made.layers)}"
     )
     for note in made.notes:
         typer.echo(f"  {note}")
     if made.held_out is not None:
         typer.echo(
-            f"{made.held_out.path}: {counted(made.held_out.samples, 'sample')} "
-            f"of {counted(made.held_out.groups, 'group')} of people"
+            f"{made.held_out.path}: {pluralize(made.held_out.samples, 'sample')} "
+            f"of {pluralize(made.held_out.groups, 'group')} of people"
         )
     latents = next((find_layer(out, name) for name in made.layers if name.startswith("latents")), None)
     if latents and "codec_fingerprint" in latents.config:
@@ -227,7 +229,7 @@ def shards_export(
             help="Folder or URL of a build or a dataset. With --check: any folder or list for the trainer.",
         ),
     ],
-    trainer: Annotated[str, typer.Option("--for", metavar="TRAINER[:MODEL]", help=TRAINERS)],
+    trainer: Annotated[str, typer.Option("--for", metavar="TRAINER[:MODEL]", help=TRAINERS_HELP)],
     out: Annotated[
         Path | None,
         typer.Option(
@@ -255,7 +257,7 @@ def shards_export(
     caption: Annotated[
         str | None, typer.Option(metavar="TEXT", help="Caption of the clips that have no label named caption.")
     ] = None,
-    pairs: Pairs = None,
+    pairs: PairsOption = None,
     as_json: Annotated[bool, typer.Option("--json", help="With --check: print JSON instead of text.")] = False,
     address: RayAddress = None,
     headers_only: Annotated[
@@ -267,11 +269,11 @@ def shards_export(
         ),
     ] = False,
     where: _Where = None,
-    size: Size = None,
-    framing: Framing = None,
+    size: SizeOption = None,
+    framing: FramingOption = None,
     max_per_person: MaxPerPerson = None,
     max_per_source: MaxPerSource = None,
-    take: Take = None,
+    take: TakeOption = None,
     seed: SelectionSeed = None,
     other_voices: OtherVoices = False,
     voice_references: VoiceReferences = False,
@@ -279,7 +281,7 @@ def shards_export(
         list[str] | None,
         typer.Option("--set", metavar="storage.KEY=VALUE", help="Override a setting of remote storage, as in a build."),
     ] = None,
-    control: Control = None,
+    control: ControlOption = None,
     silent_share: SilentShare = None,
 ) -> None:
     """Cut the kept clips from their sources again, as the trainers of other models read them.
@@ -305,8 +307,8 @@ def shards_export(
     if out is None:
         raise UserError("--out is missing; give a folder for the export, or look for mistakes in a folder with --check")
     from faceloom.config import load
-    from faceloom.exports._job import exporting
-    from faceloom.exports._refusing import undoing_refusal
+    from faceloom.exports._job import open_export_job
+    from faceloom.exports._refusing import remove_export_on_refusal
     from faceloom.exports._storage import ExportSettings
     from faceloom.exports.display import outcome_lines
     from faceloom.exports.outcomes import read_outcomes
@@ -317,23 +319,29 @@ def shards_export(
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
     from faceloom.shards._format.finding import find_dataset
-    from faceloom.shards._format.spreading import allowing_cluster
+    from faceloom.shards._format.spreading import allow_cluster
     from faceloom.shards._format.unfinished import warn_of_missing_steps
-    from faceloom.shards._selecting.selection import selection_of
-    from faceloom.storage._runs import driving
+    from faceloom.shards._selecting.selection import parse_sample_quota
+    from faceloom.storage._runs import run_as_driver
     from faceloom.storage.transfers import attempts
 
-    selection = selection_of(max_per_person, max_per_source, take, seed)
-    note_idle({"--json": as_json or None, "--headers-only": headers_only or None}, "--check")
+    selection = parse_sample_quota(max_per_person, max_per_source, take, seed)
+    warn_ignored_options({"--json": as_json or None, "--headers-only": headers_only or None}, "--check")
     if trainer in TARGETS and not TARGETS[trainer].paired:
         paired = " or ".join(name for name, target in TARGETS.items() if target.paired)
-        note_idle({"--pairs": pairs}, f"--for {paired}")
+        warn_ignored_options({"--pairs": pairs}, f"--for {paired}")
     console = text_console()
     storage = load(ExportSettings, None, overrides or ()).storage
-    with attempts(storage), driving(storage.wait_s), allowing_cluster(address), exporting(out), ExitStack() as entered:
-        require("folder", root := find_dataset(dataset))
-        require("output", out)
-        entered.enter_context(undoing_refusal(root, out))
+    with (
+        attempts(storage),
+        run_as_driver(storage.wait_s),
+        allow_cluster(address),
+        open_export_job(out),
+        ExitStack() as entered,
+    ):
+        require_on_nodes("folder", root := find_dataset(dataset))
+        require_on_nodes("output", out)
+        entered.enter_context(remove_export_on_refusal(root, out))
         plan = prepare(
             root,
             out,
@@ -370,11 +378,11 @@ def _check(
     as_json: bool,
     headers_only: bool,
 ) -> None:
-    from faceloom.exports._checking.voice_faults import wants_speech
-    from faceloom.exports._targets.control import parse_control, require_control
+    from faceloom.exports._checking.voice_faults import prepare_speech_check
+    from faceloom.exports._targets.control import add_control_columns, parse_control
     from faceloom.exports.check import check, wants_decord
     from faceloom.exports.display import tell_faults
-    from faceloom.exports.folders import _exported_control, exported_frames
+    from faceloom.exports.folders import _read_exported_control, exported_frames
     from faceloom.exports.targets import target_of
     from faceloom.shards._decisions.decisions import DECISIONS_NAME
 
@@ -382,15 +390,15 @@ def _check(
     exported = exported_frames(folder, trainer)
     target = target_of(trainer, fps or exported[1])
     trained = frames or exported[0]
-    target = require_control(trainer, target, parse_control(control or _exported_control(folder, trainer)))
+    target = add_control_columns(trainer, target, parse_control(control or _read_exported_control(folder, trainer)))
     decord = not headers_only and wants_decord(target, lambda note: typer.echo(note, err=True))
-    speech = not headers_only and wants_speech(target, lambda note: typer.echo(note, err=True))
+    speech = not headers_only and prepare_speech_check(target, lambda note: typer.echo(note, err=True))
     rows = check(given, target, trained, decord=decord, repeats=not headers_only, speech=speech)
     faulty, valid = tell_faults(rows, typer.echo, as_json=as_json)
     if (given.absolute().parent / "dataset" / DECISIONS_NAME).is_file():
-        from faceloom._review.behind import note_on_export
+        from faceloom._review.behind import describe_stale_export
 
-        if note := note_on_export(given.absolute()):
+        if note := describe_stale_export(given.absolute()):
             typer.echo(f"note: {note}", err=True)
     if faulty:
         raise CheckFailed(f"{given}: {faulty} invalid, {valid} valid")

@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from faceloom.cli._spreading import spreading
+from faceloom.cli._spreading import cluster_with_progress
 from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson, PlanOnly, RayAddress, locate_dataset
 from faceloom.host._commands import format_command
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.storage.location import is_remote
 
 if TYPE_CHECKING:
-    from faceloom._takedown.derivatives.takedown import Takedown
-    from faceloom._takedown.people_shown import Track
+    from faceloom._takedown.derivatives.takedown import TakedownPlan
+    from faceloom._takedown.people_shown import TrackSummary
     from faceloom._takedown.takedown import Found
 
 commands = typer.Typer()
@@ -107,15 +107,15 @@ def takedown(
 
     Without any of these, remove from all DATASETs what was ever taken down from one of them. Start with --plan.
     """
-    from faceloom._takedown.derivatives.reach import Reach
-    from faceloom._takedown.derivatives.takedown import Takedown
+    from faceloom._takedown.derivatives.reach import TakedownReach
+    from faceloom._takedown.derivatives.takedown import TakedownPlan
     from faceloom._takedown.takedown import Request, reserved
 
     request = Request(*(tuple(names or ()) for names in (sources, persons, licences, same_person, tracks)))
-    with spreading("searching" if plan else "taking down", address):
-        reach = Reach(datasets, everywhere=everywhere)
+    with cluster_with_progress("searching" if plan else "taking down", address):
+        reach = TakedownReach(datasets, everywhere=everywhere)
         with reserved([] if plan else reach.datasets):
-            planned = Takedown(reach, datasets, request, checked=checked)
+            planned = TakedownPlan(reach, datasets, request, checked=checked)
             for each in () if as_json else planned.findings.found:
                 _say(_dataset_lines(planned, each, plan=plan))
             receipts, lines = ({}, []) if plan else planned.carry_out(reason)
@@ -137,7 +137,7 @@ def _say(lines: Iterable[str]) -> None:
         text_console().print(line, highlight=False, soft_wrap=True)
 
 
-def _as_json(planned: "Takedown", found: "Found", receipt: str | None) -> dict[str, object]:
+def _as_json(planned: "TakedownPlan", found: "Found", receipt: str | None) -> dict[str, object]:
     return {
         **found.as_json(),
         "receipt": receipt,
@@ -150,30 +150,30 @@ def _as_json(planned: "Takedown", found: "Found", receipt: str | None) -> dict[s
     }
 
 
-def _list_beside(planned: "Takedown", found: "Found") -> list[str]:
+def _list_beside(planned: "TakedownPlan", found: "Found") -> list[str]:
     return [str(path) for outputs in planned.outputs if outputs.dataset == found.root for path in outputs.paths]
 
 
-def _dataset_lines(planned: "Takedown", found: "Found", *, plan: bool) -> Iterator[str]:
-    samples = f"{counted(found.samples, 'sample')} in {counted(found.shards, 'shard')}"
-    yield f"{found.root}: {counted(found.clips, 'clip')}, {samples}"
+def _dataset_lines(planned: "TakedownPlan", found: "Found", *, plan: bool) -> Iterator[str]:
+    samples = f"{pluralize(found.samples, 'sample')} in {pluralize(found.shards, 'shard')}"
+    yield f"{found.root}: {pluralize(found.clips, 'clip')}, {samples}"
     yield from (f"  {source}" for source in found.sources[:_SHOWN])
     if len(found.sources) > _SHOWN:
-        yield f"  and {counted(len(found.sources) - _SHOWN, 'more source')}, which --json lists"
+        yield f"  and {pluralize(len(found.sources) - _SHOWN, 'more source')}, which --json lists"
     yield from (f"  {line}" for line in chain(_track_lines(found, plan=plan), _person_lines(found, plan=plan)))
     if found.analysed:
-        yield f"  also covers the stored analysis of {counted(found.analysed_clips, 'clip')}, with everybody else in them"
+        yield f"  also covers the stored analysis of {pluralize(found.analysed_clips, 'clip')}, with everybody else in them"
     if found.decisions:
-        yield f"  also covers {counted(found.decisions, 'decision')} of reviewers"
+        yield f"  also covers {pluralize(found.decisions, 'decision')} of reviewers"
     yield from (f"  also covers {path}" for path in _list_beside(planned, found))
 
 
-def _verdict_lines(planned: "Takedown", *, plan: bool) -> Iterator[str]:
+def _verdict_lines(planned: "TakedownPlan", *, plan: bool) -> Iterator[str]:
     if planned.runs:
         yield "these training runs had some of the samples; their checkpoints keep what they learned:"
         yield from dict.fromkeys(f"  {run.path}" for run in planned.runs)
     if plan and planned.videos:
-        yield f"also covers {counted(len(planned.videos), 'validation video')}"
+        yield f"also covers {pluralize(len(planned.videos), 'validation video')}"
     if planned.left:
         unnamed = [each for each in planned.left if not each.problem]
         how = "; name them too" if any(each.is_upstream for each in unnamed) else "; name them too, or add --everywhere"
@@ -185,7 +185,7 @@ def _verdict_lines(planned: "Takedown", *, plan: bool) -> Iterator[str]:
     if "unsearched" in planned.count_unresolved():
         yield "if you have looked through what was not searched, and it is not there, add --checked"
     verb = "would be" if plan else "is"
-    left = ", ".join(counted(count, _LEFT[name]) for name, count in planned.count_unresolved().items())
+    left = ", ".join(pluralize(count, _LEFT[name]) for name, count in planned.count_unresolved().items())
     yield (
         f"the takedown {verb} incomplete: {left}" if left else f"the takedown {verb} complete for all that is recorded"
     )
@@ -193,11 +193,11 @@ def _verdict_lines(planned: "Takedown", *, plan: bool) -> Iterator[str]:
 
 def _track_lines(found: "Found", *, plan: bool) -> Iterator[str]:
     """Who else is in the sources, or how to name only one of the people in them."""
-    from faceloom.curation._time.words import clock
+    from faceloom.curation._time.words import format_video_time
 
     sources = Counter(track.source for track in found.tracks)
     if found.other_tracks:
-        others = counted(found.other_tracks, "other track stays", "other tracks stay")
+        others = pluralize(found.other_tracks, "other track stays", "other tracks stay")
         yield f"{others} in these sources, and may show the same person"
     elif plan and max(sources.values(), default=0) > 1:
         yield "a track is one person in one shot; to remove only some, name them in place of --source"
@@ -205,39 +205,43 @@ def _track_lines(found: "Found", *, plan: bool) -> Iterator[str]:
         return
     for track in found.tracks[:_SHOWN]:
         about = [track.source[1]] if len(sources) > 1 else []
-        about += [track.place, f"{clock(track.spans[0][0])} to {clock(track.spans[-1][1])}"]
-        about.append(counted(len(track.spans), "sample"))
+        about += [track.place, f"{format_video_time(track.spans[0][0])} to {format_video_time(track.spans[-1][1])}"]
+        about.append(pluralize(len(track.spans), "sample"))
         fate = "" if not found.other_tracks else " (goes)" if found.loses(track) else " (stays)"
         yield f"  --track {track.name}: {', '.join(filter(None, about))}{fate}"
     if len(found.tracks) > _SHOWN:
-        yield f"  and {counted(len(found.tracks) - _SHOWN, 'more track')}, which --json lists"
+        yield f"  and {pluralize(len(found.tracks) - _SHOWN, 'more track')}, which --json lists"
     source = next(iter(sources))[1] if len(sources) == 1 else "SOURCE"
     yield _suggest_looking(found.root, source)
 
 
 def _person_lines(found: "Found", *, plan: bool) -> Iterator[str]:
     """What goes besides the samples of a person, and what the user must decide or look for."""
-    from faceloom.curation._time.words import clock
+    from faceloom.curation._time.words import format_video_time
 
     if lanes := found.bare_lanes:
-        sources = counted(len({lane.source for lane in lanes}), "source")
-        yield f"also covers {counted(len(lanes), 'lane')} without samples that may show the person, in {sources}"
+        sources = pluralize(len({lane.source for lane in lanes}), "source")
+        yield f"also covers {pluralize(len(lanes), 'lane')} without samples that may show the person, in {sources}"
 
-    def describe(track: "Track") -> str:
-        about = track.source[1], f"{clock(track.spans[0][0])} to {clock(track.spans[-1][1])}", track.place
+    def describe(track: "TrackSummary") -> str:
+        about = (
+            track.source[1],
+            f"{format_video_time(track.spans[0][0])} to {format_video_time(track.spans[-1][1])}",
+            track.place,
+        )
         return f"{track.name}: {', '.join(filter(None, about))}"
 
     def shorten(lines: Sequence[str]) -> Iterator[str]:
         yield from lines[:_SHOWN]
         if len(lines) > _SHOWN:
-            yield f"  and {counted(len(lines) - _SHOWN, 'more track')}, which --json lists"
+            yield f"  and {pluralize(len(lines) - _SHOWN, 'more track')}, which --json lists"
 
     if unsure := found._unsure if plan else []:
-        tracks = counted(len(unsure), "unsure track goes", "unsure tracks go")
+        tracks = pluralize(len(unsure), "unsure track goes", "unsure tracks go")
         yield f"{tracks}; if one shows somebody else, first split it off in `faceloom review`:"
         yield from shorten([f"  {describe(track)} (unsure)" for track in unsure])
     if found.doubts:
-        tracks = counted(len(found.doubts), "doubtful track stays", "doubtful tracks stay")
+        tracks = pluralize(len(found.doubts), "doubtful track stays", "doubtful tracks stay")
         yield f"{tracks}, but out of exports and training; restore one in `faceloom review`, or remove it with its option:"
         yield from shorten([f"  --track {describe(doubt.track)} ({doubt.why})" for doubt in found.doubts])
     if sources_in_doubt := {track.source[1] for track in (*unsure, *(doubt.track for doubt in found.doubts))}:

@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 import typer
 
 from faceloom import config
-from faceloom.cli.answers import note_idle, text_console
+from faceloom.cli.answers import text_console, warn_ignored_options
 from faceloom.cli.options import ConfigSource, Overrides, RayAddress, locate_dataset
 from faceloom.errors import UserError
 from faceloom.host._commands import find_free_name, format_command
-from faceloom.host._launchers import Launcher, format_train
+from faceloom.host._launchers import RankLauncher, format_train_command
 from faceloom.storage.location import local_path, location
 
 if TYPE_CHECKING:
-    from faceloom.training._hosts.gpus import Survey
+    from faceloom.training._hosts.gpus import HardwareSurvey
     from faceloom.training.config import TrainConfig
     from faceloom.training.job import Job
 
@@ -117,15 +117,15 @@ def train(
     On SIGTERM or Ctrl-C, the run saves a checkpoint and exits with code 143 or 130. With --ray, it ends without saving.
     """
     from faceloom.shards.dataset import RECORD_NAME
-    from faceloom.training._steering.known import SPLIT, find_record, find_start_record
+    from faceloom.training._steering.known import SPLIT_KEY, find_run_record, find_start_record
     from faceloom.training.job import Job
 
     if hold_out_people is not None and math.isnan(hold_out_people):
         raise UserError("--hold-out-people needs a share, such as 0.1")
-    begun = find_record(out) if resume and out is not None else {}
+    begun = find_run_record(out) if resume and out is not None else {}
     if begun and context and (origin := context.get_parameter_source("source")) and origin.name == "DEFAULT":
         source = None
-    if held_out is None and begun.get("held_out") and SPLIT not in begun and not (source and data):
+    if held_out is None and begun.get("held_out") and SPLIT_KEY not in begun and not (source and data):
         held_out = location(begun["held_out"])
         if not (held_out / RECORD_NAME).exists():
             typer.echo(f"note: {held_out} is gone; to validate, give --held-out", err=True)
@@ -134,7 +134,7 @@ def train(
     settings = _load_settings(source, overrides or (), data, (begun or find_start_record(start)).get("config", {}))
     if not on_ray:
         # One worker is what runs anyway.
-        note_idle({"--workers": None if workers == 1 else workers, "--address": address}, "--ray")
+        warn_ignored_options({"--workers": None if workers == 1 else workers, "--address": address}, "--ray")
         workers = None
     if plan and os.environ.get("LOCAL_RANK", "0") != "0":  # under torchrun, once for each machine
         return
@@ -147,31 +147,31 @@ def train(
         cluster = (address or os.environ.get("RAY_ADDRESS") or "local") if on_ray else None
         _print_plan(job, _survey(job, cluster, workers, out, bool(gpus)), gpus, gpu, mfu)
         return
-    note_idle({"--gpus": gpus, "--gpu": gpu, "--mfu": mfu}, "--plan")
+    warn_ignored_options({"--gpus": gpus, "--gpu": gpu, "--mfu": mfu}, "--plan")
     if resume and out is not None and not data:
         raise UserError(f"{out} holds no run to resume; to start one, give --data DATASET")
     if not data or out is None:
         raise UserError("faceloom train needs --data DATASET and --out RUN; only --plan works without them")
-    from faceloom.training._rehearsal import PASSED, rehearsal_of
+    from faceloom.training._rehearsal import REHEARSAL_PASSED_MESSAGE, make_rehearsal_job
 
     job = Job(settings, tuple(data), out, held_out, resume, start=start, hold_out_people=hold_out_people)
     if rehearse:
-        job = rehearsal_of(job)
+        job = make_rehearsal_job(job)
     if on_ray:
         from faceloom.training._steering.status import describe_status, read_status
         from faceloom.training.ray_launch import launch
 
         launch(job, address, workers)
         if rehearse:  # what ranks print stays on their nodes
-            typer.echo(f"{PASSED}; the peak memory of each step is in {job.out}/metrics.jsonl")
+            typer.echo(f"{REHEARSAL_PASSED_MESSAGE}; the peak memory of each step is in {job.out}/metrics.jsonl")
         else:
             typer.echo("\n".join(describe_status(read_status(job.out))))
     else:
-        from faceloom.training._hosts.gpus import read_world
+        from faceloom.training._hosts.gpus import read_world_sizes
         from faceloom.training.ranks.stop import Stop
         from faceloom.training.run import train as train_here
 
-        if read_world()[0] > 1:
+        if read_world_sizes()[0] > 1:
             # Until the first step there is nothing to save, and no handler runs while a rank waits for the others.
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
         if not train_here(job):
@@ -180,9 +180,9 @@ def train(
 
 def _note_idle_gpus(settings: "TrainConfig", context: typer.Context | None) -> None:
     """Note it if this process, or the launcher that has started it, leaves GPUs idle."""
-    from faceloom.training._hosts.gpus import describe_idle, list_visible_cards, read_world
+    from faceloom.training._hosts.gpus import describe_idle_gpus, list_visible_gpu_specs, read_world_sizes
 
-    ranks, local = read_world()
+    ranks, local = read_world_sizes()
     if local is None or ranks % local or os.environ.get("RANK", "0") != "0":
         return
     nodes = ranks // local
@@ -190,9 +190,9 @@ def _note_idle_gpus(settings: "TrainConfig", context: typer.Context | None) -> N
     def advise(count: int) -> str:
         if context is None or nodes > 1:  # the user's own rendezvous is known to work
             return f"start torchrun with --nproc-per-node {count // nodes}"
-        return f"run: {format_train(Launcher('torchrun', count), *_list_given(context))}"
+        return f"run: {format_train_command(RankLauncher('torchrun', count), *_list_given(context))}"
 
-    if note := describe_idle(settings, ranks, nodes * len(list_visible_cards()), advise, nodes):
+    if note := describe_idle_gpus(settings, ranks, nodes * len(list_visible_gpu_specs()), advise, nodes):
         typer.echo(f"note: {note}", err=True)
 
 
@@ -210,19 +210,27 @@ def _list_given(context: typer.Context) -> list[object]:
     return words
 
 
-def _survey(job: "Job", cluster: str | None, workers: int | None, out: Path | None, is_imagined: bool) -> "Survey":
+def _survey(
+    job: "Job", cluster: str | None, workers: int | None, out: Path | None, is_imagined: bool
+) -> "HardwareSurvey":
     """Find the ranks and the GPU that the command would get. ``cluster`` is None without ``--ray``."""
-    from faceloom.training._hosts.gpus import Survey, count_ranks, find_tightest, list_visible_cards, read_world
+    from faceloom.training._hosts.gpus import (
+        HardwareSurvey,
+        count_ranks,
+        find_limiting_gpu,
+        list_visible_gpu_specs,
+        read_world_sizes,
+    )
 
     if cluster is not None and cluster != "local":
         from faceloom.training._hosts.nodes import survey_cluster
 
         return survey_cluster(cluster, job, workers, out)
-    cards = list_visible_cards()
+    cards = list_visible_gpu_specs()
     if cluster is None:
-        ranks, local = read_world()
-        return Survey(ranks, find_tightest(cards if is_imagined else cards[:local]))
-    survey = Survey(workers or len(cards) or 1, find_tightest(cards))
+        ranks, local = read_world_sizes()
+        return HardwareSurvey(ranks, find_limiting_gpu(cards if is_imagined else cards[:local]))
+    survey = HardwareSurvey(workers or len(cards) or 1, find_limiting_gpu(cards))
     try:
         if cards and not is_imagined:
             count_ranks(job.config, workers, {"GPU": len(cards)})
@@ -231,14 +239,14 @@ def _survey(job: "Job", cluster: str | None, workers: int | None, out: Path | No
     return survey
 
 
-def _print_plan(job: "Job", survey: "Survey", gpus: int | None, kind: str | None, mfu: float | None) -> None:
+def _print_plan(job: "Job", survey: "HardwareSurvey", gpus: int | None, kind: str | None, mfu: float | None) -> None:
     """Print the forecast for ``gpus`` of ``kind``, by default those of ``survey``, and then all that would stop the run."""
-    from faceloom.host._old_gpus import is_old_name
+    from faceloom.host._old_gpus import is_old_gpu_name
     from faceloom.training._data_plan import describe_data, list_missing_data
-    from faceloom.training._hosts.gpus import Card
-    from faceloom.training._steering.split import settle_split
+    from faceloom.training._hosts.gpus import GpuSpec
+    from faceloom.training._steering.split import resolve_run_split
     from faceloom.training._steering.towers import check_towers
-    from faceloom.training.estimates._fit import check_fit, settle_config
+    from faceloom.training.estimates._fit import check_stages_fit, resolve_train_config
     from faceloom.training.estimates._missing import list_missing_models, replace_absent_models
     from faceloom.training.estimates.display import plan_text
     from faceloom.training.estimates.plan import plan
@@ -248,14 +256,14 @@ def _print_plan(job: "Job", survey: "Survey", gpus: int | None, kind: str | None
 
     card = survey.card
     if card is None or kind not in (None, card.kind):
-        card = Card(kind or "A800", None, is_old_name(kind or ""))
+        card = GpuSpec(kind or "A800", None, is_old_gpu_name(kind or ""))
     if survey.fault:
         warn(survey.fault)
-    chosen = settle_config(job, card)
+    chosen = resolve_train_config(job, card)
     made = plan(replace_absent_models(chosen), gpus or survey.ranks, card.kind, mfu=mfu, memory=card.memory)
     text_console().print(plan_text(made))
     try:
-        check_fit(job, made.config, made.machines.gpus, card, made)
+        check_stages_fit(job, made.config, made.machines.gpus, card, made)
     except UserError as error:
         warn(error)
     missing = list(list_missing_data([*job.data, job.held_out]))
@@ -263,7 +271,7 @@ def _print_plan(job: "Job", survey: "Survey", gpus: int | None, kind: str | None
         typer.echo(f"missing: {line}")
     try:
         if job.data and not missing:
-            drawn = split.drawn if (split := settle_split(job)) else None
+            drawn = split.drawn if (split := resolve_run_split(job)) else None
             for line in describe_data(chosen, job.data, job.held_out, drawn):
                 typer.echo(line)
             for line in check_towers(job, weights=False).notes:
@@ -336,20 +344,20 @@ def export(
 
 def _suggest_use(checkpoint: Path, out: Path, is_adapter: bool) -> str:
     """Suggest how to score the export ``out`` or, if its run holds nothing out, how to try it."""
-    from faceloom.host._launchers import address_words
+    from faceloom.host._launchers import format_address_option
     from faceloom.managing._next_steps import suggest_animating
-    from faceloom.training._steering.known import find_record
-    from faceloom.training._steering.status import LAUNCHER
+    from faceloom.training._steering.known import find_run_record
+    from faceloom.training._steering.status import LAUNCHER_KEY
     from faceloom.training.run_folder import CHECKPOINTS
 
     run = checkpoint
     if not (run / CHECKPOINTS).is_dir():
         run = (checkpoint if checkpoint.parent.name == CHECKPOINTS else checkpoint.absolute()).parent.parent
-    record = find_record(run)
+    record = find_run_record(run)
     base = record["config"]["model"]["init"] if is_adapter else None
     if record.get("held_out"):
-        launcher = record.get(LAUNCHER, {})
-        cluster = address_words(launcher["address"] if launcher.get("kind") == "ray" else None)
+        launcher = record.get(LAUNCHER_KEY, {})
+        cluster = format_address_option(launcher["address"] if launcher.get("kind") == "ray" else None)
         model = ("--checkpoint", *((base, "--adapter") if is_adapter else ()), out)
         return format_command("evaluate", "--held-out", run, *model, "--out", find_free_name("scores"), *cluster)
     return suggest_animating(base, out) if is_adapter else suggest_animating(out)

@@ -8,21 +8,21 @@ from pathlib import Path
 import numpy as np
 from PIL import Image, PngImagePlugin
 
-from faceloom.curation._analyse.driving import Casting
+from faceloom.curation._analyse.driving import DrivingFaceSelector
 from faceloom.curation._analyse.photos import find_portrait
 from faceloom.curation.character._character import CharacterConfig, face_height_px
 from faceloom.curation.crop._crop import CropConfig, head_boxes, render_window
-from faceloom.curation.crop._export_crop import ExportConfig, Subject, choose_frame
-from faceloom.curation.crop._neighbours import corners
+from faceloom.curation.crop._export_crop import CropSubject, ExportConfig, choose_export_crop
+from faceloom.curation.crop._neighbours import boxes_to_array
 from faceloom.curation.footage.given_files import Picture, check_writable, naming, read_image
 from faceloom.curation.footage.mp4 import is_video
 from faceloom.curation.footage.video import FrameReader, probe, sample_indices
 from faceloom.errors import UserError
 from faceloom.exports._cutting.landmarks import _MAX_GAP_S, write_control
 from faceloom.exports._record import RECORD, ExportRecord, read_record
-from faceloom.exports._storage import find_bytes
-from faceloom.host._plural import counted
-from faceloom.landmarks._travel import add_travel, list_last_seen
+from faceloom.exports._storage import read_bytes_if_exists
+from faceloom.host._plural import pluralize
+from faceloom.landmarks._travel import add_head_translation, forward_fill_indices
 from faceloom.landmarks.block_means import block_means
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.landmarker import Box, landmark_box
@@ -39,7 +39,7 @@ _SHORT_SIDE = 540  # of a driving frame, at least: the network would skip pixels
 _SAMPLES = ExportConfig(sizes=((WIDTH, HEIGHT),), framing="auto")
 
 
-def retarget_like(
+def retarget_for_export(
     export: Path, portrait: Path, driving: Path, out: Path, frames: int | None, smoothed: bool, report: Report
 ) -> None:
     """Write the control video ``out``, and beside it the ``portrait`` in the same crop. ``export`` may be its build.
@@ -69,24 +69,24 @@ def retarget_like(
     size = (face.width, face.height)
     seen = np.asarray(np.isfinite(motion.points).all(axis=(1, 2)))
     if lost := int((~seen).sum()):
-        report(f"note: {driving} shows no face in {counted(lost, 'frame')}, where the drawing holds still")
-    shown = list_last_seen(seen)
+        report(f"note: {driving} shows no face in {pluralize(lost, 'frame')}, where the drawing holds still")
+    shown = forward_fill_indices(seen)
     points_px = reader.backend.onto(motion, face)[shown] * np.array(size, np.float32)
-    add_travel(points_px, motion, shown, reader.backend, Box(0, 0, *size))
+    add_head_translation(points_px, motion, shown, reader.backend, Box(0, 0, *size))
     try:
         with replacement(out) as stream:
             write_control(stream, "control", points_px, size, target.fps, record.line_thickness)
             write_atomic(image, _encode_portrait(picture))
     except OSError as error:
         raise UserError(f"cannot write {out}: {error.strerror}; choose another --out") from None
-    report(f"{out}: {counted(len(shown), 'frame')} at {target.fps} per second, width {size[0]}, height {size[1]}")
+    report(f"{out}: {pluralize(len(shown), 'frame')} at {target.fps} per second, width {size[0]}, height {size[1]}")
     report(f"{image}: the portrait in the same crop")
 
 
 def _read_export(given: Path) -> ExportRecord:
     try:
         for folder in (given, given / "export"):
-            if find_bytes(folder / RECORD) is not None:
+            if read_bytes_if_exists(folder / RECORD) is not None:
                 return read_record(folder)
     except OSError as error:
         raise UserError(f"--like {given}: cannot read it: {error.strerror or error}") from None
@@ -105,10 +105,10 @@ def _frame_portrait(picture: Picture, crops: ExportConfig, reader: FaceReader, r
     others = [each.box for each in faces if not each.box.continues(box)]
     if others:
         report(f"note: the portrait shows {len(others) + 1} faces; the largest is taken")
-    heads = [Box(*head) for head in head_boxes(corners(others)).tolist()]
-    subject = Subject(corners([box]), face_px, (0, 0, width, height), heads)
+    heads = [Box(*head) for head in head_boxes(boxes_to_array(others)).tolist()]
+    subject = CropSubject(boxes_to_array([box]), face_px, (0, 0, width, height), heads)
     most = CropConfig().max_upscale
-    crop = choose_frame(subject, crops, most, CharacterConfig().min_face_window_share)
+    crop = choose_export_crop(subject, crops, most, CharacterConfig().min_face_window_share)
     if crop.upscale > most:
         report(f"note: the portrait is enlarged {crop.upscale:.1f} times; a larger one would be sharper")
     if crop.part_inside(box) < 0.98:
@@ -131,7 +131,7 @@ def _read_motion(
     most = max(filter(target.takes, range(len(shown) + 1)), default=0)
     if most < (frames or 2):
         needed = f"--frames asks for {frames}" if frames else f"the model takes {target.lengths}"
-        raise UserError(f"it has only {counted(len(shown), 'frame')} at {target.fps} per second, and {needed}")
+        raise UserError(f"it has only {pluralize(len(shown), 'frame')} at {target.fps} per second, and {needed}")
     if frames is None and most > record.frames:
         report(f"note: taking the first {record.frames / target.fps:.1f} s of {driving}; for all, add --frames {most}")
     block = max(1, min(probed.width, probed.height) // _SHORT_SIDE)
@@ -141,7 +141,7 @@ def _read_motion(
         for picture in FrameReader(probed).frames(shown[: frames or min(most, record.frames)]):
             yield block_means(picture[:height, :width], block) if block > 1 else picture
 
-    casting = Casting(decode, target.fps, reader)
+    casting = DrivingFaceSelector(decode, target.fps, reader)
     motion = casting.read(max_gap=0, in_place=True)
     for note in casting.describe(driving, motion, portrait):
         report(f"note: {note}")

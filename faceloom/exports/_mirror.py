@@ -15,7 +15,7 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.host._counting import counting
+from faceloom.host._counting import iter_with_progress
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards.dataset import part_name
 from faceloom.storage._remote_files import list_entries
@@ -38,13 +38,13 @@ def list_versions(out: Path) -> dict[int, str]:
     }
 
 
-def mirror(out: Path) -> dict[int, Path]:
+def mirror_fragments(out: Path) -> dict[int, Path]:
     """By part, a copy of each fragment of the remote export ``out``, in the scratch folder. Raises ``OSError``."""
     versions = list_versions(out)
     copies = _Copies(out, versions)
     if prefixes := set(map(_prefix, copies.list_lacking())):
         names = [name for name in file_names(out / CATALOGUE) if name[: name.rfind("-") + 1] in prefixes]
-        copies.unpack(counting(names, len(names), "volume"))
+        copies.unpack(iter_with_progress(names, len(names), "volume"))
     if fetched := copies.fetch_lacking():
         after = list_versions(out)  # a fragment that was rewritten meanwhile must not be kept under its old version
         for part, copy in fetched.items():

@@ -14,20 +14,20 @@ from faceloom.exports._relocate import (
     find_data_paths,
     read_places,
 )
-from faceloom.exports._storage import as_trainer_sees, write_settings
+from faceloom.exports._storage import get_trainer_path, write_unless_edited
 from faceloom.storage._whole_files import write_atomic
 from faceloom.storage.location import is_remote
 
 _OWN = re.compile(r"(.+)/(?:videos|musubi_\w+\.jsonl|dataset\.toml|\.precomputed)", re.DOTALL)
 
 
-def write_script(out: Path) -> None:
+def write_relocate_script(out: Path) -> None:
     """Write ``relocate.py``, and the place that the configurations name."""
-    write_settings(out / SCRIPT, resources.files("faceloom.exports").joinpath("_relocate.py").read_text("utf-8"))
-    write_atomic(out / PLACES, encode_places([str(as_trainer_sees(out))]))
+    write_unless_edited(out / SCRIPT, resources.files("faceloom.exports").joinpath("_relocate.py").read_text("utf-8"))
+    write_atomic(out / PLACES, encode_places([str(get_trainer_path(out))]))
 
 
-def follow_move(out: Path) -> None:
+def update_moved_paths(out: Path) -> None:
     """Give the configurations of a moved export its present path, also those that the user has edited."""
     if is_remote(out):
         return

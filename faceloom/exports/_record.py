@@ -6,12 +6,12 @@ from dataclasses import replace
 from pydantic import Field
 
 from faceloom.curation.crop._export_crop import ExportConfig
-from faceloom.exports._references.voices import with_voices
-from faceloom.exports._targets.control import with_control
+from faceloom.exports._references.voices import add_voice_references
+from faceloom.exports._targets.control import add_control_videos
 from faceloom.exports._targets.frames import Lengths
 from faceloom.exports.targets import Target, target_of
 from faceloom.shards._format.record import SealedRecord
-from faceloom.shards._selecting.selection import Selection
+from faceloom.shards._selecting.selection import SampleQuota
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import read_bytes
 from faceloom.storage.location import AnyPath, location
@@ -39,7 +39,7 @@ class ExportRecord(SealedRecord):
     """Sizes and framing, unless clips have the crops of their samples."""
     skeleton: bool = Field(False, exclude_if=lambda skeleton: not skeleton)
     """Whether clips have skeletons. Released versions wrote none."""
-    selection: Selection | None = Field(None, exclude_if=lambda selection: selection is None)
+    selection: SampleQuota | None = Field(None, exclude_if=lambda selection: selection is None)
     """Caps, ``--take`` and ``--seed``."""
     other_voices: bool = Field(False, exclude_if=lambda other_voices: not other_voices)
     """Whether a model that trains on audio also gets listeners, and people who speak at once."""
@@ -101,8 +101,8 @@ class ExportRecord(SealedRecord):
     def target(self) -> Target:
         """What the trainer reads."""
         target = target_of(self.trainer, self.fps)
-        target = with_voices(target) if self.voice_references else target
-        target = with_control(self.trainer, target, self.control)
+        target = add_voice_references(target) if self.voice_references else target
+        target = add_control_videos(self.trainer, target, self.control)
         silent = target.together and self.crops is None
         return replace(
             target,

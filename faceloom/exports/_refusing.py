@@ -8,9 +8,9 @@ from pathlib import Path
 from faceloom.errors import UserError
 from faceloom.exports._choosing.chosen import _NAME as _CHOICE
 from faceloom.exports._record import RECORD
-from faceloom.exports._updating.clip_files import _MARK
+from faceloom.exports._updating.clip_files import _DIRTY_MARKER
 from faceloom.runtime import logs
-from faceloom.runtime._job import without_jobs
+from faceloom.runtime._job import exclude_job_files
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
 from faceloom.shards._side_tables.derivatives import DERIVATIVES_FOLDER, Derivative
@@ -19,7 +19,7 @@ from faceloom.storage.location import is_remote
 
 
 @contextmanager
-def undoing_refusal(dataset: Path, out: Path) -> Iterator[None]:
+def remove_export_on_refusal(dataset: Path, out: Path) -> Iterator[None]:
     """If the block begins an export in ``out`` and raises :class:`UserError` before any clip is stored, remove it again.
 
     Nothing is removed if ``out`` had any content before, or if another driver works there.
@@ -27,7 +27,7 @@ def undoing_refusal(dataset: Path, out: Path) -> Iterator[None]:
     is_new = False
     new_folders = []
     with suppress(OSError):  # the export reports it
-        is_new = not without_jobs(file_names(out))
+        is_new = not exclude_job_files(file_names(out))
         new_folders = [] if is_remote(out) else list(takewhile(lambda path: not path.exists(), (out, *out.parents)))
     try:
         yield
@@ -45,9 +45,9 @@ def _remove_files(dataset: Path, out: Path) -> bool:
         return False
     record = out / RECORD
     lease = lease_path(out)
-    own = {record, lease, out / _CHOICE, out / _MARK, logs.default_file(out, "export")}
+    own = {record, lease, out / _CHOICE, out / _DIRTY_MARKER, logs.default_file(out, "export")}
     with Lease(lease, "export"):
-        files = [file for file in files_below(out) if without_jobs([file.name])]  # the job removes its own
+        files = [file for file in files_below(out) if exclude_job_files([file.name])]  # the job removes its own
         if not all(file in own or is_temporary(file) for file in files):
             return False
         remove_files([file for file in files if file not in (record, lease)])

@@ -6,13 +6,13 @@ from typing import NamedTuple
 
 from faceloom.curation._blame import is_defect
 from faceloom.curation._pipeline.fetch import SourceChangedError
-from faceloom.shards._decisions.left_out import DROPPED, REASONS, REPLACED
+from faceloom.shards._decisions.left_out import DROPPED_REASON, LEFT_OUT_REASONS, REPLACED_REASON
 
 LOST = "has lost its reference image or voice, until the export is run again"
-UNCHOSEN = "is no longer chosen by --where, the caps or --take"
+UNCHOSEN_MESSAGE = "is no longer chosen by --where, the caps or --take"
 
 
-class State(StrEnum):
+class ClipExportState(StrEnum):
     """The first two are a row's ``outcome``. The others are the ``stage`` of a row that is ``left out``."""
 
     EXPORTED = "exported"
@@ -31,34 +31,36 @@ class State(StrEnum):
     WAITING = "waiting"
 
 
-KEPT_ASIDE = State.ASIDE, State.BEREFT
-WITH_FILES = State.EXPORTED, *KEPT_ASIDE
+SET_ASIDE_STATES = ClipExportState.ASIDE, ClipExportState.BEREFT
+STATES_WITH_FILES = ClipExportState.EXPORTED, *SET_ASIDE_STATES
 
 
-class Reason(NamedTuple):
+class ExportExclusionReason(NamedTuple):
     """Why a clip is left out."""
 
-    state: State
+    state: ClipExportState
     message: str
 
 
-def read_state(row: Mapping[str, object]) -> State:
+def read_state(row: Mapping[str, object]) -> ClipExportState:
     """The state of a row. Released versions stored most states only in the message."""
     if row["outcome"] != "left out":
-        return State(str(row["outcome"]))
+        return ClipExportState(str(row["outcome"]))
     if row.get("stage") is not None:
-        return State(str(row["stage"]))
-    if (message := str(row["message"])).startswith(REASONS):
-        return State.DROPPED if message.endswith((DROPPED, REPLACED)) else State.UNWANTED
-    return State.WAITING if message == LOST else State.UNFIT
+        return ClipExportState(str(row["stage"]))
+    if (message := str(row["message"])).startswith(LEFT_OUT_REASONS):
+        return (
+            ClipExportState.DROPPED if message.endswith((DROPPED_REASON, REPLACED_REASON)) else ClipExportState.UNWANTED
+        )
+    return ClipExportState.WAITING if message == LOST else ClipExportState.UNFIT
 
 
 def is_waiting(row: Mapping[str, object]) -> bool:
     """Whether the next run must cut the clip, or mend it."""
-    return row["message"] == LOST or read_state(row) is State.WAITING
+    return row["message"] == LOST or read_state(row) is ClipExportState.WAITING
 
 
-def is_refused(stage: str, error: str, has_clips: bool = True) -> bool:
+def is_retryable_failure(stage: str, error: str, has_clips: bool = True) -> bool:
     """Whether a clip that has failed in this way is tried again by the next export.
 
     Until an export ``has_clips``, an unforeseen error says more about the installation than about the clip.

@@ -8,7 +8,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.exports._storage import find_bytes
+from faceloom.exports._storage import read_bytes_if_exists
 
 IMAGES = "images"
 STILLS_LIST = "stills.parquet"
@@ -35,7 +35,7 @@ class ExportedStill(NamedTuple):
 
 def list_stills(out: Path) -> list[ExportedStill]:
     """Those of the export ``out``. Raises :class:`UserError` if their table is damaged."""
-    if (data := find_bytes(out / STILLS_LIST)) is None:
+    if (data := read_bytes_if_exists(out / STILLS_LIST)) is None:
         return []
     try:
         table = pq.read_table(io.BytesIO(data), page_checksum_verification=True)

@@ -20,7 +20,7 @@ class ExportSettings(Section):
     storage: StorageConfig = StorageConfig()
 
 
-def find_bytes(path: Path) -> bytes | None:
+def read_bytes_if_exists(path: Path) -> bytes | None:
     """None if there is no such file. A remote path's ``is_file`` would take a failed request for that."""
     try:
         return read_bytes(path)
@@ -47,22 +47,22 @@ def find_files(folder: Path, pattern: str) -> list[Path]:
     return [folder / name for name in sorted(file_names(folder)) if fnmatchcase(name, pattern)]
 
 
-def as_trainer_sees(out: Path) -> Path:
+def get_trainer_path(out: Path) -> Path:
     """The export's path in configurations. No trainer reads a URL, so a remote export must be brought to this place."""
     return Path("export") if is_remote(out) else out.absolute()
 
 
-def keep_copy(out: Path, file: Path) -> Path:
+def back_up_edited_file(out: Path, file: Path) -> Path:
     """Copy an edited ``file`` to the top of the export, unless a killed run has done so. Returns the copy."""
     data = read_bytes(file)
     names = (out / f"{file.name}.edited-{number}" for number in count(1))
-    write_atomic(copy := next(name for name in names if find_bytes(name) in (None, data)), data)
+    write_atomic(copy := next(name for name in names if read_bytes_if_exists(name) in (None, data)), data)
     return copy
 
 
-def write_settings(path: Path, text: str, comment: str = "# {}") -> None:
+def write_unless_edited(path: Path, text: str, comment: str = "# {}") -> None:
     """Write a file, unless the user has made or edited it. Its first line is a ``comment`` with the checksum that tells."""
-    found = find_bytes(path)
+    found = read_bytes_if_exists(path)
     wanted = sign(text.encode(), comment)
     if found is None or wanted != found == sign(found.partition(b"\n")[2], comment):
         write_atomic(path, wanted)

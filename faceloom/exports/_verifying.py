@@ -5,7 +5,7 @@ from pathlib import Path
 from faceloom.errors import UserError
 from faceloom.exports._packing.check import check_shards
 from faceloom.exports._record import RECORD, read_record
-from faceloom.exports._storage import as_trainer_sees
+from faceloom.exports._storage import get_trainer_path
 from faceloom.host._commands import quote_path
 from faceloom.shards._format.tar_check import Problem
 from faceloom.storage.location import is_remote
@@ -20,7 +20,7 @@ def verify_export(out: Path) -> tuple[list[Problem], str | None]:
     if not record.complete:
         return [], f"{out} was not checked, because it is unfinished; run the command that made it again"
     if not record.target._packed:
-        how, folder = ("download it, and run", as_trainer_sees(out)) if is_remote(out) else ("run", out)
+        how, folder = ("download it, and run", get_trainer_path(out)) if is_remote(out) else ("run", out)
         command = f"faceloom export-clips {quote_path(folder)} --for {record.trainer} --check"
         return [], f"{out} was not checked; to find missing and damaged clips, {how}: {command}"
     try:

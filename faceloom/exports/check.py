@@ -19,17 +19,21 @@ from PIL import Image
 from faceloom.curation.footage.given_files import image_size
 from faceloom.curation.footage.video import VideoError, probe, skim
 from faceloom.errors import UserError
-from faceloom.exports._checking.listening import listen
-from faceloom.exports._checking.repeats import repeat_fault
-from faceloom.exports._checking.tracks import OfVoice, track_faults
-from faceloom.exports._checking.voice_faults import voice_faults
+from faceloom.exports._checking.listening import measure_audio_levels
+from faceloom.exports._checking.repeats import find_repeat_fault
+from faceloom.exports._checking.tracks import VoiceFaultFinder, find_audio_track_faults
+from faceloom.exports._checking.voice_faults import find_voice_faults
 from faceloom.exports._packing.check import check_shards
-from faceloom.exports._references.faults import mixed_fault, references_faults, voice_reference_faults
+from faceloom.exports._references.faults import (
+    find_mixed_reference_fault,
+    find_reference_list_faults,
+    find_voice_reference_faults,
+)
 from faceloom.exports._targets.frames import Frames
 from faceloom.exports._targets.loader import AT_START, ON_ROW
 from faceloom.exports.decord_trial import DecordTrial
 from faceloom.exports.folders import Listing, listings
-from faceloom.exports.rows import _IMAGES, Fault, Row
+from faceloom.exports.rows import _IMAGE_SUFFIXES, Fault, Row
 from faceloom.exports.targets import TEXTS, Part, Target
 from faceloom.shards._reading.decord_reader import import_decord
 from faceloom.storage.location import AnyPath, location
@@ -82,7 +86,7 @@ def check(
                     else (*_faults(row.cells, listing, speech), *_of_shape(row, listing, shapes))
                 )
                 if target.loader.references and row.cells:
-                    faults += tuple(mixed_fault(row.cells, _name(row, listing), by_references))
+                    faults += tuple(find_mixed_reference_fault(row.cells, _name(row, listing), by_references))
                 if trial and row.cells:
                     faults += tuple(_of_decord(row.cells, listing, trial))
                 if repeats and row.cells:
@@ -108,7 +112,7 @@ def wants_decord(target: Target, note: Callable[[str], object]) -> bool:
 
 def _find_still(cells: Mapping[str, Any], listing: Listing) -> Path | None:
     named = next((cells.get(column) for column, part in listing.target.columns.items() if part == "video"), None)
-    return listing.root / str(named) if listing._stills and Path(str(named)).suffix.lower() in _IMAGES else None
+    return listing.root / str(named) if listing._stills and Path(str(named)).suffix.lower() in _IMAGE_SUFFIXES else None
 
 
 def _of_still(path: Path, cells: Mapping[str, Any], listing: Listing, *, decode: bool) -> Iterator[Fault]:
@@ -144,7 +148,7 @@ def _of_repeats(cells: Mapping[str, Any], listing: Listing) -> Iterator[Fault]:
                 continue  # which is a fault of its own
             # So is a rate below the trainer's.
             fps = video.fps if listing.target.loader.any_rate else min(video.fps, listing.fps)
-            if fault := repeat_fault(video.path, _needed(video, _in_its_length(video, listing)), fps):
+            if fault := find_repeat_fault(video.path, _needed(video, _in_its_length(video, listing)), fps):
                 yield replace(fault, what=f"{column}: {fault.what}")
 
 
@@ -162,7 +166,7 @@ def _faults(cells: Mapping[str, Any], listing: Listing, speech: bool) -> Iterato
     def of_voice(path: Path, name: str, seconds: float) -> Iterator[Fault]:
         if speech and target.hears:
             caption = next((cells.get(column) for column, part in target.columns.items() if part == "caption"), "")
-            yield from voice_faults(path, name, seconds, caption, stereo=target.track is not None)
+            yield from find_voice_faults(path, name, seconds, caption, stereo=target.track is not None)
 
     if "type" in loader.constants and cells.get("type") != loader.constants["type"]:
         yield Fault('type is not "video"', loader.untyped, 'write "type": "video"')
@@ -199,7 +203,7 @@ def _faults(cells: Mapping[str, Any], listing: Listing, speech: bool) -> Iterato
                 what = str(error).rpartition(";")[0] or str(error)
                 yield Fault(f"{column}: {what}", loader.broken, "restore the file or delete the row")
     if loader.references:
-        yield from references_faults(cells, listing._folder, first.path if first else None, of_voice)
+        yield from find_reference_list_faults(cells, listing._folder, first.path if first else None, of_voice)
 
 
 def _of_shape(row: Row, listing: Listing, shapes: dict[tuple[int, int], str]) -> Iterator[Fault]:
@@ -237,7 +241,7 @@ class _Video:
         self.steady = self.fps == 0 or float(np.abs(times - steady).max()) <= 1 / self.fps
 
 
-def _of_video(video: _Video, cells: Mapping[str, Any], listing: Listing, of_voice: OfVoice) -> Iterator[Fault]:
+def _of_video(video: _Video, cells: Mapping[str, Any], listing: Listing, of_voice: VoiceFaultFinder) -> Iterator[Fault]:
     target = listing.target
     frames = listing.frames
     has = f"{video.column} has {video.frames} frames"
@@ -255,7 +259,7 @@ def _of_video(video: _Video, cells: Mapping[str, Any], listing: Listing, of_voic
         named = cells.get(target.loader.audio_column)
         listed = listing.root / named if isinstance(named, str) else None
         seconds = min(video.frames, needed) / (video.fps or listing.fps)
-        yield from track_faults(video.path, listed, video.start_s, seconds, target.loader, of_voice)
+        yield from find_audio_track_faults(video.path, listed, video.start_s, seconds, target.loader, of_voice)
     if "width" in target.loader.constants and cells.get("width") is not None and cells.get("height") is not None:
         try:
             stated = int(cells["width"]), int(cells["height"])
@@ -327,7 +331,7 @@ def _stride(video: _Video, listing: Listing) -> int:
 
 
 def _of_other(
-    column: str, part: Part, path: Path, video: _Video | None, listing: Listing, of_voice: OfVoice
+    column: str, part: Part, path: Path, video: _Video | None, listing: Listing, of_voice: VoiceFaultFinder
 ) -> Iterator[Fault]:
     """Faults of a file that must fit the ``video``, which is None if it cannot be read."""
     target = listing.target
@@ -335,7 +339,7 @@ def _of_other(
     least = video.frames if video and loader.same_numbers else target.written(listing.frames)
     size: tuple[int, int] | None = None
     if part == "sound":
-        heard = listen(path)
+        heard = measure_audio_levels(path)
         needed = (least - 1) / listing.fps
         if heard.seconds < needed - 0.001:
             what = f"{column} lasts {heard.seconds:.2f} s, not {needed:.2f}"
@@ -345,7 +349,7 @@ def _of_other(
         else:
             yield from of_voice(path, column, least / listing.fps)
     elif part == "voice":
-        yield from voice_reference_faults(path, column, video.path if video else None, of_voice)
+        yield from find_voice_reference_faults(path, column, video.path if video else None, of_voice)
     elif part == "points":
         yield from _of_points(column, path, video)
     elif part in target._controls:

@@ -16,49 +16,60 @@ import ray
 from numpy.typing import NDArray
 
 from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.fetch import FetchError, SourceChangedError, _Sources
-from faceloom.curation._pipeline.judged import Duplicates, Judged
+from faceloom.curation._pipeline.fetch import FetchError, SourceChangedError, _LastSourceCache
+from faceloom.curation._pipeline.judged import CuratedSource, DuplicateSources
 from faceloom.curation._running.self_test import check_video
 from faceloom.curation.crop._crop import render_window
-from faceloom.curation.crop._planes import Cropper
-from faceloom.curation.footage._combing.repair import Combing
-from faceloom.curation.footage._soundtrack.hearing import Hearing, heard
-from faceloom.curation.footage._soundtrack.mixing import SILENCE, peak
+from faceloom.curation.crop._planes import FrameCropper
+from faceloom.curation.footage._combing.repair import DecombPlan
+from faceloom.curation.footage._soundtrack.hearing import VoiceSource, read_voice_audio
+from faceloom.curation.footage._soundtrack.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
 from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.curation.footage.video import FrameReader, Probe, VideoError
 from faceloom.curation.measure.sound import SOUND_RATE
-from faceloom.exports._checking.repeats import RepeatWatch, share_foreseen, share_in, too_few_frames
-from faceloom.exports._cutting.copying import Written, copy_or_write
-from faceloom.exports._cutting.landmarks import FACE_MODELS, MEASURED, FaceFollower, write_measured
-from faceloom.exports._cutting.poses import POSE_MODELS, Poses, draw, in_crop, points_file
-from faceloom.exports._cutting.precuts import Stored, can_precut_videos, precut_path, remove_precuts
-from faceloom.exports._cutting.reframing import Reframer, Shapes, stored_frame
+from faceloom.exports._checking.repeats import (
+    RepeatedFrameMonitor,
+    describe_too_few_frames,
+    estimate_repeat_fraction,
+    measure_repeat_fraction,
+)
+from faceloom.exports._cutting.copying import ClipFileChecksums, copy_or_write
+from faceloom.exports._cutting.landmarks import FACE_MODELS, MEASURED, ClipFaceTracker, write_landmark_file
+from faceloom.exports._cutting.poses import (
+    POSE_MODELS,
+    PoseModels,
+    draw_skeleton,
+    encode_points_npy,
+    map_points_to_crop,
+)
+from faceloom.exports._cutting.precuts import StoredPrecut, can_precut_videos, precut_path, remove_precuts
+from faceloom.exports._cutting.reframing import ExportCrops, Reframer, get_stored_crop
+from faceloom.exports._cutting.takes import ClipCutSpec
 from faceloom.exports._cutting.takes import KeptClip as KeptClip
-from faceloom.exports._cutting.takes import Take
 from faceloom.exports._cutting.timeline import (
     UnfitError,
-    as_curated,
-    on_timeline,
+    align_meta_times,
+    attach_curated_audio,
+    get_sound_start_s,
+    match_curated_format,
     shown_frames,
-    sound_start_s,
     window_of,
-    with_audio,
 )
-from faceloom.exports._prompts.words import prompt, with_references, with_silence
-from faceloom.exports._references.origins import Kind, Origin, replace_origins
-from faceloom.exports._references.taking import Taker
+from faceloom.exports._prompts.words import add_silence_sentence, build_prompt, format_reference_prompt
+from faceloom.exports._references.origins import Kind, ReferenceOrigin, replace_origins
+from faceloom.exports._references.taking import ReferenceExtractor
 from faceloom.exports._targets.frames import Lengths, parse_frames
-from faceloom.exports._updating.mending import read_aside, take_own_frame
+from faceloom.exports._updating.mending import extract_own_reference_frame, read_set_aside_files
 from faceloom.exports.drivers import same_moments, window_around
 from faceloom.exports.faces import _mesh_boxes, cut_face, face_boxes
 from faceloom.exports.targets import BLACK, Part, Target
-from faceloom.landmarks._eyes import measure_opening
+from faceloom.landmarks._eyes import measure_eye_opening
 from faceloom.landmarks.record import dequantise
 from faceloom.runtime.failures import Failure, message_of
 from faceloom.shards.dataset import tar_path
 from faceloom.shards.index import DamageError, read_field
-from faceloom.shards.schema import _EYES_OPEN, HEIGHT, WIDTH, decode_field
+from faceloom.shards.schema import _EYES_OPEN_KEY, HEIGHT, WIDTH, decode_field
 from faceloom.storage._whole_files import make_folder, replacement, write_atomic
 from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.transfers import Attempts, StorageConfig, current, upload
@@ -81,9 +92,9 @@ class Cut:
     failure: Failure | None = None
     unfit: str | None = None
     size: tuple[int, int] | None = None
-    _written: Written | None = None
+    _written: ClipFileChecksums | None = None
     frames: int | None = None
-    _origins: Mapping[Kind, Origin] = field(default_factory=dict)
+    _origins: Mapping[Kind, ReferenceOrigin] = field(default_factory=dict)
     _description: str | None = None
     """The caption that the prompt was made of."""
 
@@ -103,7 +114,7 @@ class ClipCutter:
         target: Target,
         frames: int | Lengths,
         storage: StorageConfig,
-        shapes: Shapes | None = None,
+        shapes: ExportCrops | None = None,
         earlier: pa.Table | None = None,
         max_repeated_share: float | None = None,
     ) -> None:
@@ -116,8 +127,8 @@ class ClipCutter:
         # Encoders need local files.
         self._out = self._attempts.scratch.folder if is_remote(self._export) else self._export
         self._lengths = tuple(map(target.written, parse_frames(frames)))
-        self._sources = _Sources(storage)
-        self._drivers = _Sources(storage)
+        self._sources = _LastSourceCache(storage)
+        self._drivers = _LastSourceCache(storage)
         self._shapes = shapes
         self._earlier = earlier
         self._max_repeated_share = max_repeated_share
@@ -125,10 +136,10 @@ class ClipCutter:
         self._even = shapes is not None and shapes.config.export.even_steps
         bring_to_node(models_of(target, shapes))
         self._reframer = None if shapes is None or shapes.matches_curation else Reframer(shapes)
-        self._poses = Poses() if _has_skeleton(target) else None
+        self._poses = PoseModels() if _has_skeleton(target) else None
         self._measured = sorted(target.parts & MEASURED)
-        self._taker = Taker(self._root, storage, shapes, self._reframer)
-        self._duplicates = Duplicates(self._root)
+        self._taker = ReferenceExtractor(self._root, storage, shapes, self._reframer)
+        self._duplicates = DuplicateSources(self._root)
 
     def cut(self, kept: KeptClip) -> tuple[Cut, None]:
         """Write all files of the clip. There is no payload."""
@@ -184,7 +195,7 @@ class ClipCutter:
                 self._write_driver(take, clock)
         with clock.step("cut"):
             written = self._take_precut(kept, sample) or self._make_videos(take, track)
-            origins: dict[Kind, Origin] = {}
+            origins: dict[Kind, ReferenceOrigin] = {}
             if "reference" in target.parts and (origin := self._write_reference(take)):
                 origins["reference"] = origin
             if voice is not None:
@@ -199,22 +210,24 @@ class ClipCutter:
         target = self._target
         row = kept._aside
         candidates = kept._candidates
-        if row is None or (files := read_aside(self._export, target, kept.clip_id)) is None:
+        if row is None or (files := read_set_aside_files(self._export, target, kept.clip_id)) is None:
             return None
         size = (row.get("width", WIDTH), row.get("height", HEIGHT))
         frames = row.get("frames", self._lengths[-1])
         meta = long_enough(sample, target.fps, self._lengths[-1])
         prompted = _judge_voices(kept, meta)
-        start_s = sound_start_s(meta)
+        start_s = get_sound_start_s(meta)
         voice = self._find_voice_reference(kept, start_s, frames)
         for name in target._list_clip_files(kept.clip_id):
             make_folder((self._out / name).parent)
         for name, data in files.items():
             write_atomic(self._out / name, data)
-        origins: dict[Kind, Origin] = {}
+        origins: dict[Kind, ReferenceOrigin] = {}
         if "reference" in target.parts:
             found = self._taker.extract_image(kept.clip_id, candidates, size, target.fps) if candidates else None
-            image, origin = found or take_own_frame(self._output_path("video", kept), kept, sample, meta["pts_s"][0])
+            image, origin = found or extract_own_reference_frame(
+                self._output_path("video", kept), kept, sample, meta["pts_s"][0]
+            )
             _write_image(self._output_path("reference", kept), image)
             if candidates:
                 origins["reference"] = origin
@@ -226,11 +239,13 @@ class ClipCutter:
         self._write_caption(prompted, details | {"caption": prompted.caption})
         return Cut(prompted, None, None, size, None, frames, origins, kept.caption)
 
-    def _take_precut(self, kept: KeptClip, sample: dict[str, Any]) -> Written | None:
+    def _take_precut(self, kept: KeptClip, sample: dict[str, Any]) -> ClipFileChecksums | None:
         """None if no intact one waits. Only a build's export, which has checksums, may take them."""
         if self._earlier is None or not can_precut_videos(self._target, self._shapes):
             return None
-        if (precut := Stored.find(self._precut_path(sample, kept._judged.checksum if kept._judged else None))) is None:
+        if (
+            precut := StoredPrecut.find(self._precut_path(sample, kept._judged.checksum if kept._judged else None))
+        ) is None:
             return None
         written = precut.place_all_files(lambda part: self._output_path(part, kept))
         remove_precuts([precut.path], self._measured)
@@ -247,10 +262,10 @@ class ClipCutter:
         """``kept`` with the words of so many ``frames`` from ``start_s`` on, and with its whole prompt as the caption."""
         target = self._target
         said = kept.said and kept.said.between(start_s, start_s + frames / target.fps)
-        caption = with_silence(kept.caption, kept._silence)
-        text = prompt(target.speech, caption, said, music=kept._has_music, loosely=target._revision > 1)
+        caption = add_silence_sentence(kept.caption, kept._silence)
+        text = build_prompt(target.speech, caption, said, music=kept._has_music, loosely=target._revision > 1)
         if target.names_references:
-            text = with_references(text, voice=has_voice)
+            text = format_reference_prompt(text, voice=has_voice)
         return replace(kept, caption=text, said=said)
 
     def _refuse_changed(self, names: list[str]) -> None:
@@ -284,32 +299,32 @@ class ClipCutter:
     def _load_field(self, kept: KeptClip, name: str) -> Any:
         return decode_field(name, self._read_field_bytes(kept, name))
 
-    def _prepare_cut(self, kept: KeptClip, sample: dict[str, Any], clock: StepClock) -> Take:
+    def _prepare_cut(self, kept: KeptClip, sample: dict[str, Any], clock: StepClock) -> ClipCutSpec:
         """Open the source, and do :meth:`_choose_frames_and_crop`."""
         with clock.step("read"):
             landmarks = self._load_field(kept, "landmarks.u16.npy")
             if self._shapes is None:  # black bars are refused without fetching anything
                 window_of(long_enough(sample, self._target.fps, self._lengths[-1]))
-        probed = self._duplicates.probe(kept._judged or Judged(kept.clip), self._sources, clock)
+        probed = self._duplicates.probe(kept._judged or CuratedSource(kept.clip), self._sources, clock)
         return self._choose_frames_and_crop(kept, sample, landmarks, probed, clock)
 
     def _choose_frames_and_crop(
         self, kept: KeptClip, sample: dict[str, Any], landmarks: NDArray[np.uint16], probed: Probe, clock: StepClock
-    ) -> Take:
+    ) -> ClipCutSpec:
         """Choose frames and crop. Raises :class:`UnfitError` if there are none that the model can use."""
         target = self._target
         meta = long_enough(sample, target.fps, self._lengths[-1])
         crop = window_of(meta) if self._shapes is None else None
         with clock.step("probe"):
-            if Hearing.from_meta(meta).from_file and (target.track is not None or "sound" in target.parts):
-                probed = with_audio(self._sources, kept.clip, probed, meta["audio_file_bytes"], clock)
-            sample, meta = on_timeline(sample, probed), on_timeline(meta, probed)
-            probed = as_curated(probed, meta)
+            if VoiceSource.from_meta(meta).from_file and (target.track is not None or "sound" in target.parts):
+                probed = attach_curated_audio(self._sources, kept.clip, probed, meta["audio_file_bytes"], clock)
+            sample, meta = align_meta_times(sample, probed), align_meta_times(meta, probed)
+            probed = match_curated_format(probed, meta)
             shown = shown_frames(probed, meta, target.fps, self._lengths[0])
             frames = max(each for each in self._lengths if each <= len(shown))
             shown = shown[: frames + later_by(target)]
             if not kept._cut:
-                self._judge_repeats(share_foreseen(shown[:frames], meta, target.fps))
+                self._judge_repeats(estimate_repeat_fraction(shown[:frames], meta, target.fps))
             landmarks_s = np.array(sample["pts_s"][: sample["n_valid"]])
             landmarks = landmarks[: sample["n_valid"]]
         with clock.step("frame"):
@@ -319,11 +334,11 @@ class ClipCutter:
                 )
                 if unfit and not kept._cut:
                     raise UnfitError(unfit)
-        return Take(kept, meta, probed, shown, frames, crop or stored_frame(meta), landmarks, landmarks_s)
+        return ClipCutSpec(kept, meta, probed, shown, frames, crop or get_stored_crop(meta), landmarks, landmarks_s)
 
-    def _make_videos(self, take: Take, track: NDArray[np.float32] | None) -> Written | None:
+    def _make_videos(self, take: ClipCutSpec, track: NDArray[np.float32] | None) -> ClipFileChecksums | None:
         """Raises :class:`UnfitError`, and leaves no file, if the clip stutters or loses its face."""
-        watch = RepeatWatch(take.crop.size, self._target.fps, self._compression.crf)
+        watch = RepeatedFrameMonitor(take.crop.size, self._target.fps, self._compression.crf)
         try:
             written = self._copy_or_write_videos(take, track, watch)
             self._judge_written(take, watch)
@@ -336,18 +351,20 @@ class ClipCutter:
     def _judge_repeats(self, share: float) -> None:
         """Raise :class:`UnfitError` if this ``share`` of repeated frames is too large."""
         if self._max_repeated_share is not None and share > self._max_repeated_share:
-            raise UnfitError(too_few_frames(share, self._max_repeated_share, self._target.fps))
+            raise UnfitError(describe_too_few_frames(share, self._max_repeated_share, self._target.fps))
 
-    def _judge_written(self, take: Take, watch: RepeatWatch) -> None:
+    def _judge_written(self, take: ClipCutSpec, watch: RepeatedFrameMonitor) -> None:
         """Judge the written video as ``--check`` does, which sees more than the head, and less time than curation."""
         most = self._max_repeated_share
         if most is None or take.kept._cut or watch.is_far_below(most):
             return
-        self._judge_repeats(share_in(self._output_path("video", take.kept), take.frames, self._target.fps))
+        self._judge_repeats(
+            measure_repeat_fraction(self._output_path("video", take.kept), take.frames, self._target.fps)
+        )
 
     def _copy_or_write_videos(
-        self, take: Take, track: NDArray[np.float32] | None, watch: RepeatWatch
-    ) -> Written | None:
+        self, take: ClipCutSpec, track: NDArray[np.float32] | None, watch: RepeatedFrameMonitor
+    ) -> ClipFileChecksums | None:
         """``inputs`` must name all that :meth:`_write_videos` reads."""
         if self._earlier is None:
             self._write_videos(take, track, watch)
@@ -375,13 +392,13 @@ class ClipCutter:
         paths: dict[str, Path] = {part: self._output_path(part, take.kept) for part in parts}
         return copy_or_write(self._earlier, inputs, paths, lambda: self._write_videos(take, track, watch))
 
-    def _write_videos(self, take: Take, track: NDArray[np.float32] | None, watch: RepeatWatch) -> None:
+    def _write_videos(self, take: ClipCutSpec, track: NDArray[np.float32] | None, watch: RepeatedFrameMonitor) -> None:
         """Write the clip and, if the model reads them, the face alone, skeleton and landmarks, in one pass."""
         target = self._target
         kept = take.kept
         meta = take.meta
         body = None if self._poses is None else self._poses.start_tracking(target.fps)
-        follower = FaceFollower(take, target.fps, in_full="landmarks" in target.parts) if self._measured else None
+        follower = ClipFaceTracker(take, target.fps, in_full="landmarks" in target.parts) if self._measured else None
         if needs_rgb := body is not None or "face" in target.parts:
             known = take.landmarks, meta["source_wh"], take.landmarks_s, take.probed.pts_s[take.shown]
             boxes = face_boxes(*known)
@@ -409,21 +426,21 @@ class ClipCutter:
         if follower is not None:
             record = follower.finish()
             for part in self._measured:
-                write_measured(self._output_path(part, kept), part, record, target.fps, target._thickness)
+                write_landmark_file(self._output_path(part, kept), part, record, target.fps, target._thickness)
         if body is not None:
             self._write_skeleton(take, body.compute_points()[take.list_delayed_frames(target.delay)])
 
-    def _write_skeleton(self, take: Take, points: NDArray[np.float32]) -> None:
+    def _write_skeleton(self, take: ClipCutSpec, points: NDArray[np.float32]) -> None:
         crop = take.crop
-        points = in_crop(points, (crop.x, crop.y, crop.w, crop.h), crop.size)
+        points = map_points_to_crop(points, (crop.x, crop.y, crop.w, crop.h), crop.size)
         if "points" in self._target.parts:
-            write_atomic(self._output_path("points", take.kept), points_file(points))
+            write_atomic(self._output_path("points", take.kept), encode_points_npy(points))
         if "pose" in self._target.parts:
             with self._open_video_writer("pose", take.kept) as video:
                 for each in points:
-                    video.add(draw(each, crop.size))
+                    video.add(draw_skeleton(each, crop.size))
 
-    def _write_driver(self, take: Take, clock: StepClock) -> None:
+    def _write_driver(self, take: ClipCutSpec, clock: StepClock) -> None:
         """Write the same time of the other video. Raises :class:`UnfitError` if there is none."""
         kept = take.kept
         probed = take.probed
@@ -446,13 +463,13 @@ class ClipCutter:
             raise UnfitError("the other video of its pair shows no face then")
         frames = same_moments(other, probed, shown[: take.frames], self._target.fps)
         with self._open_video_writer("driver", kept) as video:
-            for picture in Cropper(FrameReader(other), window, self._compression.quick).read(frames):
+            for picture in FrameCropper(FrameReader(other), window, self._compression.quick).read(frames):
                 video.add(picture)
 
-    def _read_audio_track(self, take: Take) -> NDArray[np.float32] | None:
+    def _read_audio_track(self, take: ClipCutSpec) -> NDArray[np.float32] | None:
         return None if self._target.track is None else self._read_sound(take, 0, *self._target.track)
 
-    def _read_sound(self, take: Take, delay: int, rate: int, channels: int) -> NDArray[np.float32] | None:
+    def _read_sound(self, take: ClipCutSpec, delay: int, rate: int, channels: int) -> NDArray[np.float32] | None:
         """The audio ``[channels, N]`` from ``delay`` frames after the video's start, exactly as long as the video.
 
         Raises :class:`UnfitError` if there is none, but the model needs it.
@@ -465,21 +482,21 @@ class ClipCutter:
         if audio == "kept" or (audio == "none" and probed.has_audio and "longer" in take.meta):
             start_s = take.sound_start_s + delay / fps
             most = cast(Literal[1, 2], channels)
-            sound = heard(probed, Hearing.from_meta(take.meta), start_s, take.frames / fps, rate, most)
-        if sound is None or peak(sound) <= SILENCE:
+            sound = read_voice_audio(probed, VoiceSource.from_meta(take.meta), start_s, take.frames / fps, rate, most)
+        if sound is None or peak_amplitude(sound) <= SILENCE_AMPLITUDE:
             if not (self._target.hears or take.kept._silence):  # a muted track proves no silence
                 return None
             raise UnfitError("its sound could not be decoded" if audio == "unreadable" else "has no sound")
         return np.broadcast_to(sound, (channels, sound.shape[1]))
 
-    def _write_sound(self, take: Take) -> None:
+    def _write_sound(self, take: ClipCutSpec) -> None:
         """Write the audio as mono at 16 kHz, if there is any."""
         if (sound := self._read_sound(take, self._target.delay, SOUND_RATE, 1)) is not None:
             _write_wav(self._output_path("sound", take.kept), sound, SOUND_RATE)
 
     def _find_voice_reference(
         self, kept: KeptClip, start_s: float, frames: int
-    ) -> tuple[NDArray[np.float32], int, Origin] | None:
+    ) -> tuple[NDArray[np.float32], int, ReferenceOrigin] | None:
         """The voice from another clip and its rate. Raises :class:`UnfitError` if the trainer needs one in vain."""
         target = self._target
         candidates = kept._candidates
@@ -492,7 +509,7 @@ class ClipCutter:
             raise UnfitError("no other clip has the person's voice alone, without other voices or music")
         return found and (found[0], rate, found[1])
 
-    def _write_reference(self, take: Take) -> Origin | None:
+    def _write_reference(self, take: ClipCutSpec) -> ReferenceOrigin | None:
         """Returns where it is from, if the export is to say that."""
         kept = take.kept
         path = self._output_path("reference", take.kept)
@@ -515,26 +532,26 @@ class ClipCutter:
     def _near(self, kept: KeptClip) -> Any:
         return decode_field("meta.json", self._read_field_bytes(kept, _REFERENCE_META))
 
-    def _read_reference_image(self, take: Take) -> tuple[NDArray[np.uint8], Origin]:
+    def _read_reference_image(self, take: ClipCutSpec) -> tuple[NDArray[np.uint8], ReferenceOrigin]:
         """The reference frame of another sample of the track, if its crop has the clip's size; else the clip's own."""
         other = self._near(take.kept)
-        only_own_open = take.meta.get(_EYES_OPEN) and not other.get(_EYES_OPEN, True)
-        crop = stored_frame(other) if self._reframer is None and not only_own_open else None
+        only_own_open = take.meta.get(_EYES_OPEN_KEY) and not other.get(_EYES_OPEN_KEY, True)
+        crop = get_stored_crop(other) if self._reframer is None and not only_own_open else None
         if crop is None or crop.size != take.crop.size or other["source_wh"] != take.meta["source_wh"]:
             other = self._load_field(take.kept, "meta.json")
             crop = take.crop
         at = _reference_at(other, take.probed)
         if crop is take.crop and not take.shown[0] <= at <= take.shown[-1]:
-            if _EYES_OPEN in other:
+            if _EYES_OPEN_KEY in other:
                 at = self._find_open_eyes(take, other)
             at = int(np.clip(at, take.shown[0], take.shown[-1]))  # the crop was judged only there
-        probed = replace(take.probed, _combing=Combing.from_meta(other, take.probed.pts_s))
+        probed = replace(take.probed, _combing=DecombPlan.from_meta(other, take.probed.pts_s))
         return render_window(next(FrameReader(probed).frames([at])), crop), take.make_reference_origin(other, at)
 
-    def _find_open_eyes(self, take: Take, meta: dict[str, Any]) -> int:
+    def _find_open_eyes(self, take: ClipCutSpec, meta: dict[str, Any]) -> int:
         """The source frame in which the clip has the widest eyes. ``meta`` is that of its own sample."""
-        opening = measure_opening(dequantise(self._load_field(take.kept, "landmarks.u16.npy")), meta["source_wh"])
-        times_s = on_timeline(meta, take.probed)["pts_s"]
+        opening = measure_eye_opening(dequantise(self._load_field(take.kept, "landmarks.u16.npy")), meta["source_wh"])
+        times_s = align_meta_times(meta, take.probed)["pts_s"]
         frames = np.array([np.abs(take.probed.pts_s - time_s).argmin() for time_s in times_s])
         usable = (take.shown[0] <= frames) & (frames <= take.shown[-1]) & np.array(meta["found"])
         return int(frames[np.where(usable, opening, -1).argmax()])
@@ -561,7 +578,7 @@ def _judge_voices(kept: KeptClip, meta: dict[str, Any]) -> KeptClip:
 
 def _reference_at(meta: dict[str, Any], probed: Probe) -> int:
     """The number in the source of a sample's reference frame."""
-    return int(np.abs(probed.pts_s - on_timeline(meta, probed)["pts_s"][meta["reference_frame"]]).argmin())
+    return int(np.abs(probed.pts_s - align_meta_times(meta, probed)["pts_s"][meta["reference_frame"]]).argmin())
 
 
 def _has_skeleton(target: Target) -> bool:
@@ -573,7 +590,7 @@ def later_by(target: Target) -> int:
     return target.delay if "face" in target.parts or _has_skeleton(target) else 0
 
 
-def models_of(target: Target, shapes: Shapes | None) -> dict[str, str]:
+def models_of(target: Target, shapes: ExportCrops | None) -> dict[str, str]:
     """The networks that a :class:`ClipCutter` loads, as :func:`bring_to_node` takes them."""
     of_face = FACE_MODELS if target.parts & MEASURED else {}
     return of_face | (POSE_MODELS if _has_skeleton(target) else {}) | ({} if shapes is None else shapes.models)

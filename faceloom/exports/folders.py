@@ -9,14 +9,14 @@ from typing import Any
 
 from faceloom.errors import UserError
 from faceloom.exports._checking.listing import Listing as Listing
-from faceloom.exports._checking.listing import find_videos, list_images, report_fault, with_optional
+from faceloom.exports._checking.listing import add_optional_columns, find_videos, list_images, make_fault_listing
 from faceloom.exports._moving import find_move
 from faceloom.exports._relocate import LISTS, PLACES, SCRIPT, Move, find_configurations
 from faceloom.exports._stills import IMAGES
 from faceloom.exports._targets.frames import Frames, Lengths
 from faceloom.exports._targets.shapes import resolve_lengths
 from faceloom.exports._targets.target import Target
-from faceloom.exports._targets.trainer import Trainer
+from faceloom.exports._targets.trainer import TrainerAdapter
 from faceloom.exports.rows import Fault, beside, listed
 from faceloom.exports.targets import TARGETS
 from faceloom.host._commands import quote_path
@@ -48,14 +48,16 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
         target = replace(target, columns={**target.columns, **unasked}, nullable=target.nullable.union(unasked))
     if target.loader.lists:
         path = _list_in(given, Path(target.listing).stem) if given.is_dir() else given
-        target = with_optional(path, _as_named(path, target))
+        target = add_optional_columns(path, _as_named(path, target))
         listing = Listing._from_lengths(listed(path, target), target, usual, target.fps, path.parent)
         yield replace(listing, _stills=target.recipe is not None and "voice" not in target.parts)
     elif target.loader.settings and (path := given if given.is_file() else given / reader.configuration).is_file():
         found = list(reader.read_configuration(path, target, asked, move))
         yield from found
         if given.is_dir() and target._list_stills(given) and not any(listing._stills for listing in found):
-            yield report_fault(path, target, Fault("names no stills", "leaves them out", f"add {IMAGES}/ as a dataset"))
+            yield make_fault_listing(
+                path, target, Fault("names no stills", "leaves them out", f"add {IMAGES}/ as a dataset")
+            )
     elif given.is_dir() and target.together and target._list_stills(given):
         yield Listing._from_lengths(beside(given / target.folder, target), target, usual, target.fps, Path())
         yield list_images(given / IMAGES, replace(target, loader=replace(target.loader, beside=".txt"), together=False))
@@ -65,7 +67,7 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
         raise UserError(f"{given} is a file, but this trainer reads a folder; give the folder of the videos")
 
 
-def _find_reader(target: Target) -> Trainer:
+def _find_reader(target: Target) -> TrainerAdapter:
     """The trainer whose kind of configuration ``target`` has. A user's own loader may name any."""
     return next(each for each in (*TARGETS.values(), target) if each.loader.settings == target.loader.settings)._trainer
 
@@ -104,13 +106,13 @@ def _of_move(move: Move, target: Target) -> Iterator[Listing]:
     for file in (*find_configurations(move.folder), *sorted(move.folder.glob(LISTS))) if move.has_moved else ():
         with suppress(ValueError):  # which is a fault of its own
             if move.changes(file):
-                yield report_fault(
+                yield make_fault_listing(
                     file, target, Fault("has the paths of another folder", "does not read this one", remedy)
                 )
                 return
 
 
-def _exported_control(folder: Path, trainer: str) -> list[str]:
+def _read_exported_control(folder: Path, trainer: str) -> list[str]:
     """The words of ``--control`` of an export for ``trainer`` in ``folder``, if there is one."""
     with suppress(OSError, ValueError, KeyError, TypeError):
         record = json.loads(read_bytes(folder / "export.json"))

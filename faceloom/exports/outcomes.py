@@ -16,14 +16,14 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.exports._mirror import OUTCOMES, mirror
+from faceloom.exports._mirror import OUTCOMES, mirror_fragments
 from faceloom.exports._record import RECORD, ExportRecord
 from faceloom.exports._references import origins
-from faceloom.exports._states import KEPT_ASIDE, State, is_waiting
-from faceloom.exports._storage import find_bytes
-from faceloom.exports._targets.contents import Listed
-from faceloom.host._counting import counting
-from faceloom.shards._format.ledger_columns import CUT
+from faceloom.exports._states import SET_ASIDE_STATES, ClipExportState, is_waiting
+from faceloom.exports._storage import read_bytes_if_exists
+from faceloom.exports._targets.contents import TrainerListEntry
+from faceloom.host._counting import iter_with_progress
+from faceloom.shards._format.ledger_columns import CUT_COLUMN
 from faceloom.shards.dataset import part_name
 from faceloom.storage._whole_files import parquet_source, part_numbers, remove_files, write_table
 from faceloom.storage.location import AnyPath, is_remote, location
@@ -44,14 +44,14 @@ SCHEMA = pa.schema(
 )
 SPOKEN = [pa.field("description", pa.string()), pa.field("words", pa.string())]
 """Where prompts quote speech: the caption that each was made of, and the words that were understood."""
-SET_ASIDE = State.ASIDE.value
-_STATE = ["clip_id", "outcome", "stage", "message"]
-_SIZE = ("width", "height")
+SET_ASIDE = ClipExportState.ASIDE.value
+_STATE_COLUMNS = ["clip_id", "outcome", "stage", "message"]
+_SIZE_COLUMNS = ("width", "height")
 
 
 def is_set_aside(row: Mapping[str, object]) -> bool:
     """Whether the clip of this row of a fragment is left out, but still has its files."""
-    return row["stage"] in KEPT_ASIDE
+    return row["stage"] in SET_ASIDE_STATES
 
 
 def without_files(row: Mapping[str, object], reason: str) -> dict[str, object]:
@@ -100,8 +100,8 @@ def write_fragment(
         failure = cut.failure
         old = rows.get(cut.clip.clip_id)
         if old and is_set_aside(old) and (failure or cut.unfit):
-            if cut.clip._state is not State.WAITING:
-                old["error"] = failure.error if failure else State.UNFIT
+            if cut.clip._state is not ClipExportState.WAITING:
+                old["error"] = failure.error if failure else ClipExportState.UNFIT
                 old["message"] = failure.message if failure else cut.unfit
             continue
         rows[cut.clip.clip_id] = {
@@ -112,18 +112,18 @@ def write_fragment(
             "error": failure.error if failure else None,
             "message": failure.message if failure else cut.unfit,
             "caption": cut.clip.caption,
-            **dict(zip(_SIZE, cut.size or (), strict=False)),
+            **dict(zip(_SIZE_COLUMNS, cut.size or (), strict=False)),
             "frames": cut.frames,
             "silence": cut.clip._silence,
-            CUT: cut.clip._cut,
-            **origins.cells(cut._origins),
+            CUT_COLUMN: cut.clip._cut,
+            **origins.origins_to_cells(cut._origins),
             "description": cut._description,
             "words": cut.clip.said.reliable_text if cut._description is not None and cut.clip.said else None,
         }
-    numbers = [*_SIZE] * sized + ["frames"] * several
+    numbers = [*_SIZE_COLUMNS] * sized + ["frames"] * several
     fields = [*SCHEMA, *((name, pa.int32()) for name in numbers), *origins.FIELDS * traced, *SPOKEN * spoken]
     fields += [("silence", pa.string())] * silence
-    fields += [(CUT, pa.string())] * any(row.get(CUT) for row in rows.values())
+    fields += [(CUT_COLUMN, pa.string())] * any(row.get(CUT_COLUMN) for row in rows.values())
     table = pa.Table.from_pylist([*rows.values()], pa.schema(fields))
     # A takedown must know the other video of each pair. As metadata, it leaves the columns alike in all fragments.
     drivers = {cut.clip.clip_id: cut.clip.driver.path for cut in cuts if cut.clip.driver}
@@ -163,19 +163,19 @@ def read_outcomes(out: AnyPath, parts: int) -> Iterator[pa.Table]:
 
 def read_fragment(out: AnyPath, part: int) -> pa.Table:
     """The fragment of one part. Raises :class:`UserError` if it cannot be read."""
-    return _parse(location(out), part, None)
+    return _parse_fragment(location(out), part, None)
 
 
 def _find_fragment(out: Path, part: int) -> pa.Table:
     """The same, but without rows if the part is not committed."""
-    data = find_bytes(fragment_path(out, part))
-    return SCHEMA.empty_table() if data is None else _parse(out, part, io.BytesIO(data))
+    data = read_bytes_if_exists(fragment_path(out, part))
+    return SCHEMA.empty_table() if data is None else _parse_fragment(out, part, io.BytesIO(data))
 
 
 def _open_fragments(out: Path, columns: list[str] | None = None) -> Callable[[int], pa.Table]:
     """A function that reads the ``columns`` that a part's fragment has. It makes no request for a committed part."""
     copies = _mirror(out) if is_remote(out) else {}
-    return lambda part: _parse(out, part, copies.get(part), columns)
+    return lambda part: _parse_fragment(out, part, copies.get(part), columns)
 
 
 def _read_fragments(
@@ -186,8 +186,8 @@ def _read_fragments(
     copies = _mirror(out) if is_remote(out) and (wanted is None or len(wanted) > 1) else {}
     if wanted is None:
         wanted = sorted(copies) if is_remote(out) else part_numbers(out / OUTCOMES)
-    for part in counting(wanted, len(wanted), "block"):
-        yield part, _parse(out, part, copies.get(part), columns)
+    for part in iter_with_progress(wanted, len(wanted), "block"):
+        yield part, _parse_fragment(out, part, copies.get(part), columns)
 
 
 def _find_clips(out: Path, **cells: str) -> Iterator[str]:
@@ -199,12 +199,12 @@ def _find_clips(out: Path, **cells: str) -> Iterator[str]:
 
 def _mirror(out: Path) -> dict[int, Path]:
     try:
-        return mirror(out)
+        return mirror_fragments(out)
     except OSError as error:
         raise UserError(f"{out / OUTCOMES} cannot be read ({error}); run the same command again") from None
 
 
-def _parse(out: Path, part: int, source: Path | BinaryIO | None, columns: list[str] | None = None) -> pa.Table:
+def _parse_fragment(out: Path, part: int, source: Path | BinaryIO | None, columns: list[str] | None = None) -> pa.Table:
     try:
         with pq.ParquetFile(source or parquet_source(fragment_path(out, part)), pre_buffer=False) as file:
             return file.read(columns, use_threads=False)
@@ -221,9 +221,13 @@ def exported_clips(out: AnyPath, parts: Iterable[int]) -> Iterator[tuple[str, st
         yield from zip(rows["clip_id"].to_pylist(), rows["caption"].to_pylist(), strict=True)
 
 
-def _list_clips(out: Path, parts: Iterable[int]) -> Iterator[Listed]:
-    for _, table in _read_fragments(out, parts, ["clip_id", "outcome", "caption", *_SIZE, "frames", "voice_sample"]):
+def _list_clips(out: Path, parts: Iterable[int]) -> Iterator[TrainerListEntry]:
+    for _, table in _read_fragments(
+        out, parts, ["clip_id", "outcome", "caption", *_SIZE_COLUMNS, "frames", "voice_sample"]
+    ):
         rows = table.filter(pc.equal(table["outcome"], "exported")).drop_columns("outcome").to_pydict()
         sizes = zip(rows["width"], rows["height"], strict=True) if "width" in rows else repeat(None)
         voiced = map(bool, rows.get("voice_sample", repeat(None)))
-        yield from map(Listed, rows["clip_id"], rows["caption"], sizes, rows.get("frames", repeat(None)), voiced)
+        yield from map(
+            TrainerListEntry, rows["clip_id"], rows["caption"], sizes, rows.get("frames", repeat(None)), voiced
+        )

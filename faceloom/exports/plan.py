@@ -12,26 +12,26 @@ from typing import Any
 from faceloom.curation._pipeline import judged
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.errors import UserError
-from faceloom.exports._choosing.audio_rules import unfit_audio
-from faceloom.exports._choosing.chosen import Choice, read_held, select
-from faceloom.exports._choosing.silence import SURPLUS, find_silent, refuse_silence
-from faceloom.exports._cutting.reframing import Shapes
-from faceloom.exports._prompts.spoken import own_words
+from faceloom.exports._choosing.audio_rules import find_unfit_audio
+from faceloom.exports._choosing.chosen import ExportClipChoice, read_previous_choice, select_export_clips
+from faceloom.exports._choosing.silence import SURPLUS_SILENCE_MESSAGE, find_silent, validate_silent_share
+from faceloom.exports._cutting.reframing import ExportCrops
+from faceloom.exports._prompts.spoken import read_single_voice_transcripts
 from faceloom.exports._record import RECORD as RECORD
 from faceloom.exports._record import ExportRecord as ExportRecord
 from faceloom.exports._record import read_record as read_record
-from faceloom.exports._references.choosing import Chooser
-from faceloom.exports._references.voices import OPTION, refuse_voices
-from faceloom.exports._states import Reason, State
-from faceloom.exports._storage import find_bytes
-from faceloom.exports._targets.control import parse_control, with_control
-from faceloom.exports._targets.frames import Frames, Lengths, in_words, is_auto
-from faceloom.exports._targets.shapes import crops_of, resolve_lengths, window_seconds
+from faceloom.exports._references.choosing import ReferenceChooser
+from faceloom.exports._references.voices import VOICE_REFERENCES_OPTION, validate_voice_references
+from faceloom.exports._states import ClipExportState, ExportExclusionReason
+from faceloom.exports._storage import read_bytes_if_exists
+from faceloom.exports._targets.control import add_control_videos, parse_control
+from faceloom.exports._targets.frames import Frames, Lengths, describe_lengths, is_auto
+from faceloom.exports._targets.shapes import resolve_export_crops, resolve_lengths, window_seconds
 from faceloom.exports._updating.edits import is_moved
-from faceloom.exports._updating.left_out import LeftOut
+from faceloom.exports._updating.left_out import ExportExclusions
 from faceloom.exports._updating.planner import Scope, plan_changes
-from faceloom.exports._updating.recaptioning import captions_for
-from faceloom.exports._updating.report import Followed
+from faceloom.exports._updating.recaptioning import resolve_export_captions
+from faceloom.exports._updating.report import ExportChanges
 from faceloom.exports._updating.writer import apply_changes
 from faceloom.exports.cutting import _REFERENCE_META, KeptClip
 from faceloom.exports.drivers import Drivers
@@ -47,20 +47,20 @@ from faceloom.exports.targets import SAMPLE_S, Target, target_of
 from faceloom.host._commands import quote_path
 from faceloom.landmarks._control import choose_thickness
 from faceloom.managing._music import find_music
-from faceloom.managing._other_voices import shared_audio
-from faceloom.runtime._job import without_jobs
+from faceloom.managing._other_voices import find_other_voices
+from faceloom.runtime._job import exclude_job_files
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._contents.presence import refuse_lost
+from faceloom.shards._contents.presence import raise_if_files_lost
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions.sample_captions import SampleCaptions
 from faceloom.shards._format.build_folder import DATASET_FOLDER
 from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.ledger_columns import CUT
-from faceloom.shards._selecting.selection import Selection
-from faceloom.shards._side_tables.derivatives import Derivative, register
+from faceloom.shards._format.ledger_columns import CUT_COLUMN
+from faceloom.shards._selecting.selection import SampleQuota
+from faceloom.shards._side_tables.derivatives import Derivative, register_derivative
 from faceloom.shards._side_tables.people_of_samples import has_people
 from faceloom.shards._side_tables.receipts import COLUMNS, kept_out, read_receipts, told_of
 from faceloom.shards.dataset import DatasetRecord, index_path
@@ -70,7 +70,7 @@ from faceloom.storage._whole_files import file_names, make_folder, resolve
 from faceloom.storage.location import AnyPath, location
 
 _FIELDS = ("meta.json", "landmarks.u16.npy")
-_COLUMNS = [*dict.fromkeys([*COLUMNS, *judged.COLUMNS, "labels", CUT])]
+_COLUMNS = [*dict.fromkeys([*COLUMNS, *judged.COLUMNS, "labels", CUT_COLUMN])]
 
 
 @dataclass(frozen=True)
@@ -88,14 +88,14 @@ class ExportPlan:
     drivers: Drivers | None = None
     chosen: tuple[frozenset[str], ...] | None = None
     """With a condition or a selection: the clips of each part that are exported."""
-    shapes: Shapes | None = None
+    shapes: ExportCrops | None = None
     notes: tuple[str, ...] = ()
     """What the selection has chosen."""
     max_repeated_share: float | None = None
     """The largest share of an exported clip's frames that may repeat, if the dataset's settings judge that."""
-    _left_out: LeftOut = field(default_factory=LeftOut)
+    _left_out: ExportExclusions = field(default_factory=ExportExclusions)
     """The samples that the dataset leaves out, each with the reason."""
-    _followed: Followed = field(default_factory=Followed)
+    _followed: ExportChanges = field(default_factory=ExportChanges)
     """What planning has changed in an existing export."""
     _refused: Mapping[int, set[str]] = field(default_factory=dict)
     """By part, the clips that are tried again although their part is done."""
@@ -123,16 +123,16 @@ class ExportPlan:
         """For tasks: without the hash of every block."""
         return self.record.model_copy(update={"shards": ()})
 
-    def _make_planner(self) -> "_Planner":
+    def _make_planner(self) -> "_ExportPartPlanner":
         config = recorded_config(DatasetRecord.load(dataset := self.dataset.absolute()).config)
         reader = _ClipReader(dataset, self.record.caption, self.drivers, config)
-        return _Planner(reader, self.out.absolute(), self._brief_record, config)
+        return _ExportPartPlanner(reader, self.out.absolute(), self._brief_record, config)
 
     def _make_part_request(
         self, part: int, hidden: Collection[str] | None = None, *, has_fragment: bool = True
-    ) -> "_Asked":
+    ) -> "_ExportPartRequest":
         only = None if self.chosen is None else self.chosen[part]
-        return _Asked(
+        return _ExportPartRequest(
             part, only, hidden, self._left_out.get_part_reasons(part), self._refused.get(part, set()), has_fragment
         )
 
@@ -141,7 +141,7 @@ class ExportPlan:
         planner = self._make_planner()
         chooser = None
         if self.record.references:
-            chooser = Chooser(planner.reader.dataset, self.parts, planner.config, self.target, self.chosen)
+            chooser = ReferenceChooser(planner.reader.dataset, self.parts, planner.config, self.target, self.chosen)
         committed = set(committed_parts(self.out, self.parts))
         asked = (
             self._make_part_request(
@@ -159,21 +159,21 @@ class ExportPlan:
 
 
 @dataclass(frozen=True)
-class _Asked:
+class _ExportPartRequest:
     """What the driver knows of a ``part``."""
 
     part: int
     only: Collection[str] | None
     hidden: Collection[str] | None
     """The samples that lend no image: by default the dropped."""
-    left_out: Mapping[str, Reason]
+    left_out: Mapping[str, ExportExclusionReason]
     refused: set[str]
     has_fragment: bool
     """False spares the request for it."""
 
 
 @dataclass(frozen=True)
-class _Planner:
+class _ExportPartPlanner:
     """Reads the files of a part, on any node. It holds what is the same for all parts."""
 
     reader: "_ClipReader"
@@ -181,7 +181,7 @@ class _Planner:
     record: ExportRecord
     config: CurationConfig
 
-    def plan(self, asked: _Asked) -> list[KeptClip]:
+    def plan(self, asked: _ExportPartRequest) -> list[KeptClip]:
         """The clips of a part that are left to decide."""
         fragment = _find_fragment(self.out, asked.part) if asked.has_fragment else SCHEMA.empty_table()
         staying = _list_settled(fragment) - asked.refused
@@ -199,11 +199,11 @@ class _Planner:
                 clips.append(clip if reason is None else replace(clip, unfit=reason.message, _state=reason.state))
         return clips
 
-    def _read(self, asked: _Asked) -> list[KeptClip]:
+    def _read(self, asked: _ExportPartRequest) -> list[KeptClip]:
         part = asked.part
         dataset = self.reader.dataset
         record = self.record
-        dropped = {clip for clip, reason in asked.left_out.items() if reason.state is State.DROPPED}
+        dropped = {clip for clip, reason in asked.left_out.items() if reason.state is ClipExportState.DROPPED}
         clips = self.reader.read(part, asked.only, dropped if asked.hidden is None else asked.hidden)
         has_share = record.silent_share is not None
         silent = find_silent(dataset, part) if has_share or self.config.sound.allow_silent else {}
@@ -215,8 +215,8 @@ class _Planner:
         if not record.target.hears:
             return clips
         alone = not record.other_voices
-        reasons = unfit_audio(dataset, part, self.config) | (shared_audio(dataset, part) if alone else {})
-        reasons = {clip: SURPLUS for clip, role in silent.items() if role == "silent"} | reasons
+        reasons = find_unfit_audio(dataset, part, self.config) | (find_other_voices(dataset, part) if alone else {})
+        reasons = {clip: SURPLUS_SILENCE_MESSAGE for clip, role in silent.items() if role == "silent"} | reasons
         music = find_music(dataset, part)
         return [
             replace(
@@ -240,7 +240,7 @@ def prepare(
     where: str | None = None,
     size: str | None = None,
     framing: str | None = None,
-    selection: Selection | None = None,
+    selection: SampleQuota | None = None,
     other_voices: bool = False,
     voice_references: bool = False,
     control: str | Sequence[str] | None = None,
@@ -260,20 +260,20 @@ def prepare(
     out = location(out)
     pairs = None if pairs is None else location(pairs)
     control = parse_control(control)
-    target = with_control(trainer, target_of(trainer, fps), control)
+    target = add_control_videos(trainer, target_of(trainer, fps), control)
     refuse_unpaired(trainer, target, pairs)
     base = DatasetRecord.load_complete(dataset)
     drivers = Drivers(pairs) if target.paired and pairs is not None else None
     config = recorded_config(base.config)
     if voice_references:
-        refuse_voices(trainer, dataset, config)
+        validate_voice_references(trainer, dataset, config)
     if silent_share is not None:
-        refuse_silence(silent_share, trainer, dataset, config, has_voices=voice_references)
-    lengths = _lengths_in(trainer, target, frames, config, window_seconds(config))
-    if not frames and lengths[1:] and find_bytes(out / RECORD) and not read_record(out).shorter:
+        validate_silent_share(silent_share, trainer, dataset, config, has_voices=voice_references)
+    lengths = _resolve_export_lengths(trainer, target, frames, config, window_seconds(config))
+    if not frames and lengths[1:] and read_bytes_if_exists(out / RECORD) and not read_record(out).shorter:
         # Released versions gave DiffSynth-Studio only the longest.
         lengths = (frames_of(trainer, target, None, config.window.longer_s, window_seconds(config)),)
-    crops = crops_of(target, size, framing, config.export, lengths)
+    crops = resolve_export_crops(target, size, framing, config.export, lengths)
     if crops is not None:
         target._trainer.validate_buckets(lengths, crops.sizes)
     if not caption.strip():
@@ -295,7 +295,7 @@ def prepare(
     return _planned(dataset, base, out, record, drivers, retry=True)
 
 
-def _resumed(dataset: Path, out: Path) -> ExportPlan:
+def _plan_resumed_export(dataset: Path, out: Path) -> ExportPlan:
     """As :func:`prepare`, with the options that ``out`` was begun with. The plan has no pairs, so it cannot cut any."""
     base = DatasetRecord.load_complete(dataset)
     record = read_record(out).model_copy(update={"dataset": base.checksum, "complete": False})
@@ -307,13 +307,13 @@ def _planned(
 ) -> ExportPlan:
     """A refusal changes nothing, except that takedowns are followed in any case."""
     config = recorded_config(base.config)
-    refuse_lost(dataset)
+    raise_if_files_lost(dataset)
     record = _continued(dataset, base, out, record)
-    followed = Followed()
-    is_new = find_bytes(out / RECORD) is None
+    followed = ExportChanges()
+    is_new = read_bytes_if_exists(out / RECORD) is None
     with nullcontext() if is_new else Lease(lease_path(out), "export"):
         if not is_new and kept_out(dataset):
-            followed = _follow(dataset, out, "takedowns")
+            followed = _sync_with_dataset(dataset, out, "takedowns")
             record = _continued(dataset, base, out, record.model_copy(update={"complete": False}))
         chosen, choice = _choose(dataset, base, out, record, config)
         changes = plan_changes(
@@ -334,7 +334,9 @@ def _planned(
                 make_folder(out)
                 _store_record(out, record)  # first: without it, what lies in the folder is somebody else's
             if (dataset.name, resolve(out)) != (DATASET_FOLDER, resolve(dataset).parent / "export"):
-                register(dataset, Derivative.from_output(dataset, "export", out))  # a build's own is found by its place
+                register_derivative(
+                    dataset, Derivative.from_output(dataset, "export", out)
+                )  # a build's own is found by its place
             if choice is not None:
                 choice.save(out)
             for folder in record.target.folders:
@@ -346,7 +348,7 @@ def _planned(
             followed = apply_changes(dataset, out, record, changes, relist=not retry and is_moved(out))
             followed.unknown += unknown
             record = read_record(out) if record.target._packed else record  # incomplete if its shards must follow
-    shapes = None if record.crops is None else Shapes(record.crops, config)
+    shapes = None if record.crops is None else ExportCrops(record.crops, config)
     samples_done = sum(samples[part] for part in done)
     notes = choice.notes if choice else ()
     repeats = config.video.max_repeated_share if config.quality.judge_exports else None
@@ -356,7 +358,7 @@ def _planned(
 
 def _choose(
     dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord, config: CurationConfig
-) -> tuple[tuple[frozenset[str], ...] | None, Choice | None]:
+) -> tuple[tuple[frozenset[str], ...] | None, ExportClipChoice | None]:
     """The clips of each part that the condition and the selection leave, or None for all; and the choice to store."""
     if record.selection is None:
         return None if record.where is None else _meeting(dataset, base, record.where, out), None
@@ -364,7 +366,7 @@ def _choose(
     lengths = record.lengths[-1:] if config.window.longer_s else record.lengths
     seconds = [record.target.written(each) / record.target.fps for each in lengths]
     done = committed_parts(out, base.manifest.blocks)
-    choice = select(dataset, base, out, record.selection, record.where, seconds, done)
+    choice = select_export_clips(dataset, base, out, record.selection, record.where, seconds, done)
     return choice.parts, choice
 
 
@@ -373,7 +375,7 @@ def _meeting(dataset: Path, base: DatasetRecord, where: str, out: Path) -> tuple
     from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import
 
     table = SampleTable(dataset, base)
-    held = read_held(out, committed_parts(out, base.manifest.blocks))
+    held = read_previous_choice(out, committed_parts(out, base.manifest.blocks))
     if not (meet := frozenset(select_ids(table, where, "not_dropped").to_pylist())) and not held:
         raise UserError(f"no kept clip meets: {where}")
     dropped = frozenset(table.read_left_out("not_dropped")["clip_id"].to_pylist())
@@ -382,7 +384,7 @@ def _meeting(dataset: Path, base: DatasetRecord, where: str, out: Path) -> tuple
     return tuple(meet.intersection(rows["clip_id"].to_pylist()) for rows in blocks)
 
 
-def _follow(dataset: Path, out: Path, scope: Scope, *, looks: bool = False) -> Followed:
+def _sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, looks: bool = False) -> ExportChanges:
     """Update ``out``, whose lease the caller holds, as far as that takes no cutting.
 
     A takedown ``looks`` for files without a row, and any other update for rows without their files.
@@ -391,7 +393,7 @@ def _follow(dataset: Path, out: Path, scope: Scope, *, looks: bool = False) -> F
     base = DatasetRecord.load(dataset)
     chosen = None
     if record.complete and record.silent_share and (record.where or record.selection):  # only chosen clips count
-        held = read_held(out, committed_parts(out, base.manifest.blocks))
+        held = read_previous_choice(out, committed_parts(out, base.manifest.blocks))
         chosen = tuple(held.get(part, frozenset()) for part in range(base.manifest.blocks))
     stale = record._find_stale_parts(base)
     repairs = looks and scope != "takedowns"
@@ -414,7 +416,7 @@ def refuse_unpaired(trainer: str, target: Target, pairs: AnyPath | None) -> None
         )
 
 
-def _lengths_in(
+def _resolve_export_lengths(
     trainer: str, target: Target, frames: Frames | None, config: CurationConfig, window_s: float
 ) -> Lengths:
     """The lengths that ``frames`` names, for a dataset with ``config`` and with windows of ``window_s``.
@@ -462,7 +464,7 @@ def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float,
 def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord) -> ExportRecord:
     """The record of the earlier run in ``out``, or else ``record``. If the dataset has grown, the export follows it."""
     try:
-        names = without_jobs(file_names(out))
+        names = exclude_job_files(file_names(out))
     except OSError as error:
         raise UserError(f"cannot read {out}: {error.strerror}; fix that, or choose another --out") from None
     if not names and not out.is_file():
@@ -510,13 +512,15 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
         if before.other_voices != record.other_voices:
             where += " with --other-voices" if before.other_voices else " without --other-voices"
         if before.voice_references != record.voice_references:
-            where += f" with {OPTION}" if before.voice_references else f" without {OPTION}"
+            where += (
+                f" with {VOICE_REFERENCES_OPTION}" if before.voice_references else f" without {VOICE_REFERENCES_OPTION}"
+            )
         if before.silent_share != record.silent_share:
             where += f" with{'out' * (before.silent_share is None)} --silent-share"
         if before.control != record.control:
             where += f" with --control {','.join(before.control)}" if before.control else " without --control"
         raise UserError(
-            f"{out} holds another export: {in_words(before.lengths)} frames for {before.trainer}{shape}{where}, or of "
+            f"{out} holds another export: {describe_lengths(before.lengths)} frames for {before.trainer}{shape}{where}, or of "
             "another state of the dataset; choose another --out"
         )
     return before
@@ -548,7 +552,7 @@ class _ClipReader:
         self._drivers = drivers
         self._taken_down = kept_out(dataset)
         self._known = SampleCaptions(dataset)
-        self._finder = judged.Finder(dataset, config)
+        self._finder = judged.SourceFinder(dataset, config)
 
     def read(self, part: int, only: Collection[str] | None, hidden: Collection[str]) -> list[KeptClip]:
         dataset = self.dataset
@@ -559,9 +563,9 @@ class _ClipReader:
         every = SampleTable(dataset).read(["dataset"], None, [part]) if drivers and taken_down else ledger
         barred = partial(taken_down.has_file, corpora=every["dataset"].unique().to_pylist())
         rows = [row for row in ledger.to_pylist() if only is None or row["clip_id"] in only]
-        captions = captions_for(self._known, part, rows, self._caption)
+        captions = resolve_export_captions(self._known, part, rows, self._caption)
         references = _references([row for row in rows if row["clip_id"] not in hidden])
-        words = own_words(dataset, part, [row["clip_id"] for row in rows])
+        words = read_single_voice_transcripts(dataset, part, [row["clip_id"] for row in rows])
         turns: Counter[tuple[str, str]] = Counter()
         try:
             index = read_index(index_path(dataset, part))
@@ -581,7 +585,7 @@ class _ClipReader:
                 own = KeptClip(
                     part, clip, row["clip_id"], entries, said, driver, words.get(row["clip_id"]), _judged=source
                 )
-                kept.append(replace(own, _cut=row.get(CUT)))
+                kept.append(replace(own, _cut=row.get(CUT_COLUMN)))
             return kept
         except (DamageError, KeyError) as error:
             raise UserError(f"{error}; find all damage with: faceloom verify {quote_path(dataset)}") from None

@@ -23,7 +23,7 @@ _SPACE = re.compile(r"[ \t\n\r]*")
 _OTHER_VIDEOS = frozenset(
     {".mp4", ".avi", ".mov", ".mkv", ".webm", ".flv", ".wmv", ".m4v", ".mpg", ".mpeg", ".ts", ".mts", ".3gp"}
 )
-_IMAGES = frozenset({".jpg", ".jpeg", ".png", ".webp"})
+_IMAGE_SUFFIXES = frozenset({".jpg", ".jpeg", ".png", ".webp"})
 
 
 @dataclass(frozen=True)
@@ -104,7 +104,7 @@ def beside(folder: AnyPath, target: Target) -> Iterator[Row]:
                 yield _with_caption(path, shown, target) if captions is None else _captioned(path, captions, target)
             elif ending in _OTHER_VIDEOS and loader.skips is None:
                 yield Row(shown, None, (Fault(f"is a {ending} file", "leaves it out", "convert it to MP4"),))
-            elif ending in _IMAGES and loader.images:
+            elif ending in _IMAGE_SUFFIXES and loader.images:
                 yield Row(shown, None, (Fault("is an image", loader.images, "move it away, unless you want that"),))
             elif loader.skips is not None and path.suffix not in loader.skips:
                 fault = Fault("is no video", "opens it as an image, and leaves it out if it is none", "move it away")
@@ -117,10 +117,10 @@ def _is_control(path: Path, target: Target) -> bool:
     return part in target._controls and path.with_name(f"{clip}.mp4").exists()
 
 
-def _stills_in(folder: Path, target: Target) -> Iterator[Row]:
+def _iter_still_rows(folder: Path, target: Target) -> Iterator[Row]:
     """The same for a folder of which the trainer reads the images. Each stands in the column ``video``."""
     no_caption = target.loader.no_caption or "leaves it out"
-    rows = beside(folder, replace(target, loader=replace(target.loader, videos=_IMAGES, no_caption=no_caption)))
+    rows = beside(folder, replace(target, loader=replace(target.loader, videos=_IMAGE_SUFFIXES, no_caption=no_caption)))
     return (row for row in rows if Path(row.name).suffix.lower() not in _OTHER_VIDEOS)
 
 

@@ -10,27 +10,27 @@ import ray
 
 from faceloom.curation._pipeline.fetch import list_files, remote_source
 from faceloom.errors import UserError
-from faceloom.exports._cutting.checksums import Checksums
-from faceloom.exports._cutting.committing import Committed, Committer
-from faceloom.exports._cutting.placing import Placer
+from faceloom.exports._cutting.checksums import ExportChecksums
+from faceloom.exports._cutting.committing import ExportPartCommitter, PartCommitResult
+from faceloom.exports._cutting.placing import PrecutPlacer
 from faceloom.exports._cutting.precuts import can_precut
 from faceloom.exports._mirror import update_catalogue
-from faceloom.exports._packing.run import Packer
+from faceloom.exports._packing.run import ClipShardPacker
 from faceloom.exports._targets.lists import write_all_lists
-from faceloom.exports._updating.clip_files import changing, follow_rows, remove_unfinished
+from faceloom.exports._updating.clip_files import mark_files_dirty, remove_unfinished, sync_files_with_rows
 from faceloom.exports._updating.planner import plan_changes
-from faceloom.exports._updating.recut import return_recut_texts
-from faceloom.exports._updating.still_files import follow_stills
+from faceloom.exports._updating.recut import restore_recut_texts
+from faceloom.exports._updating.still_files import sync_stills
 from faceloom.exports._updating.writer import apply_changes
 from faceloom.exports.cutting import Cut, CutWorker, KeptClip, models_of, write_black
 from faceloom.exports.outcomes import _list_clips, _store_record, committed_parts
-from faceloom.exports.plan import ExportPlan, _Asked
-from faceloom.runtime._dealing.crew import make_deputy
-from faceloom.runtime._nodes.needs import Need, find_wait_s
-from faceloom.runtime._nodes.placing import can_grow, place
-from faceloom.runtime._nodes.roster import refuse_unchecked
-from faceloom.runtime._runner import Runner, unwritable
-from faceloom.runtime._task_queue import MOST_AT_ONCE
+from faceloom.exports.plan import ExportPlan, _ExportPartRequest
+from faceloom.runtime._dealing.crew import copy_procedure_for_node
+from faceloom.runtime._nodes.needs import NodeRequirement, get_node_wait_s
+from faceloom.runtime._nodes.placing import apply_placement, can_grow
+from faceloom.runtime._nodes.roster import refuse_unchecked_node
+from faceloom.runtime._runner import SinglePoolRunner, make_write_error
+from faceloom.runtime._task_queue import MAX_CONCURRENT_TASKS
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.engine import _WRITER_OPTIONS, Engine
 from faceloom.runtime.failures import Failure
@@ -56,7 +56,7 @@ _REPORT_EVERY_S = 0.5
 _REMEDIES = {"": "fix the machine, delete the fragment of its part in outcomes/, and run the same command again"}
 
 
-class ExportRunner(Runner[KeptClip, Cut]):
+class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
     """Carries out an :class:`ExportPlan` on the Ray cluster that this process is connected to.
 
     A build gives it ``checksums``, so that it copies what an earlier build has exported, and a later one can do the same.
@@ -67,18 +67,18 @@ class ExportRunner(Runner[KeptClip, Cut]):
     _remedies = _REMEDIES
 
     def __init__(
-        self, plan: ExportPlan, report: Callable[[Progress], None], checksums: Checksums | None = None
+        self, plan: ExportPlan, report: Callable[[Progress], None], checksums: ExportChecksums | None = None
     ) -> None:
         super().__init__("export", plan.out / LEASE, plan.out, report, Progress(plan.samples, plan.samples_done))
         self._plan = plan
         self._checksums = checksums
         self._copied = 0
         self._on_cluster = self._has_cut = False
-        self._watch._needs.append(Need.from_path("folder", plan.dataset))
+        self._watch._needs.append(NodeRequirement.from_path("folder", plan.dataset))
         self._losses = 0
         self._mending: set[int] = set()
         dataset = None if checksums is None else checksums.dataset.absolute()
-        self._committer = Committer(plan.out.absolute(), plan._brief_record, dataset, current().config)
+        self._committer = ExportPartCommitter(plan.out.absolute(), plan._brief_record, dataset, current().config)
 
     def run(self, resources: Mapping[str, float]) -> None:
         """Cut every clip that is left, then write the lists that the trainer reads.
@@ -95,7 +95,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
             try:
                 return self._complete(resources)
             except OSError as error:
-                raise unwritable(self._plan.out, error) from None
+                raise make_write_error(self._plan.out, error) from None
 
     def _complete(self, resources: Mapping[str, float] | None) -> bool:
         plan = self._plan
@@ -110,8 +110,8 @@ class ExportRunner(Runner[KeptClip, Cut]):
                     return False
                 if plan.record.references and not is_remote(plan.out):
                     # A clip that is cut again may get other references. No row would tell of the earlier ones.
-                    follow_rows(plan.out, plan.target)
-                with changing(plan.out, plan.target):
+                    sync_files_with_rows(plan.out, plan.target)
+                with mark_files_dirty(plan.out, plan.target):
                     self._place_precuts()
                     if self._plan._parts_left:
                         self._engine(resources).run()
@@ -124,11 +124,11 @@ class ExportRunner(Runner[KeptClip, Cut]):
         finally:
             remove_unfinished(plan.out, plan.target)
         self._watch.check()
-        return_recut_texts(plan.dataset, plan.out, plan.target)
+        restore_recut_texts(plan.dataset, plan.out, plan.target)
         if plan.target.black:
             write_black(plan.out, plan.target.fps, plan.target.written(plan.record.frames))
         if plan.record._gets_stills:
-            follow_stills(plan.dataset, plan.out, plan.target)
+            sync_stills(plan.dataset, plan.out, plan.target)
         clips = _list_clips(plan.out, range(plan.parts))
         plan._followed.copies += write_all_lists(plan.out, plan.target, plan.record.lengths, clips)
         update_catalogue(plan.out)
@@ -159,7 +159,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
     def _pack(self) -> bool:
         """Make the shards follow the outcomes. Returns whether clips turn out to be lost, and must be cut again."""
         plan = self._plan
-        lost = Packer(plan.dataset, plan.out, plan.record, plan.parts, admit=not plan._parts_left).pack()
+        lost = ClipShardPacker(plan.dataset, plan.out, plan.record, plan.parts, admit=not plan._parts_left).pack()
         self._losses += bool(lost)
         if self._losses > _MOST_LOSSES:
             raise UserError(f"clips keep vanishing from {plan.out}; all nodes must share it, and nothing may clear it")
@@ -182,12 +182,12 @@ class ExportRunner(Runner[KeptClip, Cut]):
 
     def committed(self, _block: int, told: Any, /) -> None:
         """Count the clips that were copied."""
-        if isinstance(told, Committed):
+        if isinstance(told, PartCommitResult):
             self._copied += told.copied
 
     def _commit(self, part: int, cuts: list[Cut], _payloads: list[ray.ObjectRef]) -> ray.ObjectRef | None:
         if self._on_cluster:
-            return cast(ray.ObjectRef, place(_COMMIT_TASK).remote(self._committer, part, cuts))
+            return cast(ray.ObjectRef, apply_placement(_COMMIT_TASK).remote(self._committer, part, cuts))
         self.committed(part, self._committer.commit(part, cuts))
         return None
 
@@ -200,12 +200,12 @@ class ExportRunner(Runner[KeptClip, Cut]):
         is_small = not _needs_tasks(plan) and plan.samples - plan.samples_done < _FEW_CLIPS
         if not is_small and not file_names(plan.dataset / _PRECUT_FOLDER):
             return
-        put = Placer(plan._make_planner(), self._committer, plan.shapes, plan.max_repeated_share).place
+        put = PrecutPlacer(plan._make_planner(), self._committer, plan.shapes, plan.max_repeated_share).place
         done = set(plan.done)
         refused = dict(plan._refused)
         reported_s = 0.0
 
-        def ask() -> Iterator[_Asked]:
+        def ask() -> Iterator[_ExportPartRequest]:
             for part in parts:
                 self._watch.check()
                 yield plan._make_part_request(part)
@@ -234,11 +234,11 @@ class ExportRunner(Runner[KeptClip, Cut]):
         return self._make_single_pool_engine(
             "export",
             blocks,
-            lambda: place(CutWorker, num_cpus=pool.cpus).remote(*arguments),
+            lambda: apply_placement(CutWorker, num_cpus=pool.cpus).remote(*arguments),
             "cut",
             pool,
             size,
-            wait_s=find_wait_s(),
+            wait_s=get_node_wait_s(),
             workers=size(resources),
             close=lambda actor: actor._close.remote(),
             source=lambda kept: None if kept.unfit else remote_source(kept.clip),
@@ -248,7 +248,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
         )
 
     def _make_deputy(self) -> "ExportRunner":
-        deputy = make_deputy(self)
+        deputy = copy_procedure_for_node(self)
         deputy._on_cluster = True
         del deputy._plan, deputy._checksums
         return deputy
@@ -256,7 +256,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
 
 def _count_workers(pool: WorkersConfig, clips: int, resources: Mapping[str, float]) -> int:
     """As many as fit. On a cluster that may grow, as many as these ``clips`` are worth, so that its autoscaler adds nodes."""
-    worth = min(MOST_AT_ONCE, clips // _CLIPS_PER_WORKER) if can_grow() else 0
+    worth = min(MAX_CONCURRENT_TASKS, clips // _CLIPS_PER_WORKER) if can_grow() else 0
     return max(1, worth, fits(resources.get("CPU", 0.0), pool.cpus))
 
 
@@ -264,8 +264,8 @@ def _needs_tasks(plan: ExportPlan) -> bool:
     return is_remote(plan.out) or is_remote(plan.dataset) or plan.parts - len(plan.done) >= _FEW_PARTS
 
 
-def _commit_there(committer: Committer, part: int, cuts: list[Cut]) -> Committed:
-    refuse_unchecked()
+def _commit_there(committer: ExportPartCommitter, part: int, cuts: list[Cut]) -> PartCommitResult:
+    refuse_unchecked_node()
     return committer.commit(part, cuts)
 
 

@@ -9,13 +9,13 @@ from dataclasses import replace
 from importlib import import_module
 
 from faceloom.errors import UserError
-from faceloom.exports._targets.contents import Listed
+from faceloom.exports._targets.contents import TrainerListEntry
 from faceloom.exports._targets.frames import Lengths, parse_frames
 from faceloom.exports._targets.lists import write_all_lists
 from faceloom.exports._targets.sizes import Size
 from faceloom.exports._targets.target import ASIDE, BLACK, CAPTION, MOST_FRAMES, SAMPLE_S, TEXTS, Part, Target
 from faceloom.exports._trainers import models
-from faceloom.exports._trainers.table import list_names
+from faceloom.exports._trainers.table import list_target_names
 from faceloom.storage.location import AnyPath, location
 
 __all__ = [
@@ -35,7 +35,7 @@ __all__ = [
 
 
 def _load_targets() -> dict[str, Target]:
-    modules = {name: name.partition(":")[0].replace("-", "_") for name in list_names()}
+    modules = {name: name.partition(":")[0].replace("-", "_") for name in list_target_names()}
     return {name: import_module(f"{__package__}._trainers.{each}").TARGETS[name] for name, each in modules.items()}
 
 
@@ -46,7 +46,7 @@ TARGETS: Mapping[str, Target] = _load_targets()
 def target_of(trainer: str, fps: int | None) -> Target:
     """The target that ``--for`` names, at the rate of ``--fps``. Raises :class:`UserError` if there is none."""
     if trainer not in TARGETS:
-        if names := [name for name, each in TARGETS.items() if models.is_named(trainer, each)]:
+        if names := [name for name, each in TARGETS.items() if models.is_target_model_name(trainer, each)]:
             raise UserError(f"--for {trainer}: that is a model; choose one of its trainers: {', '.join(names)}")
         raise UserError(f"--for {trainer}: choose one of {', '.join(TARGETS)}")
     target = TARGETS[trainer]
@@ -75,7 +75,9 @@ def write_lists(
     each. The clips ``voiced`` have a voice, where not all need one. A configuration that the user has edited stays.
     """
     listed = (
-        Listed(clip, prompt, sizes[clip] if sizes else None, frames_of[clip] if frames_of else None, clip in voiced)
+        TrainerListEntry(
+            clip, prompt, sizes[clip] if sizes else None, frames_of[clip] if frames_of else None, clip in voiced
+        )
         for clip, prompt in clips
     )
     write_all_lists(location(out), target, parse_frames(frames), listed)

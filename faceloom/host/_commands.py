@@ -17,7 +17,7 @@ def format_command(*words: object) -> str:
     return " ".join(["faceloom", *(quote_path(word) if isinstance(word, Path) else quote_word(word) for word in words)])
 
 
-def set_words(settings: Mapping[str, str | int | None]) -> list[str]:
+def format_set_options(settings: Mapping[str, str | int | None]) -> list[str]:
     """The ``--set`` options for the ``settings`` that are not None. Text that YAML could misread is quoted for it."""
     words = []
     for key, value in settings.items():
@@ -42,7 +42,7 @@ def quote_word(word: object) -> str:
     return "".join(escape(part) if at % 2 else shlex.quote(part) for at, part in parts if part) or "''"
 
 
-def guard_name(name: str) -> list[str]:
+def escape_positional(name: str) -> list[str]:
     """The last words of a command that takes ``name``, which is no path and may begin with a dash."""
     return ["--", name] if name.startswith("-") else [name]
 

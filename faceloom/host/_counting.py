@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import TypeVar
 
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 
 _EVERY_S = 10.0
 _T = TypeVar("_T")
@@ -17,7 +17,7 @@ _display: ContextVar[Display | None] = ContextVar("display", default=None)
 
 
 @contextmanager
-def showing_counts(display: Display | None) -> Iterator[None]:
+def use_progress_display(display: Display | None) -> Iterator[None]:
     """Send the counts of all loops in the block to ``display``."""
     token = _display.set(display)
     try:
@@ -26,7 +26,7 @@ def showing_counts(display: Display | None) -> Iterator[None]:
         _display.reset(token)
 
 
-def counting(items: Iterable[_T], total: int | None, unit: str) -> Iterator[_T]:
+def iter_with_progress(items: Iterable[_T], total: int | None, unit: str) -> Iterator[_T]:
     """Yield ``items``, and count each when it is done. A single item is not shown: it would hide the loop around it."""
     display = None if total == 1 else _display.get()
     for done, item in enumerate(items, 1):
@@ -37,10 +37,10 @@ def counting(items: Iterable[_T], total: int | None, unit: str) -> Iterator[_T]:
 
 def format_count(done: int, total: int | None, unit: str) -> str:
     """Such as ``3 of 30 blocks``."""
-    return counted(done, unit) if total is None else f"{done} of {counted(total, unit)}"
+    return pluralize(done, unit) if total is None else f"{done} of {pluralize(total, unit)}"
 
 
-class Throttle:
+class ProgressThrottle:
     """Lets a count through every 10 s."""
 
     def __init__(self) -> None:

@@ -6,13 +6,13 @@ from timeit import repeat
 
 from faceloom.host import machine
 
-LARGE = 500_000_000
+LARGE_MODEL_PARAMETERS = 500_000_000
 """Parameters."""
 _SIDE = 768
 _UNITS = ("years", 365 * 86_400), ("days", 86_400), ("hours", 3600), ("minutes", 60)
 
 
-def warn_of_cpus(work: str, flops: float, cores: float | None = None) -> None:
+def warn_about_cpu_time(work: str, flops: float, cores: float | None = None) -> None:
     """Warn that ``work`` runs without a GPU, on so many ``cores`` like this machine's; by default, on all of these."""
     cores = cores or machine.cores()
     seconds = flops / (_measure_core() * cores)

@@ -10,9 +10,9 @@ from faceloom.host._system import MACOS, WINDOWS
 
 # Only Linux has the first. EIO would blame this machine's disk.
 REMOTE_ERRNO: int = getattr(errno, "EREMOTEIO", errno.EREMOTE)
-LONGEST_SOCKET = 103 if MACOS else 107
+MAX_SOCKET_PATH_BYTES = 103 if MACOS else 107
 """The most bytes in the path of a socket."""
-FOLDER_VIEWS = frozenset({".DS_Store", "Thumbs.db", "desktop.ini"})
+FILE_BROWSER_FILES = frozenset({".DS_Store", "Thumbs.db", "desktop.ini"})
 """What Finder and Explorer leave in a folder that they have shown."""
 
 _OPEN_FILES = 1024
@@ -56,7 +56,7 @@ def sync_folder(folder: Path) -> None:
         os.close(descriptor)
 
 
-def allow_open_files() -> None:
+def raise_open_file_limit() -> None:
     """Let this process and its children open as many files as Linux does by default. macOS starts with 256."""
     if MACOS:
         import resource  # Windows lacks it

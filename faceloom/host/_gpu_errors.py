@@ -30,11 +30,11 @@ def is_gpu_full(error: BaseException) -> bool:
     return type(error).__name__ == "OutOfMemoryError" or bool(_FULL.search(str(error)))
 
 
-def gpu_is_at_fault(error: BaseException) -> bool:
+def is_caused_by_gpu(error: BaseException) -> bool:
     """Whether ``error`` is that of a GPU, or was raised in answer to one."""
-    return is_gpu_error(error) or (error.__context__ is not None and gpu_is_at_fault(error.__context__))
+    return is_gpu_error(error) or (error.__context__ is not None and is_caused_by_gpu(error.__context__))
 
 
-def summary(error: BaseException) -> str:
+def summarise_gpu_error(error: BaseException) -> str:
     """The first line of a GPU's error. The others are torch's advice on debugging."""
     return str(error).strip().partition("\n")[0] or type(error).__name__

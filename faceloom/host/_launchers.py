@@ -11,7 +11,7 @@ from faceloom.host._commands import format_command, quote_word
 
 
 @dataclass(frozen=True)
-class Launcher:
+class RankLauncher:
     """What starts the ranks. ``process`` is a plain ``faceloom train``, which is one rank."""
 
     kind: Literal["process", "torchrun", "ray"] = "process"
@@ -23,21 +23,21 @@ class Launcher:
     """Only torchrun needs it."""
 
 
-def detect_launcher(ranks: int) -> Launcher:
+def detect_launcher(ranks: int) -> RankLauncher:
     """Find how this process was started, as one of ``ranks`` that Faceloom did not start on Ray."""
     if ranks == 1:
-        return Launcher()
+        return RankLauncher()
     nodes = int(os.environ.get("GROUP_WORLD_SIZE") or -(-ranks // int(os.environ.get("LOCAL_WORLD_SIZE") or ranks)))
-    return Launcher("torchrun", ranks, os.environ.get("MASTER_ADDR") if nodes > 1 else None, nodes)
+    return RankLauncher("torchrun", ranks, os.environ.get("MASTER_ADDR") if nodes > 1 else None, nodes)
 
 
-def format_train(launcher: Launcher, *words: object) -> str:
+def format_train_command(launcher: RankLauncher, *words: object) -> str:
     """Quote ``faceloom train WORDS`` for a shell, as ``launcher`` starts it. Torchrun's is for each of its nodes."""
     if launcher.kind == "process":
         return format_command("train", *words)
     if launcher.kind == "ray":
         workers = ("--workers", launcher.ranks) if launcher.ranks else ()
-        return format_command("train", "--ray", *address_words(launcher.address), *workers, *words)
+        return format_command("train", "--ray", *format_address_option(launcher.address), *workers, *words)
     per_node, uneven = divmod(launcher.ranks or 1, launcher.nodes)
     options: list[object] = ["--standalone"]
     if launcher.nodes > 1:
@@ -49,7 +49,7 @@ def format_train(launcher: Launcher, *words: object) -> str:
     return " ".join(["torchrun", *map(quote_word, options)]) + format_command(*words).removeprefix("faceloom")
 
 
-def address_words(address: str | None) -> tuple[str, ...]:
+def format_address_option(address: str | None) -> tuple[str, ...]:
     """The option that keeps a command on the cluster at ``address``; empty without one."""
     return ("--address", address) if address else ()
 

@@ -15,7 +15,7 @@ def lock(descriptor: int, *, shared: bool = False) -> None:
     _flock(descriptor, "LOCK_SH" if shared else "LOCK_EX")
 
 
-def claim_draft(descriptor: int, file: Path) -> Path:
+def claim_temporary_path(descriptor: int, file: Path) -> Path:
     """Wait for the lock, and return the name under which to write ``file``. Without locks, each caller gets its own."""
     try:
         lock(descriptor)

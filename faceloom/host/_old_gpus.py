@@ -17,22 +17,22 @@ _AMPERE = 8
 _NAMES = re.compile(r"\b(G?[PV]100S?|T4G?|P40?|M[46]0|(RTX)?20[678]0(Ti|S)?|GTX\w*|Quadro|Titan)\b", re.IGNORECASE)
 
 
-def is_old(device: "torch.device") -> bool:
+def is_old_gpu(device: "torch.device") -> bool:
     """Whether ``device`` is an old GPU."""
     import torch
 
     return device.type == "cuda" and torch.cuda.get_device_capability(device)[0] < _AMPERE
 
 
-def is_old_name(name: str) -> bool:
+def is_old_gpu_name(name: str) -> bool:
     """Whether ``name`` is that of a well-known old GPU."""
     return _NAMES.search(name) is not None
 
 
-def list_old_names() -> list[str]:
+def list_old_gpu_names() -> list[str]:
     """List this machine's old GPUs, without importing torch. The name decides if the driver tells no capability."""
     names = [gpu.name for gpu in machine.gpus()]
     capabilities = machine._read_capabilities()
     if len(capabilities) != len(names):
-        return [*filter(is_old_name, names)]
+        return [*filter(is_old_gpu_name, names)]
     return [name for name, capability in zip(names, capabilities, strict=True) if capability // 10 < _AMPERE]

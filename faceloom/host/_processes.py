@@ -16,7 +16,7 @@ def identify_machine() -> str:
     return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()} {Path('/proc/self/ns/pid').readlink()}"
 
 
-def read_start(pid: int) -> int | None:
+def read_start_ticks(pid: int) -> int | None:
     """When a process started, in ticks since boot. None if there is no such process, or only a zombie, or if it is hidden."""
     try:
         if MACOS:
@@ -34,7 +34,7 @@ def read_uptime_s() -> float:
     return time.clock_gettime(time.CLOCK_MONOTONIC if MACOS else time.CLOCK_BOOTTIME)
 
 
-def measure_own_bytes() -> int:
+def measure_private_bytes() -> int:
     """The memory of this process, without the pages of files and of memory that is shared."""
     if MACOS:
         return int(_macos.read_usage(os.getpid()).phys_footprint)

@@ -2,17 +2,17 @@
 
 from collections.abc import Hashable
 
-_reasons: dict[Hashable, str] = {}
+_wait_reasons: dict[Hashable, str] = {}
 
 
-def set_waiting(key: Hashable, reason: str | None) -> None:
+def set_wait_reason(key: Hashable, reason: str | None) -> None:
     """Record a line such as "waiting for 3 nodes" under ``key``. None ends that wait. Any thread may call this."""
     if reason is None:
-        _reasons.pop(key, None)
+        _wait_reasons.pop(key, None)
     else:
-        _reasons[key] = reason
+        _wait_reasons[key] = reason
 
 
-def list_waiting() -> tuple[str, ...]:
+def list_wait_reasons() -> tuple[str, ...]:
     """The present reasons, each once."""
-    return tuple(dict.fromkeys(_reasons.copy().values()))
+    return tuple(dict.fromkeys(_wait_reasons.copy().values()))

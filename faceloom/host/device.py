@@ -49,8 +49,8 @@ def _warn_of_build() -> None:
     """Torch calls a GPU available even if it has no kernels for it."""
     from faceloom.host import installation, machine
 
-    if rows := machine._ask_smi("driver_version"):
-        for fault in filter(None, (installation.cuda_fault(rows[0][0]), installation._conv3d_fault())):
+    if rows := machine._query_nvidia_smi("driver_version"):
+        for fault in filter(None, (installation.cuda_fault(rows[0][0]), installation._check_conv3d_bug())):
             getLogger("faceloom.device").warning("%s", fault)
 
 

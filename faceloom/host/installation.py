@@ -20,7 +20,7 @@ from faceloom.host.system_libraries import missing_library
 
 _LEAST_DRIVER = {11: 450, 12: 525, 13: 580}
 """The oldest driver for each major version of CUDA (docs.nvidia.com/deploy/cuda-compatibility)."""
-_TESTED = {"torch": "2.14.1", "torchvision": "0.29.1"}
+_TESTED_VERSIONS = {"torch": "2.14.1", "torchvision": "0.29.1"}
 _BUILDS = ("cu130", _LEAST_DRIVER[13], range(75, 130)), ("cu126", _LEAST_DRIVER[12], range(50, 100))
 """Their builds for x86-64, with the oldest driver and the capabilities (``PYTORCH_RELEASES_CODE_CC`` in ``torch.cuda``)."""
 
@@ -39,7 +39,7 @@ def version(package: str) -> str | None:
 def faults() -> Iterator[str]:
     """Yield what is wrong with the installation, with the remedy: packages that are missing, too old, or cannot be loaded."""
     wrong = set()
-    for requirement in _requirements():
+    for requirement in _iter_requirements():
         name = requirement.name
         found = version(requirement.name)
         if found is None and name in _LOADED.values():
@@ -54,14 +54,14 @@ def faults() -> Iterator[str]:
                 importlib.import_module(module)
             except ImportError as error:
                 yield missing_library(str(error)) or (
-                    f"{name} cannot be loaded: {_without_folders(str(error))}; "
+                    f"{name} cannot be loaded: {_strip_folders(str(error))}; "
                     f"install it again with: pip install --force-reinstall --no-deps {name}"
                 )
 
 
 def cuda_fault(driver: str | None) -> str | None:
     """Why the installed torch cannot use the GPUs here with this ``driver``, and the remedy. None if it probably can."""
-    cuda = _cuda_of_torch()
+    cuda = _read_torch_cuda_version()
     capabilities = machine._read_capabilities()
     major = int(first) if (first := (driver or "").partition(".")[0]).isdecimal() else math.inf
     remedy = _advise_build(major, capabilities)
@@ -79,7 +79,7 @@ def cuda_fault(driver: str | None) -> str | None:
     return None
 
 
-def _conv3d_fault() -> str | None:
+def _check_conv3d_bug() -> str | None:
     """A warning if this torch computes Conv3d in bf16 without cuDNN (PyTorch issue 166643)."""
     torch = Version(version("torch") or "0")
     cudnn = version("nvidia-cudnn-cu12") or version("nvidia-cudnn-cu13")
@@ -94,7 +94,7 @@ def _conv3d_fault() -> str | None:
 def _advise_build(driver: float, capabilities: Sequence[int]) -> str:
     for build, least, fitting in _BUILDS:
         if driver >= least and all(each in fitting for each in capabilities):
-            wheels = " ".join(f"{name}=={release}+{build}" for name, release in _TESTED.items())
+            wheels = " ".join(f"{name}=={release}+{build}" for name, release in _TESTED_VERSIONS.items())
             return f"run: pip install {wheels} --index-url https://download.pytorch.org/whl/{build}"
     return f"update the driver to {_LEAST_DRIVER[13]} or newer, and see https://pytorch.org/get-started/locally"
 
@@ -111,7 +111,7 @@ def _has_kernels(capability: int) -> bool:
     )
 
 
-def _requirements() -> Iterator[Requirement]:
+def _iter_requirements() -> Iterator[Requirement]:
     """What Faceloom requires without extras; nothing if it runs from a checkout that is not installed."""
     try:
         listed = metadata.requires("faceloom") or []
@@ -122,7 +122,7 @@ def _requirements() -> Iterator[Requirement]:
             yield requirement
 
 
-def _cuda_of_torch() -> str | None:
+def _read_torch_cuda_version() -> str | None:
     """The version of CUDA that torch was built with; None if it was built without, or is not installed."""
     spec = find_spec("torch")
     if spec is None or spec.origin is None:
@@ -132,6 +132,6 @@ def _cuda_of_torch() -> str | None:
     return found and found[1]
 
 
-def _without_folders(text: str) -> str:
+def _strip_folders(text: str) -> str:
     """``text`` with the names of files alone, because folders may name users."""
     return re.sub(r"(?:/[^/\s:'\"]+)+/", "", text)

@@ -54,17 +54,17 @@ def gpus() -> tuple[Gpu, ...]:
 
     If ``CUDA_VISIBLE_DEVICES`` chooses some by number, as Slurm does, only these count.
     """
-    if (rows := _ask_smi("name", "memory.total", "memory.free", "driver_version")) is None:
+    if (rows := _query_nvidia_smi("name", "memory.total", "memory.free", "driver_version")) is None:
         return _gpus_of_torch() if any(path.exists() for path in _NVIDIA_DEVICES) else ()
     return tuple(Gpu(name, _number(total), _number(free), driver) for name, total, free, driver in rows)
 
 
 def _read_capabilities() -> list[int]:
     """Such as 80 for an A800. It is a query of its own, because old drivers refuse the field."""
-    return [number for (text,) in _ask_smi("compute_cap") or () if (number := _number(text.replace(".", "")))]
+    return [number for (text,) in _query_nvidia_smi("compute_cap") or () if (number := _number(text.replace(".", "")))]
 
 
-def _ask_smi(*fields: str) -> list[list[str]] | None:
+def _query_nvidia_smi(*fields: str) -> list[list[str]] | None:
     """A row for each GPU that counts. ``nvidia-smi --help-query-gpu`` describes the fields. Memory is in MiB."""
     command = ["nvidia-smi", f"--query-gpu={','.join(fields)}", "--format=csv,noheader,nounits"]
     try:

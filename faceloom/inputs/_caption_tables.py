@@ -6,16 +6,16 @@ from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from pathlib import Path
 
-from faceloom._text.captions import HEADINGS, choose_headings, rank_headings
+from faceloom._text.captions import CAPTION_HEADINGS, choose_headings, rank_headings
 from faceloom.errors import UserError
-from faceloom.inputs._json_rows import OF_SEVERAL
-from faceloom.inputs._row_parts import find_parallel, list_videos, split_videos
+from faceloom.inputs._json_rows import VIDEO_LIST_HEADINGS
+from faceloom.inputs._row_parts import find_parallel_columns, list_videos, split_videos
 from faceloom.inputs.cell_values import unguarded
 from faceloom.inputs.tables import NoHeader, Row, Table, plain
 
 _OF_FILES = (
     *("source_key", "file_name", "video_file_name", "video", "video_path", "video_file", "video_name", "path"),
-    *("file_path", "file", *OF_SEVERAL, "target_video", "media_path", "clip_path", "clip_name", "source"),
+    *("file_path", "file", *VIDEO_LIST_HEADINGS, "target_video", "media_path", "clip_path", "clip_name", "source"),
     *("image_path", "image", "clip_id", "clip", "video_id", "vid", "key", "id", "name"),
 )
 """The surest first."""
@@ -33,12 +33,12 @@ class CaptionTable:
 
     def __init__(self, path: Path, *, given: bool, by_form: bool = True) -> None:
         known = NAME_HEADINGS if given else _OF_FILES
-        table = Table(path, {"source": known, "caption": HEADINGS}, ["source"], "--table", by_heading=True)
+        table = Table(path, {"source": known, "caption": CAPTION_HEADINGS}, ["source"], "--table", by_heading=True)
         self.headings = table.others
         rows = iter(table)
         first = list(islice(rows, _JUDGED_ROWS))
         self.rows: Iterator[Row] = chain(first, rows)
-        self.files = choose_names(self.headings, known)
+        self.files = choose_name_headings(self.headings, known)
         self.captions, self.passed_over = choose_headings(self.headings, [row.cells for row in first], by_form=by_form)
         if given and not self.captions:
             self.captions = rank_headings(self.headings)
@@ -51,7 +51,7 @@ class CaptionTable:
             raise UserError(f"{path} has several columns {twice[0]!r}; give each its own heading")
         for heading in (each for each in self.files if plain(each).startswith("video")):
             if counted := [(row, len(names)) for row in first if (names := list_videos(row, heading))]:
-                parallel = find_parallel(counted, [heading])
+                parallel = find_parallel_columns(counted, [heading])
                 listing = (row for row in self.rows if list_videos(row, heading) != [])
                 self.rows = (own for row in listing for own in split_videos(row, heading, parallel, self.captions))
                 break
@@ -61,7 +61,7 @@ class CaptionTable:
         return list_names(row, self.files)
 
 
-def choose_names(headings: Sequence[str], known: Sequence[str] = NAME_HEADINGS) -> list[str]:
+def choose_name_headings(headings: Sequence[str], known: Sequence[str] = NAME_HEADINGS) -> list[str]:
     """The ``headings`` that may name a file or a clip, the surest first."""
     return [each for name in map(plain, known) for each in headings if plain(each) == name]
 
@@ -82,6 +82,6 @@ def crosses_splits(table: str, name: str, video: str) -> bool:
     return bool(written and found) and written[-1] not in found
 
 
-def tidy_name(text: str) -> str:
+def normalise_source_path(text: str) -> str:
     """A path as source keys spell it."""
     return unicodedata.normalize("NFC", text.strip('"').replace("\\", "/").removeprefix("./"))

@@ -13,23 +13,23 @@ from faceloom._text.cells import plain
 from faceloom.errors import UserError
 from faceloom.inputs.delimited import is_text, read_lines
 
-OF_SEVERAL = ("videos", "video_paths", "video_files")
+VIDEO_LIST_HEADINGS = ("videos", "video_paths", "video_files")
 """Headings for the videos of a row. In a document, such a key may also hold the rows, or count them."""
-KEY = "key"
+KEY_HEADING = "key"
 """The heading for the keys of an object whose values are the rows."""
 MOST_DOCUMENT_MIB = 2048
 _JSON_LINES = "write one JSON object per line (in pandas: to_json(orient='records', lines=True))"
 _OF_CAPTIONS = re.compile("caption|prompt|^metadata", re.IGNORECASE)
 """In a file of such a name, an object may map videos to their captions, as diffusion-pipe's does."""
 
-Rows = Iterable[tuple[int, dict[str, Any]]]
+NumberedRows = Iterable[tuple[int, dict[str, Any]]]
 
 
 class OutOfMemory(UserError):
     """A document that may be readable on another machine, or at another time."""
 
 
-def json_rows(path: Path, known: Callable[[Sequence[str]], int]) -> Callable[[], Rows]:
+def open_json_rows(path: Path, known: Callable[[Sequence[str]], int]) -> Callable[[], NumberedRows]:
     """A function that gives the rows with their lines or, in a document, their numbers from 1.
 
     A document is held in memory. Its rows are the objects in an array or in an object, at the top or one level down.
@@ -43,7 +43,7 @@ def json_rows(path: Path, known: Callable[[Sequence[str]], int]) -> Callable[[],
     )
 
 
-def _find_rows(path: Path, known: Callable[[Sequence[str]], int]) -> Callable[[], Rows]:
+def _find_rows(path: Path, known: Callable[[Sequence[str]], int]) -> Callable[[], NumberedRows]:
     first, *more = islice(filter(None, map(str.strip, read_lines(path, split_long=True))), 2)
     if more and _object(first.removesuffix(",")) is not None:
         return partial(_lines, path)
@@ -67,7 +67,7 @@ def _rows_in(document: dict[str, Any], known: Callable[[Sequence[str]], int], pa
     def is_row(row: dict[str, Any]) -> bool:
         return bool(known([*row, *(key for cell in row.values() if isinstance(cell, dict) for key in cell)]))
 
-    if known([key for key in document if plain(key) not in map(plain, OF_SEVERAL)]):
+    if known([key for key in document if plain(key) not in map(plain, VIDEO_LIST_HEADINGS)]):
         return [document]
     found = {key: rows for key, value in document.items() if any(map(is_row, rows := _members(value)))}
     if not found and known(list(document)):
@@ -85,7 +85,7 @@ def _members(value: object) -> list[dict[str, Any]]:
     if isinstance(value, list) and all(isinstance(row, dict) for row in value):
         return value
     if isinstance(value, dict) and all(isinstance(row, dict) for row in value.values()):
-        return [{KEY: key, **row} for key, row in value.items()]
+        return [{KEY_HEADING: key, **row} for key, row in value.items()]
     return []
 
 

@@ -3,11 +3,11 @@
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.inputs._plain_text import decoded
+from faceloom.inputs._plain_text import decode_text
 from faceloom.inputs.delimited import is_text, read_lines
 
-OF_VIDEOS = ("videos.txt", "video.txt", "video_paths.txt", "video_path.txt")
-OF_CAPTIONS = ("prompts.txt", "prompt.txt", "captions.txt", "caption.txt")
+VIDEO_LIST_FILES = ("videos.txt", "video.txt", "video_paths.txt", "video_path.txt")
+CAPTION_LIST_FILES = ("prompts.txt", "prompt.txt", "captions.txt", "caption.txt")
 
 
 class UnequalLines(UserError):
@@ -16,10 +16,10 @@ class UnequalLines(UserError):
     videos: tuple[str, ...] = ()
 
 
-def find_partner(path: Path) -> Path | None:
+def find_paired_file(path: Path) -> Path | None:
     """The other file of the pair, if ``path`` is one."""
     name = path.name.lower()
-    names = OF_CAPTIONS if name in OF_VIDEOS else OF_VIDEOS if name in OF_CAPTIONS else ()
+    names = CAPTION_LIST_FILES if name in VIDEO_LIST_FILES else VIDEO_LIST_FILES if name in CAPTION_LIST_FILES else ()
     stems = (spell(name.removesuffix(".txt")) for name in names for spell in (str.lower, str.capitalize, str.upper))
     others = (path.parent / f"{stem}.{suffix}" for stem in stems for suffix in ("txt", "TXT"))
     return next((other for other in others if other.is_file()), None)
@@ -27,7 +27,7 @@ def find_partner(path: Path) -> Path | None:
 
 def pair_lines(path: Path, partner: Path) -> list[tuple[int, dict[str, str]]]:
     """The rows with their lines. Raises :class:`UserError`."""
-    files = (path, partner) if path.name.lower() in OF_VIDEOS else (partner, path)
+    files = (path, partner) if path.name.lower() in VIDEO_LIST_FILES else (partner, path)
     videos, captions = map(_read, files)
     named = [(line, video) for line, video in enumerate(videos, 1) if video]
     texts = [*filter(None, captions)]  # the trainers skip empty lines
@@ -47,7 +47,7 @@ def _read(path: Path) -> list[str]:
     """Without the empty lines at the end, which would hide that one is missing further up."""
     text = "".join(read_lines(path))
     try:
-        text = text if is_text(text) else decoded(text.encode(errors="surrogateescape"))
+        text = text if is_text(text) else decode_text(text.encode(errors="surrogateescape"))
     except ValueError as error:
         raise UserError(f"{path}: {error}") from None
     return [line.strip() for line in text.rstrip().split("\n")]

@@ -7,7 +7,7 @@ those of one language, and the one with most common words of its language wins.
 import re
 from typing import NamedTuple
 
-from faceloom.inputs.delimited import _encoding
+from faceloom.inputs.delimited import _detect_encoding
 
 
 class _Language(NamedTuple):
@@ -54,9 +54,9 @@ _OF_UTF8 = re.compile(rb"[\xc2\xc3][\x80-\xbf]|\xe2\x80")
 _BINARY = re.compile(r"[\x00-\x06]")
 
 
-def decoded(data: bytes) -> str:
+def decode_text(data: bytes) -> str:
     """The text of a file of a few kilobytes. Raises ``ValueError`` with the cause and the fix, rather than guess."""
-    encoding = _encoding(data[:4])
+    encoding = _detect_encoding(data[:4])
     try:
         text: str | None = data.decode(encoding)
     except UnicodeDecodeError:

@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
-from faceloom._text.captions import read_list
-from faceloom._text.placeholders import share_text
+from faceloom._text.captions import parse_list_cell
+from faceloom._text.placeholders import split_text_by_video
 from faceloom.inputs.tables import Row, plain
 
 _OF_WHOLE = re.compile(
@@ -19,18 +19,18 @@ _FRAME = re.compile(r"\.(?:jpe?g|png|webp|bmp)$", re.IGNORECASE)
 
 def list_videos(row: Row, heading: str) -> list[Any] | None:
     """The names in a cell that is a list, as Data-Juicer's ``videos``. None for any other, and for a list of frames."""
-    names = read_list(row.cells.get(heading))
+    names = parse_list_cell(row.cells.get(heading))
     if names is None or not all(isinstance(name, str | None) for name in names):
         return None
     return None if len(names) > 1 and all(_FRAME.search(name or "") for name in names) else names
 
 
-def find_parallel(rows: Iterable[tuple[Row, int]], others: Collection[str]) -> list[str]:
+def find_parallel_columns(rows: Iterable[tuple[Row, int]], others: Collection[str]) -> list[str]:
     """The headings, except ``others``, whose lists have an item for each part. ``rows`` come with their numbers of parts."""
     lists = defaultdict[str, list[tuple[list[Any], int]]](list)
     for row, parts in rows:
         for heading, cell in row.cells.items():
-            if heading not in others and (items := read_list(cell)):
+            if heading not in others and (items := parse_list_cell(cell)):
                 lists[heading].append((items, parts))
     return [heading for heading, found in lists.items() if _is_parallel(heading, found)]
 
@@ -46,7 +46,7 @@ def _is_parallel(heading: str, lists: list[tuple[list[Any], int]]) -> bool:
 
 def split_row(row: Row, parts: int, parallel: Collection[str]) -> list[Row]:
     """A row for each part, with its own items of the ``parallel`` lists. One of another length stays whole."""
-    lists = {each: items for each in parallel if len(items := read_list(row.cells.get(each)) or ()) == parts}
+    lists = {each: items for each in parallel if len(items := parse_list_cell(row.cells.get(each)) or ()) == parts}
     if not lists:
         return [row] * parts
     return [replace(row, cells=_put(row.cells, {h: items[at] for h, items in lists.items()})) for at in range(parts)]
@@ -63,9 +63,9 @@ def split_videos(row: Row, heading: str, parallel: Collection[str], captions: Co
         return [replace(row, cells={**row.cells, heading: None})]
     texts = {}
     for each in captions:
-        if isinstance(cell := row.cells.get(each), str) and "<" in cell and read_list(cell) is None:
+        if isinstance(cell := row.cells.get(each), str) and "<" in cell and parse_list_cell(cell) is None:
             try:
-                texts[each] = share_text(cell, len(names))
+                texts[each] = split_text_by_video(cell, len(names))
             except ValueError as error:
                 raise row.bad(each, str(error)) from None
     return [

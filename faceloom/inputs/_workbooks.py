@@ -12,13 +12,15 @@ from zipfile import BadZipFile, ZipFile
 
 from faceloom.errors import UserError
 
-IF_ARCHIVE = "If it is an archive of videos, give it in place of a folder, with a name that ends in .zip, .tar or .tgz"
+ARCHIVE_HINT = (
+    "If it is an archive of videos, give it in place of a folder, with a name that ends in .zip, .tar or .tgz"
+)
 MOST_UNPACKED_MIB = 256
 _HEADER_ROWS = 20
 _DAMAGED = (BadZipFile, zlib.error, OSError, EOFError, LookupError, ValueError, TypeError, SyntaxError)
 
 
-def workbook_rows(path: Path, known: Callable[[Sequence[str]], int]) -> Iterator[tuple[int, list[str]]]:
+def iter_workbook_rows(path: Path, known: Callable[[Sequence[str]], int]) -> Iterator[tuple[int, list[str]]]:
     """The header and the rows below it, with their numbers. Without a header, the first row stands in for it.
 
     ``known`` rates a possible header: 0 for none, 1 for a doubtful one, and more for better ones. Raises
@@ -51,7 +53,7 @@ def workbook_rows(path: Path, known: Callable[[Sequence[str]], int]) -> Iterator
                 yield from (row for row in _rows(values[title], formulas[title]) if row[0] >= headers[title][0])
     except _DAMAGED:
         raise UserError(
-            f"{path} is not a readable Excel workbook; save the sheet as .xlsx or 'CSV UTF-8'. {IF_ARCHIVE}"
+            f"{path} is not a readable Excel workbook; save the sheet as .xlsx or 'CSV UTF-8'. {ARCHIVE_HINT}"
         ) from None
 
 

@@ -15,7 +15,7 @@ from urllib.parse import unquote
 
 from faceloom._text.cells import guarded as guarded
 from faceloom._text.cells import unguarded as unguarded
-from faceloom.storage._archives.names import split_member
+from faceloom.storage._archives.names import split_member_path
 from faceloom.storage.location import is_remote, location
 
 _NUMBER = re.compile(r"[+-]?\d+(\.\d*)?(e[+-]?\d+)?|[+-]?\.\d+(e[+-]?\d+)?", re.IGNORECASE)
@@ -99,7 +99,7 @@ def file_path(text: str, folder: Path) -> Path:
         raise ValueError(
             "is a Windows path; write where the file is on this machine, for example relative to the table's folder"
         )
-    if inside := split_member(text):
+    if inside := split_member_path(text):
         return location(f"{file_path(inside[0], folder)}!/{inside[1]}")
     where = location(text)
     if is_remote(where):

@@ -31,7 +31,9 @@ def read_lines(path: AnyPath, newline: str | None = None, *, split_long: bool = 
     """
     path = location(path)
     with path.open("rb") as file:
-        text = io.TextIOWrapper(file, encoding=_encoding(file.peek(4)), errors="surrogateescape", newline=newline)
+        text = io.TextIOWrapper(
+            file, encoding=_detect_encoding(file.peek(4)), errors="surrogateescape", newline=newline
+        )
         number = 0
         try:
             while line := text.readline(_LINE):
@@ -52,7 +54,7 @@ def is_text(text: str) -> bool:
     return True
 
 
-def _encoding(head: bytes) -> str:
+def _detect_encoding(head: bytes) -> str:
     for mark, encoding in _MARKS:
         if head.startswith(mark):
             return encoding

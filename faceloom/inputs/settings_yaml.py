@@ -10,7 +10,7 @@ from typing import Any
 import yaml
 
 from faceloom.errors import UserError
-from faceloom.inputs._spelled import Spelled
+from faceloom.inputs._spelled import RawSetting
 
 _MERGE = "tag:yaml.org,2002:merge"
 
@@ -74,4 +74,4 @@ for _kind in ("int", "float"):
 class _SpellingLoader(_Loader):
     def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
         value = super().construct_object(node, deep)
-        return Spelled(node.value, value) if isinstance(value, int | float | date) else value
+        return RawSetting(node.value, value) if isinstance(value, int | float | date) else value

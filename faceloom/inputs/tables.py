@@ -13,12 +13,12 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, TypeVar
 
-from faceloom._text.cells import ABSENT, SPREADSHEET_ERROR
+from faceloom._text.cells import MISSING_VALUE_TEXTS, SPREADSHEET_ERROR
 from faceloom._text.cells import plain as plain
 from faceloom.errors import UserError
-from faceloom.inputs._json_rows import OF_SEVERAL, Rows, json_rows
-from faceloom.inputs._paired_lines import find_partner, pair_lines
-from faceloom.inputs._workbooks import IF_ARCHIVE, workbook_rows
+from faceloom.inputs._json_rows import VIDEO_LIST_HEADINGS, NumberedRows, open_json_rows
+from faceloom.inputs._paired_lines import find_paired_file, pair_lines
+from faceloom.inputs._workbooks import ARCHIVE_HINT, iter_workbook_rows
 from faceloom.inputs.cell_values import is_missing
 from faceloom.inputs.delimited import Delimited, is_text, read_lines
 from faceloom.storage.location import AnyPath, is_remote, location
@@ -77,7 +77,7 @@ class Row:
         if isinstance(cell, list | dict | bytes):
             raise self.bad(column, "is not a text")
         text = str(cell).strip().strip(_INVISIBLE).strip()
-        if text in ABSENT:
+        if text in MISSING_VALUE_TEXTS:
             return ""
         if SPREADSHEET_ERROR.fullmatch(text):
             raise self.bad(column, "is an error of the spreadsheet; fix the formula")
@@ -134,7 +134,7 @@ class Table:
         self._held = held
         self._full = full
         self._by_heading = by_heading
-        self._objects: Callable[[], Rows] | None = None
+        self._objects: Callable[[], NumberedRows] | None = None
         try:
             if path.is_file():
                 self._check_size()
@@ -177,7 +177,7 @@ class Table:
 
     def _text(self) -> Iterator[tuple[int, dict[str, Any]]]:
         table = Delimited(self.path, self._known)
-        if not table.headings and self._by_heading and (partner := find_partner(self.path)):
+        if not table.headings and self._by_heading and (partner := find_paired_file(self.path)):
             self._recognise(["video", "prompt"])
             return iter(pair_lines(self.path, partner))
         if not table.headings:
@@ -208,7 +208,7 @@ class Table:
                 yield line, {name: cell for name, cell in zip(names, cells, strict=False) if name}
 
     def _workbook(self) -> Iterator[tuple[int, dict[str, Any]]]:
-        rows = workbook_rows(self.path, self._known)
+        rows = iter_workbook_rows(self.path, self._known)
         _, headings = next(rows, (0, list[str]()))
         if not self._known(headings):
             self._refuse_header(", ".join(headings))
@@ -223,7 +223,7 @@ class Table:
         return ((line, named(line, cells)) for line, cells in rows)
 
     def _json(self) -> Iterator[tuple[int, dict[str, Any]]]:
-        objects = self._objects = self._objects or json_rows(self.path, self._known)
+        objects = self._objects = self._objects or open_json_rows(self.path, self._known)
         headings = list(dict.fromkeys(heading for _, row in objects() for heading in row))
         if not self._by_heading and not self._known(headings):
             self._refuse_header(", ".join(headings))
@@ -258,7 +258,7 @@ class Table:
         found = {name for name, also in self._names.items() if given & also}
         if not found.issuperset(self._needed):
             return 0
-        surer = given.difference(map(plain, OF_SEVERAL))  # "Videos" may be a title, or a line of a summary
+        surer = given.difference(map(plain, VIDEO_LIST_HEADINGS))  # "Videos" may be a title, or a line of a summary
         return len(found) + sum(not also.isdisjoint(surer) for also in self._names.values())
 
     def _recognise(self, headings: Sequence[str]) -> list[str]:
@@ -291,7 +291,7 @@ class Table:
 
     def _refuse_header(self, found: str) -> None:
         if not is_text(found) or "\0" in found:
-            raise UserError(f"{self.path} is not a text in UTF-8; save the table as 'CSV UTF-8'. {IF_ARCHIVE}")
+            raise UserError(f"{self.path} is not a text in UTF-8; save the table as 'CSV UTF-8'. {ARCHIVE_HINT}")
         needed = ", ".join(self._needed)
         optional = ", ".join([name for name in self._names if name not in self._needed][:4])
         raise NoHeader(
@@ -300,7 +300,7 @@ class Table:
         )
 
 
-def _copy_here(table: Path) -> Path:
+def _download_if_remote(table: Path) -> Path:
     """A local ``table``, or a copy of a remote one under the same name, which lasts as long as the command."""
     if not is_remote(table):
         return table
@@ -308,7 +308,7 @@ def _copy_here(table: Path) -> Path:
 
     folder = current().scratch.file()
     folder.mkdir()
-    for file in filter(None, (table, find_partner(table))):
+    for file in filter(None, (table, find_paired_file(table))):
         download(file, folder / file.name)
     return folder / table.name
 

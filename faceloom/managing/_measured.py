@@ -14,7 +14,7 @@ from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.storage._whole_files import read_range
 
 
-def measured_rows(dataset: Path, part: int, measure: str, columns: Sequence[str]) -> list[dict[str, Any]]:
+def read_measure_rows(dataset: Path, part: int, measure: str, columns: Sequence[str]) -> list[dict[str, Any]]:
     """The samples of ``part`` with ``clip_id`` and these ``columns`` of a measure; none if the dataset lacks it.
 
     Raises :class:`UserError` if the measuring is unfinished.

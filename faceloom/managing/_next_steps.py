@@ -10,20 +10,20 @@ from typing import Any
 from faceloom.config import _read_settings, leaves, resolve
 from faceloom.errors import UserError
 from faceloom.host import machine
-from faceloom.host._commands import find_free_name, format_command, set_words
-from faceloom.host._launchers import Launcher, address_words, format_train, list_usable_ranks
-from faceloom.inputs._spelled import choose_readings
-from faceloom.managing._splitting.earlier import HELD_OUT
+from faceloom.host._commands import find_free_name, format_command, format_set_options
+from faceloom.host._launchers import RankLauncher, format_address_option, format_train_command, list_usable_ranks
+from faceloom.inputs._spelled import resolve_raw_settings
+from faceloom.managing._splitting.earlier import HELD_OUT_SUFFIX
 from faceloom.managing._splitting.in_place import split_in_place
 from faceloom.shards._side_tables.people_of_samples import has_people
-from faceloom.shards._side_tables.sides import read_sides
+from faceloom.shards._side_tables.sides import read_split_sides
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import FLOW_LAYER, LATENTS_LAYER, TOKENS_LAYER
 
 _FEW_SAMPLES = 1000
 """Of fewer, a tenth is held out, and the split is tried before it is suggested."""
-_DEFAULTS = {"batch.size": 512, "batch.micro": 1, "parallel.replicas": 1}
+_TRAINING_DEFAULTS = {"batch.size": 512, "batch.micro": 1, "parallel.replicas": 1}
 """Those of training, which this package does not import."""
 _LEAST_SHARDS = 8
 """A replica takes whole nodes with at least so many GPUs. With fewer, the paper's last stage needs far more memory."""
@@ -41,12 +41,12 @@ def suggest_preparing(
         # Only a folder: a dataset from elsewhere must not choose what is downloaded.
         siglip = made.get("face.siglip_model", "")
         siglip = siglip if TOKENS_LAYER in lacking and os.path.isdir(siglip) else None  # noqa: PTH112
-        options = (*(("--config", source) if asked else ()), *set_words({"face.siglip_model": siglip}))
-        return format_command("add", dataset, *lacking, *address_words(address), *options)
+        options = (*(("--config", source) if asked else ()), *format_set_options({"face.siglip_model": siglip}))
+        return format_command("add", dataset, *lacking, *format_address_option(address), *options)
     encoding = _read_part(chosen, "encode")
     is_idle = has_gpus and encoding.get("codec.codec") == "vae" and not {"run.gpus", "codec.device"} & encoding.keys()
-    settings = set_words({"run.gpus": 1 if is_idle else None})
-    return format_command("encode", dataset, *address_words(address), "--config", chosen, *settings)
+    settings = format_set_options({"run.gpus": 1 if is_idle else None})
+    return format_command("encode", dataset, *format_address_option(address), "--config", chosen, *settings)
 
 
 def suggest_training(
@@ -61,7 +61,7 @@ def suggest_training(
         real = "lora" if is_for_lora else _choose_recipe(_read_curation(dataset))
         source = "preview" if fits_preview(encoded) else "stand_in" if made["codec.codec"] == "pixels" else real
         asked = _read_training(source)
-    halves = find_halves(dataset)
+    halves = find_split_halves(dataset)
     run = find_free_name("run")
     data = (halves[0], "--held-out", halves[1]) if halves else (dataset, *_suggest_split(dataset, run))
     launcher, replicas = _choose_launcher(asked, address)
@@ -72,7 +72,9 @@ def suggest_training(
         "model.init": _find_weights(asked.get("model.init"), vae),
         "parallel.replicas": replicas,
     }
-    return format_train(launcher, "--data", *data, "--out", run, "--config", source, *set_words(settings))
+    return format_train_command(
+        launcher, "--data", *data, "--out", run, "--config", source, *format_set_options(settings)
+    )
 
 
 def suggest_animating(checkpoint: object, adapter: object = None, driving: object = "VIDEO") -> str:
@@ -102,12 +104,12 @@ def count_gpus(address: str | None) -> list[int]:
     return []
 
 
-def find_halves(dataset: Path) -> tuple[Path, ...]:
+def find_split_halves(dataset: Path) -> tuple[Path, ...]:
     """Find the training half and the held-out half of the repack that ``dataset`` belongs to; empty if there are none."""
     with suppress(UserError, OSError):
         origin = DatasetRecord.load(dataset).config.get("repacked_from", {})
-        if "hold_out_people" in origin and (name := dataset.name.removesuffix(HELD_OUT)):
-            halves = dataset.with_name(name), dataset.with_name(name + HELD_OUT)
+        if "hold_out_people" in origin and (name := dataset.name.removesuffix(HELD_OUT_SUFFIX)):
+            halves = dataset.with_name(name), dataset.with_name(name + HELD_OUT_SUFFIX)
             if all(DatasetRecord.load(half).config.get("repacked_from") == origin for half in halves):
                 return halves
     return ()
@@ -136,7 +138,7 @@ def _suggest_split(dataset: Path, run: Path) -> tuple[object, ...]:
     with suppress(UserError, OSError):
         is_small = sum(file.samples for file in DatasetRecord.load(dataset).shards) < _FEW_SAMPLES
         # People keep their side only under the same share.
-        earlier = map(str.split, read_sides(dataset)["split"].unique().to_pylist())
+        earlier = map(str.split, read_split_sides(dataset)["split"].unique().to_pylist())
         share = next((float(share) for share, seed in earlier if seed == "0"), 0) or (0.1 if is_small else 0.02)
         if split_in_place(dataset, (), run, share) if is_small else has_people(dataset):
             return "--hold-out-people", share
@@ -152,7 +154,7 @@ def _choose_recipe(curated: Mapping[str, Any]) -> str:
     return "skyreels_a1" if curated.get("landmarks.backend") == "smirk" else "skyreels_a1_mediapipe"
 
 
-def _choose_launcher(asked: Mapping[str, Any], address: str | None) -> tuple[Launcher, int | None]:
+def _choose_launcher(asked: Mapping[str, Any], address: str | None) -> tuple[RankLauncher, int | None]:
     """A launcher for as many GPUs as the batch of ``asked`` allows, and ``parallel.replicas`` if that should be set.
 
     It is Ray on one machine, too, because torchrun need not be on the PATH.
@@ -160,12 +162,13 @@ def _choose_launcher(asked: Mapping[str, Any], address: str | None) -> tuple[Lau
     nodes = [gpus for gpus in count_gpus(address) if gpus]
     # `train` itself refuses a value that is no count.
     counts = [
-        given if isinstance(given := asked.get(key), int) and given > 0 else usual for key, usual in _DEFAULTS.items()
+        given if isinstance(given := asked.get(key), int) and given > 0 else usual
+        for key, usual in _TRAINING_DEFAULTS.items()
     ]
     ranks = max(list_usable_ranks(sum(nodes), *counts), default=1)
     if ranks == 1 and not (_is_cluster(address) and (address or nodes)):
-        return Launcher(), None
-    launcher = Launcher("ray", ranks if nodes else None, address)
+        return RankLauncher(), None
+    launcher = RankLauncher("ray", ranks if nodes else None, address)
     is_sharded = any(isinstance(stage, dict) and stage.get("strategy") == "fsdp" for stage in asked["stages"] or ())
     if not is_sharded or "parallel.replicas" in asked or len(set(nodes)) != 1:
         return launcher, None
@@ -209,5 +212,5 @@ def _read_training(source: str | None) -> dict[str, Any]:
 
 def _read_part(source: str | None, command: str) -> dict[str, Any]:
     with suppress(UserError):
-        return leaves(choose_readings(_read_settings(resolve(source), command)[0])) if source else {}
+        return leaves(resolve_raw_settings(_read_settings(resolve(source), command)[0])) if source else {}
     return {}

@@ -21,11 +21,11 @@ from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
 from faceloom.managing._copies.copies import Link, find_links
 from faceloom.managing._copies.people import find_people
-from faceloom.shards._decisions.places import fragments
+from faceloom.shards._decisions.places import iter_ledger_fragments
 from faceloom.shards._decisions.replaced import read_replaced
 from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.inventory import expect_files
-from faceloom.shards._format.leases import writing
+from faceloom.shards._format.inventory import add_to_inventory
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._side_tables import relations as _file
 from faceloom.shards._side_tables.signatures import gathered
 from faceloom.shards.dataset import DatasetRecord
@@ -85,7 +85,7 @@ def relate(roots: Sequence[AnyPath], min_similarity: float = MIN_SIMILARITY) -> 
     with ExitStack() as held:
         for root in found:
             DatasetRecord.load_complete(root)  # no lease is written into a folder that is not a dataset
-            held.enter_context(writing(root, "copies", "copies"))
+            held.enter_context(lease_for_writing(root, "copies", "copies"))
         return _relate(found, min_similarity)
 
 
@@ -165,7 +165,7 @@ def kept_clips(root: AnyPath, *, _select: Callable[[pa.Table], pa.Table] | None 
     root = location(root)
     tables = []
     select = _select or read_replaced(root).drop_replaced
-    for _, fragment in fragments(root, list(_ASKED)):
+    for _, fragment in iter_ledger_fragments(root, list(_ASKED)):
         table = select(fragment)
         for name in _ASKED.keys() - set(table.column_names):
             table = table.append_column(name, pa.nulls(len(table), _ASKED[name]))
@@ -246,4 +246,4 @@ def _groups(
 
 def _write(root: Path, record: DatasetRecord, found: pa.Table) -> None:
     write_table(root / RELATIONS_NAME, found.replace_schema_metadata({"base": record.checksum}))
-    expect_files(root, [RELATIONS_NAME])
+    add_to_inventory(root, [RELATIONS_NAME])

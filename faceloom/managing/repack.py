@@ -18,31 +18,31 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation._card.card import update_card
-from faceloom.curation._card.sections import CHECKS_KEY, inherit_checks, tell_checks
+from faceloom.curation._card.sections import CHECKS_KEY, inherit_checks, summarise_spot_checks
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
 from faceloom.managing._lineage.originals import link_repack
 from faceloom.managing._lineage.recording import adopt_derivatives
-from faceloom.managing._splitting.drawing import HELD, TRAINING
-from faceloom.managing._splitting.earlier import HELD_OUT
+from faceloom.managing._splitting.drawing import HELD_OUT_SIDE, TRAINING_SIDE
+from faceloom.managing._splitting.earlier import HELD_OUT_SUFFIX
 from faceloom.managing._splitting.split import split_people
-from faceloom.shards._contents.carrying import Derivation
+from faceloom.shards._contents.carrying import DerivedDataset
 from faceloom.shards._contents.copied_parts import KeyedLayer, copy_parts
-from faceloom.shards._contents.kinds import KINDS
-from faceloom.shards._contents.new_dataset import building, refuse_existing
-from faceloom.shards._contents.presence import take_inventory
+from faceloom.shards._contents.kinds import DATASET_FILE_KINDS
+from faceloom.shards._contents.new_dataset import create_derived_dataset, refuse_existing
+from faceloom.shards._contents.presence import update_inventory
 from faceloom.shards._contents.stored_layer import StoredLayer
-from faceloom.shards._contents.table import IN_META, SampleTable
+from faceloom.shards._contents.table import META_JSON_COLUMNS, SampleTable
 from faceloom.shards._decisions.left_out import describe_barred
-from faceloom.shards._decisions.sample_places import EXTRACTS
+from faceloom.shards._decisions.sample_places import READER_CATALOGUE_TABLES
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.public_names import hide_places
-from faceloom.shards._format.tracks import track_of
+from faceloom.shards._format.public_names import redact_source_paths
+from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards._format.unfinished import warn_of_missing_steps
-from faceloom.shards._selecting.choosing import choose
-from faceloom.shards._selecting.composition import choice_lines
-from faceloom.shards._selecting.selection import selection_of
+from faceloom.shards._selecting.choosing import choose_samples
+from faceloom.shards._selecting.composition import describe_selection
+from faceloom.shards._selecting.selection import parse_sample_quota
 from faceloom.shards._selecting.traits import read_traits
 from faceloom.shards._side_tables.captions import CAPTIONS, COLUMNS
 from faceloom.shards._side_tables.measures import MEASURES_FOLDER, read_measures
@@ -122,7 +122,7 @@ def repack(
         raise UserError(f"--scope {scope}: give not_dropped or training; a repack never has dropped samples")
     if hold_out_people is not None and not out.name:
         raise UserError(f"the held-out people go beside --out, so give a folder below {out}")
-    selection = selection_of(max_per_person, max_per_source, take, seed)
+    selection = parse_sample_quota(max_per_person, max_per_source, take, seed)
     adopt_derivatives(dataset)  # before a refusal makes the user delete an earlier repack
     record, layers = open_source(dataset, out)
     table = SampleTable(dataset, record)
@@ -130,11 +130,11 @@ def repack(
     notes: tuple[str, ...] = ()
     origin: dict[str, Any] = {"base": record.checksum, "samples_per_shard": samples_per_shard}
     origin |= {"shuffle": shuffle, "where": where} | ({"scope": scope} if scope == "training" else {})
-    if checks := inherit_checks(tell_checks(dataset, record, table.read_left_out)):
+    if checks := inherit_checks(summarise_spot_checks(dataset, record, table.read_left_out)):
         origin[CHECKS_KEY] = checks
     before = {name: record.config[name] for name in ("repacked_from",) if name in record.config}
     with ExitStack() as held_open:
-        unfinished = {out: held_open.enter_context(building(dataset, out))}
+        unfinished = {out: held_open.enter_context(create_derived_dataset(dataset, out))}
         loaded = _load_ledgers(dataset, record, layers)
         order, of_review = _within_scope(table, loaded[0], _select(table, loaded[0], where, scope), scope)
         if selection is not None:
@@ -142,17 +142,17 @@ def repack(
             traits = read_traits(dataset, record)
             ids = loaded[0].rows["clip_id"].take(pa.array(order))
             allowed = traits.mask_clips(ids)
-            taken = choose(traits, selection, allowed)
+            taken = choose_samples(traits, selection, allowed)
             order = order[pc.is_in(ids, traits.clip_id.filter(taken)).to_numpy()]
-            notes = choice_lines(traits, selection, allowed, taken)
+            notes = describe_selection(traits, selection, allowed, taken)
         chosen = {out: order}
         if hold_out_people is not None:
-            beside = out.with_name(out.name + HELD_OUT)
+            beside = out.with_name(out.name + HELD_OUT_SUFFIX)
             refuse_existing(beside)
-            unfinished[beside] = held_open.enter_context(building(dataset, beside))
+            unfinished[beside] = held_open.enter_context(create_derived_dataset(dataset, beside))
             origin["hold_out_people"] = hold_out_people
             split = split_people(dataset, record, loaded[0].rows.take(order), out, hold_out_people, shuffle or 0)
-            chosen = {out: order[split.side == TRAINING], beside: order[split.side == HELD]}
+            chosen = {out: order[split.side == TRAINING_SIDE], beside: order[split.side == HELD_OUT_SIDE]}
             held_out = HeldOutPeople(beside, len(chosen[beside]), split.groups)
         for path, numbers in chosen.items():
             if shuffle is not None:
@@ -194,7 +194,7 @@ def rewrite(dataset: AnyPath, out: AnyPath, ledger: pa.Table, config: Mapping[st
     dataset = location(dataset)
     out = location(out)
     record, layers = open_source(dataset, out)
-    with building(dataset, out) as unfinished:
+    with create_derived_dataset(dataset, out) as unfinished:
         _, *others = _load_ledgers(dataset, record, layers)
         stored = KeyedLayer.read(dataset, record)
         rows = stored.rows
@@ -314,7 +314,7 @@ def _write(
         table,
         base,
         base_parts,
-        [*((*IN_META, "source_key") if record._has_labels else COLUMNS), *table.corrected_meta_keys],
+        [*((*META_JSON_COLUMNS, "source_key") if record._has_labels else COLUMNS), *table.corrected_meta_keys],
     )
     in_meta = record._has_labels or bool(table.corrected_meta_keys)
     listed = copy_parts(base, out, base_parts, record.config_fingerprint, labels, in_meta=in_meta)
@@ -323,12 +323,12 @@ def _write(
         assert isinstance(layer.record, LayerRecord)
         of_new_base = layer.record.model_copy(update={"base": written.checksum})
         of_new_base.model_copy(update=copy_parts(layer, out, parts, of_new_base.run, [()] * len(parts))).save(out)
-    made = Derivation(base.root, table.record, out, written, _keys(base, base_parts), whole, not record._has_labels)
-    for kind in KINDS:
+    made = DerivedDataset(base.root, table.record, out, written, _keys(base, base_parts), whole, not record._has_labels)
+    for kind in DATASET_FILE_KINDS:
         if callable(kind.repack):
             kind.repack(made)
-    take_inventory(out)
-    Catalogue(out, written).update([*EXTRACTS, CAPTIONS])
+    update_inventory(out)
+    Catalogue(out, written).update([*READER_CATALOGUE_TABLES, CAPTIONS])
     update_card(out, written)
     return written
 
@@ -342,12 +342,16 @@ def _read_labels(
     places = np.where(pc.equal(base.rows["outcome"], base.done).to_numpy(), places, -1)
     for numbers in parts:
         # Row by row, because ``take`` would first copy all captions into one array.
-        yield [hide_places(labels.slice(place, 1).to_pylist()[0]) for place in places[numbers].tolist() if place >= 0]
+        yield [
+            redact_source_paths(labels.slice(place, 1).to_pylist()[0])
+            for place in places[numbers].tolist()
+            if place >= 0
+        ]
 
 
 def _keys(base: StoredLayer, parts: Sequence[npt.NDArray[np.int64]]) -> list[pa.Table]:
-    """What :class:`Derivation` needs of the rows in each of ``parts``."""
-    columns = {"clip_id": base.rows["clip_id"], "track": track_of(base.rows), "row": np.arange(len(base.rows))}
+    """What :class:`DerivedDataset` needs of the rows in each of ``parts``."""
+    columns = {"clip_id": base.rows["clip_id"], "track": get_track_ids(base.rows), "row": np.arange(len(base.rows))}
     keys = pa.table(columns | {"kept": pc.equal(base.rows["outcome"], base.done)}).combine_chunks()
     return [
         keys.take(numbers).append_column("part", [np.full(len(numbers), part, np.int32)])

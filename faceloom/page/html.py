@@ -46,7 +46,7 @@ def assemble(
         "{{body}}": (assets / "body.html").read_text("utf-8"),
         "{{script}}": script,
         # Last, because it has file names from outside, in which no placeholder may be replaced.
-        "{{contents}}": _script_json(contents),
+        "{{contents}}": _to_script_json(contents),
     }.items():
         before, found, after = page.partition(name)
         assert found, f"page.html has no place for {name}"
@@ -63,7 +63,7 @@ def _hash(text: str) -> str:
     return f"sha256-{base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()}"
 
 
-def _script_json(value: Any) -> str:
+def _to_script_json(value: Any) -> str:
     """JSON for a ``<script>`` element. Nothing in it can end the element or start a comment."""
     text = json.dumps(value, separators=(",", ":"), allow_nan=False)
     return text.replace("&", "\\u0026").replace("<", "\\u003c").replace(">", "\\u003e")

@@ -11,7 +11,7 @@ PATIENCE_S = 10.0
 _REMEMBERED = 65_536
 
 
-class Affinity(Generic[JobT]):
+class SourceAffinity(Generic[JobT]):
     """The node of each recent source, and the jobs that wait for their node. ``kept`` are sources that nodes already have."""
 
     def __init__(self, kept: Mapping[str, str]) -> None:

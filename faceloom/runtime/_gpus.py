@@ -13,7 +13,7 @@ from typing import Any
 
 import ray
 
-from faceloom.host._gpu_errors import gpu_is_at_fault, summary
+from faceloom.host._gpu_errors import is_caused_by_gpu, summarise_gpu_error
 
 logger = getLogger("faceloom.pool")
 
@@ -22,7 +22,7 @@ _STRIKES = 3
 
 
 @dataclass(frozen=True)
-class GpuPlace:
+class GpuLocation:
     """The GPUs of a worker, as its node numbers them."""
 
     node: str
@@ -33,7 +33,7 @@ class GpuPlace:
         return f"GPU {', '.join(self.ids)} of {self.host}"
 
 
-def gpu_actor(work: type) -> Any:
+def make_gpu_actor(work: type) -> Any:
     """Like ``ray.remote(work)``, but an actor whose GPU fails while it starts lives on, to say which GPU that is."""
     load = work.__init__  # type: ignore[misc]
 
@@ -42,18 +42,18 @@ def gpu_actor(work: type) -> Any:
         try:
             load(self, *arguments, **named)
         except Exception as error:
-            if not (gpu_is_at_fault(error) and ray.get_gpu_ids()):
+            if not (is_caused_by_gpu(error) and ray.get_gpu_ids()):
                 raise
-            self._gpu_fault = summary(error)
+            self._gpu_fault = summarise_gpu_error(error)
 
     return ray.remote(type(work.__name__, (work,), {"__init__": start, "__module__": work.__module__}))
 
 
-def whereabouts(worker: object) -> tuple[str, GpuPlace | None, str | None]:
+def locate_worker(worker: object) -> tuple[str, GpuLocation | None, str | None]:
     """The node of a worker, its GPU, and how that failed while the worker started. The worker itself calls this."""
     node = str(ray.get_runtime_context().get_node_id())
     ids = tuple(map(str, ray.get_gpu_ids()))
-    return node, GpuPlace(node, socket.gethostname(), ids) if ids else None, getattr(worker, "_gpu_fault", None)
+    return node, GpuLocation(node, socket.gethostname(), ids) if ids else None, getattr(worker, "_gpu_fault", None)
 
 
 class GpuHealth:
@@ -61,20 +61,20 @@ class GpuHealth:
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._strikes: Counter[GpuPlace | None] = Counter()
+        self._strikes: Counter[GpuLocation | None] = Counter()
         self.fault: str | None = None
 
-    def record_success(self, gpu: GpuPlace | None) -> None:
+    def record_success(self, gpu: GpuLocation | None) -> None:
         """A worker has finished an item on ``gpu``."""
         self._strikes.pop(gpu, None)
 
-    def record_failure(self, gpu: GpuPlace, told: str) -> None:
+    def record_failure(self, gpu: GpuLocation, told: str) -> None:
         """A new worker was lost on ``gpu``."""
         self._strikes[gpu] += 1
         if self._strikes[gpu] == _STRIKES:
             self.fault = f"{gpu} keeps failing ({told})"
             logger.warning("%s; the %s pool does without it", self.fault, self._name, extra={"stage": self._name})
 
-    def is_bad(self, gpu: GpuPlace | None) -> bool:
+    def is_bad(self, gpu: GpuLocation | None) -> bool:
         """Whether a worker that starts on ``gpu`` should get no work."""
         return self._strikes[gpu] >= _STRIKES

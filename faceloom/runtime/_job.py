@@ -13,7 +13,7 @@ from types import TracebackType
 from typing import Any, Literal, NoReturn, Self
 
 from faceloom.errors import CheckFailed, UserError
-from faceloom.runtime.lease import Lease, _held
+from faceloom.runtime.lease import Lease, _held_leases
 from faceloom.runtime.lease_file import (
     Holder,
     Sighting,
@@ -25,7 +25,7 @@ from faceloom.runtime.lease_file import (
     token_of,
     write,
 )
-from faceloom.storage._guard import unguarded
+from faceloom.storage._guard import suspend_guard
 from faceloom.storage._runs import find_driver
 from faceloom.storage._whole_files import file_names, make_folder
 from faceloom.storage.location import is_remote
@@ -43,12 +43,12 @@ def job_path(folder: Path, name: str) -> Path:
     return folder / f"{name}{SUFFIX}"
 
 
-def without_jobs(names: Iterable[str]) -> set[str]:
+def exclude_job_files(names: Iterable[str]) -> set[str]:
     """Leave out the files of jobs, and their temporary files, from the ``names`` in a folder."""
     return {name for name in names if not (name.endswith(SUFFIX) or (name[0] == "." and f"{SUFFIX}." in name))}
 
 
-class Job(Lease):
+class JobLease(Lease):
     """Records the state of the command ``doing`` during its ``with`` block. Entering raises :class:`UserError` if it runs.
 
     ``stamp`` returns something that changes with the output. If it is the same after a :class:`UserError`, the command was
@@ -137,7 +137,7 @@ class Job(Lease):
 
     def _is_holder_dead(self, holder: Holder) -> bool:
         # An earlier call in this process may have been unable to write its end.
-        is_held = any(lease._me is not None and lease._me.token == holder.token for lease in _held)
+        is_held = any(lease._me is not None and lease._me.token == holder.token for lease in _held_leases)
         is_own = holder.process == Holder.this_process("").process
         return super()._is_holder_dead(holder) or (is_own and not is_held)
 
@@ -151,7 +151,7 @@ class Job(Lease):
     def _claim(self) -> None:
         """Workers write under the leases of the steps, and need not know of this one."""
 
-    @unguarded()
+    @suspend_guard()
     def _release(self) -> None:
         assert self._me is not None
         with self._block_renewals(), exclusively(self.path):
@@ -177,14 +177,14 @@ def _is_interruption(error: BaseException) -> bool:
     return cause is not None or isinstance(error, SystemExit)
 
 
-def settle_job(path: Path) -> None:
+def remove_ended_job(path: Path) -> None:
     """Remove the file of a command that is over, because another command has finished or deleted its work."""
     with suppress(PermissionError):
         if (found := sighting(path)) is not None and not found.at_work:
             remove(path)
 
 
-def erase_error(path: Path) -> None:
+def erase_job_error(path: Path) -> None:
     """Remove the message from the file of a command that has failed."""
     if (holder := read_holder(path)) is not None and holder.error:
         write(path, replace(holder, error="the message was erased by a takedown"))
@@ -237,7 +237,7 @@ class JobStatus:
         return None
 
 
-def find_jobs(folder: Path) -> list[JobStatus]:
+def find_unfinished_jobs(folder: Path) -> list[JobStatus]:
     """The commands that have not finished in ``folder``. May take as long as :func:`sighting` for each."""
     jobs = []
     for name in sorted(name for name in file_names(folder) if name.endswith(SUFFIX)):

@@ -13,7 +13,7 @@ from ray.exceptions import RayError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from faceloom.runtime._nodes.placing import list_checked_nodes
-from faceloom.storage._kept_copies import KeptCopies
+from faceloom.storage._kept_copies import DownloadCache
 from faceloom.storage.transfers import StorageConfig
 
 _ANSWER_S = 30.0
@@ -21,9 +21,9 @@ _keepers: dict[str, Any] = {}
 
 
 @contextmanager
-def keeping_sources(config: StorageConfig) -> Iterator[None]:
+def cache_sources_on_nodes(config: StorageConfig) -> Iterator[None]:
     """Let the nodes that are there now keep their copies until the block ends."""
-    keeper: Any = ray.remote(KeptCopies)
+    keeper: Any = ray.remote(DownloadCache)
     try:
         for node in (each for each, has in list_checked_nodes().items() if has.get("CPU")):
             place = NodeAffinitySchedulingStrategy(node, soft=False)
@@ -38,7 +38,7 @@ def keeping_sources(config: StorageConfig) -> Iterator[None]:
         _keepers.clear()
 
 
-def offer_copy(url: str, copy: Path) -> None:
+def offer_to_node_cache(url: str, copy: Path) -> None:
     """In a worker: hand the ``copy`` of ``url`` to this node's keeper, if there is one."""
     if "://" in url:  # a local archive is as quick to read as a kept copy
         with suppress(ValueError, RayError):
@@ -46,7 +46,7 @@ def offer_copy(url: str, copy: Path) -> None:
             ray.get(keeper.keep.remote(url, str(copy)), timeout=_ANSWER_S)
 
 
-def find_kept() -> dict[str, str]:
+def find_cached_sources() -> dict[str, str]:
     """In the driver: a node for each URL that is kept."""
     return {url: node for node, urls in _ask_all("list_urls").items() for url in urls}
 

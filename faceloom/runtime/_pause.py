@@ -9,7 +9,7 @@ import ray
 from ray.exceptions import RayTaskError
 
 from faceloom.runtime._nodes.roster import check_nodes, was_misplaced
-from faceloom.storage._outage import Outage, OutageError
+from faceloom.storage._outage import OutageError, OutageTimer
 
 
 def is_outage(error: BaseException) -> bool:
@@ -17,11 +17,11 @@ def is_outage(error: BaseException) -> bool:
     return isinstance(error, RayTaskError) and isinstance(error.cause, OutageError)
 
 
-class Pause:
+class OutagePause:
     """Says when work that has met an outage may be tried again."""
 
     def __init__(self) -> None:
-        self._outage = Outage()
+        self._outage = OutageTimer()
         self._began = self._until = -math.inf
 
     @property
@@ -53,9 +53,9 @@ class Pause:
             self._outage.end()
 
 
-def get_patiently(start: Callable[[], ray.ObjectRef]) -> Any:
+def run_task_with_retries(start: Callable[[], ray.ObjectRef]) -> Any:
     """The result of the task that ``start`` starts. After an outage or on an unfit node, it is started again."""
-    pause = Pause()
+    pause = OutagePause()
     try:
         while True:
             since = time.monotonic()

@@ -10,8 +10,8 @@ from typing import Any, Generic, Protocol, TypeVar
 import ray
 
 from faceloom.errors import UserError
-from faceloom.runtime._dealing.crew import Delegable
-from faceloom.runtime._dealing.dealer import Dealer
+from faceloom.runtime._dealing.crew import DelegableProcedure
+from faceloom.runtime._dealing.dealer import BlockScheduler
 from faceloom.runtime.blocks import ItemT
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure, Loss
@@ -30,7 +30,7 @@ class _Result(Protocol):
 ResultT = TypeVar("ResultT", bound=_Result)
 
 
-class Runner(ABC, Generic[ItemT, ResultT]):
+class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
     """The engine's procedure for a run of ``command`` that writes to ``output``. It works inside ``with self._watch``."""
 
     _noun = "sample"
@@ -84,7 +84,7 @@ class Runner(ABC, Generic[ItemT, ResultT]):
         try:
             return self._commit(block, results, payloads)
         except OSError as error:
-            raise unwritable(self._output, error) from None
+            raise make_write_error(self._output, error) from None
 
     def committed(self, _block: int, told: Any, /) -> None:
         """Update the metrics."""
@@ -111,7 +111,7 @@ class Runner(ABC, Generic[ItemT, ResultT]):
         close: Callable[[Any], ray.ObjectRef] | None = None,
         source: Callable[[ItemT], str | None] | None = None,
         files: Callable[[ItemT], Sequence[str]] | None = None,
-        deputy: Callable[[], Delegable] | None = None,
+        deputy: Callable[[], DelegableProcedure] | None = None,
     ) -> Engine[ItemT, ResultT]:
         """An engine whose workers are the actors that ``start`` makes. Their ``method`` returns an item's result and payload.
 
@@ -131,7 +131,7 @@ class Runner(ABC, Generic[ItemT, ResultT]):
             source=source,
             _files=files,
         )
-        engine: Callable[..., Engine[ItemT, ResultT]] = partial(Dealer, deputy=deputy) if deputy else Engine
+        engine: Callable[..., Engine[ItemT, ResultT]] = partial(BlockScheduler, deputy=deputy) if deputy else Engine
         return engine(
             self,
             (spec,),
@@ -146,6 +146,6 @@ class Runner(ABC, Generic[ItemT, ResultT]):
         )
 
 
-def unwritable(output: Path, error: OSError) -> UserError:
+def make_write_error(output: Path, error: OSError) -> UserError:
     """The error for an ``output`` that cannot be written."""
     return UserError(f"cannot write to {output}: {error.strerror}; fix its permissions or free some space")

@@ -26,7 +26,7 @@ from faceloom.runtime.ray_errors import reason
 
 
 @dataclass(frozen=True)
-class Call:
+class ServiceCall:
     """A ``request`` on behalf of an item. It stays in the object store, and is lost if its caller dies."""
 
     name: str
@@ -35,7 +35,7 @@ class Call:
 
 
 @dataclass(frozen=True)
-class Answer:
+class ServiceReply:
     """What a worker has returned, or the ``error`` that it met, or the ``loss`` for which the call was given up."""
 
     value: Any = None
@@ -43,10 +43,10 @@ class Answer:
     loss: Loss | None = None
 
 
-def call(mailbox: Any, name: str, identity: str, request: object) -> Answer:
-    """Send ``request`` to the :class:`Service` with this ``mailbox``, and wait."""
+def call_service(mailbox: Any, name: str, identity: str, request: object) -> ServiceReply:
+    """Send ``request`` to the :class:`ServicePool` with this ``mailbox``, and wait."""
     try:
-        answer: Answer = ray.get(mailbox.ask.remote(Call(name, identity, ray.put(request))))
+        answer: ServiceReply = ray.get(mailbox.ask.remote(ServiceCall(name, identity, ray.put(request))))
     except RayError as error:  # the item is not to blame
         raise GpuError(f"the workers on GPUs cannot be reached: {reason(error)}") from None
     return answer
@@ -55,19 +55,19 @@ def call(mailbox: Any, name: str, identity: str, request: object) -> Answer:
 class _Mailbox:
     def __init__(self) -> None:
         self._numbers = itertools.count()
-        self._new: asyncio.Queue[tuple[int, Call]] = asyncio.Queue()
-        self._open: dict[int, asyncio.Future[Answer]] = {}
+        self._new: asyncio.Queue[tuple[int, ServiceCall]] = asyncio.Queue()
+        self._open: dict[int, asyncio.Future[ServiceReply]] = {}
 
-    async def ask(self, made: Call) -> Answer:
+    async def ask(self, made: ServiceCall) -> ServiceReply:
         number = next(self._numbers)
         self._open[number] = asyncio.get_running_loop().create_future()
         self._new.put_nowait((number, made))
         return await self._open[number]
 
-    async def take(self) -> list[tuple[int, Call]]:
+    async def take(self) -> list[tuple[int, ServiceCall]]:
         return [await self._new.get(), *(self._new.get_nowait() for _ in range(self._new.qsize()))]
 
-    async def answer(self, number: int, answer: Answer) -> None:
+    async def answer(self, number: int, answer: ServiceReply) -> None:
         self._open.pop(number).set_result(answer)
 
 
@@ -77,32 +77,34 @@ class _Answering:
     def __init__(self, mailbox: Any) -> None:
         self._mailbox = mailbox
 
-    def name(self, item: Call) -> str:
+    def name(self, item: ServiceCall) -> str:
         return item.name
 
-    def identity(self, item: Call) -> str:
+    def identity(self, item: ServiceCall) -> str:
         return item.identity
 
-    def verdict(self, _result: Answer) -> Verdict:
+    def verdict(self, _result: ServiceReply) -> Verdict:
         return Verdict("answered", passed=False)
 
-    def given_up(self, _item: Call, _result: Answer | None, loss: Loss) -> Answer:
-        return Answer(loss=loss)
+    def given_up(self, _item: ServiceCall, _result: ServiceReply | None, loss: Loss) -> ServiceReply:
+        return ServiceReply(loss=loss)
 
-    def write(self, block: int, results: list[Answer], _payloads: list[ray.ObjectRef]) -> None:
+    def write(self, block: int, results: list[ServiceReply], _payloads: list[ray.ObjectRef]) -> None:
         self._mailbox.answer.remote(block, results[0])
 
-    def decided(self, item: Call, result: Answer) -> None:
+    def decided(self, item: ServiceCall, result: ServiceReply) -> None:
         """The caller reports its own item."""
 
     def committed(self, block: int, told: Any) -> None:
         """Nothing is stored."""
 
 
-class Service(Engine[Call, Answer]):
+class ServicePool(Engine[ServiceCall, ServiceReply]):
     """Runs ``pool`` during its ``with`` block. ``size`` is the number of workers for a cluster's resources."""
 
-    def __init__(self, pool: PoolSpec[Call, Answer], size: Callable[[Mapping[str, float]], int], wait_s: float) -> None:
+    def __init__(
+        self, pool: PoolSpec[ServiceCall, ServiceReply], size: Callable[[Mapping[str, float]], int], wait_s: float
+    ) -> None:
         here = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
         actor: Any = ray.remote(_Mailbox)
         # Each caller holds one of its concurrent calls while it waits, and answers must still get in.

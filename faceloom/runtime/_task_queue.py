@@ -13,15 +13,21 @@ import ray
 from ray.exceptions import RayError, RayTaskError
 
 from faceloom.errors import UserError
-from faceloom.host._waiting import list_waiting, set_waiting
-from faceloom.runtime._nodes.placing import Demand, list_checked_nodes, list_nodes, place, preferring
-from faceloom.runtime._nodes.roster import refuse_unchecked, was_misplaced
-from faceloom.runtime._pause import Pause, is_outage
-from faceloom.runtime.lease import _check_held
+from faceloom.host._waiting import list_wait_reasons, set_wait_reason
+from faceloom.runtime._nodes.placing import (
+    AutoscalerDemand,
+    apply_placement,
+    list_checked_nodes,
+    list_nodes,
+    prefer_node,
+)
+from faceloom.runtime._nodes.roster import refuse_unchecked_node, was_misplaced
+from faceloom.runtime._pause import OutagePause, is_outage
+from faceloom.runtime.lease import _check_held_leases
 from faceloom.runtime.ray_errors import lost_object, reason
 from faceloom.storage.transfers import StorageConfig, attempts, current
 
-MOST_AT_ONCE = 2048
+MAX_CONCURRENT_TASKS = 2048
 _AHEAD = 64
 """At least so many results may wait in the object store for a slow task before them."""
 _LOOK_S = 5.0
@@ -54,8 +60,8 @@ class TaskQueue:
         self._memory_bytes = memory_bytes
         self._retries = retries
         self._storage = current().config
-        self._pause = Pause()
-        self._demand = Demand()
+        self._pause = OutagePause()
+        self._demand = AutoscalerDemand()
         self._in_order: deque[_Task] = deque()
         self._again: deque[_Task] = deque()
         self._running: dict[Any, _Task] = {}
@@ -76,7 +82,7 @@ class TaskQueue:
         finally:
             self._pause.end()
             self._demand.withdraw()
-            set_waiting(self, None)
+            set_wait_reason(self, None)
             if self._running and ray.is_initialized():
                 self._cancel()
 
@@ -108,12 +114,12 @@ class TaskQueue:
             if any(has.get("CPU") or has.get("memory", 0) >= self._memory_bytes for has in nodes.values()):
                 break
             told = f"waiting for a node: a task needs {self._memory_bytes / 2**30:.0f} GiB"
-            if told not in list_waiting():
+            if told not in list_wait_reasons():
                 getLogger("faceloom.engine").warning(told)
-            set_waiting(self, told)
+            set_wait_reason(self, told)
             self._demand.request_nodes([({"CPU": 1}, 1)], nodes)
             time.sleep(_LOOK_S)
-        set_waiting(self, None)
+        set_wait_reason(self, None)
 
     def _has_ended(self, task: _Task) -> bool:
         return task.call is not None and task.call not in self._running
@@ -122,7 +128,7 @@ class TaskQueue:
         """Start some tasks, and say whether more may have room. Items can be large, so results are taken in between."""
         if time.monotonic() - self._looked >= _LOOK_S:
             self._follow_cluster()
-        at_once = min(MOST_AT_ONCE, sum(self._cpus.values()))
+        at_once = min(MAX_CONCURRENT_TASKS, sum(self._cpus.values()))
         while len(self._running) < at_once and self._again:
             self._start(self._again.popleft())
         for _ in range(_AHEAD):
@@ -142,20 +148,20 @@ class TaskQueue:
         spent_s = self._spent_s + sum(self._looked - task.since for task in self._running.values())
         started = self._ended + len(self._running)
         left = max(0, (self._total or 0) - started)
-        wanted = min(MOST_AT_ONCE, left, int(left * spent_s / max(1, started) / _WORTH_A_NODE_S))
+        wanted = min(MAX_CONCURRENT_TASKS, left, int(left * spent_s / max(1, started) / _WORTH_A_NODE_S))
         lacking = 0 if self._pause.is_active else wanted - sum(cpus.values())
         # A power of two, so that the request rarely changes.
         self._demand.request_nodes([({"CPU": 1}, 1 << int(math.log2(lacking)))] if lacking > 0 else [], nodes)
 
     def _start(self, task: _Task) -> None:
-        _check_held()
+        _check_held_leases()
         # A node on which tasks fail is the least busy, but a repetition should go elsewhere.
         task.node = min(self._cpus, key=lambda node: (task.tried[node], self._busy[node] / self._cpus[node]))
         task.tried[task.node] += 1
         task.since = time.monotonic()
         memory = min(self._memory_bytes, self._most_bytes)  # a task that fits no node would wait forever
-        with preferring(task.node):
-            placed = place(_TASK, memory=memory, max_retries=self._retries)
+        with prefer_node(task.node):
+            placed = apply_placement(_TASK, memory=memory, max_retries=self._retries)
         task.call = placed.remote(self._function, task.item, self._storage)
         self._running[task.call] = task
         self._busy[task.node] += 1
@@ -200,7 +206,7 @@ def _met_outage(task: _Task) -> bool:
 
 
 def _call(function: Callable[[Any], Any], item: Any, storage: StorageConfig) -> Any:
-    refuse_unchecked()
+    refuse_unchecked_node()
     with attempts(storage):
         return function(item)
 

@@ -4,7 +4,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Sized
 from typing import TypeVar
 
-from faceloom.host._counting import counting, showing_counts
+from faceloom.host._counting import iter_with_progress, use_progress_display
 
 _Item = TypeVar("_Item")
 _Result = TypeVar("_Result")
@@ -33,7 +33,7 @@ def map_tasks(
         results = TaskQueue(function, iter(items), total, memory_bytes, retries).run()
     else:
         results = _map_here(function, iter(items))
-    return results if unit is None else counting(results, total, unit)
+    return results if unit is None else iter_with_progress(results, total, unit)
 
 
 def is_connected() -> bool:
@@ -43,6 +43,6 @@ def is_connected() -> bool:
 
 def _map_here(function: Callable[[_Item], _Result], items: Iterator[_Item]) -> Iterator[_Result]:
     for item in items:
-        with showing_counts(None):
+        with use_progress_display(None):
             result = function(item)
         yield result

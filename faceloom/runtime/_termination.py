@@ -9,12 +9,12 @@ from typing import Any, ClassVar
 
 from faceloom.storage._runs import find_driver
 
-EXIT_CODE = 128 + signal.SIGTERM
+SIGTERM_EXIT_CODE = 128 + signal.SIGTERM
 _ECHO_S = 10.0
 """Slurm signals each process of a job, and wrappers pass the signal on. Such an echo must not interrupt the clean-up."""
 
 
-class Termination:
+class SigtermHandler:
     """In its ``with`` block, SIGTERM raises ``KeyboardInterrupt``. Within another one, or in a thread, it does nothing."""
 
     _is_handled: ClassVar[bool] = False
@@ -29,16 +29,16 @@ class Termination:
         """Whether it has handled the signal. Libraries may have turned the interruption into errors of their own."""
         return self._received_at > -math.inf
 
-    def __enter__(self) -> "Termination":
-        self._is_outermost = not Termination._is_handled and threading.current_thread() is threading.main_thread()
+    def __enter__(self) -> "SigtermHandler":
+        self._is_outermost = not SigtermHandler._is_handled and threading.current_thread() is threading.main_thread()
         if self._is_outermost:
             self._before = signal.signal(signal.SIGTERM, self._interrupt)
-            Termination._is_handled = True
+            SigtermHandler._is_handled = True
         return self
 
     def __exit__(self, *_: object) -> None:
         if self._is_outermost:
-            Termination._is_handled = False
+            SigtermHandler._is_handled = False
             signal.signal(signal.SIGTERM, signal.SIG_DFL if self._before is None else self._before)
 
     def _interrupt(self, _number: int, _frame: FrameType | None) -> None:

@@ -5,7 +5,7 @@ from typing import Generic, TypeVar
 
 import ray
 
-from faceloom.runtime._gpus import GpuPlace
+from faceloom.runtime._gpus import GpuLocation
 
 ItemT = TypeVar("ItemT")
 ResultT = TypeVar("ResultT")
@@ -89,7 +89,7 @@ class Job(Generic[ItemT, ResultT]):
     nodes: int = 0
     result: ResultT | None = None
     payload: ray.ObjectRef | None = None
-    failed_on: list[GpuPlace | None] = field(default_factory=list)
+    failed_on: list[GpuLocation | None] = field(default_factory=list)
     """The GPU of each worker that was lost, whoever was to blame."""
     _full_disks: int = field(default=0, init=False)
     """How often it has met a full disk."""

@@ -17,14 +17,14 @@ from ray._private import ray_constants, services, utils
 from ray.exceptions import AuthenticationError
 
 from faceloom.errors import UserError
-from faceloom.host._files import LONGEST_SOCKET
-from faceloom.runtime._nodes.closed_node import closed
-from faceloom.runtime._nodes.lean_node import lean
-from faceloom.runtime._nodes.node_size import unseen_limits
-from faceloom.runtime._nodes.outside import explain_outside, refuse_outside
-from faceloom.runtime._nodes.slow_start import patient
+from faceloom.host._files import MAX_SOCKET_PATH_BYTES
+from faceloom.runtime._nodes.closed_node import restrict_node_access
+from faceloom.runtime._nodes.lean_node import use_lean_startup
+from faceloom.runtime._nodes.node_size import find_limits_ray_misses
+from faceloom.runtime._nodes.outside import explain_external_driver, refuse_external_driver
+from faceloom.runtime._nodes.slow_start import extend_startup_timeouts
 
-_SOCKET = "/session_2026-12-31_23-59-59_999999_4194304/sockets/plasma_store"
+_SOCKET_PATH_SUFFIX = "/session_2026-12-31_23-59-59_999999_4194304/sockets/plasma_store"
 _STARTS = 4
 _ALLOCATOR = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(64 << 20)}
 """glibc would give the memory of each frame back to the system, and fetch it again page by page. These are the limits that
@@ -43,7 +43,7 @@ def connect(address: str | None) -> dict[str, float]:
     Without ``address``, ``RAY_ADDRESS`` is used, which Ray sets for submitted jobs. Raises :class:`UserError` if there is no
     cluster at the address, if this machine is not one of its nodes, or if none can be started.
     """
-    refuse_outside(address)
+    refuse_external_driver(address)
     if not ray.is_initialized():
         # "local", because with None Ray would join the cluster that `ray start` last recorded here, or wait minutes for it.
         address = address or os.environ.get("RAY_ADDRESS") or "local"
@@ -73,7 +73,7 @@ def connect(address: str | None) -> dict[str, float]:
                 "RAY_AUTH_TOKEN, and set RAY_AUTH_MODE=token; for a cluster without a token, set RAY_AUTH_MODE=disabled"
             ) from None
         except (ConnectionError, ValueError) as error:
-            raise explain_outside(address, error) or _no_cluster(address, error) from None
+            raise explain_external_driver(address, error) or _no_cluster(address, error) from None
     return dict(ray.cluster_resources())
 
 
@@ -86,8 +86,13 @@ def _merge_tunables(given: str) -> str:
 def _start_here(variables: dict[str, str]) -> None:
     """Start a cluster on this machine, whose workers have the environment ``variables``."""
     folders = _folders()
-    with patient(), closed(), lean(variables, Path.cwd()), _own_modules_only():
-        _start(address="local", **folders, **unseen_limits())
+    with (
+        extend_startup_timeouts(),
+        restrict_node_access(),
+        use_lean_startup(variables, Path.cwd()),
+        _own_modules_only(),
+    ):
+        _start(address="local", **folders, **find_limits_ray_misses())
 
 
 def _unless_of_job(variables: dict[str, str]) -> dict[str, str]:
@@ -161,13 +166,13 @@ def _folders() -> dict[str, str]:
     wanted = os.environ.get("RAY_TMPDIR") or temporary
     for folder in (wanted, temporary, "/tmp", "/var/tmp"):  # noqa: S108 - Ray makes a folder of its own there
         ray_folder = Path(folder).absolute() / "ray"
-        fits = len(os.fsencode(ray_folder)) + len(_SOCKET) <= LONGEST_SOCKET
+        fits = len(os.fsencode(ray_folder)) + len(_SOCKET_PATH_SUFFIX) <= MAX_SOCKET_PATH_BYTES
         if fits and os.access(ray_folder if ray_folder.exists() else ray_folder.parent, os.W_OK):
             large = {} if folder in (wanted, temporary) else {"object_spilling_directory": temporary}
             return {"_temp_dir": str(ray_folder), **large}
     raise UserError(
         f"Ray cannot keep its files in {wanted}; set RAY_TMPDIR to a folder that can be written and whose path has at most "
-        f"{LONGEST_SOCKET - len(_SOCKET) - len('/ray')} characters"
+        f"{MAX_SOCKET_PATH_BYTES - len(_SOCKET_PATH_SUFFIX) - len('/ray')} characters"
     )
 
 

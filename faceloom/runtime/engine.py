@@ -25,24 +25,24 @@ import ray
 from ray.exceptions import ActorUnavailableError, RayActorError, RayError, RayTaskError
 
 from faceloom.errors import UserError
-from faceloom.host._gpu_errors import GpuError, is_gpu_error, summary
-from faceloom.runtime._nodes.needs import require
+from faceloom.host._gpu_errors import GpuError, is_gpu_error, summarise_gpu_error
+from faceloom.runtime._nodes.needs import require_on_nodes
 from faceloom.runtime._nodes.placing import list_nodes
-from faceloom.runtime._nodes.room import FULL, Lack, RoomJudge, Ruling
+from faceloom.runtime._nodes.room import DISK_FULL_MESSAGE, FullDiskEvent, FullDiskJudge, FullDiskRuling
 from faceloom.runtime._nodes.roster import (
     NODE_ERRORS,
     Resources,
     blame_node,
     check_nodes,
-    describe_barred,
-    is_checking,
-    list_barred,
-    note_work,
+    describe_barred_nodes,
+    is_checking_nodes,
+    list_barred_nodes,
+    record_work_started,
     was_misplaced,
 )
-from faceloom.runtime._pause import Pause
+from faceloom.runtime._pause import OutagePause
 from faceloom.runtime.blocks import Block, Case, ItemT, Job, ResultT
-from faceloom.runtime.failures import Loss, _Misfit
+from faceloom.runtime.failures import Loss, _OversizedItemLoss
 from faceloom.runtime.failures import machine_is_at_fault as machine_is_at_fault  # its former place, in commit ab3663c
 from faceloom.runtime.pool import Pool, PoolSpec, Verdict, Worker
 from faceloom.runtime.progress import Oldest, Progress
@@ -62,13 +62,13 @@ _WRITER_OPTIONS: dict[str, Any] = {"num_cpus": 0, "scheduling_strategy": "SPREAD
 _MANY_CALLS = 64
 """A turn of the loop visits every call that is under way. From so many on, it handles all that have ended."""
 _TICK_S = 0.5
-_RESIZE_S = 5.0
+_RESIZE_INTERVAL_S = 5.0
 _STARVED_S = 30.0
 _SLOW_START_S = 60.0
-_LOADING_S = 180.0
+_LOADING_TIMEOUT_S = 180.0
 _DOUBT_S = 120.0
-_WRITTEN_S = 30.0
-_LOADING = "it is loading its models, or other jobs use the cluster"
+_FINAL_WRITE_TIMEOUT_S = 30.0
+_LOADING_MESSAGE = "it is loading its models, or other jobs use the cluster"
 
 ItemT_contra = TypeVar("ItemT_contra", contravariant=True)
 
@@ -115,7 +115,7 @@ class Procedure(Protocol[ItemT_contra, ResultT]):
 
 
 class _Parked(NamedTuple):
-    """A job that has met a full disk on ``node``, and waits for a :class:`Ruling`."""
+    """A job that has met a full disk on ``node``, and waits for a :class:`FullDiskRuling`."""
 
     job: Job[Any, Any]
     node: str
@@ -167,9 +167,9 @@ class Engine(Generic[ItemT, ResultT]):
         self._nodes = 1
         self._barred: set[str] = set()
         self._parked: list[_Parked] = []
-        self._judge = RoomJudge()
+        self._judge = FullDiskJudge()
         self._starved: dict[str, float] = {}
-        self._pause = Pause()
+        self._pause = OutagePause()
         self._write_began: dict[int, float] = {}
         self._all_opened = False
         self._ticked = self._resized = 0.0
@@ -190,10 +190,10 @@ class Engine(Generic[ItemT, ResultT]):
 
     def _require_first(self, blocks: Iterator[tuple[int, list[ItemT]]]) -> Iterator[tuple[int, list[ItemT]]]:
         """Yield ``blocks``, once the nodes were checked for the files of the first item."""
-        files = self._specs[0]._files if is_checking() else None
+        files = self._specs[0]._files if is_checking_nodes() else None
         for number, items in blocks:
             if files and items:
-                require("source", *files(items[0]))
+                require_on_nodes("source", *files(items[0]))
                 self._check_nodes()
                 files = None
             yield number, items
@@ -201,7 +201,7 @@ class Engine(Generic[ItemT, ResultT]):
     def _check_nodes(self) -> set[str]:
         unfit = check_nodes(*(spec.needs for spec in self._specs), wait_s=self._wait_s)
         before = self._barred
-        self._barred = set(list_barred())
+        self._barred = set(list_barred_nodes())
         for pool in self._pools:
             pool._kill_idle([worker for worker in pool.idle if worker.node in self._barred])
             if before - self._barred:
@@ -221,7 +221,7 @@ class Engine(Generic[ItemT, ResultT]):
         for pool in self._pools:
             pool.stop()
         if self._writing:  # after an error or Ctrl-C; the end of this process would leave half a block
-            ray.wait(list(self._writing), num_returns=len(self._writing), timeout=_WRITTEN_S)
+            ray.wait(list(self._writing), num_returns=len(self._writing), timeout=_FINAL_WRITE_TIMEOUT_S)
 
     def start(self) -> list[ray.ObjectRef]:
         """Start all workers at once, not when there is work for them. The references are ready when the workers are."""
@@ -312,7 +312,7 @@ class Engine(Generic[ItemT, ResultT]):
         self._report_progress(now)
 
     def _staff(self, now: float) -> None:
-        if now - self._resized >= _RESIZE_S:
+        if now - self._resized >= _RESIZE_INTERVAL_S:
             self._resized = now
             self._unpark(self._judge.make_rulings(self._list_full_disk_events()))
             self._follow_cluster()
@@ -323,11 +323,11 @@ class Engine(Generic[ItemT, ResultT]):
         """If ``told`` is of a full disk on a cluster, set the worker's job aside, and say so."""
         job = worker.job
         if (
-            FULL not in told
+            DISK_FULL_MESSAGE not in told
             or job is None
             or worker.node is None
             or job._full_disks >= _FULL_DISKS
-            or not is_checking()
+            or not is_checking_nodes()
         ):
             return False
         job._full_disks += 1
@@ -339,15 +339,15 @@ class Engine(Generic[ItemT, ResultT]):
             pool.keep(worker)
         return True
 
-    def _list_full_disk_events(self) -> list[Lack]:
+    def _list_full_disk_events(self) -> list[FullDiskEvent]:
         lacks = []
         for job, node, since in self._parked:
             spec = self._specs[job.pool]
             files = spec._files(job.case.item) if spec._files else ()
-            lacks.append(Lack(node, spec.needs, files, time.monotonic() - since))
+            lacks.append(FullDiskEvent(node, spec.needs, files, time.monotonic() - since))
         return lacks
 
-    def _unpark(self, rulings: Sequence[Ruling]) -> None:
+    def _unpark(self, rulings: Sequence[FullDiskRuling]) -> None:
         """Carry out one ruling for each parked job."""
         ruled = list(zip(self._parked, rulings, strict=True))
         self._parked = []
@@ -364,7 +364,7 @@ class Engine(Generic[ItemT, ResultT]):
             else:
                 if pool._worked_at < parked.since:  # else other items succeed there
                     pool.count_failure(f"{pool.spec.name} ({ruling.told})")
-                self._give_up(job, _Misfit(pool.spec.name, job._full_disks, "OSError", ruling.told))
+                self._give_up(job, _OversizedItemLoss(pool.spec.name, job._full_disks, "OSError", ruling.told))
 
     def _dismiss_spare(self) -> None:
         """Let workers go that no more work can reach, so that later pools have their memory."""
@@ -412,8 +412,8 @@ class Engine(Generic[ItemT, ResultT]):
                 self._starved.pop(name, None)
                 continue
             since = self._starved.setdefault(name, now)
-            lacking = describe_barred(pool.spec.needs) or self._describe_shortage(pool)
-            told = pool.gpus.fault or lacking or _LOADING
+            lacking = describe_barred_nodes(pool.spec.needs) or self._describe_shortage(pool)
+            told = pool.gpus.fault or lacking or _LOADING_MESSAGE
             if pool.gpus.fault or lacking or now - since >= _SLOW_START_S:
                 self._report_waiting(name, told, before)
             if now - since >= self._wait_s:
@@ -422,7 +422,7 @@ class Engine(Generic[ItemT, ResultT]):
                     "command again"
                 )
             donor = max((other for other in self._pools if other is not pool), key=lambda p: p.living, default=None)
-            patience_s = _STARVED_S if lacking else _LOADING_S
+            patience_s = _STARVED_S if lacking else _LOADING_TIMEOUT_S
             if donor is not None and donor.living > 1 and now - since >= patience_s:
                 logger.warning("stopping a %s worker to make room for a %s worker: %s", donor.spec.name, name, told)
                 donor.resize(donor.living - 1)
@@ -533,7 +533,7 @@ class Engine(Generic[ItemT, ResultT]):
     def _moves_elsewhere(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], errors: set[str]) -> bool:
         """If the worker's node is barred, or has caused one of ``errors``, queue its job again, and say so."""
         is_blamed = worker.node in self._barred
-        if not is_blamed and (errors := errors & NODE_ERRORS) and worker.job and worker.node and is_checking():
+        if not is_blamed and (errors := errors & NODE_ERRORS) and worker.job and worker.node and is_checking_nodes():
             files = pool.spec._files(worker.job.case.item) if pool.spec._files else ()
             is_blamed = self._blame(worker.node, min(errors), files, pool.spec.needs)
         if is_blamed:
@@ -582,7 +582,7 @@ class Engine(Generic[ItemT, ResultT]):
         told = reason(error)
         if isinstance(error, RayTaskError) and is_gpu_error(error.cause):
             kind = GpuError.__name__
-            told = summary(error.cause)
+            told = summarise_gpu_error(error.cause)
         elif isinstance(error, RayTaskError):
             kind = type(error.cause or error).__name__
         elif isinstance(error, RayActorError):
@@ -708,7 +708,7 @@ class Engine(Generic[ItemT, ResultT]):
         self._committed(block.number, told)
 
     def _committed(self, block: int, told: Any) -> None:
-        note_work()
+        record_work_started()
         self._progress.blocks_committed += 1
         self._procedure.committed(block, told)
 

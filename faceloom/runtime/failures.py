@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Self
 
-from faceloom.host._gpu_errors import GpuError, gpu_is_at_fault, is_gpu_error
+from faceloom.host._gpu_errors import GpuError, is_caused_by_gpu, is_gpu_error
 
 _LISTED = 20
 
@@ -32,7 +32,7 @@ class Failure:
 
         Raises ``error`` again if the machine is to blame, so that the engine tries the item on another worker.
         """
-        _raise_if_of_machine(error)
+        _raise_if_machine_fault(error)
         return cls(stage, type(error).__name__, message or message_of(error), of_item, traceback.format_exc())
 
 
@@ -67,7 +67,7 @@ class Loss:
         return f"{lost}; {remedies.get(self.error, remedies[''])}"
 
 
-class _Misfit(Loss):
+class _OversizedItemLoss(Loss):
     """An item whose files are too large for every node, as ``told`` says."""
 
     def message(self, item: str, remedies: Mapping[str, str]) -> str:  # noqa: ARG002
@@ -86,12 +86,12 @@ def machine_is_at_fault(error: Exception) -> bool:
     """
     full = isinstance(error, OSError) and error.errno in {errno.ENOSPC, errno.EIO, errno.ESTALE, errno.EMFILE}
     by_name = type(error).__name__ in {"OutOfMemoryError", "AcceleratorError"}
-    return full or isinstance(error, MemoryError) or by_name or gpu_is_at_fault(error)
+    return full or isinstance(error, MemoryError) or by_name or is_caused_by_gpu(error)
 
 
-def _raise_if_of_machine(error: Exception) -> None:
+def _raise_if_machine_fault(error: Exception) -> None:
     """Pass ``error`` on to the engine if the machine is to blame, so that it tries the item on another worker."""
-    if gpu_is_at_fault(error) and not is_gpu_error(error):
+    if is_caused_by_gpu(error) and not is_gpu_error(error):
         raise GpuError(message_of(error)) from error  # the driver does not get the errors that led to this one
     if machine_is_at_fault(error):
         raise error

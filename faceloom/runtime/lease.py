@@ -22,12 +22,12 @@ from types import TracebackType
 from typing import Any, NoReturn
 
 from faceloom.errors import UserError
-from faceloom.host._waiting import list_waiting
+from faceloom.host._waiting import list_wait_reasons
 from faceloom.runtime.lease_file import (
     RENEW_S,
     Holder,
     _read_version,
-    _replace,
+    _replace_if_unchanged,
     clock,
     create,
     exclusively,
@@ -38,10 +38,10 @@ from faceloom.runtime.lease_file import (
     token_of,
     write,
 )
-from faceloom.storage._guard import unguarded
-from faceloom.storage._runs import Claim, find_driver
+from faceloom.storage._guard import suspend_guard
+from faceloom.storage._runs import LeaseClaim, find_driver
 from faceloom.storage.location import AnyPath, is_remote, location
-from faceloom.storage.storage_errors import _is_trouble, is_refused, reason, remedy
+from faceloom.storage.storage_errors import _may_be_outage, is_refused, reason, remedy
 from faceloom.storage.transfers import current
 
 logger = getLogger("faceloom.lease")
@@ -49,12 +49,12 @@ logger = getLogger("faceloom.lease")
 EXPIRY_S = 60.0
 """How long a file must stay unchanged before its driver counts as dead."""
 _SETTLE_S = 2.0
-_held: list["Lease"] = []
+_held_leases: list["Lease"] = []
 
 
-def _check_held() -> None:
+def _check_held_leases() -> None:
     """Call :meth:`Lease.check` for every lease that this process holds, or that its run has lost."""
-    for lease in _held.copy():
+    for lease in _held_leases.copy():
         lease.check()
     if driver := find_driver():
         driver.check_leases()
@@ -62,7 +62,7 @@ def _check_held() -> None:
 
 def _find_silence(holder: Holder, renew_s: float) -> float | None:
     """Since when ``holder`` is silent, by our clock, if another lease of its process has expired. One wait serves all."""
-    for dead, seen in filter(None, (lease._outlived for lease in _held.copy())):
+    for dead, seen in filter(None, (lease._outlived for lease in _held_leases.copy())):
         later_s = holder.renewed_at - dead.renewed_at
         if dead.process == holder.process and abs(later_s) < 2 * renew_s:
             return seen + max(0.0, later_s)
@@ -106,7 +106,7 @@ class Lease:
             raise UserError(f"cannot write {self.path}: {told}") from None
         self._me = me
         self._claim()
-        _held.append(self)
+        _held_leases.append(self)
         threading.Thread(target=self._run_renewal_loop, name="lease", daemon=True).start()
         return self
 
@@ -114,7 +114,7 @@ class Lease:
         self, _kind: type[BaseException] | None, _error: BaseException | None, _: TracebackType | None
     ) -> None:
         self._ended.set()
-        _held.remove(self)
+        _held_leases.remove(self)
         try:
             if _error is None:  # the next step of the run may need this lease again
                 self._retry_during_outage(self._release)
@@ -161,7 +161,7 @@ class Lease:
                 break
             except Exception as error:
                 # A key may be allowed to write the file, but not to delete it.
-                if not driver or not (_is_trouble(error) or (is_refused(error) and self._has_failed)):
+                if not driver or not (_may_be_outage(error) or (is_refused(error) and self._has_failed)):
                     raise
                 driver.pause("lease", f"renewing {self.path}", error)
         if driver:
@@ -172,11 +172,11 @@ class Lease:
         if is_remote(self.path) and (driver := find_driver()):
             renewed_at = 0.0 if self._has_failed or self._taken_over_by else self._me.renewed_at
             path: Any = self.path
-            driver.claims[str(path)] = Claim(
+            driver.claims[str(path)] = LeaseClaim(
                 getattr(path.fs, "storage", ""), path.path, self._me.token, renewed_at, self.check
             )
 
-    @unguarded()
+    @suspend_guard()
     def _acquire(self, me: Holder) -> None:
         watched: bytes | None = None
         begun = 0.0
@@ -268,7 +268,7 @@ class Lease:
                 self._renew()
                 self._has_news = False
 
-    @unguarded()
+    @suspend_guard()
     def _renew(self) -> None:
         assert self._me is not None
         try:
@@ -281,7 +281,7 @@ class Lease:
                         self._taken_over_by = parse(found) or "an unknown driver"
                     else:
                         me = replace(self._me, renewed_at=time.time(), renewals=self._me.renewals + 1)
-                        if self._write(replace(me, state=self._state, waiting=list_waiting()), version, found):
+                        if self._write(replace(me, state=self._state, waiting=list_wait_reasons()), version, found):
                             self._me = me
                             self._renewed = begun
                             self._has_failed = False
@@ -294,11 +294,11 @@ class Lease:
 
     def _write(self, me: Holder, version: str | None, found: bytes | None) -> bool:
         if version and found is not None:
-            return _replace(self.path, me, version, found)
+            return _replace_if_unchanged(self.path, me, version, found)
         write(self.path, me)
         return True
 
-    @unguarded()
+    @suspend_guard()
     def _release(self) -> None:
         assert self._me is not None
         if is_remote(self.path):

@@ -16,7 +16,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from faceloom.host import _locks, _processes
 from faceloom.storage.location import is_remote
-from faceloom.storage.storage_errors import _is_trouble
+from faceloom.storage.storage_errors import _may_be_outage
 
 RENEW_S = 5.0
 _LOCK_TRIES = 50
@@ -51,7 +51,7 @@ class Holder:
     def this_process(cls, doing: str) -> "Holder":
         """Create the holder of a new lease for this process."""
         now = time.time()
-        started = _processes.read_start(os.getpid())
+        started = _processes.read_start_ticks(os.getpid())
         assert started is not None
         process = (os.getuid(), os.getpid(), started)
         return cls(doing, socket.gethostname(), _processes.identify_machine(), *process, secrets.token_hex(8), now, now)
@@ -68,7 +68,7 @@ class Holder:
             return False
         if self.machine != _processes.identify_machine():
             return None
-        lives = _processes.read_start(self.pid) == self.started
+        lives = _processes.read_start_ticks(self.pid) == self.started
         # On macOS, and where /proc is mounted with hidepid, the processes of other users are invisible.
         return lives if lives or os.getuid() in (0, self.user) else None
 
@@ -185,19 +185,19 @@ def _read_remote_file(system: Any, key: str) -> bytes:
 
 
 def _read_version(path: Any) -> str | None:
-    """The file's ETag on S3, for :func:`_replace`. Read it before the content."""
+    """The file's ETag on S3, for :func:`_replace_if_unchanged`. Read it before the content."""
     with suppress(FileNotFoundError):
         if is_remote(path) and "s3" in path.fs.protocol:
             return path.fs.info(path.path).get("ETag") or None
     return None
 
 
-def _replace(path: Any, holder: Holder, version: str, found: bytes) -> bool:
+def _replace_if_unchanged(path: Any, holder: Holder, version: str, found: bytes) -> bool:
     """Replace the file unless it has changed since it had the bytes ``found``, however late the request arrives."""
     try:
         path.fs.pipe_file(path.path, _bytes(holder), IfMatch=version)
     except OSError as error:
-        if _is_trouble(error):
+        if _may_be_outage(error):
             raise
         if read(path) != found:
             return False
@@ -230,7 +230,7 @@ def _create_remote(path: Any, holder: Holder) -> None:
             path.fs.pipe_file(path.path, _bytes(holder), mode="create")
             return
         except OSError as error:
-            if _is_trouble(error):
+            if _may_be_outage(error):
                 raise
             if read(path) is not None:
                 return

@@ -118,7 +118,7 @@ def _attach_file(path: Path | None, context: dict[str, Any]) -> Iterator[logging
         handler.close()
 
 
-class _LateFile(logging.Handler):
+class _DeferredFileHandler(logging.Handler):
     """Like :func:`log_file`, but it holds the lines back until :meth:`open`, so that a refused command writes nothing.
 
     The file also gets the error that ends the ``with`` block.
@@ -132,7 +132,7 @@ class _LateFile(logging.Handler):
         self._file: logging.Handler | None = None
         self._attached = ExitStack()
 
-    def __enter__(self) -> "_LateFile":
+    def __enter__(self) -> "_DeferredFileHandler":
         logger = logging.getLogger(_LOGGER)
         logger.addHandler(self)
         logger.setLevel(logging.INFO)
@@ -158,7 +158,7 @@ class _LateFile(logging.Handler):
             self._file.handle(self._held.popleft())
 
 
-class _TextAsJson(io.StringIO):
+class _JsonTextStream(io.StringIO):
     """A stream that passes text for people to standard error as JSON lines, so that a collector can parse every line."""
 
     def write(self, text: str) -> int:

@@ -26,7 +26,7 @@ class MemoryLimitError(MemoryError):
 
 def resident_mib() -> float:
     """Resident memory of this process in MiB, without the pages of files and of memory that is shared."""
-    return _processes.measure_own_bytes() / 2**20
+    return _processes.measure_private_bytes() / 2**20
 
 
 def limit_memory(mib: int) -> None:

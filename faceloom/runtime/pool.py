@@ -17,12 +17,12 @@ import ray
 from ray.exceptions import RayActorError, RayError, RayTaskError
 
 from faceloom.errors import UserError
-from faceloom.runtime._affinity import Affinity
-from faceloom.runtime._gpus import GpuHealth, GpuPlace, whereabouts
-from faceloom.runtime._keepers import find_kept
-from faceloom.runtime._nodes.placing import list_nodes, preferring
-from faceloom.runtime._nodes.roster import list_barred, may_work, was_misplaced
-from faceloom.runtime._pause import Pause
+from faceloom.runtime._affinity import SourceAffinity
+from faceloom.runtime._gpus import GpuHealth, GpuLocation, locate_worker
+from faceloom.runtime._keepers import find_cached_sources
+from faceloom.runtime._nodes.placing import list_nodes, prefer_node
+from faceloom.runtime._nodes.roster import has_passed_check, list_barred_nodes, was_misplaced
+from faceloom.runtime._pause import OutagePause
 from faceloom.runtime.blocks import ItemT, Job, ResultT
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.ray_errors import reason
@@ -125,7 +125,7 @@ class Worker(Generic[ItemT, ResultT]):
     until: float = math.inf
     allowance: ray.ObjectRef | None = None
     stream: ray.ObjectRefGenerator | None = None
-    gpu: GpuPlace | None = None
+    gpu: GpuLocation | None = None
     seat: str | None = None
     """The node that was preferred for it."""
 
@@ -169,8 +169,10 @@ class Pool(Generic[ItemT, ResultT]):
         self.gpus = GpuHealth(spec.name)
         self._benched: list[Worker[ItemT, ResultT]] = []
         """They only occupy bad GPUs, and do not count as workers."""
-        self._affinity: Affinity[Job[ItemT, ResultT]] = Affinity(find_kept() if spec.source else {})
-        self._pause = Pause()
+        self._affinity: SourceAffinity[Job[ItemT, ResultT]] = SourceAffinity(
+            find_cached_sources() if spec.source else {}
+        )
+        self._pause = OutagePause()
         self._seats: Mapping[str, int] = {}
         self._insists = False
         self._failed_starts = 0
@@ -285,7 +287,7 @@ class Pool(Generic[ItemT, ResultT]):
                 self.target -= 1  # perhaps workers cannot start on just one node of many
             self.replace(worker, worker.job)
             return
-        if not may_work(worker.node):
+        if not has_passed_check(worker.node):
             self.replace(worker, worker.job)
             return
         if worker.gpu and fault:
@@ -476,7 +478,7 @@ class Pool(Generic[ItemT, ResultT]):
     def _bench(self, worker: Worker[ItemT, ResultT]) -> None:
         """Let ``worker`` occupy its bad GPU. Raises :class:`UserError` if no GPU is left."""
         self._benched.append(worker)
-        barred = list_barred()
+        barred = list_barred_nodes()
         gpus = {node: has.get("GPU", 0.0) for node, has in list_nodes().items() if node not in barred}
         bad = {each.gpu for each in self._benched if each.node in gpus and self.gpus.is_bad(each.gpu)}
         if not self.living and sum(len(gpu.ids) for gpu in bad if gpu) >= sum(gpus.values()):
@@ -500,10 +502,10 @@ class Pool(Generic[ItemT, ResultT]):
         return self.queued > len(self.idle) + len(self.starting) + self.size * self.spec.backlog
 
     def _start(self, job: Job[ItemT, ResultT] | None) -> None:
-        with preferring(seat := self._choose_seat(), insist=self._insists):
+        with prefer_node(seat := self._choose_seat(), insist=self._insists):
             actor = self.spec.create()
         worker = Worker(actor, job=job, since=time.monotonic(), seat=seat)
-        self.starting[actor.__ray_call__.remote(whereabouts)] = worker
+        self.starting[actor.__ray_call__.remote(locate_worker)] = worker
 
     def _choose_seat(self) -> str | None:
         if len(self._seats) < 2:

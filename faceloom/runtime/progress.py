@@ -16,7 +16,7 @@ from rich.progress import Progress as Bar
 from rich.text import Text
 from typing_extensions import TypedDict  # pydantic takes typing's only from Python 3.12 on
 
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 
 _PLAIN_EVERY_S = 10.0
 _RECENT_S = 300.0
@@ -223,7 +223,7 @@ def _summarise(doing: str, state: State) -> list[str]:
     """For a log: one line, and more only for trouble. ``faceloom status`` has the rest."""
     left_s = state["left_s"]
     oldest = state["oldest"]
-    line = f"{doing}: {state['decided']} of {counted(state['clips'], 'clip')}"
+    line = f"{doing}: {state['decided']} of {pluralize(state['clips'], 'clip')}"
     is_idle = not any(state["workers"].values())
     counts = _outcomes(state["outcomes"]).partition(";")[0]
     for part in (left_s and f"{duration(left_s)} left", counts, is_idle and _work(state), _footage(state)):
@@ -308,9 +308,9 @@ def _trouble(state: State) -> str:
     parts = []
     if state["losses"]:
         causes = ", ".join(f"{label} {count}" for label, count in state["losses"].items())
-        parts.append(f"{counted(sum(state['losses'].values()), 'worker')} lost ({causes})")
+        parts.append(f"{pluralize(sum(state['losses'].values()), 'worker')} lost ({causes})")
     if state["retries"]:
-        parts.append(counted(sum(state["retries"].values()), "retry", "retries"))
+        parts.append(pluralize(sum(state["retries"].values()), "retry", "retries"))
     if any(state["recycled"].values()):
-        parts.append(f"{counted(sum(state['recycled'].values()), 'worker')} recycled")
+        parts.append(f"{pluralize(sum(state['recycled'].values()), 'worker')} recycled")
     return ", ".join(parts)

@@ -29,29 +29,29 @@ def apart(
     At most ``workers`` processes run at a time, and each calls ``start`` first. ``work`` and ``start`` must be picklable, and
     ``work`` must not raise.
     """
-    with closing(_Pool(work, start)) as pool:
+    with closing(_SubprocessPool(work, start)) as pool:
         yield from pool.map(items, workers, deadline_s)
 
 
-class _Pool(Generic[ItemT, ResultT]):
+class _SubprocessPool(Generic[ItemT, ResultT]):
     """The processes of :func:`apart`, for several calls. They start when they are needed, and end with the pool."""
 
     def __init__(self, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None = None) -> None:
         self._work = work
         self._start = start
-        self._idle: list[_Worker[ItemT, ResultT]] = []
+        self._idle: list[_SubprocessWorker[ItemT, ResultT]] = []
 
     def map(self, items: Sequence[ItemT], workers: int, deadline_s: float) -> Iterator[ResultT | None]:
         """As :func:`apart`."""
         waiting = deque(enumerate(items))
         results: dict[int, ResultT | None] = {}
-        busy: list[_Worker[ItemT, ResultT]] = []
+        busy: list[_SubprocessWorker[ItemT, ResultT]] = []
         idle = self._idle = [worker for worker in self._idle if worker.lives]
         try:
             for wanted in range(len(items)):
                 while wanted not in results:
                     while waiting and len(busy) < workers:
-                        worker = idle.pop() if idle else _Worker(self._work, self._start)
+                        worker = idle.pop() if idle else _SubprocessWorker(self._work, self._start)
                         worker.send_item(*waiting.popleft())
                         busy.append(worker)
                     answered = wait([worker.connection for worker in busy], _LOOK_S)
@@ -109,7 +109,7 @@ class Child:
         self.connection.close()
 
 
-class _Worker(Child, Generic[ItemT, ResultT]):
+class _SubprocessWorker(Child, Generic[ItemT, ResultT]):
     """A process and its current item: the position of the item (``number``), and when it was given (``since``, monotonic)."""
 
     def __init__(self, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None) -> None:

@@ -11,14 +11,14 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
-from faceloom.runtime._nodes.needs import Need, needing
-from faceloom.runtime._termination import EXIT_CODE, Termination
+from faceloom.runtime._nodes.needs import NodeRequirement, requirement_scope
+from faceloom.runtime._termination import SIGTERM_EXIT_CODE, SigtermHandler
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.logs import _JSON_ONLY, _choose_level
 from faceloom.runtime.metrics import RunMetrics
 from faceloom.runtime.progress import Progress
-from faceloom.storage._runs import driving
+from faceloom.storage._runs import run_as_driver
 from faceloom.storage.transfers import current
 
 logger = logging.getLogger("faceloom.watch")
@@ -40,15 +40,15 @@ class Watch:
         self._show = show
         self._progress: Progress | None = None
         self._logged_s = time.monotonic()
-        self._needs = [Need.from_path("output", output)]
+        self._needs = [NodeRequirement.from_path("output", output)]
         self._metrics: RunMetrics | None = None
 
     def __enter__(self) -> "Watch":
         with ExitStack() as entered:
-            entered.enter_context(driving(current().config.wait_s))
+            entered.enter_context(run_as_driver(current().config.wait_s))
             entered.enter_context(self._lease)
-            entered.enter_context(needing(*self._needs))
-            self._termination = entered.enter_context(Termination())
+            entered.enter_context(requirement_scope(*self._needs))
+            self._termination = entered.enter_context(SigtermHandler())
             self._entered = entered.pop_all()
         logger.info("%s of %s started", self._command, self._output)
         return self
@@ -61,7 +61,7 @@ class Watch:
         logger.log(_choose_level(error), "%s of %s ended%s", self._command, self._output, why, extra=totals)
         self._entered.__exit__(kind, error, trace)
         if self._termination.received:  # never in a command, which handles the signal itself
-            raise SystemExit(EXIT_CODE) from None
+            raise SystemExit(SIGTERM_EXIT_CODE) from None
 
     @property
     def metrics(self) -> RunMetrics:

@@ -9,28 +9,28 @@ _NAMESPACE = "faceloom"
 _is_fork = False
 
 
-def find_job() -> str | None:
+def get_ray_job_id() -> str | None:
     """What tells this job on this cluster from all others; None without a cluster."""
     worker = _find_worker()
     return worker and f"{worker.node.session_name}/{worker.current_job_id.hex()}"
 
 
-def is_worker() -> bool:
+def is_ray_worker() -> bool:
     """Whether this process runs an actor or tasks."""
     return (worker := _find_worker()) is not None and worker.mode == sys.modules["ray"].WORKER_MODE
 
 
-def post(name: str, value: Any) -> None:
+def put_shared_value(name: str, value: Any) -> None:
     """Store anything that JSON can represent. Does nothing without a cluster."""
-    if job := find_job():
+    if job := get_ray_job_id():
         from ray.experimental.internal_kv import _internal_kv_put
 
         _internal_kv_put(f"{job}/{name}", json.dumps(value), namespace=_NAMESPACE)
 
 
-def read(name: str) -> Any:
+def get_shared_value(name: str) -> Any:
     """What was last posted under ``name``, or None."""
-    if job := find_job():
+    if job := get_ray_job_id():
         from ray.experimental.internal_kv import _internal_kv_get
 
         return json.loads(_internal_kv_get(f"{job}/{name}", namespace=_NAMESPACE) or "null")

@@ -6,7 +6,7 @@ from typing import Any
 
 from upath.implementations import cloud
 
-from faceloom.storage._guard import Guard
+from faceloom.storage._guard import GuardedFileSystem
 
 
 class _Guarded(cloud.CloudPath):
@@ -18,7 +18,7 @@ class _Guarded(cloud.CloudPath):
     @classmethod
     def _fs_factory(cls, urlpath: str, protocol: str, storage_options: Mapping[str, Any]) -> Any:
         system = super()._fs_factory(urlpath, protocol, storage_options)
-        return Guard(system, f"{cls.__name__}/{_find_account(storage_options)}")
+        return GuardedFileSystem(system, f"{cls.__name__}/{_find_account(storage_options)}")
 
 
 class S3Path(_Guarded, cloud.S3Path):
@@ -56,7 +56,7 @@ def _find_account(options: Mapping[str, Any]) -> str:
     return "" if is_known else str(account)
 
 
-BY_PROTOCOL: dict[str, Any] = {
+PATH_CLASS_BY_PROTOCOL: dict[str, Any] = {
     **dict.fromkeys(("s3", "s3a"), S3Path),
     **dict.fromkeys(("gs", "gcs"), GCSPath),
     **dict.fromkeys(("abfs", "abfss", "az"), AzurePath),

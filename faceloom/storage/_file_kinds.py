@@ -14,7 +14,7 @@ VIDEO_SUFFIXES = frozenset({
 # fmt: on
 
 HEAD_BYTES = 1024
-VIDEO_HEAD = re.compile(
+VIDEO_HEADER_PATTERN = re.compile(
     rb"\0...ftyp(?!M4[ABP] |hei[cxms]|m[is]f1|avi[fs]|crx )|\0...(?:moov|wide|free|skip)|....mdat"  # MP4 and QuickTime
     rb"|\x1a\x45\xdf\xa3|RIFF....AVI |FLV\x01|\0\0\x01[\xba\xb3]|OggS.{24,400}\x80theora"
     rb"|\x30\x26\xb2\x75\x8e\x66|\x06\x0e\x2b\x34\x02\x05|YUV4MPEG2 |DKIF\0"  # ASF, MXF, Y4M and IVF
@@ -24,10 +24,10 @@ VIDEO_HEAD = re.compile(
 _ANIMATION = re.compile(
     rb"RIFF....WEBPVP8X....(.)|\x89PNG(?:(?!IDAT).)*\0\x08acTL|\0...ftypavis|GIF89a.*NETSCAPE2", re.DOTALL
 )
-ANIMATED = "is an animated picture, which is not read; convert it to MP4"
-LFS_POINTER = "is only a Git LFS pointer, so get the file with: git lfs pull"
+ANIMATED_IMAGE_MESSAGE = "is an animated picture, which is not read; convert it to MP4"
+LFS_POINTER_MESSAGE = "is only a Git LFS pointer, so get the file with: git lfs pull"
 _STAND_INS = {
-    rb"version https://(?:git-lfs|hawser)": LFS_POINTER,
+    rb"version https://(?:git-lfs|hawser)": LFS_POINTER_MESSAGE,
     rb"(?:(?:\.\./)*\.git)?/annex/objects/": "is only a git-annex pointer, so get the file with: git annex get",
     rb"(?:<\?xml[^>]*>\s*)?<(?:!|html|head|body|title|script|meta|h1|div)": "is a web page; download it again",
     rb"(?:<\?xml[^>]*>\s*)?<Error|\{\s*\"|[ -~]{0,200}(?:not found|denied|forbidden|unauthorized|restricted|expired"
@@ -47,7 +47,7 @@ def is_animated(head: bytes) -> bool:
     return found is not None and (found[1] is None or bool(found[1][0] & 2))
 
 
-def explain_stand_in(head: bytes) -> str | None:
+def explain_placeholder_file(head: bytes) -> str | None:
     """If this begins a text that a download left in place of the file: what it is and what to do, to follow its path."""
     text = b"" if b"\0" in head else head.removeprefix(b"\xef\xbb\xbf").lstrip()
     return next((told for start, told in _STAND_INS.items() if re.match(start, text, re.IGNORECASE)), None)

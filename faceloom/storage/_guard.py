@@ -11,17 +11,17 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from faceloom.storage._runs import Driver, find_driver, find_run
+from faceloom.storage._runs import DriverRun, find_driver, find_run
 from faceloom.storage.storage_errors import (
     _is_throttled,
-    _is_trouble,
-    _lacks_code,
     _lacks_credentials,
+    _lacks_error_code,
+    _may_be_outage,
     _rejects_checksum,
     is_refused,
     is_transient,
 )
-from faceloom.storage.transfers import _is_repeated, current
+from faceloom.storage.transfers import _is_in_retry_loop, current
 
 _READS = frozenset({"cat_file", "get_file", "info", "size", "exists", "isfile", "open"})
 _LISTINGS = frozenset({"ls", "listdir", "find", "glob", "isdir", "call_s3"})
@@ -42,19 +42,19 @@ _reloading = threading.Lock()
 
 
 @contextmanager
-def unguarded() -> Iterator[None]:
+def suspend_guard() -> Iterator[None]:
     """For a lease's own requests: they are made once, and without a look at the leases."""
-    repeated = _is_repeated.set(True)
+    repeated = _is_in_retry_loop.set(True)
     fenced = _fenced.set(False)
     try:
         yield
     finally:
-        _is_repeated.reset(repeated)
+        _is_in_retry_loop.reset(repeated)
         _fenced.reset(fenced)
 
 
 @contextmanager
-def noting_failures() -> Iterator[list[Exception]]:
+def collect_outage_errors() -> Iterator[list[Exception]]:
     """Yield a list of the block's errors that an outage could have caused, whoever has caught them."""
     failures: list[Exception] = []
     token = _failures.set(failures)
@@ -64,7 +64,7 @@ def noting_failures() -> Iterator[list[Exception]]:
         _failures.reset(token)
 
 
-class Guard:
+class GuardedFileSystem:
     """Stands in for the fsspec file system ``system``. ``storage`` names all that has the same address and credentials."""
 
     def __init__(self, system: Any, storage: str) -> None:
@@ -77,7 +77,7 @@ class Guard:
             system.config_kwargs = {"request_checksum_calculation": "when_required", **system.config_kwargs}
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Guard, (self._system, self.storage)
+        return GuardedFileSystem, (self._system, self.storage)
 
     def __getattr__(self, name: str) -> Any:
         found = getattr(self._system, name)
@@ -88,7 +88,7 @@ class Guard:
         if name == "call_s3":
             name = "ls" if key.startswith(("list", "get", "head")) else "rm"
             key = options.get("Bucket", "")
-        request = Request(self._system, self.storage, name, str(key))
+        request = StorageRequest(self._system, self.storage, name, str(key))
         result = request.make(method, *given, **options)
         if name == "open" and (cache := getattr(result, "cache", None)) is not None:
             cache.fetcher = partial(request.make, cache.fetcher)
@@ -124,7 +124,7 @@ async def _note_hidden(system: Any, name: str, /, *given: Any, **options: Any) -
 
 
 @dataclass(frozen=True)
-class Request:
+class StorageRequest:
     """A call of the method ``name`` of a file system."""
 
     system: Any
@@ -135,7 +135,7 @@ class Request:
     def make(self, method: Callable[..., Any], /, *given: Any, **options: Any) -> Any:
         """Call ``method``. In a run, it is repeated like a transfer, unless it is part of one."""
         once = partial(self._try, partial(method, *given, **options))
-        if _is_repeated.get():
+        if _is_in_retry_loop.get():
             return once()
         verb = "reading" if self.name in _READS else "listing" if self.name in _LISTINGS else "writing"
         return current()._retry(f"{verb} {self.key}", once, only_in_run=True)
@@ -164,7 +164,7 @@ class Request:
             return True
         if is_transient(error):
             beside = f"{self.key.rpartition('/')[0] or self.key}/.faceloom-probe"
-            return self.name not in _READS or ((met := self._probe(beside)) is not None and _is_trouble(met))
+            return self.name not in _READS or ((met := self._probe(beside)) is not None and _may_be_outage(met))
         # A revoked session gets the same answer as a forbidden object.
         allowed = _last_downloads.get(self._bucket, self.key)
         return (
@@ -184,10 +184,10 @@ class Request:
         if "s3" in self.system.protocol:
             self.system.retries = min(type(self.system).retries, _OWN_TRIES if run else math.inf)
         if run and self.name in _WRITES and _fenced.get():
-            if isinstance(run, Driver):
+            if isinstance(run, DriverRun):
                 run.check_leases()
             else:
-                run.check_leases(Guard(self.system, self.storage))
+                run.check_leases(GuardedFileSystem(self.system, self.storage))
         try:
             result = self._call_openly(call)
         except Exception as error:
@@ -222,15 +222,15 @@ class Request:
 
     def _name_trouble(self, error: Exception) -> Exception | None:
         """The trouble with the storage that ``error`` means, if any. An answer to HEAD has no code, but one to GET has."""
-        if _lacks_code(error):
+        if _lacks_error_code(error):
             met = self._probe(self.key)
-            if met is not None and _is_trouble(met):
+            if met is not None and _may_be_outage(met):
                 error = met
             elif self.has_new_credentials() and not (met and is_refused(met)):
                 return ConnectionError("the credentials were renewed during a request")
         if "s3" in self.system.protocol and (_lacks_credentials(error) or (is_refused(error) and find_run())):
             _reload_credentials(self.system)
-        return error if _is_trouble(error) else None
+        return error if _may_be_outage(error) else None
 
     def _probe(self, key: str) -> Exception | None:
         try:

@@ -9,13 +9,13 @@ from pathlib import Path
 from faceloom.storage.scratch import Scratch
 from faceloom.storage.transfers import StorageConfig
 
-_FREE_SHARE = 0.1
-_FREE_BYTES = 20 << 30
+_MIN_FREE_FRACTION = 0.1
+_MIN_FREE_BYTES = 20 << 30
 _LOOK_S = 1.0
 
 
-class KeptCopies:
-    """Hard links in a scratch folder, where :func:`faceloom.storage._shared_copies.shared_copy` finds them.
+class DownloadCache:
+    """Hard links in a scratch folder, where :func:`faceloom.storage._shared_copies.ensure_shared_copy` finds them.
 
     The first copies stay if not all fit, because the next step needs the files in the same order.
     """
@@ -63,7 +63,7 @@ class KeptCopies:
 
     def _count_lacking(self) -> float:
         disk = shutil.disk_usage(self._scratch.folder)
-        return max(_FREE_SHARE * disk.total, _FREE_BYTES) - disk.free
+        return max(_MIN_FREE_FRACTION * disk.total, _MIN_FREE_BYTES) - disk.free
 
 
 def _is_in_memory(folder: Path) -> bool:

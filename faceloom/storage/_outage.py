@@ -5,14 +5,14 @@ import time
 from logging import getLogger
 
 from faceloom.errors import UserError
-from faceloom.host._waiting import set_waiting
+from faceloom.host._waiting import set_wait_reason
 from faceloom.storage.transfers import current
 
 logger = getLogger("faceloom.transfers")
 
-NEVER_WORKED = "no worker has been able to use the storage: "
+NEVER_WORKED_PREFIX = "no worker has been able to use the storage: "
 """Begins the text of an :class:`OutageError` that is not worth waiting for."""
-RENEW = "; renew the credentials on the driver and on every node"
+RENEW_CREDENTIALS_SUFFIX = "; renew the credentials on the driver and on every node"
 """Ends the text of an :class:`OutageError` that only the user can end."""
 _SHORTEST_PAUSE_S = 1.0
 _LONGEST_PAUSE_S = 30.0
@@ -27,7 +27,7 @@ class OutageError(BaseException):
     """
 
 
-class Outage:
+class OutageTimer:
     """Times the tries during an outage, and says what the run waits for. It never sleeps.
 
     ``wait_s`` is ``storage.wait_s`` of the current configuration by default.
@@ -44,7 +44,7 @@ class Outage:
         """Record a failed try, and return the seconds until the next. Raises :class:`UserError` after ``wait_s``."""
         now = time.monotonic()
         told = getattr(error, "cause", None) or error
-        if str(told).startswith(NEVER_WORKED):
+        if str(told).startswith(NEVER_WORKED_PREFIX):
             self.end()
             raise UserError(str(told)) from None
         if self.reason is None:
@@ -57,8 +57,10 @@ class Outage:
                 f"gave up after storage.wait_s, {self._wait_s:g} s: {told}; the same command resumes the run"
             ) from None
         self.reason = f"waiting for the storage: {told}"
-        set_waiting(self, self.reason)
-        needs_user = RENEW in self.reason  # an earlier line about a busy storage must not hold this one back
+        set_wait_reason(self, self.reason)
+        needs_user = (
+            RENEW_CREDENTIALS_SUFFIX in self.reason
+        )  # an earlier line about a busy storage must not hold this one back
         if now - self._logged.get(needs_user, -math.inf) >= _LOG_EVERY_S:
             self._logged[needs_user] = now
             logger.warning("%s; giving up in %.0f min (storage.wait_s)", self.reason, (self._wait_s - age_s) / 60)
@@ -67,4 +69,4 @@ class Outage:
     def end(self) -> None:
         """The outage is over, if there was one. The next has the whole of ``wait_s`` again."""
         self.reason = None
-        set_waiting(self, None)
+        set_wait_reason(self, None)

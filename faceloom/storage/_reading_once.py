@@ -8,26 +8,26 @@ from typing import Any, ParamSpec, TypeVar, cast
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
-_known: ContextVar[dict[object, Any] | None] = ContextVar("read_once", default=None)
+_read_cache: ContextVar[dict[object, Any] | None] = ContextVar("read_once", default=None)
 
 
 @contextmanager
-def reading_once() -> Iterator[None]:
-    """In this block, which must write nothing, each :func:`shared` function runs once for the same arguments."""
-    known = _known.get()
-    token = _known.set({} if known is None else known)
+def cache_reads() -> Iterator[None]:
+    """In this block, which must write nothing, each :func:`cacheable_read` function runs once for the same arguments."""
+    known = _read_cache.get()
+    token = _read_cache.set({} if known is None else known)
     try:
         yield
     finally:
-        _known.reset(token)
+        _read_cache.reset(token)
 
 
-def shared(read: Callable[_P, _T]) -> Callable[_P, _T]:
+def cacheable_read(read: Callable[_P, _T]) -> Callable[_P, _T]:
     """Mark a function with hashable arguments, whose result nobody changes."""
 
     @wraps(read)
     def read_once(*args: _P.args, **kwargs: _P.kwargs) -> _T:
-        if (known := _known.get()) is None:
+        if (known := _read_cache.get()) is None:
             return read(*args, **kwargs)
         if (key := (read, args, *kwargs.items())) not in known:
             known[key] = read(*args, **kwargs)

@@ -15,14 +15,14 @@ _ON_DISK = Semaphore(4)
 _VERSION = ("size", "ETag", "etag", "mtime", "last_modified", "updated", "created")
 
 
-def version_in(entry: Mapping[str, object]) -> tuple[object, ...]:
+def get_entry_version(entry: Mapping[str, object]) -> tuple[object, ...]:
     """What changes with a remote file, of all that its storage says of it."""
     return tuple(map(entry.get, _VERSION))
 
 
 def list_entries(folder: Path) -> dict[str, dict[str, Any]]:
     """What fsspec says of each entry in a folder, by name; empty if there is no such folder."""
-    system, key = _split(folder)
+    system, key = _split_remote_path(folder)
     try:
         if "s3" in system.protocol:
             return transfers.current().run(f"listing {folder}", lambda: dict(_list_s3(system, key)))
@@ -66,10 +66,10 @@ def _parse_time(text: str) -> Any:
 
 def copy_file(path: Path, target: Path) -> None:
     """Create or replace ``target``, in the same storage. S3 copies by itself; Azure would only promise to."""
-    system, key = _split(path)
+    system, key = _split_remote_path(path)
     if "s3" in system.protocol:
         try:
-            transfers.current().run(f"writing {target}", lambda: system.cp_file(key, _split(target)[1]))
+            transfers.current().run(f"writing {target}", lambda: system.cp_file(key, _split_remote_path(target)[1]))
             return
         except FileNotFoundError:
             raise
@@ -86,10 +86,10 @@ def copy_file(path: Path, target: Path) -> None:
 
 def delete_file(path: Path) -> None:
     """Delete a file, if it is there. Unlike ``unlink``, this raises ``OSError`` if S3 refuses."""
-    system, key = _split(path)
+    system, key = _split_remote_path(path)
     with suppress(FileNotFoundError):
         transfers.current().run(f"deleting {path}", lambda: system.rm_file(key))
 
 
-def _split(path: Any) -> tuple[Any, str]:
+def _split_remote_path(path: Any) -> tuple[Any, str]:
     return path.fs, path.path

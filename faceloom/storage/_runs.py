@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from faceloom.errors import UserError
 from faceloom.storage import _board
-from faceloom.storage._outage import NEVER_WORKED, RENEW, Outage, OutageError, logger
+from faceloom.storage._outage import NEVER_WORKED_PREFIX, RENEW_CREDENTIALS_SUFFIX, OutageError, OutageTimer, logger
 from faceloom.storage.storage_errors import _has_expired, _is_throttled, _lacks_credentials, is_refused, reason, remedy
 
 _SURE_S = 30.0
@@ -24,7 +24,7 @@ _SURE_S = 30.0
 _POST_EVERY_S = 0.5
 
 
-class Claim(NamedTuple):
+class LeaseClaim(NamedTuple):
     """A remote lease. ``renewed_at`` is in seconds since the epoch, and ``check`` raises if the lease is lost."""
 
     storage: str
@@ -38,20 +38,20 @@ class _GaveUp(BaseException):
     """Takes the end of a wait past all handlers, to the end of the run."""
 
 
-class Driver:
+class DriverRun:
     """The run that this process drives."""
 
     def __init__(self, wait_s: float) -> None:
         self._id = secrets.token_hex(8)
         self._wait_s = wait_s
         self._worked: set[str] = set()
-        self._outages: dict[str, Outage] = {}
+        self._outages: dict[str, OutageTimer] = {}
         self._gave_up: str | None = None
         self._posted: object = None
         self._posting = threading.Lock()
         self.stopped = threading.Event()
         """Once it is set, no thread waits any longer."""
-        self.claims: dict[str, Claim] = {}
+        self.claims: dict[str, LeaseClaim] = {}
         """By URL. A lost lease stays, so that the run writes nothing more."""
 
     def record_success(self, storage: str) -> None:
@@ -60,14 +60,14 @@ class Driver:
 
     def can_wait_for(self, storage: str) -> bool:
         """Whether ``storage`` has worked in this run."""
-        return storage in self._worked or bool(_board.read(f"{self._id}/{storage}"))
+        return storage in self._worked or bool(_board.get_shared_value(f"{self._id}/{storage}"))
 
     def pause(self, storage: str, what: str, error: Exception) -> None:
         """Sleep until the next try. Ends the run after ``storage.wait_s``, or if it was interrupted."""
         if not self.stopped.is_set():
             try:
                 self.stopped.wait(
-                    self._outages.setdefault(storage, Outage(self._wait_s)).record_failure(_as_outage(what, error))
+                    self._outages.setdefault(storage, OutageTimer(self._wait_s)).record_failure(_as_outage(what, error))
                 )
             except UserError as end:
                 self._gave_up = str(end)
@@ -92,8 +92,8 @@ class Driver:
             leases = [claim[:-1] for claim in self.claims.copy().values()]
             is_over = self.stopped.is_set() and not leases
             run = None if is_over else {"id": self._id, "worked": sorted(self._worked), "leases": leases}
-            if (news := (_board.find_job(), run)) != self._posted:
-                _board.post("run", run)
+            if (news := (_board.get_ray_job_id(), run)) != self._posted:
+                _board.put_shared_value("run", run)
                 self._posted = news
 
     def _post_on(self) -> None:
@@ -101,7 +101,7 @@ class Driver:
             self.publish_state()
 
 
-class Worker:
+class WorkerRun:
     """The run that this process works for, as its driver has last posted it."""
 
     def __init__(self) -> None:
@@ -114,7 +114,7 @@ class Worker:
     def refresh(self, older_s: float = 0.0) -> bool:
         """Read the driver's post if ours is older than this. Returns whether there is a run."""
         if self._id is None or abs(time.time() - self._read_at) >= older_s:
-            run = _board.read("run") or {"id": None, "worked": [], "leases": []}
+            run = _board.get_shared_value("run") or {"id": None, "worked": [], "leases": []}
             self._id, self._of_driver, self._leases = run["id"], run["worked"], run["leases"]
             self._read_at = time.time()
         return self._id is not None
@@ -123,7 +123,7 @@ class Worker:
         """As for the driver. A worker that starts during an outage relies on this."""
         if (name := f"{self._id}/{storage}") not in self._worked:
             self._worked.add(name)
-            _board.post(name, True)
+            _board.put_shared_value(name, True)
 
     def can_wait_for(self, _storage: str) -> bool:
         """Whether the driver wants to hear of trouble."""
@@ -134,11 +134,11 @@ class Worker:
         is_wrong_key = _lacks_credentials(error) and not _has_expired(error)
         if (
             _is_throttled(error)
-            or _board.read(f"{self._id}/{storage}")
+            or _board.get_shared_value(f"{self._id}/{storage}")
             or (storage in self._of_driver and not is_wrong_key)
         ):
             raise _as_outage(what, error) from None
-        raise OutageError(f"{NEVER_WORKED}{what}: {reason(error)}; {remedy(error)}") from None
+        raise OutageError(f"{NEVER_WORKED_PREFIX}{what}: {reason(error)}; {remedy(error)}") from None
 
     def check_leases(self, system: Any) -> None:
         """Raise :class:`OutageError` if one in this file system is lost. It is read only if it was not renewed lately."""
@@ -155,26 +155,26 @@ class Worker:
 
 
 def _as_outage(what: str, error: Exception) -> OutageError:
-    advice = RENEW if is_refused(error) else ""
+    advice = RENEW_CREDENTIALS_SUFFIX if is_refused(error) else ""
     return OutageError(f"{what}: {reason(error).rstrip('.')}{advice}")
 
 
-_drivers: list[Driver] = []
-_WORKER = Worker()
+_drivers: list[DriverRun] = []
+_WORKER = WorkerRun()
 
 
-def find_driver() -> Driver | None:
+def find_driver() -> DriverRun | None:
     """The run that this process drives."""
     return next(iter(_drivers), None)
 
 
-def find_run() -> Driver | Worker | None:
+def find_run() -> DriverRun | WorkerRun | None:
     """The part that this process has in a run."""
-    return find_driver() or (_WORKER if _board.is_worker() and _WORKER.refresh(_SURE_S) else None)
+    return find_driver() or (_WORKER if _board.is_ray_worker() and _WORKER.refresh(_SURE_S) else None)
 
 
 @contextmanager
-def driving(wait_s: float) -> Iterator[Driver]:
+def run_as_driver(wait_s: float) -> Iterator[DriverRun]:
     """Make the block a run, which waits up to ``wait_s`` for each outage and then raises :class:`UserError`.
 
     Within another run, it is just a part of that.
@@ -182,7 +182,7 @@ def driving(wait_s: float) -> Iterator[Driver]:
     if driver := find_driver():
         yield driver
         return
-    _drivers.append(driver := Driver(wait_s))
+    _drivers.append(driver := DriverRun(wait_s))
     try:
         driver.publish_state()
         threading.Thread(target=driver._post_on, name="run", daemon=True).start()

@@ -15,7 +15,7 @@ from faceloom.host import _locks
 from faceloom.storage.scratch import Scratch
 
 
-def shared_copy(scratch: Scratch, name: str, make: Callable[[Path], None]) -> Path:
+def ensure_shared_copy(scratch: Scratch, name: str, make: Callable[[Path], None]) -> Path:
     """The file ``name`` in ``scratch``: that of another process or, if none has it, the one that ``make`` writes in place."""
     own = scratch.folder / name
     while True:

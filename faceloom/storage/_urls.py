@@ -7,7 +7,7 @@ from typing import Any, cast
 import fsspec  # type: ignore[import-untyped]
 
 from faceloom.errors import UserError
-from faceloom.storage._archives.names import split_member
+from faceloom.storage._archives.names import split_member_path
 from faceloom.storage.storage_errors import holds_secret, is_transient, scrubbed
 
 _URL = re.compile(r"([a-zA-Z][a-zA-Z0-9+.:-]*)://")
@@ -51,10 +51,10 @@ def parse_path(text: str) -> Path:
     options = _options(protocol)
     from upath import UPath  # not needed for local paths
 
-    from faceloom.storage._cloud_paths import BY_PROTOCOL
+    from faceloom.storage._cloud_paths import PATH_CLASS_BY_PROTOCOL
 
-    if url[1] in BY_PROTOCOL:
-        return cast(Path, BY_PROTOCOL[protocol](text, protocol=protocol, **options))
+    if url[1] in PATH_CLASS_BY_PROTOCOL:
+        return cast(Path, PATH_CLASS_BY_PROTOCOL[protocol](text, protocol=protocol, **options))
     return cast(Path, UPath(text, **options))
 
 
@@ -83,6 +83,6 @@ def is_remote(path: PurePath) -> bool:
 
 def _is_url(text: str) -> bool:
     """Whether :func:`location` would make a remote path of ``text``. Much quicker than making it."""
-    if split_member(text):
+    if split_member_path(text):
         return True
     return (url := _URL.match(text)) is not None and url[1].lower() not in ("file", "local")

@@ -13,7 +13,7 @@ from faceloom.storage._whole_files import file_names, is_temporary, read_bytes
 from faceloom.storage.location import is_remote
 
 
-def file_versions(folder: Path) -> dict[str, str]:
+def read_file_versions(folder: Path) -> dict[str, str]:
     """By name, a text that changes with the content of each small file directly in ``folder``. Raises ``OSError``.
 
     That is the ETag from one listing. A file without one is hashed as S3 would, so a copy of the folder has the same.
@@ -22,7 +22,7 @@ def file_versions(folder: Path) -> dict[str, str]:
     if is_remote(folder):
         with suppress(FileNotFoundError):
             files = (entry for entry in transfers.listing(folder) if entry["type"] == "file")
-            tags = {PurePosixPath(entry["name"]).name: etag_of(entry) for entry in files}
+            tags = {PurePosixPath(entry["name"]).name: get_etag(entry) for entry in files}
     else:
         tags = dict.fromkeys(name for name in file_names(folder) if not is_temporary(folder / name))
     versions = {}
@@ -32,7 +32,7 @@ def file_versions(folder: Path) -> dict[str, str]:
     return versions
 
 
-def stamp_files(paths: Iterable[Path]) -> dict[Path, object]:
+def read_change_stamps(paths: Iterable[Path]) -> dict[Path, object]:
     """For each file or folder that exists, something that changes when it is written. Reads no file. Raises ``OSError``."""
     stamps: dict[Path, object] = {}
     list_once = cache(list_entries)
@@ -46,6 +46,6 @@ def stamp_files(paths: Iterable[Path]) -> dict[Path, object]:
     return stamps
 
 
-def etag_of(entry: Mapping[str, Any]) -> str | None:
+def get_etag(entry: Mapping[str, Any]) -> str | None:
     """The ETag in an entry of a listing. s3fs spells the key in one way, gcsfs and adlfs in the other."""
     return str(entry.get("ETag") or entry.get("etag") or "").strip('"') or None

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, TypeVar
 
 from faceloom.errors import UserError
-from faceloom.host._files import FOLDER_VIEWS, sync_folder
+from faceloom.host._files import FILE_BROWSER_FILES, sync_folder
 from faceloom.storage import transfers
 from faceloom.storage._remote_files import copy_file, delete_file, list_entries
 from faceloom.storage.location import is_remote
@@ -27,7 +27,7 @@ from faceloom.storage.location import is_remote
 if TYPE_CHECKING:
     import pyarrow as pa
 
-_SUFFIX = ".faceloom-tmp"
+_TEMPORARY_SUFFIX = ".faceloom-tmp"
 _CONNECTIONS = 16
 _AHEAD = 64
 _PART = re.compile(r"part-(\d+)\.parquet")
@@ -57,7 +57,7 @@ def replacement(path: Path) -> Iterator[BinaryIO]:
 
     Writers that need a name can open and write ``stream.name``.
     """
-    temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}{_SUFFIX}")
+    temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}{_TEMPORARY_SUFFIX}")
     try:
         with temporary.open("xb") as stream:
             yield stream
@@ -91,10 +91,10 @@ def read_range(path: Path, start: int, nbytes: int) -> bytes:
 def write_table(path: Path, table: "pa.Table") -> None:
     """Write a Parquet file with page checksums, whole or not at all, and the folder that it lies in."""
     make_folder(path.parent)
-    write_atomic(path, _table_bytes(table))
+    write_atomic(path, _serialise_table(table))
 
 
-def _table_bytes(table: "pa.Table") -> bytes:
+def _serialise_table(table: "pa.Table") -> bytes:
     import pyarrow.parquet as pq  # not every user of this module has tables
 
     buffer = io.BytesIO()
@@ -142,7 +142,7 @@ def part_tables(folder: Path, but: Container[int] = ()) -> list[Path]:
 def file_names(folder: Path) -> set[str]:
     """The names in a folder, without a file manager's, from one listing; empty if the folder does not exist."""
     try:
-        return set(list_entries(folder) if is_remote(folder) else os.listdir(folder)) - FOLDER_VIEWS  # noqa: PTH208 - makes no paths
+        return set(list_entries(folder) if is_remote(folder) else os.listdir(folder)) - FILE_BROWSER_FILES  # noqa: PTH208 - makes no paths
     except (FileNotFoundError, NotADirectoryError):
         return set()
 
@@ -247,7 +247,7 @@ def remove_folder(folder: Path) -> None:
 
 def is_temporary(path: Path) -> bool:
     """Whether the name is one that :func:`write_atomic` gives to unfinished files."""
-    return path.name.startswith(".") and path.name.endswith(_SUFFIX)
+    return path.name.startswith(".") and path.name.endswith(_TEMPORARY_SUFFIX)
 
 
 def remove_temporaries(folder: Path) -> list[Path]:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import cast
 
 from faceloom.errors import UserError
-from faceloom.storage._archives.names import split_member
+from faceloom.storage._archives.names import split_member_path
 from faceloom.storage._urls import _is_url as _is_url
 from faceloom.storage._urls import file_system as file_system
 from faceloom.storage._urls import is_remote as is_remote
@@ -30,7 +30,7 @@ def location(text: AnyPath) -> Path:
     """
     if not isinstance(text, str):
         return Path(text) if not hasattr(text, "iterdir") and isinstance(text, os.PathLike) else cast(Path, text)
-    if inside := split_member(text):
+    if inside := split_member_path(text):
         from faceloom.storage._archives.paths import MemberPath  # slow to import, and rarely needed
 
         return cast(Path, MemberPath(str(parse_path(inside[0])), "") / inside[1])

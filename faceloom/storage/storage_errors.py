@@ -75,7 +75,7 @@ def is_transient(error: BaseException) -> bool:
 
     Missing files, refused credentials and bad requests are not transient, nor are problems of this machine.
     """
-    found = [_judged(each) for each in _chain(error)]
+    found = [_judged(each) for each in _iter_error_chain(error)]
     return next((verdict for verdict in found if verdict is not None), False)
 
 
@@ -84,7 +84,7 @@ def is_refused(error: BaseException) -> bool:
     if is_transient(error) or _is_archived(error):
         return False
     return _lacks_credentials(error) or any(
-        _status(each) in _REFUSED_STATUS or _code(each) == _WRONG_REGION for each in _chain(error)
+        _status(each) in _REFUSED_STATUS or _code(each) == _WRONG_REGION for each in _iter_error_chain(error)
     )
 
 
@@ -95,50 +95,52 @@ def _lacks_credentials(error: BaseException) -> bool:
         or _code(each) in _REFUSED_CODES
         or any(name in type(each).__name__ for name in _REFUSED_CLASSES)
         or str(getattr(each, "operation_name", "")).startswith("AssumeRole")
-        for each in _chain(error)
+        for each in _iter_error_chain(error)
     )
 
 
 def _has_expired(error: BaseException) -> bool:
     return any(
         _code(each) in _EXPIRED_CODES or (type(each) is RuntimeError and _STILL_EXPIRED in str(each))
-        for each in _chain(error)
+        for each in _iter_error_chain(error)
     )
 
 
-def _is_trouble(error: BaseException) -> bool:
+def _may_be_outage(error: BaseException) -> bool:
     """Whether an outage gives such errors."""
     return is_transient(error) or _lacks_credentials(error)
 
 
 def _is_throttled(error: BaseException) -> bool:
-    return any(_code(each) in _THROTTLED_CODES or _status(each) == 429 for each in _chain(error))
+    return any(_code(each) in _THROTTLED_CODES or _status(each) == 429 for each in _iter_error_chain(error))
 
 
 def _rejects_checksum(error: BaseException) -> bool:
-    return any(_code(each) in _CHECKSUM_CODES for each in _chain(error))
+    return any(_code(each) in _CHECKSUM_CODES for each in _iter_error_chain(error))
 
 
-def _lacks_code(error: BaseException) -> bool:
+def _lacks_error_code(error: BaseException) -> bool:
     """Whether S3 has refused without a reason, as it does for HEAD."""
-    return any(_code(each) in ("400", "403") for each in _chain(error))
+    return any(_code(each) in ("400", "403") for each in _iter_error_chain(error))
 
 
 def _is_archived(error: BaseException) -> bool:
     return any(
         _code(each) == "InvalidObjectState" or getattr(each, "error_code", None) == "BlobArchived"
-        for each in _chain(error)
+        for each in _iter_error_chain(error)
     )
 
 
 def is_of_storage(error: BaseException) -> bool:
     """Whether a storage library raised the error."""
-    return any(type(each).__module__.partition(".")[0] in _PACKAGES or _is_forbidden(each) for each in _chain(error))
+    return any(
+        type(each).__module__.partition(".")[0] in _PACKAGES or _is_forbidden(each) for each in _iter_error_chain(error)
+    )
 
 
 def reason(error: BaseException) -> str:
     """Describe the error in one line, without secrets."""
-    code = next((code for each in _chain(error) if (code := _code(each))), None)
+    code = next((code for each in _iter_error_chain(error) if (code := _code(each))), None)
     text = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
     told = text.strip().splitlines() or [type(error).__name__]
     line = told[0] if code is None or code in told[0] else f"{code}: {told[0]}"
@@ -207,7 +209,7 @@ def _code(error: BaseException) -> str | None:
     return str(code) if code else None
 
 
-def _chain(error: BaseException) -> Iterator[BaseException]:
+def _iter_error_chain(error: BaseException) -> Iterator[BaseException]:
     """Yield ``error`` and its causes. s3fs raises Python's own exceptions from those of botocore."""
     seen: set[int] = set()
     each: BaseException | None = error

@@ -25,7 +25,15 @@ from pydantic import Field
 from faceloom.config import Section
 from faceloom.host import _files
 from faceloom.storage.scratch import Scratch
-from faceloom.storage.storage_errors import _chain, is_of_storage, is_refused, is_transient, reason, remedy, scrubbed
+from faceloom.storage.storage_errors import (
+    _iter_error_chain,
+    is_of_storage,
+    is_refused,
+    is_transient,
+    reason,
+    remedy,
+    scrubbed,
+)
 
 logger = getLogger("faceloom.transfers")
 
@@ -78,7 +86,7 @@ class Attempts:
         in_outage = 0
         until = monotonic() + _OUTAGE_S
         paused: _Request | None = None
-        token = _is_repeated.set(True)
+        token = _is_in_retry_loop.set(True)
         try:
             while True:
                 try:
@@ -106,7 +114,7 @@ class Attempts:
                     if is_transient(error):
                         self._back_off(what, error, failed, most)
         finally:
-            _is_repeated.reset(token)
+            _is_in_retry_loop.reset(token)
             if paused:
                 paused.end_pause()
 
@@ -142,7 +150,7 @@ class Attempts:
 _DEFAULT = Attempts(StorageConfig())
 atexit.register(_DEFAULT.close)
 _current: ContextVar[Attempts] = ContextVar("attempts", default=_DEFAULT)
-_is_repeated: ContextVar[bool] = ContextVar("is_repeated", default=False)
+_is_in_retry_loop: ContextVar[bool] = ContextVar("is_repeated", default=False)
 
 
 def current() -> Attempts:
@@ -187,7 +195,7 @@ def listing(folder: Path) -> list[dict[str, Any]]:
     return list(current().run(f"listing {folder}", lambda: system.ls(key, detail=True)))
 
 
-def _walk(folder: Path) -> Iterator[tuple[str, dict[str, Any]]]:
+def _walk_remote_files(folder: Path) -> Iterator[tuple[str, dict[str, Any]]]:
     """The key and the entry of each file below a remote folder."""
     if member := _as_member(folder):
         yield from ((each["name"], each) for each in member.walk_files())
@@ -285,7 +293,7 @@ class _Request(Protocol):
 
 def _find_request(error: BaseException) -> _Request | None:
     """The request to an object store that raised ``error``, if that may pass. See :mod:`faceloom.storage._guard`."""
-    return next(filter(None, (getattr(each, "_failed_request", None) for each in _chain(error))), None)
+    return next(filter(None, (getattr(each, "_failed_request", None) for each in _iter_error_chain(error))), None)
 
 
 class _Member(Protocol):

@@ -30,7 +30,7 @@ def cache_folder() -> Path:
         raise UserError(f"no folder can hold models ({error}); set XDG_CACHE_HOME to one that can be written") from None
 
 
-def prepare_once(key: object, make: Callable[[], bytes]) -> bytes:
+def cache_on_disk(key: object, make: Callable[[], bytes]) -> bytes:
     """Return ``make()``, or what it gave an earlier process. The ``repr`` of ``key`` must cover all that it depends on.
 
     A damaged entry is made again. A cache that cannot be read or written costs only time.

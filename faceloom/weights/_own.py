@@ -16,31 +16,31 @@ from faceloom.config import Section
 from faceloom.weights.models import file_sha256
 
 FOLDER = Path(__file__).with_name("fitted")
-ABOUT = ".about.json"
+PROVENANCE_SUFFIX = ".about.json"
 
 
-class Kind(NamedTuple):
+class WeightsKind(NamedTuple):
     """The ``suffix`` of the files of one model, and the names of the ``measures`` that load them."""
 
     suffix: str
     measures: tuple[str, ...] = ()
 
 
-KINDS = {
-    "jumps": Kind(".json"),
-    "laid_text": Kind(".json"),
-    "patches": Kind(".npy"),
-    "covers": Kind(".json", ("cover",)),
-    "company": Kind(".npy", ("company",)),
-    "picture": Kind(".safetensors", ("picture",)),
-    "music": Kind(".npz", ("acoustics",)),
-    "lip_sync": Kind(".json", ("sound", "speaker")),
-    "drawn_captions": Kind(".npz"),
+WEIGHTS_KINDS = {
+    "jumps": WeightsKind(".json"),
+    "laid_text": WeightsKind(".json"),
+    "patches": WeightsKind(".npy"),
+    "covers": WeightsKind(".json", ("cover",)),
+    "company": WeightsKind(".npy", ("company",)),
+    "picture": WeightsKind(".safetensors", ("picture",)),
+    "music": WeightsKind(".npz", ("acoustics",)),
+    "lip_sync": WeightsKind(".json", ("sound", "speaker")),
+    "drawn_captions": WeightsKind(".npz"),
 }
 
 
 @dataclass(frozen=True)
-class About:
+class WeightsProvenance:
     """The hash of one version, and what it was fitted on."""
 
     sha256: str
@@ -96,19 +96,19 @@ class WeightsConfig(Section):
 
 def locate_weights(name: str, version: int, suffix: str | None = None) -> Path:
     """The file of one version, or the one with ``suffix`` beside it."""
-    return FOLDER / f"{name}.{version}{suffix or KINDS[name].suffix}"
+    return FOLDER / f"{name}.{version}{suffix or WEIGHTS_KINDS[name].suffix}"
 
 
 def list_versions(name: str) -> list[int]:
     """The versions that this Faceloom has, oldest first."""
-    return sorted(int(file.name.split(".")[1]) for file in FOLDER.glob(f"{name}.*{ABOUT}"))
+    return sorted(int(file.name.split(".")[1]) for file in FOLDER.glob(f"{name}.*{PROVENANCE_SUFFIX}"))
 
 
-def list_used_by(measure: str) -> list[str]:
+def list_measure_weights(measure: str) -> list[str]:
     """The names of the weights that one of Faceloom's measures loads."""
-    return [name for name, kind in KINDS.items() if measure in kind.measures]
+    return [name for name, kind in WEIGHTS_KINDS.items() if measure in kind.measures]
 
 
-def read_about(name: str, version: int) -> About:
+def read_provenance(name: str, version: int) -> WeightsProvenance:
     """The origin of one version."""
-    return About(**json.loads(locate_weights(name, version, ABOUT).read_bytes()))
+    return WeightsProvenance(**json.loads(locate_weights(name, version, PROVENANCE_SUFFIX).read_bytes()))

@@ -20,7 +20,7 @@ from faceloom.errors import UserError
 from faceloom.runtime.logs import NOTE
 from faceloom.storage.location import AnyPath, location
 from faceloom.weights import downloads
-from faceloom.weights.models import HubModel, _user_folder, file_sha256, hub_models
+from faceloom.weights.models import HubModel, _get_user_models_folder, file_sha256, hub_models
 
 if TYPE_CHECKING:
     from huggingface_hub.hf_api import RepoFile
@@ -201,7 +201,7 @@ def _take_from_release(files: Sequence["RepoFile"], snapshot: Path) -> None:
     The release includes SigLIP and the VAE. Only the very same bytes are taken, so no fingerprint depends on this.
     """
     releases = [Path(Path(_RELEASE).name), *snapshots(_RELEASE, "transformer")]
-    if (extras := _user_folder()) and extras.name == "extra_models":
+    if (extras := _get_user_models_folder()) and extras.name == "extra_models":
         releases.append(extras.parent)
     for file, release in product(files, releases):
         target = snapshot / file.path

@@ -33,7 +33,7 @@ from faceloom.errors import UserError
 from faceloom.storage.location import AnyPath, location
 from faceloom.weights import downloads
 from faceloom.weights._cache import cache_folder as cache_folder
-from faceloom.weights._cache import prepare_once
+from faceloom.weights._cache import cache_on_disk
 
 _THIRD_PARTIES = "FACELOOM_THIRD_PARTY_MODELS"
 _CHUNK_BYTES = 1 << 20
@@ -106,7 +106,7 @@ class UserFile:
     @property
     def put_at(self) -> Path:
         """Where to put it: in ``$FACELOOM_MODELS`` if that is set, else in the cache."""
-        return (_user_folder() or cache_folder()) / self.file
+        return (_get_user_models_folder() or cache_folder()) / self.file
 
 
 @dataclass(frozen=True)
@@ -222,12 +222,12 @@ def file_sha256(path: AnyPath) -> str:
     """Return the sha256 of a file, in hex. Each process reads a file once, unless the file changes."""
     path = location(path)
     stat = path.stat()
-    return _sha256_once(path, stat.st_size, (stat.st_mtime_ns, stat.st_ctime_ns))
+    return _cached_sha256(path, stat.st_size, (stat.st_mtime_ns, stat.st_ctime_ns))
 
 
 def verify(names: Iterable[str] | None = None) -> list[LocalFile]:
     """Return the state of the named files, or of all files, after reading them again."""
-    _sha256_once.cache_clear()
+    _cached_sha256.cache_clear()
     return [locate(name) for name in (files() if names is None else names)]
 
 
@@ -264,15 +264,15 @@ def _table() -> dict[str, dict[str, dict[str, Any]]]:
 
 
 @functools.cache
-def _ports() -> Mapping[str, ModelFile]:
+def _load_ported_files() -> Mapping[str, ModelFile]:
     return {name: ModelFile(name=name, wheel="", member="", **row) for name, row in _table()["port"].items()}
 
 
 def _row(name: str) -> ModelFile:
     if name in files():
         return files()[name]
-    if name in _ports():
-        return _ports()[name]
+    if name in _load_ported_files():
+        return _load_ported_files()[name]
     if name in hub_models():
         hub = hub_models()[name]
         raise UserError(f"{name} is not a pinned file but a model on the Hugging Face hub, {hub.hub_id}: {hub.note}")
@@ -292,20 +292,20 @@ def _how_to_supply(row: UserFile) -> str:
 
 def _find(file: str, folders: Sequence[AnyPath] = ()) -> Path | None:
     group, _, name = file.rpartition("/")
-    for folder in filter(None, (_user_folder(), cache_folder(), *map(location, folders))):
+    for folder in filter(None, (_get_user_models_folder(), cache_folder(), *map(location, folders))):
         for path in (folder / file, folder / group.upper() / name):  # SkyReels-A1's release has FLAME/
             if path.is_file():
                 return path
     return None
 
 
-def _user_folder() -> Path | None:
+def _get_user_models_folder() -> Path | None:
     folder = os.environ.get("FACELOOM_MODELS")
     return Path(folder).absolute() if folder else None
 
 
 @functools.cache
-def _sha256_once(path: Path, size: int, times_ns: tuple[int, int]) -> str:
+def _cached_sha256(path: Path, size: int, times_ns: tuple[int, int]) -> str:
     """A large file's hash is kept on disk. Its key has the much quicker CRC-32C, because damage changes no time."""
     if size < _CHUNK_BYTES:
         return _sha256(path)
@@ -313,7 +313,7 @@ def _sha256_once(path: Path, size: int, times_ns: tuple[int, int]) -> str:
     with _reading(path) as file:
         while chunk := file.read(_CHUNK_BYTES):
             crc = google_crc32c.extend(crc, chunk)
-    return prepare_once((str(path), size, times_ns, crc), lambda: _sha256(path).encode()).decode()
+    return cache_on_disk((str(path), size, times_ns, crc), lambda: _sha256(path).encode()).decode()
 
 
 def _sha256(path: Path) -> str:

@@ -4,17 +4,17 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from faceloom.shards._contents.clips import ROW
+from faceloom.shards._contents.clips import ROW_COLUMN
 
 
-def rows_in(batch: pa.Table, rows: npt.NDArray[np.int64]) -> npt.NDArray[np.int64]:
+def locate_rows_in_batch(batch: pa.Table, rows: npt.NDArray[np.int64]) -> npt.NDArray[np.int64]:
     """The positions in ``batch`` of those of the ledger's ascending ``rows`` that it has."""
-    start: int = batch[ROW][0].as_py()
+    start: int = batch[ROW_COLUMN][0].as_py()
     first, stop = np.searchsorted(rows, [start, start + len(batch)])
     return rows[first:stop] - start
 
 
-class Numbering:
+class NameFactorizer:
     """Numbers names that come in batches. It holds their 64-bit hashes, because ten million names take gigabytes.
 
     The chance that any two of ten million names share a number is three in a million.

@@ -9,10 +9,10 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.shards._decisions.decisions import DECISIONS_NAME, is_cut_off, read_decisions
-from faceloom.shards._decisions.stills import Still, read_picture, read_stills
-from faceloom.shards._format.inventory import LostFile, find_bytes
-from faceloom.shards._format.spreading import map_small
+from faceloom.shards._decisions.decisions import DECISIONS_NAME, is_truncated, read_decisions
+from faceloom.shards._decisions.stills import StillRow, read_still_image, read_stills
+from faceloom.shards._format.inventory import LostFile, read_dataset_file
+from faceloom.shards._format.spreading import map_small_files
 from faceloom.shards._format.tar_check import Problem
 from faceloom.shards._side_tables.captions import captions_file, find_captions
 from faceloom.shards._side_tables.measures import check_measures
@@ -22,7 +22,7 @@ from faceloom.storage._whole_files import parquet_source, part_tables
 _OPTIONAL = "restore it from a backup, or delete it; the samples do not need it"
 
 
-def by_reading(read: Callable[[Path], object]) -> Callable[[Path, str, DatasetRecord], Iterator[Problem]]:
+def make_read_check(read: Callable[[Path], object]) -> Callable[[Path, str, DatasetRecord], Iterator[Problem]]:
     """The check of a kind whose reader notices all damage."""
 
     def check(root: Path, name: str, _record: DatasetRecord) -> Iterator[Problem]:
@@ -36,10 +36,10 @@ def by_reading(read: Callable[[Path], object]) -> Callable[[Path, str, DatasetRe
     return check
 
 
-def read_whole_decisions(root: Path) -> None:
+def read_decisions_strictly(root: Path) -> None:
     """Readers pass over half a last line, which a kill may leave. Without an inventory, more may be lost."""
     read_decisions(root)
-    if is_cut_off(find_bytes(root, DECISIONS_NAME) or b""):
+    if is_truncated(read_dataset_file(root, DECISIONS_NAME) or b""):
         raise UserError(
             "its last line is cut off; restore it from a backup, or delete that line if a review was killed"
         )
@@ -55,7 +55,7 @@ def check_captions(root: Path, _name: str, record: DatasetRecord) -> Iterator[Pr
             return Problem(captions_file(part), None, str(error))
         return None
 
-    return filter(None, map_small(root, check, range(record.manifest.blocks)))
+    return filter(None, map_small_files(root, check, range(record.manifest.blocks)))
 
 
 def check_added_columns(root: Path, _name: str, record: DatasetRecord) -> Iterator[Problem]:
@@ -63,12 +63,12 @@ def check_added_columns(root: Path, _name: str, record: DatasetRecord) -> Iterat
     return check_measures(root, record)
 
 
-def check_pictures(root: Path, name: str, _record: DatasetRecord) -> Iterator[Problem]:
+def check_still_images(root: Path, name: str, _record: DatasetRecord) -> Iterator[Problem]:
     """Compare the file of each still with its checksum."""
 
-    def check(still: Still) -> Problem | None:
+    def check(still: StillRow) -> Problem | None:
         try:
-            read_picture(root, still)
+            read_still_image(root, still)
         except UserError as error:
             return Problem(f"{name}/{still['file']}", None, str(error))
         return None
@@ -77,7 +77,7 @@ def check_pictures(root: Path, name: str, _record: DatasetRecord) -> Iterator[Pr
         kept = read_stills(root).select(["file", "sha256"]).drop_null().to_pylist()
     except UserError:  # reported with the table
         kept = []
-    return filter(None, map_small(root, check, kept))
+    return filter(None, map_small_files(root, check, kept))
 
 
 def check_tables(root: Path, name: str, _record: DatasetRecord) -> Iterator[Problem]:
@@ -91,12 +91,12 @@ def check_tables(root: Path, name: str, _record: DatasetRecord) -> Iterator[Prob
             return Problem(f"{name}/{path.name}", None, f"cannot be read ({error}); {_OPTIONAL}")
         return None
 
-    return filter(None, map_small(root, check, part_tables(root / name)))
+    return filter(None, map_small_files(root, check, part_tables(root / name)))
 
 
 def check_array(root: Path, name: str, _record: DatasetRecord) -> Iterator[Problem]:
     """An ``.npy`` file has no checksum, so only its header and length are checked."""
-    if (data := find_bytes(root, name)) is not None:
+    if (data := read_dataset_file(root, name)) is not None:
         try:
             np.load(io.BytesIO(data), allow_pickle=False)
         except Exception as error:  # NumPy parses the header as Python, which fails in many ways

@@ -10,14 +10,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.errors import UserError
-from faceloom.shards._decisions.places import committed_parts, fragments
-from faceloom.shards._decisions.replaced import Replaced, read_replaced
+from faceloom.shards._decisions.places import iter_ledger_fragments, list_committed_parts
+from faceloom.shards._decisions.replaced import ReplacedRows, read_replaced
 from faceloom.shards._side_tables.receipts import COLUMNS, KeptOut
 from faceloom.shards.dataset import ledger_path
 
 BATCH_ROWS = 16_384
 _BATCH_BLOCKS = 512  # each column of each takes memory, however few rows it has
-ROW, PART = "#row", "#part"
+ROW_COLUMN, PART_COLUMN = "#row", "#part"
 """Columns that a batch gets: the position of a row among the rows of all batches, and its block."""
 
 
@@ -29,18 +29,18 @@ class ClipTable:
 
     def __init__(self, root: Path, parts: Iterable[int] | None = None) -> None:
         self.root = root
-        self.parts = committed_parts(root) if parts is None else list(parts)
+        self.parts = list_committed_parts(root) if parts is None else list(parts)
         self._sizes: dict[int, int] = {}
 
     @cached_property
-    def replaced(self) -> Replaced:
+    def replaced(self) -> ReplacedRows:
         """The rows that do not count."""
         return read_replaced(self.root)
 
     def iter_blocks(self, columns: Iterable[str] | None = None) -> Iterator[tuple[int, pa.Table]]:
         """Each part with its current rows. It is an error if their number has changed since an earlier call."""
         names = None if columns is None else list(dict.fromkeys([*columns, *["clip_id"] * bool(self.replaced)]))
-        for part, stored in fragments(self.root, names, self.parts):
+        for part, stored in iter_ledger_fragments(self.root, names, self.parts):
             if self._sizes.setdefault(part, len(stored)) != len(stored):
                 raise UserError(
                     f"{ledger_path(self.root, part)} changed while it was being read; run the command again"
@@ -55,8 +55,8 @@ class ClipTable:
             held[part] = block
             rows += len(block)
             if rows and (rows >= BATCH_ROWS or len(held) >= _BATCH_BLOCKS or part == self.parts[-1]):
-                batch = joined(held.values()).append_column(ROW, [np.arange(start, start + rows)])
-                batch = batch.append_column(PART, [np.repeat(list(held), [len(each) for each in held.values()])])
+                batch = concat_ledger_rows(held.values()).append_column(ROW_COLUMN, [np.arange(start, start + rows)])
+                batch = batch.append_column(PART_COLUMN, [np.repeat(list(held), [len(each) for each in held.values()])])
                 held = {}
                 start = start + rows
                 rows = 0
@@ -71,7 +71,7 @@ class ClipTable:
     def iter_samples(self, columns: Iterable[str] = (), taken_down: KeptOut | None = None) -> Iterator[pa.Table]:
         """For each part, the rows of the samples in its tar, replaced or not. A backup may hold what was ``taken_down``."""
         names = list(dict.fromkeys(["clip_id", *columns, "outcome", *(COLUMNS if taken_down else ())]))
-        for _, rows in fragments(self.root, names, self.parts):
+        for _, rows in iter_ledger_fragments(self.root, names, self.parts):
             kept = rows.filter(pc.equal(rows["outcome"], "kept"))
             yield taken_down.without(kept) if taken_down else kept
 
@@ -81,15 +81,17 @@ class ClipTable:
         names = list(dict.fromkeys(["clip_id", *columns]))
         return {
             row["clip_id"]: row | {"part": part}
-            for part, rows in fragments(self.root, names, self.parts if asked else ())
+            for part, rows in iter_ledger_fragments(self.root, names, self.parts if asked else ())
             for row in rows.filter(np.array([each in asked for each in rows["clip_id"].to_pylist()], bool)).to_pylist()
         }
 
     def list_columns(self) -> list[str]:
         """The columns of the last block."""
-        return [name for _, rows in fragments(self.root, None, self.parts[-1:]) for name in rows.column_names]
+        return [
+            name for _, rows in iter_ledger_fragments(self.root, None, self.parts[-1:]) for name in rows.column_names
+        ]
 
 
-def joined(tables: Iterable[pa.Table]) -> pa.Table:
+def concat_ledger_rows(tables: Iterable[pa.Table]) -> pa.Table:
     """One table of rows of a ledger. A column that only a later version writes is null in the other rows."""
     return pa.concat_tables(tables, promote_options="permissive").combine_chunks()

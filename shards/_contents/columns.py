@@ -10,23 +10,23 @@ import pyarrow.compute as pc
 
 from faceloom._arrow.id_index import IdIndex
 from faceloom.shards._decisions.left_out import explain_replaced, read_barred, read_left_out
-from faceloom.shards._decisions.replaced import Replaced
+from faceloom.shards._decisions.replaced import ReplacedRows
 from faceloom.shards._decisions.sample_captions import SampleCaptions
-from faceloom.shards._format.tracks import track_of
+from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards._side_tables import captions, people, relations
-from faceloom.shards._side_tables.measures import MeasureRecord, read_measures, read_values
-from faceloom.shards._side_tables.trigger import with_trigger
+from faceloom.shards._side_tables.measures import MeasureRecord, read_measure_values, read_measures
+from faceloom.shards._side_tables.trigger import add_trigger_word
 from faceloom.shards._side_tables.worse_copies import read_copies
 from faceloom.shards.dataset import DatasetRecord
 
-LEFT_OUT = "left_out"
+LEFT_OUT_COLUMN = "left_out"
 PROMPT = "prompt"
-KEYS = ("clip_id", "of_clip", "track", "outcome", "labels")
+JOIN_KEY_COLUMNS = ("clip_id", "of_clip", "track", "outcome", "labels")
 """The columns of the ledger by which the others are joined."""
 
 
 @dataclass(frozen=True)
-class Sources:
+class SideTableCache:
     """The files of the dataset ``root`` with these ``parts``, each read once. Decisions count if it is ``reviewed``."""
 
     root: Path
@@ -71,9 +71,9 @@ class Sources:
             return []
 
     @cached_property
-    def replaced(self) -> Replaced:
+    def replaced(self) -> ReplacedRows:
         """By the record."""
-        return Replaced(self.root, self.record)
+        return ReplacedRows(self.root, self.record)
 
     @cached_property
     def barred(self) -> pa.Table:
@@ -92,8 +92,8 @@ class Sources:
 
 
 @dataclass(frozen=True, eq=False)
-class Columns:
-    """``read`` gets rows of the ledger, with ``part`` and the :data:`KEYS`, and returns the ``fields`` of each.
+class ColumnGroup:
+    """``read`` gets rows of the ledger, with ``part`` and the :data:`JOIN_KEY_COLUMNS`, and returns the ``fields`` of each.
 
     Only the columns that a user has added ``override`` others of the same name.
     """
@@ -103,34 +103,36 @@ class Columns:
     override: bool = False
 
 
-def caption_columns(sources: Sources) -> Iterator[Columns]:
+def iter_caption_columns(sources: SideTableCache) -> Iterator[ColumnGroup]:
     """``prompt`` is the caption with the build's trigger."""
-    yield Columns(_texts(*captions.COLUMNS, PROMPT), partial(_read_captions, sources))
+    yield ColumnGroup(_texts(*captions.COLUMNS, PROMPT), partial(_read_captions, sources))
 
 
-def people_columns(sources: Sources) -> Iterator[Columns]:
+def iter_people_columns(sources: SideTableCache) -> Iterator[ColumnGroup]:
     """Null where the person is not known."""
-    yield Columns(_texts(*people.COLUMNS), partial(_read_people, sources))
+    yield ColumnGroup(_texts(*people.COLUMNS), partial(_read_people, sources))
 
 
-def relation_columns(sources: Sources) -> Iterator[Columns]:
+def iter_relation_columns(sources: SideTableCache) -> Iterator[ColumnGroup]:
     """Until ``faceloom copies`` has run, ``copy_of`` has a build's copies, and ``person_group`` is null."""
-    yield Columns(_texts(*relations.COLUMNS), partial(_read_relations, sources))
+    yield ColumnGroup(_texts(*relations.COLUMNS), partial(_read_relations, sources))
 
 
-def left_out_columns(sources: Sources) -> Iterator[Columns]:
+def iter_left_out_columns(sources: SideTableCache) -> Iterator[ColumnGroup]:
     """Why training leaves a sample out: for a decision, for its person, or as a copy. It also marks every replaced row."""
-    yield Columns(_texts(LEFT_OUT), partial(_read_left_out, sources))
+    yield ColumnGroup(_texts(LEFT_OUT_COLUMN), partial(_read_left_out, sources))
 
 
-def measure_columns(sources: Sources) -> Iterator[Columns]:
+def iter_measure_columns(sources: SideTableCache) -> Iterator[ColumnGroup]:
     """The columns of each complete measure."""
     for measure in sources.measures:
         if not measure.explain_unusable(sources.record):
-            yield Columns(list(measure.arrow_schema)[1:], partial(_read_measure, sources.root, measure), override=True)
+            yield ColumnGroup(
+                list(measure.arrow_schema)[1:], partial(_read_measure, sources.root, measure), override=True
+            )
 
 
-def _read_captions(sources: Sources, rows: pa.Table) -> pa.Table:
+def _read_captions(sources: SideTableCache, rows: pa.Table) -> pa.Table:
     labelled = []
     reader = sources.captions
     if "labels" in rows.column_names:
@@ -138,32 +140,36 @@ def _read_captions(sources: Sources, rows: pa.Table) -> pa.Table:
         labelled = rows.select(["clip_id", "outcome", "labels"]).filter(wanted).to_pylist()
     known = reader.read_table(rows["part"].unique().to_pylist(), labelled)
     texts = pc.dictionary_encode(known["caption"].combine_chunks())
-    prompts = pa.array([with_trigger(text, reader.trigger) for text in texts.dictionary.to_pylist()], pa.string())
-    return _look_up(rows["clip_id"], known.append_column(PROMPT, prompts.take(texts.indices)))
+    prompts = pa.array([add_trigger_word(text, reader.trigger) for text in texts.dictionary.to_pylist()], pa.string())
+    return _look_up_rows(rows["clip_id"], known.append_column(PROMPT, prompts.take(texts.indices)))
 
 
-def _read_people(sources: Sources, rows: pa.Table) -> pa.Table:
-    return sources.people.take(sources.tracks.find(track_of(rows)))
+def _read_people(sources: SideTableCache, rows: pa.Table) -> pa.Table:
+    return sources.people.take(sources.tracks.find(get_track_ids(rows)))
 
 
-def _read_relations(sources: Sources, rows: pa.Table) -> pa.Table:
+def _read_relations(sources: SideTableCache, rows: pa.Table) -> pa.Table:
     if sources.relations is None:
-        return _look_up(rows["clip_id"], sources.worse_copies)
-    return _look_up(track_of(rows), sources.relations)
+        return _look_up_rows(rows["clip_id"], sources.worse_copies)
+    return _look_up_rows(get_track_ids(rows), sources.relations)
 
 
-def _read_left_out(sources: Sources, rows: pa.Table) -> pa.Table:
-    reasons = _look_up(rows["clip_id"], sources.left_out.select(["clip_id", "reason"]))["reason"]
+def _read_left_out(sources: SideTableCache, rows: pa.Table) -> pa.Table:
+    reasons = _look_up_rows(rows["clip_id"], sources.left_out.select(["clip_id", "reason"]))["reason"]
     return pa.table(
-        {LEFT_OUT: pc.if_else(sources.replaced.is_replaced(rows), explain_replaced(rows, sources.replaced), reasons)}
+        {
+            LEFT_OUT_COLUMN: pc.if_else(
+                sources.replaced.is_replaced(rows), explain_replaced(rows, sources.replaced), reasons
+            )
+        }
     )
 
 
 def _read_measure(root: Path, measure: MeasureRecord, rows: pa.Table) -> pa.Table:
-    return _look_up(rows["clip_id"], read_values(root, measure, rows["part"].unique().to_pylist()))
+    return _look_up_rows(rows["clip_id"], read_measure_values(root, measure, rows["part"].unique().to_pylist()))
 
 
-def _look_up(keys: pa.Array | pa.ChunkedArray, table: pa.Table) -> pa.Table:
+def _look_up_rows(keys: pa.Array | pa.ChunkedArray, table: pa.Table) -> pa.Table:
     """For each key, the row of ``table`` that has it in its first column, or nulls."""
     table = table.filter(pc.is_in(table[0], keys))  # so that no hash table is larger than the batch
     return table.take(pc.index_in(keys, table[0]))

@@ -13,11 +13,11 @@ import pyarrow.compute as pc
 
 from faceloom.errors import UserError
 from faceloom.shards._contents.stored_layer import StoredLayer, open_fragment, read_fragment
-from faceloom.shards._format.spreading import map_large, map_small
-from faceloom.shards._format.tracks import without_stretches
+from faceloom.shards._format.spreading import map_large_parts, map_small_files
+from faceloom.shards._format.tracks import clear_stretches
 from faceloom.shards._side_tables import receipts
 from faceloom.shards._side_tables.captions import Caption, write_captions
-from faceloom.shards._side_tables.sources import Moves
+from faceloom.shards._side_tables.sources import MovedSources
 from faceloom.shards.dataset import DatasetRecord, LayerFile
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import BASE_LAYER
@@ -41,7 +41,7 @@ class KeyedLayer(StoredLayer):
         tables = []
         rows = []
         schemas = list[pa.Schema]()
-        for file in map_small(root, partial(open_fragment, root, record), range(len(record.ledger)), "block"):
+        for file in map_small_files(root, partial(open_fragment, root, record), range(len(record.ledger)), "block"):
             table = file.read(_KEYS, use_threads=False)
             rows.append(np.flatnonzero(pc.equal(table["outcome"], done).to_numpy() | (not only_done)))
             tables.append(table.take(rows[-1]))
@@ -85,13 +85,13 @@ def copy_parts(
         for number, (numbers, of_part) in enumerate(zip(parts, labels, strict=True))
     )
     nbytes = sum(file.bytes for file in layer.record.shards) * sum(map(len, parts)) // max(1, len(layer.rows))
-    copy = partial(_copy, empty, out, run, in_meta, Moves(layer.root) if layer.name == BASE_LAYER else None)
-    written = list(map_large([layer.root, out], copy, jobs, len(parts), nbytes, out))
+    copy = partial(_copy, empty, out, run, in_meta, MovedSources(layer.root) if layer.name == BASE_LAYER else None)
+    written = list(map_large_parts([layer.root, out], copy, jobs, len(parts), nbytes, out))
     return {"shards": tuple(file for file, _ in written), "ledger": tuple(sha256 for _, sha256 in written)}
 
 
 def _copy(
-    layer: StoredLayer, out: Path, run: str, in_meta: bool, moves: Moves | None, job: _Job
+    layer: StoredLayer, out: Path, run: str, in_meta: bool, moves: MovedSources | None, job: _Job
 ) -> tuple[LayerFile, str]:
     rows = _fetch_rows(layer, job.parts, job.rows) if isinstance(job.rows, np.ndarray) else job.rows
     labels = {row["clip_id"]: {name: row[name] for name in row if name != "clip_id"} for row in job.labels}
@@ -108,4 +108,4 @@ def _fetch_rows(layer: StoredLayer, parts: _Numbers, rows: _Numbers) -> pa.Table
 
     tables = [layer.rows, *map_parts(layer.root, fetch, np.unique(parts).tolist())]
     by_part = pa.concat_tables(tables, promote_options="default")
-    return without_stretches(by_part.take(np.argsort(np.argsort(parts, kind="stable"))))
+    return clear_stretches(by_part.take(np.argsort(np.argsort(parts, kind="stable"))))

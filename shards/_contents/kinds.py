@@ -1,4 +1,4 @@
-"""Every kind of file in a dataset, and what each command does with it. A new kind needs only an entry in :data:`KINDS`."""
+"""Every kind of file in a dataset, and what each command does with it. A new kind needs only an entry in :data:`DATASET_FILE_KINDS`."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -17,14 +17,14 @@ from faceloom.shards._side_tables.analysis import ANALYSIS_FOLDER
 from faceloom.shards._side_tables.captions import CAPTIONS_ADVICE, CAPTIONS_FOLDER, CAPTIONS_REPAIR, PROGRESS_FOLDER
 from faceloom.shards._side_tables.derivatives import DERIVATIVES_FOLDER, read_derivatives
 from faceloom.shards._side_tables.measures import MEASURES_FOLDER
-from faceloom.shards._side_tables.people import PEOPLE_NAME, PEOPLE_REPAIR, read_people
+from faceloom.shards._side_tables.people import PEOPLE_NAME, PEOPLE_REPAIR_COMMAND, read_people
 from faceloom.shards._side_tables.prompts import PROMPTS_ADVICE, PROMPTS_NAME, read_prompts
 from faceloom.shards._side_tables.receipts import RECEIPT_FILES, RECEIPTS_FOLDER, read_receipts
 from faceloom.shards._side_tables.relations import RELATIONS_NAME, read_relations_table
-from faceloom.shards._side_tables.sides import SIDES_NAME, read_sides
+from faceloom.shards._side_tables.sides import SIDES_NAME, read_split_sides
 from faceloom.shards._side_tables.signatures import SIGNATURE_FOLDER
 from faceloom.shards._side_tables.sources import SOURCES_NAME, read_sources
-from faceloom.shards._side_tables.worse_copies import COPIES_NAME, COPIES_REPAIR, read_copies
+from faceloom.shards._side_tables.worse_copies import COPIES_NAME, COPIES_REPAIR_COMMAND, read_copies
 from faceloom.shards.dataset import (
     _LENGTHS_NAME,
     _PRECUT_FOLDER,
@@ -56,14 +56,14 @@ NOTHING = Handling.NOTHING
 
 
 @dataclass(frozen=True)
-class Kind:
+class DatasetFileKind:
     """A file or folder at the top of a dataset. ``name`` may have a ``*``."""
 
     name: str
     check: Callable[[Path, str, DatasetRecord], Iterable[Problem]] | Handling
-    repack: Callable[[carrying.Derivation], None] | Handling
+    repack: Callable[[carrying.DerivedDataset], None] | Handling
     """Also for ``apply``."""
-    takedown: Callable[[erasing.Loss, str], None] | Handling
+    takedown: Callable[[erasing.DatasetErasure, str], None] | Handling
     reuse: Literal["inherited", "remade", "left"]
     """Whether ``build --reuse`` takes it over, makes its own, or does neither."""
     command: str = ""
@@ -72,7 +72,7 @@ class Kind:
     """What the message about its loss says before the command."""
     required: str = ""
     """The pattern of its files, if readers must notice their loss. The inventory lists them."""
-    columns: "Callable[[columns.Sources], Iterable[columns.Columns]] | None" = None
+    columns: "Callable[[columns.SideTableCache], Iterable[columns.ColumnGroup]] | None" = None
     """What it adds to the table of samples."""
     affects: Literal["samples", "scope"] | None = None
     """Whether a change alters what is known of the samples, or who is left out. Pages are outdated then."""
@@ -80,26 +80,26 @@ class Kind:
     """Whether it has a file for each block, which is void until the ledger commits that block."""
 
 
-KINDS = (
-    Kind(RECORD_NAME, WITH_BLOCKS, WITH_BLOCKS, WITH_BLOCKS, "remade", affects="samples"),
-    Kind(SHARD_FOLDER, WITH_BLOCKS, WITH_BLOCKS, WITH_BLOCKS, "remade", by_block=True),
-    Kind(LEDGER_FOLDER, WITH_BLOCKS, WITH_BLOCKS, WITH_BLOCKS, "remade", by_block=True),
-    Kind(LAYERS_FOLDER, WITH_BLOCKS, WITH_BLOCKS, WITH_BLOCKS, "left", command="encode"),
-    Kind(ANALYSIS_FOLDER, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "inherited"),
-    Kind(CARD_NAME, NOTHING, WITH_BLOCKS, WITH_BLOCKS, "remade", command="card"),
-    Kind(INVENTORY_NAME, checking.by_reading(read_inventory), WITH_BLOCKS, WITH_BLOCKS, "remade"),
-    Kind(
+DATASET_FILE_KINDS = (
+    DatasetFileKind(RECORD_NAME, WITH_BLOCKS, WITH_BLOCKS, WITH_BLOCKS, "remade", affects="samples"),
+    DatasetFileKind(SHARD_FOLDER, WITH_BLOCKS, WITH_BLOCKS, WITH_BLOCKS, "remade", by_block=True),
+    DatasetFileKind(LEDGER_FOLDER, WITH_BLOCKS, WITH_BLOCKS, WITH_BLOCKS, "remade", by_block=True),
+    DatasetFileKind(LAYERS_FOLDER, WITH_BLOCKS, WITH_BLOCKS, WITH_BLOCKS, "left", command="encode"),
+    DatasetFileKind(ANALYSIS_FOLDER, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "inherited"),
+    DatasetFileKind(CARD_NAME, NOTHING, WITH_BLOCKS, WITH_BLOCKS, "remade", command="card"),
+    DatasetFileKind(INVENTORY_NAME, checking.make_read_check(read_inventory), WITH_BLOCKS, WITH_BLOCKS, "remade"),
+    DatasetFileKind(
         RELATIONS_NAME,
-        check=checking.by_reading(read_relations_table),
+        check=checking.make_read_check(read_relations_table),
         repack=NOTHING,
         takedown=erasing.erase_relations,
         reuse="left",
-        command=COPIES_REPAIR,
+        command=COPIES_REPAIR_COMMAND,
         required=RELATIONS_NAME,
-        columns=columns.relation_columns,
+        columns=columns.iter_relation_columns,
         affects="samples",
     ),
-    Kind(
+    DatasetFileKind(
         CAPTIONS_FOLDER,
         check=checking.check_captions,
         repack=WITH_BLOCKS,
@@ -108,54 +108,54 @@ KINDS = (
         command=CAPTIONS_REPAIR,
         advice=CAPTIONS_ADVICE,
         required=f"{CAPTIONS_FOLDER}/part-*.parquet",
-        columns=columns.caption_columns,
+        columns=columns.iter_caption_columns,
         affects="samples",
         by_block=True,
     ),
-    Kind(
+    DatasetFileKind(
         MEASURES_FOLDER,
         check=checking.check_added_columns,
         repack=carrying.carry_measures,
         takedown=erasing.erase_measures,
         reuse="left",
         command="measure",
-        columns=columns.measure_columns,
+        columns=columns.iter_measure_columns,
         affects="samples",
     ),
-    Kind(
+    DatasetFileKind(
         PEOPLE_NAME,
-        check=checking.by_reading(read_people),
+        check=checking.make_read_check(read_people),
         repack=carrying.carry_people,
         takedown=erasing.erase_people,
         reuse="remade",
-        command=PEOPLE_REPAIR,
+        command=PEOPLE_REPAIR_COMMAND,
         required=PEOPLE_NAME,
-        columns=columns.people_columns,
+        columns=columns.iter_people_columns,
         affects="scope",
     ),
-    Kind(
+    DatasetFileKind(
         COPIES_NAME,
-        check=checking.by_reading(read_copies),
+        check=checking.make_read_check(read_copies),
         repack=carrying.carry_copies,
         takedown=erasing.erase_copies,
         reuse="remade",
-        command=COPIES_REPAIR,
+        command=COPIES_REPAIR_COMMAND,
         required=COPIES_NAME,
         affects="scope",
     ),
-    Kind(
+    DatasetFileKind(
         DECISIONS_NAME,
-        check=checking.by_reading(checking.read_whole_decisions),
+        check=checking.make_read_check(checking.read_decisions_strictly),
         repack=carrying.carry_decisions,
         takedown=erasing.erase_decisions,
         reuse="inherited",
         required=DECISIONS_NAME,
-        columns=columns.left_out_columns,
+        columns=columns.iter_left_out_columns,
         affects="scope",
     ),
-    Kind(
+    DatasetFileKind(
         PROMPTS_NAME,
-        check=checking.by_reading(read_prompts),
+        check=checking.make_read_check(read_prompts),
         repack=carrying.carry_trigger,
         takedown=NOTHING,
         reuse="inherited",
@@ -163,45 +163,47 @@ KINDS = (
         required=PROMPTS_NAME,
         affects="samples",
     ),
-    Kind(
+    DatasetFileKind(
         STILLS_NAME,
-        check=checking.by_reading(read_stills),
+        check=checking.make_read_check(read_stills),
         repack=NOTHING,
         takedown=erasing.erase_stills,
         reuse="remade",
         advice=STILLS_ADVICE,
         required=STILLS_NAME,
     ),
-    Kind(STILLS_FOLDER, checking.check_pictures, NOTHING, WITH_BLOCKS, "remade"),
-    Kind(
+    DatasetFileKind(STILLS_FOLDER, checking.check_still_images, NOTHING, WITH_BLOCKS, "remade"),
+    DatasetFileKind(
         RECEIPTS_FOLDER,
-        check=checking.by_reading(read_receipts),
+        check=checking.make_read_check(read_receipts),
         repack=carrying.carry_receipts,
         takedown=WITH_BLOCKS,
         reuse="inherited",
         required=f"{RECEIPTS_FOLDER}/{RECEIPT_FILES}",
         affects="samples",
     ),
-    Kind(
+    DatasetFileKind(
         SIGNATURE_FOLDER, checking.check_tables, carrying.carry_signatures, erasing.erase_rows, "remade", by_block=True
     ),
-    Kind(_TELEMETRY_FOLDER, checking.check_tables, NOTHING, erasing.erase_telemetry, "remade", by_block=True),
-    Kind(CATALOGUE_FOLDER, WITH_BLOCKS, WITH_BLOCKS, erasing.erase_catalogue, "remade"),
-    Kind(_LENGTHS_NAME, checking.check_array, NOTHING, NOTHING, "remade"),
-    Kind(SOURCES_NAME, checking.by_reading(read_sources), NOTHING, erasing.erase_sources, "remade"),
-    Kind(DERIVATIVES_FOLDER, checking.by_reading(read_derivatives), NOTHING, NOTHING, "remade"),
-    Kind(SIDES_NAME, checking.by_reading(read_sides), NOTHING, NOTHING, "inherited"),
+    DatasetFileKind(
+        _TELEMETRY_FOLDER, checking.check_tables, NOTHING, erasing.erase_telemetry, "remade", by_block=True
+    ),
+    DatasetFileKind(CATALOGUE_FOLDER, WITH_BLOCKS, WITH_BLOCKS, erasing.erase_catalogue, "remade"),
+    DatasetFileKind(_LENGTHS_NAME, checking.check_array, NOTHING, NOTHING, "remade"),
+    DatasetFileKind(SOURCES_NAME, checking.make_read_check(read_sources), NOTHING, erasing.erase_sources, "remade"),
+    DatasetFileKind(DERIVATIVES_FOLDER, checking.make_read_check(read_derivatives), NOTHING, NOTHING, "remade"),
+    DatasetFileKind(SIDES_NAME, checking.make_read_check(read_split_sides), NOTHING, NOTHING, "inherited"),
     # These exist only while a command runs, or after it was killed.
-    Kind(NEXT_RECORD_NAME, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "left"),
-    Kind(PROGRESS_FOLDER, NOTHING, NOTHING, erasing.erase_rows, "left"),
-    Kind(NEXT_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
-    Kind(TRIAL_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
-    Kind(_PRECUT_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
-    Kind("driver*.json", NOTHING, NOTHING, NOTHING, "left"),
-    Kind("*.unfinished", NOTHING, NOTHING, erasing.erase_message, "left"),
+    DatasetFileKind(NEXT_RECORD_NAME, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "left"),
+    DatasetFileKind(PROGRESS_FOLDER, NOTHING, NOTHING, erasing.erase_rows, "left"),
+    DatasetFileKind(NEXT_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
+    DatasetFileKind(TRIAL_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
+    DatasetFileKind(_PRECUT_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
+    DatasetFileKind("driver*.json", NOTHING, NOTHING, NOTHING, "left"),
+    DatasetFileKind("*.unfinished", NOTHING, NOTHING, erasing.erase_job_message, "left"),
 )
 
 
-def find_kind(name: str) -> Kind | None:
+def find_file_kind(name: str) -> DatasetFileKind | None:
     """The kind of a file or folder at the top of a dataset; None if it is not Faceloom's."""
-    return next((kind for kind in KINDS if fnmatchcase(name, kind.name)), None)
+    return next((kind for kind in DATASET_FILE_KINDS if fnmatchcase(name, kind.name)), None)

@@ -14,9 +14,9 @@ from pathlib import Path
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
 from faceloom.runtime.lease_file import lease_path
-from faceloom.shards._contents.kinds import SHARDS_CARD_NAME, find_kind
-from faceloom.shards._format.leases import writing
-from faceloom.shards._side_tables.derivatives import Derivative, register
+from faceloom.shards._contents.kinds import SHARDS_CARD_NAME, find_file_kind
+from faceloom.shards._format.leases import lease_for_writing
+from faceloom.shards._side_tables.derivatives import Derivative, register_derivative
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.index import DamageError
 from faceloom.storage._whole_files import file_names, files_below, move_folder, remove_files, write_atomic
@@ -55,13 +55,13 @@ def refuse_existing(out: Path) -> None:
 
 
 @contextmanager
-def building(source: Path, out: Path) -> Iterator[Unfinished]:
+def create_derived_dataset(source: Path, out: Path) -> Iterator[Unfinished]:
     """At the end of the block, the new dataset becomes ``out``. If the block fails, its files are deleted."""
     try:
         with _explained(out.absolute()), _in_place(out) if is_remote(out) else _beside(out.absolute()) as new:
             yield new
             assert new.record is not None
-            register(source, Derivative.from_output(source, "repack", out, new.record._id))
+            register_derivative(source, Derivative.from_output(source, "repack", out, new.record._id))
     except DamageError as error:
         raise UserError(f"{error}; to see what else is damaged, run: faceloom verify {quote_path(source)}") from None
 
@@ -90,7 +90,7 @@ def _beside(out: Path) -> Iterator[Unfinished]:
 
 @contextmanager
 def _in_place(out: Path) -> Iterator[Unfinished]:
-    with writing(out, "shards repack") as lease:
+    with lease_for_writing(out, "shards repack") as lease:
         refuse_existing(out)
         _clear(out)
         write_atomic(out / _MARK, b"An unfinished repack. The next one to this place deletes its files.\n")
@@ -117,5 +117,5 @@ def _list_files(out: Path) -> dict[Path, bool]:
     skipped = (_MARK, lease_path(out).name)
     for path in files_below(out):
         if (name := "/".join(steps := path.parts[len(out.parts) :])) not in skipped:
-            files[path] = bool(find_kind(steps[0]) and (len(steps) == 1 or _BELOW.fullmatch(name)))
+            files[path] = bool(find_file_kind(steps[0]) and (len(steps) == 1 or _BELOW.fullmatch(name)))
     return files

@@ -10,7 +10,7 @@ import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.shards._side_tables.analysis import analysis_folders, part_of, parts_in
+from faceloom.shards._side_tables.analysis import list_analysis_folders, list_parts_in_folder, parse_analysis_part
 from faceloom.shards.dataset import DatasetRecord, LayerFile, index_path, ledger_path
 from faceloom.shards.index import DamageError, read_layer_file
 from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_names
@@ -60,11 +60,13 @@ class AnalysisStats:
 
 def analysis_stats(dataset: Path) -> AnalysisStats | None:
     """None if the dataset has no analysis. Only lists files."""
-    folders = analysis_folders(dataset)
-    if not folders or not (parts := set(parts_in(folders[0]))):
+    folders = list_analysis_folders(dataset)
+    if not folders or not (parts := set(list_parts_in_folder(folders[0]))):
         return None
     sizes = {
-        folder.name: sum(size for name, size in file_sizes(folder).items() if part_of(folder / name) in parts)
+        folder.name: sum(
+            size for name, size in file_sizes(folder).items() if parse_analysis_part(folder / name) in parts
+        )
         for folder in folders[1:]
     }
     return AnalysisStats(len(parts), {name: size for name, size in sizes.items() if size})

@@ -99,13 +99,13 @@ class StoredLayer:
     def _read_entries(self, keys: set[str], part: int) -> Sequence[Entry]:
         path = index_path(self.root, part, self.name)
         listed = self._files[part].index_sha256 if self.record.complete else None  # until then, no digests are listed
-        return _parse_index(path, _read_listed(path, listed), keys).entries
+        return _parse_index(path, _read_verified_bytes(path, listed), keys).entries
 
 
 def open_fragment(root: Path, record: DatasetRecord | LayerRecord, part: int) -> pq.ParquetFile:
     """A ledger fragment of the base or a layer. Raises :class:`DamageError` unless it is the one that ``record`` lists."""
     path = layer_ledger_path(root, record.layer, part) if isinstance(record, LayerRecord) else ledger_path(root, part)
-    data = _read_listed(path, record.ledger[part] if record.complete else None)
+    data = _read_verified_bytes(path, record.ledger[part] if record.complete else None)
     return pq.ParquetFile(pa.BufferReader(data), pre_buffer=False)
 
 
@@ -116,10 +116,10 @@ def read_fragment(root: Path, record: DatasetRecord | LayerRecord, part: int) ->
 
 def check_sha256(path: Path, listed: str) -> None:
     """Raise :class:`DamageError` unless the file is there and is the one that the dataset lists."""
-    _read_listed(path, listed)
+    _read_verified_bytes(path, listed)
 
 
-def _read_listed(path: Path, listed: str | None) -> bytes:
+def _read_verified_bytes(path: Path, listed: str | None) -> bytes:
     try:
         data = read_bytes(path)
     except OSError as error:

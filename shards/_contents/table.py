@@ -10,19 +10,19 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
-from faceloom.shards._contents.columns import KEYS, PROMPT, Columns, Sources
-from faceloom.shards._contents.kinds import KINDS
-from faceloom.shards._contents.presence import refuse_lost
+from faceloom.host._plural import pluralize
+from faceloom.shards._contents.columns import JOIN_KEY_COLUMNS, PROMPT, ColumnGroup, SideTableCache
+from faceloom.shards._contents.kinds import DATASET_FILE_KINDS
+from faceloom.shards._contents.presence import raise_if_files_lost
 from faceloom.shards._decisions import left_out
-from faceloom.shards._decisions.places import committed_parts, fragments
-from faceloom.shards._format.ledger_columns import LATER_COLUMNS
+from faceloom.shards._decisions.places import iter_ledger_fragments, list_committed_parts
+from faceloom.shards._format.ledger_columns import NEWER_COLUMNS_SCHEMA
 from faceloom.shards._side_tables import receipts
 from faceloom.shards.dataset import DatasetRecord
 
 Scope = Literal["stored", "not_dropped", "training"]
 """All samples in the tars; without dropped and replaced ones; also without worse copies and people who were not chosen."""
-IN_META = ("caption", "caption_from", PROMPT, "person", "person_name")
+META_JSON_COLUMNS = ("caption", "caption_from", PROMPT, "person", "person_name")
 """The columns that a trainer gets in ``meta.json``."""
 _BATCH_ROWS = 65_536
 _BATCH_PARTS = 512
@@ -45,10 +45,10 @@ class SampleTable:
     ) -> None:
         self.root = root
         self.record = record or DatasetRecord.load(root)
-        refuse_lost(root)
+        raise_if_files_lost(root)
         if parts is None:
-            parts = range(self.record.manifest.blocks) if self.record.complete else committed_parts(root)
-        self.sources = Sources(root, self.record, parts, reviewed)
+            parts = range(self.record.manifest.blocks) if self.record.complete else list_committed_parts(root)
+        self.sources = SideTableCache(root, self.record, parts, reviewed)
 
     def read_left_out(self, scope: Scope = "training") -> pa.Table:
         """The stored samples that are not in ``scope``, with the columns of :data:`left_out.SCHEMA`."""
@@ -73,8 +73,8 @@ class SampleTable:
             return None
         samples = self.count("stored") if among is None else len(among)
         return (
-            f"training gets {samples - len(lacking):,} of {counted(samples, 'sample', grouped=True)} "
-            f"({left_out.count_reasons(lacking)})"
+            f"training gets {samples - len(lacking):,} of {pluralize(samples, 'sample', grouped=True)} "
+            f"({left_out.summarise_reasons(lacking)})"
         )
 
     @cached_property
@@ -83,10 +83,10 @@ class SampleTable:
         return ("licence", "person_id", "may_show") * any(each.cause == "labels" for each in self.record.history)
 
     @cached_property
-    def added_columns(self) -> dict[str, Columns]:
+    def added_columns(self) -> dict[str, ColumnGroup]:
         """The columns that do not come from the ledger, by name."""
-        found: dict[str, Columns] = {}
-        for columns in (each for kind in KINDS if kind.columns for each in kind.columns(self.sources)):
+        found: dict[str, ColumnGroup] = {}
+        for columns in (each for kind in DATASET_FILE_KINDS if kind.columns for each in kind.columns(self.sources)):
             for field in columns.fields:
                 if columns.override or (field.name not in found and field.name not in self._ledger_fields):
                     found[field.name] = columns
@@ -113,8 +113,8 @@ class SampleTable:
         """
         schema = self._select(columns)
         unwanted = None if scope is None else self.read_left_out(scope)["clip_id"]
-        joining = KEYS if self.added_columns.keys() & schema.names else ("clip_id", "outcome")
-        keys = [*KEYS, *receipts.COLUMNS] if scope and self._taken_down else joining
+        joining = JOIN_KEY_COLUMNS if self.added_columns.keys() & schema.names else ("clip_id", "outcome")
+        keys = [*JOIN_KEY_COLUMNS, *receipts.COLUMNS] if scope and self._taken_down else joining
         stored = list(dict.fromkeys([*keys, *(name for name in schema.names if name not in self.added_columns)]))
         for rows in self._read_ledger(stored, self.sources.parts if parts is None else parts):
             if unwanted is not None:
@@ -156,16 +156,18 @@ class SampleTable:
 
     @cached_property
     def _ledger_fields(self) -> dict[str, pa.Field]:
-        first = (field for _, rows in fragments(self.root, None, self.sources.parts[:1]) for field in rows.schema)
+        first = (
+            field for _, rows in iter_ledger_fragments(self.root, None, self.sources.parts[:1]) for field in rows.schema
+        )
         fields: dict[str, pa.Field] = {}
-        for field in (*first, pa.field("clip_id", pa.string()), *LATER_COLUMNS, pa.field("part", pa.int32())):
+        for field in (*first, pa.field("clip_id", pa.string()), *NEWER_COLUMNS_SCHEMA, pa.field("part", pa.int32())):
             fields.setdefault(field.name, field.with_nullable(True))
         return fields
 
     def _read_ledger(self, columns: list[str], parts: Iterable[int]) -> Iterator[pa.Table]:
         held = []
         rows = 0
-        for part, fragment in fragments(self.root, columns, parts):
+        for part, fragment in iter_ledger_fragments(self.root, columns, parts):
             held.append(fragment.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(fragment))))
             rows += len(fragment)
             if rows >= _BATCH_ROWS or len(held) == _BATCH_PARTS:

@@ -1,7 +1,7 @@
 """``decisions.jsonl``: what reviewers have decided about a dataset, one JSON object per line, oldest first.
 
 A decision names places in the footage, not samples. So it still holds when the footage is cut again. The file only grows:
-to take a decision back, another one undoes it. Writers hold the lease of :func:`deciding`.
+to take a decision back, another one undoes it. Writers hold the lease of :func:`lease_for_decisions`.
 """
 
 import codecs
@@ -21,22 +21,22 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError, model_valida
 
 from faceloom.errors import UserError
 from faceloom.runtime.lease import Lease
-from faceloom.shards._format.inventory import LostFile, expect_files, find_bytes, read_inventory
-from faceloom.shards._format.leases import writing
+from faceloom.shards._format.inventory import LostFile, add_to_inventory, read_dataset_file, read_inventory
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.storage._whole_files import write_atomic
 from faceloom.storage.location import is_remote
 
 DECISIONS_NAME = "decisions.jsonl"
-MOST_CHARACTERS = 10_000
+MAX_TEXT_CHARACTERS = 10_000
 """Of a caption, a name or a note."""
 
-IN_DOUBT = "takedown"
+TAKEDOWN_DOUBT_RULE = "takedown"
 """The ``rule`` of a drop that a takedown has made, because the track may show its person."""
 
-Action = Literal["drop", "keep", "caption", "cut", "name", "merge", "split", "undo", "check"]
-Mark = Literal["fit", "unfit", "skip"]
+ReviewAction = Literal["drop", "keep", "caption", "cut", "name", "merge", "split", "undo", "check"]
+SpotCheckMark = Literal["fit", "unfit", "skip"]
 Scope = Literal["clip", "shot", "person", "stretch", "still"]
-_SCOPES: dict[Action, tuple[Scope | None, ...]] = {
+_SCOPES: dict[ReviewAction, tuple[Scope | None, ...]] = {
     "drop": ("clip", "shot", "person", "stretch", "still"),
     "keep": ("clip", "shot", "person", "stretch", "still"),
     "caption": ("clip", "still"),
@@ -49,7 +49,7 @@ _SCOPES: dict[Action, tuple[Scope | None, ...]] = {
 }
 
 
-class Place(BaseModel):
+class FaceSpan(BaseModel):
     """The time ``[t0_s, t1_s)`` of one ``face`` in a source, as in the ledger's stretches. Without a face, of everybody.
 
     A sample that has no stretch, as in a repacked dataset, has no time here. It is found by its id, ``sample``.
@@ -80,7 +80,7 @@ class Place(BaseModel):
         return self.t0_s or 0.0, self.t1_s or 0.0
 
 
-class Draw(BaseModel):
+class SpotCheckDraw(BaseModel):
     """Begins a spot check of ``clips`` out ``of_clips``, and of ``moments`` out ``of_seconds`` of rejected footage.
 
     ``asked`` is the user's number. ``dataset`` and ``left_out`` are checksums of what they were drawn from.
@@ -97,26 +97,26 @@ class Draw(BaseModel):
     left_out: str
 
 
-class Question(BaseModel):
+class SpotCheckQuestion(BaseModel):
     """An item of the line ``draw``, whose row is in this ``part`` of the ledger. The time ``shown_s`` is to be judged."""
 
-    model_config = Draw.model_config
+    model_config = SpotCheckDraw.model_config
 
     draw: str
     part: int
     shown_s: tuple[float, float] | None = None
 
 
-class Answer(BaseModel):
+class SpotCheckAnswer(BaseModel):
     """A ``mark`` for the line ``question``."""
 
-    model_config = Draw.model_config
+    model_config = SpotCheckDraw.model_config
 
     question: str
-    mark: Mark
+    mark: SpotCheckMark
 
 
-class Decision(BaseModel):
+class ReviewDecision(BaseModel):
     """One line of the file.
 
     ======= ======================== ====================================================================================
@@ -143,15 +143,15 @@ class Decision(BaseModel):
     model_config = ConfigDict(frozen=True, extra="forbid")
 
     time: str = Field(default_factory=lambda: datetime.now(UTC).isoformat(timespec="seconds"))
-    action: Action
+    action: ReviewAction
     of: Scope | None = None
-    text: Annotated[str, Field(max_length=MOST_CHARACTERS)] | None = None
+    text: Annotated[str, Field(max_length=MAX_TEXT_CHARACTERS)] | None = None
     rule: str | None = None
-    places: tuple[Place, ...] = ()
-    others: tuple[Place, ...] = ()
+    places: tuple[FaceSpan, ...] = ()
+    others: tuple[FaceSpan, ...] = ()
     crop: tuple[float, float, float, float] | None = None
     undoes: str | None = None
-    check: Draw | Question | Answer | None = None
+    check: SpotCheckDraw | SpotCheckQuestion | SpotCheckAnswer | None = None
     id: str = Field(default_factory=lambda: secrets.token_hex(8))
 
     @model_validator(mode="after")
@@ -159,7 +159,7 @@ class Decision(BaseModel):
         if self.of not in _SCOPES[self.action]:
             raise ValueError(f"{self.action} cannot be of {self.of or 'nothing'}")
         needed = {"undo": ("undoes",), "merge": ("places", "others"), "split": ("places", "others")}
-        needed["check"] = () if isinstance(self.check, Draw) else ("check", "of", "places")
+        needed["check"] = () if isinstance(self.check, SpotCheckDraw) else ("check", "of", "places")
         if missing := [name for name in needed.get(self.action, ("places",)) if not getattr(self, name)]:
             raise ValueError(f"{self.action} needs {' and '.join(missing)}")
         if self.action == "cut" and any(place.t0_s == place.t1_s for place in self.places):
@@ -168,7 +168,7 @@ class Decision(BaseModel):
             raise ValueError("a crop is x0, y0, x1 and y1, as shares of the frame from 0 to 1")
         return self
 
-    def without_overwritten(self) -> "Decision":
+    def without_overwritten(self) -> "ReviewDecision":
         """The decision with only the places that the sources still show. There may be none."""
         places, others = (tuple(each for each in side if each.file is None) for side in (self.places, self.others))
         return self.model_copy(update={"places": places, "others": others})
@@ -182,12 +182,12 @@ class Decision(BaseModel):
         )
 
 
-def deciding(root: Path, command: str) -> Lease:
+def lease_for_decisions(root: Path, command: str) -> Lease:
     """The lease under which ``command`` changes the file. A takedown holds it, too."""
-    return writing(root, command, "decisions")
+    return lease_for_writing(root, command, "decisions")
 
 
-def read_decisions(root: Path) -> list[Decision]:
+def read_decisions(root: Path) -> list[ReviewDecision]:
     """All decisions about the dataset ``root``, also those that were undone. A line that a kill has cut off is none.
 
     Raises :class:`UserError` if the file is lost or cut short, or a line cannot be read.
@@ -195,7 +195,7 @@ def read_decisions(root: Path) -> list[Decision]:
     path = root / DECISIONS_NAME
     try:
         saved = read_inventory(root).decisions  # first, because a review may be adding one
-        data = find_bytes(root, DECISIONS_NAME) or b""
+        data = read_dataset_file(root, DECISIONS_NAME) or b""
     except OSError as error:
         raise UserError(f"{path} cannot be read ({error.strerror or error}); fix the permissions") from None
     try:
@@ -204,7 +204,7 @@ def read_decisions(root: Path) -> list[Decision]:
         raise UserError(f"{path}, {error}") from None
     if len(found) < saved:
         fault = f"has {len(found):,} of the {saved:,} decisions that were saved"
-        if is_cut_off(data):
+        if is_truncated(data):
             raise UserError(*LostFile.of(root, DECISIONS_NAME, fault=f"is cut short: it {fault}").args)
         _warn_once(f"{path} {fault}; unless you deleted the others, restore it from a backup")
     return found
@@ -216,9 +216,9 @@ def _warn_once(message: str) -> None:
 
 
 @lru_cache(maxsize=1)
-def _parsed(data: bytes) -> tuple[Decision, ...]:
+def _parsed(data: bytes) -> tuple[ReviewDecision, ...]:
     """Some callers ask once for each part of a dataset. Raises ``ValueError`` like :func:`_lines`."""
-    found: dict[str, Decision] = {}
+    found: dict[str, ReviewDecision] = {}
     for decision in filter(None, _lines(data)):
         given = decision.model_fields_set
         if "time" not in given:
@@ -233,7 +233,7 @@ def _parsed(data: bytes) -> tuple[Decision, ...]:
     return tuple(found.values())
 
 
-def is_cut_off(data: bytes) -> bool:
+def is_truncated(data: bytes) -> bool:
     """Whether the readable file ``data`` ends within a decision."""
     return None in _lines(data)
 
@@ -242,7 +242,7 @@ def _digest(data: bytes) -> str:
     return hashlib.blake2b(data, digest_size=8).hexdigest()
 
 
-def _lines(data: bytes) -> Iterator[Decision | None]:
+def _lines(data: bytes) -> Iterator[ReviewDecision | None]:
     """None stands for a last line that is cut off. Raises ``ValueError`` that names a line, its fault and the fix."""
     # Windows' editors may have saved it as UTF-16. A power cut may leave zeros at the end.
     if data.strip(b"\0") and not (encoding := json.detect_encoding(data)).startswith("utf-8"):
@@ -252,7 +252,7 @@ def _lines(data: bytes) -> Iterator[Decision | None]:
         if not (line := written.removeprefix(codecs.BOM_UTF8).strip()):
             continue
         try:
-            yield Decision.model_validate_json(line)
+            yield ReviewDecision.model_validate_json(line)
         except ValidationError as error:
             first = error.errors()[0]
             is_open = first["type"] == "json_invalid" and "EOF while parsing" in first["msg"]
@@ -266,7 +266,7 @@ def _lines(data: bytes) -> Iterator[Decision | None]:
             raise ValueError(f"line {number}: {fault}; correct or delete that line") from None
 
 
-def in_force(decisions: Sequence[Decision], *, of_checks: bool = False) -> list[Decision]:
+def list_active_decisions(decisions: Sequence[ReviewDecision], *, of_checks: bool = False) -> list[ReviewDecision]:
     """The ``decisions`` without those that were undone, and without the undos. Undoing an undo brings its decision back.
 
     The lines of spot checks decide nothing, so they are left out. ``of_checks`` gives only them.
@@ -283,7 +283,7 @@ def in_force(decisions: Sequence[Decision], *, of_checks: bool = False) -> list[
     return standing[::-1]
 
 
-def append_decisions(root: Path, decisions: Iterable[Decision]) -> None:
+def append_decisions(root: Path, decisions: Iterable[ReviewDecision]) -> None:
     """Add ``decisions`` to the file of the dataset ``root``. They are stored when this returns. Raises ``OSError``."""
     path = root / DECISIONS_NAME
     if is_remote(root) or not _ends_with_a_line(path):
@@ -295,14 +295,14 @@ def append_decisions(root: Path, decisions: Iterable[Decision]) -> None:
         os.fsync(file.fileno())
     with suppress(UserError):  # the decisions are saved, so the reviewer must not be told otherwise
         lines = set(map(bytes.strip, path.read_bytes().splitlines())) - {b""}
-        expect_files(root, [DECISIONS_NAME], decisions=len(lines))
+        add_to_inventory(root, [DECISIONS_NAME], decisions=len(lines))
 
 
-def write_decisions(root: Path, decisions: Iterable[Decision]) -> None:
+def write_decisions(root: Path, decisions: Iterable[ReviewDecision]) -> None:
     """Replace the file, whole or not at all."""
     lines = [decision.to_json_line() for decision in decisions]
     write_atomic(root / DECISIONS_NAME, b"".join(lines))
-    expect_files(root, [DECISIONS_NAME], decisions=len(lines))
+    add_to_inventory(root, [DECISIONS_NAME], decisions=len(lines))
 
 
 def _ends_with_a_line(path: Path) -> bool:

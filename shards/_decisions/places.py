@@ -11,13 +11,13 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from faceloom.host._commands import quote_path
-from faceloom.shards._decisions.decisions import Place
-from faceloom.shards._format.ledger_reading import read_parts
-from faceloom.shards._format.tracks import track_of
+from faceloom.shards._decisions.decisions import FaceSpan
+from faceloom.shards._format.ledger_reading import read_ledger_parts
+from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards.dataset import LEDGER_FOLDER
 from faceloom.storage._whole_files import part_tables
 
-SAMPLES = pa.schema(
+SAMPLE_SPANS_SCHEMA = pa.schema(
     [
         ("clip_id", pa.string()),
         ("part", pa.int32()),
@@ -30,75 +30,83 @@ SAMPLES = pa.schema(
     ]
 )
 """The kept samples with the time and the face of their stretches; these are null for a sample that has no stretch."""
-OF_LEDGER = ["clip_id", "of_clip", "track", "dataset", "source_key", "outcome", "stretches"]
-SLACK_S = 0.1
+SPAN_LEDGER_COLUMNS = ["clip_id", "of_clip", "track", "dataset", "source_key", "outcome", "stretches"]
+OVERLAP_TOLERANCE_S = 0.1
 """Spans that overlap by no more than this only touch. Another cut may move a border by a frame."""
 _MOST_ANCHORS = 5
 _MOST_OF = 0.5
 _ROUNDING = 0.001
 """Of the times and faces of places."""
 
-Rows = NDArray[np.intp]
+RowIndices = NDArray[np.intp]
 
 
-def read_samples(root: Path, parts: Iterable[int] | None = None) -> pa.Table:
-    """The :data:`SAMPLES` of these ``parts`` of a dataset, or of all. Raises :class:`UserError` if the ledger is damaged."""
-    found = (samples_in(fragment, part) for part, fragment in fragments(root, OF_LEDGER, parts))
-    return pa.concat_tables([SAMPLES.empty_table(), *found]).combine_chunks()
+def read_sample_spans(root: Path, parts: Iterable[int] | None = None) -> pa.Table:
+    """The :data:`SAMPLE_SPANS_SCHEMA` of these ``parts`` of a dataset, or of all. Raises :class:`UserError` if the ledger is damaged."""
+    found = (
+        extract_sample_spans(fragment, part)
+        for part, fragment in iter_ledger_fragments(root, SPAN_LEDGER_COLUMNS, parts)
+    )
+    return pa.concat_tables([SAMPLE_SPANS_SCHEMA.empty_table(), *found]).combine_chunks()
 
 
-def committed_parts(root: Path) -> list[int]:
+def list_committed_parts(root: Path) -> list[int]:
     """The parts that have a fragment of the ledger, from one listing."""
     return [int(path.stem.removeprefix("part-")) for path in part_tables(root / LEDGER_FOLDER)]
 
 
-def fragments(
+def iter_ledger_fragments(
     root: Path, columns: list[str] | None, parts: Iterable[int] | None = None
 ) -> Iterator[tuple[int, pa.Table]]:
     """The number of each fragment of the ledger, and those of ``columns`` that it has."""
-    parts = committed_parts(root) if parts is None else list(parts)
+    parts = list_committed_parts(root) if parts is None else list(parts)
     yield from zip(
-        parts, read_parts(root, parts, columns, f"see what is damaged: faceloom verify {quote_path(root)}"), strict=True
+        parts,
+        read_ledger_parts(root, parts, columns, f"see what is damaged: faceloom verify {quote_path(root)}"),
+        strict=True,
     )
 
 
-def samples_in(fragment: pa.Table, part: int) -> pa.Table:
-    """The :data:`SAMPLES` of a fragment of the ledger with the columns :data:`OF_LEDGER`."""
-    kept = fragment.select([name for name in OF_LEDGER[:-1] if name in fragment.column_names])
+def extract_sample_spans(fragment: pa.Table, part: int) -> pa.Table:
+    """The :data:`SAMPLE_SPANS_SCHEMA` of a fragment of the ledger with the columns :data:`SPAN_LEDGER_COLUMNS`."""
+    kept = fragment.select([name for name in SPAN_LEDGER_COLUMNS[:-1] if name in fragment.column_names])
     kept = kept.filter(pc.equal(kept["outcome"], "kept"))
     columns = {name: kept[name].cast(pa.string()) for name in ("clip_id", "dataset", "source_key")}
-    columns |= {"part": pa.repeat(pa.scalar(part, pa.int32()), len(kept)), "track": track_of(kept)}
+    columns |= {"part": pa.repeat(pa.scalar(part, pa.int32()), len(kept)), "track": get_track_ids(kept)}
     if "stretches" in fragment.column_names:
         stretches = pc.list_flatten(fragment["stretches"].combine_chunks())
         own = stretches.take(pc.index_in(columns["clip_id"].combine_chunks(), stretches.field("sample")))
         columns |= {name: pc.struct_field(own, name) for name in ("t0_s", "t1_s", "face")}
-    return pa.table([columns.get(field.name, pa.nulls(len(kept), field.type)) for field in SAMPLES], schema=SAMPLES)
+    return pa.table(
+        [columns.get(field.name, pa.nulls(len(kept), field.type)) for field in SAMPLE_SPANS_SCHEMA],
+        schema=SAMPLE_SPANS_SCHEMA,
+    )
 
 
-def place_of(row: Mapping[str, Any], sample: str | None = None) -> Place:
+def get_face_span(row: Mapping[str, Any], sample: str | None = None) -> FaceSpan:
     """The place of a ``sample``, a stretch or a lane, whose ``row`` has its source, its times and its face."""
     t0_s, t1_s = (None if row[name] is None else round(row[name], 3) for name in ("t0_s", "t1_s"))
     face = row["face"] and tuple(round(share, 3) for share in row["face"])
-    return Place(dataset=row["dataset"], source=row["source_key"], t0_s=t0_s, t1_s=t1_s, face=face, sample=sample)
+    return FaceSpan(dataset=row["dataset"], source=row["source_key"], t0_s=t0_s, t1_s=t1_s, face=face, sample=sample)
 
 
-def anchors(lanes: pa.Table) -> tuple[Place, ...]:
+def choose_anchor_spans(lanes: pa.Table) -> tuple[FaceSpan, ...]:
     """The places that stand for a person in a decision. ``lanes`` are all their rows of ``people.parquet``."""
     ranked = lanes.append_column("seen_s", pc.subtract(lanes["t1_s"], lanes["t0_s"]))
     ranked = ranked.sort_by([("sure", "descending"), ("seen_s", "descending"), ("lane_id", "ascending")])
-    return tuple(map(place_of, ranked.slice(0, _MOST_ANCHORS).to_pylist()))
+    return tuple(map(get_face_span, ranked.slice(0, _MOST_ANCHORS).to_pylist()))
 
 
 @dataclass(frozen=True)
 class _Source:
     """The ``rows`` of a source that have a time, by their start. ``reach_s`` is the latest end so far."""
 
-    rows: Rows
+    rows: RowIndices
     starts_s: NDArray[np.float64]
     reach_s: NDArray[np.float64]
 
 
-class Places:
+class FaceSpanIndex:
     """An index of ``rows`` with ``dataset``, ``source_key``, ``t0_s``, ``t1_s`` and ``face``: samples, lanes or stretches."""
 
     def __init__(self, rows: pa.Table) -> None:
@@ -117,13 +125,13 @@ class Places:
         self._timed: dict[int, _Source] = {}
         self._named: dict[int, dict[str, list[int]]] = {}
 
-    def index_sources(self, places: Iterable[Place]) -> None:
+    def index_sources(self, places: Iterable[FaceSpan]) -> None:
         """Index only the sources of ``places``. The first question about any other place indexes all, which takes longer."""
         if self._indexed is not None and (new := {place.source for place in places} - self._indexed):
             self._index(np.flatnonzero(pc.is_in(self._keys["source_key"], pa.array(new))))
             self._indexed |= new
 
-    def find_overlapping(self, place: Place, least_share: float = 0.0) -> Rows:
+    def find_overlapping(self, place: FaceSpan, least_share: float = 0.0) -> RowIndices:
         """The rows that show the face of ``place`` during its time, for more than ``least_share`` of their own. Ascending."""
         found = np.zeros(0, np.intp)
         if (number := self._find(place)) is None:
@@ -135,7 +143,7 @@ class Places:
         t0_s = self.t0_s[rows]
         t1_s = self.t1_s[rows]
         shared_s = np.minimum(t1_s, place.t1_s) - np.maximum(t0_s, place.t0_s)
-        slack_s = min(SLACK_S, (place.t1_s - place.t0_s) / 2)
+        slack_s = min(OVERLAP_TOLERANCE_S, (place.t1_s - place.t0_s) / 2)
         found = rows[shared_s > np.maximum(slack_s, least_share * (t1_s - t0_s))]
         if place.face is not None:
             found = found[~_is_elsewhere(self._faces[found], np.reshape(place.face, (2, 2)))]
@@ -144,7 +152,7 @@ class Places:
             found = np.append(found, named[np.isnan(self.t0_s[named])])
         return np.sort(found)
 
-    def match_lanes(self, place: Place) -> Rows:
+    def match_lanes(self, place: FaceSpan) -> RowIndices:
         """The lane that has this very place. If there is none, as after another analysis, the lanes mostly within it."""
         rows = self.find_overlapping(place, _MOST_OF)
         if len(rows) < 2 or place.t0_s is None or place.t1_s is None:
@@ -154,18 +162,18 @@ class Places:
             off = np.fmax(off, np.abs(self._faces[rows].reshape(-1, 4) - place.face).max(axis=1))
         return rows[off <= _ROUNDING] if off.min() <= _ROUNDING else rows
 
-    def find_source_rows(self, place: Place) -> Rows:
+    def find_source_rows(self, place: FaceSpan) -> RowIndices:
         """All rows of the source of ``place``."""
         number = self._find(place)
         return np.asarray(() if number is None else self._lists[number].values, np.intp)
 
-    def _find(self, place: Place) -> int | None:
+    def _find(self, place: FaceSpan) -> int | None:
         if self._indexed is not None and place.source not in self._indexed:
             self._index(np.arange(len(self._keys)))
             self._indexed = None
         return self._numbers.get((place.dataset, place.source))
 
-    def _index(self, rows: Rows) -> None:
+    def _index(self, rows: RowIndices) -> None:
         named = self._keys.take(rows).append_column("row", pa.array(rows, pa.int64()))
         grouped = named.group_by(["dataset", "source_key"], use_threads=False).aggregate([("row", "list")])
         keys = zip(grouped["dataset"].to_pylist(), grouped["source_key"].to_pylist(), strict=True)
@@ -180,7 +188,7 @@ class Places:
             self._timed[number] = _Source(rows, self.t0_s[rows], np.maximum.accumulate(self.t1_s[rows]))
         return self._timed[number]
 
-    def _find_sample_rows(self, number: int, sample: str | None) -> Rows:
+    def _find_sample_rows(self, number: int, sample: str | None) -> RowIndices:
         if sample is None or self._ids is None:
             return np.zeros(0, np.intp)
         if number not in self._named:

@@ -16,12 +16,17 @@ from numpy.typing import NDArray
 
 from faceloom._arrow.id_index import IdIndex
 from faceloom.errors import UserError
-from faceloom.shards._decisions.places import SAMPLES, committed_parts, fragments, samples_in
+from faceloom.shards._decisions.places import (
+    SAMPLE_SPANS_SCHEMA,
+    extract_sample_spans,
+    iter_ledger_fragments,
+    list_committed_parts,
+)
 from faceloom.shards.dataset import DatasetRecord, _Revision
-from faceloom.storage._reading_once import shared
+from faceloom.storage._reading_once import cacheable_read
 
 
-def list_replaced(revisions: Iterable[_Revision]) -> pa.Array:
+def list_replaced_ids(revisions: Iterable[_Revision]) -> pa.Array:
     """The ids of the rows that no longer count."""
     return pa.array([row for each in revisions for row in each.replaced], pa.string())
 
@@ -35,12 +40,12 @@ def select_outdated(samples: pa.Table) -> pa.Table:
     return samples.filter([row["part"] <= last.get((row["dataset"], row["source_key"]), -1) for row in rows])
 
 
-def list_recut(samples: pa.Table) -> set[str]:
+def list_recut_ids(samples: pa.Table) -> set[str]:
     """The ids of the replaced ``samples`` that were only cut again."""
     return set(samples["clip_id"].to_pylist()) - set(select_outdated(samples)["clip_id"].to_pylist())
 
 
-class Replaced:
+class ReplacedRows:
     """The replaced rows of the dataset ``root``, by its ``record``. False if there are none; then nothing reads a file."""
 
     def __init__(self, root: Path, record: DatasetRecord | None) -> None:
@@ -48,10 +53,10 @@ class Replaced:
         revisions = record._replacements if record else ()
         self._parts = {part for each in revisions for part in each.parts}
         self._numbers = pa.array([at for at, each in enumerate(revisions, 1) for _ in each.replaced], pa.int32())
-        self.ids = list_replaced(revisions)
+        self.ids = list_replaced_ids(revisions)
         self.restored = frozenset(record.restored if record else ())
-        self.unlisted_ids = list_replaced(filter(None, [record.unlisted if record else None]))
-        self.recut_ids = list_replaced(each for each in revisions if each.recut)
+        self.unlisted_ids = list_replaced_ids(filter(None, [record.unlisted if record else None]))
+        self.recut_ids = list_replaced_ids(each for each in revisions if each.recut)
         self.recut_parts = {part for each in revisions if each.recut for part in each.parts}
         """The blocks of ``recut_ids``: the rows that were replaced for a reviewer's cut."""
 
@@ -73,12 +78,14 @@ class Replaced:
         return rows.filter(~found) if (found := self.is_replaced(rows)).any() else rows
 
     def read_samples(self, parts: Iterable[int] | None = None) -> pa.Table:
-        """The replaced :data:`SAMPLES` of ``parts``, or of all, without times, and whether each was only ``recut``.
+        """The replaced :data:`SAMPLE_SPANS_SCHEMA` of ``parts``, or of all, without times, and whether each was only ``recut``.
 
         Unlisted samples count as recut, because their footage is the same. Raises :class:`UserError` for damage.
         """
         found = self._read(["dataset", "source_key", "outcome"], parts)
-        samples = pa.concat_tables([SAMPLES.empty_table(), *(samples_in(rows, part) for part, rows in found)])
+        samples = pa.concat_tables(
+            [SAMPLE_SPANS_SCHEMA.empty_table(), *(extract_sample_spans(rows, part) for part, rows in found)]
+        )
         same_footage = pa.concat_arrays([self.recut_ids, self.unlisted_ids])
         return samples.append_column("recut", pc.is_in(samples["clip_id"], same_footage))
 
@@ -91,8 +98,8 @@ class Replaced:
 
     def _read(self, columns: list[str], parts: Iterable[int] | None) -> Iterable[tuple[int, pa.Table]]:
         if self:
-            wanted = sorted(self._parts.intersection(committed_parts(self._root) if parts is None else parts))
-            for part, rows in fragments(self._root, ["clip_id", *columns], wanted):
+            wanted = sorted(self._parts.intersection(list_committed_parts(self._root) if parts is None else parts))
+            for part, rows in iter_ledger_fragments(self._root, ["clip_id", *columns], wanted):
                 yield part, rows.filter(self.is_replaced(rows))
 
     @cached_property
@@ -100,9 +107,9 @@ class Replaced:
         return IdIndex(self.ids)
 
 
-@shared
-def read_replaced(root: Path) -> Replaced:
+@cacheable_read
+def read_replaced(root: Path) -> ReplacedRows:
     """For a reader of all committed blocks. These include the blocks of an unfinished run, so its revision counts."""
     with suppress(UserError):  # a ledger can be read without its record
-        return Replaced(root, DatasetRecord.load(root).in_work(root))
-    return Replaced(root, None)
+        return ReplacedRows(root, DatasetRecord.load(root).in_work(root))
+    return ReplacedRows(root, None)

@@ -8,10 +8,10 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.shards._decisions.decisions import in_force, read_decisions
-from faceloom.shards._decisions.places import read_samples
-from faceloom.shards._decisions.replaced import Replaced, read_replaced
-from faceloom.shards._decisions.verdicts import Judge
+from faceloom.shards._decisions.decisions import list_active_decisions, read_decisions
+from faceloom.shards._decisions.places import read_sample_spans
+from faceloom.shards._decisions.replaced import ReplacedRows, read_replaced
+from faceloom.shards._decisions.verdicts import DecisionResolver
 from faceloom.shards._format.inventory import LostFile, read_inventory
 from faceloom.shards._side_tables.captions import (
     CAPTIONS_ADVICE,
@@ -24,8 +24,8 @@ from faceloom.shards._side_tables.captions import (
 )
 from faceloom.shards._side_tables.prompts import read_prompts
 
-FROM_LABEL = "label"
-FROM_REVIEW = "review"
+CAPTION_FROM_LABEL = "label"
+CAPTION_FROM_REVIEW = "review"
 
 
 class SampleCaptions:
@@ -40,9 +40,9 @@ class SampleCaptions:
         self._stored = StoredCaptions(root)
         prompts = read_prompts(root)
         self.trigger = None if prompts is None else prompts.trigger
-        decisions = in_force(read_decisions(root)) if reviewed else []
+        decisions = list_active_decisions(read_decisions(root)) if reviewed else []
         self._decisions = [each for each in decisions if each.action == "caption"]
-        replaced = read_replaced(root) if self._decisions else Replaced(root, None)
+        replaced = read_replaced(root) if self._decisions else ReplacedRows(root, None)
         self._replaced = replaced.read_samples()
         self._restored = replaced.restored
 
@@ -58,9 +58,9 @@ class SampleCaptions:
                 stored.append(table)
             elif captions_file(part) in self._expected:
                 raise LostFile.of(self._root, captions_file(part), CAPTIONS_REPAIR, CAPTIONS_ADVICE)
-        labels = {row["clip_id"]: text for row in rows if (text := parse_label(row.get("labels")))}
-        found = _tabulate(labels, FROM_LABEL)
-        for better in (pa.concat_tables(stored), _tabulate(self._reviewers(parts), FROM_REVIEW)):
+        labels = {row["clip_id"]: text for row in rows if (text := parse_label_caption(row.get("labels")))}
+        found = _tabulate(labels, CAPTION_FROM_LABEL)
+        for better in (pa.concat_tables(stored), _tabulate(self._reviewers(parts), CAPTION_FROM_REVIEW)):
             found = pa.concat_tables([found.filter(pc.invert(pc.is_in(found["clip_id"], better["clip_id"]))), better])
         return found.filter(pc.not_equal(found["caption"], ""))
 
@@ -68,12 +68,14 @@ class SampleCaptions:
         """They are stored only as decisions, so that each can be undone."""
         if not self._decisions:
             return {}
-        samples = read_samples(self._root, parts)
+        samples = read_sample_spans(self._root, parts)
         named = pa.array({place.source for each in self._decisions for place in each.places}, pa.string())
         samples = samples.filter(pc.is_in(samples["source_key"], named))
         sources = set(samples["source_key"].to_pylist())
         here = [each for each in self._decisions if any(place.source in sources for place in each.places)]
-        texts = Judge(samples, None, self._replaced, None, self._restored).resolve(here).captions if here else {}
+        texts = (
+            DecisionResolver(samples, None, self._replaced, None, self._restored).resolve(here).captions if here else {}
+        )
         return {samples["clip_id"][row].as_py(): text for row, text in texts.items()}
 
 
@@ -81,7 +83,7 @@ def _tabulate(texts: Mapping[str, str], source: str) -> pa.Table:
     return pa.table([list(texts), list(texts.values()), [source] * len(texts)], NO_CAPTIONS.schema)
 
 
-def parse_label(labels: str | None) -> str | None:
+def parse_label_caption(labels: str | None) -> str | None:
     """The ``caption`` in a clip's ``labels``, if it says anything."""
     try:
         caption = json.loads(labels).get("caption") if labels else None

@@ -9,8 +9,15 @@ from dataclasses import dataclass
 
 import pyarrow as pa
 
-from faceloom.host._plural import counted
-from faceloom.shards._decisions.decisions import Answer, Decision, Draw, Mark, Question, in_force
+from faceloom.host._plural import pluralize
+from faceloom.shards._decisions.decisions import (
+    ReviewDecision,
+    SpotCheckAnswer,
+    SpotCheckDraw,
+    SpotCheckMark,
+    SpotCheckQuestion,
+    list_active_decisions,
+)
 from faceloom.shards.dataset import DatasetRecord
 
 _TAIL = 0.025
@@ -18,15 +25,15 @@ _RULES_NAMED = 5
 
 
 @dataclass(frozen=True)
-class Drawn:
+class SpotCheckItem:
     """A kept clip or a rejected moment: its ``line`` of the decisions, and its ``marks`` by the ids of theirs.
 
     The first mark is made on the footage, blind. Unless that is unfit, a clip gets a second one, as it is cropped.
     """
 
-    line: Decision
-    question: Question
-    marks: dict[str, Mark]
+    line: ReviewDecision
+    question: SpotCheckQuestion
+    marks: dict[str, SpotCheckMark]
 
     @property
     def is_clip(self) -> bool:
@@ -34,7 +41,7 @@ class Drawn:
         return self.line.of == "clip"
 
     @property
-    def mark(self) -> Mark | None:
+    def mark(self) -> SpotCheckMark | None:
         """The mark that counts; None until it is made."""
         marks = list(self.marks.values())
         return marks[-1] if len(marks) >= (2 if self.is_clip else 1) or "unfit" in marks else None
@@ -44,8 +51,8 @@ class Drawn:
 class SpotCheck:
     """A ``draw`` with its ``items``, which are marked in this random order. So the marked ones are a random sample, too."""
 
-    draw: Draw
-    items: list[Drawn]
+    draw: SpotCheckDraw
+    items: list[SpotCheckItem]
 
     @property
     def position(self) -> int:
@@ -64,23 +71,25 @@ class SpotCheck:
         return marks["fit"], marks["unfit"], marks["skip"] + removed
 
 
-def list_drawn(decisions: Sequence[Decision]) -> list[Drawn]:
+def list_spot_check_items(decisions: Sequence[ReviewDecision]) -> list[SpotCheckItem]:
     """The items of all draws, also of those that a build has inherited."""
-    lines = in_force(decisions, of_checks=True)
-    marks = defaultdict[str, dict[str, Mark]](dict)
+    lines = list_active_decisions(decisions, of_checks=True)
+    marks = defaultdict[str, dict[str, SpotCheckMark]](dict)
     for line in lines:
-        if isinstance(line.check, Answer):
+        if isinstance(line.check, SpotCheckAnswer):
             marks[line.check.question][line.id] = line.check.mark
-    return [Drawn(line, line.check, marks[line.id]) for line in lines if isinstance(line.check, Question)]
+    return [
+        SpotCheckItem(line, line.check, marks[line.id]) for line in lines if isinstance(line.check, SpotCheckQuestion)
+    ]
 
 
-def list_checks(decisions: Sequence[Decision]) -> list[SpotCheck]:
+def list_spot_checks(decisions: Sequence[ReviewDecision]) -> list[SpotCheck]:
     """The spot checks, oldest first."""
-    items = list_drawn(decisions)
+    items = list_spot_check_items(decisions)
     return [
         SpotCheck(line.check, [item for item in items if item.question.draw == line.id])
-        for line in in_force(decisions, of_checks=True)
-        if isinstance(line.check, Draw)
+        for line in list_active_decisions(decisions, of_checks=True)
+        if isinstance(line.check, SpotCheckDraw)
     ]
 
 
@@ -90,7 +99,9 @@ def hash_left_out(left_out: pa.Table) -> str:
     return hashlib.sha256(ids.buffers()[2] if len(ids) else b"").hexdigest()[:16]
 
 
-def bound_share(fit: int, unfit: int, unknown: int, population: int | None = None) -> tuple[float, float]:
+def compute_confidence_interval(
+    fit: int, unfit: int, unknown: int, population: int | None = None
+) -> tuple[float, float]:
     """The exact 95 % interval of the fit share, whether the ``unknown`` items are all fit or all unfit.
 
     They were drawn without replacement from a ``population``, or else independently. Each is drawn by itself, and not with
@@ -109,7 +120,7 @@ def bound_share(fit: int, unfit: int, unknown: int, population: int | None = Non
     return bound_below(fit), 1 - bound_below(unfit)
 
 
-def describe_checks(
+def describe_latest_checks(
     checks: Sequence[SpotCheck], record: DatasetRecord, left_out: pa.Table, name_rule: Callable[[str], str]
 ) -> list[list[str]]:
     """Sentences on the newest finished check, and on the newest one that was begun since. The first has the figure."""
@@ -119,7 +130,7 @@ def describe_checks(
     for number, check in enumerate(begun, 1):
         if check not in (*finished[-1:], begun[-1]):
             continue
-        lines = list(describe_check(check, name_rule))
+        lines = list(describe_spot_check(check, name_rule))
         if len(begun) > 1:  # whoever draws until the figure is good must not go unnoticed
             lines.append(f"This is spot check {number} of {len(begun)}.")
         if (check.draw.dataset, check.draw.left_out) != (record.checksum, hash_left_out(left_out)):
@@ -128,7 +139,7 @@ def describe_checks(
     return told
 
 
-def describe_check(check: SpotCheck, name_rule: Callable[[str], str]) -> Iterator[str]:
+def describe_spot_check(check: SpotCheck, name_rule: Callable[[str], str]) -> Iterator[str]:
     """Say how many of the clips are fit, and how much of the rejected footage."""
     draw = check.draw
     clips = check.count_marks(of_clips=True)
@@ -145,18 +156,18 @@ def describe_check(check: SpotCheck, name_rule: Callable[[str], str]) -> Iterato
             lost_s = draw.of_seconds * lost.total() / judged
             yield f"So about {_tell_time(lost_s)} of good footage is lost, to: {'; '.join(named)}."
     if unknown := clips[2] + moments[2]:
-        yield f"{counted(unknown, 'other was', 'others were')} skipped or removed; the ranges allow for either answer."
+        yield f"{pluralize(unknown, 'other was', 'others were')} skipped or removed; the ranges allow for either answer."
     if not check.is_finished:
         yield f"The check is unfinished: {check.position:,} of {len(check.items):,} are marked."
 
 
 def _tell_share(marks: tuple[int, int, int], noun: str, population: int | None = None) -> str:
     fit, unfit, _ = marks
-    low, high = (round(100 * share, 6) for share in bound_share(*marks, population))
+    low, high = (round(100 * share, 6) for share in compute_confidence_interval(*marks, population))
     # Rounding must neither narrow the interval nor hide a fault.
     interval = "" if low == high else f" ({math.floor(low)} to {math.ceil(high)} %)"
     share = min(round(100 * fit / (fit + unfit)), 99 if unfit else 100)
-    return f"{share} % fit{interval}, from {counted(fit + unfit, noun, grouped=True)}"
+    return f"{share} % fit{interval}, from {pluralize(fit + unfit, noun, grouped=True)}"
 
 
 def _tell_time(seconds: float) -> str:

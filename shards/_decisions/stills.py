@@ -17,12 +17,12 @@ import pyarrow.parquet as pq
 from faceloom._arrow.changed_columns import with_columns
 from faceloom._arrow.id_index import is_among
 from faceloom.errors import UserError
-from faceloom.shards._decisions.decisions import Decision, Place, in_force, read_decisions
-from faceloom.shards._decisions.left_out import DROPPED, OTHER_PERSON, REPLACED
+from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision, list_active_decisions, read_decisions
+from faceloom.shards._decisions.left_out import DROPPED_REASON, OTHER_PERSON_REASON, REPLACED_REASON
 from faceloom.shards._decisions.replaced import read_replaced
-from faceloom.shards._decisions.verdicts import OF_PEOPLE, Judge, Verdicts
-from faceloom.shards._format.inventory import expect_files, find_file
-from faceloom.shards._side_tables.people import lane_names, read_people
+from faceloom.shards._decisions.verdicts import PEOPLE_SPAN_COLUMNS, DecisionResolver, ReviewVerdicts
+from faceloom.shards._format.inventory import add_to_inventory, open_dataset_file
+from faceloom.shards._side_tables.people import make_lane_keys, read_people
 from faceloom.storage._whole_files import file_names, read_bytes, remove_files, remove_temporaries, write_table
 
 STILLS_NAME = "stills.parquet"
@@ -56,20 +56,20 @@ SCHEMA = pa.schema(
 """In the order of the tries. ``time_s`` is null for a photo. ``face`` is x0, y0, x1, y1 as shares of the picture, and
 ``crop`` the same in pixels. ``outcome`` is kept, rejected, failed or unused. ``file`` is a name in :data:`STILLS_FOLDER`.
 A kept photo has a ``rule`` if a reviewer has overruled it."""
-OF_LANES = ["lane_id", "clip_id", "chosen", *OF_PEOPLE]
+STILL_LANE_COLUMNS = ["lane_id", "clip_id", "chosen", *PEOPLE_SPAN_COLUMNS]
 """What this needs of ``people.parquet``."""
-WANTED = b"wanted"
+STILLS_PER_PERSON_KEY = b"wanted"
 """In the metadata: the number of stills of each person."""
-UNUSED = "unused"
+UNUSED_OUTCOME = "unused"
 """The outcome of a photo that was not tried. Until then, it has the id of its lane."""
 
-Still = dict[str, Any]
+StillRow = dict[str, Any]
 
 
 def read_stills(root: Path) -> pa.Table:
     """The table of the dataset ``root``; empty if it has none. Raises :class:`UserError` if it is lost or damaged."""
     try:
-        source = find_file(root, STILLS_NAME, advice=STILLS_ADVICE)
+        source = open_dataset_file(root, STILLS_NAME, advice=STILLS_ADVICE)
         return SCHEMA.empty_table() if source is None else pq.read_table(source, page_checksum_verification=True)
     except (pa.ArrowException, OSError) as error:
         raise UserError(
@@ -79,17 +79,17 @@ def read_stills(root: Path) -> pa.Table:
 
 def write_stills(root: Path, stills: pa.Table, wanted: int | None = None) -> None:
     """Replace the table, whole or not at all. Without ``wanted``, its metadata has that number."""
-    notes = (stills.schema.metadata or {}) | ({} if wanted is None else {WANTED: str(wanted)})
+    notes = (stills.schema.metadata or {}) | ({} if wanted is None else {STILLS_PER_PERSON_KEY: str(wanted)})
     write_table(root / STILLS_NAME, stills.replace_schema_metadata(notes))
-    expect_files(root, [STILLS_NAME])
+    add_to_inventory(root, [STILLS_NAME])
 
 
-def count_wanted(stills: pa.Table) -> int:
+def get_stills_per_person(stills: pa.Table) -> int:
     """The ``--stills`` that the table was written with."""
-    return int((stills.schema.metadata or {}).get(WANTED, 0))
+    return int((stills.schema.metadata or {}).get(STILLS_PER_PERSON_KEY, 0))
 
 
-def read_picture(root: Path, still: Mapping[str, Any]) -> bytes:
+def read_still_image(root: Path, still: Mapping[str, Any]) -> bytes:
     """The file of a kept still. Raises :class:`UserError` if it is lost or damaged, and ``OSError``."""
     path = root / STILLS_FOLDER / still["file"]
     again = "run `build` again, which cuts it anew"
@@ -102,71 +102,71 @@ def read_picture(root: Path, still: Mapping[str, Any]) -> bytes:
     return data
 
 
-def remove_unlisted(root: Path, stills: pa.Table) -> None:
+def remove_unlisted_images(root: Path, stills: pa.Table) -> None:
     """Delete the pictures that the table ``stills`` does not name. Nobody may be writing any."""
     if names := file_names(folder := root / STILLS_FOLDER) - set(stills["file"].to_pylist()):
         remove_temporaries(folder)
         remove_files([folder / name for name in names if STILL_FILE.fullmatch(name)])
 
 
-def follow_lanes(stills: pa.Table, before: pa.Table, after: pa.Table) -> pa.Table:
+def remap_still_lanes(stills: pa.Table, before: pa.Table, after: pa.Table) -> pa.Table:
     """The ``stills`` whose lanes stay if the table of people changes, also under another id."""
     if pc.all(is_among(stills["lane_id"], after["lane_id"]), min_count=0).as_py():
         return stills
-    names = lane_names(before).take(pc.index_in(stills["lane_id"], before["lane_id"]))
-    at = pc.coalesce(pc.index_in(stills["lane_id"], after["lane_id"]), pc.index_in(names, lane_names(after)))
+    names = make_lane_keys(before).take(pc.index_in(stills["lane_id"], before["lane_id"]))
+    at = pc.coalesce(pc.index_in(stills["lane_id"], after["lane_id"]), pc.index_in(names, make_lane_keys(after)))
     return with_columns(stills.filter(at.is_valid()), lane_id=after["lane_id"].take(at.drop_null()))
 
 
-def place_of_still(still: Mapping[str, Any]) -> Place:
+def get_still_span(still: Mapping[str, Any]) -> FaceSpan:
     """For a decision ``of`` a still. It has no time, so it concerns no clip."""
-    return Place(dataset=still["dataset"], source=still["source_key"], sample=still["still_id"])
+    return FaceSpan(dataset=still["dataset"], source=still["source_key"], sample=still["still_id"])
 
 
-def reject_still(still: Still, rule: str, reason: str, outcome: str = "rejected") -> Still:
+def reject_still(still: StillRow, rule: str, reason: str, outcome: str = "rejected") -> StillRow:
     """The row without its picture."""
     blank = dict.fromkeys(("look", "crop", "width", "height", "file", "sha256"))
     return still | blank | {"outcome": outcome, "rule": rule, "reason": reason}
 
 
-def list_approved(decisions: Sequence[Decision]) -> frozenset[str]:
+def list_approved_stills(decisions: Sequence[ReviewDecision]) -> frozenset[str]:
     """The ids of the stills that these ``decisions`` in force keep. No rule holds for the photos among them."""
     keeps = (each for each in decisions if (each.of, each.action) == ("still", "keep"))
     return frozenset(place.sample for each in keeps for place in each.places if place.sample)
 
 
-def judge_stills(
+def resolve_still_decisions(
     root: Path,
-    decisions: Sequence[Decision] | None = None,
+    decisions: Sequence[ReviewDecision] | None = None,
     people: pa.Table | None = None,
     stills: pa.Table | None = None,
-) -> list[Still]:
+) -> list[StillRow]:
     """The kept rows, photos first, with a reviewer's ``caption`` and with four more keys.
 
     These are ``person``; ``left_out``, a reason or None; the decisions that are its ``drops``; and whether a reviewer has
-    found it ``fine``. What is not given is read: the ``decisions`` in force, and :data:`OF_LANES` of the ``people``.
+    found it ``fine``. What is not given is read: the ``decisions`` in force, and :data:`STILL_LANE_COLUMNS` of the ``people``.
     """
     stills = read_stills(root) if stills is None else stills
     if not len(kept := stills.filter(pc.equal(stills["outcome"], "kept"))):
         return []
-    people = read_people(root, OF_LANES) if people is None else people
+    people = read_people(root, STILL_LANE_COLUMNS) if people is None else people
     own = people.filter(pc.is_in(people["lane_id"], kept["lane_id"]))  # so that no hash table has all lanes
     kept = kept.filter(pc.is_in(kept["lane_id"], own["lane_id"]))
     lanes = own.take(pc.index_in(kept["lane_id"], own["lane_id"]))
-    decisions = in_force(read_decisions(root)) if decisions is None else decisions
-    verdicts = judge_lanes(with_columns(lanes, clip_id=kept["still_id"]), people, decisions)
+    decisions = list_active_decisions(read_decisions(root)) if decisions is None else decisions
+    verdicts = resolve_lane_decisions(with_columns(lanes, clip_id=kept["still_id"]), people, decisions)
     replaced = read_replaced(root).is_replaced(lanes)
-    wanted = count_wanted(stills)
+    wanted = get_stills_per_person(stills)
     taken = Counter[str]()
     rows = kept.append_column("person", lanes["person"]).to_pylist()
     order = sorted(range(len(rows)), key=lambda at: (rows[at]["time_s"] is not None, not rows[at]["rule"]))
-    approved = list_approved(decisions)
+    approved = list_approved_stills(decisions)
     for at in order:
         row = rows[at]
         reasons = {
-            REPLACED: replaced[at],
-            DROPPED: at in verdicts.drops,
-            OTHER_PERSON: not lanes["chosen"][at].as_py(),
+            REPLACED_REASON: replaced[at],
+            DROPPED_REASON: at in verdicts.drops,
+            OTHER_PERSON_REASON: not lanes["chosen"][at].as_py(),
             _UNDONE: row["rule"] and row["still_id"] not in approved,
             SPARE: taken[row["person"]] >= wanted and not row["rule"],
         }
@@ -178,7 +178,7 @@ def judge_stills(
     return [rows[at] for at in order]
 
 
-def judge_lanes(lanes: pa.Table, people: pa.Table, decisions: Sequence[Decision]) -> Verdicts:
+def resolve_lane_decisions(lanes: pa.Table, people: pa.Table, decisions: Sequence[ReviewDecision]) -> ReviewVerdicts:
     """What ``decisions`` about shots and people mean for these ``lanes``, and those about a still for its ``clip_id``."""
     decisions = [
         each.model_copy(update={"of": "clip"}) if each.of == "still" else each
@@ -186,7 +186,7 @@ def judge_lanes(lanes: pa.Table, people: pa.Table, decisions: Sequence[Decision]
         if each.of in ("still", "shot", "person")
     ]
     if not decisions:
-        return Verdicts(lanes)
+        return ReviewVerdicts(lanes)
     # To the judge, each lane is a track with one sample.
     samples, tracks = (with_columns(each, track=each["lane_id"]) for each in (lanes, people))
-    return Judge(samples, tracks).resolve(decisions)
+    return DecisionResolver(samples, tracks).resolve(decisions)

@@ -34,12 +34,12 @@ class LayerPlan:
     @property
     def samples(self) -> int:
         """Number of samples in the base layer."""
-        return sum(file.samples for file in _base_files(self.base).values())
+        return sum(file.samples for file in _get_base_files(self.base).values())
 
     @property
     def samples_done(self) -> int:
         """Number of samples in the parts that are done."""
-        files = _base_files(self.base)
+        files = _get_base_files(self.base)
         return sum(files[part].samples for part in self.done)
 
     @property
@@ -52,10 +52,10 @@ class LayerPlan:
 
         Raises :class:`UserError` if an index is not the one that ``dataset.json`` lists.
         """
-        files = _base_files(self.base)
+        files = _get_base_files(self.base)
         for part in self.parts:
             if part not in self.done:
-                yield part, _samples(self.dataset, files[part], self.source_fields)
+                yield part, _read_base_samples(self.dataset, files[part], self.source_fields)
 
 
 def finished_base(dataset: Path) -> DatasetRecord:
@@ -123,11 +123,11 @@ def layer_files(plan: LayerPlan) -> tuple[LayerFile, ...]:
     return tuple(files)
 
 
-def _base_files(base: DatasetRecord) -> dict[int, LayerFile]:
+def _get_base_files(base: DatasetRecord) -> dict[int, LayerFile]:
     return {file.part: file for file in base.shards if file.layer == BASE_LAYER}
 
 
-def _samples(dataset: Path, file: LayerFile, fields: Collection[str]) -> list[BaseSample]:
+def _read_base_samples(dataset: Path, file: LayerFile, fields: Collection[str]) -> list[BaseSample]:
     path = index_path(dataset, file.part)
     try:
         if read_layer_file(dataset, file.part) != file:

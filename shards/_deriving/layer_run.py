@@ -12,17 +12,17 @@ from typing import Any, Generic, Self, TypeVar
 import ray
 
 from faceloom.errors import UserError
-from faceloom.runtime._dealing.crew import make_deputy
-from faceloom.runtime._nodes.placing import place
-from faceloom.runtime._nodes.roster import refuse_unchecked
-from faceloom.runtime._runner import Runner, unwritable
+from faceloom.runtime._dealing.crew import copy_procedure_for_node
+from faceloom.runtime._nodes.placing import apply_placement
+from faceloom.runtime._nodes.roster import refuse_unchecked_node
+from faceloom.runtime._runner import SinglePoolRunner, make_write_error
 from faceloom.runtime.engine import _WRITER_OPTIONS, Engine
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.progress import Progress
 from faceloom.shards._deriving.layer_ledger import write_fragment
 from faceloom.shards._deriving.layer_plan import LayerPlan, begun, has_parts, layer_files
 from faceloom.shards._deriving.layer_work import BaseSample, Encoded
-from faceloom.shards._format.leases import writing
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 from faceloom.shards.layers import layer_ledger_path, layer_record_path
@@ -34,7 +34,7 @@ PlanT = TypeVar("PlanT", bound=LayerPlan)
 AGAIN = "delete the ledger fragment of its part and run the same command again"
 
 
-class LayerRunner(Runner[BaseSample, Encoded], Generic[PlanT]):
+class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
     """Carries out a :class:`LayerPlan` on the Ray cluster that this process is connected to."""
 
     _command: str
@@ -42,7 +42,7 @@ class LayerRunner(Runner[BaseSample, Encoded], Generic[PlanT]):
     _label = "encoded"
 
     def __init__(self, plan: PlanT, workers: int, report: Callable[[Progress], None]) -> None:
-        lease = writing(plan.dataset, self._command, plan.record.layer)
+        lease = lease_for_writing(plan.dataset, self._command, plan.record.layer)
         super().__init__(self._command, lease, plan.dataset, report, Progress(plan.samples, plan.samples_done))
         self._plan = plan
         self._workers = workers
@@ -69,7 +69,7 @@ class LayerRunner(Runner[BaseSample, Encoded], Generic[PlanT]):
             self._remove_temporaries()
             plan.record.model_copy(update={"complete": False, "shards": (), "ledger": ()}).save(plan.dataset)
         except OSError as error:
-            raise unwritable(plan.dataset, error) from None
+            raise make_write_error(plan.dataset, error) from None
         if len(plan.done) < len(plan.parts):
             self._engine().run()
         self._watch.check()
@@ -86,10 +86,10 @@ class LayerRunner(Runner[BaseSample, Encoded], Generic[PlanT]):
     def _commit(self, part: int, results: list[Encoded], payloads: list[ray.ObjectRef]) -> ray.ObjectRef:
         root = str(self._output.absolute())
         record = self._plan.record
-        return place(_write_part_task).remote(root, record.layer, part, results, payloads, record.run)
+        return apply_placement(_write_part_task).remote(root, record.layer, part, results, payloads, record.run)
 
     def _make_deputy(self) -> Self:
-        deputy = make_deputy(self)
+        deputy = copy_procedure_for_node(self)
         deputy._output = self._output.absolute()
         return deputy
 
@@ -123,7 +123,7 @@ def _write_part(
 
     Fields are fetched one sample at a time.
     """
-    refuse_unchecked()
+    refuse_unchecked_node()
     encoded = [result.clip_id for result in results if result.failure is None]
     folder = location(root)
     made = write_layer(folder, part, layer, ((key, ray.get(ref)) for key, ref in zip(encoded, payloads, strict=True)))

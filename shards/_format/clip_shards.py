@@ -13,9 +13,9 @@ from faceloom.storage._whole_files import read_bytes
 SHARDS_NAME = "shards.json"
 CLIP_LAYER = "clips"
 """The ``layer`` in the indexes."""
-Shape = tuple[int, int, int]
+ClipShape = tuple[int, int, int]
 """Frames, height and width."""
-Origins = tuple[tuple[str, str, int], ...]
+LicenceCounts = tuple[tuple[str, str, int], ...]
 """Dataset, licence, and the number of their samples."""
 
 
@@ -27,7 +27,7 @@ class ClipShard(Record):
     bytes: int
     sha256: Sha256
     index_sha256: Sha256
-    shapes: tuple[tuple[Shape, int], ...]
+    shapes: tuple[tuple[ClipShape, int], ...]
     """Each shape with its number of samples. They follow each other in the tar in this order."""
 
     @property
@@ -36,7 +36,7 @@ class ClipShard(Record):
         return self.file.removesuffix(".tar") + ".parquet"
 
 
-class ClipShards(SealedRecord):
+class ClipShardList(SealedRecord):
     """The ``shards`` hold exactly what training gets. Every sample has the members ``fields``, in this order."""
 
     fps: int
@@ -46,20 +46,20 @@ class ClipShards(SealedRecord):
     """False until the export is first finished, and while tars are rewritten."""
     volumes: dict[str, str] = {}  # noqa: RUF012 - pydantic copies it
     """For the updater: a hash of what each volume of blocks was packed from."""
-    origins: dict[str, Origins] = Field({}, exclude_if=lambda origins: not origins)
+    origins: dict[str, LicenceCounts] = Field({}, exclude_if=lambda origins: not origins)
     """For the card, by volume. Empty if a released version began the export, whose samples have no licence."""
 
 
-def find_clip_shards(export: Path) -> ClipShards | None:
+def find_clip_shards(export: Path) -> ClipShardList | None:
     """The list, complete or not; None if the folder has none. Raises :class:`UserError` if it is damaged."""
     try:
         data = read_bytes(export / SHARDS_NAME)
     except (FileNotFoundError, NotADirectoryError):
         return None
-    return ClipShards.from_bytes(data, export / SHARDS_NAME, "delete it, and run the export's command again")
+    return ClipShardList.from_bytes(data, export / SHARDS_NAME, "delete it, and run the export's command again")
 
 
-def read_clip_shards(export: Path) -> ClipShards:
+def read_clip_shards(export: Path) -> ClipShardList:
     """The list for a reader. Raises :class:`UserError` if it is missing, damaged or not complete."""
     if (found := find_clip_shards(export)) is None:
         raise UserError(f"{export} has no {SHARDS_NAME}; make or finish an export with --for webdataset")

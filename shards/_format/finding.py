@@ -27,10 +27,10 @@ def find_dataset(path: AnyPath) -> Path:
 
 def is_build(folder: Path | str) -> bool:
     """Whether ``folder`` holds a dataset as a build does, and is no dataset itself. A string may be any URL of fsspec."""
-    return _lacks(folder, RECORD_NAME) and not _lacks(folder, f"{DATASET_FOLDER}/{RECORD_NAME}")
+    return _lacks_file(folder, RECORD_NAME) and not _lacks_file(folder, f"{DATASET_FOLDER}/{RECORD_NAME}")
 
 
-def _lacks(folder: Any, file: str) -> bool:
+def _lacks_file(folder: Any, file: str) -> bool:
     if not ("://" in folder if isinstance(folder, str) else is_remote(folder)):
         return not os.path.exists(Path(folder, file))  # noqa: PTH110 - Path.exists may raise
     system, root = file_system(folder) if isinstance(folder, str) else (folder.fs, folder.path)
@@ -53,6 +53,6 @@ def find_build(folder: Path) -> Path:
     """The build whose export ``folder`` is; any other folder stays as it is."""
     return (
         folder.parent
-        if folder.name == EXPORT_FOLDER and not _lacks(folder, "export.json") and is_build(folder.parent)
+        if folder.name == EXPORT_FOLDER and not _lacks_file(folder, "export.json") and is_build(folder.parent)
         else folder
     )

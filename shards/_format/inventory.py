@@ -25,7 +25,7 @@ from faceloom.host._commands import quote_path
 from faceloom.shards._format.record import SealedRecord
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, part_name
 from faceloom.storage._column_ranges import fetch_columns
-from faceloom.storage._reading_once import _known, shared
+from faceloom.storage._reading_once import _read_cache, cacheable_read
 from faceloom.storage._whole_files import read_bytes, read_range
 from faceloom.storage.location import is_remote
 
@@ -87,7 +87,7 @@ def read_inventory(root: Path) -> Inventory:
     return _infer(root) if data is None else _parse(data, root / INVENTORY_NAME)
 
 
-def expect_files(
+def add_to_inventory(
     root: Path, files: Iterable[str] = (), *, chosen: bool | None = None, decisions: int | None = None
 ) -> None:
     """Add ``files``, which are written, to the inventory of ``root``, and set what else is given. Raises ``UserError``."""
@@ -102,7 +102,7 @@ def expect_files(
             write_inventory(root, now)
 
 
-def forget_files(root: Path, files: Iterable[str]) -> None:
+def remove_from_inventory(root: Path, files: Iterable[str]) -> None:
     """Take ``files`` out of the inventory of ``root``. Raises :class:`UserError`."""
     with _locking(root):
         before = read_inventory(root)
@@ -110,7 +110,7 @@ def forget_files(root: Path, files: Iterable[str]) -> None:
             write_inventory(root, replace(before, files=left))
 
 
-def set_untraced(root: Path, block: int | None) -> None:
+def set_first_untraced_block(root: Path, block: int | None) -> None:
     """Set :attr:`Inventory.untraced`. Raises :class:`UserError`."""
     with _locking(root):
         write_inventory(root, replace(read_inventory(root), untraced=block))
@@ -136,29 +136,29 @@ def _locking(root: Path) -> Iterator[None]:
         yield
 
 
-def find_file(
+def open_dataset_file(
     root: Path, file: str, repair: str = "", advice: str = "", columns: list[str] | None = None
 ) -> Path | BinaryIO | None:
-    """Like :func:`open_if_there`, but raises :class:`LostFile` if the dataset must have ``file``."""
-    source = open_if_there(root, file, columns)
+    """Like :func:`open_if_exists`, but raises :class:`LostFile` if the dataset must have ``file``."""
+    source = open_if_exists(root, file, columns)
     if source is None and file in read_inventory(root).files:
         # Another command may have written and listed it just now.
-        source = open_if_there(root, file, columns)
+        source = open_if_exists(root, file, columns)
         if source is None:
             raise LostFile.of(root, file, repair, advice)
     return source
 
 
-def find_bytes(root: Path, file: str, advice: str = "") -> bytes | None:
-    """The content of :func:`find_file`."""
-    return _content(find_file(root, file, advice=advice))
+def read_dataset_file(root: Path, file: str, advice: str = "") -> bytes | None:
+    """The content of :func:`open_dataset_file`."""
+    return _content(open_dataset_file(root, file, advice=advice))
 
 
-def open_if_there(root: Path, file: str, columns: list[str] | None = None) -> Path | BinaryIO | None:
+def open_if_exists(root: Path, file: str, columns: list[str] | None = None) -> Path | BinaryIO | None:
     """The :func:`parquet_source` of ``file`` or of its ``columns``, if it exists. Lists no folder. Raises ``OSError``."""
     if not is_remote(root):
         return root / file if has_file(root, file) else None
-    if columns is None or _known.get() is not None:  # readers that share the file need one request in all
+    if columns is None or _read_cache.get() is not None:  # readers that share the file need one request in all
         return None if (data := _fetch(root, file)) is None else io.BytesIO(data)
     try:
         return fetch_columns(root / file, columns)
@@ -167,7 +167,7 @@ def open_if_there(root: Path, file: str, columns: list[str] | None = None) -> Pa
         return None
 
 
-@shared
+@cacheable_read
 def _fetch(root: Path, file: str) -> bytes | None:
     try:
         return read_bytes(root / file)
@@ -176,7 +176,7 @@ def _fetch(root: Path, file: str) -> bytes | None:
         return None
 
 
-@shared
+@cacheable_read
 def has_file(root: Path, file: str) -> bool:
     """Whether the dataset ``root`` has ``file``. Lists no folder. Raises ``OSError``."""
     try:
@@ -187,7 +187,7 @@ def has_file(root: Path, file: str) -> bool:
     except OSError:
         if not is_remote(root):
             raise
-        return open_if_there(root, file) is not None  # an empty file has no first byte
+        return open_if_exists(root, file) is not None  # an empty file has no first byte
     return True
 
 
@@ -201,7 +201,7 @@ def _confirm_absence(root: Path, error: OSError) -> None:
 
 def _read(root: Path, file: str) -> bytes | None:
     try:
-        return _content(open_if_there(root, file))
+        return _content(open_if_exists(root, file))
     except OSError as error:
         raise UserError(f"cannot read {root / file}: {error.strerror or error}") from None
 

@@ -1,4 +1,4 @@
-"""The leases of a dataset. Whatever writes into one holds a lease from :func:`writing`, and a takedown holds them all.
+"""The leases of a dataset. Whatever writes into one holds a lease from :func:`lease_for_writing`, and a takedown holds them all.
 
 A writer takes its lease, then looks for a takedown. A takedown takes the main lease, then looks for writers. So at least one
 of them sees the other, even if the writer's share is new.
@@ -16,7 +16,7 @@ from faceloom.shards.layers import layer_names
 _TAKEDOWN = "takedown"
 
 
-def writing(root: Path, command: str, share: str | None = None) -> Lease:
+def lease_for_writing(root: Path, command: str, share: str | None = None) -> Lease:
     """The lease under which ``command`` writes into the dataset ``root``. Read the dataset after entering it.
 
     ``share`` names what is written, such as a layer or ``captions``; None is the base. Different shares can be written at the
@@ -26,10 +26,10 @@ def writing(root: Path, command: str, share: str | None = None) -> Lease:
 
 
 @contextmanager
-def taking_down(root: Path) -> Iterator[None]:
+def lease_for_takedown(root: Path) -> Iterator[None]:
     """Keep all writers away from the dataset during the block. Raises :class:`UserError` if one is at work."""
     with ExitStack() as held:
-        held.enter_context(writing(root, _TAKEDOWN))
+        held.enter_context(lease_for_writing(root, _TAKEDOWN))
         # Released versions do not look for a takedown, so the leases of layers are held even if they are free.
         shares = {*root.glob(lease_path(root, "*").name), *(lease_path(root, name) for name in layer_names(root))}
         for path in sorted(shares):

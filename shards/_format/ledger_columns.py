@@ -3,9 +3,9 @@
 import pyarrow as pa
 import pyarrow.compute as pc
 
-CUT, TRIED_CUTS = "review_cut", "review_cuts_tried"
+CUT_COLUMN, TRIED_CUTS_COLUMN = "review_cut", "review_cuts_tried"
 """The id of the decision that made a sample; and for a piece, as JSON by id, why each of its cuts was refused, or null."""
-STRETCHES = pa.list_(
+STRETCHES_TYPE = pa.list_(
     pa.struct(
         [
             ("lane", pa.int32()),
@@ -32,20 +32,20 @@ _STATISTICS = (
     "photo",
     "expression_strength",
 )
-LATER_COLUMNS = pa.schema(
+NEWER_COLUMNS_SCHEMA = pa.schema(
     {
         **dict.fromkeys(("audio_path", "may_show", "audio_unused", "file_checksum", "track"), pa.string()),
         **dict.fromkeys(_STATISTICS, pa.float64()),
         **dict.fromkeys(("box", "leap_marks"), pa.list_(pa.float64())),
         "text_boxes": pa.list_(pa.float32()),
         **dict.fromkeys(("lane", "revision"), pa.int32()),
-        "stretches": STRETCHES,
-        **dict.fromkeys((CUT, TRIED_CUTS, "failed_with"), pa.string()),
+        "stretches": STRETCHES_TYPE,
+        **dict.fromkeys((CUT_COLUMN, TRIED_CUTS_COLUMN, "failed_with"), pa.string()),
     }
 )
 
 
-def tell_rules(rules: pa.Array, faces: pa.Array) -> pa.Array:
+def to_display_rules(rules: pa.Array, faces: pa.Array) -> pa.Array:
     """The ``rules`` of stretches as people are told them.
 
     ``no_face`` also rejects a face that is seen too briefly, but nobody would call that no face.

@@ -10,26 +10,26 @@ import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.host._counting import counting
-from faceloom.shards._format.catalogue import Catalogue, Extract, may_have_catalogue
+from faceloom.host._counting import iter_with_progress
+from faceloom.shards._format.catalogue import Catalogue, CatalogueTable, may_have_catalogue
 from faceloom.shards.dataset import ledger_path
 from faceloom.storage._whole_files import parquet_sources, read_bytes
 
 
-def read_parts(root: Path, parts: Sequence[int], columns: list[str] | None, remedy: str) -> Iterator[pa.Table]:
-    """The fragments of ``parts``, like :func:`read_files`. Tables that come from the catalogue have no metadata."""
+def read_ledger_parts(root: Path, parts: Sequence[int], columns: list[str] | None, remedy: str) -> Iterator[pa.Table]:
+    """The fragments of ``parts``, like :func:`read_ledger_files`. Tables that come from the catalogue have no metadata."""
 
     def read_each(some: Sequence[int]) -> Iterator[pa.Table]:
-        return read_files([ledger_path(root, part) for part in some], columns, remedy)
+        return read_ledger_files([ledger_path(root, part) for part in some], columns, remedy)
 
     tables = None
     if len(parts) > 1 and may_have_catalogue(root):
         with suppress(UserError):  # a ledger can be read without its record
-            tables = Catalogue(root).read_blocks(LEDGER, parts, columns, read_each)
-    return counting(tables or read_each(parts), len(parts), "block")
+            tables = Catalogue(root).read_blocks(LEDGER_CATALOGUE_TABLE, parts, columns, read_each)
+    return iter_with_progress(tables or read_each(parts), len(parts), "block")
 
 
-def read_files(paths: Sequence[Path], columns: list[str] | None, remedy: str) -> Iterator[pa.Table]:
+def read_ledger_files(paths: Sequence[Path], columns: list[str] | None, remedy: str) -> Iterator[pa.Table]:
     """The fragments at ``paths``, with the ``columns`` that they have. Raises :class:`UserError` with ``remedy``."""
     sources = parquet_sources(paths)
     for path in paths:
@@ -42,7 +42,7 @@ def read_files(paths: Sequence[Path], columns: list[str] | None, remedy: str) ->
         yield table
 
 
-def read_checked(root: Path, part: int, sha256: str, columns: Sequence[str] | None = None) -> pa.Table:
+def read_verified_fragment(root: Path, part: int, sha256: str, columns: Sequence[str] | None = None) -> pa.Table:
     """The fragment of ``part``. Raises :class:`UserError` unless it has the checksum ``sha256``."""
     path = ledger_path(root, part)
     remedy = f"see what is damaged: faceloom verify {quote_path(root)}"
@@ -56,4 +56,4 @@ def read_checked(root: Path, part: int, sha256: str, columns: Sequence[str] | No
     return table
 
 
-LEDGER = Extract("ledger", 1, read_checked, keys=("clip_id", "of_clip", "source_key"))
+LEDGER_CATALOGUE_TABLE = CatalogueTable("ledger", 1, read_verified_fragment, keys=("clip_id", "of_clip", "source_key"))

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import TypeVar
 
 from faceloom.errors import UserError
-from faceloom.host._counting import counting, showing_counts
-from faceloom.runtime._nodes.needs import Need, needing
+from faceloom.host._counting import iter_with_progress, use_progress_display
+from faceloom.runtime._nodes.needs import NodeRequirement, requirement_scope
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import DamageError
@@ -30,7 +30,7 @@ _address: ContextVar[str | None] = ContextVar("address", default=None)
 
 
 @contextmanager
-def allowing_cluster(address: str | None) -> Iterator[None]:
+def allow_cluster(address: str | None) -> Iterator[None]:
     """In the block, large work joins or starts a cluster. With an ``address``, small work does too."""
     token = _address.set(address or "")
     try:
@@ -39,20 +39,20 @@ def allowing_cluster(address: str | None) -> Iterator[None]:
         _address.reset(token)
 
 
-def count_bytes(record: DatasetRecord, parts: Iterable[int]) -> int:
+def count_shard_bytes(record: DatasetRecord, parts: Iterable[int]) -> int:
     """The size of the tars of ``parts``, which stands for the work on them."""
     wanted = set(parts)
     return sum(file.bytes for file in record.shards if file.part in wanted)
 
 
-def map_small(
+def map_small_files(
     root: Path, work: Callable[[_Item], _Result], items: Sequence[_Item], unit: str = "file"
 ) -> Iterator[_Result]:
     """Yield ``work`` of each item, in order, and count them. For small files below ``root``."""
-    return counting(_map_here(work, items, _SMALL_AT_ONCE if is_remote(root) else 1), len(items), unit)
+    return iter_with_progress(_map_here(work, items, _SMALL_AT_ONCE if is_remote(root) else 1), len(items), unit)
 
 
-def map_large(
+def map_large_parts(
     folders: Sequence[Path],
     work: Callable[[_Item], _Result],
     items: Iterable[_Item],
@@ -60,7 +60,7 @@ def map_large(
     nbytes: int,
     out: Path | None = None,
 ) -> Iterator[_Result]:
-    """Like :func:`map_small`, for ``total`` parts with about ``nbytes`` in all.
+    """Like :func:`map_small_files`, for ``total`` parts with about ``nbytes`` in all.
 
     ``work`` uses ``folders``, which exist. ``out`` is the one that it writes to.
     """
@@ -68,14 +68,16 @@ def map_large(
     local = [folder for folder in folders if not is_remote(folder)]
     if total < 2 or address is None or not (address or (nbytes >= _LARGE_BYTES and find_spec("ray"))):
         threads = 1 if len(local) == len(folders) else _LARGE_AT_ONCE
-        yield from counting(_map_here(work, items, threads), total, "part")
+        yield from iter_with_progress(_map_here(work, items, threads), total, "part")
         return
     from faceloom.runtime.cluster import connect
 
     connect(address or None)
     here = None if all(folder.is_absolute() for folder in local) else Path.cwd()
     try:
-        with needing(*(Need.from_path("output" if each == out else "folder", each) for each in folders)):
+        with requirement_scope(
+            *(NodeRequirement.from_path("output" if each == out else "folder", each) for each in folders)
+        ):
             yield from map_tasks(partial(_work_there, work, here), items, "part", total)
     except _Damage as error:
         raise DamageError(str(error)) from None
@@ -95,7 +97,7 @@ def _work_there(work: Callable[[_Item], _Result], here: Path | None, item: _Item
 
 def _map_here(work: Callable[[_Item], _Result], items: Iterable[_Item], threads: int) -> Iterator[_Result]:
     def work_uncounted(item: _Item) -> _Result:
-        with showing_counts(None):
+        with use_progress_display(None):
             return work(item)
 
     if threads == 1:

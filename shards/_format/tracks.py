@@ -7,7 +7,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-TAKEN_DOWN, TO_RECOMPUTE = "taken_down", "to_recompute"
+TAKEN_DOWN_RULE, TO_RECOMPUTE_RULE = "taken_down", "to_recompute"
 """Why a stretch that once had a sample is ``unused``."""
 
 Stretches = list[dict[str, Any]]
@@ -15,19 +15,19 @@ Span = Mapping[str, Any]
 """A stretch or a whole lane: it has ``lane``, ``t0_s`` and ``t1_s``."""
 
 
-def track_of(rows: pa.Table) -> pa.Array:
+def get_track_ids(rows: pa.Table) -> pa.Array:
     """For each row of a ledger, the id that it shares with the rows of the same face: its track's, or else its clip's."""
     names = [name for name in ("track", "of_clip", "clip_id") if name in rows.column_names]
     return pc.coalesce(*(rows[name].cast(pa.string()) for name in names)).combine_chunks()
 
 
-def is_within(span: Span, others: Iterable[Span]) -> bool:
+def is_span_covered(span: Span, others: Iterable[Span]) -> bool:
     """Whether one of ``others`` has the lane and the middle of ``span``. All are of one clip."""
     middle_s = (span["t0_s"] + span["t1_s"]) / 2
     return any(each["lane"] == span["lane"] and each["t0_s"] <= middle_s < each["t1_s"] for each in others)
 
 
-def without_tracks(
+def prepare_track_removal(
     fragment: pa.Table, gone: pa.Array, lanes: Mapping[str, Iterable[Span]]
 ) -> tuple[pa.Table, dict[str, str]]:
     """A fragment of the ledger, prepared for losing the rows ``gone`` and, by the id of their clip, further ``lanes``.
@@ -61,14 +61,14 @@ def _blanked(stretches: Stretches, lost: set[str], lanes: Iterable[Span]) -> Ite
         track = list(run)
         concerned = any(each["sample"] in lost for each in track)
         for each in track:
-            if each["sample"] in lost or (each["sample"] is None and (concerned or is_within(each, lanes))):
+            if each["sample"] in lost or (each["sample"] is None and (concerned or is_span_covered(each, lanes))):
                 when = {name: each[name] for name in ("lane", "t0_s", "t1_s")}
-                yield dict.fromkeys(each) | when | {"outcome": "unused", "rule": TAKEN_DOWN}
+                yield dict.fromkeys(each) | when | {"outcome": "unused", "rule": TAKEN_DOWN_RULE}
             else:
                 yield each
 
 
-def with_decided_stretches(ledger: pa.Table) -> pa.Table:
+def update_stretch_outcomes(ledger: pa.Table) -> pa.Table:
     """A ledger that was decided again, with the new outcome of each sample in its stretch."""
     if "stretches" not in ledger.column_names or ledger["stretches"].null_count == len(ledger):
         return ledger
@@ -76,14 +76,14 @@ def with_decided_stretches(ledger: pa.Table) -> pa.Table:
     rows = rows.filter(
         pc.and_(pc.is_valid(ledger["track"]), pc.is_in(rows["outcome"], pa.array(["rejected", "unknown"])))
     )
-    unused = {"outcome": "unused", "rule": TO_RECOMPUTE, "value": None, "threshold": None}
+    unused = {"outcome": "unused", "rule": TO_RECOMPUTE_RULE, "value": None, "threshold": None}
     now: Mapping[str, dict[str, Any]] = {
         row.pop("clip_id"): row if row["outcome"] == "rejected" else unused for row in rows.to_pylist()
     }
     return _mapped(ledger, lambda stretches: [each | now.get(each["sample"], {}) for each in stretches])
 
 
-def without_stretches(rows: pa.Table) -> pa.Table:
+def clear_stretches(rows: pa.Table) -> pa.Table:
     """Rows that are taken out of their ledger. Their stretches would name samples that do not come along."""
     return _with(rows, "stretches", [None] * len(rows)) if "stretches" in rows.column_names else rows
 

@@ -12,10 +12,10 @@ from typing import Any
 
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.host._files import allow_open_files, open_to_read
+from faceloom.host._files import open_to_read, raise_open_file_limit
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions.decisions import DECISIONS_NAME
-from faceloom.shards._decisions.left_out import group_by_part
+from faceloom.shards._decisions.left_out import group_ids_by_part
 from faceloom.shards._format.build_folder import DATASET_FOLDER
 from faceloom.shards._format.finding import is_build
 from faceloom.shards._format.inventory import INVENTORY_NAME
@@ -46,7 +46,7 @@ class DatasetFiles:
     _record = RECORD_NAME
 
     def __init__(self, root: Path | str, cache: ShardCache | None) -> None:
-        allow_open_files()
+        raise_open_file_limit()
         self.root = str(root).removeprefix(_FILE)
         self.cache = cache
         self._connections: dict[int, tuple[Any, str]] = {}
@@ -80,7 +80,7 @@ class DatasetFiles:
     def has_ranges(self) -> bool:
         """Whether the storage sends parts of files. Some web servers do not."""
         system, path = file_system(self.name(self._record))
-        if "https" not in system.protocol or len(origin.fetch(system, path, start=0, end=1)) == 1:
+        if "https" not in system.protocol or len(origin.fetch_bytes(system, path, start=0, end=1)) == 1:
             return True
         logger.warning(
             "%s: the server sends only whole files, so every node fetches nearly every shard; give the cache room for "
@@ -98,7 +98,7 @@ class DatasetFiles:
         url = self.name(file)
         path = f"{folder.rstrip('/')}/{file}"
         try:
-            data = origin.fetch(system, path, start=start, end=start + nbytes)
+            data = origin.fetch_bytes(system, path, start=start, end=start + nbytes)
         except FileNotFoundError:
             raise FetchError(f"{url}: missing") from None
         except OSError as error:
@@ -129,7 +129,7 @@ class DatasetFiles:
         """Whether the remote dataset has ``file``."""
         system, path = file_system(self.root)
         try:
-            origin.fetch(system, f"{path}/{file}")
+            origin.fetch_bytes(system, f"{path}/{file}")
         except (FileNotFoundError, PermissionError):
             return False  # to those who may not list a bucket, S3 answers "forbidden" for a file that is not there
         except Exception as error:  # every fsspec backend has its own exceptions
@@ -137,7 +137,7 @@ class DatasetFiles:
         return True
 
     def left_out(self, *, dropped: bool, others: bool, replaced: bool = False) -> dict[int, str]:
-        """As :func:`group_by_part`, the samples that were ``dropped`` in review, and the ``others`` that training leaves out.
+        """As :func:`group_ids_by_part`, the samples that were ``dropped`` in review, and the ``others`` that training leaves out.
 
         If the dataset has ``replaced`` samples, they are always among them.
         Raises :class:`UserError` if a file is lost or damaged.
@@ -145,14 +145,14 @@ class DatasetFiles:
         if not (others or replaced or (dropped and self._may_be_reviewed())):
             return {}
         rows = SampleTable(location(self.root), reviewed=dropped).read_left_out("training" if others else "not_dropped")
-        return group_by_part(rows)
+        return group_ids_by_part(rows)
 
     def _may_be_reviewed(self) -> bool:
         """A remote dataset that was never reviewed is read with fsspec alone, also through chained URLs."""
         if "://" not in self.root or self._has_remote_file(DECISIONS_NAME):
             return True
         system, path = file_system(self.root)
-        return self._has_remote_file(INVENTORY_NAME) and DECISIONS_NAME.encode() in origin.fetch(
+        return self._has_remote_file(INVENTORY_NAME) and DECISIONS_NAME.encode() in origin.fetch_bytes(
             system, f"{path}/{INVENTORY_NAME}"
         )
 

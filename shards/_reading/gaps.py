@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import TypeVar
 
-from faceloom.shards.dataset import DatasetRecord, LayerFile, _Takedown
+from faceloom.shards.dataset import DatasetRecord, LayerFile, _TakedownEntry
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LayerRecord
 from faceloom.storage._replacing import NEXT_FOLDER
@@ -20,10 +20,10 @@ class TakenDown(Exception):
     """The sample is removed, or may show somebody who is."""
 
 
-class Gaps:
+class TakedownGaps:
     """The effect of ``removals``, oldest first. The tars ``moving`` may still be in ``next/``. It never changes."""
 
-    def __init__(self, removals: Sequence[_Takedown] = (), moving: Iterable[LayerFile] = ()) -> None:
+    def __init__(self, removals: Sequence[_TakedownEntry] = (), moving: Iterable[LayerFile] = ()) -> None:
         self.removals = tuple(removals)
         self.moving = frozenset(moving)
         self._rewritten = [each for removal in removals for each in removal.rewritten]
@@ -34,14 +34,14 @@ class Gaps:
         self.hashes.update(*(removal.doubtful for removal in removals))
 
     @classmethod
-    def find(cls, record: DatasetRecord, since: str, *, is_moving: bool = False) -> "Gaps":
+    def find(cls, record: DatasetRecord, since: str, *, is_moving: bool = False) -> "TakedownGaps":
         """For a reader that began when the dataset had the checksum ``since``."""
         last = record.removals[-1].rewritten if is_moving and record.removals else ()
         return cls(list_removals(record, since), (each.tars[1] for each in last if each.tars))
 
     def is_removed(self, key: str) -> bool:
         """Whether the sample with this clip id, or this gap, is skipped."""
-        return bool(self.hashes) and (key.startswith(GAP) or _Takedown.hash_id(key) in self.hashes)
+        return bool(self.hashes) and (key.startswith(GAP) or _TakedownEntry.hash_id(key) in self.hashes)
 
     def restore_record(self, record: _Listing, layer: str) -> _Listing:
         """The record of ``layer`` with the tars and fragments that it listed before the removals."""
@@ -55,7 +55,7 @@ class Gaps:
         return record.model_copy(update={"shards": tuple(shards.values()), "ledger": tuple(ledger.values())})
 
     def locate(self, file: LayerFile) -> tuple[LayerFile, ...]:
-        """Today's version of a tar, under each name that it may have; see :func:`read_first`."""
+        """Today's version of a tar, under each name that it may have; see :func:`read_first_available`."""
         while file in self._after:
             file = self._after[file].tars[1]
         if file not in self.moving:
@@ -75,21 +75,21 @@ class Gaps:
         return tuple(restored)
 
 
-def list_removals(record: DatasetRecord, since: str) -> list[_Takedown]:
+def list_removals(record: DatasetRecord, since: str) -> list[_TakedownEntry]:
     """The takedowns after the dataset had the checksum ``since``; none if it never had it."""
     later = set(record.continues[record.continues.index(since) :]) if since in record.continues else set()
     return [each for each in record.removals if each.base in later]
 
 
-def find_among(keys: Sequence[str], ids: Iterable[str]) -> set[str]:
+def find_matching_keys(keys: Sequence[str], ids: Iterable[str]) -> set[str]:
     """Those ``keys`` that are among the clip ``ids``, or are the gap of one."""
     wanted = set(ids)
     if wanted and any(key.startswith(GAP) for key in keys):
-        wanted |= {GAP + _Takedown.hash_id(clip) for clip in wanted}
+        wanted |= {GAP + _TakedownEntry.hash_id(clip) for clip in wanted}
     return wanted.intersection(keys)
 
 
-def read_first(places: Sequence[_T], read: Callable[[_T], _R]) -> _R:
+def read_first_available(places: Sequence[_T], read: Callable[[_T], _R]) -> _R:
     """Read a file from the first of its ``places`` that has it. It leaves one only after it has reached the next."""
     for place in places[:-1]:
         with suppress(DamageError, PermissionError):  # S3 may answer "forbidden" for a missing file

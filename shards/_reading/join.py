@@ -8,10 +8,10 @@ from dataclasses import dataclass, field, replace
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
 from faceloom.shards._reading.files import DatasetFiles, find_earlier, index_of, load_records
-from faceloom.shards._reading.gaps import Gaps, find_among, read_first
+from faceloom.shards._reading.gaps import TakedownGaps, find_matching_keys, read_first_available
 from faceloom.shards._reading.ranges import map_ahead
 from faceloom.shards._reading.rows import LayerRows, parse_rows
-from faceloom.shards._reading.watch import clear_cache
+from faceloom.shards._reading.watch import evict_replaced_files
 from faceloom.shards.dataset import DatasetRecord, LayerFile, part_name
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LayerRecord, added_layer_of, how_to_replace, layer_command, unfinished
@@ -61,7 +61,7 @@ class Part:
 
     def keep_wanted(self, keys: Sequence[str]) -> tuple[str, ...]:
         """``keys`` without the skipped ones."""
-        skipped = find_among(keys, self.skipped.split())
+        skipped = find_matching_keys(keys, self.skipped.split())
         return tuple(key for key in keys if key not in skipped)
 
     @property
@@ -86,7 +86,7 @@ class Join:
     sizes: tuple[int, ...]
     base: str = ""
     is_revised: bool = False
-    gaps: Gaps = field(default_factory=Gaps)
+    gaps: TakedownGaps = field(default_factory=TakedownGaps)
     latest: str = ""
     """The checksum of the dataset when it was opened."""
     has_history: bool = False
@@ -102,7 +102,7 @@ class Join:
         have the expected fingerprint. Raises :class:`DamageError` if an index that is needed is not as it was written.
         """
         base, others, is_moving = load_records(files.root, layers, begun)
-        clear_cache(files.cache, base.removals)
+        evict_replaced_files(files.cache, base.removals)
         if not base.complete:
             raise UserError(
                 f"{files.root} is not complete; run the same `build` or `curate` command again to finish it"
@@ -127,7 +127,7 @@ class Join:
                 )
         latest = base.checksum
         checksum = find_earlier(base, begun) or latest
-        gaps = Gaps.find(base, checksum, is_moving=is_moving)
+        gaps = TakedownGaps.find(base, checksum, is_moving=is_moving)
         if (blocks := base.grown_from.get(checksum)) is not None:
             base = gaps.restore_record(base.model_copy(update={"shards": base.shards[:blocks]}), BASE_LAYER)
             for name, now in others.items():
@@ -177,7 +177,7 @@ class Join:
         such field.
         """
         places = self.gaps.locate(file)
-        data = read_first(places, self.files.read_index)
+        data = read_first_available(places, self.files.read_index)
         file = places[-1]
         name = self.files.name(index_of(file))
         try:

@@ -47,7 +47,7 @@ def local_folder(url: str, wanted: Callable[[str], bool] = bool) -> Path:
     names = _files(url, wanted)
     copies = shared_cache()
     logger.log(NOTE, "reading %d files of %s, which are kept in %s", len(names), url, copies.folder)
-    folder = _scratch().file() / PurePosixPath(url).name
+    folder = _get_process_scratch().file() / PurePosixPath(url).name
     _link(url, names, folder, copies, _held)
     return folder
 
@@ -56,7 +56,7 @@ def local_folder(url: str, wanted: Callable[[str], bool] = bool) -> Path:
 def borrowed_folder(url: str, copies: ShardCache) -> Iterator[Path]:
     """Like :func:`local_folder`, but only in the block, and with the copies in a cache of the caller's choice."""
     held: list[int] = []
-    folder = _scratch().file()
+    folder = _get_process_scratch().file()
     try:
         _link(url, _files(url, bool), folder, copies, held)
         yield folder
@@ -96,7 +96,7 @@ def _link(url: str, names: list[str], folder: Path, copies: ShardCache, held: li
 
 
 @cache
-def _scratch() -> Scratch:
+def _get_process_scratch() -> Scratch:
     scratch = Scratch(None)
     atexit.register(scratch.close)
     return scratch

@@ -13,7 +13,7 @@ _HEAD_BYTES = 128
 """The keys of a record are sorted, so it begins with its checksum."""
 
 
-def fetch(system: Any, path: str, **span: int) -> bytes:
+def fetch_bytes(system: Any, path: str, **span: int) -> bytes:
     """A file of an fsspec file system, or its bytes from ``start`` to ``end``, in one request."""
     # With more than one connection, s3fs first asks for the size.
     options = {"max_concurrency": 1} if "s3" in system.protocol else transfers.plain(system)
@@ -46,4 +46,4 @@ def _read(root: str, file: str, **span: int) -> bytes:
         with Path(root, file).open("rb") as stream:
             return stream.read(span.get("end", -1))
     system, folder = file_system(root)
-    return fetch(system, f"{folder.rstrip('/')}/{file}", **span)
+    return fetch_bytes(system, f"{folder.rstrip('/')}/{file}", **span)

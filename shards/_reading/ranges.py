@@ -15,7 +15,7 @@ _T = TypeVar("_T")
 _R = TypeVar("_R")
 
 
-class Member(NamedTuple):
+class TarMember(NamedTuple):
     """One field of one sample, as the index lists it."""
 
     offset: int
@@ -32,7 +32,7 @@ class Member(NamedTuple):
         return len(data) == self.nbytes and bool(google_crc32c.value(data) == self.crc32c)
 
 
-def coalesce(members: Iterable[Member]) -> list[list[Member]]:
+def coalesce_members(members: Iterable[TarMember]) -> list[list[TarMember]]:
     """Runs of ``members`` that are each read in one request. The smallest gaps are bridged first."""
     ordered = sorted(set(members))
     spare = _WASTE * sum(member.nbytes for member in ordered)
@@ -40,7 +40,7 @@ def coalesce(members: Iterable[Member]) -> list[list[Member]]:
     for gap, at in sorted((ordered[at].offset - ordered[at - 1].end, at) for at in range(1, len(ordered))):
         if (spare := spare - gap) >= 0:
             bridged.add(at)
-    runs: list[list[Member]] = []
+    runs: list[list[TarMember]] = []
     for at, member in enumerate(ordered):
         if at not in bridged:
             runs.append([])
@@ -48,7 +48,7 @@ def coalesce(members: Iterable[Member]) -> list[list[Member]]:
     return runs
 
 
-def read_run(read: Callable[[int, int], bytes], run: list[Member]) -> dict[Member, bytes]:
+def read_adjacent_members(read: Callable[[int, int], bytes], run: list[TarMember]) -> dict[TarMember, bytes]:
     """The unchecked bytes of each member, from one call of ``read(start, nbytes)``."""
     start = run[0].offset
     data = read(start, run[-1].end - start)

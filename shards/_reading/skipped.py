@@ -6,13 +6,13 @@ from itertools import filterfalse
 from faceloom.shards._reading.files import DatasetFiles
 from faceloom.shards._reading.join import Join
 
-KEY = "left_out"
+LEFT_OUT_KEY = "left_out"
 """In the state of a loader and in the record of a run."""
-Stored = dict[str, dict[str, str]]
+SkippedSamples = dict[str, dict[str, str]]
 """By the checksum of a dataset and then by part: sorted clip ids, with spaces between them. JSON keeps it as it is."""
 
 
-def to_skip(join: Join, *, leave_out: bool, begun: Stored | None) -> dict[int, str]:
+def find_skipped_samples(join: Join, *, leave_out: bool, begun: SkippedSamples | None) -> dict[int, str]:
     """By part: the samples that were dropped or replaced, and with ``leave_out`` all that training leaves out.
 
     A run that has ``begun`` keeps what it has stored. If that is nothing, it began before the first drop.
@@ -28,12 +28,12 @@ def to_skip(join: Join, *, leave_out: bool, begun: Stored | None) -> dict[int, s
     return {part: clips for part, clips in then.items() if clips}
 
 
-def stored(base: str, skipped: Mapping[int, str]) -> Stored:
+def serialise_skipped(base: str, skipped: Mapping[int, str]) -> SkippedSamples:
     """What a run stores of the dataset with the checksum ``base``."""
     return {base: {str(part): clips for part, clips in sorted(skipped.items()) if clips}}
 
 
-def left_out_now(files: DatasetFiles) -> Stored:
+def read_current_left_out(files: DatasetFiles) -> SkippedSamples:
     """What a new training run leaves out of a dataset. Raises :class:`UserError` if a file cannot be read."""
     record, _ = files.load_records([])
-    return stored(record.checksum, files.left_out(dropped=True, others=True))
+    return serialise_skipped(record.checksum, files.left_out(dropped=True, others=True))

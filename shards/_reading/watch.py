@@ -9,11 +9,11 @@ from time import time
 from typing import Any, TypeVar
 
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.shards._reading import origin
-from faceloom.shards._reading.gaps import Gaps
+from faceloom.shards._reading.gaps import TakedownGaps
 from faceloom.shards.cache import ShardCache
-from faceloom.shards.dataset import _Takedown
+from faceloom.shards.dataset import _TakedownEntry
 from faceloom.shards.index import DamageError
 from faceloom.storage.storage_errors import scrubbed
 
@@ -24,7 +24,7 @@ LOOK_S = 60.0
 _T = TypeVar("_T")
 
 
-class Watch:
+class TakedownWatcher:
     """Follows the dataset ``root`` for a reader that began at the checksum ``base``.
 
     At the time ``looked``, the dataset had the checksum ``seen`` and these ``gaps``. Several threads may use it. It can be
@@ -32,7 +32,7 @@ class Watch:
     """
 
     def __init__(
-        self, root: str, base: str, *, seen: str, gaps: Gaps, looked: float, cache: ShardCache | None = None
+        self, root: str, base: str, *, seen: str, gaps: TakedownGaps, looked: float, cache: ShardCache | None = None
     ) -> None:
         self.gaps = gaps
         """Another object whenever anything has changed for the reader."""
@@ -47,13 +47,13 @@ class Watch:
         self._faults: set[str] = set()
         """The errors that no takedown explains."""
 
-    def poll_gaps(self) -> Gaps:
+    def poll_gaps(self) -> TakedownGaps:
         """The gaps as of at most :data:`LOOK_S` ago."""
         if not 0 <= time() - self._looked < LOOK_S:
             self._refresh_if_stale(time() - LOOK_S)
         return self.gaps
 
-    def read_with_retry(self, read: Callable[[Gaps], _T]) -> _T:
+    def read_with_retry(self, read: Callable[[TakedownGaps], _T]) -> _T:
         """Call ``read``, and again if it fails because a takedown has replaced its files. Raises its other errors."""
         while True:
             gaps = self.poll_gaps()
@@ -68,7 +68,7 @@ class Watch:
                         raise
             finally:
                 if self.gaps is not gaps:  # this read may have filled the cache after it was cleared
-                    clear_cache(self._cache, self.gaps.removals[len(gaps.removals) :])
+                    evict_replaced_files(self._cache, self.gaps.removals[len(gaps.removals) :])
 
     def _refresh_if_stale(self, moment: float) -> None:
         with self._locks[os.getpid()]:
@@ -88,14 +88,14 @@ class Watch:
             return
         record, is_moving = origin.read_record(self._root)
         was = self.gaps
-        now = Gaps.find(record, self._base, is_moving=is_moving)
+        now = TakedownGaps.find(record, self._base, is_moving=is_moving)
         # If a backup comes back, what was taken down stays out.
         new = [each for each in now.removals if each not in was.removals]
         if new or now.moving != was.moving:
-            self.gaps, self._faults = Gaps([*was.removals, *new], now.moving), set()
-            clear_cache(self._cache, new)
+            self.gaps, self._faults = TakedownGaps([*was.removals, *new], now.moving), set()
+            evict_replaced_files(self._cache, new)
         if count := len(self.gaps.hashes) - len(was.hashes):
-            samples = counted(count, "sample", grouped=True)
+            samples = pluralize(count, "sample", grouped=True)
             logger.warning("%s: skipping %s after a takedown", scrubbed(self._root), samples)
         self._seen = record.checksum
 
@@ -106,7 +106,7 @@ class Watch:
         vars(self).update(state, _locks=defaultdict(threading.Lock))
 
 
-def clear_cache(cache: ShardCache | None, removals: Iterable[_Takedown]) -> None:
+def evict_replaced_files(cache: ShardCache | None, removals: Iterable[_TakedownEntry]) -> None:
     """Delete the copies of the tars, indexes and ledger fragments that ``removals`` have replaced."""
     if cache is not None and (rewritten := [each for removal in removals for each in removal.rewritten]):
         old = {sha256 for each in rewritten for tar in each.tars[:1] for sha256 in (tar.sha256, tar.index_sha256)}

@@ -12,11 +12,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.shards._decisions.places import committed_parts, fragments
+from faceloom.shards._decisions.places import iter_ledger_fragments, list_committed_parts
 from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._format.inventory import open_if_there
-from faceloom.shards._format.ledger_reading import LEDGER
-from faceloom.shards._format.spreading import count_bytes, map_large
+from faceloom.shards._format.inventory import open_if_exists
+from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards._format.spreading import count_shard_bytes, map_large_parts
 from faceloom.shards._format.tar_check import check_tar
 from faceloom.shards._side_tables.people import read_people
 from faceloom.shards._side_tables.stored_checksums import read_block_checksums
@@ -33,7 +33,7 @@ from faceloom.shards.index import DamageError, read_index
 from faceloom.storage._whole_files import file_sizes, map_parts, read_bytes
 
 
-def find_damaged(root: Path, *, thorough: bool = False) -> list[int]:
+def find_damaged_blocks(root: Path, *, thorough: bool = False) -> list[int]:
     """The blocks whose tar, index or ledger fragment is not as the record lists it. Empty unless :func:`is_repairable`.
 
     This lists two folders, and reads the fragments that the catalogue lacks. Only a ``thorough`` search reads every byte.
@@ -41,7 +41,7 @@ def find_damaged(root: Path, *, thorough: bool = False) -> list[int]:
     if not (root / RECORD_NAME).exists() or not is_repairable(record := DatasetRecord.load(root)):
         return []
     sizes = file_sizes(root / SHARD_FOLDER)
-    committed = set(committed_parts(root))
+    committed = set(list_committed_parts(root))
     whole = {
         file.part
         for file in record.shards
@@ -49,10 +49,10 @@ def find_damaged(root: Path, *, thorough: bool = False) -> list[int]:
         and sizes.get(name := file.file.rpartition("/")[2]) == file.bytes
         and sizes.get(name.removesuffix("tar") + "parquet")
     }
-    parts = sorted(whole if thorough else whole - Catalogue(root, record).list_stored_parts(LEDGER))
+    parts = sorted(whole if thorough else whole - Catalogue(root, record).list_stored_parts(LEDGER_CATALOGUE_TABLE))
     if thorough:
         check = partial(_is_intact, root.absolute(), record)
-        intact = list(map_large([root], check, parts, len(parts), count_bytes(record, parts)))
+        intact = list(map_large_parts([root], check, parts, len(parts), count_shard_bytes(record, parts)))
     else:
         intact = map_parts(root, partial(has_intact_fragment, root, record), parts)
     whole -= {part for part, is_intact in zip(parts, intact, strict=True) if not is_intact}
@@ -64,7 +64,7 @@ def is_repairable(record: DatasetRecord) -> bool:
     return record.complete and bool(record.ledger) and not record.repacked and "redecided_from" not in record.config
 
 
-def is_of_block(file: str) -> bool:
+def is_block_file(file: str) -> bool:
     """Whether this path in a dataset is a block's tar, index or ledger fragment."""
     return bool(re.fullmatch(r"ledger/part-\d+\.parquet|shards/part-\d+\.base\.(tar|parquet)", file))
 
@@ -81,7 +81,7 @@ def _is_intact(root: Path, record: DatasetRecord, part: int) -> bool:
 
 
 @dataclass(frozen=True)
-class Remains:
+class BlockRemains:
     """What the other files say of a damaged block. The mappings are by clip id, and may lack any clip."""
 
     rows: pa.Table | None
@@ -95,7 +95,7 @@ class Remains:
     checksums: dict[str, str]
 
 
-def read_remains(root: Path, record: DatasetRecord, part: int) -> Remains:
+def read_remains(root: Path, record: DatasetRecord, part: int) -> BlockRemains:
     """Read all that can still be read of the block ``part``."""
     rows = None
     samples = None
@@ -103,7 +103,7 @@ def read_remains(root: Path, record: DatasetRecord, part: int) -> Remains:
     known = []
     checksums = {row["clip_id"]: row["source"] for row in read_block_checksums(root, part).to_pylist()}
     with suppress(UserError):
-        (rows,) = Catalogue(root, record).read_blocks(LEDGER, [part])
+        (rows,) = Catalogue(root, record).read_blocks(LEDGER_CATALOGUE_TABLE, [part])
     if rows is not None:
         known = rows.to_pylist()
         samples = {row["clip_id"] for row in known if row["outcome"] == "kept"}
@@ -112,17 +112,17 @@ def read_remains(root: Path, record: DatasetRecord, part: int) -> Remains:
         with suppress(DamageError):
             samples = set(read_index(index_path(root, part)).keys)
         with suppress(pa.ArrowException, OSError):
-            if costs := open_if_there(root, f"{_TELEMETRY_FOLDER}/{part_name(part)}.parquet"):
+            if costs := open_if_exists(root, f"{_TELEMETRY_FOLDER}/{part_name(part)}.parquet"):
                 ids.update(pq.read_table(costs, columns=["clip_id"])["clip_id"].to_pylist())
         with suppress(UserError):
             lanes = read_people(root, ["clip_id", "part", "source_key", "track"])
             known = lanes.filter(lanes["part"].to_numpy() == part).to_pylist()
     sources = {row["clip_id"]: row["source_key"] for row in known if not row.get("of_clip")}
     sampled = {row["track"] for row in known if row["track"]} if samples is None else samples
-    return Remains(rows, samples, sampled, ids.union(samples or (), sources, checksums), sources, checksums)
+    return BlockRemains(rows, samples, sampled, ids.union(samples or (), sources, checksums), sources, checksums)
 
 
 def list_other_ids(root: Path, damaged: Sequence[int]) -> pa.ChunkedArray:
     """The ids of the rows in all other blocks."""
-    found = fragments(root, ["clip_id"], sorted(set(committed_parts(root)).difference(damaged)))
+    found = iter_ledger_fragments(root, ["clip_id"], sorted(set(list_committed_parts(root)).difference(damaged)))
     return pa.chunked_array([rows["clip_id"].combine_chunks() for _, rows in found], pa.string())

@@ -12,16 +12,16 @@ import pyarrow.compute as pc
 
 from faceloom.errors import UserError
 from faceloom.shards._contents.stored_layer import StoredLayer, read_fragment
-from faceloom.shards._decisions.places import samples_in
-from faceloom.shards._format.ledger_reading import read_files
-from faceloom.shards.dataset import DatasetRecord, LayerFile, _Rewritten, _Takedown, index_path, ledger_path
+from faceloom.shards._decisions.places import extract_sample_spans
+from faceloom.shards._format.ledger_reading import read_ledger_files
+from faceloom.shards.dataset import DatasetRecord, LayerFile, _RewrittenPart, _TakedownEntry, index_path, ledger_path
 from faceloom.shards.index import DamageError, read_index, read_layer_file
 from faceloom.shards.layers import LayerRecord, layer_ledger_path
 from faceloom.storage._replacing import NEXT_FOLDER
 from faceloom.storage._whole_files import read_bytes
 
 
-def find_gaps(root: Path, record: DatasetRecord, new: LayerFile) -> _Rewritten | None:
+def find_gaps(root: Path, record: DatasetRecord, new: LayerFile) -> _RewrittenPart | None:
     """How the prepared tar ``new`` differs from the old one, if it is known only to lack samples or to have other labels."""
     part = new.part
     old = record.shards[new.part]
@@ -36,23 +36,25 @@ def find_gaps(root: Path, record: DatasetRecord, new: LayerFile) -> _Rewritten |
         was = list(index.keys) if same[0] <= same[1] else []
     except DamageError:
         with suppress(UserError, DamageError):
-            (made,) = read_files([ledger_path(root / NEXT_FOLDER, part)], None, "repair it again")
+            (made,) = read_ledger_files([ledger_path(root / NEXT_FOLDER, part)], None, "repair it again")
             before = _list_windows(read_fragment(root, record, part))
             was = [clip for clip, *_ in before] if set(_list_windows(made)) <= set(before) else []
     staying = set(now.keys)
     if len(was) != old.samples or tuple(key for key in was if key in staying) != now.keys:
         return None
-    rows = {_Takedown.hash_id(key): row for row, key in enumerate(was) if key not in staying}
-    return _Rewritten(part=part, layer=old.layer, ledger=record.ledger[part], tars=(old, new), rows=rows)
+    rows = {_TakedownEntry.hash_id(key): row for row, key in enumerate(was) if key not in staying}
+    return _RewrittenPart(part=part, layer=old.layer, ledger=record.ledger[part], tars=(old, new), rows=rows)
 
 
 def _list_windows(rows: pa.Table) -> list[tuple[Any, ...]]:
-    return list(zip(*samples_in(rows, 0).select(["clip_id", "t0_s", "t1_s"]).to_pydict().values(), strict=True))
+    return list(
+        zip(*extract_sample_spans(rows, 0).select(["clip_id", "t0_s", "t1_s"]).to_pydict().values(), strict=True)
+    )
 
 
-def prepare_layer(
-    root: Path, base: DatasetRecord, name: str, gaps: Sequence[_Rewritten]
-) -> tuple[LayerRecord, list[_Rewritten]] | None:
+def prepare_layer_with_gaps(
+    root: Path, base: DatasetRecord, name: str, gaps: Sequence[_RewrittenPart]
+) -> tuple[LayerRecord, list[_RewrittenPart]] | None:
     """Write the parts of a layer without the samples of the ``gaps``. None if it lacks a part, or is damaged."""
     try:
         layer = LayerRecord.load(root, name, base, may_lag=True)
@@ -65,7 +67,7 @@ def prepare_layer(
             rows = read_fragment(root, layer, part)
             stored = StoredLayer(root, name, layer, "encoded", rows, np.full(len(rows), part))
             ids, run = rows["clip_id"].to_pylist(), (rows.schema.metadata or {}).get(b"run", b"").decode()
-            gone = {clip for clip in ids if _Takedown.hash_id(clip) in each.rows}
+            gone = {clip for clip in ids if _TakedownEntry.hash_id(clip) in each.rows}
             tar, ledger[part] = stored.write_part(
                 root / NEXT_FOLDER, part, np.flatnonzero([clip not in gone for clip in ids]), run
             )
@@ -76,7 +78,7 @@ def prepare_layer(
     return layer.model_copy(update={"shards": tuple(shards.values()), "ledger": tuple(ledger)}), changes
 
 
-def describe_rewrite(layer: StoredLayer, part: int, gone: set[str], new: LayerFile | None) -> _Rewritten:
+def describe_rewrite(layer: StoredLayer, part: int, gone: set[str], new: LayerFile | None) -> _RewrittenPart:
     """How ``layer`` changes when it loses the rows ``gone``, and perhaps gets a ``new`` tar."""
     if layer.record.complete:
         old = layer._files[part]
@@ -85,5 +87,5 @@ def describe_rewrite(layer: StoredLayer, part: int, gone: set[str], new: LayerFi
         old = read_layer_file(layer.root, part, layer.name)
         ledger = hashlib.sha256(read_bytes(layer_ledger_path(layer.root, layer.name, part))).hexdigest()
     keys = layer.rows["clip_id"].filter(pc.equal(layer.rows["outcome"], layer.done)).to_pylist()
-    rows = {_Takedown.hash_id(key): row for row, key in enumerate(keys) if key in gone}
-    return _Rewritten(part=part, layer=layer.name, ledger=ledger, tars=(old, new) if new else (), rows=rows)
+    rows = {_TakedownEntry.hash_id(key): row for row, key in enumerate(keys) if key in gone}
+    return _RewrittenPart(part=part, layer=layer.name, ledger=ledger, tars=(old, new) if new else (), rows=rows)

@@ -10,20 +10,20 @@ import pyarrow.compute as pc
 
 from faceloom.shards._format.catalogue import remove_volumes
 from faceloom.shards._format.inventory import read_inventory, write_inventory
-from faceloom.shards._format.ledger_reading import read_files
+from faceloom.shards._format.ledger_reading import read_ledger_files
 from faceloom.shards._repairing.damage import has_intact_fragment
-from faceloom.shards._repairing.gaps import find_gaps, prepare_layer
+from faceloom.shards._repairing.gaps import find_gaps, prepare_layer_with_gaps
 from faceloom.shards._side_tables.analysis import remove_analysis
 from faceloom.shards._side_tables.captions import StoredCaptions, captions_file
-from faceloom.shards._side_tables.measures import read_measures, read_values, remove_rows
-from faceloom.shards._side_tables.worse_copies import read_copies, without, write_copies
+from faceloom.shards._side_tables.measures import read_measure_values, read_measures, remove_measure_rows
+from faceloom.shards._side_tables.worse_copies import drop_copy_rows, read_copies, write_copies
 from faceloom.shards.dataset import (
     NEXT_RECORD_NAME,
     SHARD_FOLDER,
     DatasetRecord,
     ManifestSummary,
-    _Rewritten,
-    _Takedown,
+    _RewrittenPart,
+    _TakedownEntry,
     index_path,
     ledger_path,
     part_name,
@@ -35,10 +35,10 @@ from faceloom.storage._replacing import NEXT_FOLDER
 from faceloom.storage._whole_files import files_below, read_bytes, remove_files, write_table
 
 
-def read_prepared(root: Path, part: int) -> pa.Table:
+def read_prepared_outcomes(root: Path, part: int) -> pa.Table:
     """The outcomes of a prepared block."""
     columns = ["clip_id", "of_clip", "dataset", "source_key", "outcome", "file_checksum"]
-    return next(read_files([ledger_path(root / NEXT_FOLDER, part)], columns, "run the same command again"))
+    return next(read_ledger_files([ledger_path(root / NEXT_FOLDER, part)], columns, "run the same command again"))
 
 
 def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> DatasetRecord:
@@ -61,7 +61,7 @@ def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> Data
             # The old rows still know why a video was rejected that is gone now.
             only_shards.add(part_name(part))
         else:
-            ledger[part], changed[part] = sha256, read_prepared(root, part)
+            ledger[part], changed[part] = sha256, read_prepared_outcomes(root, part)
     beside = (path for path in files_below(prepared) if path.parent.name != SHARD_FOLDER)
     remove_files([path for path in beside if path.stem in only_shards])
     new = record.model_copy(update={"shards": tuple(shards), "ledger": tuple(ledger)})
@@ -82,13 +82,13 @@ def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> Data
 
 
 def _prepare_layers(
-    root: Path, record: DatasetRecord, parts: Sequence[int], gaps: Sequence[_Rewritten]
-) -> tuple[list[LayerRecord], list[_Rewritten]]:
+    root: Path, record: DatasetRecord, parts: Sequence[int], gaps: Sequence[_RewrittenPart]
+) -> tuple[list[LayerRecord], list[_RewrittenPart]]:
     """The layers that follow the ``gaps``, and how. The others lose these ``parts``."""
     layers = []
     rewritten = []
     for name in layer_names(root):
-        if len(gaps) == len(parts) and (made := prepare_layer(root, record, name, gaps)):
+        if len(gaps) == len(parts) and (made := prepare_layer_with_gaps(root, record, name, gaps)):
             layers.append(made[0])
             rewritten += made[1]
             continue
@@ -99,7 +99,7 @@ def _prepare_layers(
 
 
 def _continue(
-    root: Path, old: DatasetRecord, new: DatasetRecord, changed: Mapping[int, pa.Table], gaps: Sequence[_Rewritten]
+    root: Path, old: DatasetRecord, new: DatasetRecord, changed: Mapping[int, pa.Table], gaps: Sequence[_RewrittenPart]
 ) -> DatasetRecord:
     """``new`` as the successor of ``old``. Also prepares the record of a run that is adding clips."""
     blocks = old.manifest.blocks
@@ -113,7 +113,7 @@ def _continue(
     new = new.model_copy(update=update)._with_history_from(old, "repair")
     if gaps:
         new = new.model_copy(
-            update={"removals": (*old.removals, _Takedown(base=old.checksum, rewritten=tuple(gaps), doubtful=()))}
+            update={"removals": (*old.removals, _TakedownEntry(base=old.checksum, rewritten=tuple(gaps), doubtful=()))}
         )
     if (adding := old.in_work(root)) is old:
         remove_files([root / NEXT_RECORD_NAME])  # a finished run may have left it, and it would count again
@@ -138,10 +138,13 @@ def _prepare_tables(root: Path, changed: Mapping[int, pa.Table]) -> None:
         samples = rows["clip_id"].filter(pc.equal(rows["outcome"], "kept"))
         if captions is not None:
             write_table(prepared / captions_file(part), captions.filter(pc.is_in(captions["clip_id"], samples)))
-        for table in (copies.filter(pc.field("part") == part), *(read_values(root, each, [part]) for each in measures)):
+        for table in (
+            copies.filter(pc.field("part") == part),
+            *(read_measure_values(root, each, [part]) for each in measures),
+        ):
             gone |= set(table["clip_id"].to_pylist()) - set(samples.to_pylist())
     if gone:
-        remove_rows(root, prepared, pa.array(gone))
+        remove_measure_rows(root, prepared, pa.array(gone))
     if len(copies):
         write_inventory(prepared, read_inventory(root))
-        write_copies(prepared, without(copies, pa.array(gone, pa.string())))
+        write_copies(prepared, drop_copy_rows(copies, pa.array(gone, pa.string())))

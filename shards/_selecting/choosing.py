@@ -1,4 +1,4 @@
-"""Chooses samples within the limits of a :class:`Selection`.
+"""Chooses samples within the limits of a :class:`SampleQuota`.
 
 The seed and a sample's id give it a place in a random order, so the order of the ledger does not matter. Caps alone take the
 samples in that order while they fit. ``--take`` maximises coverage: the sum, over all categories, of the mean of
@@ -14,8 +14,8 @@ import numpy as np
 import numpy.typing as npt
 
 from faceloom.errors import UserError
-from faceloom.shards._selecting.selection import Amount, Selection
-from faceloom.shards._selecting.traits import Traits
+from faceloom.shards._selecting.selection import QuotaAmount, SampleQuota
+from faceloom.shards._selecting.traits import SampleTraits
 
 _Mask = npt.NDArray[np.bool_]
 _Numbers = npt.NDArray[np.int64]
@@ -35,7 +35,9 @@ class _Limit:
     left: _Numbers
 
     @classmethod
-    def from_amount(cls, amount: Amount, seconds: npt.NDArray[np.float64], group: npt.NDArray[np.int32]) -> "_Limit":
+    def from_amount(
+        cls, amount: QuotaAmount, seconds: npt.NDArray[np.float64], group: npt.NDArray[np.int32]
+    ) -> "_Limit":
         timed = amount.unit == "s"
         cost = np.round(seconds * 1e6).astype(np.int64) if timed else np.ones(len(seconds), np.int64)
         allowed = min(round(amount.value * (1e6 if timed else 1)), int(cost.sum()))
@@ -45,7 +47,9 @@ class _Limit:
         return np.asarray(self.cost[rows] <= self.left[self.group[rows]])
 
 
-def choose(traits: Traits, selection: Selection, allowed: _Mask | None = None, before: _Mask | None = None) -> _Mask:
+def choose_samples(
+    traits: SampleTraits, selection: SampleQuota, allowed: _Mask | None = None, before: _Mask | None = None
+) -> _Mask:
     """Which samples to take: those that were chosen ``before``, and of the ``allowed`` ones as many as the limits let in.
 
     Raises :class:`UserError` if that is none.
@@ -84,7 +88,7 @@ def choose(traits: Traits, selection: Selection, allowed: _Mask | None = None, b
     return chosen
 
 
-def _shuffled(traits: Traits, rows: _Numbers, seed: int) -> _Numbers:
+def _shuffled(traits: SampleTraits, rows: _Numbers, seed: int) -> _Numbers:
     ids = traits.clip_id.take(rows).to_pylist()
     keys = b"".join(hashlib.blake2b(f"{seed} {clip}".encode(), digest_size=16).digest() for clip in ids)
     return np.asarray(rows[np.argsort(np.frombuffer(keys, "S16"), kind="stable")])

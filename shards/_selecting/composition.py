@@ -8,18 +8,27 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.host._plural import counted
-from faceloom.shards._selecting.selection import Selection
-from faceloom.shards._selecting.traits import IN_GROUP, IN_SOURCE, NAMED, RECOGNISED, Category, Traits
+from faceloom.host._plural import pluralize
+from faceloom.shards._selecting.selection import SampleQuota
+from faceloom.shards._selecting.traits import (
+    PERSON_NAMED,
+    PERSON_RECOGNISED,
+    UNNAMED_IN_GROUP,
+    UNNAMED_IN_SOURCE,
+    CategoricalColumn,
+    SampleTraits,
+)
 
 
-def composition(traits: Traits, top: int) -> dict[str, Any]:
+def compute_composition(traits: SampleTraits, top: int) -> dict[str, Any]:
     """The shares, as JSON. Each category lists its ``top`` largest values, and sums up the ``others``.
 
     ``known`` has the shares by how much is known of the person. Each person has ``named_seconds``: those for which a
     name or the face says that it is them.
     """
-    named = traits.seconds * np.isin(traits.known.names.to_pylist(), (NAMED, RECOGNISED))[traits.known.codes]
+    named = (
+        traits.seconds * np.isin(traits.known.names.to_pylist(), (PERSON_NAMED, PERSON_RECOGNISED))[traits.known.codes]
+    )
     categories = {}
     for name, category in traits.categories.items():
         more = {"named_seconds": named} if name == "person" else {}
@@ -34,38 +43,38 @@ def composition(traits: Traits, top: int) -> dict[str, Any]:
     }
 
 
-def composition_lines(made: Mapping[str, Any]) -> Iterator[str]:
-    """The result of :func:`composition` as text, without its notes."""
+def format_composition(made: Mapping[str, Any]) -> Iterator[str]:
+    """The result of :func:`compute_composition` as text, without its notes."""
 
     def line(value: Mapping[str, Any], name: str) -> str:
         # A name may come from a file name or a table, and must not steer the terminal.
         shown = "".join(each if each.isprintable() else repr(each)[1:-1] for each in name)
-        return f"  {100 * value['share']:5.1f} %  {duration(value['seconds']):>10}  {shown}"
+        return f"  {100 * value['share']:5.1f} %  {format_duration(value['seconds']):>10}  {shown}"
 
-    yield f"{counted(made['samples'], 'sample', grouped=True)}, {duration(made['seconds'])}"
+    yield f"{pluralize(made['samples'], 'sample', grouped=True)}, {format_duration(made['seconds'])}"
     if not made["samples"]:
         return
     for category, shares in made["categories"].items():
         yield category
         for value in shares["values"]:
             unsure = 1 - value.get("named_seconds", value["seconds"]) / value["seconds"]
-            doubt = unsure and not value["name"].startswith((IN_GROUP, IN_SOURCE))
+            doubt = unsure and not value["name"].startswith((UNNAMED_IN_GROUP, UNNAMED_IN_SOURCE))
             yield line(value, value["name"] + (f" ({100 * unsure:.0f} % uncertain)" if doubt else ""))
         if others := shares["others"]["distinct"]:
-            yield line(shares["others"], counted(others, "other", grouped=True))
+            yield line(shares["others"], pluralize(others, "other", grouped=True))
     known = {value["name"]: 100 * value["share"] for value in made["known"]}
-    named = f"the person is named for {known.get(NAMED, 0):.1f} % of the time"
-    named += f", and known by the face alone for {known[RECOGNISED]:.1f} %" if RECOGNISED in known else ""
-    tracks = counted(made["tracks"], "track", grouped=True)
+    named = f"the person is named for {known.get(PERSON_NAMED, 0):.1f} % of the time"
+    named += f", and known by the face alone for {known[PERSON_RECOGNISED]:.1f} %" if PERSON_RECOGNISED in known else ""
+    tracks = pluralize(made["tracks"], "track", grouped=True)
     yield f"{named}; the samples come from {tracks}, each of one person"
 
 
-def choice_lines(
-    traits: Traits, selection: Selection, allowed: npt.NDArray[np.bool_], taken: npt.NDArray[np.bool_]
+def describe_selection(
+    traits: SampleTraits, selection: SampleQuota, allowed: npt.NDArray[np.bool_], taken: npt.NDArray[np.bool_]
 ) -> tuple[str, ...]:
     """What ``selection`` has ``taken`` of the ``allowed`` samples, and what the user should know about it."""
-    some, every = (duration(float(traits.seconds[each].sum())) for each in (taken, allowed))
-    samples = counted(int(allowed.sum()), "sample", grouped=True)
+    some, every = (format_duration(float(traits.seconds[each].sum())) for each in (taken, allowed))
+    samples = pluralize(int(allowed.sum()), "sample", grouped=True)
     lines = [f"{selection}: {int(taken.sum()):,} of {samples}, {some} of {every}"]
     if selection.take is not None and (left := allowed & ~taken).any():
         timed = selection.take.unit == "s"
@@ -77,13 +86,13 @@ def choice_lines(
     return tuple(lines)
 
 
-def duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """``12.3 s``, ``4.0 min`` or ``1,200.5 h``."""
     unit, size = ("h", 3600) if seconds >= 3600 else ("min", 60) if seconds >= 60 else ("s", 1)
     return f"{seconds / size:,.1f} {unit}"
 
 
-def sums_of(category: Category, seconds: Mapping[str, np.ndarray]) -> pa.Table:
+def sum_by_category(category: CategoricalColumn, seconds: Mapping[str, np.ndarray]) -> pa.Table:
     """A row for each value that occurs: its ``name``, its ``samples``, and the sum of each kind of ``seconds``."""
     size = len(category.names)
     sums = {key: np.bincount(category.codes, each, size).astype(np.float64) for key, each in seconds.items()}
@@ -91,8 +100,8 @@ def sums_of(category: Category, seconds: Mapping[str, np.ndarray]) -> pa.Table:
     return table.filter(pc.greater(table["samples"], 0))
 
 
-def shares_of(sums: Iterable[pa.Table], total_s: float, top: int) -> dict[str, Any]:
-    """A category of :func:`composition`, from tables like that of :func:`sums_of` that have no name in common."""
+def compute_category_fractions(sums: Iterable[pa.Table], total_s: float, top: int) -> dict[str, Any]:
+    """A category of :func:`compute_composition`, from tables like that of :func:`sum_by_category` that have no name in common."""
     total_s = total_s or 1.0
     order = [("seconds", "descending"), ("name", "ascending")]
     best: list[pa.Table] = []
@@ -117,5 +126,7 @@ def shares_of(sums: Iterable[pa.Table], total_s: float, top: int) -> dict[str, A
     return {"distinct": len(values) + distinct, "values": values, "others": others}
 
 
-def _shares(category: Category, seconds: np.ndarray, top: int, more: dict[str, np.ndarray]) -> dict[str, Any]:
-    return shares_of([sums_of(category, {"seconds": seconds} | more)], float(seconds.sum()), top)
+def _shares(category: CategoricalColumn, seconds: np.ndarray, top: int, more: dict[str, np.ndarray]) -> dict[str, Any]:
+    return compute_category_fractions(
+        [sum_by_category(category, {"seconds": seconds} | more)], float(seconds.sum()), top
+    )

@@ -8,10 +8,10 @@ from typing import Any
 import duckdb
 import pyarrow as pa
 
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._side_tables import relations
-from faceloom.shards._side_tables.measures import mentions
+from faceloom.shards._side_tables.measures import mentions_columns
 from faceloom.shards._side_tables.worse_copies import read_copies
 
 FUNCTION = "with_copies"
@@ -20,7 +20,7 @@ _NAMING = ("clip_id", "of_clip", "track", "source_key", "path", "dataset", "labe
 _OF_ROWS = ("clip_id", "of_clip", "track", "dataset", "source_key", "duplicate_of")
 _SHOWN = 3
 _QUOTES = ("'", "''")
-VIEWS = {
+FOOTAGE_VIEWS = {
     '"#own"': """
         SELECT clip_id, r.dataset, r.source_key, r.duplicate_of,
             coalesce(own.footage::VARCHAR, better.footage::VARCHAR, related.copy_of, r.track) AS "#footage"
@@ -35,13 +35,13 @@ VIEWS = {
         JOIN "#own" AS b ON a.dataset = b.dataset AND a.duplicate_of = b.source_key""",
 }
 """``#footage`` is equal for rows of one track, and for tracks that are connected by copies."""
-SAMPLES = 'ledger JOIN (SELECT clip_id, "#footage" FROM "#own") USING (clip_id)'
+SAMPLES_WITH_FOOTAGE_SQL = 'ledger JOIN (SELECT clip_id, "#footage" FROM "#own") USING (clip_id)'
 _CLIPS = '"#clips" AS ledger JOIN "#links" USING (clip_id)'
 """``#clips`` is the whole ledger, with rejected rows."""
 
 
-def read_links(table: SampleTable) -> dict[str, pa.Table]:
-    """The tables behind the :data:`VIEWS`."""
+def read_copy_links(table: SampleTable) -> dict[str, pa.Table]:
+    """The tables behind the :data:`FOOTAGE_VIEWS`."""
     rows = table.read([name for name in _OF_ROWS if name in table.schema.names], None)
     for name in set(_OF_ROWS).difference(rows.column_names):
         rows = rows.append_column(name, pa.nulls(len(rows), pa.string()))
@@ -55,18 +55,18 @@ def read_links(table: SampleTable) -> dict[str, pa.Table]:
 
 
 def has_copies(links: dict[str, pa.Table]) -> bool:
-    """Whether :func:`read_links` has found any."""
+    """Whether :func:`read_copy_links` has found any."""
     columns = links["#rows"]["duplicate_of"], links["#relations"]["copy_of"], links["#copies"]["track"]
     return any(column.null_count < len(column) for column in columns)
 
 
-def expand_calls(where: str) -> str:
-    """Write each ``with_copies(CONDITION)`` as a subquery for :data:`SAMPLES`. The call's own bracket closes that."""
+def expand_with_copies(where: str) -> str:
+    """Write each ``with_copies(CONDITION)`` as a subquery for :data:`SAMPLES_WITH_FOOTAGE_SQL`. The call's own bracket closes that."""
     opening = f'"#footage" IN (SELECT "#footage" FROM {_CLIPS} WHERE '  # noqa: S608
     return _CALL.sub(lambda found: found[1] or opening, where)
 
 
-def list_naming(table: SampleTable) -> list[str]:
+def list_identifying_columns(table: SampleTable) -> list[str]:
     """The columns by which a condition names footage. Measured values and fractions judge the file, not what it shows."""
     joined = (column for each in table.sources.measures if each.declaration is None for column in each.columns)
     return [*_NAMING, *(column.name for column in joined if column.kind != "number")]
@@ -74,7 +74,7 @@ def list_naming(table: SampleTable) -> list[str]:
 
 def describe_leaks(connection: duckdb.DuckDBPyConnection, where: str, naming: list[str], taken: pa.Array) -> str | None:
     """Name the videos whose ``taken`` samples share footage with another video, which ``where`` excludes by ``naming``."""
-    terms = " AND ".join(f"({term})" for term in _split(connection, where) if mentions(term, naming))
+    terms = " AND ".join(f"({term})" for term in _split(connection, where) if mentions_columns(term, naming))
     if not terms:
         return None
     connection.register("#taken", pa.table({"clip_id": taken}))
@@ -82,7 +82,7 @@ def describe_leaks(connection: duckdb.DuckDBPyConnection, where: str, naming: li
     pairs = connection.sql(f"""
         SELECT own.source_key, min(other.source_key) FROM "#taken" JOIN "#own" AS own USING (clip_id) JOIN (
             SELECT DISTINCT "#footage", dataset, source_key FROM (
-                SELECT clip_id, "#footage" FROM {_CLIPS} WHERE NOT coalesce({expand_calls(terms)}, "#same_bytes")
+                SELECT clip_id, "#footage" FROM {_CLIPS} WHERE NOT coalesce({expand_with_copies(terms)}, "#same_bytes")
             ) JOIN "#rows" USING (clip_id)
         ) AS other USING ("#footage") WHERE own.source_key <> other.source_key OR own.dataset <> other.dataset
         GROUP BY own.dataset, own.source_key ORDER BY 1""").fetchall()  # noqa: S608
@@ -90,7 +90,7 @@ def describe_leaks(connection: duckdb.DuckDBPyConnection, where: str, naming: li
         return None
     some = "; ".join(f"{copy!r} shares footage with {other!r}" for copy, other in pairs[:_SHOWN])
     return (
-        f"the condition takes {counted(len(pairs), 'copy', 'copies', grouped=True)} of what it leaves out: {some}"
+        f"the condition takes {pluralize(len(pairs), 'copy', 'copies', grouped=True)} of what it leaves out: {some}"
         f"{'; …' * (len(pairs) > _SHOWN)}; to keep videos out with their copies, name them in {FUNCTION}, as in: "
         f"NOT {FUNCTION}(source_key = '{pairs[0][1].replace(*_QUOTES)}')"
     )

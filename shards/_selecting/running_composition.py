@@ -7,22 +7,22 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.shards._selecting.composition import shares_of, sums_of
-from faceloom.shards._selecting.scratch_sql import Scratch
+from faceloom.shards._selecting.composition import compute_category_fractions, sum_by_category
+from faceloom.shards._selecting.scratch_sql import ScratchDatabase
 from faceloom.shards._selecting.traits import (
-    IN_GROUP,
-    IN_SOURCE,
-    MAY_SHOW,
-    NAMED,
-    RECOGNISED,
+    PERSON_MAY_SHOW,
+    PERSON_NAMED,
+    PERSON_RECOGNISED,
     UNKNOWN,
-    Samples,
-    language_measures,
-    samples_of,
-    unnamed_note,
+    UNNAMED_IN_GROUP,
+    UNNAMED_IN_SOURCE,
+    LedgerSamples,
+    describe_unnamed_people,
+    extract_ledger_samples,
+    find_language_measures,
 )
 from faceloom.shards._side_tables import relations
-from faceloom.shards._side_tables.people_of_samples import people_batches, reviewed_tracks
+from faceloom.shards._side_tables.people_of_samples import iter_people_batches, read_reviewed_tracks
 from faceloom.shards._side_tables.receipts import KeptOut
 from faceloom.shards.dataset import DatasetRecord
 
@@ -43,11 +43,11 @@ CREATE TABLE only_names AS SELECT unit, name AS only_name FROM names ANTI JOIN s
 CREATE TABLE people AS
     SELECT
         CASE
-            WHEN units.named OR person_name IS NOT NULL THEN '{NAMED}'
-            WHEN units.person IS NOT NULL THEN '{RECOGNISED}'
-            WHEN coalesce(name, only_name) IS NOT NULL THEN '{MAY_SHOW}'
-            WHEN person_group IS NOT NULL THEN '{IN_GROUP}'
-            ELSE '{IN_SOURCE}'
+            WHEN units.named OR person_name IS NOT NULL THEN '{PERSON_NAMED}'
+            WHEN units.person IS NOT NULL THEN '{PERSON_RECOGNISED}'
+            WHEN coalesce(name, only_name) IS NOT NULL THEN '{PERSON_MAY_SHOW}'
+            WHEN person_group IS NOT NULL THEN '{UNNAMED_IN_GROUP}'
+            ELSE '{UNNAMED_IN_SOURCE}'
         END AS known,
         if(units.named, name, coalesce(person_name, units.person, name, only_name, known || ' ' || unit)) AS person,
         units.named OR units.person IS NOT NULL AS named,
@@ -61,26 +61,26 @@ _NAMED_SECONDS = ", sum(if(named, seconds, 0)) AS named_seconds"
 class RunningComposition:
     """``measures`` are those that know languages."""
 
-    def __init__(self, root: Path, record: DatasetRecord, scratch: Scratch) -> None:
+    def __init__(self, root: Path, record: DatasetRecord, scratch: ScratchDatabase) -> None:
         self._root = root
         self._config = record.config
         self._scratch = scratch
-        self.measures, self._notes = language_measures(root, record)
+        self.measures, self._notes = find_language_measures(root, record)
         self._categories: list[str] = []
         self._samples = 0
         self._seconds = 0.0
 
-    def add(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> Samples:
+    def add(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> LedgerSamples:
         """Count and return the samples of whole fragments, of which nothing was taken down.
 
         ``values`` has their rows of ``measures``, by name.
         """
         languages = [values[measure.name] for measure in self.measures]
-        samples = samples_of([batch], KeptOut(frozenset()), self._config, languages)
+        samples = extract_ledger_samples([batch], KeptOut(frozenset()), self._config, languages)
         people = {"source": samples.source, "track": samples.track, "name": samples.name, "named": samples.named}
         self._scratch.append("samples", pa.table({**people, "seconds": samples.seconds}))
         for name, category in samples.categories.items():
-            self._scratch.append(f"by_{name}", sums_of(category, {"seconds": samples.seconds}))
+            self._scratch.append(f"by_{name}", sum_by_category(category, {"seconds": samples.seconds}))
         self._categories = [*samples.categories]
         self._samples += len(samples.seconds)
         self._seconds += float(samples.seconds.sum())
@@ -91,10 +91,10 @@ class RunningComposition:
         scratch = self._scratch
         columns = ["clip_id", "person_group"]
         scratch.append("relations", relations.SCHEMA.empty_table().select(columns))
-        for rows in relations.relation_batches(self._root, columns):
+        for rows in relations.iter_relation_batches(self._root, columns):
             scratch.append("relations", rows)
-        reviewed = reviewed_tracks(self._root)
-        for rows in people_batches(self._root, ["track", "person", "person_name"]):
+        reviewed = read_reviewed_tracks(self._root)
+        for rows in iter_people_batches(self._root, ["track", "person", "person_name"]):
             marked = rows.append_column("reviewed", pc.is_in(rows["track"], reviewed))
             scratch.append("tracks", marked.filter(rows["track"].is_valid()))
         (tracks,) = scratch.select("SELECT count(*) AS tracks FROM (SELECT DISTINCT track FROM samples)")
@@ -103,13 +103,18 @@ class RunningComposition:
             name: f"SELECT name, sum(samples)::BIGINT AS samples, sum(seconds) AS seconds FROM by_{name} GROUP BY 1"  # noqa: S608
             for name in self._categories
         }
-        known = shares_of(scratch.select(_SUMS.format("known", "")), self._seconds, 5)["values"]
-        unnamed = [unnamed_note(self._root)] if any(each["name"] == IN_SOURCE for each in known) else []
+        known = compute_category_fractions(scratch.select(_SUMS.format("known", "")), self._seconds, 5)["values"]
+        unnamed = (
+            [describe_unnamed_people(self._root)] if any(each["name"] == UNNAMED_IN_SOURCE for each in known) else []
+        )
         return {
             "samples": self._samples,
             "seconds": round(self._seconds, 3),
             "tracks": tracks["tracks"][0].as_py(),
             "known": known,
-            "categories": {name: shares_of(scratch.select(each), self._seconds, top) for name, each in queries.items()},
+            "categories": {
+                name: compute_category_fractions(scratch.select(each), self._seconds, top)
+                for name, each in queries.items()
+            },
             "notes": [*unnamed, *self._notes],
         }

@@ -14,7 +14,7 @@ _MEMORY = "512MiB"
 _ROWS = 65_536
 
 
-class Scratch:
+class ScratchDatabase:
     """Tables that are filled in batches and then queried."""
 
     def __init__(self, connection: duckdb.DuckDBPyConnection) -> None:
@@ -41,14 +41,14 @@ class Scratch:
 
 
 @contextmanager
-def scratch_database() -> Iterator[Scratch]:
+def open_scratch_database() -> Iterator[ScratchDatabase]:
     """What exceeds 512 MiB lies in a temporary folder. Raises :class:`UserError` if it cannot be written there."""
     with tempfile.TemporaryDirectory(prefix="faceloom-scratch-") as folder:
         try:
             # With one thread, sums are added up in the same order every time.
             with duckdb.connect(config={"memory_limit": _MEMORY, "threads": 1, "temp_directory": folder}) as connection:
                 hide_progress(connection)
-                yield Scratch(connection)
+                yield ScratchDatabase(connection)
         except (duckdb.IOException, duckdb.OutOfMemoryException, duckdb.TransactionException) as error:
             raise UserError(
                 f"cannot hold intermediate results in {folder} ({str(error).splitlines()[0]}); "

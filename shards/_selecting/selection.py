@@ -15,7 +15,7 @@ _SECONDS = {
 _SAMPLES = ("sample", "samples", "clip", "clips")
 
 
-class Amount(Record):
+class QuotaAmount(Record):
     """So many seconds or samples."""
 
     value: float
@@ -31,16 +31,16 @@ class Amount(Record):
         return f"{self.value:.12g}{self.unit}"
 
 
-class Selection(Record):
+class SampleQuota(Record):
     """Caps for each person and each source, and how much to ``take`` in all."""
 
-    max_per_person: Amount | None = None
-    max_per_source: Amount | None = None
-    take: Amount | None = None
+    max_per_person: QuotaAmount | None = None
+    max_per_source: QuotaAmount | None = None
+    take: QuotaAmount | None = None
     seed: int = 0
 
     @property
-    def limits(self) -> dict[str, Amount]:
+    def limits(self) -> dict[str, QuotaAmount]:
         """The amounts that are given, by their options."""
         given = {"--max-per-person": self.max_per_person, "--max-per-source": self.max_per_source, "--take": self.take}
         return {option: amount for option, amount in given.items() if amount is not None}
@@ -55,16 +55,16 @@ class Selection(Record):
                 raise UserError(f"{option} {amount} is less than one sample, which lasts {seconds:.4g} s; allow more")
 
 
-def selection_of(
+def parse_sample_quota(
     max_per_person: str | None = None,
     max_per_source: str | None = None,
     take: str | None = None,
     seed: int | None = None,
-) -> Selection | None:
+) -> SampleQuota | None:
     """The selection for the options of these names; None without any. Raises :class:`UserError` if one is not valid."""
     if seed is not None and (not isinstance(seed, int) or isinstance(seed, bool) or seed < 0):
         raise UserError(f"--seed {seed}: give a whole number, 0 or more")
-    selection = Selection(
+    selection = SampleQuota(
         max_per_person=_amount("--max-per-person", max_per_person),
         max_per_source=_amount("--max-per-source", max_per_source),
         take=_amount("--take", take),
@@ -75,7 +75,7 @@ def selection_of(
     return selection if selection.limits else None
 
 
-def _amount(option: str, text: str | None) -> Amount | None:
+def _amount(option: str, text: str | None) -> QuotaAmount | None:
     if text is None:
         return None
     found = _AMOUNT.fullmatch(str(text).strip().lower())
@@ -86,4 +86,4 @@ def _amount(option: str, text: str | None) -> Amount | None:
         raise UserError(f"{option} {text} would select nothing; for no limit, leave the option out")
     if found[2] in _SAMPLES and not value.is_integer():
         raise UserError(f"{option} {text}: give a whole number of samples")
-    return Amount(value=value, unit="samples" if found[2] in _SAMPLES else "s")
+    return QuotaAmount(value=value, unit="samples" if found[2] in _SAMPLES else "s")

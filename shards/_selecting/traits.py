@@ -18,21 +18,27 @@ from faceloom.shards._decisions import places
 from faceloom.shards._side_tables import receipts
 from faceloom.shards._side_tables.measures import MeasureRecord, read_measures, read_part
 from faceloom.shards._side_tables.people import COLUMNS as PEOPLE_COLUMNS
-from faceloom.shards._side_tables.people import read_people, with_people
-from faceloom.shards._side_tables.people_of_samples import has_people, reviewed_tracks
+from faceloom.shards._side_tables.people import join_people_columns, read_people
+from faceloom.shards._side_tables.people_of_samples import has_people, read_reviewed_tracks
 from faceloom.shards._side_tables.relations import read_relations_table, related
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import FPS, FRAMES, HEIGHT
 
 UNKNOWN = "unknown"
-NAMED, RECOGNISED, MAY_SHOW, IN_GROUP, IN_SOURCE = "named", "recognised", "may show", "unnamed, group", "unnamed, in"
+PERSON_NAMED, PERSON_RECOGNISED, PERSON_MAY_SHOW, UNNAMED_IN_GROUP, UNNAMED_IN_SOURCE = (
+    "named",
+    "recognised",
+    "may show",
+    "unnamed, group",
+    "unnamed, in",
+)
 """How much is known of a sample's person."""
 
 _LANGUAGE = "transcript_language"
 _TURNED_DEG = 15
 _FAR_TURNED_DEG = 30
 _TILTED_DEG = 15
-_EXPRESSIONS = ("weak", "medium", "strong"), (0.65, 1.0)  # see bench.strength
+_EXPRESSION_BINS = ("weak", "medium", "strong"), (0.65, 1.0)  # see bench.strength
 _ACTIVITIES = ("calm", "moderate", "lively"), (0.05, 0.08)
 _FRAMINGS = ("medium shot", "medium close-up", "close-up"), (0.3, 0.5)  # as in captions
 _TEXTS = (
@@ -51,14 +57,14 @@ _Floats = npt.NDArray[np.float64]
 
 
 @dataclass(frozen=True)
-class Category:
+class CategoricalColumn:
     """Sample ``n`` has the value ``names[codes[n]]``."""
 
     codes: npt.NDArray[np.int32]
     names: pa.Array
 
     @classmethod
-    def from_values(cls, values: pa.Array | pa.ChunkedArray) -> "Category":
+    def from_values(cls, values: pa.Array | pa.ChunkedArray) -> "CategoricalColumn":
         """The category of these texts; null is :data:`UNKNOWN`."""
         texts = values if isinstance(values, pa.ChunkedArray) else pa.chunked_array([values])
         encoded = pc.dictionary_encode(texts.combine_chunks().fill_null(UNKNOWN))
@@ -66,7 +72,7 @@ class Category:
 
 
 @dataclass(frozen=True)
-class Traits:
+class SampleTraits:
     """The kept samples of a dataset. ``categories`` has person, source, pose, expression, framing and language.
 
     If the dataset does not measure the strength of expressions, it also has activity: how much they change.
@@ -77,9 +83,9 @@ class Traits:
 
     clip_id: pa.Array
     seconds: _Floats
-    categories: Mapping[str, Category]
-    known: Category
-    track: Category
+    categories: Mapping[str, CategoricalColumn]
+    known: CategoricalColumn
+    track: CategoricalColumn
     clear_px: _Floats
     """NaN without the measure ``picture``."""
     notes: tuple[str, ...] = ()
@@ -87,13 +93,13 @@ class Traits:
     def __len__(self) -> int:
         return len(self.seconds)
 
-    def take(self, rows: npt.NDArray[np.int64] | npt.NDArray[np.bool_]) -> "Traits":
+    def take(self, rows: npt.NDArray[np.int64] | npt.NDArray[np.bool_]) -> "SampleTraits":
         """Only these samples, given by their numbers or by a mask."""
 
-        def some(category: Category) -> Category:
+        def some(category: CategoricalColumn) -> CategoricalColumn:
             return replace(category, codes=category.codes[rows])
 
-        return Traits(
+        return SampleTraits(
             self.clip_id.take(pa.array(np.arange(len(self))[rows])),
             self.seconds[rows],
             {name: some(category) for name, category in self.categories.items()},
@@ -109,7 +115,7 @@ class Traits:
 
 
 @dataclass(frozen=True)
-class Samples:
+class LedgerSamples:
     """What the kept ``rows`` of a ledger say by themselves. ``categories`` lacks the person, who depends on other rows.
 
     ``name`` is that of the person if the sample is ``named``, or else of one that it may show.
@@ -117,20 +123,20 @@ class Samples:
 
     rows: pa.Table
     seconds: _Floats
-    categories: Mapping[str, Category]
+    categories: Mapping[str, CategoricalColumn]
     source: pa.ChunkedArray
     track: pa.ChunkedArray
     name: pa.ChunkedArray
     named: pa.ChunkedArray
 
 
-def read_traits(root: Path, record: DatasetRecord) -> Traits:
+def read_traits(root: Path, record: DatasetRecord) -> SampleTraits:
     """The traits of all samples that are kept and not taken down. Raises :class:`UserError` if a file cannot be read."""
-    return traits_of(root, record, ledger_fragments(root, COLUMNS))
+    return compute_traits(root, record, ledger_fragments(root, COLUMNS))
 
 
-def samples_meeting(
-    table: SampleTable, traits: Traits, where: str | None, *, may_be_none: bool = False
+def mask_matching_samples(
+    table: SampleTable, traits: SampleTraits, where: str | None, *, may_be_none: bool = False
 ) -> npt.NDArray[np.bool_]:
     """Which samples meet the condition, if there is one. Raises :class:`UserError` if it is not valid, or if none does."""
     if where is None:
@@ -145,36 +151,36 @@ def samples_meeting(
 
 def ledger_fragments(root: Path, columns: list[str] | None = None) -> Iterable[pa.Table]:
     """The fragments of the ledger, with those of ``columns`` that they have."""
-    return (rows for _, rows in places.fragments(root, columns))
+    return (rows for _, rows in places.iter_ledger_fragments(root, columns))
 
 
-def traits_of(root: Path, record: DatasetRecord, fragments: Iterable[pa.Table]) -> Traits:
+def compute_traits(root: Path, record: DatasetRecord, fragments: Iterable[pa.Table]) -> SampleTraits:
     """Like :func:`read_traits`, for a ledger that is read already."""
-    measures, unfinished = language_measures(root, record)
+    measures, unfinished = find_language_measures(root, record)
     languages = (
         pa.concat_tables(read_part(root, each, part).select(["clip_id", _LANGUAGE]) for part in range(len(each.parts)))
         for each in measures
     )
-    samples = samples_of(fragments, receipts.kept_out(root), record.config, languages)
+    samples = extract_ledger_samples(fragments, receipts.kept_out(root), record.config, languages)
     person, known, notes = _people(root, samples)
-    return Traits(
+    return SampleTraits(
         clip_id=samples.rows["clip_id"].combine_chunks(),
         seconds=samples.seconds,
-        categories={"person": Category.from_values(person), **samples.categories},
+        categories={"person": CategoricalColumn.from_values(person), **samples.categories},
         known=known,
-        track=Category.from_values(samples.track),
+        track=CategoricalColumn.from_values(samples.track),
         clear_px=np.asarray(samples.rows["picture_clear_px"].to_numpy(), np.float64),
         notes=(*notes, *unfinished),
     )
 
 
-def samples_of(
+def extract_ledger_samples(
     fragments: Iterable[pa.Table],
     taken_down: receipts.KeptOut,
     config: Mapping[str, Any],
     languages: Iterable[pa.Table],
-) -> Samples:
-    """The samples in ``fragments``. ``languages`` are the values of the :func:`language_measures`."""
+) -> LedgerSamples:
+    """The samples in ``fragments``. ``languages`` are the values of the :func:`find_language_measures`."""
     rows, stretches = _kept(fragments, taken_down)
     numbers = {name: np.asarray(rows[name].to_numpy(), np.float64) for name in _NUMBERS}
     source = _within_dataset(rows, pc.coalesce(rows["duplicate_of"], rows["source_key"]))
@@ -183,16 +189,16 @@ def samples_of(
     for values in languages:
         later = values[_LANGUAGE].take(pc.index_in(rows["clip_id"], values["clip_id"].combine_chunks()))
         language = pc.coalesce(_filled(later), language)
-    return Samples(
+    return LedgerSamples(
         rows,
         seconds=_seconds(rows, numbers, stretches, config),
         categories={
-            "source": Category.from_values(source),
+            "source": CategoricalColumn.from_values(source),
             "pose": _pose(numbers["yaw_p95_deg"], numbers["pitch_median_deg"]),
-            "expression": _binned(numbers["expression_strength"], *_EXPRESSIONS),
+            "expression": _binned(numbers["expression_strength"], *_EXPRESSION_BINS),
             **({} if _has_strength(config) else {"activity": _binned(numbers["expression_activity"], *_ACTIVITIES)}),
             "framing": _binned(_face_share(numbers, config), *_FRAMINGS),
-            "language": Category.from_values(language),
+            "language": CategoricalColumn.from_values(language),
         },
         source=source,
         track=pc.coalesce(rows["track"], rows["of_clip"], rows["clip_id"]),
@@ -201,7 +207,7 @@ def samples_of(
     )
 
 
-def language_measures(root: Path, record: DatasetRecord) -> tuple[list[MeasureRecord], list[str]]:
+def find_language_measures(root: Path, record: DatasetRecord) -> tuple[list[MeasureRecord], list[str]]:
     """The measures that say which language a sample has, and notes on those that lack some."""
     usable = []
     notes = []
@@ -215,8 +221,8 @@ def language_measures(root: Path, record: DatasetRecord) -> tuple[list[MeasureRe
     return usable, notes
 
 
-def unnamed_note(root: Path) -> str:
-    """What to say if a person is only known as :data:`IN_SOURCE`."""
+def describe_unnamed_people(root: Path) -> str:
+    """What to say if a person is only known as :data:`UNNAMED_IN_SOURCE`."""
     if has_people(root):
         return (
             "some samples have no person, and those of a source count as one; "
@@ -268,7 +274,7 @@ def _within_dataset(rows: pa.Table, names: pa.ChunkedArray) -> pa.ChunkedArray:
     return pc.binary_join_element_wise(rows["dataset"].fill_null(""), _filled(names), "/")
 
 
-def _people(root: Path, samples: Samples) -> tuple[pa.ChunkedArray, Category, list[str]]:
+def _people(root: Path, samples: LedgerSamples) -> tuple[pa.ChunkedArray, CategoricalColumn, list[str]]:
     """Who each sample counts for, how that is known, and notes.
 
     A sample's own name comes first, unless a reviewer has overruled it, and then its person in ``people.parquet``. Unnamed
@@ -287,19 +293,19 @@ def _people(root: Path, samples: Samples) -> tuple[pa.ChunkedArray, Category, li
     first, last = (pc.struct_field(names["name_min_max"], end) for end in ("min", "max"))
     only = null_unless(pc.equal(first, last), first)
     name = pc.coalesce(name, only.take(pc.index_in(unit, names["unit"].combine_chunks())))
-    seen = with_people(pa.table({"track": samples.track}), read_people(root, ["track", *PEOPLE_COLUMNS]))
-    named = pc.and_not(samples.named, pc.is_in(samples.track, reviewed_tracks(root)))
+    seen = join_people_columns(pa.table({"track": samples.track}), read_people(root, ["track", *PEOPLE_COLUMNS]))
+    named = pc.and_not(samples.named, pc.is_in(samples.track, read_reviewed_tracks(root)))
     cases = {
-        NAMED: pc.or_(named, seen["person_name"].is_valid()),
-        RECOGNISED: seen["person"].is_valid(),
-        MAY_SHOW: name.is_valid(),
-        IN_GROUP: group.is_valid(),
+        PERSON_NAMED: pc.or_(named, seen["person_name"].is_valid()),
+        PERSON_RECOGNISED: seen["person"].is_valid(),
+        PERSON_MAY_SHOW: name.is_valid(),
+        UNNAMED_IN_GROUP: group.is_valid(),
     }
     grounds = np.select([each.to_numpy() for each in cases.values()], list(range(len(cases))), len(cases)).astype(
         np.int32
     )
-    known = Category(grounds, pa.array([*cases, IN_SOURCE]))
-    notes = [unnamed_note(root)] if np.any(grounds == len(cases)) else []
+    known = CategoricalColumn(grounds, pa.array([*cases, UNNAMED_IN_SOURCE]))
+    notes = [describe_unnamed_people(root)] if np.any(grounds == len(cases)) else []
     name = pc.if_else(named, name, pc.coalesce(seen["person_name"], seen["person"], name))
     unnamed = pc.binary_join_element_wise(pa.chunked_array([known.names.take(pa.array(grounds))]), unit, " ")
     return pc.coalesce(name, unnamed), known, notes
@@ -311,7 +317,7 @@ def _has_strength(config: Mapping[str, Any]) -> bool:
     return bool(config.get("history", {}).get("fixes")) or least is not None
 
 
-def _pose(yaw: _Floats, pitch: _Floats) -> Category:
+def _pose(yaw: _Floats, pitch: _Floats) -> CategoricalColumn:
     cases = {
         UNKNOWN: np.isnan(yaw),
         "turned far": yaw >= _FAR_TURNED_DEG,
@@ -319,12 +325,12 @@ def _pose(yaw: _Floats, pitch: _Floats) -> Category:
         "up or down": np.abs(pitch) >= _TILTED_DEG,
     }
     codes = np.select(list(cases.values()), list(range(len(cases))), len(cases))
-    return Category(codes.astype(np.int32), pa.array([*cases, "frontal"]))
+    return CategoricalColumn(codes.astype(np.int32), pa.array([*cases, "frontal"]))
 
 
-def _binned(values: _Floats, names: tuple[str, ...], edges: tuple[float, ...]) -> Category:
+def _binned(values: _Floats, names: tuple[str, ...], edges: tuple[float, ...]) -> CategoricalColumn:
     codes = np.where(np.isnan(values), len(names), np.searchsorted(edges, values, side="right"))
-    return Category(codes.astype(np.int32), pa.array([*names, UNKNOWN]))
+    return CategoricalColumn(codes.astype(np.int32), pa.array([*names, UNKNOWN]))
 
 
 def _face_share(numbers: Mapping[str, _Floats], config: Mapping[str, Any]) -> _Floats:

@@ -29,7 +29,7 @@ EXPORT_TABLE = "export"
 """The checksums of exported files, which come after the block is committed. No record lists it, and it has no ``clip_id``."""
 _TABLE_NAME = r"^[a-z][a-z0-9_]*$"
 
-Tables = Mapping[str, pa.Table]
+ClipTables = Mapping[str, pa.Table]
 """The rows of one clip, by the name of their table."""
 
 
@@ -55,7 +55,7 @@ def table_path(root: Path, table: str, part: int) -> Path:
     return root / ANALYSIS_FOLDER / table / f"{part_name(part)}.parquet"
 
 
-def part_of(path: Path) -> int | None:
+def parse_analysis_part(path: Path) -> int | None:
     """The block whose record or table ``path`` is, by its name and folder; None for any other file."""
     found = re.fullmatch(r"part-([0-9]+)\.(json|parquet)", path.name)
     if found is None or path.stem != part_name(int(found[1])):
@@ -63,14 +63,14 @@ def part_of(path: Path) -> int | None:
     return int(found[1]) if (found[2] == "json") == (path.parent.name == ANALYSIS_FOLDER) else None
 
 
-def parts_in(folder: Path) -> list[int]:
-    """The blocks that have a file in one of the :func:`analysis_folders`, ascending."""
-    return sorted(part for name in file_names(folder) if (part := part_of(folder / name)) is not None)
+def list_parts_in_folder(folder: Path) -> list[int]:
+    """The blocks that have a file in one of the :func:`list_analysis_folders`, ascending."""
+    return sorted(part for name in file_names(folder) if (part := parse_analysis_part(folder / name)) is not None)
 
 
-def analysed_parts(root: Path) -> list[int]:
+def list_analysed_parts(root: Path) -> list[int]:
     """The blocks that have a record, ascending. Those without a ledger fragment are not committed."""
-    return parts_in(root / ANALYSIS_FOLDER)
+    return list_parts_in_folder(root / ANALYSIS_FOLDER)
 
 
 def list_versions(table: str, root: Path, record: DatasetRecord) -> list[str]:
@@ -86,7 +86,7 @@ def list_versions(table: str, root: Path, record: DatasetRecord) -> list[str]:
     ]
 
 
-def analysis_folders(root: Path) -> list[Path]:
+def list_analysis_folders(root: Path) -> list[Path]:
     """The folder of the records, then that of each table; none if the dataset has no analysis."""
     folder = root / ANALYSIS_FOLDER
     names = sorted(file_names(folder))
@@ -95,16 +95,16 @@ def analysis_folders(root: Path) -> list[Path]:
 
 def remove_analysis(root: Path, part: int) -> None:
     """Delete the analysis of block ``part``, the record first, if there is one."""
-    if folders := analysis_folders(root):
+    if folders := list_analysis_folders(root):
         record_path(root, part).unlink(missing_ok=True)
         _remove_tables(root, part, [folder.name for folder in folders[1:]])
 
 
 def remove_uncommitted(root: Path, committed: Collection[int]) -> None:
     """Delete the analysis of all other blocks, the records first. Nobody may be writing one."""
-    for folder in analysis_folders(root):
+    for folder in list_analysis_folders(root):
         for path in (folder / name for name in file_names(folder)):
-            if (part := part_of(path)) is not None and part not in committed:
+            if (part := parse_analysis_part(path)) is not None and part not in committed:
                 path.unlink(missing_ok=True)
 
 
@@ -114,7 +114,7 @@ def _remove_tables(root: Path, part: int, names: Iterable[str]) -> None:
             table_path(root, name, part).unlink(missing_ok=True)
 
 
-def write_analysis(root: Path, part: int, clips: Iterable[Tables], fragment: bytes, *, fresh: bool = False) -> None:
+def write_analysis(root: Path, part: int, clips: Iterable[ClipTables], fragment: bytes, *, fresh: bool = False) -> None:
     """Write the analysis of block ``part``, whose ledger ``fragment`` has these bytes. ``clips`` are taken one at a time.
 
     Unless the block is known to be ``fresh``, the whole folder is listed to remove the tables of an earlier attempt.
@@ -133,7 +133,7 @@ def write_analysis(root: Path, part: int, clips: Iterable[Tables], fragment: byt
         writer.close()
         hashes[name] = _write_table(root, name, part, buffers.pop(name))
     if not fresh:
-        _remove_tables(root, part, {folder.name for folder in analysis_folders(root)[1:]} - hashes.keys())
+        _remove_tables(root, part, {folder.name for folder in list_analysis_folders(root)[1:]} - hashes.keys())
     _write_record(root, part, hashes, _sha256(fragment))
 
 
@@ -243,7 +243,7 @@ class BlockAnalysis:
         """The clips of the manifest that have rows."""
         return list(self._groups)
 
-    def read_clip_tables(self, clip_id: str) -> Tables:
+    def read_clip_tables(self, clip_id: str) -> ClipTables:
         """The rows of one clip. Tables without any are left out."""
         groups = self._groups.get(clip_id, {})
         return {name: self._files[name].read_row_groups(own, use_threads=False) for name, own in groups.items()}

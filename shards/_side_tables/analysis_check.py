@@ -4,17 +4,17 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
-from faceloom.shards._format.spreading import count_bytes, map_large
+from faceloom.shards._format.spreading import count_shard_bytes, map_large_parts
 from faceloom.shards._format.tar_check import Problem
 from faceloom.shards._side_tables.analysis import (
     ANALYSIS_FOLDER,
     EXPORT_TABLE,
     AnalysisError,
-    analysed_parts,
-    analysis_folders,
     check_export_table,
-    part_of,
-    parts_in,
+    list_analysed_parts,
+    list_analysis_folders,
+    list_parts_in_folder,
+    parse_analysis_part,
     read_record,
     read_table,
     record_path,
@@ -37,14 +37,16 @@ def check_analysis(root: Path, dataset: DatasetRecord, resume: str) -> Iterator[
 
 
 def _faults(root: Path, dataset: DatasetRecord, resume: str) -> Iterator[tuple[Path, str]]:
-    folders = analysis_folders(root)
+    folders = list_analysis_folders(root)
     fragments = set(part_numbers(root / LEDGER_FOLDER)) if folders else set()
-    exported = set(parts_in(root / ANALYSIS_FOLDER / EXPORT_TABLE))
+    exported = set(list_parts_in_folder(root / ANALYSIS_FOLDER / EXPORT_TABLE))
     listed: dict[int, set[str] | None] = {}  # the tables of each block; None if its record cannot be trusted
-    parts = [part for part in analysed_parts(root) if part in fragments]
+    parts = [part for part in list_analysed_parts(root) if part in fragments]
     # The hash that the dataset lists, so that a damaged ledger fragment is not blamed on the analysis.
     blocks = ((part, dataset.ledger[part] if part < len(dataset.ledger) else None, part in exported) for part in parts)
-    checked = map_large([root], partial(_check_block, root), blocks, len(parts), count_bytes(dataset, parts))
+    checked = map_large_parts(
+        [root], partial(_check_block, root), blocks, len(parts), count_shard_bytes(dataset, parts)
+    )
     for part, (tables, faults) in zip(parts, checked, strict=True):
         listed[part] = tables
         yield from faults
@@ -52,7 +54,7 @@ def _faults(root: Path, dataset: DatasetRecord, resume: str) -> Iterator[tuple[P
         for path in (folder / name for name in sorted(file_names(folder))):
             if is_temporary(path):
                 yield path, f"left by an interrupted write; {resume}, or delete it"
-            elif (block := part_of(path)) is None:
+            elif (block := parse_analysis_part(path)) is None:
                 if path not in folders or path.is_file():
                     yield path, "unexpected file: not part of the analysis; move it away"
             elif block not in fragments:

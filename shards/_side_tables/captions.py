@@ -14,11 +14,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue, Extract, may_have_catalogue
-from faceloom.shards._format.inventory import open_if_there
+from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue, CatalogueTable, may_have_catalogue
+from faceloom.shards._format.inventory import open_if_exists
 from faceloom.shards.dataset import DatasetRecord, part_name
 from faceloom.shards.schema import decode_field, encode_field
-from faceloom.storage._versions import file_versions
+from faceloom.storage._versions import read_file_versions
 from faceloom.storage._whole_files import map_parts, write_table
 
 CAPTIONS_FOLDER = "captions"
@@ -95,7 +95,7 @@ class StoredCaptions:
 
 def _read_table(root: Path, part: int) -> pa.Table | None:
     try:
-        if (source := open_if_there(root, captions_file(part))) is None:
+        if (source := open_if_exists(root, captions_file(part))) is None:
             return None
         with pq.ParquetFile(source, page_checksum_verification=True) as file:
             return file.read(use_threads=False).select(SCHEMA.names).cast(NO_CAPTIONS.schema)
@@ -117,12 +117,12 @@ def _list_versions(root: Path, record: DatasetRecord) -> list[str]:
     """Captions change while the ledger stays, also by the hand of older versions."""
     if not str(root).startswith(("http://", "https://")):  # a web server need not list its files
         with suppress(OSError):
-            versions = file_versions(root / CAPTIONS_FOLDER)
+            versions = read_file_versions(root / CAPTIONS_FOLDER)
             return [versions.get(f"{part_name(part)}.parquet", "") for part in range(len(record.ledger))]
     return [_UNKNOWN] * len(record.ledger)
 
 
-CAPTIONS = Extract("captions", 1, _extract, _list_versions)
+CAPTIONS = CatalogueTable("captions", 1, _extract, _list_versions)
 
 
 def with_caption(meta: bytes, caption: Caption) -> bytes:

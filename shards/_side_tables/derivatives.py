@@ -22,7 +22,7 @@ from faceloom.storage.location import is_remote, location
 
 logger = getLogger("faceloom.shards._format.derivatives")
 
-DRIVEN_BY = ".driven-by."
+DRIVEN_BY_SEPARATOR = ".driven-by."
 """Joins two clip ids in the name of a validation video. A takedown of either clip deletes it."""
 DERIVATIVES_FOLDER = "derivatives"
 Kind = Literal["export", "repack", "second cut", "run", "evaluation", "origin", "original"]
@@ -70,7 +70,7 @@ class Derivative(SealedRecord):
         return [*dict.fromkeys([*near, location(self.path)])]
 
 
-def register(root: Path, derivative: Derivative, *, replaces: bool = True) -> None:
+def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = True) -> None:
     """Tell the dataset ``root`` of ``derivative``. Whoever may only read the dataset gets a warning."""
     file = root / DERIVATIVES_FOLDER / derivative.name
     try:

@@ -24,13 +24,13 @@ from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host._commands import quote_path
 from faceloom.runtime.lease import Lease
-from faceloom.shards._format.catalogue import Catalogue, Extract, Run, may_have_catalogue
+from faceloom.shards._format.catalogue import Catalogue, CatalogueTable, TaskMapper, may_have_catalogue
 from faceloom.shards._format.inventory import has_file
-from faceloom.shards._format.leases import writing
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.record import Record, SealedRecord
-from faceloom.shards._format.spreading import map_small
+from faceloom.shards._format.spreading import map_small_files
 from faceloom.shards._format.tar_check import Problem
-from faceloom.shards._side_tables.vectors import VECTOR, score_vectors
+from faceloom.shards._side_tables.vectors import VECTOR_FIELD, score_vectors
 from faceloom.shards.dataset import DatasetRecord, ledger_path, part_name
 from faceloom.storage._whole_files import (
     file_names,
@@ -46,7 +46,7 @@ from faceloom.storage._whole_files import (
 
 MEASURES_FOLDER = "measures"
 RECORD_NAME = "measure.json"
-SEARCH = "search"
+SEARCH_MEASURE = "search"
 Kind = Literal["number", "integer", "boolean", "text"]
 _TYPES = {"number": pa.float64(), "integer": pa.int64(), "boolean": pa.bool_(), "text": pa.string()}
 _PART = re.compile(r"part-\d+\.parquet")
@@ -54,7 +54,7 @@ _Name = Annotated[str, StringConstraints(pattern=r"^\w+$")]
 """Names become paths and SQL, and a dataset may come from anywhere."""
 
 
-class Column(Record):
+class MeasureColumn(Record):
     """An added column. Any value may be null."""
 
     name: _Name
@@ -63,7 +63,7 @@ class Column(Record):
     meaning: str = ""
 
 
-class Bound(Record):
+class MeasureBound(Record):
     """A limit of a measure: samples pass if ``column`` is ``at_most`` ``value``, or else at least that, or null."""
 
     rule: str
@@ -73,7 +73,7 @@ class Bound(Record):
     absolute: bool = False
 
 
-class Phrase(Record):
+class SearchPhrase(Record):
     """A column whose value is the product of a sample's vector with ``direction``, which stands for ``text``."""
 
     text: str
@@ -84,18 +84,18 @@ class MeasureRecord(SealedRecord):
     """``measures/NAME/measure.json``."""
 
     name: _Name
-    columns: tuple[Column, ...]
+    columns: tuple[MeasureColumn, ...]
     base: str
     """The checksum of ``dataset.json``."""
     declaration: Mapping[str, Any] | None = None
     """What a measure says about itself, and its settings; None for a table."""
     fingerprint: str = ""
     """Identifies what decides the values of a measure. Limits do not."""
-    limits: tuple[Bound, ...] = ()
+    limits: tuple[MeasureBound, ...] = ()
     complete: bool = False
     parts: tuple[str, ...] = ()
     """The sha256 of each part's file; empty until all are written."""
-    phrases: Mapping[_Name, Phrase] = Field(default_factory=dict, exclude_if=lambda phrases: not phrases)
+    phrases: Mapping[_Name, SearchPhrase] = Field(default_factory=dict, exclude_if=lambda phrases: not phrases)
     """By column."""
 
     @property
@@ -107,7 +107,7 @@ class MeasureRecord(SealedRecord):
     def file_schema(self) -> pa.Schema:
         """That of each part's file."""
         stored = (field for field in self.arrow_schema if field.name not in self.phrases)
-        return pa.schema([*stored, *[VECTOR] * self.has_vectors], {"run": self.fingerprint})
+        return pa.schema([*stored, *[VECTOR_FIELD] * self.has_vectors], {"run": self.fingerprint})
 
     @property
     def arrow_schema(self) -> pa.Schema:
@@ -120,11 +120,11 @@ class MeasureRecord(SealedRecord):
         """Of a measure: the column with the error of each sample that failed."""
         return None if self.declaration is None else f"{self.name}_failure"
 
-    def with_phrases(self, changes: Mapping[str, Phrase | None]) -> "MeasureRecord":
+    def with_phrases(self, changes: Mapping[str, SearchPhrase | None]) -> "MeasureRecord":
         """The record with these columns added or replaced; None removes one."""
         phrases = {name: each for name, each in sorted({**self.phrases, **changes}.items()) if each}
         columns = [
-            Column(name=name, kind="number", unit="log-odds", meaning=f'how well the picture fits "{each.text}"')
+            MeasureColumn(name=name, kind="number", unit="log-odds", meaning=f'how well the picture fits "{each.text}"')
             for name, each in phrases.items()
         ]
         columns += [column for column in self.columns if column.name not in self.phrases]
@@ -165,7 +165,7 @@ class MeasureRecord(SealedRecord):
         again = "run the same `faceloom measure` command again"
         anew = f"{again}, with --replace"
         if self.has_vectors:
-            again = anew = f"run `faceloom add DATASET {SEARCH}` again"
+            again = anew = f"run `faceloom add DATASET {SEARCH_MEASURE}` again"
         if not self.complete:
             return f"{name} is unfinished; {again}"
         if self.declaration is not None and not self.matches_dataset(base):
@@ -177,7 +177,7 @@ class MeasureRecord(SealedRecord):
 
 def measure_lease(root: Path, name: str) -> Lease:
     """The lease under which ``measures/name`` is written."""
-    return writing(root, "measure", f"measure.{name}")
+    return lease_for_writing(root, "measure", f"measure.{name}")
 
 
 def find_measure(root: Path, name: str) -> MeasureRecord | None:
@@ -186,16 +186,16 @@ def find_measure(root: Path, name: str) -> MeasureRecord | None:
     if not has_file(root, f"{MEASURES_FOLDER}/{name}/{RECORD_NAME}"):
         return None
     path = folder / RECORD_NAME
-    remedy = _start_over(folder)
+    remedy = _format_restart_advice(folder)
     record = MeasureRecord.from_bytes(read_bytes(path), path, remedy)
     if record.name != name:
         raise UserError(f"{path} is the record of {record.name!r}; give the folder that name again, or {remedy}")
     return record
 
 
-def find_vectors(root: Path) -> MeasureRecord | None:
+def find_vectors_record(root: Path) -> MeasureRecord | None:
     """The record of the vectors; None also for a table or a user's measure that has their name."""
-    record = find_measure(root, SEARCH)
+    record = find_measure(root, SEARCH_MEASURE)
     return record if record and record.has_vectors else None
 
 
@@ -205,12 +205,12 @@ def read_measures(root: Path, but: str | None = None) -> list[MeasureRecord]:
     return [record for name in names if (record := find_measure(root, name))]
 
 
-def mentions(sql: str, columns: Sequence[str]) -> bool:
+def mentions_columns(sql: str, columns: Sequence[str]) -> bool:
     """Whether ``sql`` may read one of these columns."""
     return not set(re.findall(r"\w+", sql.lower())).isdisjoint(map(str.lower, columns))
 
 
-def read_values(root: Path, record: MeasureRecord, parts: Sequence[int] | None = None) -> pa.Table:
+def read_measure_values(root: Path, record: MeasureRecord, parts: Sequence[int] | None = None) -> pa.Table:
     """The rows of the parts that the record lists: all, or those among ``parts``.
 
     Raises :class:`UserError` if a file is not as it was written.
@@ -230,7 +230,7 @@ def read_blocks(root: Path, record: MeasureRecord, parts: Sequence[int]) -> list
 
 
 def read_vectors(root: Path, record: MeasureRecord) -> Iterator[pa.Table]:
-    """The rows of all files with their ``part``, some at a time. Raises like :func:`read_values`."""
+    """The rows of all files with their ``part``, some at a time. Raises like :func:`read_measure_values`."""
     if may_have_catalogue(root):
         catalogue, _ = _open_catalogue(root, record)
         yield from catalogue.stream(_extract_vectors(record))
@@ -240,7 +240,7 @@ def read_vectors(root: Path, record: MeasureRecord) -> Iterator[pa.Table]:
         yield table.append_column("part", [np.full(len(table), part, np.int32)])
 
 
-def catalogue_measures(root: Path, run: Run, only: MeasureRecord | None = None) -> None:
+def catalogue_measures(root: Path, run: TaskMapper, only: MeasureRecord | None = None) -> None:
     """Bring the values of the complete measures into the catalogue, if the dataset has one. The caller holds the lease."""
     if may_have_catalogue(root):
         for record in [only] if only else read_measures(root):
@@ -248,19 +248,19 @@ def catalogue_measures(root: Path, run: Run, only: MeasureRecord | None = None) 
             catalogue.update([extract, *[_extract_vectors(record)] * record.has_vectors], run)
 
 
-def _extract_vectors(record: MeasureRecord) -> Extract:
+def _extract_vectors(record: MeasureRecord) -> CatalogueTable:
     """Apart from the values, whose readers would have to fetch a hundred times as much."""
     name = f"vectors_{record.name}"
-    return Extract(name, 1, lambda folder, part, _: _read_file(folder, record, part), lambda *_: record.parts)
+    return CatalogueTable(name, 1, lambda folder, part, _: _read_file(folder, record, part), lambda *_: record.parts)
 
 
-def _open_catalogue(root: Path, record: MeasureRecord) -> tuple[Catalogue, Extract]:
+def _open_catalogue(root: Path, record: MeasureRecord) -> tuple[Catalogue, CatalogueTable]:
     """Without the blocks that were added after the measuring."""
     base = DatasetRecord.load(root)
     measured = base.model_copy(update={"ledger": base.ledger[: len(record.parts)]})
     asked = fingerprint(**record.model_dump(mode="json", include={"phrases"})) if record.phrases else ""
     versions = [sha256 + asked for sha256 in record.parts]
-    extract = Extract(
+    extract = CatalogueTable(
         f"measure_{record.name}", 1, lambda folder, part, _: read_part(folder, record, part), lambda *_: versions
     )
     return Catalogue(root, measured), extract
@@ -270,7 +270,7 @@ def read_part(root: Path, record: MeasureRecord, part: int) -> pa.Table:
     """The rows of one part. Raises :class:`UserError` if its file is missing, damaged, or of another run."""
     table = _read_file(root, record, part)
     for name, phrase in record.phrases.items():
-        table = table.append_column(name, score_vectors(table[VECTOR.name], np.array(phrase.direction)))
+        table = table.append_column(name, score_vectors(table[VECTOR_FIELD.name], np.array(phrase.direction)))
     return table.select(record.arrow_schema.names)
 
 
@@ -285,7 +285,7 @@ def _read_file(root: Path, record: MeasureRecord, part: int) -> pa.Table:
         if not table.schema.equals(schema := record.file_schema) or table.schema.metadata != schema.metadata:
             raise ValueError(f"it was not made as {RECORD_NAME} says")
     except (pa.ArrowException, OSError, ValueError) as error:
-        raise UserError(f"{path} cannot be read ({error}); {_start_over(path.parent)}") from None
+        raise UserError(f"{path} cannot be read ({error}); {_format_restart_advice(path.parent)}") from None
     return table
 
 
@@ -294,20 +294,20 @@ def write_part(root: Path, record: MeasureRecord, part: int, rows: pa.Table) -> 
     write_table(record.path(root, part), pa.table(rows.combine_chunks().columns, record.file_schema))
 
 
-def begin(root: Path, record: MeasureRecord, *, keep: bool) -> None:
+def begin_measure(root: Path, record: MeasureRecord, *, keep: bool) -> None:
     """Save the record as unfinished. Without ``keep``, the files of an earlier run are deleted."""
     folder = root / MEASURES_FOLDER / record.name
     remove_temporaries(folder)
     if not keep:
         with suppress(UserError):  # a damaged record is replaced, too
             if before := find_measure(root, record.name):
-                begin(root, before, keep=True)
+                begin_measure(root, before, keep=True)
         for name in _part_names(folder):
             (folder / name).unlink()
     record.model_copy(update={"complete": False, "parts": ()}).save(root)
 
 
-def with_values(rows: pa.Table, values: pa.Table) -> pa.Table:
+def join_measure_values(rows: pa.Table, values: pa.Table) -> pa.Table:
     """Rows of a ledger with the columns of ``values``, which are null for clips that it lacks."""
     at = pc.index_in(rows["clip_id"], values["clip_id"].combine_chunks())
     for name in values.column_names[1:]:
@@ -327,7 +327,7 @@ def write_parts(
     return record.seal(root, base)
 
 
-def remove_rows(root: Path, into: Path, gone: pa.Array, others: Container[int] = ()) -> None:
+def remove_measure_rows(root: Path, into: Path, gone: pa.Array, others: Container[int] = ()) -> None:
     """Write the files of ``root`` that change without the clips ``gone`` below ``into``, under the same names.
 
     ``others`` are parts of the ledger without such a clip.
@@ -343,7 +343,7 @@ def remove_rows(root: Path, into: Path, gone: pa.Array, others: Container[int] =
             try:
                 table = pq.read_table(source)
             except (pa.ArrowException, OSError) as error:
-                raise UserError(f"{path} cannot be read ({error}); {_start_over(folder)}") from None
+                raise UserError(f"{path} cannot be read ({error}); {_format_restart_advice(folder)}") from None
             left = table.filter(pc.invert(pc.is_in(table["clip_id"], gone)))
             if len(left) == len(table):
                 continue
@@ -366,7 +366,7 @@ def check_measures(root: Path, base: DatasetRecord) -> Iterator[Problem]:
             yield Problem(f"{file}/{RECORD_NAME}", None, str(error))
             continue
         if record is None:
-            yield Problem(file, None, f"unexpected: it has no {RECORD_NAME}; {_start_over(folder)}")
+            yield Problem(file, None, f"unexpected: it has no {RECORD_NAME}; {_format_restart_advice(folder)}")
             continue
         if why := record.explain_unusable(base):
             yield Problem(f"{file}/{RECORD_NAME}", None, why)
@@ -374,7 +374,7 @@ def check_measures(root: Path, base: DatasetRecord) -> Iterator[Problem]:
         count = len(record.parts) if record.complete else base.manifest.blocks
         names = [f"{part_name(part)}.parquet" for part in range(count)]
         parts = [part for part in range(count) if record.complete or names[part] in there]
-        for part, fault in zip(parts, map_small(root, partial(_fault, root, record), parts), strict=True):
+        for part, fault in zip(parts, map_small_files(root, partial(_fault, root, record), parts), strict=True):
             if fault:
                 yield Problem(f"{file}/{names[part]}", None, fault)
         for stray in sorted(there.difference(names)):
@@ -390,7 +390,7 @@ def _fault(root: Path, record: MeasureRecord, part: int) -> str | None:
     except Exception:  # the ledger's own check reports it
         return None
     kept = ledger.filter(pc.equal(ledger["outcome"], "kept"))["clip_id"].to_pylist()
-    remedy = _start_over(root / MEASURES_FOLDER / record.name)
+    remedy = _format_restart_advice(root / MEASURES_FOLDER / record.name)
     if unknown := clips.difference(ledger["clip_id"].to_pylist()):
         return f"has {min(unknown)}, which is not in this part of the ledger; {remedy}"
     if record.declaration is not None and (missing := set(kept) - clips):
@@ -402,8 +402,8 @@ def _part_names(folder: Path) -> list[str]:
     return sorted(filter(_PART.fullmatch, file_names(folder)))
 
 
-def _start_over(folder: Path) -> str:
-    again = "add it again" if folder.name == SEARCH else "measure again"
+def _format_restart_advice(folder: Path) -> str:
+    again = "add it again" if folder.name == SEARCH_MEASURE else "measure again"
     return f"run `faceloom verify {quote_path(folder.parent.parent)} --forget {MEASURES_FOLDER}/{folder.name}`, and {again}"
 
 

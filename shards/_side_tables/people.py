@@ -15,13 +15,18 @@ import pyarrow.parquet as pq
 from faceloom._arrow.changed_columns import with_columns
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.shards._format.inventory import expect_files, find_file
-from faceloom.shards._format.tracks import track_of
-from faceloom.shards._side_tables.reviewed_people import APPLIED, FOLLOWED, FOUND, is_reviewed
-from faceloom.storage._whole_files import _table_bytes, make_folder, write_atomic
+from faceloom.shards._format.inventory import add_to_inventory, open_dataset_file
+from faceloom.shards._format.tracks import get_track_ids
+from faceloom.shards._side_tables.reviewed_people import (
+    APPLIED_DECISIONS_KEY,
+    DECISION_TARGETS_KEY,
+    PRE_REVIEW_COLUMNS,
+    is_reviewed,
+)
+from faceloom.storage._whole_files import _serialise_table, make_folder, write_atomic
 
 PEOPLE_NAME = "people.parquet"
-PEOPLE_REPAIR = "people"
+PEOPLE_REPAIR_COMMAND = "people"
 SCHEMA = pa.schema(
     [
         pa.field("lane_id", pa.string(), nullable=False),
@@ -72,7 +77,7 @@ like ``t0_s``, with the face in ``best_box``: x0, y0, x1, y1 as shares of the fr
 frames seem to show somebody else, as after a missed cut. It is their mean: the lane may show that person, too."""
 
 
-def is_strict(config: Mapping[str, Any]) -> bool:
+def has_strict_people(config: Mapping[str, Any]) -> bool:
     """Whether a dataset's ``config`` has ``people.strict``."""
     return bool(config.get("people", {}).get("strict"))
 
@@ -81,7 +86,7 @@ def read_people(root: Path, columns: list[str] | None = None) -> pa.Table:
     """The table of the dataset ``root``; empty if it has none. Raises :class:`UserError` if it is lost or damaged."""
     path = root / PEOPLE_NAME
     try:
-        if (source := find_file(root, PEOPLE_NAME, PEOPLE_REPAIR, columns=columns)) is None:
+        if (source := open_dataset_file(root, PEOPLE_NAME, PEOPLE_REPAIR_COMMAND, columns=columns)) is None:
             return SCHEMA.empty_table().select(columns or SCHEMA.names)
         return pq.read_table(source, columns=columns, page_checksum_verification=True)
     except (pa.ArrowException, OSError) as error:
@@ -90,7 +95,7 @@ def read_people(root: Path, columns: list[str] | None = None) -> pa.Table:
         ) from None
 
 
-def lane_names(people: pa.Table) -> pa.Array:
+def make_lane_keys(people: pa.Table) -> pa.Array:
     """For each row, a text that the lane has in every build with the same census: the source, its start and its place."""
     face = people["face"].combine_chunks()
     sides = [pc.list_element(pc.fill_null(face, [0.0] * 4), side) for side in range(4)]
@@ -102,43 +107,53 @@ def lane_names(people: pa.Table) -> pa.Array:
 
 def write_people(root: Path, people: pa.Table, base: str = "") -> None:
     """Write the table. ``base`` is the checksum of the dataset, if a search of it would give this table."""
-    store_people(root, encode_people(people, base), chosen=has_choice(people))
+    write_encoded_people(root, encode_people(people, base), chosen=has_person_choice(people))
 
 
 def encode_people(people: pa.Table, base: str) -> pa.Buffer:
     """The file of :func:`write_people`. Unlike bytes, a task returns it without a copy."""
-    notes = {key: value for key, value in _notes(people).items() if key in (_CHOICE, APPLIED, FOLLOWED)}
-    return pa.py_buffer(_table_bytes(people.replace_schema_metadata({**notes, b"base": base})))
+    notes = {
+        key: value
+        for key, value in _notes(people).items()
+        if key in (_CHOICE, APPLIED_DECISIONS_KEY, DECISION_TARGETS_KEY)
+    }
+    return pa.py_buffer(_serialise_table(people.replace_schema_metadata({**notes, b"base": base})))
 
 
-def store_people(root: Path, encoded: pa.Buffer, *, chosen: bool) -> None:
-    """Write the ``encoded`` table. ``chosen`` is its :func:`has_choice`."""
+def write_encoded_people(root: Path, encoded: pa.Buffer, *, chosen: bool) -> None:
+    """Write the ``encoded`` table. ``chosen`` is its :func:`has_person_choice`."""
     make_folder(root)
     write_atomic(
         root / PEOPLE_NAME, bytes(encoded) if len(encoded) < _STREAMED_BYTES else lambda file: file.write(encoded)
     )
-    expect_files(root, [PEOPLE_NAME], chosen=chosen)
+    add_to_inventory(root, [PEOPLE_NAME], chosen=chosen)
 
 
-def has_choice(people: pa.Table) -> bool:
+def has_person_choice(people: pa.Table) -> bool:
     """Whether ``--person`` has chosen among the ``people``, even if it has chosen all that there are so far."""
     return _CHOICE in _notes(people) or not pc.all(people["chosen"], min_count=0).as_py()
 
 
-def with_choice(people: pa.Table, chosen: pa.Array | pa.ChunkedArray | None) -> pa.Table:
+def mark_chosen_people(people: pa.Table, chosen: pa.Array | pa.ChunkedArray | None) -> pa.Table:
     """``people`` of whom those with the ids ``chosen`` are chosen. None: everybody is, also whoever is found later."""
-    views = {"chosen": "person"} | ({FOUND["chosen"]: FOUND["person"]} if is_reviewed(people) else {})
+    views = {"chosen": "person"} | (
+        {PRE_REVIEW_COLUMNS["chosen"]: PRE_REVIEW_COLUMNS["person"]} if is_reviewed(people) else {}
+    )
     others = {key: value for key, value in _notes(people).items() if key != _CHOICE}
     if chosen is None:
         return with_columns(people, **dict.fromkeys(views, pa.repeat(True, len(people)))).replace_schema_metadata(
             others
         )
     people = with_columns(people, **{name: pc.is_in(people[ids], chosen) for name, ids in views.items()})
-    splits = set(chosen.to_pylist()) - set(people[FOUND["person"]].unique().to_pylist()) if is_reviewed(people) else ()
+    splits = (
+        set(chosen.to_pylist()) - set(people[PRE_REVIEW_COLUMNS["person"]].unique().to_pylist())
+        if is_reviewed(people)
+        else ()
+    )
     return people.replace_schema_metadata({**others, _CHOICE: " ".join(["yes", *sorted(splits)])})
 
 
-def chosen_splits(people: pa.Table) -> set[str]:
+def get_chosen_split_ids(people: pa.Table) -> set[str]:
     """The ids of chosen people who exist only by a reviewer's split."""
     return set(_notes(people).get(_CHOICE, b"").decode().split()[1:])
 
@@ -147,9 +162,9 @@ def _notes(people: pa.Table) -> dict[bytes, bytes]:
     return people.schema.metadata or {}
 
 
-def with_people(rows: pa.Table, people: pa.Table) -> pa.Table:
+def join_people_columns(rows: pa.Table, people: pa.Table) -> pa.Table:
     """Rows of a ledger with the :data:`COLUMNS` of their tracks; null where ``people`` does not have the track."""
-    at = pc.index_in(track_of(rows), people["track"].combine_chunks())
+    at = pc.index_in(get_track_ids(rows), people["track"].combine_chunks())
     for name in COLUMNS:
         if name not in rows.column_names:  # a user's own measure may have made one
             rows = rows.append_column(name, people[name].combine_chunks().take(at))

@@ -6,7 +6,7 @@ A dataset of ``curate``, or of a build that a released version began, has none.
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.shards._format.inventory import expect_files, find_bytes
+from faceloom.shards._format.inventory import add_to_inventory, read_dataset_file
 from faceloom.shards._format.record import SealedRecord
 
 PROMPTS_NAME = "prompts.json"
@@ -29,7 +29,7 @@ def read_prompts(root: Path) -> PromptsRecord | None:
     """The record of the dataset ``root``, if it has one. Raises :class:`UserError` if it cannot be read."""
     path = root / PROMPTS_NAME
     try:
-        if (data := find_bytes(root, PROMPTS_NAME, PROMPTS_ADVICE)) is None:
+        if (data := read_dataset_file(root, PROMPTS_NAME, PROMPTS_ADVICE)) is None:
             return None
     except OSError as error:
         raise UserError(f"cannot read {path}: {error.strerror or error}; fix its permissions") from None
@@ -39,4 +39,4 @@ def read_prompts(root: Path) -> PromptsRecord | None:
 def write_prompts(root: Path, record: PromptsRecord) -> None:
     """Replace the record, whole or not at all."""
     record.write(root / PROMPTS_NAME)
-    expect_files(root, [PROMPTS_NAME])
+    add_to_inventory(root, [PROMPTS_NAME])

@@ -22,11 +22,11 @@ from pydantic import Field
 
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.shards._format.inventory import expect_files, find_bytes, read_inventory
+from faceloom.shards._format.inventory import add_to_inventory, read_dataset_file, read_inventory
 from faceloom.shards._format.record import SealedRecord
-from faceloom.shards._side_tables.people import lane_names
-from faceloom.shards._side_tables.people_of_samples import people_batches
-from faceloom.storage._archives.names import split_member
+from faceloom.shards._side_tables.people import make_lane_keys
+from faceloom.shards._side_tables.people_of_samples import iter_people_batches
+from faceloom.storage._archives.names import split_member_path
 from faceloom.storage._replacing import RECEIPTS_FOLDER as RECEIPTS_FOLDER
 from faceloom.storage._whole_files import file_names, make_folder, write_atomic
 from faceloom.storage.location import is_remote
@@ -39,7 +39,7 @@ COLUMNS = (
     "file_checksum",
 )
 """The columns of the ledger by which a clip is recognised. A manifest has some of them."""
-_PERSONS = "person_id", "may_show"
+_PERSON_COLUMNS = "person_id", "may_show"
 
 
 class Receipt(SealedRecord):
@@ -87,14 +87,14 @@ def key_of(kind: str, name: str) -> str:
 
     Sources and persons are named ``DATASET/NAME``. A closed source keeps its samples, but gives no new ones: a face was taken
     down from it that nothing would recognise in another window. A ``lane`` that was taken down, and one that is
-    ``doubtful``, have their :func:`lane_names`. A track that stays is ``beside`` a person whom its crop may show.
+    ``doubtful``, have their :func:`make_lane_keys`. A track that stays is ``beside`` a person whom its crop may show.
     A source has ``lost`` something if any of its rows went. An ``archive`` is named by its path.
     See also :func:`make_content_keys`, and ``identity.py`` and ``other_cuts.py`` in ``faceloom/_takedown``.
     """
     return f"{kind}:{hashlib.blake2b(name.encode(), digest_size=16, person=kind.encode()).hexdigest()}"
 
 
-def _name_key(name: str) -> str:
+def _hash_person_name(name: str) -> str:
     """The key of a person's name in any list, whatever its letter case and spacing."""
     return key_of("name", " ".join(unicodedata.normalize("NFKC", name).casefold().replace("_", " ").split()))
 
@@ -103,7 +103,7 @@ def file_key(path: str) -> str:
     """The key of a file, whichever link leads to it."""
     if "://" in path:
         return key_of("file", path)
-    file, *member = split_member(path) or [path]
+    file, *member = split_member_path(path) or [path]
     return key_of("file", "!/".join([os.path.realpath(file), *member]))
 
 
@@ -137,12 +137,12 @@ class KeptOut:
         A clip with a ``path`` and no ``outcome`` is still to be decided, so it also stays out if its source is closed,
         or if its person's name was taken down from another list.
         """
-        if "path" in clip and "outcome" not in clip and any(self._has_name(clip.get(each)) for each in _PERSONS):
+        if "path" in clip and "outcome" not in clip and any(self._has_name(clip.get(each)) for each in _PERSON_COLUMNS):
             return True
         return any(key_of(kind, name) in self.keys for kind, name in _names(clip))
 
     def _has_name(self, name: str | None) -> bool:
-        return bool(name and (key_of("person", name) in self.keys or _name_key(name) in self.keys))
+        return bool(name and (key_of("person", name) in self.keys or _hash_person_name(name) in self.keys))
 
     def has_file(self, path: str, corpora: Iterable[str]) -> bool:
         """Whether anything was taken down from a video that is known only by its path, such as the other one of a pair.
@@ -204,11 +204,11 @@ def _names(clip: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
             yield "clip", clip[column]
     # A file with the same bytes is the same source.
     sources = ("source", "closed") if "path" in clip and "outcome" not in clip else ("source",)
-    for kinds, columns in ((sources, ("source_key", "duplicate_of")), (("person",), _PERSONS)):
+    for kinds, columns in ((sources, ("source_key", "duplicate_of")), (("person",), _PERSON_COLUMNS)):
         for kind, column in product(kinds, columns):
             if clip.get(column):
                 yield kind, f"{clip.get('dataset')}/{clip[column]}"
-    if member := split_member(clip.get("path") or ""):
+    if member := split_member_path(clip.get("path") or ""):
         yield "archive", member[0]
     # Without tracks, a clip counts as one.
     if track := clip.get("track") or ("of_clip" in clip and (clip["of_clip"] or clip.get("clip_id"))):
@@ -230,7 +230,7 @@ def read_receipts(root: Path) -> list[Receipt]:
     except PermissionError:
         if not is_remote(root):  # a reader may not be allowed to list the bucket
             raise
-    return [Receipt.from_bytes(find_bytes(root, file) or b"", root / file, remedy) for file in sorted(files)]
+    return [Receipt.from_bytes(read_dataset_file(root, file) or b"", root / file, remedy) for file in sorted(files)]
 
 
 def kept_out(root: Path) -> KeptOut:
@@ -249,8 +249,8 @@ def refuse_put_back(root: Path, rows: pa.Table) -> None:
 def refuse_lanes_put_back(root: Path) -> None:
     """Like :func:`refuse_put_back`, for the lanes in ``people.parquet``. One without samples has no row of its own."""
     taken_down = kept_out(root)
-    lanes = people_batches(root, ["dataset", "source_key", "t0_s", "face"])
-    if taken_down.knows("lane") and any(taken_down.among("lane", lane_names(each)).any() for each in lanes):
+    lanes = iter_people_batches(root, ["dataset", "source_key", "t0_s", "face"])
+    if taken_down.knows("lane") and any(taken_down.among("lane", make_lane_keys(each)).any() for each in lanes):
         raise UserError(
             f"{root} has faces that were taken down; remove them first: faceloom takedown {quote_path(root)}"
         )
@@ -260,7 +260,7 @@ def write_receipt(root: Path, receipt: Receipt) -> None:
     """Add a receipt to those of a dataset."""
     make_folder(root / RECEIPTS_FOLDER)
     write_atomic(root / RECEIPTS_FOLDER / receipt.name, receipt.to_bytes())
-    expect_files(root, [f"{RECEIPTS_FOLDER}/{receipt.name}"])
+    add_to_inventory(root, [f"{RECEIPTS_FOLDER}/{receipt.name}"])
 
 
 def told_of(roots: Iterable[Path]) -> list[str]:

@@ -10,8 +10,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.shards._format.inventory import find_file
-from faceloom.shards._format.leases import writing
+from faceloom.shards._format.inventory import open_dataset_file
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.storage._whole_files import write_table
 
 SIDES_NAME = "sides.parquet"
@@ -28,10 +28,10 @@ def hash_ids(ids: pa.Array) -> pa.Array:
     return pa.array(keys, pa.binary(8)).take(coded.indices)
 
 
-def read_sides(root: Path) -> pa.Table:
+def read_split_sides(root: Path) -> pa.Table:
     """The table of the dataset ``root``; empty if it has none. Raises :class:`UserError` if it is damaged."""
     try:
-        if (source := find_file(root, SIDES_NAME)) is None:
+        if (source := open_dataset_file(root, SIDES_NAME)) is None:
             return SCHEMA.empty_table()
         return pq.read_table(source, columns=SCHEMA.names, page_checksum_verification=True)
     except (pa.ArrowException, OSError) as error:
@@ -40,10 +40,10 @@ def read_sides(root: Path) -> pa.Table:
         ) from None
 
 
-def add_sides(root: Path, sides: pa.Table, command: str) -> None:
+def add_split_sides(root: Path, sides: pa.Table, command: str) -> None:
     """Add rows to the table. Whoever was ever trained on stays so. Raises :class:`UserError` and ``OSError``."""
-    with writing(root, command, "sides"):
-        before = read_sides(root)
+    with lease_for_writing(root, command, "sides"):
+        before = read_split_sides(root)
         rows = pa.concat_tables([before, sides]).group_by(["split", "key"]).aggregate([("held", "all")])
         rows = rows.select(["split", "key", "held_all"]).rename_columns(SCHEMA.names)
         if not (rows := rows.sort_by([("split", "ascending"), ("key", "ascending")])).equals(before):

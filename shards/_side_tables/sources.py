@@ -11,18 +11,18 @@ from numpy.typing import NDArray
 
 from faceloom._arrow.changed_columns import with_columns
 from faceloom.errors import UserError
-from faceloom.shards._format.inventory import open_if_there
+from faceloom.shards._format.inventory import open_if_exists
 
 SOURCES_NAME = "sources.parquet"
 _HASHED_ROWS = 16_384
-PATHS = ("path", "audio_path")
+PATH_COLUMNS = ("path", "audio_path")
 SCHEMA = pa.schema(
     [
         ("source", pa.uint64()),
         ("revision", pa.int32()),
         ("size", pa.int64()),
         ("stamp", pa.uint64()),
-        *((name, pa.string()) for name in PATHS),
+        *((name, pa.string()) for name in PATH_COLUMNS),
         ("taken_down", pa.string()),
         ("missing", pa.bool_()),
         ("list", pa.int64()),
@@ -51,7 +51,7 @@ def hash_sources(rows: pa.Table | pa.RecordBatch) -> NDArray[np.uint64]:
     return hash_texts(rows["dataset"], rows["source_key"])
 
 
-def strip_audio(checksums: pa.ChunkedArray | pa.Array) -> pa.ChunkedArray:
+def strip_audio_checksums(checksums: pa.ChunkedArray | pa.Array) -> pa.ChunkedArray:
     """The checksums of the videos alone."""
     return pc.list_element(pc.split_pattern(checksums, "+"), 0)
 
@@ -66,7 +66,7 @@ def look_up_sorted(table: pa.Table, sources: NDArray[np.uint64]) -> pa.Table:
 def read_sources(root: Path) -> pa.Table:
     """The table of the dataset ``root``; empty without one. Raises :class:`UserError` if it cannot be read."""
     try:
-        if (source := open_if_there(root, SOURCES_NAME)) is None:
+        if (source := open_if_exists(root, SOURCES_NAME)) is None:
             return SCHEMA.empty_table()
         with pq.ParquetFile(source, page_checksum_verification=True) as file:
             stored = file.read(use_threads=False)
@@ -82,11 +82,11 @@ def read_sources(root: Path) -> pa.Table:
         ) from None
 
 
-class Moves:
+class MovedSources:
     """Where the files of the dataset ``root`` lie that have moved since they were decided. Make one for each command."""
 
     def __init__(self, root: Path) -> None:
-        sources = read_sources(root).select(["source", *PATHS])
+        sources = read_sources(root).select(["source", *PATH_COLUMNS])
         self._moved = sources.filter(sources["path"].is_valid()).sort_by("source").combine_chunks()
 
     def update_paths(self, rows: pa.Table) -> pa.Table:
@@ -94,7 +94,7 @@ class Moves:
         if not len(self._moved) or not len(rows):
             return rows
         moved = look_up_sorted(self._moved, hash_sources(rows))
-        for name in set(PATHS).intersection(rows.column_names):
+        for name in set(PATH_COLUMNS).intersection(rows.column_names):
             was = rows[name].cast(pa.string())
             now = pc.if_else(was.is_valid(), pc.coalesce(moved[name], was), was)
             rows = rows.set_column(rows.column_names.index(name), rows.field(name).with_type(pa.string()), now)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pyarrow as pa
 
-from faceloom.shards._format.catalogue import Catalogue, Extract
+from faceloom.shards._format.catalogue import Catalogue, CatalogueTable
 from faceloom.shards._side_tables.analysis import AnalysisError, list_versions, read_columns, read_record
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import map_parts
@@ -23,7 +23,7 @@ def read_stored_checksums(root: Path, parts: Sequence[int]) -> pa.Table:
     def read(part: int) -> pa.Table:
         return read_block_checksums(root, part, record.ledger[part] if part < len(record.ledger) else None)
 
-    blocks = Catalogue(root, record).read_blocks(FILES_EXTRACT, parts, None, partial(map_parts, root, read))
+    blocks = Catalogue(root, record).read_blocks(FILES_CATALOGUE_TABLE, parts, None, partial(map_parts, root, read))
     return pa.concat_tables([_FILES.empty_table(), *blocks])
 
 
@@ -45,4 +45,4 @@ def _extract(root: Path, part: int, version: str) -> pa.Table:
     return _read_files(root, part, version.split()[0]) if version else _FILES.empty_table()
 
 
-FILES_EXTRACT = Extract("files", 1, _extract, partial(list_versions, _TABLE))
+FILES_CATALOGUE_TABLE = CatalogueTable("files", 1, _extract, partial(list_versions, _TABLE))

@@ -8,7 +8,7 @@ _DESCRIPTION = re.compile(r"\b(?:integrated_multimodal|detailed)_description:\s*
 """In a caption with the fields of MiniMax-H3, nothing may stand before the first one."""
 
 
-def with_trigger(caption: str, trigger: str | None) -> str:
+def add_trigger_word(caption: str, trigger: str | None) -> str:
     """``caption`` with ``trigger`` in front, unless it has that word already, in any letter case."""
     if not trigger or re.search(f"(?<!{_LETTER}){re.escape(trigger)}(?!{_LETTER})", caption, re.IGNORECASE):
         return caption

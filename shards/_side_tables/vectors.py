@@ -6,7 +6,7 @@ import pyarrow.compute as pc
 
 from faceloom.errors import UserError
 
-VECTOR = pa.field("vector", pa.large_binary())
+VECTOR_FIELD = pa.field("vector", pa.large_binary())
 _STEP_BYTES = 4
 _CACHED_ROWS = 256
 """So many fit into a core's cache as floats."""

@@ -12,11 +12,11 @@ import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.shards._format.inventory import expect_files, find_file
+from faceloom.shards._format.inventory import add_to_inventory, open_dataset_file
 from faceloom.storage._whole_files import write_table
 
 COPIES_NAME = "copies.parquet"
-COPIES_REPAIR = "copies"
+COPIES_REPAIR_COMMAND = "copies"
 SCHEMA = pa.schema(
     [
         pa.field("clip_id", pa.string(), nullable=False),
@@ -35,7 +35,7 @@ def read_copies(root: Path) -> pa.Table:
     """The table of the dataset ``root``; empty if it has none. Raises :class:`UserError` if it is lost or damaged."""
     path = root / COPIES_NAME
     try:
-        source = find_file(root, COPIES_NAME, COPIES_REPAIR)
+        source = open_dataset_file(root, COPIES_NAME, COPIES_REPAIR_COMMAND)
         return SCHEMA.empty_table() if source is None else pq.read_table(source, page_checksum_verification=True)
     except (pa.ArrowException, OSError) as error:
         raise UserError(
@@ -46,21 +46,21 @@ def read_copies(root: Path) -> pa.Table:
 def write_copies(root: Path, copies: pa.Table, base: str = "") -> None:
     """Write the table. ``base`` is the checksum of the dataset, if a search of it would give this table."""
     write_table(root / COPIES_NAME, copies.replace_schema_metadata({"base": base}))
-    expect_files(root, [COPIES_NAME])
+    add_to_inventory(root, [COPIES_NAME])
 
 
-def base_of(copies: pa.Table) -> str | None:
+def get_base_checksum(copies: pa.Table) -> str | None:
     """The ``base`` that the table was written with; None if there was no file."""
     base = (copies.schema.metadata or {}).get(b"base")
     return None if base is None else str(base.decode())
 
 
-def left_out(copies: pa.Table) -> pa.Table:
+def select_worse_copies(copies: pa.Table) -> pa.Table:
     """The rows of samples that exports and training leave out."""
     return copies.filter(pc.is_valid(copies["better_source"]))
 
 
-def without(copies: pa.Table, gone: pa.Array) -> pa.Table:
+def drop_copy_rows(copies: pa.Table, gone: pa.Array) -> pa.Table:
     """The table for a dataset that loses the samples ``gone``. A copy that loses a better sample is no longer left out."""
     copies = copies.filter(pc.invert(pc.is_in(copies["clip_id"], gone)))
     better = copies["better_samples"].combine_chunks()

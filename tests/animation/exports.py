@@ -43,7 +43,7 @@ def save_release_again(folder: Path, release: Path, layout: exporting.Layout) ->
 
 def _write(folder: Path, layout: exporting.Layout, model: PortraitModel, config: TrainConfig, mode: str) -> Path:
     folder.mkdir()
-    exporting._write(folder, layout, model, config)
+    exporting._write_export(folder, layout, model, config)
     drawings = {"backend": "mediapipe", "mode": mode, "style": "a1_3d"}
     record = {"drawings": drawings, "fps": 12, "config": config.model_dump(mode="json")}
     (folder / exporting.RECORD).write_text(json.dumps(record))

@@ -9,7 +9,7 @@ from scipy.spatial.transform import Rotation
 
 from faceloom.animation.animate import Pair, prepare
 from faceloom.animation.animate_config import AnimateConfig
-from faceloom.curation._analyse.driving import describe_start
+from faceloom.curation._analyse.driving import describe_start_pose
 from faceloom.curation.landmark_videos import retarget
 from tests import videos
 from tests.animation.conftest import Inverting
@@ -68,9 +68,9 @@ def test_a_turned_start_is_told_with_a_better_one(man, reader):
     turns = Rotation.from_euler("y", [[35], [20], [10], [0]], degrees=True).as_matrix()
     points = ((portrait.points - centre) * size @ turns / size + centre).astype(np.float32)
     motion = replace(portrait.frames(np.zeros(4, int)), points=points)
-    (note,) = describe_start("a.mp4", motion, portrait, 2, reader)
+    (note,) = describe_start_pose("a.mp4", motion, portrait, 2, reader)
     assert note.endswith("start it at 1.5 s")
-    assert not describe_start("a.mp4", motion.frames(slice(None, None, -1)), portrait, 2, reader)
+    assert not describe_start_pose("a.mp4", motion.frames(slice(None, None, -1)), portrait, 2, reader)
 
 
 def test_a_flip_of_the_hue_of_black_is_no_cut(man, prepared):

@@ -14,17 +14,17 @@ import pyarrow.parquet as pq
 import pytest
 from ray import cloudpickle
 
-from faceloom.audit.page.histograms import _Counting
+from faceloom.audit.page.histograms import _HistogramBuilder
 from faceloom.audit.page.page import write_page
 from faceloom.audit.what_if import what_if, what_if_of
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import read_ledger
 from faceloom.errors import UserError
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._selecting.composition import composition
-from faceloom.shards._selecting.scratch_sql import scratch_database
+from faceloom.shards._selecting.composition import compute_composition
+from faceloom.shards._selecting.scratch_sql import open_scratch_database
 from faceloom.shards._selecting.traits import read_traits
-from faceloom.shards._side_tables.measures import read_measures, read_values
+from faceloom.shards._side_tables.measures import read_measure_values, read_measures
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from tests.curation.large_ledgers import add_columns, add_people, add_relations, as_built, in_fragments, write_fragments
 from tests.curation.ledgers import CONFIG, decided, table_of
@@ -176,10 +176,10 @@ def test_the_page_has_what_the_whole_ledger_gives(far_apart, tmp_path, monkeypat
     assert {each["licence"]: each["clips"] for each in page["licences"]} == Counter(row["licence"] for row in rows)
     failed = Counter(row["error"] for row in rows if row["outcome"] == "failed")
     assert {each["error"]: each["clips"] for each in page["failures"]} == failed
-    values = read_values(root, read_measures(root)[0])
+    values = read_measure_values(root, read_measures(root)[0])
     for column in page["added"]["columns"][1:]:
         assert column["values"] == list(map(list, Counter(values[column["name"]].to_pylist()).most_common(8)))
-    made_of = composition(read_traits(root, DatasetRecord.load(root)), 8)
+    made_of = compute_composition(read_traits(root, DatasetRecord.load(root)), 8)
     assert page["composition"] == json.loads(json.dumps(made_of), parse_float=lambda text: round(float(text), 4))
 
     monkeypatch.setattr("faceloom.shards._contents.clips.BATCH_ROWS", 600)
@@ -221,7 +221,7 @@ def test_tasks_that_share_no_memory_make_the_same_page(tmp_path, monkeypatch):
 
 def test_a_histogram_spans_all_but_the_outermost_values_of_all_batches():
     values = np.concatenate([np.full(10, -900.0), [-70, 90], np.full(10, 900.0), np.linspace(0, 1, 4978)])
-    counting, batches = _Counting((), countable=False), np.split(values, 100)
+    counting, batches = _HistogramBuilder((), countable=False), np.split(values, 100)
     for batch in batches:
         counting.survey(batch)
     for batch in batches:
@@ -241,7 +241,7 @@ def test_a_fragment_that_changes_between_two_readings_is_named_and_a_new_one_is_
 
 def test_a_full_temporary_folder_is_named():
     def fill():
-        with scratch_database() as scratch:
+        with open_scratch_database() as scratch:
             scratch.run("SET memory_limit='16MiB'; SET max_temp_directory_size='1MiB'")
             list(scratch.select("SELECT DISTINCT range FROM range(5000000)"))
 

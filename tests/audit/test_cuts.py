@@ -7,13 +7,13 @@ import numpy as np
 import pytest
 
 from faceloom.audit import rejected_sheet
-from faceloom.audit._cuts import look_up_cuts
+from faceloom.audit._cuts import look_up_cut_times
 from faceloom.audit.explain import explain
 from faceloom.audit.page.page import write_page
 from faceloom.curation import run, workers
 from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._pipeline.judged import Judged
-from faceloom.curation._time.words import reason
+from faceloom.curation._pipeline.judged import CuratedSource
+from faceloom.curation._time.words import describe_stretch_outcome
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
 from faceloom.shards.index import read_layer_file
@@ -51,12 +51,12 @@ def test_explain_and_the_summary_give_the_time_of_each_cut(edited, tmp_path):
     person, rest = explain(root, "a.mp4").stretches
     assert np.ravel(person["cuts_s"]) == pytest.approx([1.5, 1.5, 3, 3], abs=0.09)
     assert np.ravel(rest["cuts_s"]) == pytest.approx([3, 3, 4, 5], abs=0.26)
-    assert reason(person, CONFIG) == "2 cuts, at 0:01.5 and 0:03.0; a sample needs a shot of 2.0 s"
-    assert reason(rest, CONFIG).startswith("1 cut and 1 transition, at 0:03.0 and 0:0")
+    assert describe_stretch_outcome(person, CONFIG) == "2 cuts, at 0:01.5 and 0:03.0; a sample needs a shot of 2.0 s"
+    assert describe_stretch_outcome(rest, CONFIG).startswith("1 cut and 1 transition, at 0:03.0 and 0:0")
     bare = {name: value for name, value in person.items() if name != "cuts_s"} | {"clip_id": clip.clip_id}
-    assert look_up_cuts(root, CONFIG, bare)["cuts_s"] == person["cuts_s"]
+    assert look_up_cut_times(root, CONFIG, bare)["cuts_s"] == person["cuts_s"]
     shutil.copytree(root, tmp_path / "bare", ignore=shutil.ignore_patterns("analysis"))
-    assert reason(explain(tmp_path / "bare", "a.mp4").stretches[0], CONFIG).startswith(
+    assert describe_stretch_outcome(explain(tmp_path / "bare", "a.mp4").stretches[0], CONFIG).startswith(
         "at least one cut or transition;"
     )
 
@@ -71,7 +71,9 @@ def test_the_sheet_has_a_frame_from_each_side(edited, task_file, monkeypatch):
     clip, root = edited
     monkeypatch.setattr(rejected_sheet, "_tools", (FaceTools.load(task_file, CONFIG), CONFIG))
     (row,) = read_ledger(root).to_pylist()
-    (seen,) = rejected_sheet._look(rejected_sheet._Asked(row, Judged(clip), [None], []))
+    (seen,) = rejected_sheet._collect_evidence(
+        rejected_sheet._RejectedSheetRequest(row, CuratedSource(clip), [None], [])
+    )
     assert [caption.split(", ")[1] for _, caption in seen.frames] == [
         f"{side} the {kind}" for kind in ("cut", "cut", "transition") for side in ("before", "after")
     ]

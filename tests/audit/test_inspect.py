@@ -128,9 +128,9 @@ def test_a_sample_without_flow_has_a_sheet_without_that_row(sheet):
 
 def test_frames_that_are_not_as_they_seem_say_so():
     meta = sample(KEPT)["meta.json"]
-    assert inspect._frame_caption(meta, 0) == "frame 0, 0.00 s"
-    assert inspect._frame_caption(meta, 8) == "frame 8, 0.67 s, landmarks interpolated"
-    assert inspect._frame_caption(meta, 40) == "frame 40, 3.33 s, repeated"
+    assert inspect._format_frame_caption(meta, 0) == "frame 0, 0.00 s"
+    assert inspect._format_frame_caption(meta, 8) == "frame 8, 0.67 s, landmarks interpolated"
+    assert inspect._format_frame_caption(meta, 40) == "frame 40, 3.33 s, repeated"
 
 
 def test_one_picture_for_every_kept_clip(dataset, sheet, tmp_path):

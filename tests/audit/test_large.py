@@ -9,18 +9,18 @@ import pytest
 
 from bench.scaling.scale_audit import write
 from faceloom._takedown.takedown import Request
-from faceloom.audit._marking.drawing import draw_check
+from faceloom.audit._marking.drawing import sample_spot_check
 from faceloom.audit._reselect import drawing
 from faceloom.audit.explain import explain
 from faceloom.errors import UserError
 from faceloom.managing._people.run import find_people
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.left_out import REPLACED, reasons_of
-from faceloom.shards._decisions.places import read_samples
-from faceloom.shards._decisions.sample_places import EXTRACTS
+from faceloom.shards._decisions.left_out import REPLACED_REASON, get_reasons_by_clip
+from faceloom.shards._decisions.places import read_sample_spans
+from faceloom.shards._decisions.sample_places import READER_CATALOGUE_TABLES
 from faceloom.shards._format import catalogue
 from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._format.ledger_reading import LEDGER
+from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.dataset import NEXT_RECORD_NAME, DatasetRecord, ManifestSummary
 from faceloom.storage.location import location
 from tests.curation.large_ledgers import write_fragments
@@ -33,7 +33,7 @@ from tests.takedown.test_takedown import take
 
 @pytest.fixture(autouse=True)
 def small_volumes(monkeypatch):
-    for name, value in {"VOLUME_BLOCKS": 2, "LEAST_BLOCKS": 2, "INDEX_BLOCKS": 8, "LEAST_INDEXED": 2}.items():
+    for name, value in {"VOLUME_BLOCKS": 2, "MIN_CATALOGUE_BLOCKS": 2, "INDEX_BLOCKS": 8, "LEAST_INDEXED": 2}.items():
         monkeypatch.setattr(catalogue, name, value)
 
 
@@ -44,10 +44,10 @@ def test_only_the_files_of_the_index_add_requests(tmp_path, s3, run):
         root = (tmp_path / f"{blocks}/dataset").rename(
             tmp_path / f"set{blocks}"
         )  # no export beside it, as in the bucket
-        first = read_samples(root, [0]).to_pylist()
+        first = read_sample_spans(root, [0]).to_pylist()
         names = first[1]["clip_id"], first[0]["source_key"]  # a dropped sample, and the copy of another
         expected = [run("explain", root, name, "--json")[:2] for name in names]
-        Catalogue(root).update([LEDGER])
+        Catalogue(root).update([LEDGER_CATALOGUE_TABLE])
         url = s3.put_folder(root, f"set{blocks}")
         for name, answer in zip(names, expected, strict=True):
             s3.lines.clear()
@@ -63,21 +63,21 @@ def test_further_blocks_of_a_volume_add_no_request_to_a_spot_check(tmp_path, s3,
     counts = []
     for blocks in (3, 8):
         write(tmp_path / str(blocks), blocks, 10 * blocks)
-        Catalogue(root := tmp_path / f"{blocks}/dataset").update(EXTRACTS)
+        Catalogue(root := tmp_path / f"{blocks}/dataset").update(READER_CATALOGUE_TABLES)
         remote = location(s3.put_folder(root, f"set{blocks}"))
         s3.lines.clear()
-        assert draw_check(SampleTable(remote), 20, np.random.default_rng(0))[0].check.moments == 10
+        assert sample_spot_check(SampleTable(remote), 20, np.random.default_rng(0))[0].check.moments == 10
         counts.append(len(s3.lines))
     assert 0 < counts[0] == counts[1] <= 40
 
 
 def test_reasons_are_those_of_the_whole_table(tmp_path):
     write(tmp_path, 4, 24)
-    Catalogue(root := tmp_path / "dataset").update([LEDGER])
+    Catalogue(root := tmp_path / "dataset").update([LEDGER_CATALOGUE_TABLE])
     told = {}
-    for clip in read_samples(root)["track"].unique().to_pylist():
+    for clip in read_sample_spans(root)["track"].unique().to_pylist():
         told |= {name: reason.partition(" (")[0] for name, reason in explain(root, clip).left_out.items()}
-    assert told == reasons_of(SampleTable(root).read_left_out())
+    assert told == get_reasons_by_clip(SampleTable(root).read_left_out())
     assert len(set(told.values())) > 1
 
 
@@ -85,26 +85,26 @@ def test_the_blocks_of_an_unfinished_run_are_found(tmp_path, s3):
     write(tmp_path, 5, 50)
     record, (clip,) = (
         DatasetRecord.load(root := tmp_path / "dataset"),
-        read_samples(root, [4])["clip_id"][:1].to_pylist(),
+        read_sample_spans(root, [4])["clip_id"][:1].to_pylist(),
     )
     begun = record.model_copy(update={"complete": False, "ledger": (), "shards": ()})
     begun.save(root)
     assert explain(s3.put_folder(root, "new"), clip).part == 4
     begun.save(root, NEXT_RECORD_NAME)
     record.model_copy(update={"ledger": record.ledger[:4], "manifest": ManifestSummary.of("", 4, 1)}).save(root)
-    Catalogue(root).update([LEDGER])
+    Catalogue(root).update([LEDGER_CATALOGUE_TABLE])
     assert explain(s3.put_folder(root, "growing"), clip).part == 4
 
 
 def test_the_index_follows_revisions_and_takedowns_and_may_be_damaged(tmp_path):
     find_people(root := embedded_dataset(tmp_path / "set", OLD, BAD, OTHER))
     decide(root, "drop", "talk.mp4", 6)
-    Catalogue(root).update([LEDGER])
+    Catalogue(root).update([LEDGER_CATALOGUE_TABLE])
     outdated = explain(grow(root), "talk.mp4")
     assert list(outdated.left_out) == ids(NEW_TALK)[1:]
-    Catalogue(root).update([LEDGER])
+    Catalogue(root).update([LEDGER_CATALOGUE_TABLE])
     assert explain(root, "talk.mp4") == outdated
-    assert set(explain(root, ids(OLD)[0]).left_out.values()) == {REPLACED}
+    assert set(explain(root, ids(OLD)[0]).left_out.values()) == {REPLACED_REASON}
     take([root], Request(sources=("other.mp4",)))
     (index,) = root.glob("catalogue/ledger-index-*")
     assert [bool(each) for each in pq.read_table(index)["hashes"].to_pylist()] == [True, True, False, True, True]
@@ -122,12 +122,12 @@ def test_what_if_draws_each_part_of_the_footage_in_its_share(tmp_path, monkeypat
     sizes = [60] * 100 + [20] * 100  # minutes; the first half of the blocks has three quarters
     blocks = (pa.table({"clip_id": list(map(str, range(n))), "duration_s": [60.0] * n}) for n in sizes)
     root = write_fragments(tmp_path, blocks, {})
-    drawn, scale = drawing.draw_clips(root, range(200), 7200)
+    drawn, scale = drawing.pick_random_clips(root, range(200), 7200)
     minutes = np.bincount(np.array(list(drawn)) // 50, list(map(len, drawn.values())))
     assert minutes * scale == pytest.approx([3000, 3000, 1000, 1000], rel=0.15)
     assert minutes.sum() == pytest.approx(120, rel=0.1)
     assert 24 <= len(drawn) <= 32
     assert len({clip for rows in drawn.values() for clip in rows["clip_id"].to_pylist()}) > 30
-    assert drawing.draw_clips(root, range(200), 7200) == (drawn, scale)
-    drawn, scale = drawing.draw_clips(root, range(200), 60 * sum(sizes))
+    assert drawing.pick_random_clips(root, range(200), 7200) == (drawn, scale)
+    drawn, scale = drawing.pick_random_clips(root, range(200), 60 * sum(sizes))
     assert (list(map(len, drawn.values())), scale) == (sizes, 1)

@@ -5,12 +5,12 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from faceloom.audit._marking.marks import take_marks
+from faceloom.audit._marking.marks import import_marks
 from faceloom.audit.calibrate import calibrate
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.errors import UserError
-from faceloom.shards._decisions.decisions import Decision, Place, append_decisions, read_decisions
+from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision, append_decisions, read_decisions
 from faceloom.shards._decisions.left_out import read_left_out
 from tests.audit.test_calibrate import write
 from tests.audit.test_reviews import reviewed, table
@@ -23,13 +23,13 @@ TALK = Clip("set", "talk.mp4", "/talk.mp4")
 
 
 def on(action, row, of="clip", **more):
-    place = Place(dataset="set", source=row.clip.source_key, sample=row.clip.clip_id)
-    return Decision(action=action, of=of, places=(place,), **more)
+    place = FaceSpan(dataset="set", source=row.clip.source_key, sample=row.clip.clip_id)
+    return ReviewDecision(action=action, of=of, places=(place,), **more)
 
 
 def at(action, of, t0_s, t1_s, lane=0, **more):
-    place = Place(dataset="set", source="talk.mp4", t0_s=t0_s, t1_s=t1_s, face=FACES[lane], sample=TALK.clip_id)
-    return Decision(action=action, of=of, places=(place,), **more)
+    place = FaceSpan(dataset="set", source="talk.mp4", t0_s=t0_s, t1_s=t1_s, face=FACES[lane], sample=TALK.clip_id)
+    return ReviewDecision(action=action, of=of, places=(place,), **more)
 
 
 def with_yaws(root, yaws):
@@ -62,7 +62,7 @@ def test_a_table_teaches_the_same_when_it_is_taken_and_counts_once(tmp_path, wro
     rows = with_yaws(root, [10, 20, 42, 43, 44, 46.1, 46.5, 47.3, 70, 80])
     saved = reviewed(tmp_path / "reviews.csv", rows, wrong)
     before = calibrate(root, labels=saved)
-    assert [take_marks(root, [saved, saved]), take_marks(root, [saved])] == [10, 0]
+    assert [import_marks(root, [saved, saved]), import_marks(root, [saved])] == [10, 0]
     assert dropped(root) == {rows[n].clip.clip_id for n in wrong if n < 5}
     for found in (calibrate(root), calibrate(root, labels=saved)):
         assert (found.cuts, found.scores, marks(found)) == ({YAW: limit}, before.scores, marks(before))
@@ -72,7 +72,11 @@ def test_the_newest_decision_in_force_counts_and_none_about_a_shot_or_person(tmp
     rows = with_yaws(tmp_path, [10, 11, 12, 13])
     undone = on("keep", rows[1])
     made = [on("drop", rows[0]), on("keep", rows[0]), on("drop", rows[1]), undone]
-    made += [Decision(action="undo", undoes=undone.id), on("drop", rows[0], "person"), on("drop", rows[2], "shot")]
+    made += [
+        ReviewDecision(action="undo", undoes=undone.id),
+        on("drop", rows[0], "person"),
+        on("drop", rows[2], "shot"),
+    ]
     append_decisions(tmp_path, [*made, on("caption", rows[3], text="a cat"), on("drop", decided(99))])
     found = calibrate(tmp_path)
     assert marks(found) == [("kept", True), ("kept", False)]
@@ -89,7 +93,7 @@ def test_a_table_adds_to_the_decisions_but_may_not_contradict_them(tmp_path):
     with pytest.raises(UserError, match=r"b.csv says that 0.mp4 .* should not be kept, .*decisions.jsonl; remove"):
         calibrate(root, labels=reviewed(tmp_path / "b.csv", rows, {}))
     with pytest.raises(UserError, match=r"b.csv says that 2.mp4 .* contradicts .*a.csv"):
-        take_marks(root, [tmp_path / "a.csv", tmp_path / "b.csv"])
+        import_marks(root, [tmp_path / "a.csv", tmp_path / "b.csv"])
     assert len(read_decisions(root)) == 2
 
 
@@ -153,19 +157,19 @@ def test_a_taken_mark_names_the_place_that_the_page_showed(tmp_path):
     rows = talk(tmp_path / "a", (0, 0, 4, "kept"), (0, 4, 8, "kept"), (1, 4, 8, "kept"))
     bad = table(tmp_path / "a.csv", f"{rows[2].clip.clip_id},talk.mp4,4,8,kept,,wrong,'=a hand", "ff,x.mp4,,,kept,,ok,")
     said = []
-    assert take_marks(tmp_path / "a", [bad], said.append) == 1
+    assert import_marks(tmp_path / "a", [bad], said.append) == 1
     assert said == [f"1 reviewed clip is not in {tmp_path / 'a'}"]
     (decision,) = read_decisions(tmp_path / "a")
     (place,) = decision.places
     assert (decision.text, place.t0_s, place.t1_s, place.face) == ("=a hand", 4, 8, FACES[1])
     assert dropped(tmp_path / "a") == {rows[2].clip.clip_id}
     with pytest.raises(UserError, match="none of the clips"):  # without its id, it could be either of the two
-        take_marks(tmp_path / "a", [table(tmp_path / "b.csv", "1.2E+15,talk.mp4,4,8,kept,,wrong,")])
+        import_marks(tmp_path / "a", [table(tmp_path / "b.csv", "1.2E+15,talk.mp4,4,8,kept,,wrong,")])
 
     (row,) = talk(tmp_path / "b", (0, 0, 2, "yaw"), (0, 2, 9, "speed"), (0, 9, 14, "yaw"))
     assert isinstance(row.outcome, Rejected)
     saved = reviewed(tmp_path / "c.csv", [row], {0: ""})
-    assert take_marks(tmp_path / "b", [saved]) == 1
+    assert import_marks(tmp_path / "b", [saved]) == 1
     (decision,) = read_decisions(tmp_path / "b")
     assert (decision.action, decision.of, decision.rule, decision.places[0].t0_s) == ("keep", "stretch", "yaw", 9)
     assert marks(calibrate(tmp_path / "b", labels=saved)) == [("rejected", True)]
@@ -176,8 +180,8 @@ def test_a_table_overrules_neither_an_undo_nor_a_drop(tmp_path):
     rows = with_yaws(root, [10, 20])
     append_decisions(root, [on("drop", rows[1], "shot")])
     saved, said = reviewed(tmp_path / "reviews.csv", rows, {0: ""}), []
-    assert take_marks(root, [saved], said.append) == 1
+    assert import_marks(root, [saved], said.append) == 1
     assert said == ["1 clip stays dropped although marked as good; a table restores nothing"]
-    append_decisions(root, [Decision(action="undo", undoes=read_decisions(root)[-1].id)])
-    assert take_marks(root, [saved]) == 0
+    append_decisions(root, [ReviewDecision(action="undo", undoes=read_decisions(root)[-1].id)])
+    assert import_marks(root, [saved]) == 0
     assert dropped(root) == {rows[1].clip.clip_id}

@@ -14,7 +14,7 @@ from faceloom.audit.evidence import Evidence, evidence
 from faceloom.audit.inspect import inspect
 from faceloom.audit.rejected_sheet import most_telling
 from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.judged import Judged
+from faceloom.curation._pipeline.judged import CuratedSource
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.manifest.clips import Clip
@@ -126,7 +126,9 @@ def test_the_sheet_of_a_person_who_comes_late_has_the_times_of_the_source(man, t
     )
     monkeypatch.setattr(rejected_sheet, "_tools", (tools, config))
     row = vars(clip) | {"rule": "face_too_small", "threshold": 100.0, "stretches": [{}]}
-    (found,) = rejected_sheet._look(rejected_sheet._Asked(row, Judged(clip), [None], []))
+    (found,) = rejected_sheet._collect_evidence(
+        rejected_sheet._RejectedSheetRequest(row, CuratedSource(clip), [None], [])
+    )
     assert found.note.startswith("height of the face")
     assert all(1.9 < float(caption.split()[0]) < 4.4 and caption.endswith("!") for _, caption in found.frames)
 

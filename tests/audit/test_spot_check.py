@@ -9,13 +9,13 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.audit._marking.drawing import draw_check
+from faceloom.audit._marking.drawing import sample_spot_check
 from faceloom.curation._card.card import update_card
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.decisions import Answer, Decision, append_decisions, read_decisions
-from faceloom.shards._decisions.spot_checks import bound_share, describe_check, list_checks
+from faceloom.shards._decisions.decisions import ReviewDecision, SpotCheckAnswer, append_decisions, read_decisions
+from faceloom.shards._decisions.spot_checks import compute_confidence_interval, describe_spot_check, list_spot_checks
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.curation.large_ledgers import as_built, in_fragments, write_fragments
 from tests.curation.shows import show
@@ -24,12 +24,14 @@ from tests.takedown.test_takedown import take
 
 
 def draw(root, clips, seed=0):
-    return draw_check(SampleTable(root), clips, np.random.default_rng(seed))
+    return sample_spot_check(SampleTable(root), clips, np.random.default_rng(seed))
 
 
 def answer(questions, judge):
     return [
-        Decision(action="check", of=each.of, places=each.places, check=Answer(question=each.id, mark=judge(each)))
+        ReviewDecision(
+            action="check", of=each.of, places=each.places, check=SpotCheckAnswer(question=each.id, mark=judge(each))
+        )
         for each in questions
         for _ in range(2 if each.of == "clip" and judge(each) != "unfit" else 1)
     ]
@@ -52,7 +54,7 @@ def measure_coverage(root, clips, draws):
         asked = [each for each in lines if each.of == "clip"]
         for at, is_fit in enumerate(worlds):
             marks = answer(asked, lambda each, is_fit=is_fit: "fit" if is_fit[rows[each.places[0].sample]] else "unfit")
-            told = next(describe_check(*list_checks(lines + marks), str))
+            told = next(describe_spot_check(*list_spot_checks(lines + marks), str))
             low, high = map(int, re.search(r"\((\d+) to (\d+) %\)", told).groups())
             held[at] += low <= 100 * is_fit.mean() <= high
     return held / draws
@@ -64,7 +66,7 @@ def test_the_interval_holds_the_true_share_although_faults_cluster_by_source(tmp
 
 @pytest.mark.parametrize(("population", "drawn"), [(12, 10), (300, 40), (5_000_000, 100)])
 def test_the_interval_holds_any_true_share_in_95_of_100_draws(population, drawn):
-    bounds = cache(lambda fit: bound_share(fit, drawn - fit, 0, population))
+    bounds = cache(lambda fit: compute_confidence_interval(fit, drawn - fit, 0, population))
     for good in {round(share * population) for share in np.linspace(0, 1, 101)}:
         holding = (fit for fit in range(drawn + 1) if bounds(fit)[0] <= good / population <= bounds(fit)[1] + 1e-12)
         ways = sum(comb(good, fit) * comb(population - good, drawn - fit) for fit in holding)
@@ -73,7 +75,7 @@ def test_the_interval_holds_any_true_share_in_95_of_100_draws(population, drawn)
 
 def test_in_a_large_dataset_it_is_no_wider_than_that_of_clopper_and_pearson():
     for population in (None, 5_000_000):
-        assert bound_share(91, 9, 0, population) == pytest.approx((0.8360, 0.9580), abs=1e-4)
+        assert compute_confidence_interval(91, 9, 0, population) == pytest.approx((0.8360, 0.9580), abs=1e-4)
 
 
 @pytest.fixture
@@ -109,10 +111,10 @@ def test_browsing_leaves_the_figure_and_a_second_check_hides_no_finished_one(dat
     first, *lines = draw(dataset, 5)
     bad = next(each for each in lines if each.of == "clip")
     append_decisions(dataset, [first, *lines, *answer(lines, lambda each: "unfit" if each is bad else "fit")])
-    append_decisions(dataset, [Decision(action="keep", of="clip", places=bad.places)])
+    append_decisions(dataset, [ReviewDecision(action="keep", of="clip", places=bad.places)])
     figure = "75 % fit, from 4 clips drawn at random from the 4 for training."
     assert (figure in read_card(dataset), "has changed" in read_card(dataset)) == (True, False)
-    append_decisions(dataset, [Decision(action="drop", of="clip", places=bad.places)])
+    append_decisions(dataset, [ReviewDecision(action="drop", of="clip", places=bad.places)])
     assert (figure in read_card(dataset), "has changed" in read_card(dataset)) == (True, True)
 
     first, *lines = draw(dataset, 5)

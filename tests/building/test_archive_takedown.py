@@ -4,7 +4,7 @@ import zlib
 
 import pyarrow.parquet as pq
 
-from faceloom.storage._archives.index import find_folder
+from faceloom.storage._archives.index import ensure_index_folder
 from tests.building.test_sources import studio, video  # noqa: F401 - a fixture
 from tests.curation.manifest.test_shapes import Listed, write
 
@@ -20,10 +20,10 @@ def test_a_member_is_forgotten_and_not_remembered_again(studio, run, tmp_path, m
     studio.build()
     (studio.dataset / "catalogue").mkdir(exist_ok=True)
     assert b"anna" in remember()
-    (find_folder() / "killed.draft").write_text("anna")
+    (ensure_index_folder() / "killed.draft").write_text("anna")
     for options, holders in ((["--plan"], 2), ([], 0)):
         assert run("takedown", studio.out, "--source", "p/anna.mp4", *options)[0] == 0
-        assert sum(b"anna" in file.read_bytes() for file in find_folder().iterdir()) == holders
+        assert sum(b"anna" in file.read_bytes() for file in ensure_index_folder().iterdir()) == holders
     assert not (studio.dataset / "catalogue/listing.parquet").exists()
     assert studio.build() == []
     assert remember() == b"true"

@@ -14,13 +14,13 @@ import pyarrow.parquet as pq
 import pytest
 from rich.console import Console
 
-from faceloom._takedown.beside import Beside
-from faceloom.building._finishing.audit_page import page_afterwards, update_page
-from faceloom.building._request import Request
+from faceloom._takedown.beside import BuildOutputs
+from faceloom.building._finishing.audit_page import update_audit_page, update_page_on_exit
+from faceloom.building._request import BuildRequest
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.managing.captions.store import Caption, write_captions
-from faceloom.shards._decisions.decisions import Decision, Place, append_decisions
+from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision, append_decisions
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.storage.location import location
 from tests.audit.page.test_opening import TOLD, brightness, written
@@ -44,12 +44,12 @@ def original(tmp_path_factory):
 @pytest.fixture
 def built(original, tmp_path, monkeypatch):
     monkeypatch.setattr("faceloom.audit.page._sources.apart", lambda work, items, *_: map(work, items))
-    return Request(tmp_path, shutil.copytree(original[0], tmp_path / "my build")), original[1]
+    return BuildRequest(tmp_path, shutil.copytree(original[0], tmp_path / "my build")), original[1]
 
 
 def drop(dataset, clip, **times):
-    place = Place(dataset=clip.dataset, source=clip.source_key, sample=clip.clip_id, **times)
-    append_decisions(dataset, [Decision(action="drop", of="clip", places=(place,))])
+    place = FaceSpan(dataset=clip.dataset, source=clip.source_key, sample=clip.clip_id, **times)
+    append_decisions(dataset, [ReviewDecision(action="drop", of="clip", places=(place,))])
 
 
 def contents(request):
@@ -80,7 +80,7 @@ def test_stills_and_loops_are_those_of_the_export_and_prompts_stay_text(built, r
     assert prompts[0] == PROMPT == found(".gallery li").first.get_attribute("title").split("\n")[1]
     assert found(".opening .all code").inner_text() == f"faceloom review '{request.dataset}'"
 
-    assert "deleted" in next(Beside.from_dataset(request.dataset).remove_taken_down(changed=True))
+    assert "deleted" in next(BuildOutputs.from_dataset(request.dataset).remove_taken_down(changed=True))
     assert not request.audit.exists()
 
 
@@ -89,7 +89,7 @@ def test_it_is_written_again_when_decisions_or_export_change_and_not_otherwise(b
 
     def update():
         before = request.audit.exists() and request.audit.stat().st_ino
-        update_page(request.dataset, request.audit)
+        update_audit_page(request.dataset, request.audit)
         return request.audit.stat().st_ino != before and [each["sample"] for each in contents(request)["gallery"]]
 
     assert [update(), update()] == [[first.clip_id, second.clip_id], False]
@@ -106,11 +106,11 @@ def test_the_catalogue_follows_the_export(built):
     record, sha256 = DatasetRecord.load(request.dataset), hashlib.sha256(ledger_path(request.dataset, 0).read_bytes())
     record.model_copy(update={"ledger": (sha256.hexdigest(),), "continues": (record.checksum,)}).save(request.dataset)
     (request.dataset / "catalogue").mkdir()
-    update_page(request.dataset, request.audit)
+    update_audit_page(request.dataset, request.audit)
     assert contents(request)["exported"] == 2
     fragment = request.export / "outcomes/part-00000.parquet"
     pq.write_table(pq.read_table(fragment).slice(0, 1), fragment)
-    update_page(request.dataset, request.audit)
+    update_audit_page(request.dataset, request.audit)
     (volume,) = request.dataset.glob("catalogue/exported-*")
     assert (contents(request)["exported"], pq.read_table(volume)["clip_id"].to_pylist()) == (1, [first.clip_id])
 
@@ -118,10 +118,10 @@ def test_the_catalogue_follows_the_export(built):
 def test_it_sees_the_export_that_was_just_made_and_is_also_written_after_a_refusal(built):
     request, _ = built
     aside = request.export.rename(request.out / "later")
-    with pytest.raises(UserError, match="no such person"), page_afterwards(request, Console(quiet=True)):
+    with pytest.raises(UserError, match="no such person"), update_page_on_exit(request, Console(quiet=True)):
         raise UserError("no such person")
     assert contents(request)["exported"] == 0
-    with page_afterwards(request, Console(quiet=True)):
+    with update_page_on_exit(request, Console(quiet=True)):
         aside.rename(request.export)
     assert contents(request)["exported"] == 2
 
@@ -144,11 +144,11 @@ def test_a_dropped_sample_is_counted_and_not_shown_as_kept(tmp_path, visit, run)
 def test_a_build_in_a_bucket_gets_its_page_once(built, s3):
     request, clips = built
     drop(request.dataset, clips[0])
-    remote = Request(request.footage, location(f"s3://{BUCKET}/out"))
+    remote = BuildRequest(request.footage, location(f"s3://{BUCKET}/out"))
     for path in filter(Path.is_file, request.dataset.rglob("*")):
         (remote.dataset / path.relative_to(request.dataset).as_posix()).write_bytes(path.read_bytes())
-    update_page(remote.dataset, remote.audit)
+    update_audit_page(remote.dataset, remote.audit)
     assert (contents(remote)["dropped"], contents(remote)["review"]) == (1, None)
     remote.audit.write_bytes(marked := remote.audit.read_bytes() + b"\n")
-    update_page(remote.dataset, remote.audit)
+    update_audit_page(remote.dataset, remote.audit)
     assert remote.audit.read_bytes() == marked

@@ -7,21 +7,28 @@ from types import SimpleNamespace
 import pytest
 
 from faceloom import Limit, Measure
-from faceloom._history import FIXES
-from faceloom._takedown.beside import Beside
+from faceloom._history import CURRENT_FIX_LEVEL
+from faceloom._takedown.beside import BuildOutputs
 from faceloom.building import _reuse
-from faceloom.building._changes import changed, recipe_of, redirect_request, replace_config, second_cut, settings_of
-from faceloom.building._forecast.work import uncounted
-from faceloom.building._hardware import Hardware
-from faceloom.building._recipe import Recipe
+from faceloom.building._changes import (
+    format_rebuild_command,
+    override_recipe,
+    recover_recipe,
+    replace_config,
+    resolve_recipe_config,
+    suggest_rebuild_command,
+)
+from faceloom.building._forecast.work import list_unknown_costs
+from faceloom.building._hardware import ClusterHardware
+from faceloom.building._recipe import BuildRecipe
 from faceloom.building._reporting import advice
-from faceloom.building._request import Request
+from faceloom.building._request import BuildRequest
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig, reconfigured, recorded_config, with_measures
 from faceloom.curation.model_files import weights
 from faceloom.errors import UserError
 
-CPUS = Hardware([{"CPU": 2}])
+CPUS = ClusterHardware([{"CPU": 2}])
 
 
 def recorded(recipe):
@@ -41,12 +48,12 @@ def recorded(recipe):
     ],
 )
 def test_the_printed_command_gives_the_settings_of_the_build(overrides):
-    was = recorded(Recipe(overrides=overrides))
-    words = shlex.split(second_cut("it's here", Path("old"), recipe_of(Path("old/dataset"), was)))
+    was = recorded(BuildRecipe(overrides=overrides))
+    words = shlex.split(format_rebuild_command("it's here", Path("old"), recover_recipe(Path("old/dataset"), was)))
     assert words[:7] == ["faceloom", "build", "it's here", "--out", "old-2", "--reuse", "old"]
     assert set(words[7::2]) <= {"--set"}
     assert bool(words[7:]) == bool(overrides)
-    assert recorded(Recipe(overrides=words[8::2])).model_dump() == was.model_dump()
+    assert recorded(BuildRecipe(overrides=words[8::2])).model_dump() == was.model_dump()
 
 
 @pytest.mark.parametrize(
@@ -61,53 +68,55 @@ def test_a_build_first_says_what_auto_would_gain_if_its_trainer_takes_that(monke
     def estimate(_, questions, *__):
         return {"gains": [[30 if each.rules else 20, 0, 0] for each in questions]}
 
-    request = Request(Path("talks"), Path("old"), target, frames=frames)
-    monkeypatch.setattr(advice, "recipe_of", lambda *_: request.recipe)
+    request = BuildRequest(Path("talks"), Path("old"), target, frames=frames)
+    monkeypatch.setattr(advice, "recover_recipe", lambda *_: request.recipe)
     monkeypatch.setattr(advice, "estimate_gains", estimate)
     lost = [SimpleNamespace(name=name, seconds=50, full_seconds=50) for name in ("yaw", "shot_too_short")]
     result = SimpleNamespace(seconds_in=100, seconds_out=0, reasons=lost)
-    lines = list(advice._best(request, request.recipe.make_config(), result, 1))
+    lines = list(advice._suggest_best_changes(request, request.recipe.make_config(), result, 1))
     assert all(line.startswith(f"try:  {words}") for line, words in zip(lines[::2], tried, strict=True))
     assert ("--frames auto" in lines[1]) == (target == "musubi")
 
 
 def test_a_rule_that_loses_one_of_two_people_is_tried(monkeypatch):
-    request = Request(Path("talks"), Path("old"))
+    request = BuildRequest(Path("talks"), Path("old"))
     monkeypatch.setattr(advice, "estimate_gains", lambda *_: {"gains": [[8, 0, 0]]})
     lost = [SimpleNamespace(name="yaw", seconds=0, full_seconds=9)]
     result = SimpleNamespace(seconds_in=9, seconds_out=9, reasons=lost)
-    told, _ = advice._best(request, request.recipe.make_config(), result, 1)
+    told, _ = advice._suggest_best_changes(request, request.recipe.make_config(), result, 1)
     assert told.endswith("gives about 8.0 s more, with each person counted:")
 
 
 def test_a_dataset_that_lost_short_takes_offers_them(monkeypatch):
-    request = Request(Path("talks"), Path("old"))
+    request = BuildRequest(Path("talks"), Path("old"))
     monkeypatch.setattr(advice, "estimate_gains", lambda *_: {"gains": [[0, 8, 0]]})
     lost = [SimpleNamespace(name="too_short", seconds=9, full_seconds=9)]
     result = SimpleNamespace(seconds_in=9, seconds_out=0, reasons=lost)
-    _, command = advice._best(request, Recipe(overrides=["history.fixes=0"]).make_config(), result, 1)
+    _, command = advice._suggest_best_changes(
+        request, BuildRecipe(overrides=["history.fixes=0"]).make_config(), result, 1
+    )
     assert command.endswith("--reuse old --set window.min_take_frames=17")  # and with today's fixes
-    assert not [*advice._best(request, Recipe(config="skyreels_a1").make_config(), result, 1)]
+    assert not [*advice._suggest_best_changes(request, BuildRecipe(config="skyreels_a1").make_config(), result, 1)]
 
 
 def test_a_plain_build_whose_export_lacks_samples_offers_a_cut_for_the_trainer(monkeypatch):
     monkeypatch.setattr(advice, "SampleTable", lambda _: SimpleNamespace(count=lambda: 3))
-    request, plain = Request(Path("talks"), Path("old"), "webdataset"), recorded(Recipe())
-    _, command = advice._offer_own_cut(request, plain, SimpleNamespace(exported=1))
+    request, plain = BuildRequest(Path("talks"), Path("old"), "webdataset"), recorded(BuildRecipe())
+    _, command = advice._suggest_trainer_build(request, plain, SimpleNamespace(exported=1))
     assert command.endswith("--reuse old --for webdataset --frames auto")
-    assert not [*advice._offer_own_cut(request, plain, SimpleNamespace(exported=3))]
+    assert not [*advice._suggest_trainer_build(request, plain, SimpleNamespace(exported=3))]
 
 
 def test_advice_that_fails_does_not_fail_the_build(monkeypatch):
     monkeypatch.setattr(advice, "can_reselect", lambda *_: True)
-    monkeypatch.setattr(advice, "_best", lambda *_: [1 / 0])
-    (line,) = advice.advice_lines(SimpleNamespace(dataset=None), Recipe().make_config(), None)
+    monkeypatch.setattr(advice, "_suggest_best_changes", lambda *_: [1 / 0])
+    (line,) = advice.suggest_changes(SimpleNamespace(dataset=None), BuildRecipe().make_config(), None)
     assert line == "note: no other settings were tried: division by zero"
 
 
-@pytest.mark.parametrize("hardware", [None, Hardware([{"CPU": 16, "GPU": 1, "memory": 64 * 2**30}])])
+@pytest.mark.parametrize("hardware", [None, ClusterHardware([{"CPU": 16, "GPU": 1, "memory": 64 * 2**30}])])
 def test_the_printed_command_leaves_the_flow_to_the_hardware(hardware):
-    assert not recipe_of(Path("old/dataset"), Recipe().make_config(hardware)).overrides
+    assert not recover_recipe(Path("old/dataset"), BuildRecipe().make_config(hardware)).overrides
 
 
 @pytest.mark.parametrize(
@@ -115,28 +124,30 @@ def test_the_printed_command_leaves_the_flow_to_the_hardware(hardware):
 )
 def test_a_second_cut_of_an_older_build_adds_no_check_unless_it_asks_for_one(asked, added):
     was = with_measures(load(CurationConfig, str(Path(__file__).parents[1] / "released" / "c807b59b.build.yaml")))
-    recipe = changed(recipe_of(Path("old/dataset"), was), overrides=[asked])
-    built = Recipe(overrides=shlex.split(second_cut("talks", Path("old"), recipe))[8::2]).make_config()
+    recipe = override_recipe(recover_recipe(Path("old/dataset"), was), overrides=[asked])
+    built = BuildRecipe(overrides=shlex.split(format_rebuild_command("talks", Path("old"), recipe))[8::2]).make_config()
     assert [*built.measures] == [*added, "speaker"]
-    assert built.model_dump() == settings_of(recipe, was).model_dump() | {"history": {"fixes": FIXES}}
+    assert built.model_dump() == resolve_recipe_config(recipe, was).model_dump() | {
+        "history": {"fixes": CURRENT_FIX_LEVEL}
+    }
 
 
 def test_a_config_needs_no_search_that_an_older_build_lacks_unless_it_asks_for_one():
-    older = Recipe(overrides=["edits.recheck=false", "overlays.thorough=false", "motion.max_yaw_deg=33"])
+    older = BuildRecipe(overrides=["edits.recheck=false", "overlays.thorough=false", "motion.max_yaw_deg=33"])
     assert replace_config(older, "cpu").overrides == older.overrides[:2]
     assert not replace_config(older, "build").overrides
 
 
 def test_a_build_without_cover_and_company_needs_no_dino():
-    off, usual = ["measures.cover=false", "measures.company=false"], Recipe().make_config()
-    assert weights(usual).keys() - weights(Recipe(overrides=off).make_config()).keys() == {"dinov2-small"}
+    off, usual = ["measures.cover=false", "measures.company=false"], BuildRecipe().make_config()
+    assert weights(usual).keys() - weights(BuildRecipe(overrides=off).make_config()).keys() == {"dinov2-small"}
     with pytest.raises(UserError, match="only a new run"):
         reconfigured(usual, None, off)
 
 
 @pytest.mark.parametrize(("share", "searched"), [(0.1, True), (0.2, True), (1, False)])
 def test_a_limit_on_hands_turns_their_search_on(share, searched):
-    assert Recipe(overrides=[f"occlusion.max_hand_share={share}"]).make_config().occlusion.hands == searched
+    assert BuildRecipe(overrides=[f"occlusion.max_hand_share={share}"]).make_config().occlusion.hands == searched
 
 
 class Picture(Measure):
@@ -149,45 +160,49 @@ class Picture(Measure):
 
 
 def test_a_users_measure_is_not_taken_for_the_packaged_one_of_its_name():
-    recipe = Recipe(overrides=["measures.picture.min_light=40.0"], measures=[Picture])
+    recipe = BuildRecipe(overrides=["measures.picture.min_light=40.0"], measures=[Picture])
     config = recipe.make_config()
-    assert recipe_of(Path("old/dataset"), config).overrides == recipe.overrides
-    assert [*uncounted(config)] == ["the measure picture"]
-    tried = [each.words for each in advice._looser(recipe, config, 1) if each.words.startswith("measures.")]
+    assert recover_recipe(Path("old/dataset"), config).overrides == recipe.overrides
+    assert [*list_unknown_costs(config)] == ["the measure picture"]
+    tried = [each.words for each in advice._list_looser_limits(recipe, config, 1) if each.words.startswith("measures.")]
     assert tried == ["measures.backlight.min_light=47", "measures.picture.min_light=27"]
 
 
 def test_the_flow_that_an_older_build_chose_for_cpus_is_left_to_the_hardware():
     was = with_measures(load(CurationConfig, str(Path(__file__).parents[1] / "released" / "c807b59b.build.yaml")))
     assert was.flow.every > 1
-    assert not [each for each in recipe_of(Path("old/dataset"), was).overrides if each.startswith("flow.")]
+    assert not [each for each in recover_recipe(Path("old/dataset"), was).overrides if each.startswith("flow.")]
 
 
 @pytest.mark.parametrize("given", ["preset=ultrafast", "crf=12", "crf=20 constant_qp=true", "constant_qp=false"])
 def test_the_recipe_of_a_build_gives_its_encoder_again(tmp_path, monkeypatch, given):
-    monkeypatch.setattr(Beside, "from_dataset", Beside)
-    was = Recipe(overrides=[f"sample_video.{each}" for each in given.split()]).make_config()
-    assert recipe_of(tmp_path, was).make_config().sample_video == was.sample_video
+    monkeypatch.setattr(BuildOutputs, "from_dataset", BuildOutputs)
+    was = BuildRecipe(overrides=[f"sample_video.{each}" for each in given.split()]).make_config()
+    assert recover_recipe(tmp_path, was).make_config().sample_video == was.sample_video
 
 
 @pytest.mark.parametrize(("config", "settings"), [(None, 4), ("quick", 5)])
 def test_a_refused_change_gets_a_short_command_with_all_settings_of_the_build(tmp_path, monkeypatch, config, settings):
     begun = ["character.min_face_px=36", "crop.max_upscale=6", "flow.model=raft-small", "flow.coarse=true"]
     asked = ["motion.max_roll_deg=38"]
-    wanted = recorded(Recipe(config="quick", overrides=begun + asked))
-    monkeypatch.setattr(_reuse, "analysed_parts", lambda _: [0])
+    wanted = recorded(BuildRecipe(config="quick", overrides=begun + asked))
+    monkeypatch.setattr(_reuse, "list_analysed_parts", lambda _: [0])
     monkeypatch.setattr(_reuse, "kept_out", lambda _: None)
     monkeypatch.setattr(_reuse.DatasetRecord, "load", lambda _: SimpleNamespace(config=wanted.model_dump(mode="json")))
     (tmp_path / "old-2").mkdir()
-    words = shlex.split(redirect_request(Request(Path("talks"), tmp_path / "old", None, config, asked), wanted))
+    words = shlex.split(
+        suggest_rebuild_command(BuildRequest(Path("talks"), tmp_path / "old", None, config, asked), wanted)
+    )
     overrides = words[words.index("--set") + 1 :: 2]
     assert (words[4], len(overrides), "quick" in words) == (str(tmp_path / "old-3"), settings, bool(config))
-    inherited = _reuse.EarlierBuild(tmp_path, tmp_path).inherit_settings(Recipe(config=config, overrides=overrides))
-    built = recorded(Recipe(config=config, overrides=inherited + overrides))
+    inherited = _reuse.EarlierBuild(tmp_path, tmp_path).inherit_settings(
+        BuildRecipe(config=config, overrides=overrides)
+    )
+    built = recorded(BuildRecipe(config=config, overrides=inherited + overrides))
     device = {"flow": {"device"}}
     assert built.model_dump(exclude=device) == wanted.model_dump(exclude=device)
 
 
 def test_the_transcripts_of_an_earlier_build_follow_only_to_a_trainer_that_reads_words():
-    earlier = Recipe("ltx2", overrides=["measures.transcript.keep_signs=false"])
-    assert [changed(earlier, each).overrides for each in ("musubi", "musubi:h3")] == [[], earlier.overrides]
+    earlier = BuildRecipe("ltx2", overrides=["measures.transcript.keep_signs=false"])
+    assert [override_recipe(earlier, each).overrides for each in ("musubi", "musubi:h3")] == [[], earlier.overrides]

@@ -9,14 +9,14 @@ from unittest.mock import Mock
 import pytest
 
 import faceloom
-from faceloom.building._changes import list_options, second_cut
+from faceloom.building._changes import format_rebuild_command, list_rebuild_options
 from faceloom.building._footage import list_footage
-from faceloom.building._neighbours.run import Neighbours
-from faceloom.building._request import Request
+from faceloom.building._neighbours.run import SidecarFiles
+from faceloom.building._request import BuildRequest
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest._beside import BesideConfig
 from faceloom.curation.manifest._finding import walking
-from faceloom.curation.manifest._survey import surveying
+from faceloom.curation.manifest._survey import use_listing_cache
 from faceloom.curation.manifest.adapters import panda70m
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
 from faceloom.errors import UserError
@@ -140,12 +140,16 @@ def test_what_cannot_be_combined_is_refused(studio, corpora, other, told):
 
 
 def test_a_printed_second_cut_and_python_give_all_manifests(tmp_path, monkeypatch, run):
-    monkeypatch.setattr("faceloom.building._api.Build", job := Mock())  # first, or it would import the mock for good
-    monkeypatch.setattr("faceloom.building._run.Build", job)
+    monkeypatch.setattr(
+        "faceloom.building._api.BuildRunner", job := Mock()
+    )  # first, or it would import the mock for good
+    monkeypatch.setattr("faceloom.building._run.BuildRunner", job)
     faceloom.build(["a.parquet", "s3://b/c d.parquet", "-e.parquet"], tmp_path / "out", limit=5)
-    asked: Request = job.call_args.args[0]
+    asked: BuildRequest = job.call_args.args[0]
     assert list(map(str, asked.all_footage)) == ["a.parquet", "s3://b/c d.parquet", "-e.parquet"]
-    words = shlex.split(second_cut(asked.footage, asked.out, asked.recipe, list_options(asked, asked.recipe)))
+    words = shlex.split(
+        format_rebuild_command(asked.footage, asked.out, asked.recipe, list_rebuild_options(asked, asked.recipe))
+    )
     assert words[5] == "--out"
     assert run(*words[1:], "--plan")[0] == 0
     assert (job.call_args.args[0].all_footage, job.call_args.args[0].limit) == (asked.all_footage, 5)
@@ -183,10 +187,10 @@ def test_a_folder_of_corpora_is_walked_once_and_no_table_is_taken_for_a_caption(
     assert ingests[4][3:] == [str(root / "second"), "--out", "panda70m-2.parquet", "--dataset", "panda70m-2"]
     assert joined[1:-2] == sorted(each[5] for each in ingests)
     monkeypatch.setattr(walking, "_walk_local", walk := Mock(wraps=walking._walk_local))
-    with surveying():
+    with use_listing_cache():
         list_footage(root, manifest := tmp_path / "m.parquet")
         lines = [
-            *Neighbours(root, manifest, BesideConfig(captions=True, metadata=True), is_manifest=False).format_lines()
+            *SidecarFiles(root, manifest, BesideConfig(captions=True, metadata=True), is_manifest=False).format_lines()
         ]
     assert walk.call_count == 1
     assert [line.split(": ")[1] for line in lines if "rename it" in line] == ["hdtf/notes.txt"]

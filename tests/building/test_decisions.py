@@ -9,16 +9,16 @@ import pytest
 from faceloom._takedown.takedown import Request
 from faceloom.building._contents import record_contents
 from faceloom.building._decisions.cutting import make_cuts
-from faceloom.building._decisions.steps import bring_decisions, count_drops, expect_footage
+from faceloom.building._decisions.steps import describe_drops, mark_dataset_growing, sync_decisions
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.shards._contents.presence import forget_lost
+from faceloom.shards._contents.presence import forget_lost_files
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions.decisions import (
     DECISIONS_NAME,
-    Decision,
-    Place,
-    deciding,
+    FaceSpan,
+    ReviewDecision,
+    lease_for_decisions,
     read_decisions,
     write_decisions,
 )
@@ -56,18 +56,18 @@ def new(tmp_path):
 def test_another_cut_inherits_once_and_what_was_undone_there_stays_undone(old, new):
     drop = decide(old, "drop", "a", 8)
     before = files(old)
-    assert bring_decisions(new, old) == [f"took over 1 decision from {old}"]
+    assert sync_decisions(new, old) == [f"took over 1 decision from {old}"]
     assert (dropped_times(new), files(old)) == ([("a", 5), ("a", 9)], before)
-    assert "leave out 2 samples dropped in review" in count_drops(SampleTable(new))[0]
+    assert "leave out 2 samples dropped in review" in describe_drops(SampleTable(new))[0]
     record_contents(SampleTable(new), exported=False)
     assert "(2 dropped in review)" in (new / "README.md").read_text()
     undone = undo(new, drop)
-    with deciding(new, "review"):
-        assert bring_decisions(new, old) == []
+    with lease_for_decisions(new, "review"):
+        assert sync_decisions(new, old) == []
         later = decide(old, "drop", "b", 8)
         with pytest.raises(UserError, match=r"new decisions of .* cannot be taken over: .* is in use"):
-            bring_decisions(new, old)
-    bring_decisions(new, old)
+            sync_decisions(new, old)
+    sync_decisions(new, old)
     assert [each.id for each in read_decisions(new)] == [drop.id, undone.id, later.id]
     assert dropped_times(new) == [("b", 5), ("b", 9)]
 
@@ -79,22 +79,22 @@ def test_the_later_decision_wins_and_an_undo_follows_its_decision_whatever_the_c
     first, second, own = caption(old, "first", "2026"), caption(old, "second", "2027"), caption(new, "own", "2028")
     write_decisions(old, [first])
     write_decisions(new, [own])
-    bring_decisions(new, old)
-    saved(old, wrong_clock := Decision(action="undo", undoes=first.id, time="1970"))
+    sync_decisions(new, old)
+    saved(old, wrong_clock := ReviewDecision(action="undo", undoes=first.id, time="1970"))
     saved(old, second)
-    bring_decisions(new, old)
+    sync_decisions(new, old)
     assert read_decisions(new) == [first, wrong_clock, second, own]
 
 
 def test_nothing_is_inherited_about_what_was_taken_down_since(old, new):
     undo(old, decide(old, "caption", "a", text="secret"))
     stays = decide(old, "drop", "b", 8)
-    bring_decisions(new, old)
+    sync_decisions(new, old)
     take([new], Request(sources=("a",)))
     write_decisions(new, [stays])
     decide(old, "caption", "a", text="a later secret")
     decide_person(old, "name", "bo", "Bo")
-    bring_decisions(new, old)
+    sync_decisions(new, old)
     assert [(each.action, [place.source for place in each.places]) for each in read_decisions(new)] == [
         ("drop", ["b"]),
         ("name", ["b"]),
@@ -107,17 +107,17 @@ def test_a_dropped_person_stays_dropped_in_added_footage_and_without_the_videos_
     build(old, *"abcdef")
     assert dropped_times(old) == [(name, 0) for name in "abcdef"]
     new = build(tmp_path / "new", "f", "g")
-    bring_decisions(new, old)
+    sync_decisions(new, old)
     assert dropped_times(new) == [("f", 0), ("g", 0)]
     (new / PEOPLE_NAME).unlink()
-    forget_lost(new, PEOPLE_NAME)
-    assert "this build does not tell people apart" in count_drops(SampleTable(new))[1]
+    forget_lost_files(new, PEOPLE_NAME)
+    assert "this build does not tell people apart" in describe_drops(SampleTable(new))[1]
 
 
 def test_decisions_follow_a_renamed_video_into_a_new_build(old, tmp_path):
     decide(old, "drop", "a", 8)
     new = build(tmp_path / "moved", "talks/b", "talks/a")
-    bring_decisions(new, old)
+    sync_decisions(new, old)
     assert dropped_times(new) == [("talks/a", 8)]
 
 
@@ -126,13 +126,13 @@ def test_decisions_follow_a_video_that_was_renamed_within_the_footage(old, has_c
     if has_catalogue:
         (old / "catalogue").mkdir()
     decide(old, "drop", "a", 8)
-    expect_footage(old)
+    mark_dataset_growing(old)
     build(old, "a", "b", "talks/a")
-    with deciding(old, "review"), pytest.raises(UserError, match="end the review"):
-        bring_decisions(old, None)
-    bring_decisions(old, None)
+    with lease_for_decisions(old, "review"), pytest.raises(UserError, match="end the review"):
+        sync_decisions(old, None)
+    sync_decisions(old, None)
     assert dropped_times(old) == [("a", 8), ("talks/a", 8)]
-    assert bring_decisions(old, None) == []
+    assert sync_decisions(old, None) == []
 
 
 def test_a_sample_without_a_stretch_is_inherited_by_its_time(new, tmp_path):
@@ -140,14 +140,14 @@ def test_a_sample_without_a_stretch_is_inherited_by_its_time(new, tmp_path):
     further = replace(decided(), clip=replace(whole, t0_s=9), of_clip=whole.clip_id, window=1)
     write_whole_dataset(old := tmp_path / "plain", [[replace(decided(), clip=whole), further]])
     decide(old, "caption", "a", sample=further.clip.clip_id, text="the end")
-    bring_decisions(new, old)
+    sync_decisions(new, old)
     verdicts = read_verdicts(new)
     assert {verdicts.samples["t0_s"][row].as_py(): text for row, text in verdicts.captions.items()} == {9: "the end"}
 
 
 def test_a_build_without_decisions_gets_no_file(old, new):
     before = files(new)
-    assert bring_decisions(new, old) + count_drops(SampleTable(new)) == []
+    assert sync_decisions(new, old) + describe_drops(SampleTable(new)) == []
     assert files(new) == before
 
 
@@ -162,7 +162,8 @@ def test_a_bad_line_is_refused_before_any_work(old, tmp_path, run):
 @pytest.mark.parametrize(("dataset", "source"), [("set", "aa"), ("sett", "a")])
 def test_a_cut_of_a_misspelled_source_is_named_until_it_is_undone(old, dataset, source):
     cut = saved(
-        old, Decision(action="cut", of="stretch", places=(Place(dataset=dataset, source=source, t0_s=0, t1_s=4),))
+        old,
+        ReviewDecision(action="cut", of="stretch", places=(FaceSpan(dataset=dataset, source=source, t0_s=0, t1_s=4),)),
     )
     (note,) = make_cuts(old, None)
     assert f'source "{source}" of dataset "{dataset}"' in note

@@ -2,19 +2,19 @@
 
 import pytest
 
-from faceloom.building._hardware import Hardware
-from faceloom.building._recipe import Recipe
+from faceloom.building._hardware import ClusterHardware
+from faceloom.building._recipe import BuildRecipe
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig, other_than_default, with_measures
-from faceloom.curation.preflight import _fingerprints
+from faceloom.curation.preflight import _compute_fingerprints
 
-CPUS = Hardware([{"CPU": 4}])
-GPUS = Hardware([{"CPU": 16, "GPU": 2}])
+CPUS = ClusterHardware([{"CPU": 4}])
+GPUS = ClusterHardware([{"CPU": 16, "GPU": 2}])
 
 
 @pytest.mark.parametrize("target", [None, "musubi"])
 def test_a_build_takes_every_second_of_everybody_in_pieces(target):
-    config = Recipe(target).make_config()
+    config = BuildRecipe(target).make_config()
     assert (config.character.each, config.video.piece_s) == (True, 60)
     assert config.window.most > 12 * 3600 * config.video.fps / config.window.min_frames
     assert "speaker" in config.measures
@@ -22,70 +22,72 @@ def test_a_build_takes_every_second_of_everybody_in_pieces(target):
 
 @pytest.mark.parametrize("target", [None, "ltx2"])
 def test_a_build_fixes_every_offset_that_it_would_otherwise_reject(target):
-    fixing, rejecting = (Recipe(target, overrides=each).make_config().sound for each in ([], ["sound.fix_sync=false"]))
+    fixing, rejecting = (
+        BuildRecipe(target, overrides=each).make_config().sound for each in ([], ["sound.fix_sync=false"])
+    )
     assert (fixing.fix_sync, fixing.max_offset_ms, fixing.max_unfixed_ms) == (True, None, 120)
     assert rejecting.max_offset_ms == (target and 120)
-    assert Recipe(target, overrides=["sound.min_speech_share=0.5"]).make_config().sound.fix_sync
+    assert BuildRecipe(target, overrides=["sound.min_speech_share=0.5"]).make_config().sound.fix_sync
 
 
 def test_frames_are_the_same_however_they_are_written():
     assert (
-        Recipe("musubi", 49).make_config()
-        == Recipe("musubi", "49").make_config()
-        == Recipe("musubi", [49]).make_config()
+        BuildRecipe("musubi", 49).make_config()
+        == BuildRecipe("musubi", "49").make_config()
+        == BuildRecipe("musubi", [49]).make_config()
     )
-    assert Recipe("musubi", [81, 49, 81]).make_config() == Recipe("musubi", "49, 81").make_config()
-    assert Recipe("ltx2", "auto").make_config().export.frames == tuple(range(57, 122, 8))
+    assert BuildRecipe("musubi", [81, 49, 81]).make_config() == BuildRecipe("musubi", "49, 81").make_config()
+    assert BuildRecipe("ltx2", "auto").make_config().export.frames == tuple(range(57, 122, 8))
 
 
 def test_a_given_rate_factor_is_no_constant_quantiser():
-    usual, own = (Recipe(overrides=each).make_config().sample_video for each in ([], ["sample_video.crf=18"]))
+    usual, own = (BuildRecipe(overrides=each).make_config().sample_video for each in ([], ["sample_video.crf=18"]))
     assert usual.constant_qp
-    assert Recipe(config="quick").make_config().sample_video == load(CurationConfig, "quick").sample_video
+    assert BuildRecipe(config="quick").make_config().sample_video == load(CurationConfig, "quick").sample_video
     assert (own.preset, own.crf, own.constant_qp) == ("veryfast", 18, False)
 
 
 def test_a_begun_build_keeps_its_settings_if_its_config_extends_the_recipe(tmp_path):
     (file := tmp_path / "own.yaml").write_text("extends: build")
     earlier = ["flow.model=raft-large", "flow.subtract_camera=false", "face.open_eyes=false", "sample_video.crf=11"]
-    begun = Recipe(config=str(file), overrides=earlier).make_config(CPUS)
-    resumed = Recipe(config=str(file)).make_config(CPUS, other_than_default(begun))
+    begun = BuildRecipe(config=str(file), overrides=earlier).make_config(CPUS)
+    resumed = BuildRecipe(config=str(file)).make_config(CPUS, other_than_default(begun))
     assert resumed.model_dump() == begun.model_dump()
 
 
 def test_an_export_is_encoded_like_the_samples():
-    config = Recipe("musubi").make_config()
+    config = BuildRecipe("musubi").make_config()
     assert config.export.video == config.sample_video != CurationConfig().sample_video
 
 
 def test_curate_with_the_config_build_decides_what_a_build_without_a_gpu_does():
-    curated, built = with_measures(load(CurationConfig, "build")), Recipe().make_config(CPUS)
+    curated, built = with_measures(load(CurationConfig, "build")), BuildRecipe().make_config(CPUS)
     elsewhere = {"run": True, "flow": {"device"}}
     assert curated.model_dump(exclude=elsewhere) == built.model_dump(exclude=elsewhere)
     no_tokens = ["face.encoder=none"]  # their fingerprint needs SigLIP
     curated, built = (
         with_measures(load(CurationConfig, "build", no_tokens)),
-        Recipe(overrides=no_tokens).make_config(CPUS),
+        BuildRecipe(overrides=no_tokens).make_config(CPUS),
     )
-    assert _fingerprints(curated) == _fingerprints(built)
+    assert _compute_fingerprints(curated) == _compute_fingerprints(built)
 
 
 @pytest.mark.parametrize("target", [None, "ltx2"])
 def test_naming_the_recipe_changes_nothing(target):
-    assert Recipe(target, config="build").make_config(GPUS) == Recipe(target).make_config(GPUS)
+    assert BuildRecipe(target, config="build").make_config(GPUS) == BuildRecipe(target).make_config(GPUS)
 
 
 def test_a_file_called_build_is_not_the_recipe(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "build").write_text("curate: {window: {most: 3}}")
-    assert Recipe().make_config().window.most > 3
-    own = Recipe(config="build").make_config()
+    assert BuildRecipe().make_config().window.most > 3
+    own = BuildRecipe(config="build").make_config()
     assert (own.window.most, own.character.each) == (3, True)
 
 
 @pytest.fixture
 def printed(run, monkeypatch):
-    monkeypatch.setattr(Hardware, "from_cluster", lambda _, **__: CPUS)
+    monkeypatch.setattr(ClusterHardware, "from_cluster", lambda _, **__: CPUS)
 
     def lines(*options):
         code, told, errors = run("settings", "build", *options)
@@ -99,7 +101,7 @@ def test_what_settings_prints_makes_curate_a_build(printed):
     options = {"frames": "49,97", "size": "720p", "framing": "upper", "config": "cpu"}
     lines = printed("--for", "ltx2", "--set", "motion.max_yaw_deg=20", *(f"--{k}={v}" for k, v in options.items()))
     assert {"motion.max_yaw_deg=20.0", "export.framing=upper", "measures.speaker.max_overlap_s=0.7"} <= {*lines}
-    built = Recipe("ltx2", overrides=["motion.max_yaw_deg=20"], **options).make_config(CPUS)
+    built = BuildRecipe("ltx2", overrides=["motion.max_yaw_deg=20"], **options).make_config(CPUS)
     assert with_measures(load(CurationConfig, None, lines)).model_dump() == built.model_dump()
 
 

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from faceloom.audit._reselect.block import Question, count_seconds
-from faceloom.audit._reselect.outlook import Outlook
+from faceloom.audit._reselect.block import ReselectionQuery, count_covered_seconds
+from faceloom.audit._reselect.outlook import ReselectionTotals
 from faceloom.building._reporting import gains
 from faceloom.curation.config import reconfigured
 from faceloom.curation.manifest.clips import Clip
@@ -27,11 +27,11 @@ def test_the_work_is_limited_and_goes_to_clips_that_lost_time(tmp_path, monkeypa
     def reselect(_dataset, block, questions, _taken_down):
         assert questions[0].each_person
         tried.extend(key[:-1] for key in block.clips["source_key"].to_pylist())
-        return [(Outlook(seconds_after=4 * len(block.clips)), [])]
+        return [(ReselectionTotals(seconds_after=4 * len(block.clips)), [])]
 
-    monkeypatch.setattr(gains, "reselect", reselect)
+    monkeypatch.setattr(gains, "reselect_block", reselect)
     config = reconfigured(CONFIG, None, [f"motion.max_yaw_deg={limit}"])
-    found = gains.estimate_gains(tmp_path / "set", [Question(config, frozenset({"yaw"}))], 240, work_s)
+    found = gains.estimate_gains(tmp_path / "set", [ReselectionQuery(config, frozenset({"yaw"}))], 240, work_s)
     assert (tried, found["gains"]) == (["turns"] * clips, [gain])
 
 
@@ -40,17 +40,21 @@ def test_a_part_of_the_ledger_stands_for_all_the_footage_of_its_clips(tmp_path, 
     rows = [show(Clip("set", f"clip{n}", "/nowhere.mp4"), (0, 0, 20, "yaw"))[0] for n in range(6)]
     write_whole_dataset(tmp_path / "set", [[replace(row, statistics={"duration_s": 12.0})] for row in rows])
     monkeypatch.setattr(gains, "_LEDGER_S", 20)
-    monkeypatch.setattr(gains, "reselect", lambda *_: [(Outlook(seconds_after=4), [])])
-    question = Question(reconfigured(CONFIG, None, ["motion.max_yaw_deg=70"]), frozenset({"yaw"}))
+    monkeypatch.setattr(gains, "reselect_block", lambda *_: [(ReselectionTotals(seconds_after=4), [])])
+    question = ReselectionQuery(reconfigured(CONFIG, None, ["motion.max_yaw_deg=70"]), frozenset({"yaw"}))
     assert gains.estimate_gains(tmp_path / "set", [question], 120, 900)["gains"] == [[24, 0, 0]]
 
 
 def test_each_person_counts_in_full_and_time_without_anybody_once():
     spans = [(0, 4, 0), (3, 5, 0), (2, 6, 1), (0, 8, None)]
-    assert [count_seconds(spans, each_person=each) for each in (False, True)] == pytest.approx([8, 5 + 4 + 2])
+    assert [count_covered_seconds(spans, each_person=each) for each in (False, True)] == pytest.approx([8, 5 + 4 + 2])
 
 
 def test_shots_that_were_too_short_to_be_analysed_give_no_sure_gain():
-    leftover, short = (gains._Loss(0, 0, 0, 10, 10, unseen_s, 1) for unseen_s in (0, 10))
-    assert gains._scale_up(Outlook(seconds_after=8), [leftover], [leftover, leftover, short]) == (16, 10, 0)
-    assert gains._scale_up(Outlook(), [short], [short]) == (0, 0, 0)
+    leftover, short = (gains._RecoverableLoss(0, 0, 0, 10, 10, unseen_s, 1) for unseen_s in (0, 10))
+    assert gains._extrapolate_gain(ReselectionTotals(seconds_after=8), [leftover], [leftover, leftover, short]) == (
+        16,
+        10,
+        0,
+    )
+    assert gains._extrapolate_gain(ReselectionTotals(), [short], [short]) == (0, 0, 0)

@@ -8,14 +8,18 @@ from tokenizers import Tokenizer, models, pre_tokenizers
 from transformers import SiglipConfig, SiglipModel
 
 from faceloom.building._reporting import drawn as _drawn
-from faceloom.building._reporting.drawn import drawn_lines
-from faceloom.building._reporting.looks import generated_lines, squeezed_lines, ungraded_lines
+from faceloom.building._reporting.drawn import describe_drawn_samples
+from faceloom.building._reporting.looks import (
+    describe_generated_footage,
+    describe_squeezed_faces,
+    describe_ungraded_samples,
+)
 from faceloom.building._reporting.variety import describe_variety
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.face_tokens._siglip_head import PoolingHead
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure.words import _DRAWN
+from faceloom.curation.measure.words import _DRAWN_FACE_PHRASE
 from faceloom.curation.preflight import tokens_fingerprint
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.shards._contents.table import SampleTable
@@ -32,9 +36,9 @@ def test_squeezed_and_stretched_samples_are_counted(tmp_path):
     rejected = replace(rows[1], clip=CLIPS[3], outcome=Rejected("yaw", 50, 45))
     write_whole_dataset(tmp_path / "some", [[rejected], rows])
     write_whole_dataset(tmp_path / "unmeasured", [[replace(rows[1], statistics={})]])
-    (told,) = squeezed_lines(tmp_path / "some")
+    (told,) = describe_squeezed_faces(tmp_path / "some")
     assert "in 2 samples, for example in 1.mp4" in told
-    assert not list(squeezed_lines(tmp_path / "unmeasured"))
+    assert not list(describe_squeezed_faces(tmp_path / "unmeasured"))
 
 
 def test_ungraded_samples_are_counted_and_rejected_footage_is_not(tmp_path):
@@ -42,14 +46,14 @@ def test_ungraded_samples_are_counted_and_rejected_footage_is_not(tmp_path):
     rejected = replace(rows[2], clip=CLIPS[3], outcome=Rejected("yaw", 50, 45))
     write_whole_dataset(tmp_path / "some", [[rejected], rows])
     write_whole_dataset(tmp_path / "none", [[rejected], rows[:2]])
-    (told,) = ungraded_lines(tmp_path / "some")
+    (told,) = describe_ungraded_samples(tmp_path / "some")
     assert told.startswith("note: in 1 of 3 samples, such as those of 2.mp4, the picture looks ungraded")
-    assert not list(ungraded_lines(tmp_path / "none"))
+    assert not list(describe_ungraded_samples(tmp_path / "none"))
 
 
 def test_drawn_samples_are_counted_by_their_stored_tokens(tmp_path, monkeypatch):
     """With a random SigLIP of one layer, against its own head and text tower."""
-    texts = [*_DRAWN.text, *_DRAWN.against]
+    texts = [*_DRAWN_FACE_PHRASE.text, *_DRAWN_FACE_PHRASE.against]
     words = ["</s>", *sorted({word for text in texts for word in text.split()})]
     torch.manual_seed(0)
     thin = {"intermediate_size": 8, "num_hidden_layers": 1, "num_attention_heads": 2}
@@ -67,7 +71,7 @@ def test_drawn_samples_are_counted_by_their_stored_tokens(tmp_path, monkeypatch)
     with torch.no_grad():
         captions = torch.nn.functional.normalize(model.text_model(ids).pooler_output)
         nearest = (model.vision_model.head(torch.from_numpy(tokens).float()) @ captions.T).argmax(dim=1)
-    drawn = [clip.clip_id for clip, at in zip(CLIPS, nearest, strict=True) if at < len(_DRAWN.text)]
+    drawn = [clip.clip_id for clip, at in zip(CLIPS, nearest, strict=True) if at < len(_DRAWN_FACE_PHRASE.text)]
     assert 0 < len(drawn) < len(CLIPS)
 
     config = CurationConfig(face={"encoder": "siglip", "siglip_model": str(tmp_path / "siglip")})
@@ -80,7 +84,7 @@ def test_drawn_samples_are_counted_by_their_stored_tokens(tmp_path, monkeypatch)
         samples[clip]["meta.json"] |= {"face_tokens_from": CLIPS[0].clip_id}
     record = write_dataset(tmp_path / "set", [[Decision(clip, Kept()) for clip in CLIPS]], samples)
     record.model_copy(update={"fingerprints": tokens_fingerprint(config.face)}).save(tmp_path / "set")
-    (told,) = drawn_lines(tmp_path / "set", config)
+    (told,) = describe_drawn_samples(tmp_path / "set", config)
     assert told.startswith(f"note: in {len(drawn)} of 8 samples, such as {drawn[0]}, the face looks drawn")
 
     # The paper's model has its captions in the package.
@@ -90,12 +94,12 @@ def test_drawn_samples_are_counted_by_their_stored_tokens(tmp_path, monkeypatch)
     (tmp_path / "drawn_captions.2.about.json").touch()
     monkeypatch.setattr(_own, "FOLDER", tmp_path)
     config = CurationConfig(face=config.face, weights={"drawn_captions": 2})
-    monkeypatch.setattr(_drawn, "_is_papers", lambda _: True)
+    monkeypatch.setattr(_drawn, "_is_paper_model", lambda _: True)
     monkeypatch.setattr(_drawn.hub, "cached", lambda _: tmp_path / "siglip")
     monkeypatch.delattr(_drawn, "Words")
-    assert list(drawn_lines(tmp_path / "set", config)) == [told]
+    assert list(describe_drawn_samples(tmp_path / "set", config)) == [told]
     (tmp_path / "siglip/tokenizer.json").unlink()
-    assert not list(drawn_lines(tmp_path / "set", config))
+    assert not list(describe_drawn_samples(tmp_path / "set", config))
 
 
 @torch.no_grad()
@@ -127,6 +131,6 @@ def test_samples_and_photos_that_declare_to_be_generated_are_counted(tmp_path):
     rows = [Decision(CLIPS[at], fate, {"declared_generated": flag}) for at, (fate, flag) in enumerate(fates)]
     write_whole_dataset(tmp_path / "some", [rows])
     write_whole_dataset(tmp_path / "none", [rows[:2]])
-    (told,) = generated_lines(tmp_path / "some")
+    (told,) = describe_generated_footage(tmp_path / "some")
     assert "1 sample and 1 photo, for example in 2.mp4" in told
-    assert not list(generated_lines(tmp_path / "none"))
+    assert not list(describe_generated_footage(tmp_path / "none"))

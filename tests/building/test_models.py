@@ -2,8 +2,8 @@
 
 import pytest
 
-from faceloom.building._hardware import Hardware
-from faceloom.building._recipe import Recipe
+from faceloom.building._hardware import ClusterHardware
+from faceloom.building._recipe import BuildRecipe
 from faceloom.curation.model_files import weights
 from faceloom.errors import UserError
 from faceloom.exports.cutting import models_of
@@ -43,7 +43,7 @@ def test_a_config_gets_what_curate_and_a_build_need_and_no_more(fetch, tmp_path)
 
 @pytest.mark.parametrize("gpus", [0, 1])
 def test_the_fetch_serves_a_cluster_with_or_without_gpus(fetch, gpus):
-    config = Recipe().make_config(Hardware([{"CPU": 8, "GPU": gpus, "memory": 2**35}]))
+    config = BuildRecipe().make_config(ClusterHardware([{"CPU": 8, "GPU": gpus, "memory": 2**35}]))
     assert fetch("--for", "build") >= {*weights(config), SIGLIP}
 
 
@@ -59,7 +59,7 @@ def test_a_trainer_gets_what_its_build_needs_and_no_more(fetch):
     ids=" ".join,
 )
 def test_a_build_that_cannot_keep_embeddings_looks_for_no_people_and_needs_no_network_for_them(settings):
-    config = Recipe("musubi", overrides=settings).make_config()
+    config = BuildRecipe("musubi", overrides=settings).make_config()
     assert not config.people.find
     assert "dlib-resnet" not in weights(config)
 

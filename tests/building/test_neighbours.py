@@ -14,13 +14,13 @@ import pyarrow.parquet as pq
 import pytest
 from markdown_it import MarkdownIt
 
-from faceloom._text.wording import no_caption
+from faceloom._text.wording import find_caption_problem
 from faceloom.audit.page.page import write_page
-from faceloom.building._exporting import follow_beside
+from faceloom.building._exporting import sync_existing_export
 from faceloom.building._footage import is_given_manifest, list_footage
-from faceloom.building._neighbours.folders import read_small
-from faceloom.building._neighbours.run import Neighbours
-from faceloom.building._recipe import Recipe
+from faceloom.building._neighbours.folders import read_small_file
+from faceloom.building._neighbours.run import SidecarFiles
+from faceloom.building._recipe import BuildRecipe
 from faceloom.curation._card.card import update_card
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import open_manifest
@@ -32,7 +32,7 @@ from tests.curation.ledgers import write_whole_dataset
 from tests.exports.test_exports import dataset_of, export
 from tests.s3 import BUCKET
 
-NEW = Recipe().make_config().beside
+NEW = BuildRecipe().make_config().beside
 AWKWARD = '=1+2 "a" \'b\' \\n {x} [red]|</script><img src=x onerror="window.taken=1">\r\n男の人\x1b\x07[2J\u2028# end'
 AS_TEXT = '=1+2 "a" \'b\' \\n {x} [red]|</script><img src=x onerror="window.taken=1"> 男の人 [2J # end'
 
@@ -55,7 +55,7 @@ class Project:
     def list(self, footage=None, config=NEW):
         footage = footage or self.folder
         list_footage(footage, self.manifest)
-        return Neighbours(
+        return SidecarFiles(
             footage, self.manifest, config, is_manifest=is_given_manifest(footage, ()), dataset=self.dataset
         )
 
@@ -71,7 +71,7 @@ class Project:
             rows = [Decision(c, copy if c.duplicate_of else Kept(), {"duration_s": seconds}) for c in self.clips]
             write_whole_dataset(self.dataset, [rows])
         neighbours.apply(self.dataset)
-        return "\n".join([*follow_beside(self.dataset, None), *neighbours.format_lines()])
+        return "\n".join([*sync_existing_export(self.dataset, None), *neighbours.format_lines()])
 
     @property
     def captions(self):
@@ -161,7 +161,7 @@ def test_a_build_that_began_without_them_reads_none_and_says_so(here):
     here.write({"a.txt": "a man", "a.info.json": '{"license": "CC0"}'})
     list_footage(here.folder, here.manifest)
     listed = here.manifest.read_bytes()
-    told = here.build(config=Recipe().make_config(begun={}).beside)
+    told = here.build(config=BuildRecipe().make_config(begun={}).beside)
     assert (here.manifest.read_bytes(), here.captions) == (listed, {})
     assert "not used: a.txt: this build does not read it" in told
     assert "not used: a.info.json: this build does not read it" in told
@@ -196,7 +196,7 @@ def test_a_build_that_began_without_them_reads_none_and_says_so(here):
     ],
 )
 def test_a_transcript_or_a_description_is_no_caption(text, seconds, why):
-    reason = no_caption(text, seconds)
+    reason = find_caption_problem(text, seconds)
     assert why in reason if why else reason is None
 
 
@@ -355,8 +355,8 @@ def test_a_later_run_reads_only_new_and_changed_files(anywhere, monkeypatch):
     said, read = anywhere.build(), []
     for module in ("captions", "downloads"):
         monkeypatch.setattr(
-            f"faceloom.building._neighbours.{module}.read_small",
-            lambda path, most: read.append(path.rpartition("/")[2]) or read_small(path, most),
+            f"faceloom.building._neighbours.{module}.read_small_file",
+            lambda path, most: read.append(path.rpartition("/")[2]) or read_small_file(path, most),
         )
     assert anywhere.build() == said
     assert "b.info.json: it is damaged" in said
@@ -377,7 +377,7 @@ def test_captions_are_given_to_groups_of_blocks_and_a_copy_in_another_group_give
     rules = ["photo", "photo", "duplicate", "photo"]
     blocks = [[Decision(clip, Rejected(rule, 1, 0))] for clip, rule in zip(here.clips, rules, strict=True)]
     write_whole_dataset(here.dataset, blocks)
-    (neighbours := Neighbours(here.folder, here.manifest, NEW, is_manifest=False)).apply(here.dataset)
+    (neighbours := SidecarFiles(here.folder, here.manifest, NEW, is_manifest=False)).apply(here.dataset)
     found = {key: caption and caption.text for (_, key), caption in neighbours.photo_captions.items()}
     assert found == {"a.JPG": "a man", "b.JPG": "a boy", "d.JPG": None}
 
@@ -399,7 +399,7 @@ def test_the_caption_of_a_photo_follows_its_file(here):
         list_footage(here.folder, here.manifest, photos=True)
         if not here.dataset.exists():
             write_whole_dataset(here.dataset, [[Decision(clip, Rejected("photo", 1, 0)) for clip in here.clips]])
-        neighbours = Neighbours(here.folder, here.manifest, NEW, is_manifest=False, dataset=here.dataset)
+        neighbours = SidecarFiles(here.folder, here.manifest, NEW, is_manifest=False, dataset=here.dataset)
         neighbours.apply(here.dataset)
         return {key: caption and caption.text for (_, key), caption in neighbours.photo_captions.items()}
 

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from faceloom.building._display import next_command
-from faceloom.building._request import Request
+from faceloom.building._display import suggest_next_command
+from faceloom.building._request import BuildRequest
 from faceloom.building._transcripts import LateTranscripts
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
@@ -17,7 +17,7 @@ from tests.curation.ledgers import decided, write_whole_dataset
 def test_an_empty_export_is_not_offered_for_checking(tmp_path):
     def following(exported):
         result = SimpleNamespace(dataset=tmp_path, export=tmp_path, samples=2, exported=exported, stills=0)
-        return next_command(result, "ltx2", CurationConfig())
+        return suggest_next_command(result, "ltx2", CurationConfig())
 
     assert ("--check" in following(1), "--check" in following(0)) == (True, False)
 
@@ -43,7 +43,7 @@ def test_only_an_existing_build_for_a_model_that_quotes_speech_is_transcribed_la
     overrides = ["run.face.workers=1", "measures.transcript.langauge=pt"]
 
     def split(target):
-        return LateTranscripts.split_off(Request(tmp_path, tmp_path, target, overrides=overrides))
+        return LateTranscripts.split_off(BuildRequest(tmp_path, tmp_path, target, overrides=overrides))
 
     assert split("ltx2")[1] is None
     write_whole_dataset(tmp_path / "dataset", [[decided(0)]])

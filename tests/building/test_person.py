@@ -7,13 +7,13 @@ import numpy as np
 import pytest
 
 from faceloom.building._person.choosing import choose_people
-from faceloom.building._person.wanted import Wanted
+from faceloom.building._person.wanted import PersonQuery
 from faceloom.building._reporting.variety import describe_variety
-from faceloom.building._request import Request
+from faceloom.building._request import BuildRequest
 from faceloom.curation.config import recorded_config
 from faceloom.curation.manifest.clips import write_manifest
 from faceloom.errors import UserError
-from faceloom.managing._people.photos import Photo
+from faceloom.managing._people.photos import EmbeddedPhoto
 from faceloom.managing._people.run import find_people
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._side_tables.people import read_people
@@ -40,11 +40,13 @@ def built(out, *videos, **settings):
 def choose(out, *, photos=(), **named):
     """The lines of the choice. ``photos`` are embeddings of one person."""
     who = [*named.get("ids", ()), *named.get("names", ()), *["photos"] * bool(photos), *named.pop("who", ())]
-    request = Request(Path("footage"), out, person=who)
-    folder = {Path("photos"): [Photo(Path(f"{at}.jpg"), str(at), each) for at, each in enumerate(photos)]}
+    request = BuildRequest(Path("footage"), out, person=who)
+    folder = {Path("photos"): [EmbeddedPhoto(Path(f"{at}.jpg"), str(at), each) for at, each in enumerate(photos)]}
     config = recorded_config(DatasetRecord.load(request.dataset).config)
     return "\n".join(
-        choose_people(request, Wanted(request, photos=folder if photos else {}, **named), config).get_lines_or_raise()
+        choose_people(
+            request, PersonQuery(request, photos=folder if photos else {}, **named), config
+        ).get_lines_or_raise()
     )
 
 
@@ -130,9 +132,9 @@ def test_a_reviewers_name_finds_its_person_and_so_do_a_former_name_and_id(tmp_pa
     config = recorded_config(DatasetRecord.load(review.root).config)
 
     def chosen_by(who):
-        request = Request(Path("footage"), out, person=[who])
+        request = BuildRequest(Path("footage"), out, person=[who])
         choose_people(
-            request, Wanted.from_request(request, config, manifest, [], downloads=False), config
+            request, PersonQuery.from_request(request, config, manifest, [], downloads=False), config
         ).get_lines_or_raise()
         return chosen(out)
 
@@ -155,7 +157,7 @@ def test_the_same_choice_is_not_made_again_until_something_changes(tmp_path, mon
     out, photos = built(tmp_path, ANNA, BOB), [face("anna", 9)]
     told = choose(out, photos=photos)
     with monkeypatch.context() as patch:
-        patch.delattr("faceloom.building._person.choosing.shares_of")
+        patch.delattr("faceloom.building._person.choosing.count_per_person")
         assert choose(out, photos=photos) == told
     choose(out, who=["all"])
     assert (choose(out, photos=photos), chosen(out)) == (told, ["anna.mp4"])

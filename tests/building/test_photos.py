@@ -120,6 +120,6 @@ def test_nobody_is_skipped_if_not_all_are_known_by_photos(planned, astronaut, mo
 
 def test_a_face_from_the_side_is_refused(planned, astronaut, monkeypatch):
     astronaut.save("her.jpg")
-    monkeypatch.setattr("faceloom.managing._people.photos.turns_deg", lambda *_: np.array([60.0]))
+    monkeypatch.setattr("faceloom.managing._people.photos.measure_head_turns_deg", lambda *_: np.array([60.0]))
     with pytest.raises(UserError, match="give a photo from the front"):
         planned("her.jpg")

@@ -18,11 +18,11 @@ from rich.console import Console
 from scipy.spatial.transform import Rotation
 
 import faceloom
-from faceloom.building._prompts.run import Prompts
+from faceloom.building._prompts.run import BuildPrompts
 from faceloom.building._prompts.stills import caption_stills
-from faceloom.building._prompts.view import View
-from faceloom.building._prompts.voice import voice_in
-from faceloom.building._request import Request
+from faceloom.building._prompts.view import ClipFormat
+from faceloom.building._prompts.voice import identify_voice
+from faceloom.building._request import BuildRequest
 from faceloom.curation._audio.said import Transcript
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text
@@ -36,7 +36,7 @@ from faceloom.managing.captions.measured import describe
 from faceloom.managing.captions.store import Caption, caption_texts, read_captions, trigger_of, write_captions
 from faceloom.shards._side_tables.analysis import write_analysis
 from faceloom.shards._side_tables.prompts import PromptsRecord, write_prompts
-from faceloom.shards._side_tables.trigger import with_trigger
+from faceloom.shards._side_tables.trigger import add_trigger_word
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.schema import FRAMES
 from faceloom.shards.video import encode_video
@@ -49,7 +49,7 @@ from tests.waiting import reserved_port
 
 TALKS = "A medium close-up of a person who faces the camera and talks."
 SORRY = "I'm sorry, I can't help with that."
-SAMPLES = View()
+SAMPLES = ClipFormat()
 FRAMED = {"framed": {"crop_xywh": [0, 0, 320, 320], "size": [624, 624]}}
 LONGER = {"longer": {"pts_s": [0.0, 5.1], "crop_xywh": [0, 0, 720, 480], **FRAMED}}
 SECONDS = np.arange(FRAMES) / 12
@@ -89,7 +89,7 @@ class Built:
 
     def run(self, view=SAMPLES, new=True, reused=None, **options):
         """Returns the last line."""
-        prompts = Prompts(Request(self.out, self.out, **options), [reused] if reused else [], new=new)
+        prompts = BuildPrompts(BuildRequest(self.out, self.out, **options), [reused] if reused else [], new=new)
         prompts.apply(view, Console(quiet=True))
         return "\n".join(prompts.format_lines())
 
@@ -151,9 +151,9 @@ def test_it_is_about_the_crop_and_the_span_of_the_export(tmp_path):
     built = Built(tmp_path, [moving(yaw=[0, 0, 0, 30], meta=FRAMED)])
     built.run()
     assert built.texts == ["A medium close-up of a person who turns their head to the right."]
-    built.run(View((33,), 16, "framed"))
+    built.run(ClipFormat((33,), 16, "framed"))
     assert built.texts == ["A close-up of a person who faces the camera."]
-    built.run(View((33, 65, 81), 16, None))  # the export will choose the crop
+    built.run(ClipFormat((33, 65, 81), 16, None))  # the export will choose the crop
     assert built.texts == ["A video of a person who turns their head to the right."]
 
 
@@ -170,7 +170,7 @@ def test_the_end_of_a_clip_that_is_longer_than_its_sample_is_from_the_track_of_t
 
     tracks = pa.Table.from_pylist([track(0.3, 30), track(0, -30)])
     write_analysis(built.dataset, 0, [{"tracks": tracks}], ledger_path(built.dataset, 0).read_bytes())
-    built.run(View((81,), 16, "framed"))
+    built.run(ClipFormat((81,), 16, "framed"))
     assert built.texts == ["A close-up of a person who turns their head to the left."]
 
 
@@ -190,7 +190,9 @@ def test_the_end_of_a_clip_that_is_longer_than_its_sample_is_from_the_track_of_t
 )
 def test_only_who_is_known_to_speak_in_the_clip_talks(speaking_s, listening_s, seconds, lips_hz, said, voice):
     statistics = {"speaker_speaking_s": speaking_s, "speaker_listening_s": listening_s}
-    assert voice_in({"pts_s": SECONDS, "n_valid": FRAMES, "statistics": statistics}, seconds, said, lips_hz) == voice
+    assert (
+        identify_voice({"pts_s": SECONDS, "n_valid": FRAMES, "statistics": statistics}, seconds, said, lips_hz) == voice
+    )
 
 
 @pytest.mark.parametrize(
@@ -209,7 +211,7 @@ def test_only_who_is_known_to_speak_in_the_clip_talks(speaking_s, listening_s, s
     ],
 )
 def test_the_trigger_is_in_a_caption_once(caption, trigger, prompt):
-    assert with_trigger(caption, trigger) == with_trigger(prompt or caption, trigger) == (prompt or caption)
+    assert add_trigger_word(caption, trigger) == add_trigger_word(prompt or caption, trigger) == (prompt or caption)
 
 
 def test_options_stay_until_they_are_changed_or_taken_back_and_the_users_captions_win(tmp_path):
@@ -306,7 +308,7 @@ def test_a_captioner_sees_the_exported_span_without_bars_and_is_asked_again_only
     tmp_path, video, server, monkeypatch
 ):
     monkeypatch.setenv("FACELOOM_CAPTIONER_KEY", "secret")
-    built, view = with_bars(tmp_path, video, 480), View((33,), 16)
+    built, view = with_bars(tmp_path, video, 480), ClipFormat((33,), 16)
     assert built.run(view, captioner=f"{server.url}/chat/completions", caption="unused").startswith(
         "prompts: 1 from see;"
     )
@@ -349,7 +351,7 @@ def test_a_clip_without_an_answer_falls_back_and_a_captioner_that_only_fails_end
 
 @pytest.mark.parametrize(("frames", "longer"), [(81, True), (49, False)])
 def test_a_captioner_sees_what_the_export_has_beyond_the_sample(tmp_path, video, server, monkeypatch, frames, longer):
-    monkeypatch.setattr("faceloom.curation._pipeline.judged.shows_sample", lambda *_: True)
+    monkeypatch.setattr("faceloom.curation._pipeline.judged.source_matches_sample", lambda *_: True)
     source, (y, x) = tmp_path / "a.mp4", np.mgrid[:160, :240]
     with av.open(source, "w") as file:  # red is x, green is y, and blue is twice the frame's number
         stream = add_video(file, "libx264", 16, {"crf": "5", "preset": "ultrafast"}, width=240, height=160)
@@ -361,7 +363,7 @@ def test_a_captioner_sees_what_the_export_has_beyond_the_sample(tmp_path, video,
     meta = crops | {"source_wh": [240, 160], "pts_s": (1 + SECONDS).tolist()}
     meta |= {"longer": crops | {"pts_s": [1.0, 6.25]}} if longer else {}
     built = Built(tmp_path, [moving(meta=meta)], [Clip("set", "a", str(source))], video)
-    view = View((frames,), 16, "framed")
+    view = ClipFormat((frames,), 16, "framed")
     built.run(view, captioner=server.url)
     assert built.texts == ["400 px"]
     for picture, number in zip(server.asked[0][1], np.linspace(16, 15 + frames, 4), strict=True):
@@ -401,7 +403,7 @@ def test_only_a_model_that_refuses_everything_is_given_up(tmp_path, video, serve
 
 def test_a_remote_source_is_fetched_once_for_all_its_clips(tmp_path, video, server, monkeypatch):
     fetched, fetch = [], "faceloom.curation._pipeline.fetch"
-    monkeypatch.setattr("faceloom.curation._pipeline.judged.shows_sample", lambda *_: True)
+    monkeypatch.setattr("faceloom.curation._pipeline.judged.source_matches_sample", lambda *_: True)
     monkeypatch.setattr("faceloom.building._prompts.captioner._AT_ONCE", 1)
     monkeypatch.setattr(f"{fetch}.is_remote", lambda _: True)
     monkeypatch.setattr(f"{fetch}.download", lambda path, copy, _: (fetched.append(path.stem), shutil.copy(path, copy)))
@@ -410,7 +412,7 @@ def test_a_remote_source_is_fetched_once_for_all_its_clips(tmp_path, video, serv
     clips = [Clip("set", str(at), str(tmp_path / f"{name}.mp4")) for at, name in enumerate("abcabc")]
     meta = {"source_wh": [720, 480], "framed": {"crop_xywh": [0, 0, 720, 360], "size": [400, 200]}}
     built = Built(tmp_path, [moving(meta=meta | {"crop_xywh": [0, 0, 540, 360]})] * 6, clips, video)
-    built.run(View((9,), 12, "framed"), captioner=server.url)
+    built.run(ClipFormat((9,), 12, "framed"), captioner=server.url)
     assert (built.texts, sorted(fetched)) == (["400 px"] * 6, list("abc"))
 
 
@@ -427,7 +429,7 @@ def test_stored_sentences_and_the_texts_of_a_users_own_source_stay(tmp_path):
 def test_the_check_wants_a_finished_answer(tmp_path, server, reply, told):
     server.of_grey = reply
     with pytest.raises(UserError, match=told):
-        Prompts(Request(tmp_path, tmp_path, captioner=server.url), [], new=True).check()
+        BuildPrompts(BuildRequest(tmp_path, tmp_path, captioner=server.url), [], new=True).check()
 
 
 @pytest.mark.parametrize("command", ["build", "captions"])

@@ -11,24 +11,24 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.building._footage import list_footage
-from faceloom.building._neighbours.run import Neighbours
-from faceloom.building._recipe import Recipe
-from faceloom.curation.manifest._survey import surveying
+from faceloom.building._neighbours.run import SidecarFiles
+from faceloom.building._recipe import BuildRecipe
+from faceloom.curation.manifest._survey import use_listing_cache
 from faceloom.errors import UserError
-from faceloom.exports._packing.contents import Slot
-from faceloom.exports._packing.samples import _label, list_fields
-from faceloom.exports._targets.control import CONTROLS, with_control
+from faceloom.exports._packing.contents import ShardSlot
+from faceloom.exports._packing.samples import _apply_slot_labels, list_fields
+from faceloom.exports._targets.control import CONTROLS, add_control_videos
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.targets import TARGETS, TEXTS, write_lists
 from faceloom.managing._matching import match_rows
-from faceloom.managing.captions._table import read_table
+from faceloom.managing.captions._table import read_caption_table
 from faceloom.shards._decisions.sample_captions import SampleCaptions
 from faceloom.storage.location import location
 from tests.building.test_neighbours import NEW, Project
 from tests.curation.manifest.test_shapes import MP4, write
 from tests.s3 import BUCKET
 
-LISTING, BEGUN = Recipe().make_config().listing, NEW.model_copy(update={"metadata": False})
+LISTING, BEGUN = BuildRecipe().make_config().listing, NEW.model_copy(update={"metadata": False})
 A, B = 'A man, who says "hi".', "Une femme âgée"
 CSV = '{}\n{},"A man, who says ""hi""."\n{},Une femme âgée\n'.format
 FLAT, BELOW = {"a.mp4": "a", "b.mp4": "b"}, {"videos/a.mp4": "a", "videos/b.mp4": "b"}
@@ -40,11 +40,13 @@ class Published(Project):
     columns = ()
 
     def list(self, footage, config):
-        with surveying() as survey:
+        with use_listing_cache() as survey:
             survey.captions = config.metadata
             survey.by_form = config.by_form
             self.notes = list_footage(footage, self.manifest, self.columns, LISTING)
-            return Neighbours(footage, self.manifest, config, is_manifest=False, dataset=self.dataset, listing=LISTING)
+            return SidecarFiles(
+                footage, self.manifest, config, is_manifest=False, dataset=self.dataset, listing=LISTING
+            )
 
     def read(self, files, given="", config=NEW):
         """The caption of each clip, and what is printed."""
@@ -228,7 +230,7 @@ def test_the_caption_of_an_absent_file_goes_to_no_namesake(here, tables):
 )
 def test_a_given_table_captions_only_the_source_that_it_means(tmp_path, name, table, meant):
     sources, path = ["a.mp4", "train/a.mp4", "train/b.mp4"], write(tmp_path, {name: table}) / name
-    found = match_rows(path, read_table(path)[0], pa.table({"clip_id": sources, "source_key": sources}))
+    found = match_rows(path, read_caption_table(path)[0], pa.table({"clip_id": sources, "source_key": sources}))
     assert {key for key, at in zip(sources, found.entry_of, strict=True) if at == 0} == meant
     assert bool(found.missed) == (not meant)
 
@@ -265,7 +267,7 @@ def list_layouts():
         yield pytest.param(target := plain, id=name)
         for word in CONTROLS:
             with suppress(UserError):
-                target = with_control(name, target, [word])
+                target = add_control_videos(name, target, [word])
         if target != plain:
             yield pytest.param(replace(target, _digits=2), id=f"{name} with control")
 
@@ -276,7 +278,7 @@ def test_each_export_is_read_back_with_its_captions(here, target):
     for clip, prompt in prompts.items():
         if target._packed:
             sample = {name: clip + name for name in list_fields(target)} | {"meta.json": "{}"}
-            members = _label(sample, Slot(clip, prompt=prompt))
+            members = _apply_slot_labels(sample, ShardSlot(clip, prompt=prompt))
             write(out, {f"{clip}.tar": {f"{clip}.{name}": data for name, data in members.items()}})
             expected[f"{clip}/{clip}.video.mp4"] = prompt
         else:

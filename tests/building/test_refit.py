@@ -14,14 +14,14 @@ from safetensors.numpy import load_file, save_file
 
 from bench.fitting.refitting import store_version
 from faceloom import config
-from faceloom.building._changes import recipe_of, replace_config, settings_of
-from faceloom.building._recipe import Recipe
+from faceloom.building._changes import recover_recipe, replace_config, resolve_recipe_config
+from faceloom.building._recipe import BuildRecipe
 from faceloom.building._request import read_settings
-from faceloom.curation._analyse.store import Store, results_in
+from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation._select.measures import MEASURES
+from faceloom.curation._select.measures import MEASURES_TABLE
 from faceloom.curation.config import CurationConfig, other_than_default, reconfigured, recorded_config, with_measures
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.footage.video import probe
@@ -30,7 +30,7 @@ from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import prepare
 from faceloom.curation.rules.effects import changes
 from faceloom.errors import UserError
-from faceloom.managing._stills.checks import Checker
+from faceloom.managing._stills.checks import StillChecker
 from faceloom.managing.adding._columns import plan as measuring
 from faceloom.shards.dataset import ledger_path
 from faceloom.weights import _own
@@ -42,7 +42,7 @@ SETTINGS = [
     *("flow.model=none", "face.encoder=none", "video.piece_s=0", "people.find=false", "character.silhouettes=false"),
     *("character.min_face_px=30", "crop.max_upscale=8", "measures.acoustics={}"),
 ]
-SECOND = dict.fromkeys(_own.KINDS, 2)
+SECOND = dict.fromkeys(_own.WEIGHTS_KINDS, 2)
 
 
 def scale(tree):
@@ -102,7 +102,7 @@ def opened(monkeypatch):
 
 
 def as_build(out, *more, source=None):
-    return Recipe(config=source, overrides=[*SETTINGS, *more]).make_config(begun=read_settings(out))
+    return BuildRecipe(config=source, overrides=[*SETTINGS, *more]).make_config(begun=read_settings(out))
 
 
 def as_build_with_own_config(out, *more):
@@ -142,7 +142,7 @@ def test_old_builds_judge_as_before_and_new_ones_reuse_no_verdict_of_other_weigh
     lenient = ["measures.picture.max_blur_px=null", "measures.picture.max_compression=null"]
 
     def decide(now, earlier=None):
-        store = Store(clip.clip_id, "source", earlier)
+        store = AnalysisStore(clip.clip_id, "source", earlier)
         selection = ClipPipeline(clip, FaceTools.load(task_file, now), now, StepClock(), store).select_windows(
             probe(clip.path)
         )
@@ -152,9 +152,9 @@ def test_old_builds_judge_as_before_and_new_ones_reuse_no_verdict_of_other_weigh
     lenient = (*lenient, "measures.backlight=false")  # it has no weights, so its results serve every version
     was = as_build(tmp_path, *lenient)
     first, stored = decide(was)
-    assert len({each.measure for each in results_in(stored, MEASURES)}) == 6
+    assert len({each.measure for each in iter_stored_results(stored, MEASURES_TABLE)}) == 6
     refit()
-    begun, new = Recipe().make_config(begun=other_than_default(was)), as_build(tmp_path, *lenient)
+    begun, new = BuildRecipe().make_config(begun=other_than_default(was)), as_build(tmp_path, *lenient)
 
     opened.clear()
     faces = {name: stored[name] for name in ("census", "tracks")}  # only to save time
@@ -174,21 +174,21 @@ def test_stills_and_later_measures_take_the_versions_of_the_dataset(refit, opene
     refit()
     recorded = as_curate(None, *(f"weights.{name}={version}" for name in SECOND)).model_dump(mode="json")
     opened.clear()
-    Checker(recorded_config(recorded))
+    StillChecker(recorded_config(recorded))
     assert opened == {(name, version) for name in ("picture", "covers", "company", "laid_text")}
 
     write_dataset(tmp_path / "set", [[]], {}).model_copy(update={"config": recorded}).save(tmp_path / "set")
     for source, overrides, wanted in (None, [], version), ("build", [], version), (None, ["weights.music=2"], 2):
-        own = measuring.prepare(tmp_path / "set", ["acoustics"], source, overrides)[0].own
+        own = measuring.prepare_measure_plans(tmp_path / "set", ["acoustics"], source, overrides)[0].own
         assert own.declaration.weights == (file_sha256(_own.locate_weights("music", wanted)),)
 
 
 def test_what_if_keeps_the_versions_unless_it_is_asked_for_others(refit, tmp_path):
     was = as_build(tmp_path)
     refit()
-    recipe = recipe_of(tmp_path, was)
-    assert settings_of(recipe, was).weights == was.weights
-    assert settings_of(replace_config(recipe, "build"), was).weights == was.weights
+    recipe = recover_recipe(tmp_path, was)
+    assert resolve_recipe_config(recipe, was).weights == was.weights
+    assert resolve_recipe_config(replace_config(recipe, "build"), was).weights == was.weights
     assert reconfigured(was, "build", []).weights == was.weights
     covers, lip_sync = changes(was, reconfigured(was, None, ["weights.covers=2", "weights.lip_sync=2"]))
     assert covers.effect.stale == {"cover_time_s"}
@@ -208,7 +208,7 @@ def test_a_fit_lists_every_input_with_its_hash_and_licence(tmp_path):
         file.write_text(file.name)
     sources = [(str(tmp_path / "open"), "a museum", "CC0")]
     assert [store_version("covers", Path.touch, files, sources, ["dinov2-small"]) for _ in range(2)] == [2, 3]
-    about = _own.read_about("covers", 2)
+    about = _own.read_provenance("covers", 2)
     assert [tuple(each.values()) for each in about.inputs[:2]] == [
         ("open/faces/a.jpg", hashlib.sha256(b"a.jpg").hexdigest(), "a museum", "CC0"),
         ("found/b.jpg", hashlib.sha256(b"b.jpg").hexdigest(), "origin not stated", "no known licence"),

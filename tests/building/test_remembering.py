@@ -9,17 +9,17 @@ from types import SimpleNamespace
 import pyarrow as pa
 import pytest
 
-from faceloom.audit._reselect.block import Question
+from faceloom.audit._reselect.block import ReselectionQuery
 from faceloom.building._cataloguing import update_catalogue
-from faceloom.building._finishing.audit_page import update_page
-from faceloom.building._remembering import remember
+from faceloom.building._finishing.audit_page import update_audit_page
+from faceloom.building._remembering import memoise_in_catalogue
 from faceloom.building._reporting import advice
-from faceloom.building._reporting.summary import count_yield, inspect_samples
-from faceloom.building._request import Request
+from faceloom.building._reporting.summary import collect_sample_notes, count_yield
+from faceloom.building._request import BuildRequest
 from faceloom.curation._card.card import update_card
 from faceloom.curation._stretches import Stretch
 from faceloom.shards._format.catalogue import remove_volumes
-from faceloom.shards._side_tables.measures import Column, MeasureRecord, write_parts
+from faceloom.shards._side_tables.measures import MeasureColumn, MeasureRecord, write_parts
 from faceloom.storage.location import location
 from tests.curation.ledgers import CONFIG, decided, write_whole_dataset
 from tests.s3 import BUCKET
@@ -32,21 +32,28 @@ def kept(number):
 
 def finish(request, transcripts=True):
     update_card(request.dataset)
-    update_page(request.dataset, request.audit)
+    update_audit_page(request.dataset, request.audit)
     result = count_yield(request, SimpleNamespace(clips=None)).result
     setup = SimpleNamespace(
         request=request, config=CONFIG, earlier=(), transcripts=transcripts, prompts=SimpleNamespace(lines=list)
     )
-    tried = advice._try(request.dataset, [Question(CONFIG)], 1, 300.0, 120.0)
-    return (result.kept, result.seconds_out), inspect_samples(setup), tried, (request.dataset / "README.md").read_text()
+    tried = advice._estimate_gains_cached(request.dataset, [ReselectionQuery(CONFIG)], 1, 300.0, 120.0)
+    return (
+        (result.kept, result.seconds_out),
+        collect_sample_notes(setup),
+        tried,
+        (request.dataset / "README.md").read_text(),
+    )
 
 
 def test_a_remote_build_says_the_same_and_its_repetition_asks_for_no_block(s3, tmp_path):
-    local, remote = Request(tmp_path, tmp_path), Request(tmp_path, location(f"s3://{BUCKET}/remembered"))
+    local, remote = BuildRequest(tmp_path, tmp_path), BuildRequest(tmp_path, location(f"s3://{BUCKET}/remembered"))
     rows = [kept(number) for number in range(3)]
     record, ids = write_whole_dataset(local.dataset, [[row] for row in rows]), [row.clip.clip_id for row in rows]
     values = {"speaker_listening_s": [0.0, 3.0, None], "speaker_overlap_s": [None, 0.0, 2.0]}
-    measure = MeasureRecord(name="speaker", columns=tuple(Column(name=n, kind="number") for n in values), base="")
+    measure = MeasureRecord(
+        name="speaker", columns=tuple(MeasureColumn(name=n, kind="number") for n in values), base=""
+    )
     write_parts(local.dataset, record, measure, pa.table({"clip_id": ids, **values}), [pa.array([i]) for i in ids])
     for path in filter(Path.is_file, local.dataset.rglob("*")):
         (remote.dataset / path.relative_to(local.dataset).as_posix()).write_bytes(path.read_bytes())
@@ -66,7 +73,7 @@ def test_a_remote_build_says_the_same_and_its_repetition_asks_for_no_block(s3, t
 def test_a_result_is_computed_again_after_a_change(tmp_path, change):
     write_whole_dataset(root := tmp_path / "set", [[kept(0)]])
     (root / "catalogue").mkdir()
-    assert remember(root, "own", lambda: "old", given=False) == "old"
+    assert memoise_in_catalogue(root, "own", lambda: "old", given=False) == "old"
     file = root / "catalogue/own.parquet"
     if change == "blocks":
         write_whole_dataset(root, [[kept(1)]])
@@ -74,11 +81,13 @@ def test_a_result_is_computed_again_after_a_change(tmp_path, change):
         file.write_bytes(file.read_bytes().replace(b"old", b"odd"))
     elif change == "takedown":
         remove_volumes(root, [0])
-    assert remember(root, "own", lambda: "new", change == "given") == ("old" if change == "nothing" else "new")
+    assert memoise_in_catalogue(root, "own", lambda: "new", change == "given") == (
+        "old" if change == "nothing" else "new"
+    )
 
 
 def test_a_result_is_not_stored_if_the_blocks_change_meanwhile(tmp_path):
     write_whole_dataset(root := tmp_path / "set", [[kept(0)]])
     (root / "catalogue").mkdir()
-    remember(root, "own", lambda: write_whole_dataset(root, [[kept(1)]]).complete)
+    memoise_in_catalogue(root, "own", lambda: write_whole_dataset(root, [[kept(1)]]).complete)
     assert not list((root / "catalogue").iterdir())

@@ -7,11 +7,11 @@ import pytest
 from rich.console import Console
 
 from faceloom._takedown import takedown
-from faceloom.building._hardware import Hardware
+from faceloom.building._hardware import ClusterHardware
 from faceloom.building._reporting.comparing import compare_builds, describe_comparison
-from faceloom.building._request import Request
+from faceloom.building._request import BuildRequest
 from faceloom.building._reuse import EarlierBuild
-from faceloom.building._setup import Setup
+from faceloom.building._setup import BuildSetup
 from faceloom.building.budget import sample
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
@@ -44,7 +44,7 @@ def old(footage, tmp_path):
 
 
 def would_be_sampled(footage, old, out):
-    setup = Setup(Request(footage, out, reuse=[old.parent]), Console(quiet=True))
+    setup = BuildSetup(BuildRequest(footage, out, reuse=[old.parent]), Console(quiet=True))
     with setup.temporary_manifest() as manifest:
         return [clip.source_key for clip in sample(setup.prepare_plan(setup.config, manifest), 9)[0]]
 
@@ -93,8 +93,8 @@ def test_a_build_that_was_begun_before_a_takedown_goes_on_only_after_the_same(ol
 
 def test_savings_that_would_repeat_earlier_work_stay_off_unless_the_user_sets_them(footage, old, tmp_path):
     def find_savings(*overrides, config=None):
-        request = Request(footage, tmp_path / "new", reuse=[old.parent], overrides=overrides, config=config)
-        config = Setup(request, Console(quiet=True)).request.recipe.make_config(Hardware([node(2, 16)]))
+        request = BuildRequest(footage, tmp_path / "new", reuse=[old.parent], overrides=overrides, config=config)
+        config = BuildSetup(request, Console(quiet=True)).request.recipe.make_config(ClusterHardware([node(2, 16)]))
         analysis = config.analysis
         return config.census.skim, analysis.compact, config.crop.yuv, config.flow.quick, analysis.defer_others
 
@@ -110,14 +110,14 @@ def test_a_second_cut_keeps_the_encoder_of_an_older_build(footage, old, tmp_path
     was, record = {"preset": "veryfast", "crf": 11, "quick": True}, DatasetRecord.load(old)
     record.model_copy(update={"config": record.config | {"sample_video": was}}).save(old)
     write_analysis(old, 0, [], ledger_path(old, 0).read_bytes())
-    request = Setup(Request(footage, tmp_path / "new", reuse=[old.parent]), Console(quiet=True)).request
+    request = BuildSetup(BuildRequest(footage, tmp_path / "new", reuse=[old.parent]), Console(quiet=True)).request
     assert request.recipe.make_config().sample_video.model_dump() == was
 
 
 def test_a_second_cut_keeps_the_flow_that_an_older_build_chose_for_cpus(footage, old, tmp_path):
     def find_flow(**options):
-        request = Request(footage, tmp_path / "new", reuse=[old.parent], **options)
-        return Setup(request, Console(quiet=True)).request.recipe.make_config(Hardware([node(2, 16)])).flow
+        request = BuildRequest(footage, tmp_path / "new", reuse=[old.parent], **options)
+        return BuildSetup(request, Console(quiet=True)).request.recipe.make_config(ClusterHardware([node(2, 16)])).flow
 
     was = {"model": "raft-large", "scale": 0.3, "iterations": 3, "every": 4, "quick": True, "batch_pairs": 1}
     record = DatasetRecord.load(old)

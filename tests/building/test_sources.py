@@ -17,20 +17,20 @@ from PIL import Image
 from rich.console import Console
 
 from faceloom.building import _setup
-from faceloom.building._curating import curate
-from faceloom.building._request import Request
+from faceloom.building._curating import run_curation_step
+from faceloom.building._request import BuildRequest
 from faceloom.building._sources.tables import take_rows
 from faceloom.curation import run as running
 from faceloom.curation._pipeline import contents
 from faceloom.curation._pipeline.fetch import read_checksum
 from faceloom.curation._planning.lengths import LengthReader
-from faceloom.curation.footage._length import local_length_s
+from faceloom.curation.footage._length import read_local_duration_s
 from faceloom.curation.footage.video import VideoError
 from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.rules.outcome import Failed, Rejected
 from faceloom.errors import UserError
 from faceloom.shards._decisions.replaced import read_replaced
-from faceloom.shards._side_tables.sources import Moves
+from faceloom.shards._side_tables.sources import MovedSources
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
@@ -67,10 +67,10 @@ class Studio:
     def build(self, footage=None, out=None, settings=(), **options):
         """Returns the keys of the clips that were decided."""
         self.decided, self.read, self.output = [], [], io.StringIO()
-        request = Request(footage or self.footage, out or self.out, overrides=[*SETTINGS, *settings], **options)
-        setup = _setup.Setup(request, Console(file=self.output))
+        request = BuildRequest(footage or self.footage, out or self.out, overrides=[*SETTINGS, *settings], **options)
+        setup = _setup.BuildSetup(request, Console(file=self.output))
         with suppress(Killed), setup.temporary_manifest() as manifest:
-            curate(setup, manifest)
+            run_curation_step(setup, manifest)
         return self.decided
 
     def run(self, runner):
@@ -94,7 +94,9 @@ class Studio:
         ledger = read_ledger(self.dataset)
         assert len(ledger["clip_id"].unique()) == len(ledger)
         return sorted(
-            Moves(self.dataset).update_paths(read_replaced(self.dataset).drop_replaced(ledger))[column].to_pylist()
+            MovedSources(self.dataset)
+            .update_paths(read_replaced(self.dataset).drop_replaced(ledger))[column]
+            .to_pylist()
         )
 
 
@@ -104,7 +106,7 @@ def studio(tmp_path, monkeypatch):
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
     monkeypatch.setattr(_setup, "connect", lambda _: None)
     monkeypatch.setattr(_setup, "bring_to_node", lambda _: None)
-    monkeypatch.setattr(LengthReader, "_of_files", lambda _, paths: [local_length_s(path, 90) for path in paths])
+    monkeypatch.setattr(LengthReader, "_of_files", lambda _, paths: [read_local_duration_s(path, 90) for path in paths])
     monkeypatch.setattr(running, "has_own_cluster", lambda: False)
     monkeypatch.setattr(running, "write_block", SimpleNamespace(remote=running.write_block._function))
     monkeypatch.setattr(running.Runner, "_measure_service", lambda _: None)

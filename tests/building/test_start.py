@@ -13,11 +13,11 @@ from tests.e2e.command import FRESH, environment_with
 SLOW = {"torch", "transformers", "scenedetect", "scipy.special", "scipy.sparse", "scipy.linalg", "duckdb"}
 WORKERS = """
 import gc, sys
-from faceloom.building._recipe import Recipe
+from faceloom.building._recipe import BuildRecipe
 from faceloom.exports.cutting import CutWorker
 from faceloom.curation.workers import FaceWork, FlowWork
 
-config = Recipe("musubi").settings()
+config = BuildRecipe("musubi").make_config()
 FlowWork(config), FaceWork(type(config)())
 assert "torch" not in sys.modules and gc.isenabled()
 FaceWork(config)  # a build's checks need it

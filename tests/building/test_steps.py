@@ -11,7 +11,7 @@ from rich.console import Console
 
 from faceloom.building import _run
 from faceloom.building._finishing.copies import describe_copies
-from faceloom.building._steps import Step, StepDisplay
+from faceloom.building._steps import BuildStep, StepDisplay
 from faceloom.errors import UserError
 from tests import fetched
 from tests.archives import unpack
@@ -30,13 +30,14 @@ def build(run, tmp_path, monkeypatch):
     return lambda *more: run(*REVIEWED, "--out", "reviewed", *more)
 
 
-@pytest.mark.parametrize(("more", "hidden"), [((), {Step.CHOICE}), (("--person", "first"), set())])
+@pytest.mark.parametrize(("more", "hidden"), [((), {BuildStep.CHOICE}), (("--person", "first"), set())])
 def test_a_log_has_one_numbered_line_for_each_step(build, more, hidden):
     code, told, _ = build(*more)
     names = [
         step.value
-        for step in Step
-        if step not in {Step.TRANSCRIPTS, Step.SEARCH, Step.CATALOGUE, Step.STILLS, Step.CUTS, *hidden}
+        for step in BuildStep
+        if step
+        not in {BuildStep.TRANSCRIPTS, BuildStep.SEARCH, BuildStep.CATALOGUE, BuildStep.STILLS, BuildStep.CUTS, *hidden}
     ]
     expected = [f"step {place} of {len(names)}: {name}" for place, name in enumerate(names, 1)]
     assert (code, re.findall(r"^step .*", told, re.MULTILINE)) == (0, expected)
@@ -63,7 +64,7 @@ def test_a_refused_export_is_the_last_step_named_and_the_page_is_written(build, 
     def refuse(*_):
         raise UserError("refused")
 
-    monkeypatch.setattr(_run, "export", refuse)
+    monkeypatch.setattr(_run, "run_export_step", refuse)
     code, told, error = build()
     assert (code, error) == (2, f"{REPEATED}error: refused\n")
     assert told.endswith(": exporting\n")
@@ -73,7 +74,7 @@ def test_a_refused_export_is_the_last_step_named_and_the_page_is_written(build, 
 def test_a_quiet_build_prints_nothing_and_spends_no_time_on_the_summary(build, monkeypatch):
     monkeypatch.setattr("faceloom.cli.build.text_console", lambda: Console(quiet=True, force_terminal=True))
     monkeypatch.delattr(_run, "_try_other_settings")
-    monkeypatch.delattr(_run, "inspect_samples")
+    monkeypatch.delattr(_run, "collect_sample_notes")
     assert build() == (0, "", REPEATED)
     assert Path("reviewed/audit.html").is_file()
 
@@ -87,15 +88,17 @@ def test_a_log_gets_a_count_every_ten_seconds(monkeypatch):
         for clock[0] in (9, 11, 12, 22):
             steps.report_progress(clock[0], 30)
 
-    steps.run(Step.COPIES, work)
+    steps.run(BuildStep.COPIES, work)
     assert written.getvalue().splitlines()[1:] == [f"looking for copies: {done} of 30 blocks" for done in (11, 22)]
 
 
 def test_a_terminal_gets_the_place_and_the_count_at_once(monkeypatch):
     monkeypatch.setenv("TERM", "xterm")
     written = io.StringIO()
-    steps = StepDisplay(Console(file=written, force_terminal=True), hidden=set(Step) - {Step.LIST, Step.COPIES})
-    steps.run(Step.COPIES, steps.report_progress, 3, 30)
+    steps = StepDisplay(
+        Console(file=written, force_terminal=True), hidden=set(BuildStep) - {BuildStep.LIST, BuildStep.COPIES}
+    )
+    steps.run(BuildStep.COPIES, steps.report_progress, 3, 30)
     assert "step 2 of 2: looking for copies" in written.getvalue()
     assert "looking for copies: 3 of 30 blocks" in written.getvalue()
 

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from faceloom.building import _run
-from faceloom.building._exporting import Exported
-from faceloom.building._reporting.verdict import Limits
+from faceloom.building._exporting import ExportSummary
+from faceloom.building._reporting.verdict import BuildSuccessLimits
 from faceloom.building._result import BuildResult
 from faceloom.errors import UserError
 from faceloom.runtime import logs
-from faceloom.shards._contents.erasing import _names_any
+from faceloom.shards._contents.erasing import _mentions_any
 from tests.building import test_sources, test_steps
 from tests.building.test_defects import fail
 
@@ -34,8 +34,8 @@ def parse(text):
 
 
 def test_json_has_the_figures_of_the_text_and_nothing_else_is_on_standard_output(build, monkeypatch):
-    inspect = _run.inspect_samples
-    monkeypatch.setattr(_run, "inspect_samples", lambda setup: sys.stdout.write("a library\n") and inspect(setup))
+    inspect = _run.collect_sample_notes
+    monkeypatch.setattr(_run, "collect_sample_notes", lambda setup: sys.stdout.write("a library\n") and inspect(setup))
     code, out, text = build("--json")
     summary = json.loads(out)
     assert (code, summary["error"], "nothing to curate" in text) == (0, None, True)
@@ -78,16 +78,16 @@ NONE = BuildResult(*[Path()] * 4, 10, 0, 1, 9, 0, None, 0.0, 0.0, ())
 @pytest.mark.parametrize(
     ("limits", "changes", "failed_exports", "told"),
     [
-        (Limits(0.1), {}, 0, "yield is 0 (0.0 of 0.0 s), below --min-yield 0.1"),
-        (Limits(0, 0.9), {}, 0, None),
-        (Limits(1), {"seconds_in": 0.1 + 0.2, "seconds_out": 0.3}, 0, None),
-        (Limits(0.5), {"seconds_in": 1e4, "seconds_out": 4999.0}, 0, "yield is 0.4999 "),
-        (Limits(None, 0), {"failed": 0, "clips": 0}, 0, None),
-        (Limits(None, 0.2), {"failed": 0}, 1, "in the export is 0.25 (1 of 4)"),
+        (BuildSuccessLimits(0.1), {}, 0, "yield is 0 (0.0 of 0.0 s), below --min-yield 0.1"),
+        (BuildSuccessLimits(0, 0.9), {}, 0, None),
+        (BuildSuccessLimits(1), {"seconds_in": 0.1 + 0.2, "seconds_out": 0.3}, 0, None),
+        (BuildSuccessLimits(0.5), {"seconds_in": 1e4, "seconds_out": 4999.0}, 0, "yield is 0.4999 "),
+        (BuildSuccessLimits(None, 0), {"failed": 0, "clips": 0}, 0, None),
+        (BuildSuccessLimits(None, 0.2), {"failed": 0}, 1, "in the export is 0.25 (1 of 4)"),
     ],
 )
 def test_a_limit_is_broken_only_beyond_its_value(limits, changes, failed_exports, told):
-    breaches = limits.list_breaches(replace(NONE, **changes), Exported(3, [], 5, failed_exports))
+    breaches = limits.list_breaches(replace(NONE, **changes), ExportSummary(3, [], 5, failed_exports))
     assert [told in each for each in breaches] == [True] * bool(told)
 
 
@@ -101,7 +101,7 @@ def test_an_error_is_an_error_line_among_json_lines(build, monkeypatch):
     def refuse(*_):
         raise UserError("no room")
 
-    monkeypatch.setattr(_run, "export", refuse)
+    monkeypatch.setattr(_run, "run_export_step", refuse)
     with monkeypatch.context() as patch:
         patch.setenv("FACELOOM_LOG", "json")
         code, out, error = build("--json")
@@ -118,4 +118,4 @@ def test_a_program_without_logging_gets_no_line_for_a_failed_clip(capsys):
 
 def test_a_takedown_erases_an_error_that_names_the_source():
     line = json.dumps({"level": "error", "message": "build ended (UserError: né.mp4 has changed)"})
-    assert [_names_any(line, {"3f2a"}, {source}, []) for source in ("né.mp4", "b.mp4")] == [True, False]
+    assert [_mentions_any(line, {"3f2a"}, {source}, []) for source in ("né.mp4", "b.mp4")] == [True, False]

@@ -8,9 +8,9 @@ import pyarrow as pa
 import pytest
 from rich.console import Console
 
-from faceloom.building._prompts.run import Prompts
-from faceloom.building._prompts.view import View
-from faceloom.building._request import Request
+from faceloom.building._prompts.run import BuildPrompts
+from faceloom.building._prompts.view import ClipFormat
+from faceloom.building._request import BuildRequest
 from faceloom.curation._audio.said import WORDS_COLUMN
 from faceloom.curation._running import sealing, writing
 from faceloom.curation.ledger import Decision
@@ -25,7 +25,7 @@ from faceloom.storage.transfers import StorageConfig
 from tests.building.test_prompts import FRAMED, LONGER, moving, poses
 from tests.curation.datasets import blank_sample
 
-VIEW = View((81,), 16, "framed")
+VIEW = ClipFormat((81,), 16, "framed")
 SILENCE = '{"words": [], "speech": [], "start_s": 0, "end_s": 6}'
 FILES = {"video.mp4": b"....ftyp", "face.jpg": b"\xff\xd8\xff", "reference.jpg": b"\xff\xd8\xff"}
 
@@ -38,7 +38,7 @@ def _without_ray(monkeypatch):
 
 def prompts_of(root, **options):
     root.mkdir(parents=True, exist_ok=True)
-    return Prompts(Request(root.parent, root.parent, **options), [], new=True)
+    return BuildPrompts(BuildRequest(root.parent, root.parent, **options), [], new=True)
 
 
 def write(root, part, describe=None):
@@ -68,7 +68,7 @@ def seal(root, blocks, written):
     empty = {"config": {}, "config_fingerprint": "run", "fingerprints": {}, "licences": ()}
     record = DatasetRecord(complete=False, manifest=ManifestSummary.of("", 4 * blocks, 4), **empty)
     record.save(root, name := "dataset.next.json" if (root / "dataset.json").exists() else "dataset.json")
-    sealing.seal(SimpleNamespace(out=root, record=record, record_name=name), written)
+    sealing.seal_dataset(SimpleNamespace(out=root, record=record, record_name=name), written)
 
 
 @pytest.mark.parametrize("caption", [None, "a person"])
@@ -77,12 +77,14 @@ def test_the_writer_gives_the_captions_that_the_stored_samples_would_get(tmp_pat
     seal(late, 1, {0: write(late, 0)})
     prompts_of(late, caption=caption).apply(VIEW, Console(quiet=True))
     seal(early, 1, {0: write(early, 0, prompts_of(early, caption=caption).prepare(VIEW, []).describe)})
-    monkeypatch.setattr("faceloom.building._prompts.run.stand_ins", lambda *_, **__: pytest.fail("described again"))
+    monkeypatch.setattr(
+        "faceloom.building._prompts.run.make_fallback_captions", lambda *_, **__: pytest.fail("described again")
+    )
     prompts_of(early).apply(VIEW, Console(quiet=True))
     assert read_captions(early, 0) == read_captions(late, 0)
     assert (early / "prompts.json").read_bytes() == (late / "prompts.json").read_bytes()
     assert len(set(read_captions(early, 0).values())) == (2 if caption else 4)
-    assert prompts_of(early).prepare(View(), [0]) is None, "captions of two views would be mixed"
+    assert prompts_of(early).prepare(ClipFormat(), [0]) is None, "captions of two views would be mixed"
 
 
 def test_captions_of_a_killed_writer_go_and_the_users_stay(tmp_path):
@@ -95,7 +97,7 @@ def test_captions_of_a_killed_writer_go_and_the_users_stay(tmp_path):
 
 
 def test_the_seal_reads_only_blocks_whose_checksums_were_lost_in_a_kill(tmp_path, monkeypatch):
-    monkeypatch.setattr(sealing, "LEAST_BLOCKS", 1)
+    monkeypatch.setattr(sealing, "MIN_CATALOGUE_BLOCKS", 1)
     (tmp_path / "catalogue").mkdir()
     seal(tmp_path, 1, {0: write(tmp_path, 0)})
     write(tmp_path, 1)

@@ -18,8 +18,8 @@ from faceloom.curation.rules.redecide import FAILED, KEPT, OUTCOMES, REJECTED, r
 from faceloom.curation.rules.statistics import STATISTICS, Scope
 from faceloom.curation.rules.table import RULES
 from faceloom.managing import relations
-from faceloom.shards._format.tracks import track_of
-from faceloom.shards._side_tables.measures import Column, MeasureRecord, write_part
+from faceloom.shards._format.tracks import get_track_ids
+from faceloom.shards._side_tables.measures import MeasureColumn, MeasureRecord, write_part
 from faceloom.shards._side_tables.people import PEOPLE_NAME
 from faceloom.shards._side_tables.people import SCHEMA as PEOPLE_SCHEMA
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord, ManifestSummary, ledger_path
@@ -221,7 +221,7 @@ def add_columns(root: Path) -> None:
     """Give most samples a ``score``, a ``mood`` of a few words, a ``remark`` of their own, and a language."""
     base = DatasetRecord.load(root)
     kinds = {"score": "number", "mood": "text", "remark": "text", "transcript_language": "text"}
-    columns = tuple(Column(name=name, kind=kind) for name, kind in kinds.items())
+    columns = tuple(MeasureColumn(name=name, kind=kind) for name, kind in kinds.items())
     record = MeasureRecord(name="added", columns=columns, base=base.checksum)
     rng = np.random.default_rng(0)
     for part in range(base.manifest.blocks):
@@ -244,7 +244,9 @@ def add_people(root: Path, people: int) -> None:
             rows = pq.read_table(
                 ledger_path(root, part), columns=["clip_id", "of_clip", "track", "dataset", "source_key", "outcome"]
             )
-            rows = rows.filter(pc.and_(pc.equal(rows["outcome"], "kept"), pc.equal(rows["clip_id"], track_of(rows))))
+            rows = rows.filter(
+                pc.and_(pc.equal(rows["outcome"], "kept"), pc.equal(rows["clip_id"], get_track_ids(rows)))
+            )
             random, lanes = np.random.default_rng(part), []
             for row in rows.filter(random.random(len(rows)) < 0.9).to_pylist():
                 number = int(random.integers(people))
@@ -269,7 +271,9 @@ def add_relations(root: Path) -> None:
             rows = pq.ParquetFile(ledger_path(root, part)).read(
                 ["clip_id", "of_clip", "track", "source_key", "outcome"]
             )
-            rows = rows.filter(pc.and_(pc.equal(rows["outcome"], "kept"), pc.equal(rows["clip_id"], track_of(rows))))
+            rows = rows.filter(
+                pc.and_(pc.equal(rows["outcome"], "kept"), pc.equal(rows["clip_id"], get_track_ids(rows)))
+            )
             groups = rows["clip_id"].take(pc.index_in(rows["source_key"], rows["source_key"].combine_chunks()))
             writer.write_table(pa.table([rows["clip_id"], pa.nulls(len(rows), pa.string()), groups], relations.SCHEMA))
 
@@ -278,7 +282,7 @@ def add_vectors(root: Path, make: Callable[[list[str]], list[bytes | None]], mod
     """Store what ``faceloom add … search`` would. ``make`` gives the packed vectors of some clip ids."""
     base = DatasetRecord.load(root)
     declaration = {"vectors": True, "settings": {"model": model}, "weights": hashes}
-    columns = (Column(name="search_failure", kind="text"),)
+    columns = (MeasureColumn(name="search_failure", kind="text"),)
     record = MeasureRecord(name="search", columns=columns, base=base.checksum, declaration=declaration)
     for part in range(base.manifest.blocks):
         rows = pq.ParquetFile(ledger_path(root, part)).read(["clip_id", "outcome"])

@@ -16,7 +16,7 @@ from bench.filtering.filter_cases import FPS, LENGTH, composites
 from bench.filtering.filter_labels import Label, Mark, Result, Sample, judge
 from bench.filtering.filter_runs import decide
 from faceloom import config
-from faceloom.building._recipe import Recipe
+from faceloom.building._recipe import BuildRecipe
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation.character._faces import FaceFinder
 from faceloom.curation.config import CurationConfig
@@ -26,7 +26,7 @@ from faceloom.curation.workers import FaceWork
 from faceloom.landmarks.geometry import read_geometry
 
 SETTINGS = config.load(CurationConfig, "demo")
-RECIPE = Recipe(config="demo", overrides=["window.most=100"]).make_config()
+RECIPE = BuildRecipe(config="demo", overrides=["window.most=100"]).make_config()
 # Compression that shows in a still picture of 256 px shows in one of 480 lines no more, once that is shrunk to be compared.
 VIDEO = SampleVideoConfig(crf=4, preset="veryfast")
 

@@ -12,7 +12,7 @@ from faceloom.curation._pipeline import judged
 from faceloom.curation._pipeline.fetch import read_checksum
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
-from faceloom.managing._stills.runner import name_still
+from faceloom.managing._stills.runner import compute_still_id
 from faceloom.storage.transfers import StorageConfig
 from tests.curation.test_workers import candidate, passed
 
@@ -50,8 +50,8 @@ def test_a_failed_row_has_the_checksum_of_the_files_that_exist(tmp_path, decide,
 def test_a_still_keeps_its_id_when_a_released_row_is_decided_again_and_gets_a_checksum(tmp_path, monkeypatch):
     monkeypatch.setattr(judged, "_read_checksums", lambda *_: {"old": OF_DIGITS})
     row = dict.fromkeys(judged.COLUMNS) | {"clip_id": "old", "dataset": "set", "source_key": "a", "path": "/a.mp4"}
-    sources = judged.Finder(tmp_path, CurationConfig()).find([row, row | {"file_checksum": OF_DIGITS}], [0, 1])
-    assert len({name_still(source, {"time_s": 2.0, "face": None}) for source in sources}) == 1
+    sources = judged.SourceFinder(tmp_path, CurationConfig()).find([row, row | {"file_checksum": OF_DIGITS}], [0, 1])
+    assert len({compute_still_id(source, {"time_s": 2.0, "face": None}) for source in sources}) == 1
 
 
 def test_a_pipe_is_not_read(tmp_path, decide):
@@ -99,6 +99,6 @@ def test_a_file_that_changes_meanwhile_gets_no_verdict(tmp_path, monkeypatch, de
             return Draft({}, {})
 
     monkeypatch.setattr(workers, "ClipPipeline", Pipeline)
-    monkeypatch.setattr(workers._Sources, "probe", lambda *_, **__: None)
+    monkeypatch.setattr(workers._LastSourceCache, "probe", lambda *_, **__: None)
 
     assert [(row.get("error"), row["file_checksum"]) for row in decide(Clip("set", "a", str(file)))] == rows

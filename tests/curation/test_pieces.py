@@ -15,17 +15,17 @@ from faceloom.curation._analyse.sampling import sample
 from faceloom.curation._pipeline import fetch
 from faceloom.curation._planning import lengths
 from faceloom.curation._planning import pieces as _pieces
-from faceloom.curation._planning.lengths import Reading
-from faceloom.curation._planning.pieces import piece_s
+from faceloom.curation._planning.lengths import LengthReadOptions
+from faceloom.curation._planning.pieces import compute_piece_s
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import Probe
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.curation.preflight import _expected_samples, _prepare, large_block
-from faceloom.host._counting import showing_counts
+from faceloom.curation.preflight import _estimate_samples_per_clip, _prepare_plan, large_block
+from faceloom.host._counting import use_progress_display
 from faceloom.runtime.progress import Progress, describe, read_state
 from faceloom.shards._format import catalogue
-from faceloom.shards._format.ledger_reading import LEDGER
+from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.verify import verify
 from tests.curation.test_additions import carry_out, whole
 
@@ -49,7 +49,7 @@ class Footage:
 
     def plan(self, clips, limit=None, **more):
         write_manifest(clips, self.folder / "manifest.parquet")
-        return _prepare(SETTINGS, self.folder / "manifest.parquet", self.out, limit, **more)
+        return _prepare_plan(SETTINGS, self.folder / "manifest.parquet", self.out, limit, **more)
 
     def carry_out(self, plan, *arguments):
         lengths.store_lengths(plan.out, plan._pieces.lengths)
@@ -90,7 +90,7 @@ def probed(pts_s):
 def test_pieces_share_out_all_frames_and_hold_whole_windows(rate, frames):
     config = CurationConfig.model_validate({"video": {"piece_s": 60}, "window": {"frames": frames}})
     source = probed(1.4 + np.arange(int(1000 * rate)) / float(rate))
-    pieces = [piece for piece, _ in pieces_of(Clip("test", "a", "a"), 1000, piece_s(config))]
+    pieces = [piece for piece, _ in pieces_of(Clip("test", "a", "a"), 1000, compute_piece_s(config))]
     assert (pieces[0].t0_s, pieces[-1].t1_s) == (0, None)
     assert all(one.t1_s == next_one.t0_s for one, next_one in pairwise(pieces))
     *full, last = (len(sample(source, piece, config.video).indices) for piece in pieces)
@@ -212,12 +212,12 @@ def test_a_long_copy_is_not_decided_again_when_its_original_leaves_the_list(foot
 
 
 def test_a_plan_that_is_only_shown_reads_few_files(footage):
-    plan = footage.plan([footage.clip(f"300_{number}") for number in range(5)], reading=Reading(most=2))
+    plan = footage.plan([footage.clip(f"300_{number}") for number in range(5)], reading=LengthReadOptions(most=2))
     assert (len(footage.read), plan._pieces.unread) == (2, 3)
 
 
 def test_a_limit_that_does_not_bind_reserves_no_memory():
-    assert (_expected_samples(SETTINGS), large_block(SETTINGS)) == (4, None)
+    assert (_estimate_samples_per_clip(SETTINGS), large_block(SETTINGS)) == (4, None)
     assert "video.piece_s" in large_block(CurationConfig.model_validate({"window": {"most": 100_000}}))
 
 
@@ -290,8 +290,8 @@ def test_lengths_are_counted_and_stored_as_they_arrive(footage, monkeypatch, sto
         if count == (5, 6, "length"):
             raise InterruptedError
 
-    with showing_counts(interrupt), pytest.raises(InterruptedError):
-        footage.plan(clips, reading=Reading(store_in=footage.out if stores else None))
+    with use_progress_display(interrupt), pytest.raises(InterruptedError):
+        footage.plan(clips, reading=LengthReadOptions(store_in=footage.out if stores else None))
     assert [path.name for path in footage.out.iterdir()] == ["lengths.npy"] * stores
     footage.read.clear()
     assert footage.plan(clips)._pieces.lengths.tobytes() == undisturbed
@@ -302,8 +302,8 @@ def test_a_later_plan_opens_no_catalogued_block_and_makes_no_known_clip(footage,
     clips = [footage.clip("400"), footage.clip("30"), footage.clip("200")]
     whole(footage.plan(clips[:2]))
     lengths.store_lengths(footage.out, footage.plan(clips[:2])._pieces.lengths)
-    monkeypatch.setattr(catalogue, "LEAST_BLOCKS", 1)
-    catalogue.Catalogue(footage.out).update([LEDGER])
+    monkeypatch.setattr(catalogue, "MIN_CATALOGUE_BLOCKS", 1)
+    catalogue.Catalogue(footage.out).update([LEDGER_CATALOGUE_TABLE])
     for fragment in (footage.out / "ledger").iterdir():
         fragment.write_bytes(b"not to be read")
     made = set()

@@ -13,7 +13,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
-from faceloom.curation.run import Runner, _distinct
+from faceloom.curation.run import Runner, _drop_duplicate_windows
 from faceloom.runtime.failures import Loss
 from faceloom.runtime.lease_file import lease_path
 from faceloom.runtime.progress import Oldest, Progress, describe, read_state
@@ -35,7 +35,7 @@ def test_a_window_that_two_overlapping_spans_gave_is_written_once_with_its_sampl
         Decision(replace(WINDOW, t0_s=9.0), Kept(), of_clip=LONGER.clip_id, window=2),
     ]
     samples: Any = ["a", "a1", "b", "b1", "b2"]
-    chosen, kept = _distinct(decisions, samples)
+    chosen, kept = _drop_duplicate_windows(decisions, samples)
     assert chosen == [*decisions[:4], decisions[5]]
     assert kept == ["a", "a1", "b", "b2"]
 
@@ -47,7 +47,7 @@ def test_a_window_that_is_a_clip_of_the_manifest_gives_way_to_it() -> None:
         Decision(WINDOW, Kept()),
     ]
     samples: Any = ["a", "a1", "own"]
-    assert _distinct(decisions, samples) == ([decisions[0], decisions[2]], ["a", "own"])
+    assert _drop_duplicate_windows(decisions, samples) == ([decisions[0], decisions[2]], ["a", "own"])
 
 
 @pytest.mark.parametrize(
@@ -142,7 +142,7 @@ def test_the_driver_writes_an_only_block_and_leaves_an_error_to_a_task(monkeypat
     runner._writes_here, runner._watch, runner._attempted, runner._captioning = True, Mock(), set(), None
     runner._output = "root", CurationConfig(), "run", None
     monkeypatch.setattr("ray.put", lambda value: value)
-    monkeypatch.setattr("faceloom.curation.run.write_files", Mock(side_effect=error, return_value="here"))
+    monkeypatch.setattr("faceloom.curation.run.write_block_files", Mock(side_effect=error, return_value="here"))
     monkeypatch.setattr("faceloom.curation.run.write_block", Mock(remote=lambda *given: {"fresh": given[-2]}))
 
     written = runner.write(0, [Decision(LONG, Rejected("motion", 0.5, 1.0))], [])

@@ -10,14 +10,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from faceloom.audit.sql import ask
-from faceloom.building._display import yield_lines
-from faceloom.building._request import Request
-from faceloom.building._result import result_of
+from faceloom.building._display import describe_yield
+from faceloom.building._request import BuildRequest
+from faceloom.building._result import compute_build_result
 from faceloom.curation._stretches import Stretch
-from faceloom.curation._time.account import account_of
-from faceloom.curation._time.reading import stretch_batches
-from faceloom.curation._time.table import stretch_table
-from faceloom.curation._time.words import amount, clock, reason
+from faceloom.curation._time.account import compute_time_breakdown
+from faceloom.curation._time.reading import iter_stretch_batches
+from faceloom.curation._time.table import build_stretch_table
+from faceloom.curation._time.words import describe_stretch_outcome, format_footage_duration, format_video_time
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
@@ -32,11 +32,11 @@ PLAIN = {"duration_s": 19.96, "source_fps": 25.0, "analysis_fps": 12.0, "single_
 
 
 def spent(*batches):
-    return {cost.rule or cost.outcome: round(cost.seconds, 4) for cost in account_of(batches).costs}
+    return {cost.rule or cost.outcome: round(cost.seconds, 4) for cost in compute_time_breakdown(batches).costs}
 
 
 def stretches(rows):
-    return stretch_table(table_of(rows), 49, {})
+    return build_stretch_table(table_of(rows), 49, {})
 
 
 @st.composite
@@ -63,7 +63,7 @@ def test_each_second_counts_once_as_kept_or_in_equal_parts_for_those_who_lose_it
             people.update(causes)
             for cause in causes:
                 expected[cause] += (cause == "kept") / causes.count("kept") if "kept" in causes else 1 / len(causes)
-    costs = account_of([stretches(rows)]).costs
+    costs = compute_time_breakdown([stretches(rows)]).costs
     assert {cost.rule or "kept": cost.seconds for cost in costs} == pytest.approx(dict(expected), abs=1e-5)
     assert {cost.rule or "kept": cost.person_seconds for cost in costs} == pytest.approx(dict(people))
 
@@ -88,9 +88,9 @@ def test_rows_without_stretches_count_as_far_as_their_length_is_known():
         Decision(Clip("set", "empty.mp4", "/"), Failed("probe", "Empty", "")),
     ]
     # As a release wrote it.
-    table = stretch_table(table_of(rows).drop_columns(["stretches", "lane", "of_clip"]), 49, {})
+    table = build_stretch_table(table_of(rows).drop_columns(["stretches", "lane", "of_clip"]), 49, {})
     assert spent(table) == {"Died": 30, "yaw": 20, "SpanError": 0, "Empty": 0}
-    assert account_of([table]).unmeasured == 2
+    assert compute_time_breakdown([table]).unmeasured == 2
 
 
 @pytest.mark.parametrize("origin_s", [0.0, 1.4])
@@ -101,13 +101,13 @@ def test_the_first_of_the_best_windows_is_found_in_its_sample_or_else_estimated(
     for clip, start_s in ((TALK, 6), (further, 8)):
         samples[clip]["meta.json"]["pts_s"] = [origin_s + start_s + i / 12 for i in range(49)]
     write_dataset(tmp_path, [rows], samples)
-    (table,) = stretch_batches(tmp_path)
+    (table,) = iter_stretch_batches(tmp_path)
     assert table["t0_s"].to_pylist() == pytest.approx([0, 6, 8, 8 + 49 / 12])
     assert spent(table) == {"kept": 6.0833, "not_chosen": 13.9167}
-    assert not account_of([table]).estimated
-    monkeypatch.setattr("faceloom.curation._time.reading.LOOKED_UP", 0)
-    assert spent(*stretch_batches(tmp_path)) == {"kept": 8.1667, "not_chosen": 11.8333}
-    assert account_of(stretch_batches(tmp_path)).estimated == 1
+    assert not compute_time_breakdown([table]).estimated
+    monkeypatch.setattr("faceloom.curation._time.reading.MAX_SPAN_LOOKUPS", 0)
+    assert spent(*iter_stretch_batches(tmp_path)) == {"kept": 8.1667, "not_chosen": 11.8333}
+    assert compute_time_breakdown(iter_stretch_batches(tmp_path)).estimated == 1
 
 
 @pytest.fixture
@@ -131,7 +131,7 @@ SPENT = {"kept": 50, "yaw": 24, "no_face": 30, "frozen": 10, "limit": 6, "EmptyF
 
 def test_a_source_is_counted_as_a_whole_however_far_apart_its_clips_are(built, monkeypatch):
     monkeypatch.setattr("faceloom.shards._contents.clips.BATCH_ROWS", 1)
-    batches = list(stretch_batches(built))
+    batches = list(iter_stretch_batches(built))
     assert [set(batch["source_key"].to_pylist()) for batch in batches] == [
         {"[b]title.mp4"},
         {"empty.mp4"},
@@ -158,9 +158,9 @@ def test_status_and_sql_agree(built, run, monkeypatch):
 
 
 def test_a_build_ends_with_the_same_account_by_video(built):
-    result = result_of(Request(built.parent, built.parent), None)
+    result = compute_build_result(BuildRequest(built.parent, built.parent), None)
     assert {reason.name: reason.seconds for reason in result.reasons} | {"kept": result.seconds_out} == SPENT
-    assert list(yield_lines(result, CurationConfig()))[:-1] == [
+    assert list(describe_yield(result, CurationConfig()))[:-1] == [
         "in:   120.0 s in 3 videos, with 1 clip of unknown length",
         f"out:  50.0 s (42 % of what could be read) in 3 samples, 70.0 s with each person counted: {built}",
         "rest: 24.0 s  (64.0 s with each person counted) head turned to the side (yaw) in 1 video, such as talk.mp4 at "
@@ -185,7 +185,7 @@ def test_a_build_ends_with_the_same_account_by_video(built):
 def test_no_summary_says_100_percent_beside_a_failed_video(tmp_path, run, monkeypatch, fate, failed, expected):
     rows = [*show(TALK, (0, 0, 5000, fate)), *(Decision(clip, Failed("face", "Died", "died")) for clip in failed)]
     write_whole_dataset(tmp_path / "dataset", [rows])
-    summary = "\n".join(yield_lines(result_of(Request(tmp_path, tmp_path), None), CurationConfig()))
+    summary = "\n".join(describe_yield(compute_build_result(BuildRequest(tmp_path, tmp_path), None), CurationConfig()))
     assert expected in summary
     monkeypatch.setenv("COLUMNS", "200")
     assert ("100 %" in summary) == ("100.0 %" in run("status", tmp_path / "dataset")[1]) == (not failed)
@@ -215,7 +215,7 @@ def test_explain_lists_the_stretches_of_a_clip(built, run, monkeypatch):
 def test_a_face_that_is_seen_too_briefly_is_not_called_no_face():
     table = stretches(show(TALK, (0, 0, 3, "no_face"), (None, 0, 8, "no_face")))
     assert spent(table) == {"face_lost": 3, "no_face": 5}
-    assert reason(table.to_pylist()[1], None).startswith("the person turns away, is hidden or leaves")
+    assert describe_stretch_outcome(table.to_pylist()[1], None).startswith("the person turns away, is hidden or leaves")
 
 
 @pytest.mark.parametrize(
@@ -228,14 +228,18 @@ def test_a_face_that_is_seen_too_briefly_is_not_called_no_face():
 )
 def test_only_a_single_shot_is_told_by_its_length(length_s, value, told):
     stretch = Stretch(None, 10, 10 + length_s, "rejected", "shot_too_short", value, 5.083)
-    assert reason(vars(stretch), None) == told
+    assert describe_stretch_outcome(vars(stretch), None) == told
 
 
 def test_every_rule_has_plain_words_and_times_have_a_fitting_unit():
     assert all(rule.told.label for rule in RULES)
-    assert [clock(time_s) for time_s in (0, 59.97, 3725.5)] == ["0:00.0", "1:00.0", "1:02:05.5"]
-    assert [amount(900, whole_s) for whole_s in (100, 1000, 20_000)] == ["900.0 s", "15.0 min", "0.25 h"]
-    assert amount(4, 20_000) == "4.0 s"
+    assert [format_video_time(time_s) for time_s in (0, 59.97, 3725.5)] == ["0:00.0", "1:00.0", "1:02:05.5"]
+    assert [format_footage_duration(900, whole_s) for whole_s in (100, 1000, 20_000)] == [
+        "900.0 s",
+        "15.0 min",
+        "0.25 h",
+    ]
+    assert format_footage_duration(4, 20_000) == "4.0 s"
 
 
 def test_what_if_counts_every_sample_and_the_time_that_looser_rules_cost(tmp_path, run, monkeypatch):

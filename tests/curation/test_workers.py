@@ -9,13 +9,13 @@ import numpy as np
 import pytest
 
 from faceloom.curation import workers
-from faceloom.curation._analyse.lanes import Lane
+from faceloom.curation._analyse.lanes import AnalysedLane
 from faceloom.curation._analyse.sampling import Sampling
-from faceloom.curation._best.select import recorded
+from faceloom.curation._best.select import assign_window_clips
 from faceloom.curation._best.windows import best_measured, best_windows
 from faceloom.curation._cut.drafts import Draft
 from faceloom.curation._select.candidates import Candidate
-from faceloom.curation._select.selection import Chosen, Selection
+from faceloom.curation._select.selection import ChosenWindow, WindowSelection
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
@@ -34,37 +34,39 @@ def candidate(start: int, **statistics: float) -> Candidate:
     return Candidate(start, start + 49, nothing, nothing, {name: GOOD[name] for name in OF_WINDOW} | statistics)
 
 
-def passed(*windows: Candidate) -> Selection:
+def passed(*windows: Candidate) -> WindowSelection:
     """Of a source at 24 fps whose clock starts at 5 s; ``CLIP`` begins 10 s after that."""
     part: Any = SimpleNamespace(probed=SimpleNamespace(pts_s=5 + np.arange(2400) / 24))
-    lane = Lane(part, Sampling(np.arange(240, 960, 2), 15 + np.arange(360) / 12, 12.0, 30.0), 45.0, OF_CLIP)
+    lane = AnalysedLane(part, Sampling(np.arange(240, 960, 2), 15 + np.arange(360) / 12, 12.0, 30.0), 45.0, OF_CLIP)
     whole = [replace(window, statistics=OF_CLIP | window.statistics) for window in windows]
-    return Selection(whole[0].statistics, chosen=recorded(CLIP, [Chosen(CLIP, lane, each, None) for each in whole]))
+    return WindowSelection(
+        whole[0].statistics, chosen=assign_window_clips(CLIP, [ChosenWindow(CLIP, lane, each, None) for each in whole])
+    )
 
 
 @pytest.fixture
 def decide(monkeypatch: pytest.MonkeyPatch) -> Callable[..., FaceWork]:
     """A face stage that finds what it is told to find, and whose drafts of windows starting at ``broken`` fail."""
 
-    def stage(found: Selection | Rejected | Exception, broken: int | None = None, most: int = 4) -> FaceWork:
+    def stage(found: WindowSelection | Rejected | Exception, broken: int | None = None, most: int = 4) -> FaceWork:
         class Pipeline:
-            selection, decoder = Selection(OF_CLIP), None
+            selection, decoder = WindowSelection(OF_CLIP), None
 
             def __init__(self, *_: object) -> None: ...
 
-            def decide(self, *_: object) -> Selection:
+            def decide(self, *_: object) -> WindowSelection:
                 if isinstance(found, Exception):
                     raise found
-                return Selection(OF_CLIP, found) if isinstance(found, Rejected) else found
+                return WindowSelection(OF_CLIP, found) if isinstance(found, Rejected) else found
 
-            def cut(self, chosen: Chosen, clock: Any) -> Draft:
+            def cut(self, chosen: ChosenWindow, clock: Any) -> Draft:
                 with clock.step("crop"):
                     if chosen.window.start == broken:
                         raise ValueError("a frame is missing")
                 return Draft({}, {"clip_id": chosen.clip.clip_id})
 
         monkeypatch.setattr(workers, "ClipPipeline", Pipeline)
-        monkeypatch.setattr(workers._Sources, "probe", lambda *_, **__: None)
+        monkeypatch.setattr(workers._LastSourceCache, "probe", lambda *_, **__: None)
         monkeypatch.setattr(workers.LocalSource, "read_checksum", lambda *_: "1:00000000")
         made = object.__new__(FaceWork)
         made._config = CurationConfig.model_validate({"window": {"most": most}})

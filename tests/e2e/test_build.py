@@ -10,7 +10,7 @@ import av
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.building._request import Request
+from faceloom.building._request import BuildRequest
 from tests import videos as filming
 from tests.e2e.command import environment_with, faceloom, shared_cluster, tree
 from tests.e2e.conftest import long_man
@@ -86,7 +86,7 @@ def test_the_script_runs_once_and_is_left_without_ray(built):
 
 
 def test_a_resume_elsewhere_starts_from_the_settings_of_the_dataset(built):
-    request = Request(built[0], built[0] / "out")
+    request = BuildRequest(built[0], built[0] / "out")
     config = request.recipe.make_config(begun=request.read_stored_settings())
     assert (config.flow.model, config.flow.scale, config.face.encoder) == ("none", 0.25, "none")
 

@@ -12,7 +12,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.run import Runner
 from faceloom.exports.run import _count_workers
-from faceloom.runtime._dealing.crew import TURN_S
+from faceloom.runtime._dealing.crew import MAX_TURN_S
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.workers import WorkersConfig
@@ -61,7 +61,7 @@ def test_crews_encode_and_export_and_the_driver_makes_few_calls(undisturbed, res
         began = time.monotonic()
         assert run("export-clips", "dataset", "--for", "musubi", "--frames", "17", "--out", "clips")[0] == 0
     assert len(list(tmp_path.glob("clips/videos/*.mp4"))) == 2
-    assert calls.total() - (time.monotonic() - began) / TURN_S <= 5 * 4
+    assert calls.total() - (time.monotonic() - began) / MAX_TURN_S <= 5 * 4
 
 
 @pytest.mark.parametrize(("cpus", "clips", "workers"), [(0, 3, 1), (0, 5000, 50), (64, 5000, 64), (8, 10**7, 2048)])

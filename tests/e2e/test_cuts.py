@@ -12,8 +12,8 @@ from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sam
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.run import Runner
 from faceloom.shards._decisions.cuts import read_cuts
-from faceloom.shards._decisions.decisions import Decision, read_decisions
-from faceloom.shards._decisions.places import SLACK_S, place_of, read_samples
+from faceloom.shards._decisions.decisions import ReviewDecision, read_decisions
+from faceloom.shards._decisions.places import OVERLAP_TOLERANCE_S, get_face_span, read_sample_spans
 from faceloom.shards._decisions.replaced import read_replaced
 from faceloom.shards._side_tables.captions import Caption, read_captions, write_captions
 from faceloom.shards._side_tables.people import read_people
@@ -47,7 +47,7 @@ def write_footage(folder):
 
 def list_exported(out):
     """The samples that have a video in the export, in the order of the footage, with their prompts."""
-    rows = read_samples(out / "dataset").sort_by([("source_key", "ascending"), ("t0_s", "ascending")]).to_pylist()
+    rows = read_sample_spans(out / "dataset").sort_by([("source_key", "ascending"), ("t0_s", "ascending")]).to_pylist()
     videos = ((row, out / "export/videos" / f"{row['clip_id']}.mp4") for row in rows)
     return [
         row | {"video": path, "text": path.with_suffix(".txt").read_text()} for row, path in videos if path.exists()
@@ -78,8 +78,8 @@ def test_cuts_are_made_resumed_inherited_undone_and_taken_down(tmp_path, run, mo
     done(run("measure", dataset, "--table", tmp_path / "marks.csv"))
 
     def cut(row, t0_s, **more):
-        place = place_of(row | {"t0_s": t0_s, "t1_s": t0_s + 41 / 16})
-        return saved(dataset, Decision(action="cut", of="clip", places=(place,), **more))
+        place = get_face_span(row | {"t0_s": t0_s, "t1_s": t0_s + 41 / 16})
+        return saved(dataset, ReviewDecision(action="cut", of="clip", places=(place,), **more))
 
     drop, side = decide(dataset, "drop", "a.mp4", last["t0_s"]), 0.9 * min(width, height)
     moved = cut(last, 4.0, others=drop.places, crop=(0, 0, side / width, side / height))
@@ -114,7 +114,7 @@ def test_cuts_are_made_resumed_inherited_undone_and_taken_down(tmp_path, run, mo
     undo(dataset, drop)  # with 45 frames, the first clip reaches into the dropped time, and would be dropped too
     assert "made 2 cuts" in done(run(*build, "--out", other, "--reuse", out, "--frames", 45, "--size", "192x192"))
     inherited = list_exported(other)
-    assert inherited[0]["t1_s"] > last["t0_s"] + SLACK_S
+    assert inherited[0]["t1_s"] > last["t0_s"] + OVERLAP_TOLERANCE_S
     assert (*read_start(inherited[-2]), inherited[0]["text"]) == (pytest.approx(4.0, abs=0.15), 45, "my words")
 
     undo(dataset, moved)

@@ -20,7 +20,7 @@ import webdataset
 
 from faceloom.audit import rejected_sheet
 from faceloom.audit.rejected_sheet import _write_sheets
-from faceloom.cli.demo import FOOTAGE, _choose_steps, goes_on
+from faceloom.cli.demo import DEMO_BUILD_OVERRIDES, _choose_steps, can_resume_demo
 from faceloom.config import load
 from faceloom.curation.character._faces import FaceFinder
 from faceloom.curation.config import CurationConfig, recorded_config
@@ -284,14 +284,14 @@ def test_a_demo_begins_anew_where_another_one_was_or_one_was_damaged(demo: Path,
     """Only as far as it is decided: what is begun anew, and what is gone on with."""
     dataset = tmp_path / "dataset"
     shutil.copytree(demo / "dataset", dataset)
-    same = demo / "manifest.parquet", dataset, "quick", [*FOOTAGE, *CHEAP_DEMO, "face.encoder=patches"], []
-    assert goes_on(*same)
-    assert not goes_on(*same[:3], [*same[3], "character.min_face_px=50"], [])
+    same = demo / "manifest.parquet", dataset, "quick", [*DEMO_BUILD_OVERRIDES, *CHEAP_DEMO, "face.encoder=patches"], []
+    assert can_resume_demo(*same)
+    assert not can_resume_demo(*same[:3], [*same[3], "character.min_face_px=50"], [])
     tar = next(tar for tar in (dataset / "shards").glob("*.base.tar") if tar.stat().st_size > 10**6)
     data = bytearray(tar.read_bytes())
     data[5000] ^= 1
     tar.write_bytes(data)
-    assert not goes_on(*same)
+    assert not can_resume_demo(*same)
 
 
 def test_there_is_a_contact_sheet_of_every_kept_clip_and_no_other(

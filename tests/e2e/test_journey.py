@@ -13,7 +13,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.audit.sql import ask
-from faceloom.curation._audio.roles import LISTENS
+from faceloom.curation._audio.roles import LISTENING_REASON
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.shards._side_tables.people import read_people
 from faceloom.shards._side_tables.signatures import read_signatures
@@ -118,7 +118,7 @@ def test_from_footage_to_a_checkpoint(tmp_path, man, run):
     )
     rows = outcomes(export)
     assert {clip for clip, row in rows.items() if row["outcome"] == "exported"} == {right, alone, late}
-    assert rows[left]["message"] == LISTENS
+    assert rows[left]["message"] == LISTENING_REASON
     metas = {name: json.loads(data) for name, data in members(dataset, "base").items() if name.endswith("meta.json")}
     moved_ms = [metas[f"{clip}.meta.json"].get("audio_moved_ms", 0) for clip in (alone, late)]
     assert moved_ms == [0, pytest.approx(-400, abs=100)]

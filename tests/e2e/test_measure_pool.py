@@ -10,7 +10,7 @@ import ray
 from ray.cluster_utils import Cluster
 
 from faceloom.config import load
-from faceloom.curation._audio.transcribing import Tools
+from faceloom.curation._audio.transcribing import TranscriptionTools
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
@@ -30,7 +30,7 @@ pytestmark = pytest.mark.e2e
 
 class Listening(ByPitch):
     def _make_tools(self, whisper):
-        return Tools(Loudness(), whisper)
+        return TranscriptionTools(Loudness(), whisper)
 
 
 class Looking(Measure):

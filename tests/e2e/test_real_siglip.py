@@ -11,7 +11,7 @@ import torch
 from huggingface_hub import constants
 from transformers import AutoImageProcessor, SiglipVisionModel
 
-from faceloom.cli.demo import goes_on
+from faceloom.cli.demo import can_resume_demo
 from faceloom.curation._cut.finish import sample_face
 from faceloom.curation.face_tokens._face_tokens import FaceConfig, describe_encoder
 from faceloom.curation.manifest.clips import write_manifest
@@ -35,7 +35,7 @@ def test_a_second_demo_keeps_a_dataset_with_siglips_tokens(footage, tmp_path):
     faceloom(
         "build", manifest, "--out", tmp_path / "demo", "--config", "quick", *(f"--set={each}" for each in settings)
     )
-    assert goes_on(manifest, tmp_path / "demo/dataset", "quick", settings, [])
+    assert can_resume_demo(manifest, tmp_path / "demo/dataset", "quick", settings, [])
 
 
 def test_stored_tokens_are_those_of_transformers_on_the_real_weights(footage, tmp_path):

@@ -13,14 +13,20 @@ import ray
 from PIL import Image, ImageOps
 
 from faceloom.building._finishing.update import update_export
-from faceloom.building._stills.run import Wishes, update_stills
+from faceloom.building._stills.run import StillsRequest, update_stills
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.managing._stills import runner
-from faceloom.managing._stills.checks import Checker
-from faceloom.managing._stills.frames import FrameFinder
-from faceloom.shards._decisions.decisions import IN_DOUBT, Decision, append_decisions
-from faceloom.shards._decisions.places import anchors, place_of
-from faceloom.shards._decisions.stills import count_wanted, judge_stills, place_of_still, read_stills, write_stills
+from faceloom.managing._stills.checks import StillChecker
+from faceloom.managing._stills.frames import StillCandidateFinder
+from faceloom.shards._decisions.decisions import TAKEDOWN_DOUBT_RULE, ReviewDecision, append_decisions
+from faceloom.shards._decisions.places import choose_anchor_spans, get_face_span
+from faceloom.shards._decisions.stills import (
+    get_still_span,
+    get_stills_per_person,
+    read_stills,
+    resolve_still_decisions,
+    write_stills,
+)
 from faceloom.shards._side_tables.people import read_people
 from faceloom.storage._outage import OutageError
 from faceloom.storage.location import location
@@ -80,7 +86,7 @@ def prompts(out):
 
 
 def still_of(out, ending):
-    return next(row for row in judge_stills(out / "dataset") if row["source_key"].endswith(ending))
+    return next(row for row in resolve_still_decisions(out / "dataset") if row["source_key"].endswith(ending))
 
 
 def rows_of(out, **values):
@@ -88,7 +94,7 @@ def rows_of(out, **values):
 
 
 def decide(out, action, of=None, **details):
-    append_decisions(out / "dataset", [decision := Decision(action=action, of=of, **details)])
+    append_decisions(out / "dataset", [decision := ReviewDecision(action=action, of=of, **details)])
     update_export(out / "dataset", out / "export")
     return decision.id
 
@@ -126,20 +132,24 @@ def test_the_export_follows_the_review_and_keeps_an_edited_prompt(out, build):
     (out / f"export/images/{frame['still_id']}.txt").write_text("by hand")
     first, people = prompts(out), read_people(out / "dataset")
     (lane,) = (each for each in people.to_pylist() if each["lane_id"] == frame["lane_id"])
-    hers = anchors(people.filter(people["person"].to_numpy() == frame["person"]))
-    for of, places, left in (("still", [place_of_still(frame)], 3), ("shot", [place_of(lane)], 3), ("person", hers, 1)):
+    hers = choose_anchor_spans(people.filter(people["person"].to_numpy() == frame["person"]))
+    for of, places, left in (
+        ("still", [get_still_span(frame)], 3),
+        ("shot", [get_face_span(lane)], 3),
+        ("person", hers, 1),
+    ):
         drop = decide(out, "drop", of, places=places)
         assert (len(prompts(out)), frame["still_id"] in prompts(out)) == (left, False)
         decide(out, "undo", undoes=drop)
         assert prompts(out) == first
-    decide(out, "caption", "still", places=map(place_of_still, (photo, frame)), text="reviewed")
+    decide(out, "caption", "still", places=map(get_still_span, (photo, frame)), text="reviewed")
     assert prompts(out) == first | {photo["still_id"]: "zxq, reviewed"}
 
 
 def test_a_reviewer_keeps_a_rejected_photo_without_the_other_person(out, build):
     first, (astronaut,) = prompts(out), (row for row in rows_of(out, source_key="pair.jpg") if row["face"][0] > 0.5)
     for _ in range(2):
-        keep = decide(out, "keep", "still", places=[place_of_still(astronaut)])
+        keep = decide(out, "keep", "still", places=[get_still_span(astronaut)])
         assert prompts(out).keys() == {*first, astronaut["still_id"]}
         assert still_of(out, "pair.jpg")["crop"][0] >= 280
         decide(out, "undo", undoes=keep)
@@ -158,52 +168,52 @@ def test_a_still_that_has_come_together_with_its_like_is_replaced(out, build):
 def forget_stills(dataset):
     for picture in dataset.glob("stills/*"):
         picture.unlink()
-    update_stills(dataset, Wishes(0), None)
+    update_stills(dataset, StillsRequest(0), None)
 
 
 @pytest.mark.parametrize("upgraded", [False, True])
 def test_a_picture_that_raises_or_ends_the_process_is_one_failed_row(out, build, monkeypatch, upgraded):
-    her, check, find = still_of(out, "her.jpg"), Checker.find_clear_region, FrameFinder.find
+    her, check, find = still_of(out, "her.jpg"), StillChecker.find_clear_region, StillCandidateFinder.find
     forget_stills(out / "dataset")
     (out / f"dataset/stills/{her['still_id']}.txt").write_text("xx")
     with monkeypatch.context() as patch:
         patch.setattr(
-            Checker,
+            StillChecker,
             "find_clear_region",
             lambda self, frame, *more: check(self, frame, *more) if frame.time_s else 1 / 0,
         )
         patch.setattr(
-            FrameFinder, "find", lambda self, lanes: int("") if "dim.mp4" in str(lanes) else find(self, lanes)
+            StillCandidateFinder, "find", lambda self, lanes: int("") if "dim.mp4" in str(lanes) else find(self, lanes)
         )
-        assert "--retry-failed" in update_stills(out / "dataset", Wishes(2), None).lines[-1]
+        assert "--retry-failed" in update_stills(out / "dataset", StillsRequest(2), None).lines[-1]
     failed = {row["source_key"]: row["rule"] for row in rows_of(out, outcome="failed")}
     assert failed == {"her.jpg": "WorkerDied", "astronaut.png": "ZeroDivisionError", "dim.mp4": "ValueError"}
-    update_stills(out / "dataset", Wishes(), None)
+    update_stills(out / "dataset", StillsRequest(), None)
     assert {row["source_key"] for row in rows_of(out, outcome="failed")} == failed.keys()
     if upgraded:
         monkeypatch.setattr("faceloom.building._stills.run.identify_installation", lambda: "another")
-    update_stills(out / "dataset", Wishes(retry_failed=not upgraded), None)
+    update_stills(out / "dataset", StillsRequest(retry_failed=not upgraded), None)
     assert not rows_of(out, outcome="failed")
     assert still_of(out, "her.jpg")["sha256"] == her["sha256"]
 
 
 def test_outages_cost_no_still_of_people_who_share_a_task(out, build, monkeypatch):
     before = {row["still_id"]: row["sha256"] for row in rows_of(out, outcome="kept")}
-    wanted, run_task = count_wanted(read_stills(out / "dataset")), runner._run_task
+    wanted, run_task = get_stills_per_person(read_stills(out / "dataset")), runner._run_task
     forget_stills(out / "dataset")
 
     def run_until_it_works(*arguments):
         for task in (b"first", b"second", b"third"):
             with monkeypatch.context() as patch:
                 patch.setattr(runner, "_name_attempt", Mock(return_value=task))
-                patch.setattr(runner, "read_pictures", Mock(side_effect=OutageError))
+                patch.setattr(runner, "read_source_frames", Mock(side_effect=OutageError))
                 with pytest.raises(OutageError):
                     run_task(*arguments)
         return run_task(*arguments)
 
-    monkeypatch.setattr(runner, "_FEWEST_TASKS", 1)
+    monkeypatch.setattr(runner, "_MIN_TASKS", 1)
     monkeypatch.setattr(runner, "_run_task", tasks := Mock(wraps=run_until_it_works))
-    update_stills(out / "dataset", Wishes(wanted), None)
+    update_stills(out / "dataset", StillsRequest(wanted), None)
     assert {row["still_id"]: row["sha256"] for row in rows_of(out, outcome="kept")} == before
     assert tasks.call_count == 1
 
@@ -224,7 +234,10 @@ def test_stills_are_cut_exported_and_taken_down_on_s3(out, build, run, s3, tmp_p
 def test_the_stills_of_a_doubtful_track_leave_the_export_with_a_takedown(out, run):
     photo, other, frame = (still_of(out, name) for name in ("her.jpg", "astronaut.png", ".mp4"))
     (lane,) = (row for row in read_people(out / "dataset").to_pylist() if row["lane_id"] == frame["lane_id"])
-    append_decisions(out / "dataset", [Decision(action="drop", of="shot", rule=IN_DOUBT, places=[place_of(lane)])])
+    append_decisions(
+        out / "dataset",
+        [ReviewDecision(action="drop", of="shot", rule=TAKEDOWN_DOUBT_RULE, places=[get_face_span(lane)])],
+    )
     done(run("takedown", out, "--person", other["person"]))
     assert prompts(out).keys() == {photo["still_id"]}
 
@@ -232,14 +245,14 @@ def test_the_stills_of_a_doubtful_track_leave_the_export_with_a_takedown(out, ru
 def test_a_takedown_leaves_nothing_of_people_without_clips(out, build, run, monkeypatch):
     photo, other, frame = (still_of(out, name) for name in ("her.jpg", "astronaut.png", ".mp4"))
     (out / f"export/images/{frame['still_id']}.txt").write_text("by her hand")
-    decide(out, "drop", "still", places=[place_of_still(frame)])
-    decide(out, "caption", "still", places=[place_of_still(other)], text="in orbit")
+    decide(out, "drop", "still", places=[get_still_span(frame)])
+    decide(out, "caption", "still", places=[get_still_span(other)], text="in orbit")
     (cache := out / "export/cache/images").mkdir(parents=True, exist_ok=True)
     shutil.copy(out / "export/images" / photo["file"], cache / f"{photo['still_id']}_0640x0480_wan.safetensors")
-    hers = [row["still_id"] for row in judge_stills(out / "dataset") if row["person"] == photo["person"]]
+    hers = [row["still_id"] for row in resolve_still_decisions(out / "dataset") if row["person"] == photo["person"]]
     assert f"export/images/{photo['file']}" in holders(out, shows_her)
 
-    decide(out, "keep", "still", places=map(place_of_still, rows_of(out, source_key="pair.jpg")))
+    decide(out, "keep", "still", places=map(get_still_span, rows_of(out, source_key="pair.jpg")))
     shutil.copy(out / "export/images" / photo["file"], out / f"dataset/stills/{'0' * 16}.jpg")  # of a killed run
     (out / "export/stills.parquet").unlink()
     own = [out / f"export/images/{'1' * 16}.{suffix}" for suffix in ("jpg", "txt")]

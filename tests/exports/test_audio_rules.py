@@ -6,14 +6,14 @@ from dataclasses import replace
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.building._request import Request
+from faceloom.building._request import BuildRequest
 from faceloom.config import values
 from faceloom.curation.measure._transcript import Transcription
 from faceloom.exports.cutting import Cut
-from faceloom.exports.display import _reason_lines, outcome_lines
+from faceloom.exports.display import _format_reason_lines, outcome_lines
 from faceloom.exports.outcomes import read_outcomes, write_fragment
 from faceloom.exports.plan import prepare
-from faceloom.managing.adding._columns.stored_window import StoredWindow, stored_samples, with_speakers
+from faceloom.managing.adding._columns.stored_window import StoredWindow, add_speaker_statistics, iter_stored_samples
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from tests.curation.ledgers import decided, write_whole_dataset
 
@@ -23,7 +23,7 @@ CHANGES = [{}, {"speech_share": 0.1}, {"still_lips_share": 0.5}, {"sync_gain": 0
 
 def built(tmp_path, *overrides):
     """A dataset with the settings of a plain build, and a sample for each of ``CHANGES``."""
-    request = Request(tmp_path, tmp_path, overrides=overrides)
+    request = BuildRequest(tmp_path, tmp_path, overrides=overrides)
     config = values(request.recipe.make_config())
     write_whole_dataset(request.dataset, [[decided(n, **GOOD | change) for n, change in enumerate(CHANGES)]])
     known = {name: config[name] for name in ("sound", "measures") if name in config}
@@ -92,7 +92,7 @@ def test_prompts_without_words_are_counted_and_a_better_model_is_named(tmp_path,
 
 
 def test_the_reasons_add_up_and_numbers_do_not_split_them():
-    lines = list(_reason_lines(Counter({"lasts 2.7 s": 2, "lasts 3 s": 1} | dict.fromkeys("abcdefghijk", 2))))
+    lines = list(_format_reason_lines(Counter({"lasts 2.7 s": 2, "lasts 3 s": 1} | dict.fromkeys("abcdefghijk", 2))))
     assert (lines[0], lines[-1]) == ("3 × lasts 2.7 s, or the like", "4 for 2 other reasons")
 
 
@@ -102,7 +102,7 @@ def test_a_later_transcript_skips_the_samples_with_another_voice(tmp_path, monke
     pq.write_table(ledger.append_column("speaker_overlap_s", [[0.0, 0.0, 2.0, None, 0.0]]), ledger_path(dataset, 0))
     heard = []
     monkeypatch.setattr(StoredWindow, "audio", lambda window: heard.append(window._sample.clip_id))
-    ((_, samples),) = stored_samples(dataset, DatasetRecord.load(dataset), [0])
-    for sample in with_speakers(dataset, 0, samples):
+    ((_, samples),) = iter_stored_samples(dataset, DatasetRecord.load(dataset), [0])
+    for sample in add_speaker_statistics(dataset, 0, samples):
         Transcription()(StoredWindow(dataset, sample))
     assert heard == [samples[number].clip_id for number in (0, 3, 4)]

@@ -2,12 +2,12 @@
 
 import pytest
 
-from faceloom.building._request import Request
+from faceloom.building._request import BuildRequest
 from faceloom.errors import UserError
 from faceloom.exports.cutting import Cut
 from faceloom.exports.outcomes import write_fragment
 from faceloom.exports.plan import prepare
-from faceloom.shards._selecting.selection import selection_of
+from faceloom.shards._selecting.selection import parse_sample_quota
 from faceloom.shards.dataset import DatasetRecord
 from tests.curation.ledgers import write_whole_dataset
 from tests.takedown.test_takedown import decision, take, texts
@@ -27,7 +27,7 @@ def dataset(tmp_path):
 def planned(dataset, where=None, **options):
     """Clips of one second."""
     out = dataset.with_name("export")
-    return prepare(dataset, out, "folder", 24, "a person", where=where, selection=selection_of(**options))
+    return prepare(dataset, out, "folder", 24, "a person", where=where, selection=parse_sample_quota(**options))
 
 
 def finish(plan, parts=None):
@@ -93,7 +93,7 @@ def test_a_takedown_leaves_the_rest_chosen_and_no_id_behind(dataset):
 
 def test_a_build_refuses_before_it_curates_and_goes_on_with_its_selection(dataset, tmp_path):
     def options(target="musubi", **given):
-        request = Request(tmp_path, tmp_path, target, selection=selection_of(**given))
+        request = BuildRequest(tmp_path, tmp_path, target, selection=parse_sample_quota(**given))
         return request.make_export_options(request.recipe.make_config())
 
     with pytest.raises(UserError, match=r"name that with --for, or .* shards repack .* --take 1h"):
@@ -102,6 +102,6 @@ def test_a_build_refuses_before_it_curates_and_goes_on_with_its_selection(datase
         options(take="1s")
     begun = options(take="1h").as_arguments() | {"frames": 49}
     prepare(dataset, tmp_path / "export", "musubi", caption="a person", **begun)
-    assert options().selection == selection_of(take="60min")
+    assert options().selection == parse_sample_quota(take="60min")
     with pytest.raises(UserError, match="holds an export with --take 1h"):
         options(take="2h")

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from faceloom.curation.crop._crop import CropWindow
-from faceloom.curation.crop._planes import Cropper
+from faceloom.curation.crop._planes import FrameCropper
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.shards.video import decode_video
 from tests import videos
@@ -48,7 +48,7 @@ def film(path, planes, form="yuv420p", frames=2, **tags):
 
 
 def cropped(probed, window):
-    (frame,) = Cropper(FrameReader(probed), window, True).read([1])
+    (frame,) = FrameCropper(FrameReader(probed), window, True).read([1])
     planes, (width, height) = frame.to_ndarray(), window.size
     return planes[:height], *planes[height:].reshape(2, -1, width // 2)
 

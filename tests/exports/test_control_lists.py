@@ -11,8 +11,8 @@ import pytest
 import yaml
 
 from faceloom.errors import UserError
-from faceloom.exports._references.voices import with_voices
-from faceloom.exports._targets.control import with_control
+from faceloom.exports._references.voices import add_voice_references
+from faceloom.exports._targets.control import add_control_videos
 from faceloom.exports._updating.clip_files import remove_files
 from faceloom.exports.check import check
 from faceloom.exports.targets import TARGETS, write_lists
@@ -30,7 +30,7 @@ COLUMNS = {
 
 
 def made(out, trainer, digits=0):
-    target = replace(with_control(trainer, TARGETS[trainer], ["landmarks"]), _digits=digits)
+    target = replace(add_control_videos(trainer, TARGETS[trainer], ["landmarks"]), _digits=digits)
     for clip, size in SIZES.items():
         for part in ("video", "control"):
             (path := out / target.file(part, clip)).parent.mkdir(parents=True, exist_ok=True)
@@ -71,7 +71,9 @@ def test_a_moved_export_pairs_each_clip_with_its_control(tmp_path, trainer, digi
 
 
 def test_musubi_gets_control_in_the_size_of_samples_too(tmp_path):
-    write_lists(tmp_path, with_control("musubi", TARGETS["musubi"], ["landmarks"]), 9, [(A, "a")], {A: (720, 480)})
+    write_lists(
+        tmp_path, add_control_videos("musubi", TARGETS["musubi"], ["landmarks"]), 9, [(A, "a")], {A: (720, 480)}
+    )
     (dataset,) = tomllib.loads((tmp_path / "dataset.toml").read_text())["datasets"]
     assert (dataset["resolution"], dataset["control_directory"]) == ([720, 480], f"{tmp_path}/control")
 
@@ -123,7 +125,7 @@ def test_check_accepts_the_other_forms_that_trainers_read(tmp_path):
 
 
 def test_a_takedown_clears_every_cache_that_ltx2_trains_on(tmp_path):
-    target = with_control("ltx2", with_voices(TARGETS["ltx2"]), ["landmarks", "face-mask"])
+    target = add_control_videos("ltx2", add_voice_references(TARGETS["ltx2"]), ["landmarks", "face-mask"])
     write_lists(tmp_path, target, 9, [(A, "a man")], SIZES)
     strategy = yaml.safe_load((tmp_path / "train.yaml").read_text())["training_strategy"]
     caches = set(re.findall(r"_dir': '(\w+)", str(strategy)))
@@ -137,7 +139,7 @@ def test_a_takedown_clears_every_cache_that_ltx2_trains_on(tmp_path):
 
 
 def test_the_face_is_black_for_ltx2_which_keeps_what_is_white():
-    part = with_control("ltx2", TARGETS["ltx2"], ["face-mask"]).columns["video_mask"]
+    part = add_control_videos("ltx2", TARGETS["ltx2"], ["face-mask"]).columns["video_mask"]
     mask = draw_control(part, np.random.default_rng(0).uniform(16, 48, (478, 2)), (64, 64))
     assert (mask[24:40, 24:40].max(), mask[:15].min()) == (0, 255)
 
@@ -152,12 +154,14 @@ def test_the_face_is_black_for_ltx2_which_keeps_what_is_white():
 )
 def test_a_refusal_names_who_takes_it(trainer, word, others):
     with pytest.raises(UserError, match=f"one of {others}folder, webdataset$"):
-        with_control(trainer, TARGETS[trainer], [word])
+        add_control_videos(trainer, TARGETS[trainer], [word])
 
 
 def test_only_a_folder_has_stills_beside_control_videos():
     trainers = "musubi", "ltx2", "folder", "webdataset"
-    assert [name for name in trainers if with_control(name, TARGETS[name], ["landmarks"])._takes_stills] == ["folder"]
+    assert [name for name in trainers if add_control_videos(name, TARGETS[name], ["landmarks"])._takes_stills] == [
+        "folder"
+    ]
 
 
 def test_h3_trains_with_the_guidance_loss_on_the_cache_that_was_written(tmp_path):

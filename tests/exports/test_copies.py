@@ -11,7 +11,7 @@ from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import prepare
 from faceloom.exports.run import ExportRunner
 from faceloom.runtime.failures import Failure
-from faceloom.shards._selecting.selection import selection_of
+from faceloom.shards._selecting.selection import parse_sample_quota
 from tests.managing.copies.test_best_copies import CAMERA, OTHER, PROXY, built, ids
 from tests.takedown.test_takedown import take, texts
 
@@ -98,7 +98,7 @@ def test_a_copy_stands_in_for_a_better_clip_that_is_not_asked_for(tmp_path):
 @pytest.mark.parametrize("seed", range(3))
 def test_a_copy_uses_up_nothing_of_an_amount(tmp_path, seed):
     dataset = built(tmp_path / "set", PROXY, CAMERA, OTHER)
-    assert export(dataset, selection=selection_of(take="2samples", seed=seed))[0] == {*ids(CAMERA, OTHER)}
+    assert export(dataset, selection=parse_sample_quota(take="2samples", seed=seed))[0] == {*ids(CAMERA, OTHER)}
 
 
 def test_a_copy_stands_in_for_a_clip_that_is_taken_down_for_its_licence(tmp_path):

@@ -10,7 +10,7 @@ import pytest
 from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.exports import cutting, run
 from faceloom.exports._cutting import takes
-from faceloom.exports._cutting.checksums import Checksums
+from faceloom.exports._cutting.checksums import ExportChecksums
 from faceloom.exports.outcomes import fragment_path, write_fragment
 from faceloom.exports.plan import prepare
 from faceloom.exports.targets import CAPTION
@@ -27,7 +27,7 @@ def export(dataset, out, earlier=(), frames=5, track=(16000, 1)):
     """As a build does, in this process. Returns whether the clip was copied, and the files of clips."""
     plan, checksums = (
         prepare(dataset, out, "musubi", frames, CAPTION),
-        Checksums.load(dataset, dict([earlier] if earlier else [])),
+        ExportChecksums.load(dataset, dict([earlier] if earlier else [])),
     )
     target = replace(plan.target, track=track)
     cutter = cutting.ClipCutter(str(dataset), str(out), target, frames, StorageConfig(), None, checksums.earlier)

@@ -12,7 +12,7 @@ from PIL import Image, PngImagePlugin
 
 from faceloom.curation.crop._export_crop import ExportConfig
 from faceloom.exports._record import ExportRecord
-from faceloom.exports._targets.contents import Listed
+from faceloom.exports._targets.contents import TrainerListEntry
 from faceloom.exports._targets.lists import write_all_lists
 from faceloom.exports.plan import read_record
 from faceloom.landmarks.face_reader import FaceReader
@@ -153,7 +153,7 @@ def test_a_retouched_portrait_is_not_overwritten(retarget):
 
 def test_the_exports_readme_trains_and_generates_with_the_control_videos(tmp_path):
     target = ExportRecord(dataset="", trainer="musubi", frames=77, caption="a", control=("landmarks",)).target
-    write_all_lists(tmp_path, target, (77,), [Listed("a", "a man", (480, 832), 77, False)])
+    write_all_lists(tmp_path, target, (77,), [TrainerListEntry("a", "a man", (480, 832), 77, False)])
     blocks = "".join(re.findall(r"```bash\n(.*?)```", (tmp_path / "README.md").read_text(), re.DOTALL))
     *_, latents, _, training, generating = blocks.splitlines()
     assert {"--i2v", "--clip"} <= {*latents.split()}

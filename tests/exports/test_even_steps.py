@@ -6,13 +6,13 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.building._reporting.looks import uneven_lines
+from faceloom.building._reporting.looks import describe_uneven_motion
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop._export_crop import ExportConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
-from faceloom.exports._cutting.reframing import Shapes
+from faceloom.exports._cutting.reframing import ExportCrops
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.plan import prepare
 from faceloom.exports.targets import CAPTION
@@ -28,7 +28,7 @@ def test_the_pan_keeps_its_speed_from_frame_to_frame(tmp_path, even, steps_px):
     videos.write(tmp_path / "source.mp4", [np.roll(wall, 4 * at, axis=1) for at in range(120)], rate=24)
     dataset = dataset_of(tmp_path, steady(24), more={"framed": {"crop_xywh": CROP, "size": CROP[2:]}})
     plan, export = prepare(dataset, tmp_path / "out", "diffsynth", 9, CAPTION), ExportConfig(even_steps=even)
-    shapes = Shapes(export, CurationConfig(export=export))
+    shapes = ExportCrops(export, CurationConfig(export=export))
     ((_, (clip,)),) = plan.blocks_left()
     ClipCutter(str(dataset), str(plan.out), plan.target, 9, StorageConfig(), shapes).cut(clip)
     _, frames = decoded(plan.out / f"video/{clip.clip_id}.mp4")
@@ -39,7 +39,7 @@ def test_the_pan_keeps_its_speed_from_frame_to_frame(tmp_path, even, steps_px):
 def test_a_note_counts_the_samples_with_uneven_steps(tmp_path):
     rows = [Decision(Clip("set", f"{fps}.mp4", f"/{fps}.mp4"), Kept(), {"source_fps": fps}) for fps in (16, 24, 30, 60)]
     write_whole_dataset(tmp_path / "set", [rows])
-    (told,) = uneven_lines(tmp_path / "set", ExportConfig(frames=(81,)))
+    (told,) = describe_uneven_motion(tmp_path / "set", ExportConfig(frames=(81,)))
     assert told.startswith("note: in 1 of 4 samples, such as those of 24.mp4, motion at 16 fps takes uneven steps")
-    assert not list(uneven_lines(tmp_path / "set", ExportConfig(frames=(81,), even_steps=True)))
-    assert not list(uneven_lines(tmp_path / "set", ExportConfig()))
+    assert not list(describe_uneven_motion(tmp_path / "set", ExportConfig(frames=(81,), even_steps=True)))
+    assert not list(describe_uneven_motion(tmp_path / "set", ExportConfig()))

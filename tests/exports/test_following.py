@@ -14,12 +14,12 @@ import pytest
 
 from faceloom._takedown.takedown import Request
 from faceloom.building import _exporting
-from faceloom.building._exporting import follow_beside
+from faceloom.building._exporting import sync_existing_export
 from faceloom.building._finishing.update import update_export
 from faceloom.errors import UserError
-from faceloom.exports._cutting.checksums import Checksums
-from faceloom.exports._files import file_of, video_of
-from faceloom.exports._prompts.words import Transcript, Word
+from faceloom.exports._cutting.checksums import ExportChecksums
+from faceloom.exports._files import find_exported_file, find_exported_video
+from faceloom.exports._prompts.words import TimedWord, Transcript
 from faceloom.exports.check import check
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.outcomes import fragment_path, read_fragment
@@ -29,10 +29,16 @@ from faceloom.managing.captions.store import Caption, caption_texts, write_capti
 from faceloom.managing.repack import repack
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
-from faceloom.shards._decisions.decisions import DECISIONS_NAME, Decision, append_decisions, deciding, write_decisions
-from faceloom.shards._decisions.left_out import DROPPED, REPLACED
-from faceloom.shards._decisions.places import place_of, read_samples
-from faceloom.shards._selecting.selection import selection_of
+from faceloom.shards._decisions.decisions import (
+    DECISIONS_NAME,
+    ReviewDecision,
+    append_decisions,
+    lease_for_decisions,
+    write_decisions,
+)
+from faceloom.shards._decisions.left_out import DROPPED_REASON, REPLACED_REASON
+from faceloom.shards._decisions.places import get_face_span, read_sample_spans
+from faceloom.shards._selecting.selection import parse_sample_quota
 from faceloom.shards._side_tables.analysis import write_analysis
 from faceloom.shards._side_tables.captions import read_captions
 from faceloom.shards.dataset import DatasetRecord, _Revision, ledger_path
@@ -65,14 +71,17 @@ def cut(monkeypatch):
 
 
 def decide(dataset, action, *clips, text=None):
-    samples = {row["clip_id"]: row for row in read_samples(dataset).to_pylist()}
-    made = [Decision(action=action, of="clip", text=text, places=[place_of(samples[clip], clip)]) for clip in clips]
+    samples = {row["clip_id"]: row for row in read_sample_spans(dataset).to_pylist()}
+    made = [
+        ReviewDecision(action=action, of="clip", text=text, places=[get_face_span(samples[clip], clip)])
+        for clip in clips
+    ]
     append_decisions(dataset, made)
     return made
 
 
 def undo(dataset, decisions):
-    append_decisions(dataset, [Decision(action="undo", undoes=each.id) for each in decisions])
+    append_decisions(dataset, [ReviewDecision(action="undo", undoes=each.id) for each in decisions])
 
 
 def tree(out):
@@ -108,7 +117,7 @@ def prompts(out):
 def speaking(root, footage, *parts, **options):
     """A dataset in which somebody counts the seconds of each source."""
     dataset = dataset_of(root, footage, *parts, **options)
-    said = Transcript("en", tuple(Word(f" w{at}", at + 0.1, at + 0.2) for at in range(13)), (0, 13)).to_json()
+    said = Transcript("en", tuple(TimedWord(f" w{at}", at + 0.1, at + 0.2) for at in range(13)), (0, 13)).to_json()
     for number, part in enumerate(parts):
         ledger = pq.read_table(ledger_path(dataset, number)).append_column("transcript_words", [[said] * len(part)])
         pq.write_table(ledger.append_column("transcript_language", [["en"] * len(part)]), ledger_path(dataset, number))
@@ -137,14 +146,14 @@ def test_every_target_follows_without_cutting(tmp_path, footage, cut, trainer):
         for each in (one, other):
             (out / target.file(part, each.id)).touch()  # these tests draw no skeletons
     shutil.rmtree(tmp_path / "footage")
-    before, picture = tree(out), video_of(out, other.id).read_bytes()
+    before, picture = tree(out), find_exported_video(out, other.id).read_bytes()
 
     made = decide(dataset, "drop", other.id) + decide(dataset, "caption", one.id, text=AWKWARD)
-    with deciding(dataset, "review"):
+    with lease_for_decisions(dataset, "review"):
         assert update_export(dataset, out)[0] == "1 clip set aside, 1 prompt changed"
     assert other.id not in for_trainer(out)
-    assert video_of(out, other.id).read_bytes() == picture
-    assert (file_of(out, "sound", other.id) is not None) == ("sound" in target.parts)
+    assert find_exported_video(out, other.id).read_bytes() == picture
+    assert (find_exported_file(out, "sound", other.id) is not None) == ("sound" in target.parts)
     words = " ".join(f"w{at}" for at in range(2, 13) if at + 0.15 < 2 + frames / target.fps)
     expected = {
         None: AWKWARD,
@@ -218,12 +227,12 @@ def test_only_a_clip_that_has_no_files_is_cut(tmp_path, footage, cut):
     never, lost, aside, edited = samples = [Sample("a"), Sample("b"), Sample("c"), Sample("c", 6)]
     dataset, out = dataset_of(tmp_path, footage, samples, with_people=False), tmp_path / "out"
     decide(dataset, "drop", never.id)
-    assert export(dataset, "musubi")[0][never.id]["message"] == DROPPED
-    assert video_of(out, never.id) is None
+    assert export(dataset, "musubi")[0][never.id]["message"] == DROPPED_REASON
+    assert find_exported_video(out, never.id) is None
     (out / f"videos/{edited.id}.txt").write_text("mine")
     decide(dataset, "drop", lost.id, aside.id)
     update_export(dataset, out)
-    video_of(out, lost.id).unlink()
+    find_exported_video(out, lost.id).unlink()
     decide(dataset, "keep", never.id, lost.id)
     assert (update_export(dataset, out)[0], cut) == ("2 clips cut", ["Ray", never.id, lost.id])
     write_decisions(dataset, [])
@@ -237,7 +246,7 @@ def test_a_clip_that_is_dropped_during_a_run_keeps_its_files(tmp_path, footage):
     plan = prepare(dataset, out, "musubi", 9, CAPTION)
     decide(dataset, "drop", a)
     InProcess(plan, lambda _: None).run({})
-    assert (a in for_trainer(out), video_of(out, a)) == (False, out / f"dropped/videos/{a}.mp4")
+    assert (a in for_trainer(out), find_exported_video(out, a)) == (False, out / f"dropped/videos/{a}.mp4")
 
 
 @pytest.mark.parametrize("undone", [False, True])
@@ -406,7 +415,7 @@ def test_check_counts_no_dropped_clip(tmp_path, footage, trainer):
     assert len(list(check(out, TARGETS[trainer], 9))) == 2
     if trainer == "ai-toolkit":
         (out / "train.yaml").write_text((out / "train.yaml").read_text().replace("/videos", ""))
-        assert DROPPED in [fault.what for row in check(out, TARGETS[trainer], 9) for fault in row.faults]
+        assert DROPPED_REASON in [fault.what for row in check(out, TARGETS[trainer], 9) for fault in row.faults]
     decide(dataset, "drop", *clips)
     assert "no clip is left to train on" in export(dataset, trainer)[1]
     assert not any(clip in for_trainer(out) for clip in clips)
@@ -417,19 +426,19 @@ def test_a_later_build_copies_what_is_set_aside_and_what_was_cut_late(tmp_path, 
     dataset, out = dataset_of(tmp_path, footage, samples, with_people=False), tmp_path / "export"
     write_analysis(dataset, 0, [], b"")
     late = decide(dataset, "drop", samples[0].id)
-    InProcess(prepare(dataset, out, "musubi", 9, CAPTION), lambda _: None, Checksums.load(dataset)).run({})
+    InProcess(prepare(dataset, out, "musubi", 9, CAPTION), lambda _: None, ExportChecksums.load(dataset)).run({})
     undo(dataset, late)
     decide(dataset, "drop", samples[1].id)
-    assert follow_beside(dataset, None)[0] == f"{out}: 1 clip set aside, 1 cut"
+    assert sync_existing_export(dataset, None)[0] == f"{out}: 1 clip set aside, 1 cut"
     write_decisions(dataset, [])
     plan = prepare(dataset, tmp_path / "new", "musubi", 9, CAPTION)
-    (runner := InProcess(plan, lambda _: None, Checksums.load(dataset, {dataset: out}))).run({})
+    (runner := InProcess(plan, lambda _: None, ExportChecksums.load(dataset, {dataset: out}))).run({})
     assert runner._copied == 3
 
 
 def test_a_drop_changes_nothing_else_of_a_selection(tmp_path):
     videos = [video(f"{at}.mp4", (at, at + 8), (at + 1,)) for at in range(0, 32, 8)]
-    dataset, out, selection = built(tmp_path / "set", *videos), tmp_path / "export", selection_of(take="2samples")
+    dataset, out, selection = built(tmp_path / "set", *videos), tmp_path / "export", parse_sample_quota(take="2samples")
     one, other = test_copies.export(dataset, selection=selection)[0]
     made = decide(dataset, "drop", one)
     assert update_export(dataset, out) == ["1 clip set aside"]
@@ -438,7 +447,7 @@ def test_a_drop_changes_nothing_else_of_a_selection(tmp_path):
     assert update_export(dataset, out) == ["1 clip brought back"]
 
     shutil.rmtree(out)
-    made, selection = decide(dataset, "drop", one), selection_of(take="4samples")
+    made, selection = decide(dataset, "drop", one), parse_sample_quota(take="4samples")
     assert test_copies.export(dataset, selection=selection)[0] == {*ids(*videos)} - {one}
     undo(dataset, made)
     assert test_copies.export(dataset, selection=selection)[0] == {*ids(*videos)}
@@ -453,7 +462,7 @@ def test_an_update_waits_for_no_other_run_and_changes_nothing_then(tmp_path, foo
             update_export(dataset, out)
     with pytest.raises(UserError, match="is not an export; make one with: faceloom export-clips"):
         update_export(dataset, tmp_path / "none")
-    assert (tree(out), video_of(tmp_path / "none", clips[0])) == (before, None)
+    assert (tree(out), find_exported_video(tmp_path / "none", clips[0])) == (before, None)
 
 
 def test_a_replaced_clip_is_set_aside_for_good_and_never_cut_again(tmp_path, footage):
@@ -467,7 +476,7 @@ def test_a_replaced_clip_is_set_aside_for_good_and_never_cut_again(tmp_path, foo
         export(dataset, "musubi", 9)
         assert set(prompts(out)) == set(others)
         assert any(old in name for name in tree(out)) != is_new
-        assert read_fragment(out, 0)["message"].to_pylist() == [REPLACED, None]
+        assert read_fragment(out, 0)["message"].to_pylist() == [REPLACED_REASON, None]
         shutil.rmtree(out)
 
 

@@ -14,10 +14,10 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom._review.media import making as media_making
-from faceloom._review.media.jobs import Item, Job, Made
+from faceloom._review.media.jobs import MediaFile, MediaItem, MediaRequest
 from faceloom.audit.page import _stills, previews
 from faceloom.curation._pipeline.fetch import read_checksum
-from faceloom.curation._pipeline.judged import Finder
+from faceloom.curation._pipeline.judged import SourceFinder
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
@@ -70,11 +70,16 @@ def judge(tmp_path, *paths, **more):
 def show(dataset):
     """What the review and the audit page say in place of pictures of the first source."""
     row = read_ledger(dataset).to_pylist()[0]
-    (source,) = Finder(dataset).find([row], [0])
+    (source,) = SourceFinder(dataset).find([row], [0])
     folder = Path(tempfile.mkdtemp(dir=dataset.parent))
-    made = media_making.make(Job(dataset, None, "still", Item(0, row["clip_id"], 1.0, 2.0), folder))
-    pages = _stills._read((source, [1.0], 60.0)), previews._source_preview((source, source.clip, None))
-    return ["" if isinstance(made, Made) else made, *(each.note for each in pages)]
+    made = media_making.make_media_file(
+        MediaRequest(dataset, None, "still", MediaItem(0, row["clip_id"], 1.0, 2.0), folder)
+    )
+    pages = (
+        _stills._read_source_thumbnails((source, [1.0], 60.0)),
+        previews._make_source_preview((source, source.clip, None)),
+    )
+    return ["" if isinstance(made, MediaFile) else made, *(each.note for each in pages)]
 
 
 @pytest.mark.parametrize("save", [as_file, as_member, as_playlist, as_frames])

@@ -10,14 +10,14 @@ import pyarrow as pa
 import pytest
 
 from bench.costs.control_points import compare
-from faceloom.building._recipe import Recipe
+from faceloom.building._recipe import BuildRecipe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.workers import FaceWork, FlowWork
-from faceloom.exports._cutting.copying import EARLIER_SCHEMA
-from faceloom.exports._cutting.landmarks import MEASURED, FaceFollower, write_measured
-from faceloom.exports._cutting.placing import Placer
+from faceloom.exports._cutting.copying import REUSABLE_FILES_SCHEMA
+from faceloom.exports._cutting.landmarks import MEASURED, ClipFaceTracker, write_landmark_file
+from faceloom.exports._cutting.placing import PrecutPlacer
 from faceloom.exports._cutting.precutting import Precutter
-from faceloom.exports._cutting.reframing import Shapes
+from faceloom.exports._cutting.reframing import ExportCrops
 from faceloom.exports._cutting.timeline import UnfitError
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.plan import prepare
@@ -36,7 +36,7 @@ from tests.exports.test_reframing import CHEAP
 
 TARGET = replace(TARGETS["musubi"], columns={part: part for part in ("video", "caption", *sorted(MEASURED))})
 SIZE, FRAMES = (176, 128), 45
-NONE = EARLIER_SCHEMA.empty_table()
+NONE = REUSABLE_FILES_SCHEMA.empty_table()
 
 
 @pytest.fixture(scope="module")
@@ -50,8 +50,11 @@ def built(man, tmp_path_factory):
     """One sample of a rotated source with a variable rate, and its clip as it is cut from there."""
     folder, times = tmp_path_factory.mktemp("landmarks"), [at for at in range(78) if at % 7 != 3]
     source = videos.rotate(videos.write(folder / "man.mp4", np.rot90(man[times], axes=(1, 2)).copy(), times=times), 90)
-    config, root = Recipe("musubi", FRAMES, "176x128", config="demo", overrides=CHEAP).make_config(), folder / "dataset"
-    precutter = Precutter(str(folder), TARGET, (FRAMES,), Shapes(config.export, config))
+    config, root = (
+        BuildRecipe("musubi", FRAMES, "176x128", config="demo", overrides=CHEAP).make_config(),
+        folder / "dataset",
+    )
+    precutter = Precutter(str(folder), TARGET, (FRAMES,), ExportCrops(config.export, config))
     with patch.object(precutter, "store", wraps=precutter.store) as storing:
         ((decision, draft),) = FaceWork(config, _precutter=precutter).decide(Clip("set", "man", str(source)))
     decision, fields = FlowWork(config).finish(decision, draft)
@@ -117,7 +120,9 @@ def place(built, root, out):
     record = SimpleNamespace(target=TARGET, lengths=(FRAMES,))
     planner = SimpleNamespace(plan=lambda _: [built.kept], reader=SimpleNamespace(dataset=root))
     committer = SimpleNamespace(record=record, storage=StorageConfig(), out=out, commit=lambda *_: None)
-    return Placer(planner, committer, built.plan.shapes, built.plan.max_repeated_share).place(SimpleNamespace(part=0))
+    return PrecutPlacer(planner, committer, built.plan.shapes, built.plan.max_repeated_share).place(
+        SimpleNamespace(part=0)
+    )
 
 
 @pytest.mark.parametrize("remote", [False, True])
@@ -169,7 +174,7 @@ def follow(reader, frames, sampled, alone, decision=None):
         landmarks=quantise(reader.still(alone).points),
         landmarks_s=np.array([sampled / 16]),
     )
-    follower = FaceFollower(take, 16, in_full=True)
+    follower = ClipFaceTracker(take, 16, in_full=True)
     for number, frame in enumerate(frames):
         follower.add(number, frame)
     return follower.finish()
@@ -192,6 +197,6 @@ def test_a_short_gap_is_filled_and_a_long_one_is_black_only_in_a_reviewers_cut(r
         follow(reader, long, 0, man[0])
     record = follow(reader, long, 0, man[0], "a decision")
     for part in MEASURED - {"keep_mask"}:
-        write_measured(path := tmp_path / part, part, record, 16, 0)
+        write_landmark_file(path := tmp_path / part, part, record, 16, 0)
         values = np.load(path)["landmarks"] if part == "landmarks" else decode(path)
         assert [each.any() for each in values] == [True, *[False] * 5, True]

@@ -6,8 +6,8 @@ import pytest
 from faceloom.audit.explain import explain
 from faceloom.exports._updating import writer
 from faceloom.exports.plan import prepare
-from faceloom.shards._selecting.selection import selection_of
-from faceloom.shards._side_tables.people import SCHEMA, with_choice, write_people
+from faceloom.shards._selecting.selection import parse_sample_quota
+from faceloom.shards._side_tables.people import SCHEMA, mark_chosen_people, write_people
 from tests.exports.test_copies import Pretending, export
 from tests.managing.copies.test_best_copies import CAMERA, PROXY, built, ids, trained_on, video
 
@@ -23,7 +23,7 @@ def choose(dataset, chosen, **videos):
         for part, (name, each) in enumerate((videos or {"anna": ANNA, "bob": BOB}).items())
     ]
     people = pa.Table.from_pylist(rows, SCHEMA)
-    write_people(dataset, with_choice(people, None if chosen is None else pa.array(chosen, pa.string())))
+    write_people(dataset, mark_chosen_people(people, None if chosen is None else pa.array(chosen, pa.string())))
     return dataset
 
 
@@ -54,7 +54,7 @@ def test_a_copy_stands_in_for_a_better_sample_that_is_not_chosen(tmp_path):
 
 @pytest.mark.parametrize("seed", range(2))
 def test_an_amount_is_taken_from_those_who_are_chosen_now(tmp_path, seed):
-    dataset, selection = built(tmp_path / "set", ANNA, BOB), selection_of(take="2samples", seed=seed)
+    dataset, selection = built(tmp_path / "set", ANNA, BOB), parse_sample_quota(take="2samples", seed=seed)
     of_both = export(dataset, selection=selection)[0]
     assert len(of_both & {*ids(ANNA)}) == len(of_both & {*ids(BOB)}) == 1
     for chosen, wanted in ((["bob"], {*ids(BOB)}), (["anna"], {*ids(ANNA)}), ([], set()), (None, of_both)):
@@ -65,7 +65,7 @@ def test_an_amount_is_taken_from_those_who_are_chosen_now(tmp_path, seed):
     ("dies_in", "name"), [(writer, "_store_fragment"), (writer, "follow_rows"), (Pretending, "_commit")]
 )
 def test_a_run_that_dies_after_a_new_choice_is_made_up_for(tmp_path, monkeypatch, dies_in, name):
-    dataset, selection = built(tmp_path / "set", ANNA, BOB), selection_of(take="2samples")
+    dataset, selection = built(tmp_path / "set", ANNA, BOB), parse_sample_quota(take="2samples")
     export(choose(dataset, ["anna"]), selection=selection)
     with monkeypatch.context() as patched:
         patched.setattr(dies_in, name, lambda *_, **__: 1 / 0)

@@ -11,8 +11,8 @@ import numpy as np
 import pytest
 import yaml
 
-from faceloom.building._changes import recipe_of, second_cut
-from faceloom.building._recipe import Recipe
+from faceloom.building._changes import format_rebuild_command, recover_recipe
+from faceloom.building._recipe import BuildRecipe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.workers import FaceWork, FlowWork
 from faceloom.errors import UserError
@@ -21,7 +21,7 @@ from faceloom.exports.check import check
 from faceloom.exports.folders import exported_frames
 from faceloom.exports.plan import prepare
 from faceloom.exports.targets import CAPTION, TARGETS, write_lists
-from faceloom.shards._selecting.selection import selection_of
+from faceloom.shards._selecting.selection import parse_sample_quota
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import decode_field
 from tests import videos
@@ -50,7 +50,7 @@ def built(folder, man, recipe, rate, *counts):
 def numbers_in(man, monkeypatch):
     """Which frames of the man a video shows. So that they can be compared, the export does not crop them."""
     monkeypatch.setattr(
-        "faceloom.exports.cutting.Cropper.render", lambda _, frame, __: frame.to_ndarray(format="rgb24")
+        "faceloom.exports.cutting.FrameCropper.render", lambda _, frame, __: frame.to_ndarray(format="rgb24")
     )
     known = man[:, ::3, ::3].astype(np.int16)
 
@@ -66,14 +66,14 @@ def numbers_in(man, monkeypatch):
     ids=["exact", "ends after the last analysed frame", "rounded times"],
 )
 def test_a_video_that_is_exactly_long_enough_is_exported_with_every_frame(man, numbers_in, tmp_path, trainer, frames):
-    recipe = Recipe(trainer, frames, "176x144", config="demo", overrides=CHEAP)
+    recipe = BuildRecipe(trainer, frames, "176x144", config="demo", overrides=CHEAP)
     dataset = built(tmp_path, man, recipe, TARGETS[trainer].fps, frames)
     (row,), _ = export(dataset, tmp_path / "export", trainer, frames)
     assert numbers_in(tmp_path / "export" / TARGETS[trainer].file("video", row["clip_id"])) == list(range(frames))
 
 
 def test_each_clip_has_the_longest_length_that_fits_and_the_export_remembers_them(man, numbers_in, tmp_path):
-    recipe = Recipe("musubi", "45,53,81", "176x144", config="demo", overrides=CHEAP)
+    recipe = BuildRecipe("musubi", "45,53,81", "176x144", config="demo", overrides=CHEAP)
     dataset, out = built(tmp_path, man, recipe, 16, 50, 53), tmp_path / "export"
     rows, told = export(dataset, out, "musubi")
     assert [numbers_in(out / f"videos/{row['clip_id']}.mp4") for row in rows] == [list(range(45)), list(range(53))]
@@ -81,11 +81,16 @@ def test_each_clip_has_the_longest_length_that_fits_and_the_export_remembers_the
     assert "frames: 1 of 53, 1 of 45" in told
     frames, _ = exported_frames(out, "musubi")
     assert [row.faults for row in check(out, TARGETS["musubi"], frames)] == [(), ()]
-    assert "--frames 45,53,81" in second_cut("footage", tmp_path, recipe_of(dataset, recipe.make_config()))
+    assert "--frames 45,53,81" in format_rebuild_command(
+        "footage", tmp_path, recover_recipe(dataset, recipe.make_config())
+    )
     with pytest.raises(UserError, match="holds another export: 45, 53 or 81 frames"):
         prepare(dataset, out, "musubi", 81, CAPTION)
     # Together they last 6.125 s. As clips of 81 frames, only one would fit.
-    assert prepare(dataset, tmp_path / "some", "musubi", None, CAPTION, selection=selection_of(take="7s")).samples == 2
+    assert (
+        prepare(dataset, tmp_path / "some", "musubi", None, CAPTION, selection=parse_sample_quota(take="7s")).samples
+        == 2
+    )
 
 
 def listed(out, trainer, lengths, sizes):
@@ -155,7 +160,9 @@ def test_diffusion_pipe_computes_the_sizes_of_the_clips_from_its_configuration(t
 
 
 def test_diffsynth_takes_several_lengths_and_its_export_of_one_goes_on(man, tmp_path):
-    dataset = built(tmp_path, man, Recipe("diffsynth", "45,53", "176x144", config="demo", overrides=CHEAP), 16, 50, 53)
+    dataset = built(
+        tmp_path, man, BuildRecipe("diffsynth", "45,53", "176x144", config="demo", overrides=CHEAP), 16, 50, 53
+    )
     rows, told = export(dataset, tmp_path / "export", "diffsynth")
     assert ([row["frames"] for row in rows], "--num_frames 53" in told) == ([45, 53], True)
     assert [row.faults for row in check(tmp_path / "export", TARGETS["diffsynth"], (45, 53))] == [(), ()]

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from faceloom.exports.display import _merge_copies, _reason_lines
+from faceloom.exports.display import _format_reason_lines, _merge_copies
 from faceloom.exports.targets import TARGETS, write_lists
 
 CLIP, PROMPT = "0123456789abcdef", '{0} {1} %s "é" \\ud800 \n\0\u2028'
@@ -28,4 +28,4 @@ def test_braces_in_the_folder_stay_text(tmp_path):
 
 def test_the_summary_needs_two_of_the_copies_messages():
     _merge_copies(reasons := Counter({f"is a copy of {'x' * at}": at for at in range(1, 5)}))
-    assert (len(reasons), [*_reason_lines(reasons)]) == (2, ["10 × is a copy of xxxx, or the like"])
+    assert (len(reasons), [*_format_reason_lines(reasons)]) == (2, ["10 × is a copy of xxxx, or the like"])

@@ -5,8 +5,8 @@ import pytest
 
 from faceloom.building._reporting.audio_notes import describe_music
 from faceloom.curation.config import CurationConfig
-from faceloom.exports._prompts.words import Transcript, prompt
-from faceloom.shards._side_tables.measures import Column, MeasureRecord, write_parts
+from faceloom.exports._prompts.words import Transcript, build_prompt
+from faceloom.shards._side_tables.measures import MeasureColumn, MeasureRecord, write_parts
 from faceloom.shards.dataset import DatasetRecord
 from tests.exports import test_references
 from tests.exports.test_following import decide
@@ -33,8 +33,8 @@ MUSIC = "Music plays in the background."
     ],
 )
 def test_a_prompt_mentions_music_once_and_does_not_deny_it(caption, expected):
-    assert prompt("h3", caption, None, music=True) == expected
-    assert prompt(None, caption, None, music=True) == prompt("ltx2", caption, None) == caption
+    assert build_prompt("h3", caption, None, music=True) == expected
+    assert build_prompt(None, caption, None, music=True) == build_prompt("ltx2", caption, None) == caption
 
 
 @pytest.mark.parametrize(
@@ -48,18 +48,18 @@ def test_a_prompt_mentions_music_once_and_does_not_deny_it(caption, expected):
     ],
 )
 def test_music_costs_a_caption_none_of_its_description(caption):
-    assert prompt("ltx2", caption, None, music=True) == f"{caption} {MUSIC}"
+    assert build_prompt("ltx2", caption, None, music=True) == f"{caption} {MUSIC}"
 
 
 def test_speech_comes_after_music():
-    assert prompt("ltx2", "A man", Transcript(), music=True) == f"A man. {MUSIC} No one speaks."
+    assert build_prompt("ltx2", "A man", Transcript(), music=True) == f"A man. {MUSIC} No one speaks."
 
 
 def test_music_is_counted_and_told_and_is_in_no_voice(tmp_path, footage):
     samples = loud, doubtful, clean = Sample("a"), Sample("b"), Sample("c")
     dataset, ids = dataset_of(tmp_path, footage, samples), pa.array([each.id for each in samples])
     assert describe_music(dataset, CurationConfig()) == []
-    measure = MeasureRecord(name="acoustics", columns=(Column(name="acoustics_music", kind="number"),), base="")
+    measure = MeasureRecord(name="acoustics", columns=(MeasureColumn(name="acoustics_music", kind="number"),), base="")
     scores = pa.table({"clip_id": ids, "acoustics_music": [0.99, 0.6, 0.01]})
     write_parts(dataset, DatasetRecord.load(dataset), measure, scores, [ids])
     assert "music plays in 1 of 3 samples" in describe_music(dataset, CurationConfig())[0]

@@ -14,10 +14,10 @@ import pytest
 
 from faceloom._takedown.takedown import Request
 from faceloom.errors import UserError
-from faceloom.exports._cutting.checksums import Checksums
-from faceloom.exports._files import video_of
+from faceloom.exports._cutting.checksums import ExportChecksums
+from faceloom.exports._files import find_exported_video
 from faceloom.exports._packing import contents, volumes
-from faceloom.exports._packing.run import Packer
+from faceloom.exports._packing.run import ClipShardPacker
 from faceloom.exports._targets.shapes import resolve_lengths
 from faceloom.exports.check import check
 from faceloom.exports.plan import follow_takedowns, frames_of, prepare
@@ -54,7 +54,7 @@ class Killed(BaseException):
 
 @pytest.fixture(autouse=True)
 def _small(monkeypatch, task_file):
-    monkeypatch.setattr("faceloom.exports.cutting.FaceFollower", Follower)
+    monkeypatch.setattr("faceloom.exports.cutting.ClipFaceTracker", Follower)
     monkeypatch.setattr(volumes, "FEWEST_CLIPS", 2)
 
 
@@ -115,10 +115,10 @@ def test_a_change_rewrites_only_its_shard_and_needs_no_source(made, tmp_path):
     export(dataset, out)
     shutil.rmtree(tmp_path / "footage")
     before, video = tree(out), unpack(out)[c.id]["video.mp4"]
-    assert video_of(out, c.id, 1).read_bytes() == video
+    assert find_exported_video(out, c.id, 1).read_bytes() == video
     decided = decide(dataset, "drop", c.id)
     assert (rewritten(dataset, out), unpack(out).keys()) == (set(), {a.id, b.id})
-    assert video_of(out, c.id, 1).read_bytes() == video
+    assert find_exported_video(out, c.id, 1).read_bytes() == video
     decided += decide(dataset, "caption", a.id, text="new")
     assert rewritten(dataset, out) == {"96x64x9"}
     undo(dataset, decided)
@@ -131,7 +131,7 @@ def test_a_change_rewrites_only_its_shard_and_needs_no_source(made, tmp_path):
 
 
 def test_a_takedown_on_s3_also_reaches_a_borrowed_image(made, s3, monkeypatch):
-    monkeypatch.setattr(contents, "VOLUME_PARTS", 1)
+    monkeypatch.setattr(contents, "PARTS_PER_VOLUME", 1)
     dataset, out, (a, b, c) = made
     export(dataset, out), export(dataset, OUT)
     assert s3.objects("build/export/shards/") == tree(out / "shards")
@@ -154,7 +154,7 @@ def test_a_takedown_on_s3_also_reaches_a_borrowed_image(made, s3, monkeypatch):
 def test_a_kill_after_any_write_resumes_to_the_same_files(made, tmp_path, monkeypatch, change):
     monkeypatch.setattr(volumes, "FEWEST_CLIPS", 3)
     dataset, out, (_, _, c) = made
-    with patch.object(Packer, "pack", return_value=0):
+    with patch.object(ClipShardPacker, "pack", return_value=0):
         export(dataset, out)
     begun = shutil.copytree(out, tmp_path / "begun")
     shutil.rmtree(tmp_path / "footage")
@@ -204,7 +204,7 @@ def test_a_kill_during_a_repair_loses_no_clip(made):
     export(dataset, out)
     wanted, tar = unpack(out), out / "shards/96x64x9-00000-0000.tar"
     os.truncate(tar, tar.stat().st_size * 3 // 4)
-    with patch("faceloom.exports._packing.run.settle_volume", side_effect=Killed), pytest.raises(Killed):
+    with patch("faceloom.exports._packing.run.commit_volume", side_effect=Killed), pytest.raises(Killed):
         export(dataset, out)
     export(dataset, out)
     assert unpack(out).keys() == wanted.keys()
@@ -223,7 +223,7 @@ def test_a_dropped_clip_leaves_its_tar_even_if_no_worker_can_start(made):
 
 def test_clips_that_never_arrive_end_the_run(made):
     with (
-        patch("faceloom.exports._packing.tars.read_loose", return_value=None),
+        patch("faceloom.exports._packing.tars.read_loose_files", return_value=None),
         pytest.raises(UserError, match="all nodes must share"),
     ):
         export(*made[:2])
@@ -233,7 +233,7 @@ def test_shards_have_even_sizes_and_only_a_small_one_is_filled_up(monkeypatch):
     monkeypatch.setattr(volumes, "_weigh", lambda *_: 10_000_000)
     slots, sizes = [], []
     for clips in (10, 146, 3, 4):
-        slots += list(volumes._deal(None, None, 0, slots, [contents.Slot("", state="exported")] * clips))
+        slots += list(volumes._assign_shards(None, None, 0, slots, [contents.ShardSlot("", state="exported")] * clips))
         sizes.append(np.unique([slot.shard for slot in slots], return_counts=True)[1].tolist())
     assert sizes == [[10], [52, 52, 52], [52, 52, 52, 3], [52, 52, 52, 7]]
 
@@ -244,7 +244,9 @@ def test_a_later_build_copies_from_the_shards(made, tmp_path):
         write_analysis(dataset, part, [], b"")
     for folder, earlier, copied in ((out, (), 0), (tmp_path / "new", (dataset, out), 3)):
         plan = prepare(dataset, folder, "webdataset", 9, CAPTION, control="lip-mask")
-        (runner := InProcess(plan, lambda _: None, Checksums.load(dataset, dict([earlier] if earlier else [])))).run({})
+        (
+            runner := InProcess(plan, lambda _: None, ExportChecksums.load(dataset, dict([earlier] if earlier else [])))
+        ).run({})
         assert (runner._copied, unpack(folder)) == (copied, unpack(out))
 
 

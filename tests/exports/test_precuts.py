@@ -11,15 +11,15 @@ import numpy as np
 import pytest
 import ray
 
-from faceloom.building._recipe import Recipe
+from faceloom.building._recipe import BuildRecipe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.workers import FaceWork, FlowWork
 from faceloom.exports import run
-from faceloom.exports._cutting.checksums import Checksums
-from faceloom.exports._cutting.copying import EARLIER_SCHEMA
-from faceloom.exports._cutting.precuts import Stored, remove_leftovers, remove_precuts
+from faceloom.exports._cutting.checksums import ExportChecksums
+from faceloom.exports._cutting.copying import REUSABLE_FILES_SCHEMA
+from faceloom.exports._cutting.precuts import StoredPrecut, remove_leftover_precuts, remove_precuts
 from faceloom.exports._cutting.precutting import Precutter
-from faceloom.exports._cutting.reframing import Shapes
+from faceloom.exports._cutting.reframing import ExportCrops
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.plan import prepare
 from faceloom.exports.targets import CAPTION, TARGETS
@@ -28,7 +28,7 @@ from faceloom.runtime.cluster import connect
 from faceloom.shards._side_tables.analysis import write_analysis
 from faceloom.shards.schema import decode_field
 from faceloom.storage._outage import OutageError
-from faceloom.storage._runs import driving
+from faceloom.storage._runs import run_as_driver
 from faceloom.storage._whole_files import files_below, read_bytes, write_atomic
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
@@ -49,7 +49,7 @@ def _quick_and_with_audio():
         patch.dict(TARGETS, musubi=TARGET),
         patch.object(lease, "_SETTLE_S", 0),
         patch("os.fsync"),
-        patch("faceloom.exports.plan.unfit_audio", return_value={}),
+        patch("faceloom.exports.plan.find_unfit_audio", return_value={}),
     ):
         yield
 
@@ -60,8 +60,8 @@ def make(man, tmp_path_factory):
     tone = np.sin(np.arange(3 * videos.SOUND_RATE, dtype=np.float32) ** 1.1 / 40)[None] / 2
     source = videos.write(tmp_path_factory.mktemp("precut") / "man.mp4", man[:75], sound=tone)
     with patch.dict(TARGETS, musubi=SILENT):  # the tone would break the rules for speech
-        config = Recipe("musubi", 45, "176x144", config="demo", overrides=CHEAP).make_config()
-    precutter = Precutter(str(source.parent), TARGET, (45,), Shapes(config.export, config))
+        config = BuildRecipe("musubi", 45, "176x144", config="demo", overrides=CHEAP).make_config()
+    precutter = Precutter(str(source.parent), TARGET, (45,), ExportCrops(config.export, config))
     with patch.object(precutter, "store", wraps=precutter.store) as storing:
         ((decision, draft),) = FaceWork(config, _precutter=precutter).decide(Clip("set", "man", str(source)))
     assert draft._precut is None, "it would fill the object store"
@@ -95,8 +95,8 @@ def from_source(make, tmp_path_factory):
 def export(root):
     """How many clips were cut from their source; and videos, captions, rows and checksums."""
     plan, cut = prepare(root, out := root.with_name("export"), "musubi", 45, CAPTION), []
-    runner = run.ExportRunner(plan, lambda _: None, Checksums.load(root))
-    how = plan.target, 45, StorageConfig(), plan.shapes, EARLIER_SCHEMA.empty_table(), plan.max_repeated_share
+    runner = run.ExportRunner(plan, lambda _: None, ExportChecksums.load(root))
+    how = plan.target, 45, StorageConfig(), plan.shapes, REUSABLE_FILES_SCHEMA.empty_table(), plan.max_repeated_share
 
     def cut_the_rest():
         for part, clips in runner._plan.blocks_left():
@@ -122,7 +122,7 @@ def test_the_export_is_the_same_without_the_source_and_nothing_is_stored_twice(m
 
 @pytest.mark.parametrize("remote", [False, True])
 def test_the_single_files_of_a_released_version_need_no_source_either(make, from_source, tmp_path, s3, remote):
-    for precut in map(Stored.find, list_waiting(root := make(tmp_path, s3=remote and s3))):
+    for precut in map(StoredPrecut.find, list_waiting(root := make(tmp_path, s3=remote and s3))):
         rest = json.dumps([precut.key, precut.frames]).encode() + b"\n" + read_bytes(precut.path)
         write_atomic(root / WAITING / precut.path.stem, hashlib.sha256(rest).hexdigest().encode() + b"\n" + rest)
         remove_precuts([precut.path])
@@ -134,7 +134,7 @@ def test_the_single_files_of_a_released_version_need_no_source_either(make, from
 def test_other_options_need_the_source(make, from_source, tmp_path, options):
     root = make(tmp_path, **options)
     assert export(root) == (2, from_source)
-    remove_leftovers(root)
+    remove_leftover_precuts(root)
     assert not (root / WAITING).exists()
 
 
@@ -169,7 +169,7 @@ def test_s3_copies_the_videos_itself_if_it_can(make, from_source, tmp_path, s3, 
         return error(*answer)(request, start) if is_special and answer else None
 
     root = make(tmp_path, s3=s3)
-    with s3.fault("", refuse), driving(wait_s=0):
+    with s3.fault("", refuse), run_as_driver(wait_s=0):
         assert export(root) == (0, from_source)
     assert (s3.count(r"(GET|HEAD) .*\.video"), s3.count(f"DELETE .*{WAITING}")) == ((2, 4) if answer else (0, 0))
     assert not files_below(root / WAITING)
@@ -179,7 +179,7 @@ def test_leftovers_go_in_bulk(make, tmp_path, s3):
     root = make(tmp_path, s3=s3)
     write_atomic(root / WAITING / ("0" * 32), b"of a released version")
     s3.lines.clear()
-    remove_leftovers(root)
+    remove_leftover_precuts(root)
     assert (files_below(root / WAITING), s3.count("DELETE")) == ([], 0)
 
 
@@ -189,14 +189,14 @@ def test_a_block_costs_the_driver_one_call_and_workers_cut_only_the_rest(make, t
     monkeypatch.setattr(run, "_FEW_CLIPS", 0)
     root = make(tmp_path, blocks=3, target=SILENT)
     plan = prepare(root, tmp_path / "export", "musubi", 45, CAPTION)
-    runner, resources = run.ExportRunner(plan, lambda _: None, Checksums.load(root)), connect("local")
+    runner, resources = run.ExportRunner(plan, lambda _: None, ExportChecksums.load(root)), connect("local")
     try:
         with counting_calls() as calls:
             runner.run(resources)
         monkeypatch.setattr(run, "_FEW_PARTS", 0)
         list_waiting(mixed := make(tmp_path / "mixed", target=SILENT))[0].unlink()
         plan = prepare(mixed, mixed.with_name("export"), "musubi", 45, CAPTION)
-        (again := run.ExportRunner(plan, lambda _: None, Checksums.load(mixed))).run(resources)
+        (again := run.ExportRunner(plan, lambda _: None, ExportChecksums.load(mixed))).run(resources)
     finally:
         ray.shutdown()
     assert (calls, runner.progress.outcomes) == ({"tasks": 3}, {"exported": 6})

@@ -13,7 +13,7 @@ from huggingface_hub.utils import filter_repo_objects
 from faceloom.curation.manifest.clips import Clip
 from faceloom.managing.repack import repack
 from faceloom.shards._decisions.decisions import append_decisions
-from faceloom.shards._format.public_names import hide_places
+from faceloom.shards._format.public_names import redact_source_paths
 from tests.audit.test_spot_check import answer, draw
 from tests.exports import test_packing
 from tests.exports.test_following import speaking, tree
@@ -61,4 +61,7 @@ def test_an_upload_has_its_card_and_licences_and_nothing_of_this_machine(make, f
 
 @pytest.mark.parametrize("key", ["/a.mp4", "C:\\me\\a.mp4", "s3://ours/x.tar!/a.mp4", "https://ours/a.mp4?token=b/c"])
 def test_only_the_name_of_a_place_is_handed_on(key):
-    assert hide_places({"source": key, "source_key": "day 1/a.mp4"}) == {"source": "a.mp4", "source_key": "day 1/a.mp4"}
+    assert redact_source_paths({"source": key, "source_key": "day 1/a.mp4"}) == {
+        "source": "a.mp4",
+        "source_key": "day 1/a.mp4",
+    }

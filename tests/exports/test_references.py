@@ -17,13 +17,13 @@ import pytest
 import yaml
 
 from faceloom._takedown.takedown import Request
-from faceloom.building._request import Request as BuildRequest
+from faceloom.building._request import BuildRequest as BuildRequest
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
-from faceloom.exports._cutting.checksums import Checksums
-from faceloom.exports._prompts.words import Transcript, Word, prompt, with_references
+from faceloom.exports._cutting.checksums import ExportChecksums
+from faceloom.exports._prompts.words import TimedWord, Transcript, build_prompt, format_reference_prompt
 from faceloom.exports._states import LOST
 from faceloom.exports.check import check
 from faceloom.exports.cutting import ClipCutter
@@ -33,7 +33,7 @@ from faceloom.exports.plan import follow_takedowns, prepare, read_record
 from faceloom.exports.run import ExportRunner
 from faceloom.exports.targets import CAPTION, TARGETS
 from faceloom.landmarks.record import quantise
-from faceloom.managing._amending.writing import amend
+from faceloom.managing._amending.writing import amend_dataset
 from faceloom.shards._side_tables import people, worse_copies
 from faceloom.shards._side_tables.analysis import write_analysis
 from faceloom.shards.dataset import DatasetRecord, ledger_path
@@ -345,13 +345,13 @@ def test_h3_gets_an_image_with_each_voice_and_a_prompt_that_names_what_it_has(tm
 
 
 def test_a_caption_keeps_its_fields_in_a_prompt_with_references():
-    said = Transcript("en", (Word(" Hello", 0.5, 1.0),), (0.0, 4.0))
+    said = Transcript("en", (TimedWord(" Hello", 0.5, 1.0),), (0.0, 4.0))
     caption = "integrated_multimodal_description: [Shot 1] A man. overall_soundscape: Wind."
-    text = with_references(prompt("h3", caption, said), voice=True)
+    text = format_reference_prompt(build_prompt("h3", caption, said), voice=True)
     assert text.endswith(
         "\ndetailed_description:\n[Shot 1] A man. <Subject 1> (S1) says: <d>[English] Hello</d>\n\noverall_soundscape:\nWind."
     )
-    assert with_references(text, voice=False) == text
+    assert format_reference_prompt(text, voice=False) == text
 
 
 @pytest.mark.parametrize("trainer", ["folder", "ltx2"])
@@ -422,7 +422,7 @@ def test_a_video_that_is_taken_over_gets_a_reference_of_the_new_build(tmp_path, 
         dataset, out = dataset_of(tmp_path / name, footage, [own, other]), tmp_path / name / "out"
         write_analysis(dataset, 0, [], b"")
         plan = prepare(dataset, out, "folder", 9, CAPTION)
-        runner = InProcess(plan, lambda _: None, Checksums.load(dataset, dict([earlier] if earlier else [])))
+        runner = InProcess(plan, lambda _: None, ExportChecksums.load(dataset, dict([earlier] if earlier else [])))
         runner.run({})
         assert (runner._copied, shown(out / f"clips/{own.id}.png")[0]) == (bool(earlier), other.source)
         earlier = dataset, out
@@ -516,7 +516,7 @@ def test_an_image_has_the_licence_of_its_clip_also_after_a_correction(tmp_path, 
     def export_with(*licences):
         rows = pq.read_table(ledger_path(dataset, 0))
         labels = {row["clip_id"]: row | {"licence": each} for row, each in zip(rows.to_pylist(), licences, strict=True)}
-        amend(dataset, {0: labels}, pa.schema({"clip_id": pa.string(), "part": pa.int64()}).empty_table(), ())
+        amend_dataset(dataset, {0: labels}, pa.schema({"clip_id": pa.string(), "part": pa.int64()}).empty_table(), ())
         return {row["source_key"]: row["reference_source"] for row in export(dataset)[0].values()}
 
     dataset, out = dataset_of(tmp_path, footage, [*map(Sample, "abc")]), tmp_path / "out"

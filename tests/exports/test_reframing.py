@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from faceloom import config as configs
-from faceloom.building._request import Request
+from faceloom.building._request import BuildRequest
 from faceloom.curation.character._faces import CensusConfig, FaceFinder
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.manifest.clips import Clip
@@ -68,7 +68,7 @@ def paper(upright, tmp_path_factory):
 
 
 def test_a_build_judges_a_window_of_the_targets_length_and_shape_and_exports_it(upright, tmp_path):
-    request = Request(tmp_path, tmp_path / "out", "musubi", "demo", CHEAP, size="128x224,224x128")
+    request = BuildRequest(tmp_path, tmp_path / "out", "musubi", "demo", CHEAP, size="128x224,224x128")
     dataset, meta = curated(tmp_path, upright, request.recipe.make_config())
     assert (meta["n_valid"], meta["framed"]["size"]) == (49, [128, 224])
     assert meta["longer"]["pts_s"][0] == meta["pts_s"][0]
@@ -153,7 +153,7 @@ def test_a_measure_gets_the_landmarks_of_the_frames_that_it_sees(upright, task_f
             np.savez(tmp_path / "seen.npz", window.frames()[0], window.landmarks()[0])
             return {"one": 1}
 
-    request = Request(tmp_path, tmp_path / "out", "musubi", "demo", CHEAP, size="128x224")
+    request = BuildRequest(tmp_path, tmp_path / "out", "musubi", "demo", CHEAP, size="128x224")
     curated(tmp_path, upright, with_measures(request.recipe.make_config(), [Look]))
     with np.load(tmp_path / "seen.npz") as seen:
         frame, points = seen.values()
@@ -176,7 +176,7 @@ class Talk(Measure):
 
 @pytest.mark.parametrize("settings", [[], ["character.each=false", "window.tile=false"]], ids=["tiles", "best"])
 def test_a_window_moves_so_that_its_clip_begins_and_ends_in_pauses(upright, tmp_path, settings):
-    request = Request(tmp_path, tmp_path / "out", "musubi", "demo", [*CHEAP, *settings], size="128x224")
+    request = BuildRequest(tmp_path, tmp_path / "out", "musubi", "demo", [*CHEAP, *settings], size="128x224")
     _, meta = curated(tmp_path, upright, with_measures(request.recipe.make_config(), [Talk]))
     assert meta["pts_s"][0] == pytest.approx(0.5, abs=0.01)
 

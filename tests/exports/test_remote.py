@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from faceloom._takedown.beside import Beside
+from faceloom._takedown.beside import BuildOutputs
 from faceloom._takedown.takedown import Request
-from faceloom.building._cataloguing import EXTRACTS
-from faceloom.building._finishing.audit_page import export_beside
+from faceloom.building._cataloguing import READER_CATALOGUE_TABLES
+from faceloom.building._finishing.audit_page import find_build_export
 from faceloom.errors import UserError
 from faceloom.exports import _mirror
 from faceloom.exports._updating import recaptioning
@@ -109,14 +109,14 @@ def test_the_trainer_finds_it_where_the_summary_says_and_so_does_the_audit_page(
     assert f"aws s3 sync {OUT} export\nfor the trainer: --dataset_config export/dataset.toml" in printed
     monkeypatch.chdir(s3.get_folder("build/export", tmp_path / "trainer/export").parent)
     assert [row.faults for row in check(Path("export"), TARGETS["musubi"], 9)] == [()] * 3
-    shown = export_beside(dataset)
+    shown = find_build_export(dataset)
     assert shown.prompts(1) == {c: CAPTION}
     assert shown.video(a, 0).read_bytes() == Path(f"export/videos/{a}.mp4").read_bytes()
     elsewhere = Path("export").rename(tmp_path / "elsewhere")
     assert relocate(elsewhere).returncode == 0
     assert [row.faults for row in check(elsewhere, TARGETS["musubi"], 9)] == [()] * 3
     with s3.fault("export.json", error("400 Bad Request", "Odd")), pytest.raises(UserError, match="cannot read"):
-        Beside.from_dataset(dataset)
+        BuildOutputs.from_dataset(dataset)
     assert f"{OUT}: 1 clip removed" in faceloom("takedown", dataset, "--source", "c", "--reason", "asked").stdout
     options = "--for", "musubi", "--frames", "9", "--out", OUT, "--set", "storage.tries=2"
     assert f"{OUT}: 2 clips of 9 frames" in faceloom("export-clips", dataset, *options).stdout
@@ -164,7 +164,7 @@ def test_old_blocks_cost_no_requests(tmp_path, s3):
                 local = built(tmp_path / str(blocks), *some)
                 decide(local, "drop", *ids(videos[0])[: not number])
                 dataset = location(s3.put_folder(local, "build/dataset"))
-                Catalogue(dataset).update([*EXTRACTS, CAPTIONS])
+                Catalogue(dataset).update([*READER_CATALOGUE_TABLES, CAPTIONS])
             s3.lines.clear()
             export(dataset, OUT, "diffsynth", 17, Pretending)
             found.append([line for line in s3.lines if "driver" not in line])  # leases are renewed by the clock

@@ -5,10 +5,10 @@ import hashlib
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.building._changes import second_cut
-from faceloom.building._request import Request
+from faceloom.building._changes import format_rebuild_command
+from faceloom.building._request import BuildRequest
 from faceloom.errors import UserError
-from faceloom.exports.plan import _follow, read_record
+from faceloom.exports.plan import _sync_with_dataset, read_record
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from tests.exports import test_following
 from tests.exports.test_following import decide, prompts, speaking
@@ -63,34 +63,36 @@ def test_a_new_caption_keeps_the_mark_and_a_drop_changes_no_other_clip(tmp_path,
     [("musubi", 0.2, 0.2, "gets no audio"), ("ltx2", 15, 15, "from 0 to 1"), ("ltx2", 0.2, None, "without speech")],
 )
 def test_a_build_refuses_before_it_begins(tmp_path, trainer, share, begun_with, told):
-    config = Request(tmp_path, tmp_path, trainer, silent_share=begun_with).recipe.make_config()
+    config = BuildRequest(tmp_path, tmp_path, trainer, silent_share=begun_with).recipe.make_config()
     with pytest.raises(UserError, match=told):
-        Request(tmp_path, tmp_path, trainer, silent_share=share).make_export_options(config)
+        BuildRequest(tmp_path, tmp_path, trainer, silent_share=share).make_export_options(config)
 
 
 def test_a_build_passes_its_options_to_the_export_and_to_a_second_cut(tmp_path):
-    request = Request(tmp_path, tmp_path, "folder", frames=91, fps=30, control="Landmarks", silent_share=0.1)
+    request = BuildRequest(tmp_path, tmp_path, "folder", frames=91, fps=30, control="Landmarks", silent_share=0.1)
     options = request.make_export_options(config := request.recipe.make_config())
     assert (config.export.fps, options.fps, options.control, options.silent_share) == (30, 30, ("landmarks",), 0.1)
-    assert "--fps 30 --control landmarks --silent-share 0.1" in second_cut("f", tmp_path, request.recipe)
+    assert "--fps 30 --control landmarks --silent-share 0.1" in format_rebuild_command("f", tmp_path, request.recipe)
 
 
 def test_a_build_that_has_no_export_yet_keeps_its_rate_and_asks_for_its_share(tmp_path):
-    begun = Request(tmp_path, tmp_path, "webdataset", frames="61,91", fps=30)
+    begun = BuildRequest(tmp_path, tmp_path, "webdataset", frames="61,91", fps=30)
     config = begun.recipe.make_config()
-    assert Request(tmp_path, tmp_path, "webdataset").make_export_options(config) == begun.make_export_options(config)
-    plain = Request(tmp_path, tmp_path).recipe.make_config()
-    assert Request(tmp_path, tmp_path, "webdataset").make_export_options(plain).make_target("webdataset").fps == 24
-    config = Request(tmp_path, tmp_path, "ltx2", silent_share=0.2).recipe.make_config()
+    assert BuildRequest(tmp_path, tmp_path, "webdataset").make_export_options(config) == begun.make_export_options(
+        config
+    )
+    plain = BuildRequest(tmp_path, tmp_path).recipe.make_config()
+    assert BuildRequest(tmp_path, tmp_path, "webdataset").make_export_options(plain).make_target("webdataset").fps == 24
+    config = BuildRequest(tmp_path, tmp_path, "ltx2", silent_share=0.2).recipe.make_config()
     with pytest.raises(UserError, match="give --silent-share"):
-        Request(tmp_path, tmp_path, "ltx2").make_export_options(config)
+        BuildRequest(tmp_path, tmp_path, "ltx2").make_export_options(config)
 
 
 @pytest.mark.parametrize("scope", ["takedowns", "review"])
 def test_only_chosen_clips_count_when_an_export_follows_its_dataset(tmp_path, talk, scope):
     dataset, roles = talk
     export(dataset, "ltx2", silent_share=0.5, where=f"clip_id not in {tuple(roles)[:3]}")
-    _follow(dataset, tmp_path / "out", scope)
+    _sync_with_dataset(dataset, tmp_path / "out", scope)
     assert read_record(tmp_path / "out").complete
 
 

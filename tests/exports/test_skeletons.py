@@ -8,7 +8,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.exports._cutting.poses import POSE_MODELS, Poses, in_crop, points_file
+from faceloom.exports._cutting.poses import POSE_MODELS, PoseModels, encode_points_npy, map_points_to_crop
 from faceloom.landmarks._skeleton import HANDS, HEAD, HIPS, NECK, NOSE, SHOULDERS
 from tests import fetched
 
@@ -20,7 +20,7 @@ WOMAN = (336, 115, 540, 351)  # in frames 95 to 103
 def poses():
     for name in POSE_MODELS:
         fetched.model(name)
-    return Poses()
+    return PoseModels()
 
 
 @pytest.fixture(scope="module")
@@ -85,7 +85,7 @@ def test_nobody_gives_no_points(poses):
 def test_a_crop_moves_points_and_hides_those_outside():
     points = np.zeros((1, 62, 3), np.float32)
     points[0, [NOSE, NECK, *SHOULDERS]] = (150, 80, 1), (160, 140, 0.8), (220, 140, 0.9), (100, 140, 0.7)
-    wide, narrow = (in_crop(points, (90, 50, width, 100), (2 * width, 200))[0] for width in (150, 100))
+    wide, narrow = (map_points_to_crop(points, (90, 50, width, 100), (2 * width, 200))[0] for width in (150, 100))
     assert wide[[NOSE, NECK]] == pytest.approx(np.array([(120, 60, 1), (140, 180, 0.8)]))
     assert np.flatnonzero(narrow.any(axis=1)).tolist() == [NOSE, SHOULDERS[1]]
 
@@ -93,11 +93,11 @@ def test_a_crop_moves_points_and_hides_those_outside():
 def test_a_point_at_the_edge_of_a_crop_does_not_flicker():
     points = np.zeros((6, 62, 3), np.float32)
     points[:, NOSE] = [(x, 50, 1) for x in (101, 99, 101, 99, 90, 99)]
-    cropped = in_crop(points, (100, 0, 100, 100), (100, 100))[:, NOSE]
+    cropped = map_points_to_crop(points, (100, 0, 100, 100), (100, 100))[:, NOSE]
     assert cropped[:, 2].tolist() == [1, 1, 1, 1, 0, 0]
     assert cropped[:4, 0].tolist() == [1, 0, 1, 0]
 
 
 def test_the_file_opens_with_numpy():
     points = np.random.default_rng(0).random((4, 62, 3), np.float32)
-    assert np.array_equal(np.load(io.BytesIO(points_file(points))), points)
+    assert np.array_equal(np.load(io.BytesIO(encode_points_npy(points))), points)

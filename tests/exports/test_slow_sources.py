@@ -5,8 +5,8 @@ import re
 import numpy as np
 import pytest
 
-from faceloom.building._recipe import Recipe
-from faceloom.exports._checking.repeats import RepeatWatch, share_foreseen
+from faceloom.building._recipe import BuildRecipe
+from faceloom.exports._checking.repeats import RepeatedFrameMonitor, estimate_repeat_fraction
 from faceloom.exports.check import check
 from faceloom.exports.targets import TARGETS
 from faceloom.shards.dataset import DatasetRecord
@@ -15,7 +15,7 @@ from tests.exports.test_exports import export
 from tests.exports.test_reframing import CHEAP, curated
 
 SETTINGS = [*CHEAP, "measures={}", "sound.measure=false", "identity_check.max_shift_cm=9"]
-CONFIG = Recipe(config="demo", overrides=SETTINGS).make_config()
+CONFIG = BuildRecipe(config="demo", overrides=SETTINGS).make_config()
 
 
 def slow(man, pictures, rate):
@@ -51,8 +51,8 @@ def test_a_clip_that_check_would_name_is_left_out_unless_the_dataset_is_older(ma
 
 
 def test_frames_that_are_taken_twice_count_even_if_nothing_is_known_of_the_source():
-    assert share_foreseen(np.arange(49) // 2, {}, 24) == 0.5
-    assert share_foreseen(np.arange(1), {}, 24) == 0
+    assert estimate_repeat_fraction(np.arange(49) // 2, {}, 24) == 0.5
+    assert estimate_repeat_fraction(np.arange(1), {}, 24) == 0
 
 
 def test_check_looks_for_repeats_in_the_longest_length_that_a_video_has(man, tmp_path):
@@ -64,7 +64,7 @@ def test_check_looks_for_repeats_in_the_longest_length_that_a_video_has(man, tmp
 
 @pytest.mark.parametrize(("times", "crf", "trusted"), [(1, 13, True), (3, 13, False), (1, 18, False)])
 def test_only_a_smooth_and_finely_compressed_clip_is_not_read_again(man, times, crf, trusted):
-    watch = RepeatWatch(man.shape[2:0:-1], 16, crf)
+    watch = RepeatedFrameMonitor(man.shape[2:0:-1], 16, crf)
     for frame in man[np.arange(49) // times * 2]:
         watch.add(frame)
     assert watch.is_far_below(0.3) == trusted

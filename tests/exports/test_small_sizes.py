@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from faceloom.building._recipe import Recipe
+from faceloom.building._recipe import BuildRecipe
 from faceloom.curation._select.sizing import blame_enlargement, frame_subject
 from faceloom.curation.crop._surroundings import Surroundings
 from faceloom.curation.rules.table import first_failure
@@ -26,31 +26,31 @@ def frame(config, width, height, caption_y=None):
 
 @pytest.mark.parametrize("source", [(400, 400), (320, 576), (360, 640, 370)])
 def test_the_small_size_is_a_last_resort_and_a_given_size_is_exact(source):
-    usual = Recipe("musubi").make_config()
+    usual = BuildRecipe("musubi").make_config()
     assert frame(usual, *source) == ((480, 480), None)
     size, broken = frame(usual, *(2 * each for each in source))
     assert (size in usual.export.sizes, broken) == (True, None)
-    _, broken = frame(Recipe("musubi", size="480p").make_config(), *source)
+    _, broken = frame(BuildRecipe("musubi", size="480p").make_config(), *source)
     assert broken.rule == "upscale"
-    looser = Recipe("musubi", size="480p", overrides=[f"crop.max_upscale={broken.value + 0.01}"])
+    looser = BuildRecipe("musubi", size="480p", overrides=[f"crop.max_upscale={broken.value + 0.01}"])
     assert frame(looser.make_config(), *source)[1] is None
 
 
 def test_a_caption_on_the_chin_is_not_blamed_on_the_size():
-    assert frame(Recipe("musubi").make_config(), 360, 640, 195)[1].rule == "overlay"
+    assert frame(BuildRecipe("musubi").make_config(), 360, 640, 195)[1].rule == "overlay"
 
 
 @pytest.mark.parametrize(
     ("recipe", "small"),
     [
-        (Recipe("ai-toolkit", "auto"), (480, 480)),
-        (Recipe("ltx2", "auto"), (448, 480)),
-        (Recipe("diffusion-pipe"), (448, 480)),
-        (Recipe("diffusion-pipe", "auto"), None),
-        (Recipe("videox-fun"), None),
-        (Recipe("nemo"), None),
-        (Recipe("musubi", overrides=["export.sizes=[[640,640]]"]), None),
-        (Recipe("musubi", overrides=["export.small_size=null"]), None),
+        (BuildRecipe("ai-toolkit", "auto"), (480, 480)),
+        (BuildRecipe("ltx2", "auto"), (448, 480)),
+        (BuildRecipe("diffusion-pipe"), (448, 480)),
+        (BuildRecipe("diffusion-pipe", "auto"), None),
+        (BuildRecipe("videox-fun"), None),
+        (BuildRecipe("nemo"), None),
+        (BuildRecipe("musubi", overrides=["export.sizes=[[640,640]]"]), None),
+        (BuildRecipe("musubi", overrides=["export.small_size=null"]), None),
     ],
 )
 def test_only_a_trainer_that_keeps_it_gets_a_small_size(recipe, small):
@@ -61,7 +61,7 @@ def test_a_small_clip_is_exported_small_or_not_at_all(man, tmp_path):
     # 144 px are too few for the usual sizes.
     overrides = [*CHEAP, "crop.max_upscale=3.5", "character.min_face_px=36", "measures.picture=false"]
     dataset, _ = curated(
-        tmp_path, man[:90, :, 12:156], Recipe("musubi", 41, config="demo", overrides=overrides).make_config()
+        tmp_path, man[:90, :, 12:156], BuildRecipe("musubi", 41, config="demo", overrides=overrides).make_config()
     )
     (row,), _ = export(dataset, tmp_path / "musubi", "musubi", 5)
     assert first_frame(tmp_path / f"musubi/videos/{row['clip_id']}.mp4")[1].shape == (480, 480, 3)

@@ -11,15 +11,15 @@ from PIL import Image
 from faceloom.exports import _stills
 from faceloom.exports._targets.still_buckets import choose_buckets, separate_sizes
 from faceloom.exports._updating import still_files
-from faceloom.exports._updating.still_files import StillChanges, follow_stills
+from faceloom.exports._updating.still_files import StillChanges, sync_stills
 from faceloom.exports.targets import TARGETS
 from faceloom.shards._decisions.stills import STILLS_FOLDER
 from tests import videos
 
 
 def test_the_list_of_stills_is_requested_once(tmp_path, monkeypatch):
-    monkeypatch.setattr(_stills, "find_bytes", read := Mock(wraps=_stills.find_bytes))
-    assert follow_stills(tmp_path, tmp_path / "export", TARGETS["musubi"]) == StillChanges()
+    monkeypatch.setattr(_stills, "read_bytes_if_exists", read := Mock(wraps=_stills.read_bytes_if_exists))
+    assert sync_stills(tmp_path, tmp_path / "export", TARGETS["musubi"]) == StillChanges()
     assert read.call_count == 1
 
 
@@ -53,7 +53,7 @@ def test_no_still_shrinks_another(multiple, count, least):
 @pytest.mark.parametrize(("trainer", "choose"), [("ltx2", as_ltx2), ("diffusion-pipe", as_diffusion_pipe)])
 def test_photos_keep_their_pixels_when_a_small_still_comes_and_goes(tmp_path, monkeypatch, trainer, choose):
     rows, out, target = [], tmp_path / "export", TARGETS[trainer]
-    monkeypatch.setattr(still_files, "judge_stills", lambda _: rows)
+    monkeypatch.setattr(still_files, "resolve_still_decisions", lambda _: rows)
     (stored := tmp_path / STILLS_FOLDER).mkdir()
     out.mkdir()
 
@@ -61,19 +61,19 @@ def test_photos_keep_their_pixels_when_a_small_still_comes_and_goes(tmp_path, mo
         data = videos.write_image(stored / f"{name}.jpg", videos.numbered(len(rows), height, width)).read_bytes()
         row = {"still_id": name, "file": f"{name}.jpg", "sha256": hashlib.sha256(data).hexdigest()}
         rows.append(row | {"width": width, "height": height, "caption": "a man", "left_out": None})
-        return follow_stills(tmp_path, out, target)
+        return sync_stills(tmp_path, out, target)
 
     add("photo", 1200, 1600)
     add("mine", 1600, 1200)
     (out / "images/mine.jpg").write_bytes(b"retouched")
     assert add("small", 512, 683) == StillChanges(added=1, resized=1)
-    assert follow_stills(tmp_path, out, target) == StillChanges()
+    assert sync_stills(tmp_path, out, target) == StillChanges()
     buckets = choose_buckets({each.size for each in _stills.list_stills(out)}, target.multiple)
     photo, small = (np.array(Image.open(out / f"images/{name}.jpg")) for name in ("photo", "small"))
     assert (videos.number_of(photo), videos.number_of(small)) == (0, 2)
     assert choose(photo.shape[1::-1], buckets)[1] >= 1152
     assert choose(small.shape[1::-1], buckets) == (512, 672)
     rows.pop()
-    assert follow_stills(tmp_path, out, target) == StillChanges(removed=1, resized=1)
+    assert sync_stills(tmp_path, out, target) == StillChanges(removed=1, resized=1)
     assert (out / "images/photo.jpg").read_bytes() == (stored / "photo.jpg").read_bytes()
     assert (out / "images/mine.jpg").read_bytes() == b"retouched"

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from faceloom.cli.options import TRAINERS
+from faceloom.cli.options import TRAINERS_HELP
 from faceloom.errors import UserError
-from faceloom.exports._references.voices import with_voices
+from faceloom.exports._references.voices import add_voice_references
 from faceloom.exports._updating.clip_files import remove_files
 from faceloom.exports.targets import TARGETS, write_lists
 
@@ -22,7 +22,7 @@ CLIPS = [(name, 'he says: "yes"\n=1+1 ${HOME}') for name in SIZES]
 @pytest.mark.parametrize("trainer", TARGETS)
 def test_each_target_is_in_the_help_and_takes_its_own_defaults(trainer):
     target = TARGETS[trainer]
-    assert trainer in TRAINERS.replace(",", " ").split()
+    assert trainer in TRAINERS_HELP.replace(",", " ").split()
     target.refuse_length(target.usual_frames)
     for name, sizes in target.sizes.items():
         assert target.sizes_of(name) == target.sizes_of(",".join(f"{w}x{h}" for w, h in sizes)) == sizes
@@ -178,7 +178,7 @@ def test_a_takedown_clears_the_latents_of_the_trainer(tmp_path, trainer, cached,
 
 
 def test_ltx2_validates_with_a_voice_because_no_pipeline_places_it_as_the_training_does(tmp_path):
-    target = with_voices(TARGETS["ltx2"])
+    target = add_voice_references(TARGETS["ltx2"])
     write_lists(tmp_path, target, 9, CLIPS[1:], SIZES)
     validation = yaml.safe_load((tmp_path / "train.yaml").read_text())["validation"]
     assert validation["interval"]

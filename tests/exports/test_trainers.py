@@ -14,7 +14,7 @@ import pytest
 from faceloom.errors import UserError
 from faceloom.exports import _trainers, targets
 from faceloom.exports._record import ExportRecord
-from faceloom.exports._targets.control import with_control
+from faceloom.exports._targets.control import add_control_videos
 from faceloom.exports._trainers.table import TRAINERS
 from faceloom.exports.check import check
 from faceloom.exports.targets import TARGETS, target_of, write_lists
@@ -25,7 +25,7 @@ footage, cut = test_following.footage, test_following.cut
 
 
 def write_readme(out, trainer, clips=100, size=(832, 480), control=()):
-    target, sizes = with_control(trainer, TARGETS[trainer], control), dict.fromkeys(map(str, range(clips)), size)
+    target, sizes = add_control_videos(trainer, TARGETS[trainer], control), dict.fromkeys(map(str, range(clips)), size)
     write_lists(out, target, target.usual_frames, [(clip, "a man") for clip in sizes], sizes)
     return (out / "README.md").read_text()
 

@@ -17,7 +17,7 @@ import pytest
 import yaml
 from PIL import Image
 
-from faceloom.exports._references.voices import with_voices
+from faceloom.exports._references.voices import add_voice_references
 from faceloom.exports._relocate import PLACES, SCRIPT, Move
 from faceloom.exports._targets.still_buckets import choose_buckets
 from faceloom.exports.check import check
@@ -222,6 +222,6 @@ def test_the_readme_has_the_printed_arguments_for_any_folder(tmp_path, trainer):
 
 
 def test_the_readme_of_h3_names_the_task_and_weights_for_voices(tmp_path):
-    write_lists(tmp_path, with_voices(TARGETS["musubi:h3"]), 124, [("a", "a man")], SIZES)
+    write_lists(tmp_path, add_voice_references(TARGETS["musubi:h3"]), 124, [("a", "a man")], SIZES)
     assert [re.findall(r"--task (\w+)", line) for line in commands(tmp_path)[2:]] == [["ref2va"]] * 3
     assert "--dit minimax_h3_ref2va" in commands(tmp_path)[-1]

@@ -6,13 +6,13 @@ from dataclasses import replace
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.exports._prompts.words import Transcript, Word, prompt, transcripts
+from faceloom.exports._prompts.words import TimedWord, Transcript, build_prompt, read_transcripts
 from faceloom.shards.dataset import ledger_path
 from tests.curation.ledgers import decided, write_whole_dataset
 
 
 def saying(language, *words):
-    return Transcript(language, tuple(Word(word, at, at + 1) for at, word in enumerate(words)), (0, len(words)))
+    return Transcript(language, tuple(TimedWord(word, at, at + 1) for at, word in enumerate(words)), (0, len(words)))
 
 
 def test_a_span_has_the_words_that_are_mostly_in_it():
@@ -37,16 +37,16 @@ def test_a_span_has_the_words_that_are_mostly_in_it():
     ],
 )
 def test_each_model_gets_its_convention(convention, said, expected):
-    assert prompt(convention, "A man", said) == expected
+    assert build_prompt(convention, "A man", said) == expected
 
 
 def test_a_caption_keeps_its_own_structure_and_quotations():
     said = saying("en", " See", " you", " soon.")
-    assert prompt("h3", "integrated_multimodal_description: A man.\n\noverall_soundscape: Wind.", said) == (
+    assert build_prompt("h3", "integrated_multimodal_description: A man.\n\noverall_soundscape: Wind.", said) == (
         "integrated_multimodal_description: A man. The person (S1) says: <d>[English] See you soon.</d>\n\n"
         "overall_soundscape: Wind."
     )
-    assert prompt("ltx2", "He says 'see you soon.'", said) == "He says 'see you soon.'"
+    assert build_prompt("ltx2", "He says 'see you soon.'", said) == "He says 'see you soon.'"
 
 
 @pytest.mark.parametrize("said", [None, Transcript(), saying("en", " Hi.").between(0, 3)])
@@ -59,14 +59,16 @@ def test_a_caption_keeps_its_own_structure_and_quotations():
     ],
 )
 def test_the_fields_of_h3_get_their_lines_back_also_without_words(caption, said):
-    assert prompt("h3", " ".join(caption.split()), said) == caption  # a dataset stores a caption as one line
+    assert build_prompt("h3", " ".join(caption.split()), said) == caption  # a dataset stores a caption as one line
 
 
 def test_words_are_quoted_only_where_whisper_is_sure_of_them():
     said = replace(saying("en", " One", " two", " tree", " for"), probabilities=(0.99, 0.9, 0.6, 0.7))
     said = Transcript.from_json("en", said.to_json())
-    assert prompt("ltx2", "A man", said.between(0, 2)) == 'A man. The person says: "One two"'
-    assert prompt("ltx2", "A man", said.between(2, 4)) == prompt("h3", "A man", said.between(2, 4)) == "A man"
+    assert build_prompt("ltx2", "A man", said.between(0, 2)) == 'A man. The person says: "One two"'
+    assert (
+        build_prompt("ltx2", "A man", said.between(2, 4)) == build_prompt("h3", "A man", said.between(2, 4)) == "A man"
+    )
 
 
 @pytest.mark.parametrize(
@@ -86,8 +88,8 @@ def test_a_transcript_of_a_released_version_says_no_more_than_is_known(tmp_path,
     stored = json.dumps({"start_s": 0, "end_s": 4, "words": listed})
     ledger = pq.read_table(ledger_path(tmp_path, 0)).append_column("transcript_words", [[stored]])
     pq.write_table(ledger.append_column("transcript_confidence", [[confidence]]), ledger_path(tmp_path, 0))
-    (said,) = transcripts(tmp_path, 0, ledger["clip_id"].to_pylist()).values()
-    assert prompt("ltx2", "A man", said.between(0, 4)) == f"A man{ending}"
+    (said,) = read_transcripts(tmp_path, 0, ledger["clip_id"].to_pylist()).values()
+    assert build_prompt("ltx2", "A man", said.between(0, 4)) == f"A man{ending}"
 
 
 @pytest.mark.parametrize(
@@ -105,5 +107,5 @@ def test_a_transcript_of_a_released_version_says_no_more_than_is_known(tmp_path,
 )
 def test_a_quotation_counts_however_it_is_punctuated(caption, heard, has_them):
     said = saying("en", *(f" {word}" for word in heard.split()))
-    assert [prompt(each, caption, said) == caption for each in ("ltx2", "h3")] == [has_them] * 2
-    assert prompt("ltx2", caption, said, loosely=False) != caption
+    assert [build_prompt(each, caption, said) == caption for each in ("ltx2", "h3")] == [has_them] * 2
+    assert build_prompt("ltx2", caption, said, loosely=False) != caption

@@ -13,11 +13,11 @@ from typing import Any
 import ray
 from ray.exceptions import ObjectLostError
 
-from faceloom.runtime._dealing.dealer import Dealer
-from faceloom.runtime._nodes.placing import place
-from faceloom.runtime._nodes.roster import refuse_unchecked
+from faceloom.runtime._dealing.dealer import BlockScheduler
+from faceloom.runtime._nodes.placing import apply_placement
+from faceloom.runtime._nodes.roster import refuse_unchecked_node
 from faceloom.runtime.engine import Engine
-from faceloom.runtime.failures import Loss, _Misfit
+from faceloom.runtime.failures import Loss, _OversizedItemLoss
 from faceloom.runtime.pool import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.storage._outage import OutageError
@@ -133,7 +133,7 @@ class Worker:
 @ray.remote(num_cpus=0)
 def _commit(notes: Path, block: int, results: list[Result], payloads: list[ray.ObjectRef]) -> int:
     """Writes down what it was given; fails as it is told."""
-    refuse_unchecked()
+    refuse_unchecked_node()
     if (notes / "no room").exists():
         raise OSError(28, "No space left on device")
     lost = notes / "lose a payload once"
@@ -177,13 +177,13 @@ class Chain:
 
     def given_up(self, item: Item, result: Result | None, loss: Loss) -> Result:
         known = result or Result(item)
-        if isinstance(loss, _Misfit):
+        if isinstance(loss, _OversizedItemLoss):
             return Result(item, loss.message("item", {"": "free it"}))
         what = "deaths" if loss.error == "WorkerDied" else loss.error
         return Result(item, f"{loss.times} {what} in {loss.pool}", known.history, known.part)
 
     def write(self, block: int, results: list[Result], payloads: list[ray.ObjectRef]) -> ray.ObjectRef:
-        return place(_commit).remote(self.notes, block, results, payloads)
+        return apply_placement(_commit).remote(self.notes, block, results, payloads)
 
     def _reopen(self, block: int) -> None:
         (self.notes / f"reopened {block}").touch()
@@ -219,7 +219,9 @@ def run(
 
     def stage(name: str) -> PoolSpec[Item, Result]:
         def create() -> Any:
-            return place(ray.remote(Worker), num_cpus=asked["CPU"], num_gpus=asked["GPU"]).remote(name, chain.notes)
+            return apply_placement(ray.remote(Worker), num_cpus=asked["CPU"], num_gpus=asked["GPU"]).remote(
+                name, chain.notes
+            )
 
         asked = {"CPU": 0.5, "GPU": 0.0, **(needs or {}).get(name, {})}
         own: dict[str, Any] = {"needs": asked, **options}
@@ -240,7 +242,7 @@ def run(
         return PoolSpec(name, count, create, lambda actor, *call: actor.do.options(num_returns=2).remote(*call), **own)
 
     progress = Progress(clips=sum(map(len, blocks)))
-    (partial(Dealer, deputy=lambda: chain) if deals else Engine)(
+    (partial(BlockScheduler, deputy=lambda: chain) if deals else Engine)(
         chain,
         [stage(name) for name in stages],
         source or iter(list(enumerate(blocks))),

@@ -9,9 +9,9 @@ from functools import partial
 from random import Random
 
 from faceloom.errors import UserError
-from faceloom.host._waiting import list_waiting
-from faceloom.runtime._dealing.dealer import Dealer
-from faceloom.runtime._nodes.placing import _preferred
+from faceloom.host._waiting import list_wait_reasons
+from faceloom.runtime._dealing.dealer import BlockScheduler
+from faceloom.runtime._nodes.placing import _preferred_node
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.lease_file import Holder
 from faceloom.runtime.pool import PoolSpec, Verdict
@@ -45,7 +45,7 @@ class Run:
         """Run to the end, and check that every block is whole."""
 
         def look(progress):
-            self.told.update(list_waiting(), progress.waiting.values())
+            self.told.update(list_wait_reasons(), progress.waiting.values())
             report()
 
         face = PoolSpec(
@@ -55,7 +55,7 @@ class Run:
             recycle_after=12,
         )
         flow = PoolSpec("flow", self._first[-1], partial(self.ray.start_worker, _FLOW), self._finish, needs=_FLOW)
-        make = partial(Dealer, deputy=self._make_deputy) if deals else Engine
+        make = partial(BlockScheduler, deputy=self._make_deputy) if deals else Engine
         memory = {"item_mib": 1, "held_mib": 2 * _PARTS * len(self.blocks[0]) * len(self.nodes)}
         options = {"where": "", "progress": self.progress, "report": look, "sizes": self._sizes, "wait_s": wait_s}
         pools = [face, flow] if self._has_flow else [face]
@@ -130,7 +130,7 @@ class Run:
                 return fail(loss)
             return self._find_outage(node) or self.stored.update({block: [each.value for each in payloads]})
 
-        node, _ = _preferred.get()
+        node, _ = _preferred_node.get()
         return self.ray.start_task(5, work)
 
     name = identity = staticmethod(str)

@@ -64,7 +64,7 @@ def test_what_is_told_depends_on_the_gpu(run, monkeypatch):
     assert re.search(r"^GPU +none", without, re.M)
     assert "--config cpu" in without
     monkeypatch.setattr(machine, "gpus", lambda: (Gpu("NVIDIA H200", 143771, 141000, "470.1"),))
-    monkeypatch.setattr(installation, "_cuda_of_torch", lambda: "13.0")
+    monkeypatch.setattr(installation, "_read_torch_cuda_version", lambda: "13.0")
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
     _, out, _ = run("doctor")
     assert "NVIDIA H200, 140.4 GiB, 137.7 GiB free, driver 470.1" in out
@@ -121,7 +121,7 @@ def test_it_answers_without_importing_what_takes_seconds():
 def test_the_precision_is_named(run, monkeypatch, name, capabilities, animated, trained):
     monkeypatch.setattr(machine, "gpus", lambda: (Gpu(name, 15360, 15000, "580.1"),))
     monkeypatch.setattr(machine, "_read_capabilities", lambda: capabilities)
-    monkeypatch.setattr(installation, "_cuda_of_torch", lambda: "13.0")
+    monkeypatch.setattr(installation, "_read_torch_cuda_version", lambda: "13.0")
     expected = report(run)["expect"]
     assert f"needed in {animated}" in expected["animate"]
     assert expected["train"].startswith(f"in {trained}")

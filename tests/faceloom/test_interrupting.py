@@ -13,7 +13,7 @@ from faceloom import cli, config
 from faceloom.runtime.supervision import Watch
 from faceloom.training.job import Job
 from faceloom.training.ranks.stop import Stop
-from faceloom.training.ray_launch import _Trainer
+from faceloom.training.ray_launch import _RayTrainer
 from tests.e2e.command import environment_with, shared_cluster
 
 _SLOW_TO_STOP = """
@@ -140,7 +140,7 @@ def test_a_program_keeps_its_handler_while_ray_starts_runs_and_ends() -> None:
 
 def test_ray_train_leaves_interruptions_to_the_command(monkeypatch) -> None:
     assert callable(TorchTrainer._register_sigint_handler)
-    _Trainer._register_sigint_handler(None, None)
+    _RayTrainer._register_sigint_handler(None, None)
     assert signal.getsignal(signal.SIGINT) == signal.default_int_handler
 
 

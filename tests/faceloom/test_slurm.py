@@ -51,7 +51,7 @@ def test_a_head_that_finds_no_other_node_keeps_rays_address_unless_that_is_loopb
     monkeypatch.setenv("PATH", str(tmp_path))  # no scontrol
     monkeypatch.setenv("SLURM_STEP_NODELIST", "node[1-2]")
     monkeypatch.setattr(job_address.services, "get_node_ip_address", lambda: "10.9.0.1")
-    assert job_address.own_address() == "10.9.0.1"
+    assert job_address.find_own_address() == "10.9.0.1"
     monkeypatch.setattr(job_address.services, "get_node_ip_address", lambda: "127.0.1.1")
     with pytest.raises(UserError, match=r"other nodes \(node\[1-2\]\), and they cannot reach it at 127.0.1.1"):
-        job_address.own_address()
+        job_address.find_own_address()

@@ -12,20 +12,20 @@ from pathlib import Path
 import pytest
 import torch
 
-from faceloom.building._hardware import Hardware, whisper_note
-from faceloom.building._recipe import Recipe
+from faceloom.building._hardware import ClusterHardware, describe_cpu_whisper
+from faceloom.building._recipe import BuildRecipe
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.errors import UserError
 from faceloom.host import _cpu_time, installation, machine
 from faceloom.shards.cache import ShardCache
-from faceloom.storage._runs import driving
-from faceloom.storage._shared_copies import shared_copy
+from faceloom.storage._runs import run_as_driver
+from faceloom.storage._shared_copies import ensure_shared_copy
 from faceloom.storage._whole_files import read_bytes, write_atomic
 from faceloom.storage.location import location
 from faceloom.storage.scratch import Scratch
 from faceloom.training.config import TrainConfig
-from faceloom.training.estimates._on_cpus import warn_if_large
+from faceloom.training.estimates._on_cpus import warn_if_large_for_cpu
 from faceloom.training.estimates.plan import plan
 from tests.s3 import error
 
@@ -36,7 +36,7 @@ def test_a_temporary_folder_without_locks_holds_scratch_files_and_indexes(tmp_pa
 
     monkeypatch.setattr("fcntl.flock", refuse)
     with Scratch(str(tmp_path)) as one, Scratch(str(tmp_path)) as other:
-        copies = [shared_copy(each, "a", lambda file: file.write_text("x")) for each in (one, other)]
+        copies = [ensure_shared_copy(each, "a", lambda file: file.write_text("x")) for each in (one, other)]
         assert [each.read_text() for each in copies] == ["x", "x"]
     with zipfile.ZipFile(tmp_path / "all.zip", "w") as archive:
         archive.writestr("a.mp4", b"video")
@@ -95,7 +95,7 @@ def test_another_store_gets_no_crc(s3):
 
 def test_a_store_that_rejects_every_checksum_fails_at_once(s3, monkeypatch):
     monkeypatch.setattr("faceloom.storage._guard._written", set())
-    with driving(60), s3.fault("PUT", error("400 Bad Request", "XAmzContentSHA256Mismatch")):
+    with run_as_driver(60), s3.fault("PUT", error("400 Bad Request", "XAmzContentSHA256Mismatch")):
         assert not location("s3://footage/a").exists()
         with pytest.raises((OSError, UserError), match=r"^(?!gave up).*rejects the checksum"):
             write_atomic(location("s3://footage/a"), b"x")
@@ -112,21 +112,21 @@ def test_a_store_that_rejects_every_checksum_fails_at_once(s3, monkeypatch):
     ],
 )
 def test_the_advice_fits_driver_and_gpu(monkeypatch, driver, capability, works, told):
-    monkeypatch.setattr(installation, "_cuda_of_torch", lambda: "13.0")
-    monkeypatch.setattr(machine, "_ask_smi", lambda _: [[str(capability / 10)]])
+    monkeypatch.setattr(installation, "_read_torch_cuda_version", lambda: "13.0")
+    monkeypatch.setattr(machine, "_query_nvidia_smi", lambda _: [[str(capability / 10)]])
     monkeypatch.setattr(torch.cuda, "is_available", lambda: works)
     monkeypatch.setattr(torch._C, "_cuda_getArchFlags", lambda: "sm_75 sm_80 sm_90 sm_120", raising=False)
     assert re.search(told, str(installation.cuda_fault(driver)))
-    hardware = Hardware([{"CPU": 64.0, "GPU": 8.0}], [machine.Gpu("A800", 81920, 81920, driver)])
+    hardware = ClusterHardware([{"CPU": 64.0, "GPU": 8.0}], [machine.Gpu("A800", 81920, 81920, driver)])
     assert re.search(
         told.replace("too old", "core hours.*too old"),
-        str(whisper_note(Recipe("ltx2").make_config(hardware), hardware)),
+        str(describe_cpu_whisper(BuildRecipe("ltx2").make_config(hardware), hardware)),
     )
 
 
 def test_the_pins_have_the_advised_torch_and_leave_cuda_to_it():
     pins = (Path(__file__).parents[2] / "constraints.txt").read_text().split()
-    assert {f"{name}=={release}" for name, release in installation._TESTED.items()} <= {*pins}
+    assert {f"{name}=={release}" for name, release in installation._TESTED_VERSIONS.items()} <= {*pins}
     assert [each for each in pins if re.match(r"(cuda|nvidia)-.*==", each)] == []
 
 
@@ -136,13 +136,13 @@ def test_the_pins_have_the_advised_torch_and_leave_cuda_to_it():
 )
 def test_the_versions_with_the_fault_in_conv3d_are_named(monkeypatch, release, cudnn, warns):
     monkeypatch.setattr(installation, "version", lambda name: release if name == "torch" else cudnn)
-    assert bool(installation._conv3d_fault()) == warns
+    assert bool(installation._check_conv3d_bug()) == warns
 
 
 def test_only_a_large_model_on_cpus_is_announced_with_its_time(monkeypatch, caplog):
     monkeypatch.setattr(_cpu_time, "_measure_core", lambda: 1e11)
-    warn_if_large(load(TrainConfig, "demo"))
+    warn_if_large_for_cpu(load(TrainConfig, "demo"))
     assert not caplog.text
-    warn_if_large(config := load(TrainConfig, "lora"), cores=4)
+    warn_if_large_for_cpu(config := load(TrainConfig, "lora"), cores=4)
     gpu_days = sum(stage.hours for stage in plan(config, memory=0).stages) / 24  # at 0.4 of 312 TFLOP/s
     assert int(re.search(r"roughly (\d+) days on 4 cores", caplog.text)[1]) == pytest.approx(312 * gpu_days, rel=0.1)

@@ -23,7 +23,7 @@ from faceloom.host import _waiting
 from faceloom.runtime import _pause, engine, pool
 from faceloom.runtime._dealing import crew, dealer, totals
 from faceloom.runtime._nodes import bars, placing, roster
-from faceloom.runtime._nodes.needs import Scope
+from faceloom.runtime._nodes.needs import RequirementScope
 from faceloom.storage import _outage
 
 
@@ -100,7 +100,7 @@ class VirtualRay:
         self._free[node].clear()
 
     def start_worker(self, needs):
-        preferred, insists = placing._preferred.get()
+        preferred, insists = placing._preferred_node.get()
         actor = self._create(needs, preferred=preferred, insists=insists)
         actor.calls.append(started := Ref())
         actor.__ray_call__ = SimpleNamespace(remote=lambda _: started)
@@ -109,7 +109,7 @@ class VirtualRay:
         return actor
 
     def start_task(self, seconds, work):
-        node = placing._preferred.get()[0] or self.driver.node
+        node = placing._preferred_node.get()[0] or self.driver.node
         return self.call(self._create({}, node=node), seconds, work)
 
     def call(self, actor, seconds, work):
@@ -187,10 +187,10 @@ class VirtualRay:
         ]
         changes += [(dealer, "_CREW", _remote(self._start_crew)), (placing, "_EMPTY_TASK", _remote(self._ask))]
         changes += [(crew, "_collect_log", SimpleQueue), (engine, "_TICK_S", 5.0), (dealer, "_TICK_S", 5.0)]
-        changes += [(_waiting, "_reasons", {}), (placing, "can_grow", lambda: True)]
-        own = roster._Roster(Scope(), "virtual")  # each node passes its check
+        changes += [(_waiting, "_wait_reasons", {}), (placing, "can_grow", lambda: True)]
+        own = roster._NodeRoster(RequirementScope(), "virtual")  # each node passes its check
         changes += [(roster, "_find_roster", lambda: own if getcurrent().actor is self.driver else None)]
-        changes += [(roster, "_ask", lambda *_: Ref(is_ready=True))]
+        changes += [(roster, "_start_node_check", lambda *_: Ref(is_ready=True))]
         with ExitStack() as stack:
             for change in changes:
                 stack.enter_context(patch.object(*change))
@@ -203,7 +203,7 @@ class VirtualRay:
     def _start_crew(self, _options, brief, home):
         actor, procedure = self._create({}, node=home), copy.copy(brief.value.procedure)
         procedure.progress = copy.deepcopy(procedure.progress)
-        own = crew.Crew(replace(brief.value, procedure=procedure), home)
+        own = crew.NodeEngine(replace(brief.value, procedure=procedure), home)
 
         def send(method, *arguments):
             before, ref = actor.calls.copy(), self._begin(actor)
@@ -271,7 +271,7 @@ class VirtualRay:
 
 
 def _resume(process):
-    _waiting._reasons = process.actor.reasons
+    _waiting._wait_reasons = process.actor.reasons
     process.switch()
 
 

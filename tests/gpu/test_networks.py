@@ -10,10 +10,10 @@ import torch
 from torchvision.models.optical_flow import raft_large
 from transformers import SiglipModel, WhisperForConditionalGeneration
 
-from faceloom.curation._audio.whisper import Whisper, _Decoding
+from faceloom.curation._audio.whisper import Whisper, _WhisperDecoder
 from faceloom.curation.face_tokens import _face_tokens as face_tokens
 from faceloom.curation.flow import _flow as flow
-from faceloom.curation.measure.words import _Siglip
+from faceloom.curation.measure.words import _PhraseScorer
 from faceloom.evaluation import curricular, inception, openpose
 from faceloom.training.encoding.vae import VaeCodec
 from tests.curation.audio.test_whisper import HEADS, random_whisper
@@ -99,7 +99,7 @@ def pretrained(kind, folder):
 def transcribing(folder):
     def two_tokens(whisper):
         with torch.inference_mode(), ExitStack() as hooks:
-            decoding = _Decoding(whisper._model, torch.empty(1, 80, 3000, device=CUDA), HEADS, hooks)
+            decoding = _WhisperDecoder(whisper._model, torch.empty(1, 80, 3000, device=CUDA), HEADS, hooks)
             for given in ([257], [258, 260, 263], [1]):
                 decoding.next(given)
             decoding.attention(2, 100)
@@ -116,7 +116,7 @@ def test_whisper_waits_for_each_token_and_for_the_attention(tmp_path):
 def scoring(folder):
     with pretrained(SiglipModel, folder):
         return counted(
-            lambda: _Siglip(folder, "", ["a hat"], "cuda"), lambda made: made.pool_tokens(made.encode_image(FACE))
+            lambda: _PhraseScorer(folder, "", ["a hat"], "cuda"), lambda made: made.pool_tokens(made.encode_image(FACE))
         )
 
 

@@ -28,16 +28,16 @@ from faceloom.building._finishing import audit_page
 from faceloom.curation import run as curating
 from faceloom.curation._planning.lengths import LengthReader
 from faceloom.curation.demo_man import CLOSE_UP, man
-from faceloom.curation.footage._length import local_length_s
+from faceloom.curation.footage._length import read_local_duration_s
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.workers import FaceWork, FlowWork
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.run import ExportRunner
 from faceloom.managing.adding._columns.run import MeasureRunner, _Measurer
-from faceloom.managing.adding._columns.stored_window import stored_samples
+from faceloom.managing.adding._columns.stored_window import iter_stored_samples
 from faceloom.managing.adding._search import embedding
-from faceloom.shards._decisions.decisions import Decision, read_decisions, write_decisions
-from faceloom.shards._decisions.places import place_of, read_samples
+from faceloom.shards._decisions.decisions import ReviewDecision, read_decisions, write_decisions
+from faceloom.shards._decisions.places import get_face_span, read_sample_spans
 from faceloom.shards._side_tables.captions import with_labels
 from faceloom.shards._side_tables.people import EMBEDDINGS_TABLE
 from faceloom.storage._whole_files import files_below, make_folder, write_atomic
@@ -159,8 +159,8 @@ def work_here(patch):
     patch.setattr("os.fsync", lambda _: None)
     patch.setattr(ray, "get", lambda value: value)
     patch.setattr(ray, "shutdown", lambda: None)
-    patch.setattr(audit_page, "update_page", lambda *_: None)
-    patch.setattr(LengthReader, "_of_files", lambda _, paths: [local_length_s(path, 90) for path in paths])
+    patch.setattr(audit_page, "update_audit_page", lambda *_: None)
+    patch.setattr(LengthReader, "_of_files", lambda _, paths: [read_local_duration_s(path, 90) for path in paths])
     patch.setattr(curating, "has_own_cluster", lambda: False)
     patch.setattr(curating, "write_block", SimpleNamespace(remote=curating.write_block._function))
     patch.setattr(curating.Runner, "_measure_service", lambda _: None)
@@ -184,7 +184,7 @@ def measure_here(patch):
 def _measure(runner):
     plan = runner._plan
     worker = _Measurer(str(plan.dataset), plan.own, StorageConfig(), 2**20)
-    for part, samples in stored_samples(plan.dataset, plan.base, plan.left):
+    for part, samples in iter_stored_samples(plan.dataset, plan.base, plan.left):
         runner.write(part, [worker.measure(each)[0] for each in samples], [])
 
 
@@ -332,9 +332,9 @@ class Studio:
     def decide(self, action, take, text=None):
         """As the review page does it, for the newest sample of ``take``. A cut leaves it where it is."""
         *_, key = (key for key, own in self.takes().items() if own == take)
-        (row,) = (row for row in read_samples(self.dataset).to_pylist() if row["clip_id"] == key)
-        places = [place_of(row, key)]
-        decision = Decision(action=action, of="clip", text=text, places=places, others=places * (action == "cut"))
+        (row,) = (row for row in read_sample_spans(self.dataset).to_pylist() if row["clip_id"] == key)
+        places = [get_face_span(row, key)]
+        decision = ReviewDecision(action=action, of="clip", text=text, places=places, others=places * (action == "cut"))
         write_decisions(self.dataset, [*read_decisions(self.dataset), decision])
 
     def takes(self, pattern="*", dataset=None):

@@ -23,11 +23,11 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
 
 import faceloom
-from faceloom.audit._marking.drawing import draw_check
+from faceloom.audit._marking.drawing import sample_spot_check
 from faceloom.errors import UserError
 from faceloom.exports._packing import contents, tars, volumes
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.decisions import Answer, Decision, append_decisions
+from faceloom.shards._decisions.decisions import ReviewDecision, SpotCheckAnswer, append_decisions
 from faceloom.shards._format.clip_shards import find_clip_shards
 from faceloom.shards.cache import ShardCache
 from faceloom.storage import _whole_files as storage
@@ -344,11 +344,13 @@ class History(RuleBasedStateMachine):
 
     def spot_check(self, _):
         """It draws all that training gets, and its marks change nothing."""
-        lines = draw_check(SampleTable(self.studio.dataset), len(TAKES), np.random.default_rng(0))
+        lines = sample_spot_check(SampleTable(self.studio.dataset), len(TAKES), np.random.default_rng(0))
         clips, takes = [line for line in lines if line.of == "clip"], self.studio.takes()
         assert sorted(takes[line.places[0].sample] for line in clips) == [each[0] for each in self.model.list_samples()]
         marks = (
-            Decision(action="check", of="clip", places=line.places, check=Answer(question=line.id, mark="unfit"))
+            ReviewDecision(
+                action="check", of="clip", places=line.places, check=SpotCheckAnswer(question=line.id, mark="unfit")
+            )
             for line in clips
         )
         append_decisions(self.studio.dataset, [*lines, *marks])
@@ -663,7 +665,7 @@ class PackedHistory(History):
 @pytest.mark.parametrize("place", ["disk", pytest.param("s3", marks=[pytest.mark.slow, pytest.mark.timeout(3600)])])
 @pytest.mark.parametrize("history", [History, FolderHistory, PackedHistory])
 def test_training_and_the_export_hold_what_the_model_says(monkeypatch, request, task_file, place, history):
-    monkeypatch.setattr(contents, "VOLUME_PARTS", 2)
+    monkeypatch.setattr(contents, "PARTS_PER_VOLUME", 2)
     monkeypatch.setattr(volumes, "SHARD_BYTES", 1_200_000)  # two or three clips
     run_histories(history, monkeypatch, request.getfixturevalue("s3") if place == "s3" else None)
 

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from faceloom._review.state import State
+from faceloom._review.state import ReviewState
 from faceloom.errors import UserError
 from tests.histories.studio import takes_below
 from tests.histories.test_repair import lasting, plain
@@ -98,7 +98,7 @@ def test_a_cut_leaves_the_files_of_its_neighbour_alone(studio):
     (studio.footage / "a.txt").write_text("New.")
     assert update(studio) == [(0, "New."), (1, "New.")]
     assert (studio.export / f"videos/{neighbour}.txt").read_text() == "New."
-    assert not State(studio.dataset, studio.export).count_unexported()
+    assert not ReviewState(studio.dataset, studio.export).count_unexported()
     studio.put("a", 2)
     assert update(studio, restore="a.mp4") == [(take, "New.") for take in range(3)]
 

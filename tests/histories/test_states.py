@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import faceloom
-from faceloom.building._steps import Step, StepDisplay
+from faceloom.building._steps import BuildStep, StepDisplay
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
 from faceloom.exports.run import ExportRunner
@@ -20,9 +20,9 @@ from faceloom.storage._whole_files import files_below
 from faceloom.storage.location import location
 from tests.histories.studio import Studio
 
-STEPS = [step for step in Step if step is not Step.TRANSCRIPTS]
+STEPS = [step for step in BuildStep if step is not BuildStep.TRANSCRIPTS]
 """Only a build that is asked for transcripts afterwards has that step."""
-READ_BY_NOBODY = (Step.YIELD, Step.ADVICE, Step.NOTES)
+READ_BY_NOBODY = (BuildStep.YIELD, BuildStep.ADVICE, BuildStep.NOTES)
 WARNING = "has not taken its last steps"
 
 
@@ -66,7 +66,7 @@ def stop_at(studio, step, error=KeyboardInterrupt, **options):
     with pytest.MonkeyPatch.context() as patch:
         at_step(patch, step, raising(error))
         with pytest.raises(error if isinstance(error, type) else type(error)):
-            studio.build(quiet=step not in (Step.ADVICE, Step.NOTES), **options)
+            studio.build(quiet=step not in (BuildStep.ADVICE, BuildStep.NOTES), **options)
 
 
 def warns(caplog, folder):
@@ -104,7 +104,7 @@ def test_a_build_that_is_stopped_in_any_step_says_so_and_ends_as_an_unbroken_one
         found = status(studio)
         assert (found["state"], found["error"], found["jobs"][0]["step"]) == ("stopped", None, step.value)
         assert begun - 1 <= datetime.fromisoformat(found["since"]).timestamp() <= time.time()
-        if step not in (Step.LIST, Step.CURATE):
+        if step not in (BuildStep.LIST, BuildStep.CURATE):
             assert warns(caplog, studio.out) == (step not in READ_BY_NOBODY), step
         elif is_update:
             assert not warns(caplog, studio.out), "readers still get the finished dataset"
@@ -125,7 +125,7 @@ def test_a_running_build_is_told_and_a_second_one_leaves_its_state_alone(studio,
 
     studio.put(0, 0)
     studio.build()
-    at_step(monkeypatch, Step.PEOPLE, look)
+    at_step(monkeypatch, BuildStep.PEOPLE, look)
     studio.build()
     assert [(each["state"], each["since"]) for each in seen] == [("running", seen[0]["since"])] * 2
     assert status(studio)["state"] == "complete"
@@ -134,10 +134,10 @@ def test_a_running_build_is_told_and_a_second_one_leaves_its_state_alone(studio,
 def test_a_failure_is_told_with_its_message_until_a_takedown_erases_that(studio, caplog):
     studio.put(0, 0)
     studio.put(2, 2)
-    stop_at(studio, Step.EXPORT, UserError("2.mp4 is [bold]odd"))
+    stop_at(studio, BuildStep.EXPORT, UserError("2.mp4 is [bold]odd"))
     assert (status(studio)["state"], status(studio)["error"]) == ("failed", "2.mp4 is [bold]odd")
     assert ", while exporting: 2.mp4 is [bold]odd" in studio.run("status")[1]
-    stop_at(studio, Step.LIST, ZeroDivisionError("2.mp4"))
+    stop_at(studio, BuildStep.LIST, ZeroDivisionError("2.mp4"))
     assert status(studio)["error"] == "ZeroDivisionError: 2.mp4"
     assert warns(caplog, studio.out), "the steps of the first run are still missing"
     assert studio.run("takedown", "--source", "2.mp4")[0] == 0
@@ -178,7 +178,7 @@ def test_a_killed_build_is_stopped_since_its_last_sign_of_life_also_from_another
     file, left = studio.dataset / "build.unfinished", []
     studio.put(0, 0)
     with monkeypatch.context() as patch:
-        at_step(patch, Step.CATALOGUE, lambda: left.append(read_holder(file)))
+        at_step(patch, BuildStep.CATALOGUE, lambda: left.append(read_holder(file)))
         studio.build()
     monkeypatch.setattr("faceloom.runtime.lease_file.RENEW_S", 0.05)
     for gone in ({"started": 1}, {"machine": "another"}):
@@ -193,9 +193,9 @@ def test_a_killed_build_is_stopped_since_its_last_sign_of_life_also_from_another
 def test_a_build_on_s3_is_told_from_before_its_dataset_exists(s3, studio, tmp_path, caplog):
     remote = Studio(tmp_path, location("s3://footage/out"), "remote")
     remote.put(0, 0)
-    stop_at(remote, Step.LIST)
+    stop_at(remote, BuildStep.LIST)
     assert status(remote)["state"] == "stopped"
-    stop_at(remote, Step.COPIES, UserError("no room"))
+    stop_at(remote, BuildStep.COPIES, UserError("no room"))
     assert (status(remote)["state"], status(remote)["error"]) == ("failed", "no room")
     faceloom.open(remote.out)
     assert WARNING in caplog.text
@@ -278,14 +278,14 @@ def test_the_update_of_a_review_is_told_but_finishes_no_build(studio, monkeypatc
         assert [(job["command"], job["state"]) for job in status(studio)["jobs"]] == [("review", "stopped")]
     assert studio.run("review", "--update-export")[0] == 0
     assert status(studio)["state"] == "complete"
-    stop_at(studio, Step.PROMPTS)
+    stop_at(studio, BuildStep.PROMPTS)
     assert studio.run("review", "--update-export")[0] == 0
     assert status(studio)["state"] == "stopped"
 
 
 def test_a_build_that_an_earlier_release_stopped_after_curation_is_told_by_its_files(studio, caplog):
     studio.put(0, 0)
-    stop_at(studio, Step.PROMPTS)
+    stop_at(studio, BuildStep.PROMPTS)
     (studio.dataset / "build.unfinished").unlink()
     assert (status(studio)["state"], status(studio)["since"], warns(caplog, studio.out)) == ("stopped", None, True)
     studio.build()

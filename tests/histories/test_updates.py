@@ -1,6 +1,6 @@
 """Updates that the random histories do not draw."""
 
-from faceloom.shards._decisions.decisions import Decision, Place, append_decisions
+from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision, append_decisions
 from tests.histories.studio import find_vectors
 
 
@@ -8,8 +8,8 @@ def test_a_rescued_clip_gets_the_caption_of_its_file(studio):
     studio.put(0, 0)
     (studio.footage / "0.txt").write_text("A man in a car.")
     assert not studio.build({"motion.max_roll_deg": 5}).samples
-    place = Place(dataset="talks", source="0.mp4", t0_s=0.1, t1_s=0.1 + 65 / 16)
-    append_decisions(studio.dataset, [Decision(action="cut", of="stretch", places=[place])])
+    place = FaceSpan(dataset="talks", source="0.mp4", t0_s=0.1, t1_s=0.1 + 65 / 16)
+    append_decisions(studio.dataset, [ReviewDecision(action="cut", of="stretch", places=[place])])
     assert studio.run("review", "--update-export")[0] == 0
     assert studio.exported() == studio.trained() == [(0, "A man in a car.")]
 
@@ -23,7 +23,7 @@ def test_the_summary_counts_no_replaced_sample(studio, capsys):
 
 
 def test_the_vectors_follow_growth_repair_repack_reuse_and_a_takedown(studio, tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.shards._format.catalogue.LEAST_BLOCKS", 1)
+    monkeypatch.setattr("faceloom.shards._format.catalogue.MIN_CATALOGUE_BLOCKS", 1)
     studio.put(1, 1)
     studio.build()
     assert studio.run("add", "search", "--phrase", "it=2")[0] == 0

@@ -2,8 +2,8 @@
 
 import numpy as np
 
-from faceloom.landmarks._body_networks import Hand, Square
-from faceloom.landmarks._body_tracking import Look, assembled
+from faceloom.landmarks._body_networks import HandLandmarks, RotatedSquare
+from faceloom.landmarks._body_tracking import SkeletonObservation, assemble_skeletons
 from faceloom.landmarks._skeleton import HANDS, WRISTS
 
 
@@ -11,8 +11,10 @@ def sides(rights, wrist):
     """Whether the left and the right hand are shown, for a hand that was followed as the left one."""
     body = np.zeros((20, 3))
     body[WRISTS[0], 2] = wrist
-    square = Square(np.zeros(2), np.ones(2))
-    points = assembled([Look(body, [Hand(np.ones((21, 2)), 0.9, right, square), None]) for right in rights])
+    square = RotatedSquare(np.zeros(2), np.ones(2))
+    points = assemble_skeletons(
+        [SkeletonObservation(body, [HandLandmarks(np.ones((21, 2)), 0.9, right, square), None]) for right in rights]
+    )
     return [bool(points[:, hand, 2].any()) for hand in HANDS]
 
 

@@ -5,7 +5,7 @@ import hashlib
 import numpy as np
 import pytest
 
-from faceloom.landmarks._skeleton import draw
+from faceloom.landmarks._skeleton import draw_skeleton
 
 # The first digits of the sha256 of what `draw_aapose_by_meta_new` drew on black for `seeded(size)`, as float64 px. It is in
 # wan/modules/animate/preprocess/human_visualization.py of Wan-Video/Wan2.2, commit 42bf4cf, and ran with OpenCV 4.11 and 5.0.
@@ -28,7 +28,7 @@ def seeded(size):
 
 @pytest.mark.parametrize("size", WANS)
 def test_the_drawing_is_wans_to_the_pixel(size):
-    picture = draw(seeded(size), size)
+    picture = draw_skeleton(seeded(size), size)
     assert picture.shape == (size[1], size[0], 3)
     assert hashlib.sha256(picture.tobytes()).hexdigest()[:16] == WANS[size]
 
@@ -36,6 +36,6 @@ def test_the_drawing_is_wans_to_the_pixel(size):
 def test_a_point_is_drawn_from_a_confidence_of_one_half():
     points = np.zeros((62, 3), np.float32)
     points[0] = 30.9, 20.9, 0.499
-    assert not draw(points, (64, 48)).any()
+    assert not draw_skeleton(points, (64, 48)).any()
     points[0, 2] = 0.5
-    assert draw(points, (64, 48))[20, 30].tolist() == [255, 0, 0]
+    assert draw_skeleton(points, (64, 48))[20, 30].tolist() == [255, 0, 0]

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from faceloom.landmarks._skeleton import ELBOWS, NOSE
-from faceloom.landmarks._steadying import steady
+from faceloom.landmarks._steadying import smooth_skeleton
 
 ELBOW = ELBOWS[0]
 
@@ -13,7 +13,7 @@ def steadied(x, confidence=1.0, point=ELBOW, frames=None):
     """One point ``[T, 3]`` at 30 fps, from a look at every second frame. The face is 200 px high."""
     looks = np.zeros((len(x), 62, 3))
     looks[:, point, 0], looks[:, point, 1], looks[:, point, 2] = x, 300, confidence
-    return steady(looks, 2, frames or 2 * len(x) - 1, 30, 200, (1280, 720))[:, point]
+    return smooth_skeleton(looks, 2, frames or 2 * len(x) - 1, 30, 200, (1280, 720))[:, point]
 
 
 def test_a_still_point_loses_its_jitter():

@@ -14,11 +14,11 @@ from faceloom.errors import UserError
 from faceloom.managing._copies import exchange, search, stripes, tracks
 from faceloom.managing._copies.copies import find_alignments
 from faceloom.managing._people import groups, index, lanes, run
-from faceloom.managing._people.grouping import Links, sort_into_people
+from faceloom.managing._people.grouping import ClusterConstraints, cluster_by_identity
 from faceloom.runtime import _tasks
 from faceloom.runtime.cluster import connect
 from faceloom.shards._format import aside
-from faceloom.shards._format.catalogue_files import remove_stale
+from faceloom.shards._format.catalogue_files import remove_stale_volumes
 from faceloom.shards._side_tables import people
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage import _column_ranges as column_ranges
@@ -60,12 +60,12 @@ def search_blocks(root, blocks, monkeypatch):
     (root / "catalogue").mkdir(parents=True)
     monkeypatch.setattr(search, "Catalogue", lambda *_: SimpleNamespace(update=lambda *_: 0, read_blocks=read_blocks))
     monkeypatch.setattr(search, "list_versions", lambda *_: ("",) * blocks)
-    monkeypatch.setattr(stripes, "receive", lambda *given: counted(exchange.receive(*given)))
+    monkeypatch.setattr(stripes, "receive_parcels", lambda *given: counted(exchange.receive_parcels(*given)))
     monkeypatch.setattr(_tasks, "is_connected", lambda: False)
     monkeypatch.setattr(_tasks, "_map_here", lambda work, jobs: (cost.update(tasks=1) or work(job) for job in jobs))
     monkeypatch.setattr(DatasetRecord, "checksum", "")
     shards = [SimpleNamespace(part=part, samples=IN_BLOCK) for part in range(blocks)]
-    found = search.Search(root, DatasetRecord.model_construct(shards=shards, config={})).find().alignments
+    found = search.CopySearch(root, DatasetRecord.model_construct(shards=shards, config={})).find().alignments
     expected = find_alignments(tracks.join_signatures(table), np.arange(count) // 10, pairwise=True)
     assert found.tolist() == list(map(list, expected))
     assert len(found) > count // 15
@@ -73,7 +73,7 @@ def search_blocks(root, blocks, monkeypatch):
 
 
 def test_tasks_and_bytes_of_the_search_for_copies_grow_like_the_dataset(tmp_path, monkeypatch):
-    for name, value in {"_STRIPE": IN_BLOCK, "VOLUME_BLOCKS": 1, "MOST_TASKS": 32}.items():
+    for name, value in {"_STRIPE": IN_BLOCK, "VOLUME_BLOCKS": 1, "MAX_TASKS": 32}.items():
         monkeypatch.setattr(search, name, value)
     monkeypatch.setattr(exchange, "_DIRECT_BYTES", 50_000)
     monkeypatch.setattr(stripes, "_LEAST_GUESTS", 1)
@@ -86,13 +86,13 @@ def test_tasks_and_bytes_of_the_search_for_copies_grow_like_the_dataset(tmp_path
 def test_a_parcel_that_was_damaged_or_taken_down_is_noticed(tmp_path, monkeypatch):
     monkeypatch.setattr(exchange, "_DIRECT_BYTES", 0)
     (tmp_path / "catalogue").mkdir()
-    parcels = exchange.send(tmp_path, lambda rows: [(7, pa.table({"a": rows}))], [[1, 2]], "stripe")[7]
-    assert next(exchange.receive(tmp_path, parcels)).to_pydict() == {"a": [1, 2]}
+    parcels = exchange.send_parcels(tmp_path, lambda rows: [(7, pa.table({"a": rows}))], [[1, 2]], "stripe")[7]
+    assert next(exchange.receive_parcels(tmp_path, parcels)).to_pydict() == {"a": [1, 2]}
     (file,) = (tmp_path / "catalogue").iterdir()
-    for spoil in (lambda: file.write_bytes(file.read_bytes()[::-1]), lambda: remove_stale(tmp_path, None)):
+    for spoil in (lambda: file.write_bytes(file.read_bytes()[::-1]), lambda: remove_stale_volumes(tmp_path, None)):
         spoil()
         with pytest.raises(UserError, match="run the same command again"):
-            next(exchange.receive(tmp_path, parcels))
+            next(exchange.receive_parcels(tmp_path, parcels))
     assert not file.exists()
 
 
@@ -101,14 +101,16 @@ def test_tasks_find_the_same_people_among_lookalikes(monkeypatch):
     random = np.random.default_rng(0)
     person = random.integers(0, 1700, 2600)
     embeddings = scattered(random, 1700, 0.5)[person] + scattered(random, 2600, 0.25)
-    links = Links(groups.NO_PAIRS, np.argsort(person).reshape(-1, 2)[::4], random.integers(-9, 2, 2600).clip(-1))
+    links = ClusterConstraints(
+        groups.NO_PAIRS, np.argsort(person).reshape(-1, 2)[::4], random.integers(-9, 2, 2600).clip(-1)
+    )
 
     def find():
-        barred = sort_into_people(embeddings, np.ones(2600, bool), links, LIMIT).get_lane_clusters()
-        return [each.tolist() for each in (barred, *run.grouped(make_lanes(embeddings), LIMIT, strict=True))]
+        barred = cluster_by_identity(embeddings, np.ones(2600, bool), links, LIMIT).get_lane_clusters()
+        return [each.tolist() for each in (barred, *run.cluster_lanes(make_lanes(embeddings), LIMIT, strict=True))]
 
     expected = find()
-    monkeypatch.setattr(index, "_IN_TASK", 600)
+    monkeypatch.setattr(index, "_POINTS_PER_TASK", 600)
     monkeypatch.setattr(groups, "_MANY", 1)
     monkeypatch.setattr(groups, "_SHARED_FROM", 1000)
     assert find() == expected
@@ -124,10 +126,12 @@ def test_the_files_are_the_same_from_slices_and_from_a_task(tmp_path, monkeypatc
     expected = find("here")
     monkeypatch.setattr(lanes, "_SLICE", 2)
     assert find("sliced") == expected
-    monkeypatch.setattr(aside, "_MOST_BYTES", -1)
+    monkeypatch.setattr(aside, "_MAX_DRIVER_BYTES", -1)
     monkeypatch.setattr(people, "_STREAMED_BYTES", 0)
     assert find("aside") == expected
-    assert aside.run_aside(lambda _: os.getpid(), tmp_path, DatasetRecord.load(tmp_path / "here"), 1) != os.getpid()
+    assert (
+        aside.offload_if_large(lambda _: os.getpid(), tmp_path, DatasetRecord.load(tmp_path / "here"), 1) != os.getpid()
+    )
 
 
 def test_only_the_wanted_columns_of_many_remote_people_are_fetched(tmp_path, s3, monkeypatch):

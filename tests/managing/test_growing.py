@@ -7,9 +7,9 @@ import pytest
 
 from faceloom.managing._copies import best_copies, exchange, search, stripes, tracks
 from faceloom.managing._people import groups, run
-from faceloom.managing._people.grouping import Links, add_to_people
+from faceloom.managing._people.grouping import ClusterConstraints, cluster_incrementally
 from faceloom.managing._people.index import CELL
-from faceloom.managing._people.lanes import LANES_EXTRACT, read_lanes
+from faceloom.managing._people.lanes import LANES_CATALOGUE_TABLE, read_lanes
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._side_tables.worse_copies import COPIES_NAME, read_copies
 from faceloom.shards.dataset import DatasetRecord
@@ -43,9 +43,9 @@ def test_copies_are_the_same_however_they_were_searched(tmp_path, monkeypatch, e
         shutil.rmtree(catalogue)
     elif event == "damaged":
         (catalogue / "alignments.parquet").write_bytes(b"damaged")
-    compared, opened, compare, read_index = set(), set(), stripes.Stripes._compare, tracks.read_index
+    compared, opened, compare, read_index = set(), set(), stripes.StripedSearch._compare, tracks.read_index
     monkeypatch.setattr(
-        stripes.Stripes, "_compare", lambda of, job: compared.update(of.parts[job[0]]) or compare(of, job)
+        stripes.StripedSearch, "_compare", lambda of, job: compared.update(of.parts[job[0]]) or compare(of, job)
     )
     monkeypatch.setattr(tracks, "read_index", lambda path: opened.add(int(path.name[5:10])) or read_index(path))
     built(root, *FIRST, *LATER)
@@ -102,7 +102,9 @@ def test_adding_lanes_finds_the_true_people_with_a_task_for_each_tree(monkeypatc
     person, good = random.integers(0, 1500, 3300), random.random(3300) < 0.8
     embeddings = scattered(random, 1500, 0.9)[person] + scattered(random, 3300, 0.25)
     known = np.where(np.arange(3300) < 3000, person, -1)
-    grown = add_to_people(embeddings, good, Links(none, none, np.full(3300, -1)), LIMIT, known).get_lane_clusters()
+    grown = cluster_incrementally(
+        embeddings, good, ClusterConstraints(none, none, np.full(3300, -1)), LIMIT, known
+    ).get_lane_clusters()
     assert pairs_in(grown) == pairs_in(grown, person) == pairs_in(person)
 
 
@@ -112,7 +114,7 @@ def test_each_remote_block_is_read_once(tmp_path, s3, monkeypatch):
     signed = location(s3.put_folder(built(tmp_path / "signed", *FIRST[:2]), "signed"))
     seen = location(s3.put_folder(embedded.embedded_dataset(tmp_path / "seen", *singles("v", 0, 1)), "seen"))
     for _ in range(2):
-        assert len(search.Search(signed, DatasetRecord.load(signed)).find().alignments) == 1
-        Catalogue(seen).update([LANES_EXTRACT])
+        assert len(search.CopySearch(signed, DatasetRecord.load(signed)).find().alignments) == 1
+        Catalogue(seen).update([LANES_CATALOGUE_TABLE])
         assert len(read_lanes(seen).rows) == 2
     assert [s3.count(f"^(GET|HEAD) .*/{name}/.*part-00001") for name in ("signed", "seen")] == [2, 3]

@@ -6,7 +6,7 @@ import pytest
 from faceloom.errors import UserError
 from faceloom.managing._splitting.in_place import split_in_place
 from faceloom.managing.repack import repack
-from faceloom.shards._decisions.places import read_samples
+from faceloom.shards._decisions.places import read_sample_spans
 from faceloom.shards._side_tables.signatures import write_signatures
 from faceloom.shards.reader import ShardedDataset
 from tests.managing.test_sides import make, strangers
@@ -22,7 +22,7 @@ def read(root, skipped=None):
 
 def show(root, skipped, column="source_key"):
     ids = read(root, skipped)
-    return {row[column] for row in read_samples(root).to_pylist() if row["clip_id"] in ids}
+    return {row[column] for row in read_sample_spans(root).to_pylist() if row["clip_id"] in ids}
 
 
 def split(root, share, column="source_key"):
@@ -34,7 +34,7 @@ def split(root, share, column="source_key"):
 def sign(root, seeds):
     """Each block has one track. Those with equal seeds are copies."""
     for part, seed in enumerate(seeds):
-        track = read_samples(root, [part])["track"][0].as_py()
+        track = read_sample_spans(root, [part])["track"][0].as_py()
         write_signatures(root, part, [(track, footage.clip(np.random.default_rng(seed)))])
     return root
 

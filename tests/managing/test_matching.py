@@ -14,7 +14,7 @@ from faceloom.managing.adding._columns.table import join_table
 from faceloom.managing.captions.run import give_captions
 from faceloom.managing.captions.sources import CaptionSource, of_table
 from faceloom.managing.repack import repack
-from faceloom.shards._side_tables.derivatives import Derivative, register
+from faceloom.shards._side_tables.derivatives import Derivative, register_derivative
 from tests.curation.ledgers import write_whole_dataset
 from tests.exports.test_copies import export
 from tests.exports.test_following import decide
@@ -146,7 +146,7 @@ def test_a_reader_is_warned_only_of_copies_that_it_gets(dataset, caplog):
 def test_an_outdated_export_is_named_with_its_command(dataset, tmp_path, run, options):
     export(dataset, **options)
     (tmp_path / "export").rename(out := tmp_path / "clips")
-    register(dataset, Derivative.from_output(dataset, "export", out))
+    register_derivative(dataset, Derivative.from_output(dataset, "export", out))
     path = table(dataset, "video,caption\nother,A man")
     notes = run("captions", dataset, "--table", path)[2]
     assert "has 1 outdated prompt" in notes

@@ -12,10 +12,10 @@ import pytest
 from faceloom.cli.train import _suggest_use
 from faceloom.config import leaves, load, values
 from faceloom.errors import UserError
-from faceloom.host._launchers import Launcher
-from faceloom.managing._next_steps import _DEFAULTS, suggest_preparing, suggest_training
+from faceloom.host._launchers import RankLauncher
+from faceloom.managing._next_steps import _TRAINING_DEFAULTS, suggest_preparing, suggest_training
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.training._stand_ins.preview.samples import settle_drawings
+from faceloom.training._stand_ins.preview.samples import resolve_render_config
 from faceloom.training.config import EncodeConfig, TrainConfig
 from tests.shards.conftest import build_dataset
 
@@ -66,7 +66,7 @@ def read(command, model=TrainConfig):
 
 
 def test_the_copied_defaults_are_those_of_training():
-    assert _DEFAULTS.items() <= leaves(values(load(TrainConfig, "skyreels_a1"))).items()
+    assert _TRAINING_DEFAULTS.items() <= leaves(values(load(TrainConfig, "skyreels_a1"))).items()
 
 
 def test_cpus_get_one_process(dataset):
@@ -103,7 +103,7 @@ def test_the_preview_is_suggested_only_for_layers_that_it_takes(dataset, source,
     encoding = load(EncodeConfig, "preview", [setting])
     expected = "stand_in"
     with suppress(UserError):
-        settle_drawings(dataset, "latents", encoding.landmarks, encoding.layout)
+        resolve_render_config(dataset, "latents", encoding.landmarks, encoding.layout)
         expected = "preview"
     assert read(suggest_training(dataset, "latents", encoding.deciding, source))[0]["--config"] == expected
 
@@ -175,7 +175,7 @@ def test_an_export_is_scored_on_the_cluster_of_its_run(dataset, run, cluster, mo
     cluster(8)
     Path("run/checkpoints").mkdir(parents=True)
     record = {"config": values(load(TrainConfig, "skyreels_a1")), "deciding": {}, "data": [str(dataset)]}
-    record |= {"held_out": str(dataset), "launcher": asdict(Launcher("ray", 8, ADDRESS))}
+    record |= {"held_out": str(dataset), "launcher": asdict(RankLauncher("ray", 8, ADDRESS))}
     Path("run/run.json").write_text(json.dumps(record))
     asked = []
 

@@ -14,12 +14,12 @@ import faceloom
 from faceloom.audit.sql import ask
 from faceloom.building._reuse import EarlierBuild
 from faceloom.errors import UserError
-from faceloom.managing._splitting.earlier import list_sides
-from faceloom.managing.captions._replaced import Replaced
+from faceloom.managing._splitting.earlier import make_side_rows
+from faceloom.managing.captions._replaced import ReplacementProgress
 from faceloom.managing.repack import repack
 from faceloom.runtime.lease_file import Holder, write
-from faceloom.shards._contents.kinds import KINDS, NOTHING, find_kind
-from faceloom.shards._side_tables.sides import add_sides, hash_ids
+from faceloom.shards._contents.kinds import DATASET_FILE_KINDS, NOTHING, find_file_kind
+from faceloom.shards._side_tables.sides import add_split_sides, hash_ids
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.verify import verify
@@ -73,7 +73,7 @@ def files_of(root, kind):
 
 
 def leave_traces_of_kills(root, clip_id):
-    Replaced(root, "a model", "a question").write(1, {clip_id})
+    ReplacementProgress(root, "a model", "a question").write(1, {clip_id})
     DatasetRecord.load(root).save(root, "dataset.next.json")
     failed = replace(Holder.this_process("encode"), ended="failed", error=f"cannot read {clip_id}")
     write(root / "latents.unfinished", failed)
@@ -92,7 +92,9 @@ def made(tmp_path_factory):
         Path("captions.csv").write_text("source,caption\nother person,from a table\n")
         _faceloom("captions", "reviewed", "--table", "captions.csv")
         add_latents(Path("reviewed/dataset"))
-        add_sides(Path("reviewed/dataset"), list_sides("0.5 0", hash_ids(pa.array(["a track"])), [True]), "test")
+        add_split_sides(
+            Path("reviewed/dataset"), make_side_rows("0.5 0", hash_ids(pa.array(["a track"])), [True]), "test"
+        )
         _faceloom(*REVIEWED, "--out", "again", "--reuse", "reviewed", "--person", "first", "--stills", 1)
         shutil.copytree("again/dataset", "cut")
         full = add_latents(Path(shutil.copytree("cut", "full")))
@@ -110,7 +112,7 @@ def made(tmp_path_factory):
 def test_every_file_is_declared_and_the_results_are_whole(made):
     folder, _ = made
     for name in ("cut", "full", "repacked", "taken"):
-        assert [path.name for path in (folder / name).iterdir() if find_kind(path.name) is None] == []
+        assert [path.name for path in (folder / name).iterdir() if find_file_kind(path.name) is None] == []
         assert verify(folder / name) == []
         # All samples show one man under two names, so the others are doubtful after a takedown.
         assert faceloom.open(folder / name).samples()["prompt"].to_pylist() == ["zxq, a man in a car"] * (
@@ -124,7 +126,7 @@ def test_every_file_is_declared_and_the_results_are_whole(made):
 
 
 @pytest.mark.e2e
-@pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.name)
+@pytest.mark.parametrize("kind", DATASET_FILE_KINDS, ids=lambda kind: kind.name)
 def test_a_kind_is_damaged_deleted_repacked_cut_again_and_taken_down(made, kind, tmp_path, run):
     folder, traces = made
     root = shutil.copytree(folder / "full", tmp_path / "a dataset")
@@ -191,4 +193,4 @@ def test_the_manual_has_a_row_for_each_kind():
     table = (ROOT / "docs/reference/format.md").read_text().split("## Files")[1].split("\n## ")[0]
     cells = (line.split("|")[1] for line in table.splitlines() if line.startswith("| `"))
     listed = {name.rstrip("/") for cell in cells for name in re.findall("`(.+?)`", cell)}
-    assert listed == {kind.name for kind in KINDS}
+    assert listed == {kind.name for kind in DATASET_FILE_KINDS}

@@ -16,7 +16,7 @@ import faceloom
 from faceloom._takedown.takedown import Request
 from faceloom.errors import UserError
 from faceloom.managing.relations import relate
-from faceloom.shards._side_tables.people import read_people, with_choice, write_people
+from faceloom.shards._side_tables.people import mark_chosen_people, read_people, write_people
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord
@@ -40,7 +40,7 @@ def both(show, tmp_path):
     decide_person(show, "drop", "anna")
     scenes = scene("eve.mp4", Role("eve", samples=2)), scene("cy.mp4", Role("fay")), scene("gus.mp4", Role("gus"))
     other = cast(tmp_path / "other", *scenes)
-    write_people(other, with_choice(read_people(other), pa.array(["eve", "fay"])))
+    write_people(other, mark_chosen_people(read_people(other), pa.array(["eve", "fay"])))
     return [show, other]
 
 

@@ -14,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import faceloom
-from faceloom._review.state import KEPT, NEW, State
+from faceloom._review.state import KEPT, NEW, ReviewState
 from faceloom._takedown.takedown import Request
 from faceloom.audit.sql import ask
 from faceloom.errors import UserError
@@ -24,7 +24,7 @@ from faceloom.exports.targets import CAPTION
 from faceloom.managing.repack import repack
 from faceloom.shards._side_tables import worse_copies
 from faceloom.shards._side_tables.captions import Caption, write_captions
-from faceloom.shards._side_tables.people import read_people, with_choice, write_people
+from faceloom.shards._side_tables.people import mark_chosen_people, read_people, write_people
 from faceloom.shards.layers import filled_tars
 from faceloom.shards.reader import ShardedDataset
 from tests import fetched
@@ -166,7 +166,7 @@ def live_through(root, ids, history):
     stored, chosen, captions, decisions = list(WHO), set(WHO.values()), {}, []
     for number, (event, what) in enumerate(history):
         if event == "choose":
-            write_people(root, with_choice(read_people(root), pa.array(sorted(chosen := what))))
+            write_people(root, mark_chosen_people(read_people(root), pa.array(sorted(chosen := what))))
         elif event == "undo":
             if decisions:
                 undo(root, decisions.pop()[0])
@@ -216,7 +216,7 @@ def test_all_readers_agree_after_any_history(start, tmp_path_factory, history):
     assert trained_on(root) == keys["training"]
     changes = plan_changes(root, folder, ExportRecord(dataset="", trainer="musubi", frames=9, caption=CAPTION), "all")
     assert set(changes.left_out) == set(keys["stored"]) - set(keys["training"])
-    page = State(root, None)
+    page = ReviewState(root, None)
     shown = zip(
         page.clips.samples["clip_id"].to_pylist(), page.get_all_captions().to_pylist(), page.status, strict=True
     )

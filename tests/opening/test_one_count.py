@@ -7,12 +7,12 @@ import pytest
 
 import faceloom
 from faceloom._review import cards
-from faceloom._review.listing import Query, rows_for
-from faceloom._review.state import State
-from faceloom.building._exporting import Exported
+from faceloom._review.listing import ListingQuery, find_matching_rows
+from faceloom._review.state import ReviewState
+from faceloom.building._exporting import ExportSummary
 from faceloom.building._reporting.summary import count_yield
-from faceloom.building._request import Request
-from faceloom.building._result import result_of
+from faceloom.building._request import BuildRequest
+from faceloom.building._result import compute_build_result
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.notes import why_not_kept
 from tests.curation.ledgers import write_whole_dataset
@@ -35,7 +35,7 @@ def dataset(tmp_path):
 
 
 def list_cards(state, **asked):
-    return cards.cards(state, Query(**asked), rows_for(state, Query(**asked)))
+    return cards.make_cards(state, ListingQuery(**asked), find_matching_rows(state, ListingQuery(**asked)))
 
 
 @pytest.mark.parametrize(
@@ -52,17 +52,24 @@ def list_cards(state, **asked):
 )
 def test_all_five_agree_on_what_training_gets(dataset, tmp_path, run, monkeypatch, options, marks):
     monkeypatch.setenv("COLUMNS", "300")
-    request, training, (exported, _) = Request(tmp_path, tmp_path), {*ids(CAMERA, OTHER)}, export(dataset, **options)
+    request, training, (exported, _) = (
+        BuildRequest(tmp_path, tmp_path),
+        {*ids(CAMERA, OTHER)},
+        export(dataset, **options),
+    )
     assert training ^ exported == marks.keys()
     assert {*faceloom.open(tmp_path).samples(["clip_id"])["clip_id"].to_pylist()} == training
 
     assert run("audit", dataset, "--out", request.audit)[0] == 0
-    for text in (" ".join(count_yield(request, Exported(len(exported), [])).drops), request.audit.read_text("utf-8")):
+    for text in (
+        " ".join(count_yield(request, ExportSummary(len(exported), [])).drops),
+        request.audit.read_text("utf-8"),
+    ):
         assert f"training gets {len(training)} of {len(ids(*VIDEOS.values()))} samples" in text.lower()
         assert f"get {len(training)} samples, but the export has {len(exported)};" in text
 
-    state = State(dataset, request.export)
-    summary, shown = cards.summary(state), list_cards(state)
+    state = ReviewState(dataset, request.export)
+    summary, shown = cards.make_summary(state), list_cards(state)
     assert (summary["counts"]["new"], summary["export"]["behind"]) == (len(training), 0)
     assert {card["id"] for card in shown if card["status"] == "new"} == training | exported
     assert {card["id"]: ": ".join(card["difference"]) for card in shown if card["difference"]} == marks
@@ -93,9 +100,9 @@ def test_a_video_with_a_glimpse_of_a_face_has_one_reason(tmp_path, run, monkeypa
     row = replace(row, stretches=[row.stretches[0], replace(row.stretches[1], value=0.0)])
     write_whole_dataset(root := tmp_path / "dataset", [[row]])
     for told in (
-        result_of(Request(tmp_path, tmp_path), None).reasons[0].example,
+        compute_build_result(BuildRequest(tmp_path, tmp_path), None).reasons[0].example,
         why_not_kept(*faceloom.open(root).sql("SELECT * FROM ledger").to_pylist()),
-        str(list_cards(State(root, None), view="rejected")),
+        str(list_cards(ReviewState(root, None), view="rejected")),
         *(run("explain", root, "rabbit.mp4", *more)[1] for more in ([], ["--all"])),
     ):
         assert "no face is found" in told

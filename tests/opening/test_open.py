@@ -17,10 +17,10 @@ import faceloom
 from faceloom.audit.sql import ask
 from faceloom.errors import UserError
 from faceloom.shards._contents import table
-from faceloom.shards._contents.presence import take_inventory
-from faceloom.shards._format.inventory import expect_files, read_inventory
+from faceloom.shards._contents.presence import update_inventory
+from faceloom.shards._format.inventory import add_to_inventory, read_inventory
 from faceloom.shards._side_tables.captions import Caption, write_captions
-from faceloom.shards._side_tables.people import read_people, with_choice, write_people
+from faceloom.shards._side_tables.people import mark_chosen_people, read_people, write_people
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import filled_tars
@@ -93,7 +93,7 @@ def test_a_released_build_without_an_inventory_misses_its_files(tmp_path, name):
 
 def test_the_inventory_of_many_parts_stays_small(tmp_path):
     files = {f"captions/part-{part:05d}.parquet" for part in range(99_000, 101_000) if part != 99_500} | {"a.json"}
-    expect_files(tmp_path, files)
+    add_to_inventory(tmp_path, files)
     assert read_inventory(tmp_path).files == files
     assert (tmp_path / "inventory.json").stat().st_size < 400
 
@@ -101,7 +101,7 @@ def test_the_inventory_of_many_parts_stays_small(tmp_path):
 def test_writers_of_the_inventory_lose_no_entry(tmp_path):
     names = {f"file{number}" for number in range(40)}
     with ThreadPoolExecutor(8) as pool:
-        list(pool.map(lambda name: expect_files(tmp_path, [name]), names))
+        list(pool.map(lambda name: add_to_inventory(tmp_path, [name]), names))
     assert read_inventory(tmp_path).files == names
 
 
@@ -194,7 +194,7 @@ def test_a_loader_resumes_exactly_whatever_is_decided_meanwhile(show, reviewed):
         decide_person(show, "drop", "cy")
     (whole, _), (begun, state) = load(9), load(2)
     decide_person(show, "drop", "bo")
-    write_people(show, with_choice(read_people(show), pa.array(["bo", "dee"])))
+    write_people(show, mark_chosen_people(read_people(show), pa.array(["bo", "dee"])))
     assert begun + load(7, state)[0] == whole
     assert {person for _, person in load(9)[0]} == {"dee"}
 
@@ -205,7 +205,7 @@ def test_a_remote_build_is_read_by_range_and_needs_no_listing(show, s3, tmp_path
         str(show.parent), "SELECT part, clip_id FROM ledger WHERE source_key IN ('cy.mp4', 'dee.mp4')"
     ).rows:
         write_captions(show, part, {clip: Caption("stored", "table")})
-    take_inventory(show)
+    update_inventory(show)
     url, local = s3.put_folder(show.parent, "show"), faceloom.open(show)
     query = "SELECT person, caption, left_out FROM ledger ORDER BY clip_id"
     assert faceloom.open(url).sql(query) == local.sql(query)

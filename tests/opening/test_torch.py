@@ -29,7 +29,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.sample_video import encode_sample
 from faceloom.errors import UserError
 from faceloom.landmarks.face_reader import FaceReader
-from faceloom.shards._format.clip_shards import ClipShard, ClipShards, read_clip_shards
+from faceloom.shards._format.clip_shards import ClipShard, ClipShardList, read_clip_shards
 from faceloom.shards._format.writer import Member, write_tar
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.index import DamageError
@@ -67,7 +67,7 @@ def pack(root, without=""):
             facts = {"bytes": index.tar_bytes, "sha256": index.tar_sha256, "index_sha256": sha256(data).hexdigest()}
             shapes = tuple(Counter(map(SHAPES.get, kept)).items())
             shards.append(ClipShard(file=f"shards/{name}.tar", samples=len(kept), shapes=shapes, **facts))
-    ClipShards(fps=16, fields=("video.mp4", "landmarks.npy"), shards=tuple(shards)).write(root / "shards.json")
+    ClipShardList(fps=16, fields=("video.mp4", "landmarks.npy"), shards=tuple(shards)).write(root / "shards.json")
     return root
 
 

@@ -14,14 +14,14 @@ from unittest.mock import patch
 import numpy as np
 
 import faceloom
-from faceloom.audit._marking.drawing import draw_check
+from faceloom.audit._marking.drawing import sample_spot_check
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.exports._packing.run import Packer
+from faceloom.exports._packing.run import ClipShardPacker
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.decisions import Answer, Decision, read_decisions
-from faceloom.shards._decisions.spot_checks import list_checks
+from faceloom.shards._decisions.decisions import ReviewDecision, SpotCheckAnswer, read_decisions
+from faceloom.shards._decisions.spot_checks import list_spot_checks
 from faceloom.shards._side_tables.derivatives import read_derivatives
-from faceloom.shards._side_tables.sides import read_sides
+from faceloom.shards._side_tables.sides import read_split_sides
 from faceloom.shards.dataset import DatasetRecord
 from tests import fetched, videos
 from tests.curation.measure.test_words import save_siglip
@@ -46,11 +46,11 @@ DATASETS = ("derived/dataset", "growing/dataset", "split", "split-held-out")
 
 def read_derived(dataset: Path) -> dict:
     """The answers of ``read_answers``, and what is in the newer kinds of files."""
-    checks = list_checks(read_decisions(dataset))
+    checks = list_spot_checks(read_decisions(dataset))
     return read_answers(dataset, "clip_id, source_key, outcome, person_id") | {
         "history": DatasetRecord.load(dataset).model_dump(mode="json").get("history"),
         "derivatives": [[each.kind, each.relative, each.dataset_id] for each in read_derivatives(dataset)],
-        "sides": [[row["split"], row["key"].hex(), row["held"]] for row in read_sides(dataset).to_pylist()],
+        "sides": [[row["split"], row["key"].hex(), row["held"]] for row in read_split_sides(dataset).to_pylist()],
         "checks": [[item.mark for item in check.items] for check in checks],
     }
 
@@ -62,21 +62,26 @@ def search(build: str) -> dict[str, float]:
 
 def mark_next(dataset: Path, mark: str) -> bool:
     """Give the spot check one more mark. Returns whether it is finished."""
-    (check,) = list_checks(read_decisions(dataset))
+    (check,) = list_spot_checks(read_decisions(dataset))
     line = check.items[check.position].line
-    saved(dataset, Decision(action="check", of=line.of, places=line.places, check=Answer(question=line.id, mark=mark)))
-    return list_checks(read_decisions(dataset))[0].is_finished
+    saved(
+        dataset,
+        ReviewDecision(
+            action="check", of=line.of, places=line.places, check=SpotCheckAnswer(question=line.id, mark=mark)
+        ),
+    )
+    return list_spot_checks(read_decisions(dataset))[0].is_finished
 
 
 def _export_and_copy_unpacked() -> None:
-    pack = Packer.pack
+    pack = ClipShardPacker.pack
 
     def copy_and_pack(packer):
         if any(Path("clips/unpacked").rglob("*.*")) and not Path("packing").exists():
             shutil.copytree("clips", "packing")
         return pack(packer)
 
-    with patch.object(Packer, "pack", copy_and_pack):
+    with patch.object(ClipShardPacker, "pack", copy_and_pack):
         _faceloom(*SHARDS, "--out", "clips")
 
 
@@ -91,7 +96,7 @@ def _make_builds() -> None:
     _faceloom("add", "derived", "search", "--set", "measures.search.model=siglip", "--phrase", "hat=a hat")
     _faceloom("copies", dataset)
     _faceloom(*SPLIT, "--out", "split")
-    for line in draw_check(SampleTable(dataset), 2, np.random.default_rng(0)):
+    for line in sample_spot_check(SampleTable(dataset), 2, np.random.default_rng(0)):
         saved(dataset, line)
     mark_next(dataset, "unfit")
 

@@ -17,13 +17,13 @@ import cv2
 import numpy as np
 import pyarrow.parquet as pq
 
-from faceloom.audit._reselect.block import Question
+from faceloom.audit._reselect.block import ReselectionQuery
 from faceloom.audit._reselect.dataset import reselect_dataset
 from faceloom.curation.config import recorded_config
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.managing._lineage.uses import read_stored
+from faceloom.managing._lineage.uses import read_stored_uses
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from tests import fetched, videos
@@ -78,14 +78,14 @@ def ask_what_if(dataset: Path) -> dict[str, list]:
 def select_again(dataset: Path) -> dict:
     """What the stored analysis alone gives with the dataset's own settings."""
     config = recorded_config(DatasetRecord.load(dataset).config)
-    (outlook,) = reselect_dataset(dataset, [Question(config)]).outlooks
+    (outlook,) = reselect_dataset(dataset, [ReselectionQuery(config)]).outlooks
     return {"fates": dict(+outlook.fates), "unsure": outlook.unsure, "open_s": outlook.open_s}
 
 
 def read_lineage(run: str) -> list[list]:
     return [
         [list(use.states), use.trains, use.parent and Path(use.parent).name, use.samples.tolist()]
-        for use in read_stored(Path(run))
+        for use in read_stored_uses(Path(run))
     ]
 
 

@@ -14,11 +14,11 @@ from unittest.mock import patch
 import pyarrow.parquet as pq
 
 import faceloom
-from faceloom.curation._analyse.packing import PACKED
+from faceloom.curation._analyse.packing import PACKED_ARRAY_TYPE
 from faceloom.curation._analyse.store import read_cell
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.shards._decisions.decisions import Decision
-from faceloom.shards._decisions.places import place_of, read_samples
+from faceloom.shards._decisions.decisions import ReviewDecision
+from faceloom.shards._decisions.places import get_face_span, read_sample_spans
 from faceloom.shards._decisions.stills import read_stills
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from tests import fetched, videos
@@ -57,7 +57,7 @@ def _hash_packed_arrays(dataset: Path) -> dict[str, str]:
     hashes = {}
     for path in dataset.glob("analysis/*/part-00000.parquet"):
         table = pq.read_table(path)
-        for name in (field.name for field in table.schema if field.type == PACKED):
+        for name in (field.name for field in table.schema if field.type == PACKED_ARRAY_TYPE):
             data = b"".join(read_cell(cell).tobytes() for cell in table[name])
             hashes[f"{path.parent.name}.{name}"] = hashlib.sha256(data).hexdigest()
     return hashes
@@ -96,9 +96,11 @@ def _make_builds() -> None:
     list_footage(*LISTED)
     build_and_copy_unfinished(REVISED, "revised", "replacing")
 
-    (row,) = (row for row in read_samples(dataset).to_pylist() if row["source_key"] == "cut.mp4")
-    moved = place_of(row | {"t0_s": 0.6, "t1_s": 0.6 + 17 / 16})
-    saved(dataset, Decision(action="cut", of="clip", places=(moved,), others=(place_of(row, row["clip_id"]),)))
+    (row,) = (row for row in read_sample_spans(dataset).to_pylist() if row["source_key"] == "cut.mp4")
+    moved = get_face_span(row | {"t0_s": 0.6, "t1_s": 0.6 + 17 / 16})
+    saved(
+        dataset, ReviewDecision(action="cut", of="clip", places=(moved,), others=(get_face_span(row, row["clip_id"]),))
+    )
     build_and_copy_unfinished(REVISED, "revised", "cutting")
     answers = {name: read_all_answers(Path(name, "dataset")) for name in BUILDS}
     Path("answers.json").write_text(json.dumps(answers, indent=1))

@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow.parquet as pq
 
 import faceloom
-from faceloom.audit._marking.drawing import draw_check
+from faceloom.audit._marking.drawing import sample_spot_check
 from faceloom.shards._contents.table import SampleTable
 from tests.released.make_builds import BUILD
 from tests.released.make_derived import mark_next
@@ -46,7 +46,7 @@ def _make_exports() -> None:
     _faceloom(*EXPORTS["small/export"])
     _faceloom(*EXPORTS["clips"])
     answers = {"whole": read_shards()}
-    for line in draw_check(SampleTable(dataset), 2, np.random.default_rng(0)):
+    for line in sample_spot_check(SampleTable(dataset), 2, np.random.default_rng(0)):
         saved(dataset, line)
     while not mark_next(dataset, "fit"):
         pass

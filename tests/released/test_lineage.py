@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 import torch
 
-from faceloom.curation._analyse.store import Store
+from faceloom.curation._analyse.store import AnalysisStore
 from faceloom.shards._side_tables.receipts import read_receipts
 from tests.archives import unpack
 from tests.audit.test_batches import contents
@@ -108,7 +108,7 @@ def test_the_audit_page_names_that_search_too():
 
 def test_its_silhouettes_are_found_under_their_keys(task_file):
     """If they were not, ``what-if`` would take those of the whole frame, and say nothing."""
-    found, get = [], Store.get
+    found, get = [], AnalysisStore.get
 
     def get_and_note(store, table, *arguments):
         result = get(store, table, *arguments)
@@ -116,7 +116,7 @@ def test_its_silhouettes_are_found_under_their_keys(task_file):
             found.extend([*astuple(each.box), each.t0_s, each.t1_s] for each in result.sure)
         return result
 
-    with patch.object(Store, "get", get_and_note):
+    with patch.object(AnalysisStore, "get", get_and_note):
         select_again(DATASET)
 
     stored = pq.read_table(DATASET / "analysis/silhouettes")["sure"].to_pylist()

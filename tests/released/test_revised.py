@@ -7,15 +7,15 @@ from pathlib import Path
 import pytest
 
 import faceloom
-from faceloom.audit._reselect.block import Question
+from faceloom.audit._reselect.block import ReselectionQuery
 from faceloom.audit._reselect.dataset import reselect_dataset
 from faceloom.curation.config import recorded_config
 from faceloom.errors import UserError
-from faceloom.exports._cutting.precuts import Stored
+from faceloom.exports._cutting.precuts import StoredPrecut
 from faceloom.exports._updating.recut import find_exported_twins
 from faceloom.shards._decisions.decisions import read_decisions
 from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._format.ledger_reading import LEDGER
+from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.dataset import DatasetRecord
 from tests import fetched, videos
 from tests.archives import unpack
@@ -50,7 +50,7 @@ def list_samples(build):
 @pytest.mark.parametrize("name", BUILDS)
 def test_it_is_read_as_the_release_read_it_with_and_without_its_catalogue(answers, name):
     dataset = Path(name, "dataset")
-    assert Catalogue(dataset).list_stored_parts(LEDGER)
+    assert Catalogue(dataset).list_stored_parts(LEDGER_CATALOGUE_TABLE)
     assert read_all_answers(dataset) == answers[name]
     shutil.rmtree(dataset / "catalogue")
     assert read_all_answers(dataset) == answers[name]
@@ -71,7 +71,7 @@ def test_its_packed_analysis_gives_the_same_samples_without_the_footage(task_fil
     for name in LISTED:
         Path(name).unlink()
     config = recorded_config(DatasetRecord.load(DATASET).config)
-    (outlook,) = reselect_dataset(DATASET, [Question(config)]).outlooks
+    (outlook,) = reselect_dataset(DATASET, [ReselectionQuery(config)]).outlooks
     assert outlook.samples_before == outlook.samples_after == 2
     assert (outlook.fates["new"], outlook.unsure, outlook.open_s) == (0, 0, 0)
 
@@ -85,7 +85,7 @@ def test_its_inventory_notices_lost_decisions():
 def test_a_clip_in_progress_is_the_video_that_the_release_exported():
     (waiting,) = Path("replacing/dataset/clips-in-progress").iterdir()
     exported = BUILT / f"export/videos/{list_samples(BUILT)['replaced.mp4']['clip_id']}.mp4"
-    precut = Stored.find(waiting.parent / waiting.name[:2] / f"{waiting.name}.video")
+    precut = StoredPrecut.find(waiting.parent / waiting.name[:2] / f"{waiting.name}.video")
     assert precut.place_video(taken := Path("taken.mp4"))
     assert (taken.read_bytes(), precut.frames) == (exported.read_bytes(), 17)
 
@@ -123,7 +123,7 @@ def test_it_grows_by_a_video_and_its_cut_is_undone(run, task_file):
     assert (bool(before["cut.mp4"]["review_cut"]), after["cut.mp4"]["review_cut"]) == (True, None)
     assert files(DATASET, "*.tar").items() > shards.items()
     assert files(BUILT / "export/images") == stills != {}
-    assert Catalogue(DATASET).list_stored_parts(LEDGER) == set(range(5))
+    assert Catalogue(DATASET).list_stored_parts(LEDGER_CATALOGUE_TABLE) == set(range(5))
 
 
 def test_a_takedown_reaches_replaced_samples_cuts_and_stills(run, answers):

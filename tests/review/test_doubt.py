@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 
-from faceloom.building._overview.doubt import Doubts
-from faceloom.building._recipe import Recipe
+from faceloom.building._overview.doubt import LimitProximity
+from faceloom.building._recipe import BuildRecipe
 from faceloom.curation.config import CurationConfig
 
 
@@ -16,7 +16,7 @@ def test_the_clip_nearest_to_a_limit_is_the_most_doubtful_whatever_the_unit():
         "face_height_px": np.array([least_px + 100, least_px + 100, least_px + 5, least_px + 100, least_px + 500.0]),
         "shot_run_s": np.array([config.window.min_frames / 12, 60, 60, 60, 60]),  # a short shot is no fault
     }
-    doubts = Doubts.from_statistics(statistics, 5, config)
+    doubts = LimitProximity.from_statistics(statistics, 5, config)
     assert doubts.share == pytest.approx([0, 0, 0.95, 0.9, 0])
     assert doubts.describe_sample(0) is None
     assert doubts.describe_sample(2) == (
@@ -27,12 +27,14 @@ def test_the_clip_nearest_to_a_limit_is_the_most_doubtful_whatever_the_unit():
 
 
 def test_a_value_that_reads_like_its_limit_is_not_said_twice():
-    doubts = Doubts.from_statistics({"upscale": np.array([1, 1, 1.332])}, 3, CurationConfig())
+    doubts = LimitProximity.from_statistics({"upscale": np.array([1, 1, 1.332])}, 3, CurationConfig())
     assert doubts.describe_sample(2)[1] == "upscale is at its limit, 1.33"
 
 
 def test_an_enlargement_that_the_search_for_a_crop_chose_is_no_doubt():
-    assert not Doubts.from_statistics({"upscale": np.array([1, 1, 1.5])}, 3, Recipe().make_config()).share.any()
+    assert not LimitProximity.from_statistics(
+        {"upscale": np.array([1, 1, 1.5])}, 3, BuildRecipe().make_config()
+    ).share.any()
 
 
 def test_a_build_doubts_a_poor_picture_but_not_by_a_rule_that_is_off():
@@ -41,7 +43,7 @@ def test_a_build_doubts_a_poor_picture_but_not_by_a_rule_that_is_off():
         "picture_compression": np.array([0.3, 0.8, 0.3]),
         "occluded_share": np.array([0, 0, 0.6]),
     }
-    doubts = Doubts.from_statistics(statistics, 3, Recipe().make_config())
+    doubts = LimitProximity.from_statistics(statistics, 3, BuildRecipe().make_config())
     assert [doubts.describe_sample(row)[0] for row in (0, 1)] == [
         "face blurred or enlarged",
         "face spoilt by compression",

@@ -5,13 +5,13 @@ import pytest
 
 from bench.scaling.scale_audit import write
 from faceloom._review import cards
-from faceloom._review.listing import Query, rows_for
-from faceloom._review.state import State
+from faceloom._review.listing import ListingQuery, find_matching_rows
+from faceloom._review.state import ReviewState
 from faceloom.building._cataloguing import update_catalogue
 from faceloom.building._overview import run as overview
 from faceloom.errors import UserError
 from faceloom.exports.outcomes import fragment_path
-from faceloom.shards._decisions.places import read_samples
+from faceloom.shards._decisions.places import read_sample_spans
 from faceloom.shards._side_tables.receipts import key_of
 from faceloom.shards.dataset import DatasetRecord, _Revision
 from faceloom.storage.location import location
@@ -29,14 +29,16 @@ def build(tmp_path, monkeypatch):
 
 
 def show(build):
-    state = State(build / "dataset", build / "export")
-    queries = Query(status="all"), Query(reverse=True), Query(text="person 00000003")
-    return cards.summary(state) | {"edition": ""}, [cards.cards(state, each, rows_for(state, each)) for each in queries]
+    state = ReviewState(build / "dataset", build / "export")
+    queries = ListingQuery(status="all"), ListingQuery(reverse=True), ListingQuery(text="person 00000003")
+    return cards.make_summary(state) | {"edition": ""}, [
+        cards.make_cards(state, each, find_matching_rows(state, each)) for each in queries
+    ]
 
 
 def test_an_outdated_or_damaged_overview_changes_no_card(build, monkeypatch):
     root, fragment = build / "dataset", fragment_path(build / "export", 2)
-    rows = read_samples(root).to_pylist()
+    rows = read_sample_spans(root).to_pylist()
     revised = {"revisions": (_Revision(replaced=(rows[5]["clip_id"],), parts=(0,)),)}
     changes = [
         lambda: decide(root, "caption", rows[30]["source_key"], text="mine"),
@@ -63,12 +65,12 @@ def test_a_remote_page_reads_only_the_blocks_of_its_cards(build, s3):
     remote = location(s3.put_folder(build, "large"))
     overview.update_overview(remote / "dataset")
     s3.lines.clear()
-    state = State(remote / "dataset", remote / "export")
-    cards.summary(state)
-    first = rows_for(state, Query(status="all"))[:1]
+    state = ReviewState(remote / "dataset", remote / "export")
+    cards.make_summary(state)
+    first = find_matching_rows(state, ListingQuery(status="all"))[:1]
     assert s3.count(r"/part-0000[1-9]|catalogue/ledger") == 0
     s3.lines.clear()
-    assert cards.cards(state, Query(), first) == show(build)[1][0][:1]
+    assert cards.make_cards(state, ListingQuery(), first) == show(build)[1][0][:1]
     assert s3.count("/part-") == 3
     s3.lines.clear()
     state.refresh()

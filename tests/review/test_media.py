@@ -21,8 +21,8 @@ import pytest
 from faceloom._review.media import cache as media_cache
 from faceloom._review.media import making as media_making
 from faceloom._review.media import worker as media_worker
-from faceloom._review.media.jobs import Job, Made
-from faceloom._review.media.media import Item, Media
+from faceloom._review.media.jobs import MediaFile, MediaRequest
+from faceloom._review.media.media import MediaItem, MediaService
 from faceloom.curation._stretches import Stretch
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.ledger import Decision
@@ -31,7 +31,7 @@ from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
 from faceloom.exports.plan import read_record
 from faceloom.exports.targets import ASIDE
-from faceloom.shards._format.tracks import TAKEN_DOWN
+from faceloom.shards._format.tracks import TAKEN_DOWN_RULE
 from faceloom.shards._side_tables.analysis import write_analysis
 from faceloom.shards._side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
 from faceloom.shards._side_tables.receipts import Receipt, file_key, key_of, write_receipt
@@ -64,7 +64,7 @@ def write_sample(root, source, *, meta=None, heard=True, stretches=None, **clip)
     sample["meta.json"] |= {"audio": "kept", "pts_s": sampled(TIMES_S, START_S)} | (meta or {})
     own = Stretch(0, START_S, 4.4, "kept", sample=clip.clip_id, face=FACE)
     write_dataset(root, [[Decision(clip, Kept(), stretches=[own, *(stretches or ())])]], {clip: sample})
-    return Item(0, clip.clip_id)
+    return MediaItem(0, clip.clip_id)
 
 
 def write_rejected(root, source, config=None, **clip):
@@ -92,8 +92,10 @@ def make(tmp_path):
 
     def made(kind, item):
         folder = Path(tempfile.mkdtemp(dir=tmp_path))
-        result = media_making.make(Job(tmp_path / "dataset", tmp_path / "export", kind, item, folder))
-        return result.path if isinstance(result, Made) else result
+        result = media_making.make_media_file(
+            MediaRequest(tmp_path / "dataset", tmp_path / "export", kind, item, folder)
+        )
+        return result.path if isinstance(result, MediaFile) else result
 
     return made
 
@@ -248,7 +250,12 @@ def test_only_the_ledger_leads_to_files_and_damage_is_named(tmp_path, source, ma
     item = write_sample(tmp_path / "dataset", source)
     file = exported(tmp_path, item, frames=5)
     shutil.copy(file, file.with_stem("other"))
-    for unknown in (Item(0, "other"), Item(0, "../../talk"), Item(1, item.clip_id), Item(0, str(source), 0.0, 1.0)):
+    for unknown in (
+        MediaItem(0, "other"),
+        MediaItem(0, "../../talk"),
+        MediaItem(1, item.clip_id),
+        MediaItem(0, str(source), 0.0, 1.0),
+    ):
         assert "does not have this clip" in make("video", unknown)
     file.write_bytes(file.read_bytes()[:100])
     assert "cut short" in make("video", item)
@@ -268,7 +275,7 @@ def test_a_stretch_has_the_frames_and_the_sound_of_its_time(tmp_path, make, name
         source.write_bytes(first + recordings.piece(source, frames[15:], sound=videos.clicks(1, [0.2])))
     else:
         recordings.piece(source, frames, 7 if name == "late.ts" else 0, sound=videos.clicks(1.6, [0.8]))
-    item = Item(0, write_rejected(tmp_path / "dataset", source), 0.4, 1.24)
+    item = MediaItem(0, write_rejected(tmp_path / "dataset", source), 0.4, 1.24)
     shown = make("video", item)
     times_s, frames = pictures(shown)
     numbers = [videos.number_of(frame) for frame in frames]
@@ -281,7 +288,7 @@ def test_of_a_long_stretch_the_middle_is_shown_at_its_own_speed(tmp_path, make):
     frames = [videos.numbered(number // 25) for number in range(750)]
     source = videos.write(tmp_path / "long.mp4", frames, sound=videos.clicks(30, [15], 8000), sound_rate=8000)
     # An old ledger has no stretches: the row's own time is shown.
-    shown = make("video", Item(0, write_rejected(tmp_path / "dataset", source)))
+    shown = make("video", MediaItem(0, write_rejected(tmp_path / "dataset", source)))
     times_s, frames = pictures(shown)
     assert len(frames) == 250
     assert [videos.number_of(frame) for frame in frames] == [int(5 + time_s + 1e-6) for time_s in times_s]
@@ -292,10 +299,10 @@ def test_a_stretch_is_upright_undistorted_and_small_with_a_box_round_its_face(tm
     frames = [recordings.disc((720, 576), aspect=64 / 45)] * 3
     source = videos.rotate(videos.write(tmp_path / "dv.mp4", frames, sample_aspect=Fraction(64, 45)), 90)
     clip_id = write_rejected(tmp_path / "dataset", source)
-    plain = pictures(make("video", Item(0, clip_id, 0.0, 0.12)))[1][0]
+    plain = pictures(make("video", MediaItem(0, clip_id, 0.0, 0.12)))[1][0]
     assert plain.shape == (640, 360, 3)
     assert recordings.roundness(plain) == pytest.approx(1, abs=0.02)
-    boxed = Item(0, clip_id, 0.0, 0.12, FACE)
+    boxed = MediaItem(0, clip_id, 0.0, 0.12, FACE)
     for frame in (*pictures(make("video", boxed))[1], picture(make("still", boxed))):
         rows, columns = np.nonzero(frame[..., 0].astype(int) - frame[..., 2] > 80)
         corners = np.array([columns.min(), rows.min(), columns.max(), rows.max()]) / (frame.shape[1::-1] * 2)
@@ -309,10 +316,10 @@ def test_a_separate_audio_file_is_heard_with_stretches_and_exports(tmp_path, sou
         raise UserError("the model is missing")
 
     if not has_detector:
-        monkeypatch.setattr("faceloom._review.media.sound.speech_finder", missing)
+        monkeypatch.setattr("faceloom._review.media.sound.load_speech_finder", missing)
     audio = videos.write_sound(tmp_path / "microphone.m4a", videos.clicks(5, [1.2]))
     clip_id = write_rejected(tmp_path / "dataset", source, {"voice": {"find": True}}, audio_path=str(audio))
-    assert click_s(make("video", Item(0, clip_id, 0.6, 1.6))) == at(0.6)
+    assert click_s(make("video", MediaItem(0, clip_id, 0.6, 1.6))) == at(0.6)
     shutil.rmtree(tmp_path / "dataset")
     meta = {"audio_from_file": True, "audio_file_bytes": audio.stat().st_size}
     item = write_sample(tmp_path / "dataset", source, meta=meta, audio_path=str(audio))
@@ -326,7 +333,7 @@ def test_a_portrait_shows_the_face_in_the_middle_of_its_time(tmp_path, make, fac
     x0, y0, x1, y1 = (np.array(face) * [400, 200, 400, 200]).round().astype(int)
     frames[10, y0:y1, x0:x1] = 255
     clip_id = write_rejected(tmp_path / "dataset", videos.write(tmp_path / "a.mp4", list(frames)))
-    portrait = picture(make("portrait", Item(0, clip_id, 0.2, 0.64, face)))
+    portrait = picture(make("portrait", MediaItem(0, clip_id, 0.2, 0.64, face)))
     assert portrait.shape == (160, 160, 3)
     rows, columns = np.nonzero(portrait[..., 1] > 128)
     assert [np.ptp(rows), np.ptp(columns)] == pytest.approx([100, 100], abs=3)
@@ -343,14 +350,14 @@ def test_a_portrait_of_somebody_who_moves_is_taken_where_the_analysis_saw_them_b
     ]
     table = pa.Table.from_pylist(lanes, pa.schema({"clip_id": pa.string(), **EMBEDDING_COLUMNS}))
     write_analysis(root, 0, [{EMBEDDINGS_TABLE: table}], ledger_path(root, 0).read_bytes())
-    assert picture(make("portrait", Item(0, clip_id, 0.0, 0.8, FACE)))[35:125, 35:125].min() > 200
-    assert picture(make("portrait", Item(0, clip_id, 0.4, 0.8, FACE))).max() < 20
+    assert picture(make("portrait", MediaItem(0, clip_id, 0.0, 0.8, FACE)))[35:125, 35:125].min() > 200
+    assert picture(make("portrait", MediaItem(0, clip_id, 0.4, 0.8, FACE))).max() < 20
 
 
 def test_a_source_that_cannot_be_shown_says_why_and_a_sample_stands_in_for_a_portrait(tmp_path, source, make):
     clip_id = write_sample(tmp_path / "dataset", source).clip_id
-    assert "ends at 5.0 s" in make("video", Item(0, clip_id, 6.0, 7.0))
-    lane, other = Item(0, clip_id, 0.0, 5.0, FACE), Item(0, clip_id, 0.0, 5.0, (0.7, 0.2, 0.9, 0.6))
+    assert "ends at 5.0 s" in make("video", MediaItem(0, clip_id, 6.0, 7.0))
+    lane, other = MediaItem(0, clip_id, 0.0, 5.0, FACE), MediaItem(0, clip_id, 0.0, 5.0, (0.7, 0.2, 0.9, 0.6))
     source.write_bytes(source.read_bytes()[:2000])
     assert "cut short" in make("still", lane)
     source.unlink()
@@ -361,25 +368,25 @@ def test_a_source_that_cannot_be_shown_says_why_and_a_sample_stands_in_for_a_por
 @pytest.mark.parametrize("trace", ["file", "closed", "stretch", "lost sample"])
 def test_a_source_of_which_something_was_taken_down_shows_only_its_samples(tmp_path, source, make, trace):
     stretches = {
-        "stretch": [Stretch(1, 4.5, 5.0, "unused", TAKEN_DOWN)],
+        "stretch": [Stretch(1, 4.5, 5.0, "unused", TAKEN_DOWN_RULE)],
         "lost sample": [Stretch(1, 0.0, 4.0, "kept", sample="0" * 16)],
     }
     item = write_sample(tmp_path / "dataset", source, stretches=stretches.get(trace))
     if trace not in stretches:
         take_down(tmp_path / "dataset", file_key(str(source)) if trace == "file" else key_of("closed", "set/talk"))
     for kind in ("video", "still", "portrait"):
-        assert "takedown" in make(kind, Item(0, item.clip_id, 0.0, 0.4, FACE))
+        assert "takedown" in make(kind, MediaItem(0, item.clip_id, 0.0, 0.4, FACE))
         assert make(kind, item).is_file()
     for kind in ("footage", "scene"):
-        assert "takedown" in make(kind, Item(0, item.clip_id, 0.0, 5.0))
+        assert "takedown" in make(kind, MediaItem(0, item.clip_id, 0.0, 5.0))
 
 
 def test_a_takedown_whose_receipt_names_no_file_also_withholds_the_other_pieces_of_its_source(tmp_path, source, make):
     first, second = (Clip("set", "talk", str(source), t0_s, t0_s + 2) for t0_s in (0, 2))
-    blanked = Decision(second, REJECTED, stretches=[Stretch(0, 2.0, 4.0, "unused", TAKEN_DOWN)])
+    blanked = Decision(second, REJECTED, stretches=[Stretch(0, 2.0, 4.0, "unused", TAKEN_DOWN_RULE)])
     write_dataset(tmp_path / "dataset", [[Decision(first, REJECTED)], [blanked]], {})
     take_down(tmp_path / "dataset", key_of("track", "0" * 16))
-    assert "takedown" in make("still", Item(0, first.clip_id, 0.0, 1.0))
+    assert "takedown" in make("still", MediaItem(0, first.clip_id, 0.0, 1.0))
 
 
 # The processes, the queue and the cache
@@ -396,7 +403,7 @@ def run(tmp_path, scenario):
     """In a thread, because Playwright may have a loop running in this one."""
 
     async def main():
-        media = Media(tmp_path / "dataset", tmp_path / "export")
+        media = MediaService(tmp_path / "dataset", tmp_path / "export")
         try:
             return await scenario(media)
         finally:
@@ -414,22 +421,22 @@ def jobs(monkeypatch, temporary):
     async def do(_, job):
         done.append((job.kind, job.item))
         await asyncio.sleep(0)
-        return media_making.make(job)
+        return media_making.make_media_file(job)
 
-    monkeypatch.setattr(media_worker.Worker, "run_request", do)
+    monkeypatch.setattr(media_worker.MediaWorker, "run_request", do)
     monkeypatch.setattr("faceloom._review.media.media.cores", lambda: 1)
     return done
 
 
 def test_a_frame_that_gave_no_still_is_shown_at_its_time(tmp_path, source, make):
-    item = Item(0, write_rejected(tmp_path / "dataset", source), 2.0, 2.0)
+    item = MediaItem(0, write_rejected(tmp_path / "dataset", source), 2.0, 2.0)
     large, still = (videos.number_of(picture(make(kind, item).read_bytes())) for kind in ("large", "still"))
     assert large == still > 0
 
 
 def test_videos_go_first_nothing_is_made_twice_and_nothing_that_nobody_waits_for(tmp_path, source, jobs):
     clip_id = write_rejected(tmp_path / "dataset", source)
-    items = [Item(0, clip_id, start_s, start_s + 0.2) for start_s in (0.0, 1.0, 2.0, 3.0, 4.0)]
+    items = [MediaItem(0, clip_id, start_s, start_s + 0.2) for start_s in (0.0, 1.0, 2.0, 3.0, 4.0)]
 
     async def scenario(media):
         stills = [asyncio.create_task(media.get_thumbnail(item)) for item in (*items, items[3], items[4])]
@@ -469,12 +476,12 @@ def test_the_cache_is_private_and_keeps_only_what_was_used_last(tmp_path, source
     before = set((tmp_path / "dataset").rglob("*"))
 
     async def scenario(media):
-        paths = [await media.get_video(Item(0, clip_id, start_s, start_s + 0.1)) for start_s in (1, 2, 1, 3)]
+        paths = [await media.get_video(MediaItem(0, clip_id, start_s, start_s + 0.1)) for start_s in (1, 2, 1, 3)]
         assert [path.exists() for path in paths] == [True, False, True, True]
         assert set(temporary.rglob("*.mp4")) == {paths[0], paths[3]}
         assert not paths[0].parent.stat().st_mode & 0o077
         shutil.rmtree(paths[0].parents[1])  # as when the system clears temporary files
-        assert (await media.get_video(Item(0, clip_id, 1, 1.1))).is_file()
+        assert (await media.get_video(MediaItem(0, clip_id, 1, 1.1))).is_file()
 
     run(tmp_path, scenario)
     assert set((tmp_path / "dataset").rglob("*")) == before
@@ -483,7 +490,7 @@ def test_the_cache_is_private_and_keeps_only_what_was_used_last(tmp_path, source
 @pytest.mark.usefixtures("_fresh_interpreters")
 def test_a_process_that_hangs_or_dies_costs_one_item_and_none_is_left(tmp_path, source, temporary, monkeypatch):
     clip_id = write_rejected(tmp_path / "dataset", source)
-    first, second, third = (Item(0, clip_id, start_s, start_s + 0.2) for start_s in (0.0, 1.0, 2.0))
+    first, second, third = (MediaItem(0, clip_id, start_s, start_s + 0.2) for start_s in (0.0, 1.0, 2.0))
     others = set(multiprocessing.active_children())
 
     def processes():
@@ -531,7 +538,7 @@ def test_the_server_imports_no_decoder():
 
 def test_a_browser_plays_and_seeks_the_videos_with_their_sound(tmp_path, source, make, visit):
     item = write_sample(tmp_path / "dataset", source)
-    files = [make("video", item), make("video", Item(0, item.clip_id, 0.2, 1.4, FACE))]
+    files = [make("video", item), make("video", MediaItem(0, item.clip_id, 0.2, 1.4, FACE))]
     exported(tmp_path, item)
     files.append(make("video", item))
     page = tmp_path / "page.html"

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from faceloom._review.guard import Proxy
+from faceloom._review.guard import ProxyAddress
 from tests.review.nginx import find_free_port, nginx
 from tests.review.serving import opened, served
 
@@ -95,6 +95,8 @@ def test_it_listens_elsewhere_only_for_a_proxy(dataset, run):
 
 
 def test_an_origin_is_one_address_as_browsers_spell_it(dataset, run):
-    assert Proxy.from_url(" HTTPS://Hub.Example:443/user/a%40b/") == Proxy("https://hub.example", "/user/a@b")
+    assert ProxyAddress.from_url(" HTTPS://Hub.Example:443/user/a%40b/") == ProxyAddress(
+        "https://hub.example", "/user/a@b"
+    )
     for wrong in ("*", "", "hub.example", "https://*.example", "https://a:b@hub.example", "https://hub.example/?a=b"):
         assert "--origin needs one address" in run("review", dataset, "--origin", wrong)[2]

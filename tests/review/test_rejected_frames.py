@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pyarrow as pa
 
-from faceloom._review.stills import Stills
+from faceloom._review.stills import ReviewStills
 from faceloom.shards._decisions.stills import SCHEMA
 
 
@@ -19,5 +19,5 @@ def test_only_those_of_chosen_people_with_too_few_stills_are_listed():
     ]
     stills = SimpleNamespace(wanted=2, found=Counter(short=1, served=2), _table=pa.Table.from_pylist(rows, SCHEMA))
     stills._people = SimpleNamespace(lanes=pa.table(lanes))
-    listed = Stills._list_rejected_frames(stills)
+    listed = ReviewStills._list_rejected_frames(stills)
     assert [(row["clip_id"], row["time_s"]) for row in listed] == [("short", 1), ("short", 2)]

@@ -5,7 +5,7 @@ import pytest
 
 import faceloom
 from faceloom.curation.measure._siglip import hash_model
-from faceloom.shards._side_tables.measures import Phrase, find_vectors
+from faceloom.shards._side_tables.measures import SearchPhrase, find_vectors_record
 from faceloom.shards._side_tables.vectors import pack_vector
 from tests.curation.large_ledgers import add_columns, add_vectors, as_built, write_fragments
 from tests.curation.measure.test_words import siglip  # noqa: F401
@@ -66,8 +66,8 @@ def test_a_phrase_is_searched_as_text_and_a_refused_one_leaves_no_order(browser,
 
 
 def test_a_phrase_that_is_kept_meanwhile_becomes_a_column(server, talks):
-    phrase = Phrase(text="the first axis", direction=(1.0, *[0.0] * 15))
-    find_vectors(talks.path).with_phrases({"search_first": phrase}).save(talks.path)
+    phrase = SearchPhrase(text="the first axis", direction=(1.0, *[0.0] * 15))
+    find_vectors_record(talks.path).with_phrases({"search_first": phrase}).save(talks.path)
     server.get("summary")
     (card,) = server.cards(1, sort="search_first")
     assert card["values"] == [["search_first", pytest.approx(make_vector(card["id"])[0])]]

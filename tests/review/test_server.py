@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.curation.ledger import read_ledger
-from faceloom.shards._format.leases import writing
+from faceloom.shards._format.leases import lease_for_writing
 from tests.e2e.command import FRESH
 from tests.review.serving import opened, served
 
@@ -161,7 +161,7 @@ def test_decisions_of_many_tabs_are_all_saved_once_and_outlast_a_kill(dataset, s
 
         assert "shorten it" in server.decide("caption", "clip", clips[0], 422, text="a" * 10_001)["message"]
         assert "no longer in the dataset" in server.decide("drop", "clip", "f" * 16, 422)["message"]
-        with writing(dataset, "build"):
+        with lease_for_writing(dataset, "build"):
             server.decide("drop", "clip", before[1]["id"])
             assert "faceloom build" in server.get("summary")["notice"]
         assert server.get("summary")["notice"] is None
@@ -173,7 +173,7 @@ def test_decisions_of_many_tabs_are_all_saved_once_and_outlast_a_kill(dataset, s
 
 
 def test_a_running_build_a_taken_port_and_a_second_review_are_named(dataset, server, original, run):
-    with writing(dataset, "build"):
+    with lease_for_writing(dataset, "build"):
         code, _, error = run("review", dataset)
     assert code == 2
     assert f"still being written by faceloom build on {socket.gethostname()}, process {os.getpid()}" in error

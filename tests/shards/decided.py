@@ -1,26 +1,28 @@
 """Makes decisions about a dataset as a review does."""
 
-from faceloom.shards._decisions.decisions import Decision, append_decisions
+from faceloom.shards._decisions.decisions import ReviewDecision, append_decisions
 from faceloom.shards._decisions.left_out import read_dropped
-from faceloom.shards._decisions.places import anchors, place_of, read_samples
+from faceloom.shards._decisions.places import choose_anchor_spans, get_face_span, read_sample_spans
 from faceloom.shards._side_tables.people import read_people
 
 
 def decide(root, action, source, t0_s=None, *, sample=None, text=None):
     """About the first sample of ``source`` that begins at ``t0_s`` and is that ``sample``, as far as they are given."""
-    rows = (row for row in read_samples(root).to_pylist() if row["source_key"] == source)
+    rows = (row for row in read_sample_spans(root).to_pylist() if row["source_key"] == source)
     row = next(row for row in rows if t0_s in (None, row["t0_s"]) and sample in (None, row["clip_id"]))
-    return saved(root, Decision(action=action, of="clip", places=(place_of(row, row["clip_id"]),), text=text))
+    return saved(
+        root, ReviewDecision(action=action, of="clip", places=(get_face_span(row, row["clip_id"]),), text=text)
+    )
 
 
 def decide_person(root, action, person, text=None):
     people = read_people(root)
     lanes = people.filter([each == person for each in people["person"].to_pylist()])
-    return saved(root, Decision(action=action, of="person", places=anchors(lanes), text=text))
+    return saved(root, ReviewDecision(action=action, of="person", places=choose_anchor_spans(lanes), text=text))
 
 
 def undo(root, decision):
-    return saved(root, Decision(action="undo", undoes=decision.id))
+    return saved(root, ReviewDecision(action="undo", undoes=decision.id))
 
 
 def saved(root, decision):
@@ -35,4 +37,6 @@ def dropped(root):
 def dropped_times(root):
     """The source and start of each dropped sample."""
     ids = dropped(root)
-    return sorted((row["source_key"], row["t0_s"]) for row in read_samples(root).to_pylist() if row["clip_id"] in ids)
+    return sorted(
+        (row["source_key"], row["t0_s"]) for row in read_sample_spans(root).to_pylist() if row["clip_id"] in ids
+    )

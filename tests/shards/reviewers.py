@@ -3,11 +3,11 @@
 import pyarrow.compute as pc
 
 from faceloom.managing._people.run import find_people
-from faceloom.shards._decisions.decisions import Decision, append_decisions
-from faceloom.shards._decisions.places import anchors, place_of
+from faceloom.shards._decisions.decisions import ReviewDecision, append_decisions
+from faceloom.shards._decisions.places import choose_anchor_spans, get_face_span
 from faceloom.shards._decisions.verdicts import read_verdicts
-from faceloom.shards._side_tables.people import read_people, with_choice, write_people
-from faceloom.shards._side_tables.worse_copies import base_of
+from faceloom.shards._side_tables.people import mark_chosen_people, read_people, write_people
+from faceloom.shards._side_tables.worse_copies import get_base_checksum
 
 
 class Reviewer:
@@ -39,17 +39,17 @@ class Reviewer:
     def choose(self, lane):
         people = read_people(self.root)
         ids = people["person"].filter(pc.equal(people["person"], self.of_lanes()[lane]))
-        write_people(self.root, with_choice(people, ids), base_of(people))
+        write_people(self.root, mark_chosen_people(people, ids), get_base_checksum(people))
 
     def decide(self, action, of=None, **fields):
-        append_decisions(self.root, [decision := Decision(action=action, of=of, **fields)])
+        append_decisions(self.root, [decision := ReviewDecision(action=action, of=of, **fields)])
         if action in ("name", "merge", "split", "undo"):
             find_people(self.root, "review")
         return decision
 
     def place(self, lane):
         row = self.rows()[lane]
-        return place_of(row, row["track"])
+        return get_face_span(row, row["track"])
 
     def name(self, lane, text):
         return self.decide("name", "person", places=self._anchors(self.with_(lane)), text=text)
@@ -65,11 +65,11 @@ class Reviewer:
     def split(self, *lanes):
         rows, rest = self.rows(), self.with_(lanes[0]) - set(lanes)
         return self.decide(
-            "split", "person", places=[place_of(rows[each]) for each in lanes], others=self._anchors(rest)
+            "split", "person", places=[get_face_span(rows[each]) for each in lanes], others=self._anchors(rest)
         )
 
     def undo(self, decision):
         return self.decide("undo", undoes=decision.id)
 
     def _anchors(self, lanes):
-        return anchors(read_people(self.root).filter([lane in lanes for lane in self.rows()]))
+        return choose_anchor_spans(read_people(self.root).filter([lane in lanes for lane in self.rows()]))

@@ -13,7 +13,7 @@ from faceloom.audit.sql import ask
 from faceloom.errors import UserError
 from faceloom.managing._people.run import find_people
 from faceloom.managing.repack import repack
-from faceloom.shards._contents.presence import forget_lost
+from faceloom.shards._contents.presence import forget_lost_files
 from faceloom.shards._side_tables.people import PEOPLE_NAME, read_people
 from faceloom.shards._side_tables.signatures import write_signatures
 from faceloom.shards.verify import verify
@@ -62,7 +62,7 @@ def test_sql_and_where_have_the_person_of_each_sample(panel, tmp_path):
     assert people(tmp_path / "two") == {"bo": 2, "cy": 1}
 
     (panel / PEOPLE_NAME).unlink()
-    forget_lost(panel, PEOPLE_NAME)
+    forget_lost_files(panel, PEOPLE_NAME)
     assert "person" not in ask(panel, "SELECT * FROM ledger").columns
     for ask_for_them in (lambda: people(panel), lambda: repack(panel, tmp_path / "no", 9, where="person = 'bo'")):
         with pytest.raises(UserError, match="run: faceloom people"):
@@ -91,7 +91,7 @@ def test_a_contact_sheet_names_the_person(panel, tmp_path, monkeypatch):
 
     def draw(sample):
         crop = {"crop_xywh": [0, 0, 9, 6], "source_wh": [9, 6]}
-        headings.append(inspect._heading(sample["meta.json"] | crop)[0])
+        headings.append(inspect._format_sheet_heading(sample["meta.json"] | crop)[0])
         return np.zeros((8, 8, 3), np.uint8)
 
     monkeypatch.setattr(inspect, "draw_sheet", draw)

@@ -276,7 +276,7 @@ def test_a_cache_pickles_to_its_settings(tmp_path: Path) -> None:
 
 def read_all(root: Path, folder: Path, max_bytes: int, log: Path, rounds: int) -> None:
     """In a process of its own: read a dataset through a cache, noting each file that is fetched."""
-    pytest.MonkeyPatch().setattr("faceloom.shards.cache._KEPT_FREE", 0)  # no fixture reaches this process
+    pytest.MonkeyPatch().setattr("faceloom.shards.cache._MIN_FREE_BYTES", 0)  # no fixture reaches this process
     pytest.MonkeyPatch().setattr(DatasetFiles, "has_ranges", False)
     files = fsspec.filesystem("file")
     opened = type(files).open

@@ -9,10 +9,10 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.shards._decisions.places import fragments
+from faceloom.shards._decisions.places import iter_ledger_fragments
 from faceloom.shards._format import catalogue
-from faceloom.shards._format.catalogue import Catalogue, Extract, remove_volumes
-from faceloom.shards._format.ledger_reading import LEDGER
+from faceloom.shards._format.catalogue import Catalogue, CatalogueTable, remove_volumes
+from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, ledger_path
 from faceloom.storage._whole_files import write_table
 from faceloom.storage.location import location
@@ -22,7 +22,7 @@ from tests.s3 import BUCKET
 @pytest.fixture(autouse=True)
 def small_volumes(monkeypatch):
     monkeypatch.setattr(catalogue, "VOLUME_BLOCKS", 4)
-    monkeypatch.setattr(catalogue, "LEAST_BLOCKS", 2)
+    monkeypatch.setattr(catalogue, "MIN_CATALOGUE_BLOCKS", 2)
 
 
 def block(part):
@@ -46,25 +46,27 @@ def stored(root):
 
 
 def read(root, columns=None, parts=None):
-    return [(table.column_names, len(table), table.to_pylist()) for _, table in fragments(root, columns, parts)]
+    return [
+        (table.column_names, len(table), table.to_pylist()) for _, table in iter_ledger_fragments(root, columns, parts)
+    ]
 
 
 @pytest.mark.parametrize("columns", [None, ["marks", "track", "clip_id"], ["track"], ["unknown"]])
 def test_blocks_come_back_as_they_were_written(tmp_path, columns):
     found, parts = seal(tmp_path, [block(part) for part in range(10)]), [0, 1, 2, 3, 9, 6, 10]
     write_table(ledger_path(tmp_path, 10), block(10))  # of a run that is adding footage
-    expected, whole = read(tmp_path, columns, parts), list(found.read(LEDGER))
-    found.update([LEDGER])
+    expected, whole = read(tmp_path, columns, parts), list(found.read(LEDGER_CATALOGUE_TABLE))
+    found.update([LEDGER_CATALOGUE_TABLE])
     for part in range(10):
         ledger_path(tmp_path, part).unlink()
     assert read(tmp_path, columns, parts) == expected
-    assert list(found.read(LEDGER)) == whole
+    assert list(found.read(LEDGER_CATALOGUE_TABLE)) == whole
     assert whole[0]["part"].to_pylist() == [0, 1, 1, 3]
 
 
 def test_only_new_and_changed_blocks_are_read_and_history_leaves_no_trace(tmp_path):
     made, tables = [], [block(part) for part in range(10)]
-    extract = Extract("own", 1, lambda _root, part, _version: made.append(part) or tables[part])
+    extract = CatalogueTable("own", 1, lambda _root, part, _version: made.append(part) or tables[part])
     seal(tmp_path, tables[:6]).update([extract])
     tables[1] = block(13)
     seal(tmp_path, tables).update([extract])
@@ -79,7 +81,7 @@ def test_only_new_and_changed_blocks_are_read_and_history_leaves_no_trace(tmp_pa
 
 def test_outdated_and_damaged_files_change_no_answer(tmp_path, caplog):
     tables = [block(part) for part in range(8)]
-    seal(tmp_path, tables).update([LEDGER])
+    seal(tmp_path, tables).update([LEDGER_CATALOGUE_TABLE])
     tables[1] = block(13)
     seal(tmp_path, tables)
     (second,) = tmp_path.glob("catalogue/ledger-00004-*")
@@ -92,8 +94,8 @@ def test_a_damaged_block_is_not_hidden(tmp_path):
     found = seal(tmp_path, [block(part) for part in range(12)])
     ledger_path(tmp_path, 1).write_bytes(b"damaged")
     pq.write_table(block(13), ledger_path(tmp_path, 9))
-    found.update([LEDGER])
-    assert found.list_stored_parts(LEDGER) == {4, 5, 6, 7}
+    found.update([LEDGER_CATALOGUE_TABLE])
+    assert found.list_stored_parts(LEDGER_CATALOGUE_TABLE) == {4, 5, 6, 7}
     with pytest.raises(UserError, match=r"part-00001\.parquet cannot be read"):
         read(tmp_path)
     remove_volumes(tmp_path, [6])
@@ -105,7 +107,7 @@ def test_a_remote_reader_fetches_only_its_columns_and_lists_nothing(s3, monkeypa
 
     root, random = location(f"s3://{BUCKET}/catalogued"), np.random.default_rng(0)
     tables = [pa.table({"clip_id": [str(part)], "wide": [random.bytes(2**20)], "last": [part]}) for part in range(4)]
-    seal(root, tables).update([LEDGER])
+    seal(root, tables).update([LEDGER_CATALOGUE_TABLE])
     s3.lines.clear()
     fetched, real = [], transfers.read_bytes
     monkeypatch.setattr(transfers, "read_bytes", lambda *given: fetched.append(real(*given)) or fetched[-1])

@@ -16,10 +16,10 @@ from faceloom.curation.ledger import read_ledger
 from faceloom.managing.adding._columns.table import join_table
 from faceloom.managing.relations import RELATIONS_NAME, relate
 from faceloom.managing.repack import repack
-from faceloom.shards._format.ledger_columns import STRETCHES
-from faceloom.shards._selecting.choosing import choose
-from faceloom.shards._selecting.selection import selection_of
-from faceloom.shards._selecting.traits import read_traits, traits_of
+from faceloom.shards._format.ledger_columns import STRETCHES_TYPE
+from faceloom.shards._selecting.choosing import choose_samples
+from faceloom.shards._selecting.selection import parse_sample_quota
+from faceloom.shards._selecting.traits import compute_traits, read_traits
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.verify import verify
 from tests.curation.ledgers import write_whole_dataset
@@ -33,8 +33,10 @@ def traits(tmp_path, rows, **config):
     """Of rows that give only what matters to a test."""
     rows = [{"clip_id": str(n), "outcome": "kept", "dataset": "set", "source_key": "a"} | r for n, r in enumerate(rows)]
     names = {name for row in rows for name in row}
-    table = pa.table({n: pa.array([r.get(n) for r in rows], STRETCHES if n == "stretches" else None) for n in names})
-    return traits_of(tmp_path, DatasetRecord.model_construct(config=config), [table])
+    table = pa.table(
+        {n: pa.array([r.get(n) for r in rows], STRETCHES_TYPE if n == "stretches" else None) for n in names}
+    )
+    return compute_traits(tmp_path, DatasetRecord.model_construct(config=config), [table])
 
 
 def values(found, category):
@@ -49,7 +51,7 @@ def skewed(tmp_path_factory):
 
 
 def chosen(found, **options):
-    return set(found.clip_id.filter(choose(found, selection_of(**options))).to_pylist())
+    return set(found.clip_id.filter(choose_samples(found, parse_sample_quota(**options))).to_pylist())
 
 
 def rows_of(clips):
@@ -132,7 +134,7 @@ def test_a_held_expression_is_strong_and_take_looks_for_it(tmp_path, config):
 def test_without_strength_take_chooses_what_the_release_46e7f854_chose(tmp_path):
     activities = np.random.default_rng(0).normal(0.065, 0.015, len(LEDGER))
     ledger = LEDGER.drop_columns("expression_strength").append_column("expression_activity", [activities])
-    former = traits_of(tmp_path, DatasetRecord.model_construct(config={}), [ledger])
+    former = compute_traits(tmp_path, DatasetRecord.model_construct(config={}), [ledger])
     clips = " ".join(sorted(chosen(former, take="0.5h")))
     assert hashlib.sha256(clips.encode()).hexdigest()[:16] == "6c6d27d19f3b528f"
 
@@ -185,7 +187,7 @@ def test_the_choice_depends_on_the_seed_but_not_on_the_order(skewed, tmp_path, m
 
 def test_shorter_samples_fill_what_is_left(skewed):
     uneven = replace(skewed, seconds=np.random.default_rng(0).uniform(2.75, 4.1, len(skewed)))
-    taken = choose(uneven, selection_of(take="10min"))
+    taken = choose_samples(uneven, parse_sample_quota(take="10min"))
     assert 600 - uneven.seconds[~taken].min() < uneven.seconds[taken].sum() <= 600.0001
 
 

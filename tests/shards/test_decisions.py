@@ -11,16 +11,16 @@ from hypothesis import strategies as st
 from faceloom.errors import UserError
 from faceloom.shards._decisions.decisions import (
     DECISIONS_NAME,
-    Decision,
-    Place,
+    FaceSpan,
+    ReviewDecision,
     append_decisions,
-    in_force,
+    list_active_decisions,
     read_decisions,
 )
-from faceloom.shards._decisions.places import SAMPLES, Places
-from faceloom.shards._decisions.verdicts import Judge
-from faceloom.shards._format.inventory import expect_files
-from faceloom.shards._format.ledger_columns import CUT
+from faceloom.shards._decisions.places import SAMPLE_SPANS_SCHEMA, FaceSpanIndex
+from faceloom.shards._decisions.verdicts import DecisionResolver
+from faceloom.shards._format.inventory import add_to_inventory
+from faceloom.shards._format.ledger_columns import CUT_COLUMN
 
 LEFT, RIGHT = (0.1, 0.2, 0.3, 0.6), (0.32, 0.2, 0.52, 0.6)
 TEXT = '=1+1 "she"\r\n<b>说话</b> \u2028 é 🙂 \\'
@@ -28,11 +28,11 @@ BY_HAND = '{"action": "%s", "of": "clip", "places": [{"dataset": "set", "source"
 
 
 def at(t0_s, t1_s, face=LEFT, source="a", sample=None):
-    return Place(dataset="set", source=source, t0_s=t0_s, t1_s=t1_s, face=face, sample=sample)
+    return FaceSpan(dataset="set", source=source, t0_s=t0_s, t1_s=t1_s, face=face, sample=sample)
 
 
 def said(action, *places, of="clip", **more):
-    return Decision(action=action, of=of, places=places, **more)
+    return ReviewDecision(action=action, of=of, places=places, **more)
 
 
 def table(places):
@@ -41,19 +41,19 @@ def table(places):
         vars(each) | {"clip_id": each.sample or str(n), "track": str(n), "source_key": each.source}
         for n, each in enumerate(places)
     ]
-    return pa.Table.from_pylist(rows, SAMPLES)
+    return pa.Table.from_pylist(rows, SAMPLE_SPANS_SCHEMA)
 
 
 def judged(places, *decisions, people=None):
     samples = table(places)
-    return Judge(samples, people and samples.append_column("person", [people])).resolve(decisions)
+    return DecisionResolver(samples, people and samples.append_column("person", [people])).resolve(decisions)
 
 
 def test_a_kill_at_any_byte_costs_at_most_the_line_that_was_being_written(tmp_path):
     first, second, third = (said("caption", at(-0.5, 1e-7), text=TEXT) for _ in range(3))
     line = second.to_json_line()
     for length in range(len(line)):
-        expect_files(tmp_path, decisions=1)  # a decision is counted after its line is saved
+        add_to_inventory(tmp_path, decisions=1)  # a decision is counted after its line is saved
         for zeros in (b"", bytes(9)):
             (tmp_path / DECISIONS_NAME).write_bytes(first.to_json_line() + line[:length] + zeros)
             whole = [first, second] if length == len(line) - 1 else [first]
@@ -62,7 +62,7 @@ def test_a_kill_at_any_byte_costs_at_most_the_line_that_was_being_written(tmp_pa
             append_decisions(tmp_path, [third])
             assert read_decisions(tmp_path) == [*whole, third]
     for rest in (b"", b"{", bytes(40)):
-        expect_files(tmp_path, decisions=0)
+        add_to_inventory(tmp_path, decisions=0)
         (tmp_path / DECISIONS_NAME).write_bytes(rest)
         append_decisions(tmp_path, [third])
         assert read_decisions(tmp_path) == [third]
@@ -110,10 +110,10 @@ def test_lines_written_by_hand_all_count_and_keep_their_ids(tmp_path):
     before = read_decisions(tmp_path)
     assert len({each.id for each in before}) == 3
     path.write_bytes(GOOD + path.read_bytes().strip())
-    append_decisions(tmp_path, [Decision(action="undo", undoes=before[2].id)])
-    assert in_force(read_decisions(tmp_path))[1:] == before[:2]
+    append_decisions(tmp_path, [ReviewDecision(action="undo", undoes=before[2].id)])
+    assert list_active_decisions(read_decisions(tmp_path))[1:] == before[:2]
     path.write_bytes(path.read_bytes() + (BY_HAND % "drop").encode())
-    assert [each.action for each in in_force(read_decisions(tmp_path))[1:]] == ["drop", "keep", "drop"]
+    assert [each.action for each in list_active_decisions(read_decisions(tmp_path))[1:]] == ["drop", "keep", "drop"]
 
 
 def test_joined_files_have_each_decision_once_but_a_changed_copy_of_a_line_counts(tmp_path):
@@ -126,8 +126,8 @@ def test_joined_files_have_each_decision_once_but_a_changed_copy_of_a_line_count
 def test_an_undo_can_be_undone():
     decisions = [said("drop", at(0, 4))]
     for undos in range(1, 5):
-        decisions.append(Decision(action="undo", undoes=decisions[-1].id))
-        assert in_force(decisions) == ([] if undos % 2 else decisions[:1])
+        decisions.append(ReviewDecision(action="undo", undoes=decisions[-1].id))
+        assert list_active_decisions(decisions) == ([] if undos % 2 else decisions[:1])
 
 
 SPANS = st.builds(
@@ -146,7 +146,7 @@ def test_the_index_finds_what_a_search_of_every_second_finds(rows, place):
         faces = [each.face] if each.face else [LEFT, RIGHT]
         return {(each.source, face, second) for face in faces for second in range(int(each.t0_s), int(each.t1_s))}
 
-    assert Places(table(rows)).find_overlapping(place).tolist() == [
+    assert FaceSpanIndex(table(rows)).find_overlapping(place).tolist() == [
         n for n, row in enumerate(rows) if seconds(row) & seconds(place)
     ]
 
@@ -197,7 +197,7 @@ def test_only_a_cut_that_was_made_frees_its_clip_of_a_drop():
     drop, cut = said("drop", at(0, 4)), said("cut", at(0, 4), others=(at(0, 4),), crop=(0, 0, 0.5, 1))
     assert judged([at(0, 4)], drop, cut).drops == {0: [drop]}
     # Another length may have moved its start.
-    made = Judge(table([at(1, 4)]), None, cuts=pa.table({"clip_id": ["0"], CUT: [cut.id]}))
+    made = DecisionResolver(table([at(1, 4)]), None, cuts=pa.table({"clip_id": ["0"], CUT_COLUMN: [cut.id]}))
     assert (made.resolve([drop, cut]).drops, made.resolve([cut, drop]).drops) == ({}, {0: [drop]})
 
 

@@ -15,7 +15,7 @@ from faceloom.curation._card.card import update_card
 from faceloom.errors import UserError
 from faceloom.managing.repack import repack
 from faceloom.shards._decisions.decisions import DECISIONS_NAME
-from faceloom.shards._decisions.places import read_samples
+from faceloom.shards._decisions.places import read_sample_spans
 from faceloom.shards._decisions.verdicts import find_dropped_and_kept, read_verdicts
 from faceloom.shards._side_tables.captions import Caption, write_captions
 from faceloom.shards.loader import Loader, resume
@@ -37,7 +37,7 @@ def show(tmp_path):
 
 
 def samples(root):
-    return set(read_samples(root)["clip_id"].to_pylist())
+    return set(read_sample_spans(root)["clip_id"].to_pylist())
 
 
 def loaded(root, batches, state=None):
@@ -71,7 +71,7 @@ def test_a_drop_that_is_undone_leaves_the_dataset_as_it_was(show):
 def test_the_digest_of_a_dataset_with_drops_is_the_released_one(show):
     whole = ShardedDataset(show, ["meta.json"]).digest
     decide_person(show, "drop", "anna")
-    rows = [row for row in read_samples(show).to_pylist() if row["clip_id"] in dropped(show)]
+    rows = [row for row in read_sample_spans(show).to_pylist() if row["clip_id"] in dropped(show)]
     lists = [sorted(row["clip_id"] for row in rows if row["part"] == part) for part in range(3)]
     assert (
         ShardedDataset(show, ["meta.json"]).digest == hashlib.sha256(json.dumps([whole, *lists]).encode()).hexdigest()

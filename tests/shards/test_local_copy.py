@@ -17,7 +17,7 @@ URL = f"s3://{BUCKET}/model"
 def put(s3: Endpoint, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """Writes files of the model; the cache is empty."""
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
-    local_copy._scratch.cache_clear()
+    local_copy._get_process_scratch.cache_clear()
     local_folder.cache_clear()
 
     def write(**files: bytes) -> None:

@@ -9,12 +9,12 @@ import pyarrow.parquet as pq
 import pytest
 
 import faceloom
-from faceloom._review.state import NEW, State
+from faceloom._review.state import NEW, ReviewState
 from faceloom._takedown.takedown import Request
 from faceloom.audit.apply import apply
 from faceloom.audit.explain import explain
 from faceloom.audit.sql import ask
-from faceloom.building._decisions.steps import bring_decisions, expect_footage
+from faceloom.building._decisions.steps import mark_dataset_growing, sync_decisions
 from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.rules.outcome import Failed
 from faceloom.curation.status import status_of
@@ -23,7 +23,7 @@ from faceloom.managing._copies import search
 from faceloom.managing._copies.best_copies import choose_best_copies
 from faceloom.managing._people.run import find_people
 from faceloom.managing.repack import repack
-from faceloom.shards._decisions.left_out import REPLACED
+from faceloom.shards._decisions.left_out import REPLACED_REASON
 from faceloom.shards._side_tables.people import read_people
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards._side_tables.sources import SCHEMA, SOURCES_NAME, hash_sources
@@ -107,7 +107,7 @@ def test_readers_and_counts_agree_with_a_new_dataset(root, tmp_path):
         len({(each / "README.md").read_text().split("## Sources")[1].split("<!--")[0] for each in (root, fresh)}) == 1
     )
     assert explain(root, "talk.mp4").clip["revision"] == 1
-    assert all(explain(root, clip).left_out[clip] == REPLACED for clip in ids(OLD, BAD))
+    assert all(explain(root, clip).left_out[clip] == REPLACED_REASON for clip in ids(OLD, BAD))
     assert not verify(root)
 
 
@@ -145,7 +145,7 @@ def test_drops_and_names_hold_but_captions_and_keeps_do_not(root):
     decide(root, "caption", "talk.mp4", 0, text="of the old picture")
     decide(root, "keep", "talk.mp4", 0)
     decide(root, "drop", "talk.mp4", 6)
-    state, (first, second) = State(grow(root), None), ids(NEW_TALK)
+    state, (first, second) = ReviewState(grow(root), None), ids(NEW_TALK)
     assert state.clips.samples["clip_id"].to_pylist() == ids(*NOW)
     assert (dropped(root), state.status[1], state.verdicts.captions, len(state.people.ids)) == ({second}, NEW, {}, 4)
     assert not any(faceloom.open(root).samples(["caption"])["caption"].to_pylist())
@@ -228,7 +228,7 @@ def test_another_cut_inherits_no_person_by_a_replaced_place(root, tmp_path):
     for sample in ids(OLD):
         decide_person(root, "drop", person_of(root, sample))
     find_people(cut := embedded_dataset(tmp_path / "cut", *NOW))
-    bring_decisions(cut, grow(root))
+    sync_decisions(cut, grow(root))
     assert dropped(cut) == dropped(root) == {ids(NEW_TALK)[0]}
 
 
@@ -239,11 +239,11 @@ def test_a_drop_follows_its_file_when_another_takes_the_name(tmp_path):
     old, now = of_file(OLD, "1:a"), [of_file(NEW_TALK, "1:b"), of_file(OTHER, "1:a")]
     before = DatasetRecord.load(root := embedded_dataset(tmp_path / "set", old))
     decide(root, "drop", "talk.mp4", 0)
-    expect_footage(root)
+    mark_dataset_growing(root)
     revise(embedded_dataset(root, old, *now), before, old)
-    bring_decisions(cut := embedded_dataset(tmp_path / "cut", *now), root)
-    assert bring_decisions(root, None)
-    assert not bring_decisions(root, None)
+    sync_decisions(cut := embedded_dataset(tmp_path / "cut", *now), root)
+    assert sync_decisions(root, None)
+    assert not sync_decisions(root, None)
     assert dropped(cut) == dropped(root) == set(ids(OTHER))
 
 

@@ -98,19 +98,19 @@ def check_refusals(folder):
 def check_processes():
     assert machine.cores() >= 1
     assert len(_processes.identify_machine()) >= 36
-    before = _processes.measure_own_bytes()
+    before = _processes.measure_private_bytes()
     held = os.urandom(64 << 20)
-    assert 0.5 < (_processes.measure_own_bytes() - before) / len(held) < 1.5
+    assert 0.5 < (_processes.measure_private_bytes() - before) / len(held) < 1.5
     assert len(held) < _processes.measure_peak_bytes() < machine.memory_bytes()
 
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
-        assert _processes.read_start(child.pid) > _processes.read_start(os.getpid())
+        assert _processes.read_start_ticks(child.pid) > _processes.read_start_ticks(os.getpid())
         child.kill()
         deadline = _processes.read_uptime_s() + 60
-        while _processes.read_start(child.pid) is not None:
+        while _processes.read_start_ticks(child.pid) is not None:
             assert _processes.read_uptime_s() < deadline, "a zombie counts as alive"
             time.sleep(0.01)
-    assert _processes.read_start(child.pid) is None
+    assert _processes.read_start_ticks(child.pid) is None
 
 
 def check_writing(build):

@@ -9,7 +9,7 @@ import pytest
 from faceloom._takedown import takedown
 from faceloom._takedown.takedown import Request
 from faceloom.managing._people.run import find_people
-from faceloom.shards._decisions.decisions import DECISIONS_NAME, Place, deciding, read_decisions
+from faceloom.shards._decisions.decisions import DECISIONS_NAME, FaceSpan, lease_for_decisions, read_decisions
 from faceloom.shards._decisions.verdicts import read_verdicts
 from faceloom.shards._side_tables.captions import Caption, write_captions
 from faceloom.shards._side_tables.receipts import read_receipts
@@ -29,7 +29,7 @@ def review(tmp_path):
 
 
 def shot(source):
-    return Place(dataset="set", source=source, t0_s=0, t1_s=6)
+    return FaceSpan(dataset="set", source=source, t0_s=0, t1_s=6)
 
 
 def caption(review, lane, text):
@@ -67,7 +67,7 @@ def test_nothing_of_a_person_stays_and_all_of_the_others_does(review, run):
     backup, before = (root / DECISIONS_NAME).read_bytes(), files(root)
 
     assert "also covers 15 decisions of reviewers" in run("takedown", root, "--person", "Secret Two", "--plan")[1]
-    with deciding(root, "review"):
+    with lease_for_decisions(root, "review"):
         code, _, error = run("takedown", root, "--person", "Secret Two")
     assert (code, files(root)) == (2, before)
     assert "is being reviewed" in " ".join(error.split())

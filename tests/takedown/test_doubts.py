@@ -6,9 +6,9 @@ import secrets
 import pytest
 
 from faceloom._review import cards
-from faceloom._review.actions import Wish, decide
-from faceloom._review.listing import Query, rows_for
-from faceloom._review.state import State
+from faceloom._review.actions import DecisionRequest, apply_decision_request
+from faceloom._review.listing import ListingQuery, find_matching_rows
+from faceloom._review.state import ReviewState
 from faceloom._takedown.takedown import Request, find
 from faceloom.errors import UserError
 from faceloom.managing._people.run import find_people
@@ -30,14 +30,17 @@ def make(root, *places, **settings):
 
 
 def press(root, action, of=None, target="", **more):
-    state = State(root, None)
-    decide(state, Wish(id=secrets.token_hex(8), edition=state.edition, action=action, of=of, target=target, **more))
+    state = ReviewState(root, None)
+    apply_decision_request(
+        state,
+        DecisionRequest(id=secrets.token_hex(8), edition=state.edition, action=action, of=of, target=target, **more),
+    )
     state.refresh()
 
 
 def show_doubtful(root, view):
-    state, query = State(root, None), Query(view=view, status="doubtful")
-    return {card["id"] for card in cards.cards(state, query, rows_for(state, query))}
+    state, query = ReviewState(root, None), ListingQuery(view=view, status="doubtful")
+    return {card["id"] for card in cards.make_cards(state, query, find_matching_rows(state, query))}
 
 
 def test_the_plan_of_an_older_build_shows_the_unsure_track(tmp_path, run):
@@ -85,7 +88,9 @@ def test_review_offers_an_unsure_pair_and_a_takedown_follows_the_answer(tmp_path
     people, tracks = make(root := tmp_path / "set", 0, 0.44, 3, strict=True)
     assert len(set(people)) == 3
     assert show_doubtful(root, "people") == set(people[:2])
-    assert [card["id"] for card in cards.faces(State(root, None), people[0], 0)["similar"]] == [people[1]]
+    assert [card["id"] for card in cards.make_faces_card(ReviewState(root, None), people[0], 0)["similar"]] == [
+        people[1]
+    ]
     press(root, "merge", "person", people[0], other=people[1])
     assert not show_doubtful(root, "people")
     assert set(find([root], Request(persons=(people[0],))).found[0].rows["track"].to_pylist()) == set(tracks[:2])

@@ -9,13 +9,13 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom._takedown import takedown
-from faceloom._takedown.survey import Survey
+from faceloom._takedown.survey import TakedownSurvey
 from faceloom._takedown.takedown import Request
 from faceloom.errors import UserError
-from faceloom.shards._decisions.sample_places import PLACES
+from faceloom.shards._decisions.sample_places import SAMPLE_SPANS_TABLE
 from faceloom.shards._format import catalogue, catalogue_files
-from faceloom.shards._format.catalogue import Catalogue, Extract
-from faceloom.shards._format.ledger_reading import LEDGER
+from faceloom.shards._format.catalogue import Catalogue, CatalogueTable
+from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
 from faceloom.shards._side_tables.captions import CAPTIONS
 from faceloom.shards.verify import verify
 from faceloom.storage import _replacing as replacing
@@ -28,7 +28,9 @@ HERS = span("talk.mp4", 0, "anna")
 # Anna is in block 0, and block 5 has the analysis of more of her video.
 BLOCKS = [[decision(f"{number}{end}", kept=False) for end in ("", "b")] for number in range(9)]
 BLOCKS[0][1], BLOCKS[5][1] = HERS, span("talk.mp4", 10, "bob")
-CENSUS = Extract("census", 1, lambda root, part, _: pq.read_table(root / f"analysis/census/part-{part:05}.parquet"))
+CENSUS = CatalogueTable(
+    "census", 1, lambda root, part, _: pq.read_table(root / f"analysis/census/part-{part:05}.parquet")
+)
 
 
 @pytest.fixture(autouse=True)
@@ -53,7 +55,7 @@ def root(built, tmp_path):
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(built / name, root / name)
     (root / "catalogue").mkdir()
-    Catalogue(root).update([LEDGER, CENSUS])
+    Catalogue(root).update([LEDGER_CATALOGUE_TABLE, CENSUS])
     time.sleep(0.02)  # a tick of the file system's clock
     return root
 
@@ -65,7 +67,7 @@ def has_her(root):
 def test_other_blocks_cost_no_request_and_no_file_is_downloaded_to_be_moved(tmp_path, s3):
     local = make(tmp_path / "set", [decision("a", "anna"), HERS], *BLOCKS[1:], latents=False)
     (local / "catalogue").mkdir()
-    Catalogue(local).update([LEDGER, PLACES, CAPTIONS])
+    Catalogue(local).update([LEDGER_CATALOGUE_TABLE, SAMPLE_SPANS_TABLE, CAPTIONS])
     client = s3.client()
     for name in in_order_of_a_run(local):
         client.put_object(Bucket="footage", Key=f"set/{name}", Body=(local / name).read_bytes())
@@ -79,7 +81,10 @@ def test_other_blocks_cost_no_request_and_no_file_is_downloaded_to_be_moved(tmp_
         assert s3.count("list-type") <= 100
     assert verify(after := s3.get_folder("set", tmp_path / "after")) == []
     assert not has_her(after)
-    assert all(Catalogue(after).list_stored_parts(each) == set(range(9)) for each in (LEDGER, PLACES, CAPTIONS))
+    assert all(
+        Catalogue(after).list_stored_parts(each) == set(range(9))
+        for each in (LEDGER_CATALOGUE_TABLE, SAMPLE_SPANS_TABLE, CAPTIONS)
+    )
 
 
 @pytest.mark.parametrize("damage", ["missing record", "another block's table", "another dataset's", "unlisted table"])
@@ -95,7 +100,7 @@ def test_what_a_takedown_has_written_slowly_is_trusted_by_the_next(root, monkeyp
     move = replacing.move_file
     monkeypatch.setattr(replacing, "move_file", lambda *paths: (time.sleep(0.02), move(*paths)))
     take([root], Request(sources=("8.mp4",)))
-    survey = Survey(root, thorough=False)
+    survey = TakedownSurvey(root, thorough=False)
     assert survey.find_trusted_parts("telemetry") == set(range(9))
     assert not survey.suspect
 
@@ -148,12 +153,12 @@ def test_the_catalogue_keeps_nothing_of_her_and_all_of_the_others(root, monkeypa
     assert not has_her(root)
     census = pa.concat_tables(map(pq.read_table, root.glob("catalogue/census-*")))["clip_id"].to_pylist()
     assert {clip_id("4"), clip_id("8")} <= set(census) <= analysed_clips(root)
-    assert Catalogue(root).list_stored_parts(LEDGER) == set(range(9))
+    assert Catalogue(root).list_stored_parts(LEDGER_CATALOGUE_TABLE) == set(range(9))
     Catalogue(root).update([CENSUS])
     kept = files(root)
     for path in (root / "catalogue").iterdir():
         path.unlink()
-    Catalogue(root).update([LEDGER, CENSUS])
+    Catalogue(root).update([LEDGER_CATALOGUE_TABLE, CENSUS])
     assert files(root) == kept
 
 

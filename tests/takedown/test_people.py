@@ -17,9 +17,9 @@ from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.managing._people.run import find_people
-from faceloom.shards._contents.presence import forget_lost
+from faceloom.shards._contents.presence import forget_lost_files
 from faceloom.shards._decisions.cuts import read_cuts
-from faceloom.shards._decisions.decisions import Decision, Place
+from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision
 from faceloom.shards._side_tables.analysis import BlockAnalysis, table_path, write_analysis
 from faceloom.shards._side_tables.people import PEOPLE_NAME, read_people, write_people
 from faceloom.shards._side_tables.receipts import kept_out
@@ -233,7 +233,7 @@ def test_a_restored_backup_is_refused_and_cleared_by_the_receipts_alone(tmp_path
     with pytest.raises(UserError, match="has faces that were taken down; remove them first"):
         write_page(root, tmp_path / "audit.html")
     (backup / PEOPLE_NAME).unlink()
-    forget_lost(backup, PEOPLE_NAME)
+    forget_lost_files(backup, PEOPLE_NAME)
     take([root, backup], Request())
     for each in (root, backup):
         assert (embedded(each), taken_down(each), verify(each)) == ({("beside.mp4", 0, 0)}, {("beside.mp4", 0, 1)}, [])
@@ -275,7 +275,9 @@ def test_no_cut_is_made_where_she_is_or_may_be(tmp_path):
     root = embedded_dataset(tmp_path / "set", crowd, *others, video("her.mp4", Seen(face("anna")), person_id="anna"))
     find_people(root)
     cuts = [
-        Decision(id=name, action="cut", of="stretch", places=[Place(dataset="set", source=name, t0_s=1, t1_s=4)])
+        ReviewDecision(
+            id=name, action="cut", of="stretch", places=[FaceSpan(dataset="set", source=name, t0_s=1, t1_s=4)]
+        )
         for name in ("crowd.mp4", "beside.mp4", "carl.mp4")
     ]
     assert not read_cuts(root, cuts).refused

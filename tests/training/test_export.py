@@ -14,7 +14,7 @@ from faceloom.animation.checkpoint import RELEASE, find_checkpoint
 from faceloom.errors import CheckFailed, UserError
 from faceloom.storage.location import location
 from faceloom.training import export as exporting
-from faceloom.training.batches._towers import identify_tower, record_towers
+from faceloom.training.batches._towers import identify_tower, serialise_towers
 from faceloom.training.checkpoint import Checkpoints, read_checkpoint
 from faceloom.training.config import CheckpointConfig, ModelConfig, TrainConfig
 from faceloom.training.export import export, trained_weights
@@ -207,7 +207,7 @@ def test_siglip_comes_from_where_the_face_tokens_were_made_with_it(from_base, tm
 def test_a_run_that_records_its_siglip_exports_that_one(from_base, tmp_path):
     siglip = save_siglip(tmp_path / "siglip")
     run = shutil.copytree(from_base.parent.parent, tmp_path / "run")
-    record = json.loads((run / "run.json").read_text()) | record_towers([identify_tower(str(siglip))])
+    record = json.loads((run / "run.json").read_text()) | serialise_towers([identify_tower(str(siglip))])
     (run / "run.json").write_text(json.dumps(record))
     export(run, "release", tmp_path / "out")
     shutil.rmtree(siglip)
@@ -327,38 +327,38 @@ def test_trained_weights_are_the_checkpoints(stand_in):
 
 @pytest.mark.parametrize("part", ["transformer", "face_projector", "guider"])
 def test_verifying_finds_one_wrong_number_and_leaves_nothing(stand_in, tmp_path, monkeypatch, part):
-    write = exporting._write
+    write = exporting._write_export
 
     def write_wrongly(folder: Path, *arguments: object) -> None:
         write(folder, *arguments)
         edit_weights(folder / part, lambda weights: next(iter(weights.values())).view(-1)[-1:].add_(1e-3))
 
-    monkeypatch.setattr(exporting, "_write", write_wrongly)
+    monkeypatch.setattr(exporting, "_write_export", write_wrongly)
     with pytest.raises(CheckFailed, match="differs from what was written when it is read back"):
         export(stand_in, "diffusers", tmp_path / "out", verify=True)
     assert list(tmp_path.iterdir()) == []
 
 
 def test_verifying_finds_a_tensor_that_was_not_written(stand_in, tmp_path, monkeypatch):
-    write = exporting._write
+    write = exporting._write_export
 
     def write_less(folder: Path, *arguments: object) -> None:
         write(folder, *arguments)
         edit_weights(folder / "transformer", lambda weights: weights.pop("proj_out.bias"))
 
-    monkeypatch.setattr(exporting, "_write", write_less)
+    monkeypatch.setattr(exporting, "_write_export", write_less)
     with pytest.raises(CheckFailed, match=r"transformer.proj_out.bias was not written"):
         export(stand_in, "diffusers", tmp_path / "out", verify=True)
 
 
 def test_verifying_runs_what_it_loads(stand_in, tmp_path, monkeypatch):
-    write = exporting._write
+    write = exporting._write_export
 
     def write_another_function(folder: Path, *arguments: object) -> None:
         write(folder, *arguments)
         edit_config(folder / "transformer", flip_sin_to_cos=False)
 
-    monkeypatch.setattr(exporting, "_write", write_another_function)
+    monkeypatch.setattr(exporting, "_write_export", write_another_function)
     with pytest.raises(CheckFailed, match="the reloaded model predicts other velocities"):
         export(stand_in, "diffusers", tmp_path / "out", verify=True)
 

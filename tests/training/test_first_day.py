@@ -24,7 +24,7 @@ def old_driver(monkeypatch):
     monkeypatch.delenv("CUDA_VISIBLE_DEVICES", raising=False)
     monkeypatch.setattr(torch.cuda, "is_available", lambda: False)
     monkeypatch.setattr("faceloom.host.machine.gpus", lambda: (Gpu("A800", 81920, 81920, "535.1"),))
-    monkeypatch.setattr("faceloom.host.installation._cuda_of_torch", lambda: "13.0")
+    monkeypatch.setattr("faceloom.host.installation._read_torch_cuda_version", lambda: "13.0")
 
 
 def test_a_worker_that_reserved_a_gpu_does_not_fall_back_to_the_cpu(old_driver, monkeypatch):

@@ -101,7 +101,7 @@ def test_another_version_is_named(root):
 
 def meet_a_release():
     if os.environ["RANK"] == "0":
-        parallel._CHECKS = ""
+        parallel._VERSION_CHECK_SUFFIX = ""
     parallel.start(ParallelConfig())
 
 

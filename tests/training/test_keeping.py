@@ -56,7 +56,7 @@ def train_in_turn(jobs, ports, free):
     """As one of two ranks. Rank 0 has room for everything."""
     logging.basicConfig(level=logging.INFO)
     free = iter(free)
-    _keeping._measure_free = lambda _: next(free) * (10 if os.environ["RANK"] == "0" else 1)
+    _keeping._measure_free_gpu_bytes = lambda _: next(free) * (10 if os.environ["RANK"] == "0" else 1)
     for each, port in zip(jobs, ports, strict=True):
         os.environ["MASTER_PORT"] = str(port)
         assert train(each)
@@ -89,7 +89,7 @@ def test_a_full_gpu_ends_with_a_command_that_resumes_with_less_to_the_same_bits(
 ):
     whole, stopped = short(dataset, tmp_path / "whole", True), short(dataset, tmp_path / "a run", "auto")
     assert train(whole)
-    monkeypatch.setattr(_keeping, "_measure_free", lambda _: 2**30)
+    monkeypatch.setattr(_keeping, "_measure_free_gpu_bytes", lambda _: 2**30)
     fail_in_step(monkeypatch, 1, 1, torch.OutOfMemoryError("CUDA out of memory. Tried to allocate 2.00 GiB."))
     with pytest.raises(UserError, match="ran out of memory in stage joint; resume with less: faceloom") as raised:
         train(stopped)
@@ -115,7 +115,7 @@ def test_each_remedy_needs_less_until_nothing_is_left(dataset, tmp_path):
     while not remedies or remedies[-1]:
         (planned,) = plan(config, 4, memory=free).stages
         peaks.append(planned.memory_total)
-        remedies.append(_keeping.suggest_less(config, 0, _keeping.Choice(planned, free)))
+        remedies.append(_keeping.suggest_memory_override(config, 0, _keeping.ActivationChoice(planned, free)))
         config = load(TrainConfig, None, list(filter(None, remedies[-1:])), config)
         assert len(peaks) < 9
     assert peaks[0] > peaks[1] > peaks[-1]

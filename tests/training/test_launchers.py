@@ -7,7 +7,7 @@ from dataclasses import asdict
 import pytest
 from torch.distributed.run import config_from_args, parse_args
 
-from faceloom.host._launchers import Launcher, detect_launcher, list_usable_ranks
+from faceloom.host._launchers import RankLauncher, detect_launcher, list_usable_ranks
 from faceloom.training._steering.status import suggest_resume
 
 
@@ -44,7 +44,7 @@ def test_torchrun_gets_its_nodes_and_ranks_again(folder, run, monkeypatch, nodes
 
 
 def test_ray_gets_its_cluster_and_further_settings(folder):
-    write_run(folder, Launcher("ray", 32, "head;ls:6379"))
+    write_run(folder, RankLauncher("ray", 32, "head;ls:6379"))
     assert shlex.split(suggest_resume(folder, "a.b=[1, 2]")) == [
         *("faceloom", "train", "--ray", "--address", "head;ls:6379", "--workers", "32"),
         *("--out", str(folder), "--resume", "--set", "a.b=[1, 2]"),

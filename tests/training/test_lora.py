@@ -23,7 +23,7 @@ from faceloom.landmarks.backend import load_backend
 from faceloom.landmarks.record import to_crop
 from faceloom.landmarks.stored import record_of
 from faceloom.shards.video import decode_video
-from faceloom.training._lora.base import base_digest, find_base, other_drawings_note
+from faceloom.training._lora.base import describe_drawing_mismatch, find_base_model, hash_base_model
 from faceloom.training.batches.datasets import HeldOut, TrainingData
 from faceloom.training.batches.prepared import Recipe
 from faceloom.training.config import EncodeConfig, TrainConfig
@@ -259,13 +259,13 @@ def test_other_layers_learn_in_bfloat16_and_their_average_is_merged(job, base, t
 
 def test_the_release_is_the_same_base_in_any_layout_and_other_drawings_are_noted(tmp_path):
     release = save_release(tmp_path / "release")
-    assert find_base(load(TrainConfig, "lora", [f"model.init={release}"])) == release
+    assert find_base_model(load(TrainConfig, "lora", [f"model.init={release}"])) == release
     again = save_release_again(tmp_path / "again", release, "diffusers")
     into_shards(again / "transformer")
-    assert base_digest(again) == base_digest(release)
+    assert hash_base_model(again) == hash_base_model(release)
     drawings = {"backend": "mediapipe", "style": "a1_3d", "layout": "ref1+48"}
-    assert "(backend: smirk → mediapipe)" in other_drawings_note(release, drawings)
-    assert other_drawings_note(again, drawings) is None
+    assert "(backend: smirk → mediapipe)" in describe_drawing_mismatch(release, drawings)
+    assert describe_drawing_mismatch(again, drawings) is None
 
 
 @pytest.mark.parametrize("part", ["transformer", "face_projector", "guider"])

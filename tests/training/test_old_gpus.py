@@ -9,7 +9,7 @@ import pytest
 from faceloom.config import load
 from faceloom.errors import UserError
 from faceloom.host.machine import Gpu
-from faceloom.training._hosts.gpus import Card
+from faceloom.training._hosts.gpus import GpuSpec
 from faceloom.training._steering.precision import choose_precision
 from faceloom.training.config import EncodeConfig, TrainConfig
 from faceloom.training.encoding.plan import as_begun, prepare
@@ -24,8 +24,8 @@ from tests.training.test_run import CONFIG, MOTION, dataset  # noqa: F401 - a fi
 
 @pytest.fixture
 def t4(monkeypatch):
-    monkeypatch.setattr("faceloom.training.run._read_card", lambda _: Card("T4", 15 << 30, is_old=True))
-    monkeypatch.setattr("faceloom.training.run.warn_if_large", lambda _: None)
+    monkeypatch.setattr("faceloom.training.run._read_gpu_spec", lambda _: GpuSpec("T4", 15 << 30, is_old=True))
+    monkeypatch.setattr("faceloom.training.run.warn_if_large_for_cpu", lambda _: None)
 
 
 def test_a_new_run_takes_float32_and_keeps_it_on_a_newer_gpu(t4, dataset, tmp_path, monkeypatch, caplog):
@@ -33,7 +33,7 @@ def test_a_new_run_takes_float32_and_keeps_it_on_a_newer_gpu(t4, dataset, tmp_pa
     job = Job(TrainConfig.model_validate(settings), [dataset], tmp_path / "run")
     assert train(job)
     assert "computes in fp32" in caplog.text
-    monkeypatch.setattr("faceloom.training.run._read_card", lambda _: Card("A800", 80 << 30, is_old=False))
+    monkeypatch.setattr("faceloom.training.run._read_gpu_spec", lambda _: GpuSpec("A800", 80 << 30, is_old=False))
     assert train(replace(job, resume=True))
     stored = read_record(job.out)["config"]
     assert stored["dtype"] == stored["codec"]["dtype"] == "fp32"

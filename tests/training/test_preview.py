@@ -19,10 +19,10 @@ from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.topology import EYES
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.training._stand_ins.preview import samples
-from faceloom.training._stand_ins.preview.model import _change_views
+from faceloom.training._stand_ins.preview.model import _apply_view_changes
 from faceloom.training._stand_ins.preview.moving import move_portrait
-from faceloom.training._stand_ins.preview.views import SIZE, Face, find_face, view_drawing
-from faceloom.training._validating.freezing import MOUTH
+from faceloom.training._stand_ins.preview.views import VIEW_SIZE, DrawnFace, draw_face_view, find_drawn_face
+from faceloom.training._validating.freezing import MOUTH_LANDMARKS
 from faceloom.training.batches import _views
 from faceloom.training.batches.datasets import TrainingData
 from faceloom.training.batches.prepared import Recipe
@@ -147,11 +147,11 @@ def test_a_head_that_turns_away_holds_still(pipeline, frames, task_file, yaw_deg
 
 def test_neither_lips_nor_lids_place_the_view(points_px):
     changed = points_px[0].copy()
-    changed[MOUTH] += [3, 25]
+    changed[MOUTH_LANDMARKS] += [3, 25]
     for eye in EYES:
         upper, lower = np.array(eye.lids).T
         changed[upper] = changed[lower]
-    own, other = (find_face(draw(points, HEIGHT, WIDTH)) for points in (points_px[0], changed))
+    own, other = (find_drawn_face(draw(points, HEIGHT, WIDTH)) for points in (points_px[0], changed))
     assert abs(other.scale / own.scale - 1) < 0.02
     assert np.abs((other.matrix - own.matrix) @ [24, 32, 1]).max() < 1
 
@@ -160,26 +160,26 @@ def test_neither_lips_nor_lids_place_the_view(points_px):
 def test_the_view_is_the_same_in_any_framing(points_px, zoom, style):
     points = points_px[0] @ [1, 1j]
     points = (points - points.mean()) * zoom + 300 + 250j
-    own = find_face(draw(points_px[0], HEIGHT, WIDTH))
-    other = find_face(draw(np.stack([points.real, points.imag], axis=1), HEIGHT, WIDTH, style))
+    own = find_drawn_face(draw(points_px[0], HEIGHT, WIDTH))
+    other = find_drawn_face(draw(np.stack([points.real, points.imag], axis=1), HEIGHT, WIDTH, style))
     assert abs(other.scale / own.scale / zoom - 1) < 0.04
-    first, second = (gaussian_filter(view_drawing(face)[..., :2].astype(float), (1, 1, 0)) for face in (own, other))
+    first, second = (gaussian_filter(draw_face_view(face)[..., :2].astype(float), (1, 1, 0)) for face in (own, other))
     assert np.abs(first - second).sum() < 0.3 * first.sum()
 
 
 def test_animating_applies_a_change_as_training_does():
     random = np.random.default_rng(0)
-    picture = cv2.resize(random.integers(0, 256, (8, 6, 3), np.uint8), SIZE[::-1], interpolation=cv2.INTER_CUBIC)
-    change = cv2.resize(random.uniform([-3, -3, 0, 0], [3, 3, 0.5, 0.5], (4, 3, 4)).astype(np.float32), SIZE[::-1])
-    face, wide = Face(1, 0, None, None), np.pad(picture, ((0, 2), (0, 0), (0, 0)), "edge")
+    picture = cv2.resize(random.integers(0, 256, (8, 6, 3), np.uint8), VIEW_SIZE[::-1], interpolation=cv2.INTER_CUBIC)
+    change = cv2.resize(random.uniform([-3, -3, 0, 0], [3, 3, 0.5, 0.5], (4, 3, 4)).astype(np.float32), VIEW_SIZE[::-1])
+    face, wide = DrawnFace(1, 0, None, None), np.pad(picture, ((0, 2), (0, 0), (0, 0)), "edge")
     given = (torch.from_numpy(each).float().permute(2, 0, 1)[None] for each in (picture / 128 - 1, change))
-    trained = 128 * _change_views(*given)[0].permute(1, 2, 0).numpy() + 128
-    assert np.abs(move_portrait(wide, face, face, change)[: SIZE[0]] - trained).mean() < 1.5
+    trained = 128 * _apply_view_changes(*given)[0].permute(1, 2, 0).numpy() + 128
+    assert np.abs(move_portrait(wide, face, face, change)[: VIEW_SIZE[0]] - trained).mean() < 1.5
 
 
 def test_drawings_beside_the_face_are_refused_with_the_remedy(tmp_path):
     with pytest.raises(UserError, match=r"encode .* --config preview --layer latents-preview"):
-        samples.settle_drawings(tmp_path, "latents", RenderConfig(mode="relative"), "contiguous49")
+        samples.resolve_render_config(tmp_path, "latents", RenderConfig(mode="relative"), "contiguous49")
 
 
 @pytest.mark.parametrize(
@@ -204,4 +204,4 @@ def test_only_the_preview_continues_from_a_preview(run, pipeline):
 
 def test_the_plan_counts_the_views():
     (stage,) = plan(load(TrainConfig, "preview", []), 1, "A800").stages
-    assert stage.tokens == 4 * (SIZE[0] // 4) * (SIZE[1] // 4) + 1
+    assert stage.tokens == 4 * (VIEW_SIZE[0] // 4) * (VIEW_SIZE[1] // 4) + 1

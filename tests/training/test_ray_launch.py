@@ -61,7 +61,7 @@ def launch(monkeypatch: pytest.MonkeyPatch, job: Job) -> Launch:
         monkeypatch.setattr(ray_launch, "connect", lambda _: {"CPU": 2.0})
         monkeypatch.setattr(ray_launch, "wait_for_room", lambda *_: None)
         monkeypatch.setattr(ray_launch, "_saved_step", lambda _: step)
-        monkeypatch.setattr(ray_launch, "_trainer", lambda trying, *_: SimpleNamespace(fit=lambda: fit(trying)))
+        monkeypatch.setattr(ray_launch, "_build_trainer", lambda trying, *_: SimpleNamespace(fit=lambda: fit(trying)))
         assert ray_launch.launch(job, None, 2)
         return resumed
 
@@ -103,7 +103,7 @@ def needed(monkeypatch: pytest.MonkeyPatch) -> set:
     needs: set = set()
     two = [{"NodeID": f"id{n}", "NodeManagerHostname": f"w{n}", "Alive": True, "Resources": {"CPU": 1}} for n in (1, 2)]
     monkeypatch.setattr(ray, "nodes", lambda: two)
-    monkeypatch.setattr(nodes, "list_barred", lambda: ["id2"])
+    monkeypatch.setattr(nodes, "list_barred_nodes", lambda: ["id2"])
     monkeypatch.setattr(nodes, "check_nodes", lambda *_, **__: find_scope() and needs.update(find_scope().needs))
     return needs
 
@@ -118,7 +118,7 @@ def test_a_run_that_needs_a_barred_node_is_refused(launch: Launch, job: Job, nee
 @pytest.mark.usefixtures("needed")
 def test_ranks_keep_off_a_barred_node_or_are_refused(job: Job, monkeypatch: pytest.MonkeyPatch) -> None:
     if hasattr(ScalingConfig, "label_selector"):
-        trainer = ray_launch._trainer(job, 1, "CPU", nodes.select_nodes(job.config, "CPU", 1))
+        trainer = ray_launch._build_trainer(job, 1, "CPU", nodes.select_nodes(job.config, "CPU", 1))
         assert trainer.scaling_config.label_selector == {"ray.io/node-id": "!in(id2)"}
         monkeypatch.delattr(ScalingConfig, "label_selector")
     with pytest.raises(UserError, match="cannot keep ranks off w2"):
@@ -130,14 +130,15 @@ def test_ray_starts_nothing_again_by_itself(job: Job) -> None:
     failures: list[TrainingFailedError] = [LOST, BEATEN, ControllerError(WorkerGroupStartupFailedError("no start"))]
     failures.append(WorkerGroupError("", {0: RayActorError(preempted=True)}))
     for failure in failures:
-        policy = create_failure_policy(ray_launch._trainer(job, 1, "CPU").run_config.failure_config)
+        policy = create_failure_policy(ray_launch._build_trainer(job, 1, "CPU").run_config.failure_config)
         assert policy.make_decision(failure) is FailureDecision.RAISE, failure
 
 
 def test_ray_keeps_its_files_with_those_of_a_run_behind_a_url(job: Job, s3: Endpoint) -> None:
     run = replace(job, out=location(f"s3://{BUCKET}/runs/first"))
     assert (
-        ray_launch._trainer(run, 1, "CPU").run_config.storage_context.experiment_fs_path == f"{BUCKET}/runs/first/ray"
+        ray_launch._build_trainer(run, 1, "CPU").run_config.storage_context.experiment_fs_path
+        == f"{BUCKET}/runs/first/ray"
     )
     assert s3.objects().keys() == {"runs/first/ray/.validate_storage_marker"}
 

@@ -18,7 +18,7 @@ from faceloom.storage._whole_files import make_folder, write_atomic
 from faceloom.storage.location import is_remote, location
 from faceloom.training import ray_launch
 from faceloom.training._steering import state
-from faceloom.training._steering.state import StateWriter
+from faceloom.training._steering.state import RunStateWriter
 from faceloom.training._steering.status import describe_status, read_status
 from faceloom.training.ranks import heartbeat
 from faceloom.training.ranks.heartbeat import Beat
@@ -110,7 +110,7 @@ def train_to_hang(job):
         heartbeat.time = Mock(monotonic=lambda: time.monotonic() + 10**6)
         time.sleep(600)
 
-    heartbeat._SAVED_BETWEEN_S = 0.05
+    heartbeat._WRITE_INTERVAL_S = 0.05
     with before_steps({0: hang}):
         train(job)
 
@@ -139,7 +139,7 @@ def test_the_driver_of_ray_speaks_for_its_ranks(folder, monkeypatch, end, told):
 
 
 def test_a_refused_resume_leaves_no_failure_on_a_running_run(tmp_path):
-    running, refused = (StateWriter(write_run(tmp_path), leads=True).recording(resume=True) for _ in range(2))
+    running, refused = (RunStateWriter(write_run(tmp_path), leads=True).recording(resume=True) for _ in range(2))
     with running, pytest.raises(UserError), refused:
         raise UserError("holds another run")
     assert summarise(tmp_path) == ("stopped", None)

@@ -19,10 +19,10 @@ from faceloom.errors import UserError
 from faceloom.managing.adding.plan import prepare
 from faceloom.managing.repack import repack
 from faceloom.training import run as running
-from faceloom.training._steering.towers import Tokens, check_towers
-from faceloom.training.batches._towers import Tower
+from faceloom.training._steering.towers import TokenProvenance, check_towers
+from faceloom.training.batches._towers import TowerIdentity
 from faceloom.training.export import export
-from faceloom.training.release_parts import _copy_tower, _tower_remedy
+from faceloom.training.release_parts import _copy_tower, _describe_tower_remedy
 from faceloom.training.run import train
 from faceloom.weights import hub
 from tests.training import test_run as runs
@@ -146,7 +146,7 @@ def test_the_release_has_the_papers_tower_or_the_one_in_its_folder(made, tmp_pat
 def test_an_earlier_run_that_mixes_resumes_with_a_note(made, tmp_path, monkeypatch, capsys):
     data, longer = (made / "of-a", made / "of-b"), [MOTION | {"steps": 2}]
     with monkeypatch.context() as earlier:
-        earlier.setattr(running, "check_towers", lambda _: Tokens())
+        earlier.setattr(running, "check_towers", lambda _: TokenProvenance())
         train(job(tmp_path / "halted", *data))
         train(job(tmp_path / "whole", *data, stages=longer))
     capsys.readouterr()
@@ -214,10 +214,10 @@ def test_the_export_of_an_earlier_run_asks_its_data_only_if_that_is_unchanged(ma
 def test_the_releases_layout_gets_the_tower_of_the_data_and_not_that_of_its_base(made, tmp_path):
     base = shutil.copytree(made / "model", tmp_path / "base")
     shutil.copytree(made / "b", base / "siglip")
-    tower = Tower(fingerprint_of(made / "a"), str(made / "a"))
+    tower = TowerIdentity(fingerprint_of(made / "a"), str(made / "a"))
     assert _copy_tower(tmp_path / "out", str(base), [tower])
     (copy,) = (tmp_path / "out").glob("siglip*/model.safetensors")
     assert copy.read_bytes() == (made / "a/model.safetensors").read_bytes()
     gone = [replace(tower, model="gone")]
     assert not _copy_tower(tmp_path / "again", str(base), gone)
-    assert "hf download" not in _tower_remedy(tmp_path / "again", gone)
+    assert "hf download" not in _describe_tower_remedy(tmp_path / "again", gone)

@@ -26,10 +26,10 @@ from faceloom.storage import _board, transfers
 from faceloom.storage.location import location
 from faceloom.training import _saving, ray_launch, validation
 from faceloom.training._hosts import relay
-from faceloom.training._left_out import LeftOut
-from faceloom.training._rehearsal import rehearsal_of
+from faceloom.training._left_out import LeftOutSamples
+from faceloom.training._rehearsal import make_rehearsal_job
 from faceloom.training.batches.datasets import HeldOut
-from faceloom.training.checkpoint import _Writer, latest_checkpoint
+from faceloom.training.checkpoint import _CheckpointWriter, latest_checkpoint
 from faceloom.training.config import MetricsConfig
 from faceloom.training.metrics import Metrics
 from faceloom.training.run import train
@@ -141,7 +141,7 @@ def test_a_signal_leaves_ten_minutes_to_make_room(dataset, tmp_path):
 
 def train_with_full_rank(run):
     """Rank 1 cannot write, and gets a signal while the ranks wait. Then it has room again."""
-    full = patch.object(_Writer, "write_data", side_effect=FULL)
+    full = patch.object(_CheckpointWriter, "write_data", side_effect=FULL)
     events = {}
     if os.environ["RANK"] == "1":
         full.start()
@@ -176,16 +176,18 @@ def test_a_run_in_a_bucket_checks_its_scratch_folder_and_waits_for_it(dataset, s
     with with_free(1000), pytest.raises(UserError, match=f"free in {transfers.current().scratch.folder}.*TMPDIR"):
         train(run)
     with pytest.MonkeyPatch.context() as full, waiting({3: full.undo}):
-        full.setattr(_Writer, "write_data", Mock(side_effect=FULL))
+        full.setattr(_CheckpointWriter, "write_data", Mock(side_effect=FULL))
         assert train(run)
     assert "each rank writes to TMPDIR" in caplog.text
     assert latest_checkpoint(run.out / "checkpoints").step == 1
 
 
-@pytest.mark.parametrize("broken", [(_Writer, "write_data"), (HeldOut, "prepared")], ids=["saving", "validating"])
+@pytest.mark.parametrize(
+    "broken", [(_CheckpointWriter, "write_data"), (HeldOut, "prepared")], ids=["saving", "validating"]
+)
 def test_a_rehearsal_neither_waits_nor_passes(dataset, tmp_path, broken):
     with patch.object(*broken, side_effect=UserError("broken")), waiting({}), pytest.raises(UserError, match="broken"):
-        train(rehearsal_of(short_job(dataset, tmp_path, held_out=dataset)))
+        train(make_rehearsal_job(short_job(dataset, tmp_path, held_out=dataset)))
 
 
 def test_log_and_metrics_outlast_a_long_time_without_room(tmp_path):
@@ -209,14 +211,16 @@ def test_log_and_metrics_outlast_a_long_time_without_room(tmp_path):
 
 def test_the_driver_of_ray_shows_that_its_ranks_wait(tmp_path, monkeypatch, caplog):
     board = {}
-    monkeypatch.setattr(_board, "post", board.__setitem__)
-    monkeypatch.setattr(_board, "read", board.get)
-    monkeypatch.setattr(relay, "_LOGGERS", relay._LOGGERS[:1])
+    monkeypatch.setattr(_board, "put_shared_value", board.__setitem__)
+    monkeypatch.setattr(_board, "get_shared_value", board.get)
+    monkeypatch.setattr(relay, "_RELAYED_LOGGERS", relay._RELAYED_LOGGERS[:1])
     monkeypatch.setattr(_saving.logger, "handlers", [])
     monkeypatch.setenv("RANK", "0")
     monkeypatch.setattr(ray_launch, "connect", lambda _: {"CPU": 1})
     monkeypatch.setattr(ray_launch, "train", lambda _: _saving.logger.error("100% full"))
-    monkeypatch.setattr(ray_launch, "_run_to_the_end", lambda *_: ray_launch._rank({"job": 0, "folder": Path.cwd()}))
+    monkeypatch.setattr(
+        ray_launch, "_run_to_the_end", lambda *_: ray_launch._run_rank({"job": 0, "folder": Path.cwd()})
+    )
     ray_launch.launch(short_job(tmp_path / "data", tmp_path / "run"), None, 1)
     assert caplog.record_tuples.count((relay.logger.name, logging.ERROR, "100% full")) == 1
 
@@ -285,8 +289,8 @@ def test_a_run_goes_on_and_resumes_when_all_held_out_samples_are_taken_down(data
 
 def test_a_resumed_run_tells_of_added_and_of_replaced_samples(growing, tmp_path):
     run = short_job(growing, tmp_path / "run")
-    claim(run.out, {"config": {}, "deciding": {}, **LeftOut.from_job(run).to_record()}, True)
+    claim(run.out, {"config": {}, "deciding": {}, **LeftOutSamples.from_job(run).to_record()}, True)
     test_replaced.grow(growing)
-    added, kept = LeftOut.from_job(run).note.splitlines()
+    added, kept = LeftOutSamples.from_job(run).note.splitlines()
     assert "samples that were added" in added
     assert "keeps 2 samples" in kept

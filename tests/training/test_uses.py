@@ -12,11 +12,16 @@ from scipy.stats import bootstrap, gmean
 
 from faceloom.config import load
 from faceloom.errors import UserError
-from faceloom.training._stand_ins.reordering import reorder
+from faceloom.training._stand_ins.reordering import reorder_frames
 from faceloom.training._validating import cadence, redrawing
 from faceloom.training._validating.freezing import freeze_head, freeze_lips
 from faceloom.training._validating.scores import score_video
-from faceloom.training._validating.uses import compare_losses, describe_unused, list_taught, summarise_ratios
+from faceloom.training._validating.uses import (
+    compute_ablation_losses,
+    describe_unused_inputs,
+    list_trained_inputs,
+    summarise_ratios,
+)
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.batches.prepared import Recipe
 from faceloom.training.batches.randomness import choose
@@ -52,7 +57,7 @@ def test_lips_count_inside_the_mouth_and_the_face_counts_without_the_reference()
     ones = torch.ones(1, 1, 1, 1, 2)
     inputs = Inputs({"landmarks": ones, "reference": 2 * ones, "face_tokens": 0 * ones}, 0 * ones, ones[0])
     masks, frozen = torch.tensor([[1.0, 1], [0, 1]]).view(2, 1, 1, 2), (4 * ones, torch.tensor([50, 7]) * ones)
-    losses = compare_losses(lambda **given: sum(given.values()), inputs, frozen, 3 * ones, masks)
+    losses = compute_ablation_losses(lambda **given: sum(given.values()), inputs, frozen, 3 * ones, masks)
     assert (losses[:, 1] / losses[:, 0]).tolist() == [(6 / 3) ** 2, (9 / 3) ** 2, (4 / 1) ** 2]
 
 
@@ -61,20 +66,20 @@ def test_intervals_are_scipys_and_only_a_stages_end_needs_proof():
     values = summarise_ratios(ratios)
     low, high = bootstrap([ratios[:, 0]], gmean, method="percentile", rng=1).confidence_interval
     assert [*values.values()][:3] == pytest.approx([np.e, low, high], rel=0.01)
-    assert not [*describe_unused(values, ["head", "lips", "face"], is_final=False)]
-    (told,) = describe_unused(values, ["head", "lips", "face"])
+    assert not [*describe_unused_inputs(values, ["head", "lips", "face"], is_final=False)]
+    (told,) = describe_unused_inputs(values, ["head", "lips", "face"])
     assert "uses_lips is 1.010" in told
 
 
 def test_one_clip_gives_no_interval():
     values = summarise_ratios(np.array([[1.015, 2, np.nan], [np.nan, 3, np.nan]]))
     assert [*values] == ["uses_head", "uses_lips", "uses_lips/low", "uses_lips/high"]
-    assert "uses_head is 1.015 on one clip;" in next(describe_unused(values, ["head"]))
+    assert "uses_head is 1.015 on one clip;" in next(describe_unused_inputs(values, ["head"]))
 
 
 def test_stages_teach_the_inputs_whose_readers_they_train():
     names = ["transformer.patch_embed.proj.weight", "face.2.weight", "guider.conv.weight"]
-    taught = [list_taught(stage, names) for stage in load(TrainConfig, "stand_in").stages]
+    taught = [list_trained_inputs(stage, names) for stage in load(TrainConfig, "stand_in").stages]
     assert taught == [[], ["head", "lips"], ["face"], ["head", "lips", "face"]]
 
 
@@ -90,7 +95,7 @@ def test_a_run_warns_early_and_at_the_end_and_calls_the_model_as_planned(dataset
     assert train(job)
     told = capfd.readouterr().out.splitlines()
     assert [line.split()[2] for line in told if "no use of the drawn lips" in line] == ["2", "10"]
-    assert passes.count(False) == 3 * cadence.count_passes(job.config.validation, 1)
+    assert passes.count(False) == 3 * cadence.count_forward_passes(job.config.validation, 1)
 
 
 def test_a_run_goes_on_without_the_files_of_its_landmarks(dataset, tmp_path, monkeypatch, caplog):
@@ -146,7 +151,7 @@ def test_reordering_moves_video_drawings_and_weights_together(dataset):
         return pixel_latents(batch.renders.permute(0, 4, 1, 2, 3) / 127.5 - 1)
 
     batch = replace(batch, video=(video := encode(batch)), landmarks=video, weight=video.sum(1))
-    orders = [reorder(batch, partial(choose, 0), [position]) for position in range(6)]
+    orders = [reorder_frames(batch, partial(choose, 0), [position]) for position in range(6)]
     assert len({each.video.numpy().tobytes() for each in orders}) > 3
     for each in orders:
         torch.testing.assert_close(

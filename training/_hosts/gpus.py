@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from faceloom.errors import UserError
 from faceloom.host import machine
-from faceloom.host._old_gpus import list_old_names
+from faceloom.host._old_gpus import list_old_gpu_names
 from faceloom.runtime.logs import NOTE
 from faceloom.training._dividing import advise_workers, list_rank_counts
 from faceloom.training.config import TrainConfig
@@ -16,7 +16,7 @@ logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
-class Card:
+class GpuSpec:
     """One GPU."""
 
     kind: str
@@ -26,34 +26,34 @@ class Card:
 
 
 @dataclass
-class Survey:
+class HardwareSurvey:
     """What a run would get, and why it could not start there."""
 
     ranks: int
-    card: Card | None = None
+    card: GpuSpec | None = None
     fault: str | None = None
 
 
-def list_cards() -> list[Card]:
+def list_gpu_specs() -> list[GpuSpec]:
     """List this machine's GPUs, also for a Ray task that has reserved none."""
-    old = list_old_names()
-    return [Card(gpu.name, gpu.memory_mib and gpu.memory_mib << 20, gpu.name in old) for gpu in machine.gpus()]
+    old = list_old_gpu_names()
+    return [GpuSpec(gpu.name, gpu.memory_mib and gpu.memory_mib << 20, gpu.name in old) for gpu in machine.gpus()]
 
 
-def list_visible_cards() -> list[Card]:
+def list_visible_gpu_specs() -> list[GpuSpec]:
     """List the GPUs that torch may use in this process."""
     visible = os.environ.get("CUDA_VISIBLE_DEVICES")
     if visible in ("", "-1"):
         return []
-    return list_cards()[: None if visible is None else len(visible.split(","))]  # they may be chosen by UUID
+    return list_gpu_specs()[: None if visible is None else len(visible.split(","))]  # they may be chosen by UUID
 
 
-def find_tightest(cards: Iterable[Card | None]) -> Card | None:
+def find_limiting_gpu(cards: Iterable[GpuSpec | None]) -> GpuSpec | None:
     """Find the GPU that limits a run: an old one, which decides the precision, or else the smallest."""
     return min(filter(None, cards), key=lambda card: (not card.is_old, card.memory or float("inf")), default=None)
 
 
-def read_world() -> tuple[int, int | None]:
+def read_world_sizes() -> tuple[int, int | None]:
     """Read what the launcher has started: all ranks, and those on this machine if it tells them."""
     if "RANK" not in os.environ:
         return 1, 1
@@ -70,12 +70,12 @@ def count_ranks(config: TrainConfig, workers: int | None, resources: Mapping[str
         raise UserError(
             f"--workers is {ranks}, but the cluster has {there} {kind}s; add nodes{advise_workers(config, there)}"
         )
-    if note := describe_idle(config, ranks, gpus, "set --workers {}".format):
+    if note := describe_idle_gpus(config, ranks, gpus, "set --workers {}".format):
         logger.log(NOTE, "%s", note)
     return ranks
 
 
-def describe_idle(
+def describe_idle_gpus(
     config: TrainConfig, ranks: int, gpus: int, advise: Callable[[int], str], nodes: int = 1
 ) -> str | None:
     """A note if ``ranks`` leave some of the ``gpus`` idle. ``advise`` says how to start a number of ranks.

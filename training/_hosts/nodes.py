@@ -10,15 +10,15 @@ from ray.train import ScalingConfig
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from faceloom.errors import UserError
-from faceloom.host._old_gpus import is_old_name
-from faceloom.host._plural import counted
-from faceloom.runtime._nodes.needs import Need, needing
-from faceloom.runtime._nodes.placing import avoid_nodes
-from faceloom.runtime._nodes.roster import check_nodes, list_barred
+from faceloom.host._old_gpus import is_old_gpu_name
+from faceloom.host._plural import pluralize
+from faceloom.runtime._nodes.needs import NodeRequirement, requirement_scope
+from faceloom.runtime._nodes.placing import make_exclusion_selector
+from faceloom.runtime._nodes.roster import check_nodes, list_barred_nodes
 from faceloom.runtime.cluster import connect
 from faceloom.training._dividing import advise_workers
-from faceloom.training._hosts.gpus import Card, Survey, count_ranks, find_tightest, list_cards
-from faceloom.training._hosts.ranks import list_sources
+from faceloom.training._hosts.gpus import GpuSpec, HardwareSurvey, count_ranks, find_limiting_gpu, list_gpu_specs
+from faceloom.training._hosts.ranks import list_required_records
 from faceloom.training.config import TrainConfig
 from faceloom.training.job import Job
 
@@ -32,7 +32,7 @@ def select_nodes(config: TrainConfig, device: str, ranks: int) -> dict[str, str]
     Raises :class:`UserError` if the others have fewer than ``ranks`` of the resource ``device``.
     """
     check_nodes({device: 1.0}, wait=True)
-    barred = list_barred()
+    barred = list_barred_nodes()
     nodes = [node for node in ray.nodes() if node["Alive"] and node["Resources"].get(device)] if barred else []
     hosts = ", ".join(sorted({node["NodeManagerHostname"] for node in nodes if node["NodeID"] in barred}))
     if not hosts:
@@ -42,23 +42,23 @@ def select_nodes(config: TrainConfig, device: str, ranks: int) -> dict[str, str]
     left = sum(int(node["Resources"][device]) for node in nodes if node["NodeID"] not in barred)
     if left < ranks:
         raise UserError(
-            f"without {hosts}, the cluster has {counted(left, device)} for {counted(ranks, 'rank')}; fix what is named "
+            f"without {hosts}, the cluster has {pluralize(left, device)} for {pluralize(ranks, 'rank')}; fix what is named "
             f"above{advise_workers(config, left)}"
         )
-    return avoid_nodes(barred)
+    return make_exclusion_selector(barred)
 
 
-def survey_cluster(address: str, job: Job, workers: int | None, out: Path | None) -> Survey:
+def survey_cluster(address: str, job: Job, workers: int | None, out: Path | None) -> HardwareSurvey:
     """For ``--plan``: find the ranks and the GPU that ``job`` would get at ``address``. Writes nothing."""
-    survey = Survey(workers or 1)
+    survey = HardwareSurvey(workers or 1)
     try:
         resources = connect(address)
         gpus = int(resources.get("GPU", 0))
         survey.ranks = workers or gpus or 1
-        sources = list_sources([*job.data, job.held_out], job.start)
+        sources = list_required_records([*job.data, job.held_out], job.start)
         survey.card = _ask_for_card()
         count_ranks(job.config, workers, resources)
-        with needing(*([Need.from_path("folder", out)] if out else []), *sources.values()):
+        with requirement_scope(*([NodeRequirement.from_path("folder", out)] if out else []), *sources.values()):
             select_nodes(job.config, "GPU" if gpus else "CPU", survey.ranks)
     except UserError as error:  # people plan a run before they start its cluster
         survey.fault = str(error)
@@ -67,15 +67,15 @@ def survey_cluster(address: str, job: Job, workers: int | None, out: Path | None
     return survey
 
 
-def _ask_for_card() -> Card | None:
+def _ask_for_card() -> GpuSpec | None:
     """Ask the nodes for their tightest GPU. Ray knows no memory, and its name for a kind serves only if none answers."""
     nodes = [node for node in ray.nodes() if node["Alive"] and node["Resources"].get("GPU")]
-    ask: Any = ray.remote(num_cpus=0, max_retries=0)(list_cards)
+    ask: Any = ray.remote(num_cpus=0, max_retries=0)(list_gpu_specs)
     places = [NodeAffinitySchedulingStrategy(node["NodeID"], soft=False) for node in nodes]
     calls = [ask.options(scheduling_strategy=place).remote() for place in places]
-    cards: list[Card] = []
+    cards: list[GpuSpec] = []
     for call in ray.wait(calls, num_returns=len(calls), timeout=_ASKING_S)[0] if calls else ():
         with suppress(RayError):  # the check of the nodes names one that has other code
             cards += ray.get(call)
     kinds = [name.removeprefix(_KIND) for node in nodes for name in node["Resources"] if name.startswith(_KIND)]
-    return find_tightest(cards or [Card(kind, None, is_old_name(kind)) for kind in kinds])
+    return find_limiting_gpu(cards or [GpuSpec(kind, None, is_old_gpu_name(kind)) for kind in kinds])

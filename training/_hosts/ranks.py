@@ -7,14 +7,20 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.runtime._nodes.check import Sight, describe_code, find_fault, remove_marker, take_sight
-from faceloom.runtime._nodes.needs import Need
+from faceloom.runtime._nodes.check import (
+    PathSnapshot,
+    find_node_fault,
+    get_code_versions,
+    remove_marker,
+    take_path_snapshot,
+)
+from faceloom.runtime._nodes.needs import NodeRequirement
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage._whole_files import make_folder
 from faceloom.storage.location import is_remote, location
-from faceloom.training._steering.course import find_pending_start
+from faceloom.training._steering.course import find_start_checkpoint
 from faceloom.training.job import Job
-from faceloom.training.ranks._together import raise_together, run_on_first
+from faceloom.training.ranks._together import raise_on_all_ranks, run_on_rank_zero
 from faceloom.training.ranks.parallel import World
 from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS
 
@@ -22,20 +28,20 @@ _PAUSES_S = (1.0, 3.0)
 """Before a bucket is asked again. One lost request must not end all ranks."""
 
 
-def list_sources(datasets: Iterable[Path | None], start: Path | None) -> dict[str, Need]:
+def list_required_records(datasets: Iterable[Path | None], start: Path | None) -> dict[str, NodeRequirement]:
     """The records of ``datasets`` and of the checkpoint ``start``, by role. A host may have copies of these."""
     needs = {
-        f"dataset {number}": Need.from_path("source", root / RECORD_NAME)
+        f"dataset {number}": NodeRequirement.from_path("source", root / RECORD_NAME)
         for number, root in enumerate(datasets)
         if root
     }
     if start is not None:
-        needs["start"] = Need.from_path("source", start / CHECKPOINT_RECORD)
+        needs["start"] = NodeRequirement.from_path("source", start / CHECKPOINT_RECORD)
     return needs
 
 
 @contextmanager
-def making_folder(folder: Path) -> Iterator[None]:
+def provisional_folder(folder: Path) -> Iterator[None]:
     """Create ``folder`` for the check's marker. What was created and is still empty after the block is removed."""
     folder = folder.absolute()
     local = () if is_remote(folder) else (folder, *folder.parents)
@@ -57,38 +63,41 @@ def check_ranks(job: Job, world: World, cleanup: ExitStack) -> None:
     if world.world == 1:
         return
     # First and alone, because another version may not understand what follows.
-    code = run_on_first(world, describe_code)
-    raise_together(world, _compare(code, []))
-    start = run_on_first(world, lambda: find_pending_start(job))
-    needs = {"out": Need.from_path("output", job.out), **list_sources([*job.data, job.held_out], start)}
+    code = run_on_rank_zero(world, get_code_versions)
+    raise_on_all_ranks(world, _compare(code, []))
+    start = run_on_rank_zero(world, lambda: find_start_checkpoint(job))
+    needs = {
+        "out": NodeRequirement.from_path("output", job.out),
+        **list_required_records([*job.data, job.held_out], start),
+    }
     if not is_remote(job.out):  # another user may be allowed to write to the run, but not to what rank 0 makes in it
-        needs[CHECKPOINTS] = Need.from_path("output", job.out / CHECKPOINTS)
-    run_on_first(world, lambda: cleanup.enter_context(making_folder(job.out / CHECKPOINTS)))
-    sights = run_on_first(world, lambda: {role: take_sight(need) for role, need in needs.items()})
+        needs[CHECKPOINTS] = NodeRequirement.from_path("output", job.out / CHECKPOINTS)
+    run_on_rank_zero(world, lambda: cleanup.enter_context(provisional_folder(job.out / CHECKPOINTS)))
+    sights = run_on_rank_zero(world, lambda: {role: take_path_snapshot(need) for role, need in needs.items()})
     try:
         if sights.keys() != needs.keys():
-            raise_together(world, "has other --data, --held-out or --out than rank 0; run one command on all nodes")
+            raise_on_all_ranks(world, "has other --data, --held-out or --out than rank 0; run one command on all nodes")
         own = [_move_sight(sights[role], need) for role, need in needs.items()]
-        raise_together(world, None if world.first else _compare(code, own))
+        raise_on_all_ranks(world, None if world.first else _compare(code, own))
     finally:
         for sight in sights.values() if world.first else ():
             remove_marker(sight)
 
 
-def _move_sight(sight: Sight, need: Need) -> Sight:
+def _move_sight(sight: PathSnapshot, need: NodeRequirement) -> PathSnapshot:
     """What this rank should see at its own path. Under torchrun, each node has its own arguments and working folder."""
     path = location(need.path)
     if sight.file is None or is_remote(path) != is_remote(location(sight.file)):
-        return Sight(need)
+        return PathSnapshot(need)
     if need.kind == "source":  # the message names the folder that the user gave
-        return Sight(Need.from_path("source", path.parent), need.path, sight.digest)
+        return PathSnapshot(NodeRequirement.from_path("source", path.parent), need.path, sight.digest)
     return sight._replace(need=need, file=str(path / location(sight.file).name), folder=sight.folder and need.path)
 
 
-def _compare(code: Mapping[str, str], sights: list[Sight]) -> str | None:
-    fault = find_fault(code, sights)
+def _compare(code: Mapping[str, str], sights: list[PathSnapshot]) -> str | None:
+    fault = find_node_fault(code, sights)
     for pause_s in _PAUSES_S:
         if fault and fault.sight and is_remote(location(fault.sight.need.path)):
             time.sleep(pause_s)
-            fault = find_fault(code, sights)
+            fault = find_node_fault(code, sights)
     return fault.told.replace("the driver", "rank 0") if fault else None

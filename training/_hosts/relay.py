@@ -15,20 +15,20 @@ logger = logging.getLogger(__name__)
 _NAME = "training/warnings"
 _KEPT_LINES = 20
 _EVERY_S = 2.0
-_LOGGERS = ("_saving", "_validating", "checkpoint", "validation", "estimates")
+_RELAYED_LOGGERS = ("_saving", "_validating", "checkpoint", "validation", "estimates")
 
 
 def post_warnings() -> None:
     """From now on, post what this worker logs about memory, checkpoints and validation."""
     poster = _Poster()
-    for name in _LOGGERS:
+    for name in _RELAYED_LOGGERS:
         source = logging.getLogger(f"faceloom.training.{name}")
         source.setLevel(NOTE)
         source.addHandler(poster)
 
 
 @contextmanager
-def showing_warnings() -> Iterator[None]:
+def show_worker_warnings() -> Iterator[None]:
     """Log in this process what a worker posts."""
     ended = threading.Event()
     shown: set[str] = set()
@@ -38,7 +38,7 @@ def showing_warnings() -> Iterator[None]:
         while not is_last:
             is_last = ended.wait(_EVERY_S)
             with suppress(Exception):  # Ray Train itself reports a lost head
-                for key, level, line in _board.read(_NAME) or ():
+                for key, level, line in _board.get_shared_value(_NAME) or ():
                     if key not in shown:
                         shown.add(key)
                         logger.log(level, line)
@@ -60,4 +60,4 @@ class _Poster(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         self._lines.append((uuid.uuid4().hex, record.levelno, record.getMessage()))
         with suppress(Exception):  # a lost line must not end a run
-            _board.post(_NAME, list(self._lines))
+            _board.put_shared_value(_NAME, list(self._lines))

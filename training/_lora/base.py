@@ -8,18 +8,18 @@ from typing import Any
 from faceloom.config import differences, leaves, values
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.training._model_tensors import model_tensors
+from faceloom.training._model_tensors import iter_model_tensors
 from faceloom.training.config import TrainConfig
 from faceloom.training.networks.convert import kind_of
 from faceloom.training.networks.pretrained import CONFIG, Weights, find_part, read_json
-from faceloom.training.release_drawings import _DRAWN
-from faceloom.training.run_folder import _FROM_RELEASE, EXPORT_RECORD
+from faceloom.training.release_drawings import _RELEASE_DRAWING_SETTINGS
+from faceloom.training.run_folder import _FROM_RELEASE_KEY, EXPORT_RECORD
 
 _RELEASE_INPUTS = {"codec.codec": "vae", "data.face_tokens": "siglip"}
 """The settings that an adapter must share with its base, with the values of the release."""
 
 
-def find_base(config: TrainConfig) -> Path:
+def find_base_model(config: TrainConfig) -> Path:
     """The folder of ``model.init``. Raises :class:`UserError` unless it is the release or an export that fits ``config``."""
     init = config.model.init
     transformer = find_part(init, "transformer")
@@ -48,11 +48,11 @@ def find_base(config: TrainConfig) -> Path:
     return folder
 
 
-def other_drawings_note(base: Path, drawings: Mapping[str, str]) -> str | None:
+def describe_drawing_mismatch(base: Path, drawings: Mapping[str, str]) -> str | None:
     """Says how the ``backend``, ``style`` and ``layout`` of ``drawings`` differ from those of ``base``, if they do."""
     record = _record(base)
     keys = {"backend": "drawings.backend", "style": "drawings.style", "layout": "config.data.layout"}
-    known = {name: record.get(key, _DRAWN[name]) for name, key in keys.items()}
+    known = {name: record.get(key, _RELEASE_DRAWING_SETTINGS[name]) for name, key in keys.items()}
     if other := differences(known, {name: drawings[name] for name in keys}):
         return (
             f"the base model knows other landmark drawings ({'; '.join(other)}), so the adapter must learn these, too"
@@ -60,7 +60,7 @@ def other_drawings_note(base: Path, drawings: Mapping[str, str]) -> str | None:
     return None
 
 
-def describe_mode(mode: str) -> str | None:
+def describe_mode_problem(mode: str) -> str | None:
     """Say what is wrong with training an adapter on landmarks of ``mode``, if anything."""
     if mode == "first":
         return None
@@ -71,22 +71,22 @@ def describe_mode(mode: str) -> str | None:
     )
 
 
-def stems_from_release(base: Path) -> bool:
+def is_based_on_release(base: Path) -> bool:
     """Whether ``base`` is the release, with or without merged adapters."""
     record = _record(base)
-    return not record or bool(record.get(_FROM_RELEASE))
+    return not record or bool(record.get(_FROM_RELEASE_KEY))
 
 
-def base_digest(folder: Path) -> str:
+def hash_base_model(folder: Path) -> str:
     """A digest of the weights of transformer, face projector and guider, whatever their place and layout. Reads them all."""
     return fingerprint(
-        **{name: hashlib.sha256(tensor.numpy().data).hexdigest() for name, tensor in model_tensors(folder)}
+        **{name: hashlib.sha256(tensor.numpy().data).hexdigest() for name, tensor in iter_model_tensors(folder)}
     )
 
 
-def check_base(folder: Path, digest: str, init: str, adapter: Path) -> None:
+def check_base_model(folder: Path, digest: str, init: str, adapter: Path) -> None:
     """Raise :class:`UserError` unless ``folder`` has the ``digest`` that ``init`` had when ``adapter`` was trained on it."""
-    if (found := base_digest(folder)) != digest:
+    if (found := hash_base_model(folder)) != digest:
         raise UserError(
             f"{folder} is not the base of the adapter {adapter}: its weights have the digest {found[:12]}, not "
             f"{digest[:12]}; use the model that was at {init} during training"

@@ -9,7 +9,7 @@ from safetensors.torch import load_file, save_file
 from torch import Tensor
 
 from faceloom.errors import UserError
-from faceloom.training._lora.layers import list_settings, peft_config
+from faceloom.training._lora.layers import make_peft_config, make_peft_kwargs
 from faceloom.training.config import LoraConfig
 
 _WEIGHTS = "adapter_model.safetensors"
@@ -21,14 +21,14 @@ _IN_FILE = ("base_model.model.", ".weight")
 
 def write_adapter(folder: Path, config: LoraConfig, weights: Mapping[str, Tensor]) -> None:
     """Write ``adapter_config.json``, and ``weights``, which are named as in the model."""
-    peft_config(config).save_pretrained(str(folder))
+    make_peft_config(config).save_pretrained(str(folder))
     save_file(_renamed(weights, _IN_MODEL, _IN_FILE), folder / _WEIGHTS, metadata={"format": "pt"})
     # diffusers finds no tensor under PEFT's names, and reads alpha only from its own file.
     CogVideoXLoraLoaderMixin.save_lora_weights(
         folder,
         transformer_lora_layers=_renamed(weights, _IN_MODEL, _IN_TRANSFORMER),
         # diffusers 0.35 requires this key, although PEFT has a default for it.
-        transformer_lora_adapter_metadata=list_settings(config) | {"rank_pattern": {}},
+        transformer_lora_adapter_metadata=make_peft_kwargs(config) | {"rank_pattern": {}},
     )
 
 

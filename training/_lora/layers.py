@@ -18,14 +18,14 @@ _ADAPTER = ".lora_"
 """What PEFT puts into the name of each parameter that it adds."""
 
 
-def list_settings(config: LoraConfig) -> dict[str, Any]:
-    """The arguments of :func:`peft_config`, which every version of PEFT knows."""
+def make_peft_kwargs(config: LoraConfig) -> dict[str, Any]:
+    """The arguments of :func:`make_peft_config`, which every version of PEFT knows."""
     return {"r": config.rank, "lora_alpha": config.alpha or config.rank, "target_modules": list(config.targets)}
 
 
-def peft_config(config: LoraConfig) -> peft.LoraConfig:
+def make_peft_config(config: LoraConfig) -> peft.LoraConfig:
     """``config`` as PEFT takes it. There is no dropout, whose random numbers would keep a run from resuming exactly."""
-    return peft.LoraConfig(**list_settings(config))
+    return peft.LoraConfig(**make_peft_kwargs(config))
 
 
 def add_adapter(model: PortraitModel, config: LoraConfig, seed: int) -> PortraitModel:
@@ -69,7 +69,7 @@ def _inject(transformer: nn.Module, config: LoraConfig, seed: int) -> peft.LoraM
     _check_targets(transformer, config.targets)
     with torch.random.fork_rng(devices=[]), next(transformer.parameters()).device:
         torch.manual_seed(seed)
-        return peft.LoraModel(transformer, peft_config(config), "default")
+        return peft.LoraModel(transformer, make_peft_config(config), "default")
 
 
 def _check_targets(transformer: nn.Module, targets: Sequence[str]) -> None:

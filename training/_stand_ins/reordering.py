@@ -18,7 +18,7 @@ _BACKWARDS = [at for part in (LUMA, ORANGE, GREEN, ACROSS, DOWN) for at in rever
 """The channels of a latent whose frames are reversed."""
 
 
-def reorder(batch: "Prepared", choose: Callable[[int, int, str], int], positions: Sequence[int]) -> "Prepared":
+def reorder_frames(batch: "Prepared", choose: Callable[[int, int, str], int], positions: Sequence[int]) -> "Prepared":
     """After frame 0, each sample begins at a random latent, and goes round forwards or backwards."""
     choices = [divmod(choose(position, 2 * (LATENT_FRAMES - 1), "order"), 2) for position in positions]
 

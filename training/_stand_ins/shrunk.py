@@ -13,12 +13,12 @@ if TYPE_CHECKING:
     from faceloom.training.batches.prepared import Prepared, Recipe
     from faceloom.training.batches.randomness import Draws
 
-Prepare = Callable[[Mapping[str, Any], "Draws"], "Prepared"]
+PrepareBatchFn = Callable[[Mapping[str, Any], "Draws"], "Prepared"]
 
 _KEPT_BYTES = 2**30
 
 
-def keep_shrunk(prepare: Prepare, recipe: "Recipe") -> Prepare:
+def cache_shrunk_batches(prepare: PrepareBatchFn, recipe: "Recipe") -> PrepareBatchFn:
     """Like ``prepare``, but with shrunk drawings. The first GiB of batches is prepared only once."""
     kept: dict[str, Prepared] = {}
     # Latents that are not shrunk lie in the loader's buffers, and a reference of pixels may differ each time.

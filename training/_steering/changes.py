@@ -6,26 +6,28 @@ from typing import Any
 from faceloom.config import differences
 from faceloom.training.position import Position
 
-Tree = Mapping[str, Any]
+SettingsTree = Mapping[str, Any]
 
 _FIXED_ONCE_BEGUN = ("trainable", "landmarks")
 """They decide which tensors the checkpoints of a stage hold."""
 
 
-def find_conflicts(before: Tree, now: Tree, position: Position) -> list[str]:
+def find_conflicts(before: SettingsTree, now: SettingsTree, position: Position) -> list[str]:
     """A line for each difference, except for those in ``stages`` that affect only steps after ``position``."""
     others = differences({**before, "stages": None}, {**now, "stages": None})
     return [*others, *_find_stage_conflicts(before.get("stages", []), now.get("stages", []), position)]
 
 
-def list_stage_changes(before: Sequence[Tree], now: Sequence[Tree]) -> list[str]:
+def list_stage_changes(before: Sequence[SettingsTree], now: Sequence[SettingsTree]) -> list[str]:
     """A line for each difference between two lists of stages, with its key as ``--set`` takes it."""
     old, new = ({stage["name"]: stage for stage in stages} for stages in (before, now))
     lines = differences(", ".join(old), ", ".join(new), "stages")
     return lines + [line for name in old if name in new for line in differences(old[name], new[name], f"stages.{name}")]
 
 
-def _find_stage_conflicts(before: Sequence[Tree], now: Sequence[Tree], position: Position) -> Iterator[str]:
+def _find_stage_conflicts(
+    before: Sequence[SettingsTree], now: Sequence[SettingsTree], position: Position
+) -> Iterator[str]:
     begun = before[: position.stage + 1] if position.step else []
     names = [stage["name"] for stage in begun]
     if names != [stage["name"] for stage in now[: len(begun)]]:

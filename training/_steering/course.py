@@ -12,14 +12,14 @@ from faceloom.shards.loader import resume
 from faceloom.shards.plan import Plan
 from faceloom.storage._whole_files import file_names, resolve
 from faceloom.storage.location import location
-from faceloom.training._steering.changes import Tree, find_conflicts, list_stage_changes
-from faceloom.training.checkpoint import Checkpoint, _steps, _whole, read_checkpoint
+from faceloom.training._steering.changes import SettingsTree, find_conflicts, list_stage_changes
+from faceloom.training.checkpoint import Checkpoint, _list_checkpoint_folders, _read_if_complete, read_checkpoint
 from faceloom.training.config import ParallelConfig, WeightConfig
 from faceloom.training.job import Job
 from faceloom.training.position import Position
 from faceloom.training.run_folder import BASE, CHECKPOINTS, RECORD, claim, read_record, refuse_second_start
 
-STARTED_FROM = "started_from"
+STARTED_FROM_KEY = "started_from"
 _CHANGES = "changes"
 _OF_THE_MODEL = ("model.", "lora.", "codec.", "data.shrink", "data.face_tokens", BASE)
 """A checkpoint's tensors mean something else if a key changes that begins like one of these."""
@@ -33,7 +33,7 @@ class Course:
     notes: tuple[str, ...]
 
 
-def keep_begun_weight(job: Job) -> WeightConfig:
+def resolve_loss_weight(job: Job) -> WeightConfig:
     """Choose the loss weight of ``job``. A run that began before its packaged configuration took ``face`` keeps ``norm``."""
     weight = job.config.weight
     is_packaged = weight.variant == "face" and "variant" not in weight.model_fields_set
@@ -43,7 +43,7 @@ def keep_begun_weight(job: Job) -> WeightConfig:
     return weight
 
 
-def keep_begun_activations(parallel: ParallelConfig, record: Tree) -> ParallelConfig:
+def restore_activation_settings(parallel: ParallelConfig, record: SettingsTree) -> ParallelConfig:
     """Give ``parallel`` the choice of activations in the ``record`` of a begun run, unless the user has made another."""
     if not record or parallel.activation_checkpointing != "auto":
         return parallel
@@ -52,7 +52,7 @@ def keep_begun_activations(parallel: ParallelConfig, record: Tree) -> ParallelCo
     return parallel.model_copy(update={key: stored[key] for key in keys})
 
 
-def set_course(job: Job, record: Mapping[str, Any], plan: Plan) -> Course:
+def claim_run_folder(job: Job, record: Mapping[str, Any], plan: Plan) -> Course:
     """Claim ``job.out`` for the run of ``record``, which reads in the order of ``plan``. For one rank only.
 
     Raises :class:`UserError` as :func:`claim` does, and if the run does not fit the checkpoint that it starts from.
@@ -62,7 +62,11 @@ def set_course(job: Job, record: Mapping[str, Any], plan: Plan) -> Course:
     before = read_record(job.out) if RECORD in file_names(job.out) else {}
     origin = _find_origin(job, before)
     # Not latest_checkpoint, because its warnings follow when the run resumes.
-    newest = next(filter(None, map(_whole, _steps(job.out / CHECKPOINTS))), None) if before else None
+    newest = (
+        next(filter(None, map(_read_if_complete, _list_checkpoint_folders(job.out / CHECKPOINTS))), None)
+        if before
+        else None
+    )
     start = None
     notes = []
     if newest is None and origin is not None:
@@ -74,42 +78,46 @@ def set_course(job: Job, record: Mapping[str, Any], plan: Plan) -> Course:
     if before and (lines := list_stage_changes(before["deciding"]["stages"], record["deciding"]["stages"])):
         changes.append({"step": position.step, "changed": lines})
         notes.append(f"changed for the steps to come: {'; '.join(lines)}")
-    history = {key: value for key, value in {STARTED_FROM: origin, _CHANGES: changes}.items() if value}
+    history = {key: value for key, value in {STARTED_FROM_KEY: origin, _CHANGES: changes}.items() if value}
     claim(job.out, {**record, **history}, job.resume, position)
     return Course(start, tuple(notes))
 
 
-def find_pending_start(job: Job) -> Path | None:
+def find_start_checkpoint(job: Job) -> Path | None:
     """The checkpoint of another run that the ranks will load, because this run has saved none."""
     if job.rehearsal:
         return None
     before = read_record(job.out) if job.resume and RECORD in file_names(job.out) else {}
     origin = _find_origin(job, before)
-    return None if origin is None or any(map(_whole, _steps(job.out / CHECKPOINTS))) else location(origin)
+    return (
+        None
+        if origin is None or any(map(_read_if_complete, _list_checkpoint_folders(job.out / CHECKPOINTS)))
+        else location(origin)
+    )
 
 
 def count_done_steps(job: Job) -> int:
     """Count the steps of the checkpoint that ``job`` goes on from; 0 if it has none."""
     if job.rehearsal:
         return 0
-    start = find_pending_start(job)
-    folders = [start] if start else _steps(job.out / CHECKPOINTS) if job.resume else []
-    return next((checkpoint.step for checkpoint in map(_whole, folders) if checkpoint), 0)
+    start = find_start_checkpoint(job)
+    folders = [start] if start else _list_checkpoint_folders(job.out / CHECKPOINTS) if job.resume else []
+    return next((checkpoint.step for checkpoint in map(_read_if_complete, folders) if checkpoint), 0)
 
 
-def _find_origin(job: Job, before: Tree) -> str | None:
+def _find_origin(job: Job, before: SettingsTree) -> str | None:
     """The checkpoint that the run starts or once started from. A run that has begun needs no ``--from``."""
     given = None if job.start is None else str(resolve(job.start))
     if not before:
         return given
-    if given not in (None, before.get(STARTED_FROM)):
+    if given not in (None, before.get(STARTED_FROM_KEY)):
         raise UserError(
             f"{job.out} holds a run that did not start from {job.start}; leave out --from, or choose another --out"
         )
-    return before.get(STARTED_FROM)
+    return before.get(STARTED_FROM_KEY)
 
 
-def _read_start(path: Path, deciding: Tree) -> Checkpoint:
+def _read_start(path: Path, deciding: SettingsTree) -> Checkpoint:
     if path.parent.name != CHECKPOINTS:
         raise UserError(f"--from: {path} is not a checkpoint; name one of a run, RUN/checkpoints/step-…")
     start = read_checkpoint(path)
@@ -126,7 +134,7 @@ def _read_start(path: Path, deciding: Tree) -> Checkpoint:
     return start
 
 
-def _select_model(deciding: Tree) -> Tree:
+def _select_model(deciding: SettingsTree) -> SettingsTree:
     fixed = {key: value for key, value in leaves(deciding).items() if key.startswith(_OF_THE_MODEL)}
     return fixed | {"stages": deciding["stages"]}
 

@@ -20,11 +20,11 @@ from faceloom.runtime import lease_file
 from faceloom.runtime._job import JobStatus
 from faceloom.runtime.lease_file import Holder
 from faceloom.runtime.logs import NOTE
-from faceloom.storage._guard import unguarded
+from faceloom.storage._guard import suspend_guard
 from faceloom.storage._whole_files import file_names, make_folder, read_bytes
 from faceloom.storage.location import is_remote
 from faceloom.storage.storage_errors import scrubbed
-from faceloom.training._steering.known import find_record
+from faceloom.training._steering.known import find_run_record
 from faceloom.training.run_folder import HEARTBEATS, RECORD
 
 logger = logging.getLogger(__name__)
@@ -40,7 +40,7 @@ _S3_SKEW_S = 3600.0
 _status = partial(JobStatus, "train", "train")
 
 
-class StateWriter:
+class RunStateWriter:
     """Records the state of the run in ``out`` for one process. Trouble with the storage never ends the run.
 
     Only the process that ``leads`` says that the run is running. Nothing is written until the folder holds a run.
@@ -79,7 +79,7 @@ class StateWriter:
         if not self._leads or not self._writing.acquire(timeout=_LAST_WRITE_S):
             return
         try:
-            with suppress(Exception), unguarded():  # every fsspec backend has exceptions of its own
+            with suppress(Exception), suspend_guard():  # every fsspec backend has exceptions of its own
                 if self._prepare():
                     self._forget_other_failure()
                     self._me = replace(self._me, renewed_at=time.time(), renewals=self._me.renewals + 1)
@@ -91,7 +91,7 @@ class StateWriter:
 
     def record_failure(self, message: str) -> None:
         """Record why the run fails, unless another rank has done so."""
-        with suppress(Exception), unguarded():
+        with suppress(Exception), suspend_guard():
             if self._prepare() and lease_file.read(path := self._out / HEARTBEATS / _FAILURE) is None:
                 lease_file.create(
                     path, replace(self._me, renewed_at=time.time(), ended="failed", error=scrubbed(message))
@@ -106,7 +106,7 @@ class StateWriter:
 
     def _prepare(self) -> bool:
         """Make the folder of the files. Returns whether they may be written."""
-        if self._is_active and not self._has_run and find_record(self._out):
+        if self._is_active and not self._has_run and find_run_record(self._out):
             make_folder(self._out / HEARTBEATS)
             self._has_run = True
         return self._has_run
@@ -121,7 +121,7 @@ def _follows_signal(error: BaseException | None) -> bool:
     return error is not None and (isinstance(error, KeyboardInterrupt) or _follows_signal(error.__context__))
 
 
-def read_state(run: Path) -> JobStatus:
+def read_run_state(run: Path) -> JobStatus:
     """The state of a run that is not complete. If it was killed on another machine, this watches it for 10 s."""
     folder = run / HEARTBEATS
     driver = lease_file.sighting(folder / _DRIVER)

@@ -9,15 +9,15 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.host._commands import find_free_name, format_command
-from faceloom.host._launchers import Launcher, format_train
+from faceloom.host._launchers import RankLauncher, format_train_command
 from faceloom.runtime._job import JobStatus
 from faceloom.runtime.progress import duration
 from faceloom.storage._whole_files import file_names, read_bytes
-from faceloom.training._steering.known import SPLIT, find_record
-from faceloom.training._steering.state import read_state
+from faceloom.training._steering.known import SPLIT_KEY, find_run_record
+from faceloom.training._steering.state import read_run_state
 from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS, HEARTBEATS, METRICS, read_record
 
-LAUNCHER = "launcher"
+LAUNCHER_KEY = "launcher"
 """In the record of a run: how it was last started. It decides nothing."""
 
 
@@ -26,7 +26,7 @@ def read_status(run: Path) -> dict[str, Any]:
     record = read_record(run)
     total = sum(stage["steps"] for stage in record["config"]["stages"])
     complete = JobStatus("train", "train", "complete")
-    job = complete if _find_saved(run)[1] >= total else read_state(run)
+    job = complete if _find_saved(run)[1] >= total else read_run_state(run)
     saved, saved_step = _find_saved(run)  # reading the state may have taken a while
     if is_complete := saved_step >= total:
         job = complete
@@ -50,10 +50,10 @@ def read_status(run: Path) -> dict[str, Any]:
         "loss": report.get("loss"),
         "checkpoint": saved and str(saved),
         "held_out": record.get("held_out"),
-        SPLIT: record.get(SPLIT),
+        SPLIT_KEY: record.get(SPLIT_KEY),
         "validation": last.get("held_out"),
         "videos": next(map(str, _list_steps(run / "validation")), None),
-        LAUNCHER: asdict(launcher) | {"recorded": LAUNCHER in record},
+        LAUNCHER_KEY: asdict(launcher) | {"recorded": LAUNCHER_KEY in record},
         "next": suggest_export(saved, "lora" in record["config"]) if saved and is_complete else resume,
     }
 
@@ -67,7 +67,7 @@ def describe_status(status: Mapping[str, Any]) -> Iterator[str]:
     if status["error"]:
         yield f"error: {status['error']}"
     yield f"checkpoint: {status['checkpoint'] or 'none yet'}"
-    part = "{by} of ".format_map(status[SPLIT]) if status[SPLIT] else ""
+    part = "{by} of ".format_map(status[SPLIT_KEY]) if status[SPLIT_KEY] else ""
     yield f"held out: {part}{status['held_out'] or 'nothing'}"
     if values := status["validation"]:
         names = ("held_out", "uses_head", "uses_lips", "uses_face")
@@ -78,37 +78,39 @@ def describe_status(status: Mapping[str, Any]) -> Iterator[str]:
     if status["complete"]:
         yield f"next: {status['next']}"
         return
-    launcher = status[LAUNCHER]
+    launcher = status[LAUNCHER_KEY]
     if not launcher["recorded"]:
         yield "note: this run did not record its launcher, so the command below is a guess; start it as you did before"
     where = f", on each of its {launcher['nodes']} nodes" if launcher["nodes"] > 1 else ""
     yield f"{'if it stops' if status['state'] == 'running' else 'to resume'}{where}: {status['next']}"
 
 
-def find_launcher(run: Path, record: Mapping[str, Any]) -> Launcher:
+def find_launcher(run: Path, record: Mapping[str, Any]) -> RankLauncher:
     """Find how ``run`` was last started. For earlier releases, it is guessed from the files that their ranks left."""
     with suppress(KeyError, TypeError):
-        return Launcher(**record[LAUNCHER])
+        return RankLauncher(**record[LAUNCHER_KEY])
     beats = sorted(name for name in file_names(run / HEARTBEATS) if name.startswith("rank-") and name.endswith(".json"))
     if len(beats) < 2:
-        return Launcher()
+        return RankLauncher()
     hosts = []
     for name in beats:
         with suppress(OSError, ValueError, KeyError):  # a starting run replaces them
             hosts.append(json.loads(read_bytes(run / HEARTBEATS / name))["host"])
     nodes = len(set(hosts)) or 1
     if "ray" in file_names(run):  # Ray Train's own folder
-        return Launcher("ray", len(beats), "auto" if nodes > 1 else None)
-    return Launcher("torchrun", len(beats), hosts[0] if nodes > 1 else None, nodes)
+        return RankLauncher("ray", len(beats), "auto" if nodes > 1 else None)
+    return RankLauncher("torchrun", len(beats), hosts[0] if nodes > 1 else None, nodes)
 
 
-def suggest_resume(run: Path, *settings: str, launcher: Launcher | None = None) -> str:
+def suggest_resume(run: Path, *settings: str, launcher: RankLauncher | None = None) -> str:
     """Suggest the command that resumes ``run`` as it was last started, with further ``settings`` such as ``a.b=c``.
 
     The run itself knows its data and its other settings. The command is not for the folder of a rehearsal.
     """
     overrides = (word for setting in settings for word in ("--set", setting))
-    return format_train(launcher or find_launcher(run, find_record(run)), "--out", run, "--resume", *overrides)
+    return format_train_command(
+        launcher or find_launcher(run, find_run_record(run)), "--out", run, "--resume", *overrides
+    )
 
 
 def suggest_export(checkpoint: Path, is_adapter: bool) -> str:

@@ -9,15 +9,15 @@ _EARLIEST_STEP = 100
 _NOISY = 500
 
 
-def find_first_verdict(stage: StageConfig) -> int:
+def find_first_verdict_step(stage: StageConfig) -> int:
     """The step of the stage from which its input should have an effect."""
     return min(stage.steps, max(_EARLIEST_STEP, round(_EARLY_SHARE * stage.steps)))
 
 
-def list_due_steps(config: ValidationConfig, stage: StageConfig, before: int) -> set[int]:
+def list_validation_steps(config: ValidationConfig, stage: StageConfig, before: int) -> set[int]:
     """The steps of a stage after which the run validates, if it has taken ``before`` steps in earlier stages."""
     first = config.every - before % config.every if before else 0
-    return {*range(first, stage.steps, config.every), find_first_verdict(stage), stage.steps}
+    return {*range(first, stage.steps, config.every), find_first_verdict_step(stage), stage.steps}
 
 
 def list_noisy_timesteps(config: ValidationConfig) -> list[int]:
@@ -25,7 +25,7 @@ def list_noisy_timesteps(config: ValidationConfig) -> list[int]:
     return [each for each in config.timesteps if each >= _NOISY] or [max(config.timesteps)]
 
 
-def count_passes(config: ValidationConfig, ranks: int) -> int:
+def count_forward_passes(config: ValidationConfig, ranks: int) -> int:
     """The most samples that each rank sends through the model in one validation."""
     per_clip = 3 * len(config.timesteps) + 5 * len(list_noisy_timesteps(config))
     per_video = config.video_steps * (1 if config.guidance == 1 else 2)

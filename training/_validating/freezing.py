@@ -9,7 +9,7 @@ from faceloom.landmarks.topology import EYES, LIPS, MOUTH_CORNERS
 
 _NOSE_TIP = 4
 _INNER_CORNERS = (78, 308)
-MOUTH = [*MOUTH_CORNERS, *_INNER_CORNERS, *np.ravel(LIPS)]
+MOUTH_LANDMARKS = [*MOUTH_CORNERS, *_INNER_CORNERS, *np.ravel(LIPS)]
 _ANCHORS = [*(corner for eye in EYES for corner in eye.corners), _NOSE_TIP, *MOUTH_CORNERS]
 """Eyes and nose alone would misplace the mouth. A model that only follows its place would then seem to read lips."""
 
@@ -19,7 +19,7 @@ def freeze_lips(points_px: np.ndarray, depth: np.ndarray) -> np.ndarray:
     upper, lower = (column[-1] for column in LIPS[0])
     closed = int(np.linalg.norm(points_px[:, upper] - points_px[:, lower], axis=1).argmin())
     frozen = points_px.copy()
-    frozen[:, MOUTH] = _carry(points_px, depth, closed)[:, MOUTH]
+    frozen[:, MOUTH_LANDMARKS] = _carry(points_px, depth, closed)[:, MOUTH_LANDMARKS]
     return frozen
 
 

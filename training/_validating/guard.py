@@ -19,7 +19,7 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 
-class Guard:
+class ValidationGuard:
     """The ranks :meth:`sync_failures` before each collective call. One that has failed comes to the next meeting, and tells them.
 
     A ``strict`` guard lets errors pass.

@@ -14,7 +14,7 @@ from faceloom.landmarks.stored import record_of
 from faceloom.shards._reading.motion_weight import by_latent
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.training._stand_ins.shrunk import shrink_drawings
-from faceloom.training._validating.freezing import MOUTH, freeze_head, freeze_lips
+from faceloom.training._validating.freezing import MOUTH_LANDMARKS, freeze_head, freeze_lips
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.batches.loss_weight import _read_points_px
 from faceloom.training.encoding.codec import Codec, load_codec
@@ -26,7 +26,7 @@ from faceloom.training.networks.guider import latent_scale
 Fields = Mapping[str, Any]
 
 
-class Redrawer:
+class LandmarkRedrawer:
     """Returns drawings uint8 [1, 49, H, W, 3], or scaled latents [1, F, 16, h, w] for a stage with cached landmarks.
 
     It holds the codec on the GPU, so let it go after a validation. Methods raise :class:`UserError` if the files of the
@@ -74,7 +74,7 @@ def mask_boxes(fields: Fields, cell_px: int) -> np.ndarray:
     for frame, points in enumerate(_read_points_px(fields)[: fields["meta.json"]["n_valid"]]):
         if np.isfinite(points).all():
             cells = points.clip(0).astype(int) // cell_px
-            for mask, part in zip(masks, (cells, cells[MOUTH]), strict=True):
+            for mask, part in zip(masks, (cells, cells[MOUTH_LANDMARKS]), strict=True):
                 (x0, y0), (x1, y1) = part.min(axis=0), part.max(axis=0) + 1
                 mask[frame, y0:y1, x0:x1] = True
     return masks

@@ -10,7 +10,7 @@ _FURTHER = 64
 """Clips that are tried across the dataset, in case its first clips all show one person."""
 
 
-def find_strangers(root: Path, held_out: HeldOut, count: int) -> dict[int, int]:
+def pair_with_other_people(root: Path, held_out: HeldOut, count: int) -> dict[int, int]:
     """For each of the first ``count`` clips, a clip whose source shares no known person with it, if there is one."""
     people = list_people_by_source(root)
 

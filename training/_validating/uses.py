@@ -21,7 +21,7 @@ _REMEDIES = {
 }
 
 
-def compare_losses(
+def compute_ablation_losses(
     model: nn.Module, inputs: Inputs, frozen: tuple[Tensor, Tensor] | None, stranger: Tensor | None, masks: Tensor
 ) -> Tensor:
     """The losses [3, 2] of one clip, with and without each of :data:`INPUTS`. NaN if the replacement is None.
@@ -65,14 +65,14 @@ def summarise_ratios(ratios: np.ndarray) -> dict[str, float]:
     return values
 
 
-def list_taught(stage: StageConfig, parameters: Iterable[str]) -> list[str]:
+def list_trained_inputs(stage: StageConfig, parameters: Iterable[str]) -> list[str]:
     """The inputs that ``stage`` teaches a model with these ``parameters``."""
     parts = {name.partition(".")[0] for name in parameters if stage.trains(name)}
     landmarks = ["head", "lips"] if parts - {"face"} and stage.landmark_dropout < 1 else []
     return landmarks + (["face"] if "face" in parts and stage.face_dropout < 1 else [])
 
 
-def describe_unused(values: Mapping[str, float], taught: Iterable[str], is_final: bool = True) -> Iterator[str]:
+def describe_unused_inputs(values: Mapping[str, float], taught: Iterable[str], is_final: bool = True) -> Iterator[str]:
     """A sentence for each of the ``taught`` inputs that was measured, and has no effect.
 
     At a stage's end, the ratio must show an effect. Before, it is enough that the interval allows one, or is unknown.

@@ -15,12 +15,12 @@ from faceloom.shards.layers import layer_record_path
 from faceloom.shards.schema import TOKENS_LAYER
 from faceloom.weights import hub
 
-PAPERS = FaceConfig().siglip_model
+PAPER_SIGLIP_MODEL = FaceConfig().siglip_model
 _KEY = "siglip"
 
 
 @dataclass(frozen=True)
-class Tower:
+class TowerIdentity:
     """A vision tower of SigLIP. Only the ``fingerprint`` of its weights identifies it; ``model`` is where it once was."""
 
     fingerprint: str
@@ -30,7 +30,7 @@ class Tower:
         return f"{self.model} (fingerprint {self.fingerprint[:12]})"
 
 
-def read_dataset_tower(root: Path) -> Tower | None:
+def read_dataset_tower(root: Path) -> TowerIdentity | None:
     """Read which tower made the tokens that readers get, if one did. Raises :class:`UserError` for a damaged record."""
     is_added = layer_record_path(root, TOKENS_LAYER).exists()
     base, layers, _ = load_records(str(root), [TOKENS_LAYER] if is_added else [])
@@ -39,35 +39,35 @@ def read_dataset_tower(root: Path) -> Tower | None:
     face = config.get("face", {})
     if not fingerprint or face.get("encoder") != "siglip":
         return None
-    model = str(face.get("siglip_model", PAPERS))
+    model = str(face.get("siglip_model", PAPER_SIGLIP_MODEL))
     # The model will be animated from another working directory.
-    return Tower(fingerprint, str(Path(model).absolute()) if _is_local_folder(model) else model)
+    return TowerIdentity(fingerprint, str(Path(model).absolute()) if _is_local_folder(model) else model)
 
 
-def record_towers(towers: Sequence[Tower]) -> dict[str, Any]:
+def serialise_towers(towers: Sequence[TowerIdentity]) -> dict[str, Any]:
     """Make their part of the record of a run or an export."""
     return {_KEY: [asdict(tower) for tower in towers]} if towers else {}
 
 
-def read_towers(record: Mapping[str, Any], path: Path) -> tuple[Tower, ...]:
-    """Read what :func:`record_towers` made; earlier versions made nothing. Raises :class:`UserError` if it is damaged."""
+def read_towers(record: Mapping[str, Any], path: Path) -> tuple[TowerIdentity, ...]:
+    """Read what :func:`serialise_towers` made; earlier versions made nothing. Raises :class:`UserError` if it is damaged."""
     try:
-        return tuple(Tower(str(each["fingerprint"]), str(each["model"])) for each in record.get(_KEY, ()))
+        return tuple(TowerIdentity(str(each["fingerprint"]), str(each["model"])) for each in record.get(_KEY, ()))
     except (KeyError, TypeError):
         raise UserError(f"{path} is damaged: {_KEY} must list a fingerprint and a model; restore the file") from None
 
 
-def describe_towers(towers: Iterable[Tower]) -> str:
+def describe_towers(towers: Iterable[TowerIdentity]) -> str:
     """Name each of the towers once, also if it was in several places."""
     return " and ".join(map(str, {tower.fingerprint: tower for tower in towers}.values()))
 
 
-def is_among(tower: Tower | None, towers: Iterable[Tower]) -> bool:
+def is_tower_among(tower: TowerIdentity | None, towers: Iterable[TowerIdentity]) -> bool:
     """Whether one of ``towers`` has the weights of ``tower``."""
     return tower is not None and any(each.fingerprint == tower.fingerprint for each in towers)
 
 
-def find_folders(towers: Iterable[Tower]) -> Iterator[Path]:
+def find_tower_folders(towers: Iterable[TowerIdentity]) -> Iterator[Path]:
     """Yield the folders of this machine that the ``towers`` name, which may hold other weights by now.
 
     These names come from other people's datasets, so nothing is downloaded, and no URL is followed.
@@ -79,13 +79,13 @@ def find_folders(towers: Iterable[Tower]) -> Iterator[Path]:
             yield folder
 
 
-def identify_tower(model: str) -> Tower:
+def identify_tower(model: str) -> TowerIdentity:
     """Hash the weights of ``model``, which need not be here if it is the paper's. Raises :class:`UserError`."""
     files = [file.stat() for file in sorted(Path(model).glob("*")) if file.is_file()]
     return _hash_tower(model, tuple((file.st_ino, file.st_size, file.st_mtime_ns) for file in files))
 
 
-def probe_tower(model: Path | str) -> Tower | None:
+def probe_tower(model: Path | str) -> TowerIdentity | None:
     """Like :func:`identify_tower`, but None for whatever is no SigLIP."""
     with suppress(UserError, OSError, AttributeError, KeyError, TypeError):  # its config.json may be anything
         return identify_tower(str(model))
@@ -93,11 +93,11 @@ def probe_tower(model: Path | str) -> Tower | None:
 
 
 @functools.cache
-def _hash_tower(model: str, _files: tuple[tuple[int, int, int], ...]) -> Tower:
+def _hash_tower(model: str, _files: tuple[tuple[int, int, int], ...]) -> TowerIdentity:
     """Cached while the files stay the same, because it reads 1.7 GB, and a command asks several times."""
     encoder = describe_encoder(FaceConfig(encoder="siglip", siglip_model=model))
     assert encoder is not None
-    return Tower(encoder.fingerprint, model)
+    return TowerIdentity(encoder.fingerprint, model)
 
 
 def _is_on_network(model: str) -> bool:

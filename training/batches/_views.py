@@ -5,9 +5,9 @@ from typing import Any
 
 import torch
 
-from faceloom.training._stand_ins.preview.samples import view_sample
-from faceloom.training.batches.prepared import Prepared, Preparer, _sample
-from faceloom.training.batches.randomness import Draws, _stream
+from faceloom.training._stand_ins.preview.samples import make_sample_views
+from faceloom.training.batches.prepared import Prepared, Preparer, _get_batch_sample
+from faceloom.training.batches.randomness import Draws, _make_rng
 from faceloom.training.encoding.drawings import _place_points
 
 
@@ -24,8 +24,10 @@ class ViewPreparer(Preparer):
         assert self._backend is not None
         samples = []
         for row, position in enumerate(raw["__position__"].tolist()):
-            points_px = _place_points(_sample(raw, row), self._backend, self._render)
-            samples.append(view_sample(latents[row], points_px, _stream("views", (self._recipe.seed, position))))
+            points_px = _place_points(_get_batch_sample(raw, row), self._backend, self._render)
+            samples.append(
+                make_sample_views(latents[row], points_px, _make_rng("views", (self._recipe.seed, position)))
+            )
         video, renders, weight = map(torch.stack, zip(*samples, strict=True))
         keys = tuple(raw["__key__"])
         mean = float(weight.mean())

@@ -18,19 +18,19 @@ from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
 from faceloom.landmarks.backend import Backend, BackendName, load_backend
 from faceloom.shards._reading.files import load_records
-from faceloom.shards._reading.skipped import Stored
+from faceloom.shards._reading.skipped import SkippedSamples
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord, layer_record_path
-from faceloom.shards.loader import Loader, _list_filled
+from faceloom.shards.loader import Loader, _list_nonempty_datasets
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.schema import FLOW_LAYER, HEIGHT, LATENT_FRAMES, TOKENS_LAYER, WIDTH
 from faceloom.shards.video import decode_video
 from faceloom.storage.location import AnyPath, location
 from faceloom.training._stand_ins.preview.model import SHAPE
-from faceloom.training._stand_ins.preview.samples import settle_drawings
-from faceloom.training._stand_ins.reordering import reorder
-from faceloom.training._stand_ins.shrunk import Prepare, keep_shrunk
+from faceloom.training._stand_ins.preview.samples import resolve_render_config
+from faceloom.training._stand_ins.reordering import reorder_frames
+from faceloom.training._stand_ins.shrunk import PrepareBatchFn, cache_shrunk_batches
 from faceloom.training.batches._views import ViewPreparer
 from faceloom.training.batches.loss_weight import InertWatch
 from faceloom.training.batches.opening import open_datasets
@@ -53,11 +53,11 @@ class TrainingData:
     was made with another codec, layout or face encoder than ``recipe`` names, or if the datasets differ from each other.
     """
 
-    def __init__(self, roots: Sequence[AnyPath], recipe: Recipe, left_out: Stored | None = None) -> None:
+    def __init__(self, roots: Sequence[AnyPath], recipe: Recipe, left_out: SkippedSamples | None = None) -> None:
         _check_shrink(recipe)
-        made = [_read_origin(location(root), recipe) for root in roots]
-        _check_mix(roots, made)
-        recipe = _with_layout(recipe, made[0])
+        made = [_read_layer_origin(location(root), recipe) for root in roots]
+        _check_datasets_mixable(roots, made)
+        recipe = _apply_layer_layout(recipe, made[0])
         self.recipe = recipe
         """The given recipe, with the layout of the layer."""
         self.datasets = open_datasets(roots, needed_fields(recipe, made[0].backend), recipe.data, left_out)
@@ -70,7 +70,7 @@ class TrainingData:
         self.drawings = {"backend": made[0].backend, **made[0].landmarks.model_dump(mode="json")}
         """How the landmarks were drawn: the ``backend``, and the ``mode`` and ``style`` of a :class:`RenderConfig`."""
         self._preparer = _preparer(recipe, made[0])
-        shapes_of_noise = _shapes(_list_filled(self.datasets)[0], recipe)
+        shapes_of_noise = _shapes(_list_nonempty_datasets(self.datasets)[0], recipe)
         self._shapes = replace(shapes_of_noise, latents=SHAPE) if recipe.data._is_for_preview else shapes_of_noise
 
     def __len__(self) -> int:
@@ -107,7 +107,9 @@ class TrainingData:
         chances = Chances(recipe.face_dropout, recipe.landmark_dropout, recipe.reference.dropout)
         positions = raw["__position__"].tolist()
         batch = self._preparer(raw, draw(recipe.seed, positions, self._shapes, chances))
-        return reorder(batch, functools.partial(choose, recipe.seed), positions) if recipe.data.reorder else batch
+        return (
+            reorder_frames(batch, functools.partial(choose, recipe.seed), positions) if recipe.data.reorder else batch
+        )
 
 
 class Batches:
@@ -200,11 +202,11 @@ class HeldOut:
     Raises :class:`UserError` as :class:`TrainingData` does.
     """
 
-    def __init__(self, root: AnyPath, recipe: Recipe, left_out: Stored | None = None) -> None:
+    def __init__(self, root: AnyPath, recipe: Recipe, left_out: SkippedSamples | None = None) -> None:
         root = location(root)
         _check_shrink(recipe)
-        origin = _read_origin(root, recipe)
-        recipe = _with_layout(recipe, origin)
+        origin = _read_layer_origin(root, recipe)
+        recipe = _apply_layer_layout(recipe, origin)
         self.recipe = replace(recipe, reference=ReferenceConfig(), face_dropout=0.0, landmark_dropout=0.0)
         self._fields = needed_fields(self.recipe, origin.backend)
         fields = dict.fromkeys([*self._fields, *_list_landmark_fields(origin.backend), "video.mp4"])
@@ -213,7 +215,7 @@ class HeldOut:
             raise UserError(f"{root} holds no samples to validate on; curate more footage, or leave this dataset out")
         self._preparer = _preparer(self.recipe, origin)
         self._origin = origin
-        self._shapes = _shapes(_list_filled([self._dataset])[0], self.recipe)
+        self._shapes = _shapes(_list_nonempty_datasets([self._dataset])[0], self.recipe)
 
     def __len__(self) -> int:
         """The number of samples."""
@@ -273,7 +275,7 @@ class _LayerOrigin:
         return f"{self.backend}, {self.landmarks.mode}, {self.landmarks.style}, {self.layout}"
 
 
-def _check_mix(roots: Sequence[AnyPath], made: Sequence[_LayerOrigin]) -> None:
+def _check_datasets_mixable(roots: Sequence[AnyPath], made: Sequence[_LayerOrigin]) -> None:
     for root, other in zip(roots, made, strict=True):
         if other != made[0]:
             raise UserError(
@@ -282,7 +284,7 @@ def _check_mix(roots: Sequence[AnyPath], made: Sequence[_LayerOrigin]) -> None:
             )
 
 
-def _read_origin(root: Path, recipe: Recipe, *, weights: bool = True) -> _LayerOrigin:
+def _read_layer_origin(root: Path, recipe: Recipe, *, weights: bool = True) -> _LayerOrigin:
     """Read the records of a dataset. Raises :class:`UserError` unless its layer and face tokens match ``recipe``.
 
     Comparing the codec's ``weights`` may download them.
@@ -304,7 +306,7 @@ def _read_origin(root: Path, recipe: Recipe, *, weights: bool = True) -> _LayerO
         )
     render = RenderConfig.model_validate(layer.config["landmarks"])
     if recipe.data._is_for_preview:
-        render = settle_drawings(root, layer.layer, render, layout)
+        render = resolve_render_config(root, layer.layer, render, layout)
     else:
         _check_flow_and_tokens(root, base, recipe.data.face_tokens, recipe.weight.variant != "landmarks")
     return _LayerOrigin(
@@ -377,7 +379,7 @@ def _check_shrink(recipe: Recipe) -> None:
         )
 
 
-def _with_layout(recipe: Recipe, origin: _LayerOrigin) -> Recipe:
+def _apply_layer_layout(recipe: Recipe, origin: _LayerOrigin) -> Recipe:
     """``recipe`` with the layout of the layer. Raises :class:`UserError` if its reference frame is not in that layout."""
     if origin.landmarks._starts_at_reference:
         if recipe.reference.frame == "random_in_clip":
@@ -396,13 +398,13 @@ def _with_layout(recipe: Recipe, origin: _LayerOrigin) -> Recipe:
     return replace(recipe, data=recipe.data.model_copy(update={"layout": origin.layout}))
 
 
-def _preparer(recipe: Recipe, origin: _LayerOrigin) -> Prepare:
+def _preparer(recipe: Recipe, origin: _LayerOrigin) -> PrepareBatchFn:
     backend: Backend | None = None
     if recipe.landmarks == "rendered":
         backend = load_backend(origin.backend, "landmarks: rendered, in a stage")
     kind = ViewPreparer if recipe.data._is_for_preview else Preparer
     preparer = kind(recipe, latent_scale(recipe.codec), origin.landmarks, backend)
-    return keep_shrunk(preparer, recipe) if recipe.data.keep_shrunk else preparer
+    return cache_shrunk_batches(preparer, recipe) if recipe.data.keep_shrunk else preparer
 
 
 def _shapes(dataset: ShardedDataset, recipe: Recipe) -> Shapes:

@@ -49,7 +49,7 @@ def sample_weight(fields: Mapping[str, Any], config: WeightConfig, layout: Layou
     meta = fields["meta.json"]
     shares = valid_shares(meta["n_valid"])
     if config.variant == "landmarks":
-        weights = 1 + (_FEATURE_WEIGHT - 1) * _mask_features(_read_points_px(fields))
+        weights = 1 + (_FEATURE_WEIGHT - 1) * _mask_mouth_and_eyes(_read_points_px(fields))
     else:
         face = face_region(_read_points_px(fields)) if config.variant == "face" else None
         weights = motion_weight(fields["flow.npy"], meta["flow"]["p995"], config.variant, config.delta, face)
@@ -67,7 +67,7 @@ def _read_points_px(fields: Mapping[str, Any]) -> np.ndarray:
     return _move_into_crop(dequantise(fields["landmarks.u16.npy"]), fields["meta.json"])
 
 
-def _mask_features(points_px: np.ndarray) -> Weights:
+def _mask_mouth_and_eyes(points_px: np.ndarray) -> Weights:
     """Share of each cell [13, 60, 90] that shows mouth or eyes, by the landmarks ``points_px`` [49, 478, 2]."""
     frames = np.zeros((len(points_px), LATENT_HEIGHT, LATENT_WIDTH), np.float32)
     for frame, points in zip(frames, points_px, strict=True):

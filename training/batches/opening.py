@@ -12,7 +12,7 @@ from faceloom.training.config import DataConfig
 
 
 def open_datasets(
-    roots: Sequence[AnyPath], fields: Sequence[str], config: DataConfig, left_out: skipped.Stored | None = None
+    roots: Sequence[AnyPath], fields: Sequence[str], config: DataConfig, left_out: skipped.SkippedSamples | None = None
 ) -> tuple[ShardedDataset, ...]:
     """The datasets at ``roots``, each of which is a folder or a URL, without the samples that they leave out.
 
@@ -22,7 +22,7 @@ def open_datasets(
     folders = [location(root) for root in roots]
     # A model that began on the pixels in the base goes on with them after SigLIP's tokens were added.
     ignore = [TOKENS_LAYER] if config.face_tokens != "siglip" else []
-    resuming = None if left_out is None else {skipped.KEY: left_out}
+    resuming = None if left_out is None else {skipped.LEFT_OUT_KEY: left_out}
     opened = partial(ShardedDataset, fields=fields, ignore=ignore, leave_out=True, resuming=resuming)
     if not any(map(is_remote, folders)):
         return tuple(map(opened, folders))

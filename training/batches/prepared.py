@@ -87,7 +87,7 @@ class Preparer:
         """Prepare B samples. ``raw`` has their fields as :class:`faceloom.shards.loader.Loader` returns them."""
         recipe = self._recipe
         layer = f"{self._recipe.data.layer}/"
-        samples = [_sample(raw, row) for row in range(len(raw["__key__"]))]
+        samples = [_get_batch_sample(raw, row) for row in range(len(raw["__key__"]))]
         weights = [sample_weight(sample, recipe.weight, recipe.data.layout) for sample in samples]
         rendered = recipe.landmarks == "rendered"
         pixels = (
@@ -154,7 +154,7 @@ def needed_fields(recipe: Recipe, backend: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys([*names, *base]))
 
 
-def _sample(raw: Mapping[str, Any], row: int) -> dict[str, Any]:
+def _get_batch_sample(raw: Mapping[str, Any], row: int) -> dict[str, Any]:
     """One sample of a batch, without the arrays of the layer, because numpy has no bfloat16."""
     return {
         name: values[row].numpy() if isinstance(values, Tensor) else values[row]

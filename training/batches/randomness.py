@@ -75,7 +75,7 @@ def draw_held_out(seed: int, clip_ids: Sequence[str], timestep: int, shapes: Sha
 
 def choose(seed: int, position: int, count: int, purpose: str) -> int:
     """One of ``count`` equally likely choices for the sample at ``position``."""
-    return int(_stream(purpose, (seed, position)).integers(count))
+    return int(_make_rng(purpose, (seed, position)).integers(count))
 
 
 class _Sample:
@@ -85,16 +85,16 @@ class _Sample:
         self._key = key
 
     def normal(self, purpose: str, shape: tuple[int, ...]) -> Tensor:
-        return torch.from_numpy(_stream(purpose, self._key).standard_normal(shape, dtype=np.float32))
+        return torch.from_numpy(_make_rng(purpose, self._key).standard_normal(shape, dtype=np.float32))
 
     def timestep(self) -> int:
-        return int(_stream("timestep", self._key).integers(TIMESTEPS))
+        return int(_make_rng("timestep", self._key).integers(TIMESTEPS))
 
     def happens(self, purpose: str, chance: float) -> bool:
-        return bool(_stream(purpose, self._key).random() < chance)
+        return bool(_make_rng(purpose, self._key).random() < chance)
 
     def sigma(self) -> float:
-        return float(np.exp(_stream("pixel sigma", self._key).normal(SIGMA_LOG_MEAN, SIGMA_LOG_STD)))
+        return float(np.exp(_make_rng("pixel sigma", self._key).normal(SIGMA_LOG_MEAN, SIGMA_LOG_STD)))
 
 
 def _stacked(samples: Sequence[_Sample], shapes: Shapes, chances: Chances, timestep: int | None) -> Draws:
@@ -120,7 +120,7 @@ def _stacked(samples: Sequence[_Sample], shapes: Shapes, chances: Chances, times
     )
 
 
-def _stream(purpose: str, key: tuple[int | str, ...]) -> np.random.Generator:
+def _make_rng(purpose: str, key: tuple[int | str, ...]) -> np.random.Generator:
     """The random numbers for ``purpose`` and ``key``, always the same ones."""
     digest = hashlib.blake2b(json.dumps([purpose, *key]).encode(), digest_size=16).digest()
     return np.random.Generator(np.random.Philox(key=np.frombuffer(digest, "<u8").astype(np.uint64)))

@@ -6,7 +6,7 @@ import pyarrow as pa
 from rich.table import Table
 from rich.text import Text
 
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.managing._next_steps import suggest_training
 from faceloom.shards._deriving.layer_ledger import summary_lines
 from faceloom.training.config import EncodeConfig
@@ -22,10 +22,10 @@ def plan_table(plan: EncodePlan, resources: Mapping[str, float], workers: int) -
     size = f"{gb:.3g} GB" if gb < 999 else f"{gb / 1000:,.1f} TB"
     codec = config.codec.codec
     for name, value in {
-        "dataset": f"{plan.dataset} ({counted(plan.samples, 'sample')} in {counted(len(plan.parts), 'part')})",
+        "dataset": f"{plan.dataset} ({pluralize(plan.samples, 'sample')} in {pluralize(len(plan.parts), 'part')})",
         "layer": plan.record.layer,
-        "done": f"{counted(len(plan.done), 'part')}, {counted(plan.samples_done, 'sample')}",
-        "to do": f"{counted(len(plan.parts) - len(plan.done), 'part')}, {counted(left, 'sample')}, {size}",
+        "done": f"{pluralize(len(plan.done), 'part')}, {pluralize(plan.samples_done, 'sample')}",
+        "to do": f"{pluralize(len(plan.parts) - len(plan.done), 'part')}, {pluralize(left, 'sample')}, {size}",
         "codec": f"{config.codec.vae_model}, {config.codec.dtype}" if codec == "vae" else codec,
         "layout": config.layout,
         "landmarks": f"{plan.backend}, {config.landmarks.mode}, {config.landmarks.style}",
@@ -57,7 +57,7 @@ def outcome_lines(plan: EncodePlan, outcomes: pa.Table) -> Iterator[str]:
     return summary_lines(plan.dataset, plan.record.layer, outcomes)
 
 
-def _describe_kept(plan: EncodePlan, asked: EncodeConfig) -> Iterator[str]:
+def _describe_kept_settings(plan: EncodePlan, asked: EncodeConfig) -> Iterator[str]:
     """A note for each setting that the layer keeps from its start, against what was ``asked``."""
     for key, kept, other in (
         ("layout", plan.config.layout, asked.layout),

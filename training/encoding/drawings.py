@@ -5,7 +5,7 @@ from typing import Any
 
 import numpy as np
 
-from faceloom.landmarks._travel import add_travel
+from faceloom.landmarks._travel import add_head_translation
 from faceloom.landmarks.backend import Backend
 from faceloom.landmarks.drawing import draw_clip
 from faceloom.landmarks.landmarker import Box
@@ -65,7 +65,7 @@ def _place_points(
     points_px = _move_into_crop(backend.onto(driver or record, record.frames(slice(frame, frame + 1))), meta)
     if driver is not None and config._has_head_translation:
         left, right = meta["valid_x0x1"]
-        add_travel(points_px, driver, np.arange(len(driver)), backend, Box(left, 0, right, HEIGHT))
+        add_head_translation(points_px, driver, np.arange(len(driver)), backend, Box(left, 0, right, HEIGHT))
     return points_px
 
 

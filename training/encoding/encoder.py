@@ -7,7 +7,7 @@ import numpy as np
 
 from faceloom.errors import UserError
 from faceloom.landmarks.backend import BackendName, load_backend
-from faceloom.runtime._gpus import gpu_actor
+from faceloom.runtime._gpus import make_gpu_actor
 from faceloom.runtime.failures import Failure as Failure  # its former place
 from faceloom.shards._deriving.layer_work import (
     BaseSample as BaseSample,
@@ -83,5 +83,5 @@ class SampleEncoder:
             return failed(self._root, sample, stage, error), None
 
 
-EncodeWorker: Any = gpu_actor(SampleEncoder)
+EncodeWorker: Any = make_gpu_actor(SampleEncoder)
 """The encoder as a Ray actor. Call ``encode`` with ``num_returns=2``, so that the latents are a separate object."""

@@ -60,12 +60,12 @@ class PixelsCodec:
     def encode_video(self, frames: np.ndarray) -> np.ndarray:
         """``frames`` uint8 [4F−3, 8h, 8w, 3] → bits uint16 [16, F, h, w]."""
         check_frames(frames)
-        return bfloat16_bits(_latents(frames))
+        return bfloat16_bits(_encode_frames(frames))
 
     def encode_landmarks(self, frames: np.ndarray) -> np.ndarray:
         """``frames`` uint8 [4F−3, 8h, 8w, 3] → bits uint16 [16, F, h, w]: the difference from black × ``DRAWING_GAIN``."""
         check_frames(frames)
-        return bfloat16_bits(DRAWING_GAIN * (_latents(frames) - BLACK))
+        return bfloat16_bits(DRAWING_GAIN * (_encode_frames(frames) - BLACK))
 
     def encode_reference(self, image: np.ndarray) -> np.ndarray:
         """``image`` uint8 [8h, 8w, 3] → bits uint16 [16, 1, h, w]."""
@@ -106,7 +106,7 @@ def _decode_quarters(latents: np.ndarray) -> np.ndarray:
     return quarters
 
 
-def _latents(frames: np.ndarray, quarter_px: int = QUARTER) -> np.ndarray:
+def _encode_frames(frames: np.ndarray, quarter_px: int = QUARTER) -> np.ndarray:
     """uint8 [4F−3, 8h, 8w, 3] → float32 [16, F, h, w]. Frames that are shrunk already have a smaller ``quarter_px``."""
     quarters = _quarter_colours(frames, quarter_px)
     cells = (quarters[:, 0::2] + quarters[:, 1::2]) / 2

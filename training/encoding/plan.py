@@ -9,7 +9,7 @@ from faceloom import revisions
 from faceloom.config import differences
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.host._old_gpus import list_old_names
+from faceloom.host._old_gpus import list_old_gpu_names
 from faceloom.landmarks.backend import BackendName, backend_fingerprint
 from faceloom.runtime.workers import pool_size as size_of
 from faceloom.runtime.workers import refuse_unreserved_gpu
@@ -24,7 +24,7 @@ from faceloom.training.config import EncodeConfig, EncodeRunConfig, Layout
 from faceloom.training.encoding.codec import load_codec
 from faceloom.training.encoding.encoder import SOURCE_FIELDS
 from faceloom.training.encoding.latents import CHANNELS
-from faceloom.training.encoding.vae import VaeCodec, _describe_absent
+from faceloom.training.encoding.vae import VaeCodec, _describe_missing_vae
 
 _UNKNOWN = "not known without the missing models"
 
@@ -54,23 +54,23 @@ def prepare(config: EncodeConfig, dataset: AnyPath, layer: str = LATENTS_LAYER) 
     Raises :class:`UserError` that names the problem and the remedy: an unfinished dataset, a missing model, or a layer of
     that name that was encoded with other settings.
     """
-    return _prepare(config, dataset, layer, is_shown=False)
+    return _prepare_encode_plan(config, dataset, layer, is_shown=False)
 
 
-def _prepare(config: EncodeConfig, dataset: AnyPath, layer: str, *, is_shown: bool) -> EncodePlan:
+def _prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, is_shown: bool) -> EncodePlan:
     """As :func:`prepare`. A plan that only ``is_shown`` lists missing models instead of refusing them."""
     dataset = find_dataset(dataset)
-    _check_name(layer)
+    _check_layer_name(layer)
     base = finished_base(dataset)
     refuse_unreserved_gpu(config.codec.device, config.run.gpus, device_key="codec.device", gpus_key="run.gpus")
     backend: BackendName = base.config.get("landmarks", {}).get("backend", "mediapipe")
     before = begun(dataset, layer, base)
     if before is not None:
         config = as_begun(config, before.config)
-    elif config.run.gpus and config.codec.device != "cpu" and list_old_names():
+    elif config.run.gpus and config.codec.device != "cpu" and list_old_gpu_names():
         config = _prefer_float32(config)
     lacking = []
-    if is_shown and (absent := _describe_absent(config.codec)):
+    if is_shown and (absent := _describe_missing_vae(config.codec)):
         lacking.append(absent)
         codec_fingerprint = _UNKNOWN
         moment_channels = VaeCodec.moment_channels
@@ -158,7 +158,7 @@ def _prefer_float32(config: EncodeConfig) -> EncodeConfig:
     return config.model_copy(update={"codec": config.codec.model_copy(update={"dtype": "fp32"})})
 
 
-def _check_name(layer: str) -> None:
+def _check_layer_name(layer: str) -> None:
     if not LAYER_NAME.fullmatch(layer) or layer.partition("-")[0] != LATENTS_LAYER:
         raise UserError(
             f"--layer {layer!r}: a layer of latents must be named {LATENTS_LAYER}, or {LATENTS_LAYER}-NAME, where NAME "

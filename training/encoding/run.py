@@ -5,7 +5,7 @@ from functools import partial
 
 import ray
 
-from faceloom.runtime._nodes.placing import place
+from faceloom.runtime._nodes.placing import apply_placement
 from faceloom.runtime.engine import Engine
 from faceloom.shards._deriving.layer_run import AGAIN, LayerRunner
 from faceloom.shards._deriving.layer_work import BaseSample, Encoded
@@ -28,7 +28,7 @@ class EncodeRunner(LayerRunner[EncodePlan]):
         return self._make_single_pool_engine(
             "encoder",
             plan.blocks_left(),
-            lambda: place(EncodeWorker, num_cpus=run.cpus, num_gpus=run.gpus).remote(*arguments),
+            lambda: apply_placement(EncodeWorker, num_cpus=run.cpus, num_gpus=run.gpus).remote(*arguments),
             "encode",
             run,
             partial(pool_size, run),

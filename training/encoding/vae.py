@@ -9,7 +9,7 @@ import numpy as np
 
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.host._old_gpus import is_old
+from faceloom.host._old_gpus import is_old_gpu
 from faceloom.host.device import Device, repeatable_inference, torch_device
 from faceloom.shards._reading.local_copy import local_model
 from faceloom.training.config import CodecConfig
@@ -44,7 +44,7 @@ class VaeCodec:
         device: Device = "auto",
     ) -> None:
         self.device = torch_device(device, "codec.device")
-        if dtype == "bf16" and is_old(self.device):
+        if dtype == "bf16" and is_old_gpu(self.device):
             logging.getLogger(__name__).warning(
                 "in bf16, the VAE takes several times the memory on this GPU; if that runs out, encode another layer with "
                 "--set codec.dtype=fp32"
@@ -128,7 +128,7 @@ def fetch_vae(codec: CodecConfig) -> None:
             raise UserError(f"{error}\n{_remedy(codec.vae_model, 'codec.vae_model')}") from None
 
 
-def _describe_absent(codec: CodecConfig) -> str | None:
+def _describe_missing_vae(codec: CodecConfig) -> str | None:
     """Say how to get the codec's VAE, if this machine lacks it. A folder or a URL that holds none is another fault."""
     model = codec.vae_model
     if codec.codec != "vae" or "://" in model or Path(model).exists() or hub.cached(model, "vae"):

@@ -9,10 +9,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from faceloom.errors import UserError
-from faceloom.training._dividing import check_division, count_done_stages, list_rank_counts
-from faceloom.training._hosts.gpus import Card
-from faceloom.training._steering.course import count_done_steps, keep_begun_activations
-from faceloom.training._steering.known import find_record
+from faceloom.training._dividing import check_rank_count, count_done_stages, list_rank_counts
+from faceloom.training._hosts.gpus import GpuSpec
+from faceloom.training._steering.course import count_done_steps, restore_activation_settings
+from faceloom.training._steering.known import find_run_record
 from faceloom.training._steering.precision import choose_precision
 from faceloom.training.config import TrainConfig
 from faceloom.training.estimates.plan import StagePlan, TrainPlan, plan
@@ -30,21 +30,23 @@ _UNFUSED = "has no fused attention for bf16"
 _FULL_PRECISION = "start a run with --set dtype=fp32 (--from takes a checkpoint), or use a newer GPU"
 
 
-def settle_config(job: Job, card: Card | None) -> TrainConfig:
+def resolve_train_config(job: Job, card: GpuSpec | None) -> TrainConfig:
     """Give the settings of ``job`` the precision for ``card``, and what a begun run keeps."""
     config = choose_precision(job, card is not None and card.is_old)
-    parallel = keep_begun_activations(config.parallel, find_record(job.out) if job.resume else {})
+    parallel = restore_activation_settings(config.parallel, find_run_record(job.out) if job.resume else {})
     return config.model_copy(update={"parallel": parallel})
 
 
-def check_fit(job: Job, config: TrainConfig, ranks: int, card: Card | None, made: TrainPlan | None = None) -> None:
+def check_stages_fit(
+    job: Job, config: TrainConfig, ranks: int, card: GpuSpec | None, made: TrainPlan | None = None
+) -> None:
     """Check the stages that ``job`` has before it, for ``ranks`` GPUs like ``card``, or CPUs. Reads no weights.
 
-    ``config`` comes from :func:`settle_config`, and ``made`` is its plan, if there is one already. Raises
+    ``config`` comes from :func:`resolve_train_config`, and ``made`` is its plan, if there is one already. Raises
     :class:`UserError` if the ranks cannot share the batch or the model, or if a stage cannot fit. Warns if one may not.
     """
     done = count_done_steps(job)
-    check_division(config, ranks, done)
+    check_rank_count(config, ranks, done)
     first = count_done_stages(config, done)
     if card is None or first == len(config.stages):
         return

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import torch
 import torch.distributed as dist
 
-from faceloom.host._old_gpus import is_old
+from faceloom.host._old_gpus import is_old_gpu
 from faceloom.runtime.logs import NOTE
 from faceloom.training.config import TrainConfig
 from faceloom.training.estimates.plan import StagePlan, plan
@@ -22,14 +22,14 @@ _STEP_BACK = 0.08
 
 
 @dataclass(frozen=True)
-class Choice:
+class ActivationChoice:
     """The plan of a stage for the ``free`` bytes of the tightest rank."""
 
     planned: StagePlan
     free: int
 
 
-def choose_activations(config: TrainConfig, number: int, world: World) -> Choice | None:
+def choose_activations(config: TrainConfig, number: int, world: World) -> ActivationChoice | None:
     """Plan stage ``number`` for the memory that is free before its model is on the GPU. A collective call.
 
     Returns None unless the setting is ``auto`` and all ranks have GPUs with fused attention.
@@ -37,8 +37,8 @@ def choose_activations(config: TrainConfig, number: int, world: World) -> Choice
     if config.parallel.activation_checkpointing != "auto":
         return None
     # Unfused attention would keep a matrix of tokens by tokens, which no plan counts.
-    is_unfused = config.dtype == "bf16" and is_old(world.device)
-    least = torch.tensor(0 if is_unfused else _measure_free(world.device))
+    is_unfused = config.dtype == "bf16" and is_old_gpu(world.device)
+    least = torch.tensor(0 if is_unfused else _measure_free_gpu_bytes(world.device))
     dist.all_reduce(least, dist.ReduceOp.MIN)
     if not (free := int(least)):
         return None
@@ -53,7 +53,7 @@ def choose_activations(config: TrainConfig, number: int, world: World) -> Choice
             planned.memory_total / _GIB,
             free / _GIB,
         )
-    return Choice(planned, free)
+    return ActivationChoice(planned, free)
 
 
 def release_memory(device: torch.device) -> None:
@@ -63,7 +63,7 @@ def release_memory(device: torch.device) -> None:
         torch.cuda.empty_cache()
 
 
-def suggest_less(config: TrainConfig, number: int, choice: Choice | None) -> str | None:
+def suggest_memory_override(config: TrainConfig, number: int, choice: ActivationChoice | None) -> str | None:
     """Suggest an override with which stage ``number`` needs less memory, and that a resume may set. None if there is none."""
     parallel = config.parallel
     if parallel.activation_checkpointing in (False, "selective"):
@@ -80,7 +80,7 @@ def suggest_less(config: TrainConfig, number: int, choice: Choice | None) -> str
     return "parallel.memory_share=0" if keeps else None
 
 
-def _measure_free(device: torch.device) -> int:
+def _measure_free_gpu_bytes(device: torch.device) -> int:
     """Bytes that neither this process nor another uses; 0 without a GPU."""
     if device.type != "cuda":
         return 0

@@ -1,22 +1,22 @@
 """Warns before a large model is trained without a GPU."""
 
 from faceloom.errors import UserError
-from faceloom.host._cpu_time import LARGE, warn_of_cpus
+from faceloom.host._cpu_time import LARGE_MODEL_PARAMETERS, warn_about_cpu_time
 from faceloom.shards.schema import LATENT_HEIGHT, LATENT_WIDTH
 from faceloom.training.config import TrainConfig
 from faceloom.training.networks.model import build_model
 
 
-def warn_if_large(config: TrainConfig, cores: float | None = None) -> None:
+def warn_if_large_for_cpu(config: TrainConfig, cores: float | None = None) -> None:
     """Reads no weights."""
     grid = LATENT_HEIGHT // config.data.shrink, LATENT_WIDTH // config.data.shrink
     try:
         model = build_model(config.model, config.codec, grid, guider=False, device="meta")
     except UserError:  # the run says so in its turn, on all ranks
         return
-    if sum(each.numel() for each in model.parameters()) >= LARGE:
+    if sum(each.numel() for each in model.parameters()) >= LARGE_MODEL_PARAMETERS:
         from faceloom.training.estimates.plan import plan
 
         alone = config.model_copy(update={"parallel": config.parallel.model_copy(update={"replicas": 1})})
         stages = plan(alone, memory=0).stages
-        warn_of_cpus("this training", sum(stage.steps * stage.step_flops for stage in stages), cores)
+        warn_about_cpu_time("this training", sum(stage.steps * stage.step_flops for stage in stages), cores)

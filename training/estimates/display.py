@@ -6,7 +6,7 @@ from rich.console import Group
 from rich.table import Table
 from rich.text import Text
 
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.training.estimates.plan import StagePlan, TrainPlan
 
 _GIB = 2**30
@@ -56,8 +56,8 @@ def _lines(plan: TrainPlan) -> Iterator[str]:
     config = plan.config
     machines = plan.machines
     turns = config.batch.size // (config.batch.micro * machines.gpus)
-    batches = counted(turns, "micro-batch", "micro-batches")
-    yield f"{config.batch.size} samples per step: {counted(machines.gpus, 'GPU')} × {batches} of {config.batch.micro}"
+    batches = pluralize(turns, "micro-batch", "micro-batches")
+    yield f"{config.batch.size} samples per step: {pluralize(machines.gpus, 'GPU')} × {batches} of {config.batch.micro}"
     if plan.days is None:
         yield (
             f"Hours cannot be estimated for {config.dtype} on {machines.kind}, only for bf16 on GPUs whose peak is known, "

@@ -57,7 +57,7 @@ def encoder_activations(encoder: nn.Module, pixels: Tensor) -> int:
     return _Saved(encoder).count_saved_bytes(lambda: encoder(pixels)[0])
 
 
-def _forward_peak(forward: Callable[[], Tensor]) -> int:
+def _measure_forward_peak(forward: Callable[[], Tensor]) -> int:
     """The most bytes that the tensors of ``forward()`` hold at one time, without gradients."""
     live = _Live()
     with torch.no_grad(), live:

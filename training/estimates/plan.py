@@ -7,24 +7,24 @@ from typing import Any, Literal
 
 import torch
 
-from faceloom.building._forecast.gpus import kind_of
+from faceloom.building._forecast.gpus import find_gpu_kind
 from faceloom.errors import UserError
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS, FRAMES, HEIGHT, LATENT_HEIGHT, LATENT_WIDTH, WIDTH
-from faceloom.training._dividing import check_division
+from faceloom.training._dividing import check_rank_count
 from faceloom.training._lora.layers import add_adapter
-from faceloom.training._validating.cadence import count_passes, list_due_steps
+from faceloom.training._validating.cadence import count_forward_passes, list_validation_steps
 from faceloom.training.config import StageConfig, TrainConfig
 from faceloom.training.estimates.flops import _count_model_flops, peak_flops
 from faceloom.training.estimates.memory import (
     Activations,
-    _forward_peak,
+    _measure_forward_peak,
     encoder_activations,
     states,
     transformer_activations,
 )
 from faceloom.training.networks.guider import LandmarkGuider
 from faceloom.training.networks.model import PortraitModel, build_model
-from faceloom.training.ranks._activations.selective import Kept
+from faceloom.training.ranks._activations.selective import KeptActivations
 
 _GUIDER_FRAMES = 9
 """The largest number of drawings that the guider encodes at once."""
@@ -73,7 +73,7 @@ class StagePlan:
     """The ``speed/mfu`` that a run reports if its steps take ``step_s``."""
     validation_flops: int = 0
     """Operations of the model in all validations of the stage, on all GPUs."""
-    kept: Kept = field(default_factory=Kept)
+    kept: KeptActivations = field(default_factory=KeptActivations)
     """The blocks that keep their activations instead of recomputing them."""
 
     @property
@@ -120,7 +120,7 @@ def plan(
     """
     if mfu is not None and not 0 < mfu <= 1:
         raise UserError(f"--mfu must be above 0 and at most 1, not {mfu:g}; write 35 % as 0.35")
-    check_division(config, gpus)
+    check_rank_count(config, gpus)
     memory = _look_up_memory(kind) if memory is None else memory
     machines = Machines(gpus, kind, utilisation, peak_flops(kind, config.dtype), mfu, memory)
     before: set[str] = set()
@@ -138,7 +138,7 @@ def _look_up_memory(kind: str) -> int:
     """The bytes of the GPU ``kind``, or 0. Some models come in two sizes, and their names tell: ``A100-SXM4-40GB``."""
     if size := re.search(r"(\d+) ?Gi?B\b", kind, re.IGNORECASE):
         return int(size[1]) * 2**30
-    known = kind_of(kind)
+    known = find_gpu_kind(kind)
     return known.gib * 2**30 if known else 0
 
 
@@ -174,7 +174,7 @@ def _plan_stage(
     most = activations.kept + passing
     costs = _BlockBytes(layers, block.attn1.inner_dim * per_channel, most - least)
     checkpointing = config.parallel.activation_checkpointing
-    kept = Kept.from_setting(checkpointing, layers)
+    kept = KeptActivations.from_setting(checkpointing, layers)
     states_bytes = sum(memory.values())
     if checkpointing == "auto" and states_bytes + guiders <= machines.memory:
         kept = costs.choose_kept_activations(
@@ -190,7 +190,7 @@ def _plan_stage(
     # The backward pass reaches the guider only after it has finished the blocks.
     peak = {"activations": chosen + caches} if chosen + caches > guiders else {"activations of the guider": guiders}
     earlier = sum(each.steps for each in config.stages[: config.stages.index(stage)])
-    validations = len(list_due_steps(config.validation, stage, earlier))
+    validations = len(list_validation_steps(config.validation, stage, earlier))
     made = StagePlan(
         name=stage.name,
         steps=stage.steps,
@@ -205,7 +205,10 @@ def _plan_stage(
         memory=memory | peak,
         memory_otherwise=states_bytes + max(other + caches, guiders),
         mfu=mfu if rate else None,
-        validation_flops=validations * machines.gpus * count_passes(config.validation, machines.gpus) * flops.forward,
+        validation_flops=validations
+        * machines.gpus
+        * count_forward_passes(config.validation, machines.gpus)
+        * flops.forward,
         kept=kept,
     )
     return made, trained
@@ -226,16 +229,16 @@ class _BlockBytes:
         """What one block keeps besides attention."""
         return max(1.0, self.everything / max(1, self.blocks - 1) - self.attention)
 
-    def count_kept_bytes(self, kept: Kept) -> int:
+    def count_kept_bytes(self, kept: KeptActivations) -> int:
         return max(0, kept.attention - 1) * self.attention + round(max(0, kept.everything - 1) * self._rest)
 
-    def choose_kept_activations(self, room: int) -> Kept:
+    def choose_kept_activations(self, room: int) -> KeptActivations:
         """Keep as much as fits ``room`` bytes. Attention comes first: per byte, it saves ten times the operations."""
         if room < 0:
-            return Kept()
+            return KeptActivations()
         attention = min(self.blocks - 1, room // self.attention)
         everything = min(attention, int((room - attention * self.attention) / self._rest))
-        return Kept(attention + 1, everything + 1)
+        return KeptActivations(attention + 1, everything + 1)
 
 
 def _state_bytes(
@@ -285,7 +288,7 @@ def _guider_activations(model: PortraitModel, batch: int, trained: set[str]) -> 
         return 0, 0
     if not any(name.startswith("guider.") for name in trained):
         renders = torch.empty(batch, FRAMES, HEIGHT, WIDTH, 3, dtype=torch.uint8, device="meta")
-        return 0, _forward_peak(lambda: model.landmark_latents(renders))
+        return 0, _measure_forward_peak(lambda: model.landmark_latents(renders))
     encoder = model.guider.encoder
     group = _drawings(batch, _GUIDER_FRAMES, model.transformer.dtype)
     cache = _cache_bytes(encoder(group)[1])

@@ -12,7 +12,7 @@ from faceloom.training.ranks.parallel import World
 T = TypeVar("T")
 
 
-def run_on_first(world: World, action: Callable[[], T]) -> T:
+def run_on_rank_zero(world: World, action: Callable[[], T]) -> T:
     """Run ``action`` on rank 0. Every rank returns its result, or raises its :class:`UserError`."""
     outcome: list[Any] = [None, None]
     if world.first:
@@ -27,7 +27,7 @@ def run_on_first(world: World, action: Callable[[], T]) -> T:
     return result
 
 
-def run_on_all(world: World, action: Callable[[], T]) -> T:
+def run_on_all_ranks(world: World, action: Callable[[], T]) -> T:
     """Run ``action`` on every rank. All raise the :class:`UserError` of any, with its host unless all have the same."""
     try:
         result = action()
@@ -36,11 +36,11 @@ def run_on_all(world: World, action: Callable[[], T]) -> T:
         if len(faults) == world.world and len({told for _, _, told in faults}) == 1:
             raise
         raise UserError(_describe(faults)) from None
-    raise_together(world, None)
+    raise_on_all_ranks(world, None)
     return result
 
 
-def raise_together(world: World, fault: str | None) -> None:
+def raise_on_all_ranks(world: World, fault: str | None) -> None:
     """Raise :class:`UserError` on all ranks if any has a ``fault``, which is the text that follows its host's name."""
     if faults := _gather(world, fault):
         raise UserError(_describe(faults))

@@ -36,8 +36,8 @@ HUNG_EXIT_CODE = 75
 """Exit code of every rank that ends a hanging run: ``EX_TEMPFAIL``, a failure that may not occur at the next try."""
 
 _FIRST_STEP_TIMEOUT_S = 3600.0
-_SAVED_BETWEEN_S = 5.0
-_UPLOADED_BETWEEN_S = 60.0
+_WRITE_INTERVAL_S = 5.0
+_UPLOAD_INTERVAL_S = 60.0
 _DONE = "done"
 _UNWRITTEN = "%s (rank %d) cannot write its heartbeat: %s; check --out there, or checkpoints will fail, too"
 
@@ -101,7 +101,7 @@ class Heartbeat:
         self._first_s = max(first_step_timeout_s, timeout_s)
         self._first_step: int | None = None
         self._world = dist.get_world_size()
-        self._every_s = min(_UPLOADED_BETWEEN_S if is_remote(folder) else _SAVED_BETWEEN_S, timeout_s / 4)
+        self._every_s = min(_UPLOAD_INTERVAL_S if is_remote(folder) else _WRITE_INTERVAL_S, timeout_s / 4)
         self._is_failing = False
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="heartbeat", daemon=True)

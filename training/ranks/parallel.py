@@ -27,15 +27,15 @@ from faceloom.errors import UserError
 from faceloom.host.device import torch_device
 from faceloom.training._dividing import check_replicas
 from faceloom.training.config import ParallelConfig
-from faceloom.training.ranks._activations.norms import exempt_norms
-from faceloom.training.ranks._activations.selective import Kept, checkpoint_blocks
+from faceloom.training.ranks._activations.norms import exempt_norms_from_autocast
+from faceloom.training.ranks._activations.selective import KeptActivations, apply_activation_checkpointing
 from faceloom.training.ranks.state import parameter_name
 
 Strategy = Literal["ddp", "fsdp"]
 
 # Only for what heartbeats cannot see; they name a hanging rank long before.
 _COLLECTIVE_TIMEOUT = timedelta(hours=2)
-_CHECKS = " checks"
+_VERSION_CHECK_SUFFIX = " checks"
 """Follows the host's name in a rank's greeting. A release without it does not compare versions, and would hang the others."""
 
 
@@ -97,7 +97,7 @@ def parallelize(
     world: World,
     dtype: torch.dtype,
     trained: Collection[str] = (),
-    kept: Kept | None = None,
+    kept: KeptActivations | None = None,
 ) -> nn.Module:
     """Put ``model`` on the device of each rank of ``world``. Its blocks are ``model.transformer.transformer_blocks``.
 
@@ -120,9 +120,9 @@ def parallelize(
     transformer = model.get_submodule("transformer")
     blocks = list(transformer.get_submodule("transformer_blocks").children())
     if kept is None:
-        kept = Kept.from_setting(config.activation_checkpointing, len(blocks))
+        kept = KeptActivations.from_setting(config.activation_checkpointing, len(blocks))
     if kept.attention:
-        checkpoint_blocks(blocks, kept)
+        apply_activation_checkpointing(blocks, kept)
     elif blocks:
         transformer.enable_gradient_checkpointing()  # type: ignore[operator]
     if config.compile:
@@ -204,7 +204,7 @@ def _meet(device: torch.device, timeout_s: float) -> None:
         raise UserError(_unreachable(rank, world, timeout_s, error)) from error
     # Only now, because the store may end with rank 0.
     for other, greeting in enumerate(greetings):
-        if not greeting.endswith(_CHECKS):
+        if not greeting.endswith(_VERSION_CHECK_SUFFIX):
             finish()
             raise UserError(f"{greeting} (rank {other}) has an older Faceloom; install one version on all nodes")
 
@@ -218,7 +218,7 @@ def _give_time(group: dist.ProcessGroup | None) -> None:
 
 def _wait_for_all(store: Store, rank: int, world: int, timeout_s: float) -> list[str]:
     """Wait for the greeting of each rank, and return them."""
-    store.set(f"here/{rank}", socket.gethostname() + _CHECKS)
+    store.set(f"here/{rank}", socket.gethostname() + _VERSION_CHECK_SUFFIX)
     keys = [f"here/{other}" for other in range(world)]
     deadline = time.monotonic() + timeout_s
     while not store.check(keys):
@@ -281,7 +281,7 @@ def _replicate(model: nn.Module, world: World, dtype: torch.dtype, trained: Coll
         if not parameter.requires_grad and parameter_name(name) not in trained:
             parameter.data = parameter.data.to(dtype)
     if dtype != torch.float32:
-        exempt_norms(model, dtype)
+        exempt_norms_from_autocast(model, dtype)
         model.forward = torch.autocast(world.device.type, dtype)(model.forward)
     model.to(world.device)
     if world.world == 1:

@@ -25,7 +25,7 @@ from safetensors.numpy import save_file
 from bench.fitting.picture.examples import compress, make_examples
 from bench.fitting.picture.fitting import fit
 from bench.fitting.refitting import add_source_option, choose_newest, store_version
-from faceloom.curation._quality.picture_network import normalise
+from faceloom.curation._quality.picture_network import normalise_patch
 from faceloom.curation._quality.quality import QualityConfig, face_sharpness
 from faceloom.curation.character._character import face_height_px
 from faceloom.curation.measure._picture import Picture, measure_face
@@ -109,7 +109,7 @@ def main() -> None:
         return
     rng = np.random.default_rng(0)
     patches, targets = zip(*(each for one in portraits * _ROUNDS for each in make_examples(*one, rng)), strict=True)
-    fitted = fit(np.array([*map(normalise, patches)], np.float16), np.array(targets, np.float32))
+    fitted = fit(np.array([*map(normalise_patch, patches)], np.float16), np.array(targets, np.float32))
     store_version("picture", lambda path: save_file(fitted, path), files, given.sources, ["face_landmarker"])
 
 

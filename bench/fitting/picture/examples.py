@@ -8,7 +8,7 @@ import numpy as np
 from numpy.random import Generator
 from PIL import Image
 
-from faceloom.curation._quality.picture_network import COARSE_PX, EYES, FINE_PX, MOUTH, cut_patch
+from faceloom.curation._quality.picture_network import COARSE_PX, EYES, FINE_PX, MOUTH_CORNER_INDICES, cut_patch
 from faceloom.curation.character._character import face_height_px
 
 _MASTER_PX = 480
@@ -40,7 +40,7 @@ def _draw_field(side: int, cells: int, rng: Generator) -> np.ndarray:
 
 def _stage(grey: np.ndarray, points: np.ndarray, rng: Generator) -> tuple[np.ndarray, np.ndarray]:
     """A square of the face's height in random light, and the place of one eye in shares of it."""
-    centre = points[[*EYES[0], *EYES[1], *MOUTH, *MOUTH]].mean(axis=0)
+    centre = points[[*EYES[0], *EYES[1], *MOUTH_CORNER_INDICES, *MOUTH_CORNER_INDICES]].mean(axis=0)
     move = cv2.getRotationMatrix2D(centre.tolist(), rng.normal(0, 8), _MASTER_PX / float(face_height_px(points, 1, 1)))
     move[:, 2] += _MASTER_PX / 2 - centre + rng.normal(0, (35, 15))
     face: np.ndarray = cv2.warpAffine(

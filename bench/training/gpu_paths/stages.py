@@ -22,7 +22,7 @@ from faceloom.training.encoding.latents import CELL, CHANNELS
 from faceloom.training.estimates.plan import plan
 from faceloom.training.networks.guider import latent_scale
 from faceloom.training.networks.model import PortraitModel, build_model, load_schedule_config
-from faceloom.training.ranks._activations.selective import Kept
+from faceloom.training.ranks._activations.selective import KeptActivations
 from faceloom.training.ranks.parallel import World, finish, start
 from faceloom.training.stage import Stage, StepResult
 
@@ -80,7 +80,7 @@ def model_of(settings: TrainConfig, number: int, grid: tuple[int, int]) -> Portr
 
 
 def stage_of(
-    settings: TrainConfig, number: int, grid: tuple[int, int], world: World, kept: Kept | None = None
+    settings: TrainConfig, number: int, grid: tuple[int, int], world: World, kept: KeptActivations | None = None
 ) -> Stage:
     """The stage with that model, and with an adapter if ``settings`` have one."""
     model = add_adapter(model_of(settings, number, grid), settings.lora, settings.model.seed)

@@ -16,7 +16,7 @@ from faceloom.landmarks.topology import MOUTH_CORNERS
 from faceloom.shards._reading.motion_weight import by_latent
 from faceloom.shards.schema import FPS, WIDTH
 from faceloom.training.batches.datasets import HeldOut
-from faceloom.training.batches.loss_weight import _mask_features, _read_points_px
+from faceloom.training.batches.loss_weight import _mask_mouth_and_eyes, _read_points_px
 from faceloom.training.batches.prepared import Recipe
 from faceloom.training.checkpoint import Checkpoint
 from faceloom.training.config import TrainConfig
@@ -74,7 +74,9 @@ def score_lips(config: TrainConfig, checkpoint: Checkpoint, root: Path, gauge: G
 def _compare_features(frames: np.ndarray, truth: np.ndarray, points_px: np.ndarray) -> float:
     """Mean absolute difference of two clips uint8 [49, h, w, 3] at mouth and eyes."""
     errors = by_latent(np.abs(frames.astype(np.float32) - truth).mean(axis=3))
-    masks = [cv2.resize(mask, errors.shape[:0:-1], interpolation=cv2.INTER_AREA) for mask in _mask_features(points_px)]
+    masks = [
+        cv2.resize(mask, errors.shape[:0:-1], interpolation=cv2.INTER_AREA) for mask in _mask_mouth_and_eyes(points_px)
+    ]
     return float(np.average(errors, weights=masks))
 
 

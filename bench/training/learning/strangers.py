@@ -9,7 +9,7 @@ import numpy as np
 
 from bench.training.learning.scoring import regress
 from faceloom.animation.pipeline import PortraitAnimationPipeline
-from faceloom.curation.character._face_chip import face_chip
+from faceloom.curation.character._face_chip import extract_face_chip
 from faceloom.curation.face_tokens._face_tokens import align_face
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.evaluation.flicker import flicker
@@ -110,4 +110,4 @@ def _measure_eyes(points_px: np.ndarray) -> np.ndarray:
 
 
 def _embed(frame: np.ndarray, points_px: np.ndarray) -> np.ndarray:
-    return np.asarray(_load_recogniser().dlib(face_chip(frame, points_px)))
+    return np.asarray(_load_recogniser().dlib(extract_face_chip(frame, points_px)))

@@ -47,7 +47,7 @@ _KINDS, _THEN = np.array([*".t..rt."]), np.array([0, 1, 3, 4, 5, 6, 2])
 _REPEATS_FIRST, _REPEATS_SECOND = 4, 6  # the kinds that have a field of the frame before
 
 
-class Step(NamedTuple):
+class FieldMotion(NamedTuple):
     """How a frame follows the one before. ``weight`` says how much moves, from 0 to 1.
 
     ``lead`` is how far the bottom field is ahead of the top field, as a share of the motion. ``lead_before`` is the same
@@ -60,7 +60,7 @@ class Step(NamedTuple):
     lead_before: float = 0.0
 
 
-class Columns(NamedTuple):
+class LumaColumns(NamedTuple):
     """All that is judged of a frame: some columns of its ``luma[H, w]``, and whether it is flagged as interlaced."""
 
     luma: np.ndarray
@@ -68,7 +68,7 @@ class Columns(NamedTuple):
     is_flagged: bool
 
 
-def take_columns(frame: av.VideoFrame) -> Columns:
+def sample_luma_columns(frame: av.VideoFrame) -> LumaColumns:
     """They do not hold on to ``frame``."""
     is_flagged = bool(frame.interlaced_frame)
     layout = frame.format
@@ -81,10 +81,10 @@ def take_columns(frame: av.VideoFrame) -> Columns:
     bits = frame.format.components[0].bits
     plane: Any = frame.planes[0]  # a buffer, which its annotation does not say
     luma = np.frombuffer(plane, np.uint8 if bits == 8 else np.uint16).reshape(frame.height, -1)
-    return Columns(luma[:, : frame.width : max(1, frame.width // _COLUMNS)].copy(), bits, is_flagged)
+    return LumaColumns(luma[:, : frame.width : max(1, frame.width // _COLUMNS)].copy(), bits, is_flagged)
 
 
-def split_fields(columns: Columns) -> np.ndarray:
+def split_fields(columns: LumaColumns) -> np.ndarray:
     """For a grid of cells: the top field, the bottom field, and the zigzag between them; ``[3, h, w]`` in levels of 255."""
     bits = columns.bits
     bands = len(columns.luma) // _ROWS
@@ -98,10 +98,10 @@ def split_fields(columns: Columns) -> np.ndarray:
     return np.array([mean + half, mean - half, -2 * half.clip(-most, most)])
 
 
-def measure_step(before: np.ndarray, now: np.ndarray) -> Step:
+def measure_field_motion(before: np.ndarray, now: np.ndarray) -> FieldMotion:
     """The step between two results of :func:`split_fields`."""
     if before.shape != now.shape:
-        return Step()
+        return FieldMotion()
     change = now[:2] - before[:2]
     both = change[0] + change[1]
     motion = np.abs(change).max(axis=0)
@@ -114,7 +114,7 @@ def measure_step(before: np.ndarray, now: np.ndarray) -> Step:
     # Only what brightening and darkening cells agree on counts, in even and in odd rows. Fine patterns make them disagree.
     groups = 2 * (cells // now.shape[2] % 2) + (sign > 0)
     if not (fewest := np.bincount(groups, minlength=4).min()):
-        return Step(teeth)
+        return FieldMotion(teeth)
     total = np.bincount(groups, motion)
 
     def vote(lead: np.ndarray) -> np.ndarray:
@@ -125,7 +125,7 @@ def measure_step(before: np.ndarray, now: np.ndarray) -> Step:
     votes = np.array([vote(sign * each[2].take(cells)) for each in (now, before)])
     # Behind blinds, one field changes more than the other. That gives two leads which cancel out.
     leads = np.minimum(votes, votes.sum(axis=0)).min(axis=2).clip(0) @ [1, -1]
-    return Step(teeth, min(1.0, fewest / _ENOUGH_CELLS), *leads.tolist())
+    return FieldMotion(teeth, min(1.0, fewest / _ENOUGH_CELLS), *leads.tolist())
 
 
 def _vote_teeth(before: np.ndarray, now: np.ndarray, change: np.ndarray) -> np.ndarray:
@@ -152,22 +152,22 @@ def _measure_gap(before: np.ndarray, now: np.ndarray) -> float:
     return float(max((changes[1] * np.sign(whole)).sum() / np.abs(whole).sum(), 3 * sizes[1] / sizes.sum() - 0.7))
 
 
-def is_suspect(steps: Sequence[Step]) -> bool:
+def may_be_interlaced(steps: Sequence[FieldMotion]) -> bool:
     """Whether these few steps give reason to look at all frames."""
     lead = sum(step.weight * (step.lead + step.lead_before) for step in steps)
     return bool(abs(lead) > _CLEAR_LEAD or np.max(sum(step.teeth.sum(axis=0) for step in steps)) > 1.5 * _FEW_TEETH)
 
 
-def find_letters(frames: Iterable[tuple[int, av.VideoFrame]], span: range) -> str:
+def find_decomb_letters(frames: Iterable[tuple[int, av.VideoFrame]], span: range) -> str:
     """The letters of a :class:`Combing` for ``span``, of which the numbered ``frames`` could be decoded."""
-    finder = LetterFinder(span)
+    finder = DecombLetterFinder(span)
     for index, frame in frames:
-        finder.add(index, take_columns(frame))
+        finder.add(index, sample_luma_columns(frame))
     return finder.choose()
 
 
-class LetterFinder:
-    """As :func:`find_letters`, for frames that are added one by one."""
+class DecombLetterFinder:
+    """As :func:`find_decomb_letters`, for frames that are added one by one."""
 
     def __init__(self, span: range) -> None:
         self._steps = np.zeros((len(span), 5))
@@ -176,7 +176,7 @@ class LetterFinder:
         self._before = np.empty(0)
         self._start = span.start
 
-    def add(self, index: int, columns: Columns) -> None:
+    def add(self, index: int, columns: LumaColumns) -> None:
         """Add the next frame, whose number is ``index``."""
         before = self._before
         now = split_fields(columns)
@@ -184,7 +184,7 @@ class LetterFinder:
         gaps = _measure_gap(before[:2], now[:2]), _measure_gap(before[1::-1], now[1::-1])
         if len(columns.luma) % 2:
             gaps = 1, 1  # FFmpeg cannot weave fields of two heights
-        step = measure_step(before, now)
+        step = measure_field_motion(before, now)
         self._teeth[at], self._steps[at] = step.teeth, (*step[1:], *gaps)
         self._flagged[at] = columns.is_flagged
         self._before = now

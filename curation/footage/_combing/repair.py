@@ -8,7 +8,7 @@ from typing import Any
 import av
 import numpy as np
 
-from faceloom.curation.footage.fields import _finished, _graph
+from faceloom.curation.footage.fields import _build_filter_graph, _drain_filter_graph
 
 _NEEDS = {".": (0,), "k": (0,), "r": (0,), "T": (0, -1), "B": (-1, 0), "t": (-1, 0, 1), "b": (-1, 0, 1)}
 """The frames from which one with this letter is made, counted from it, in the order in which its filters take them."""
@@ -20,7 +20,7 @@ _MARGIN = 3
 
 
 @dataclass(frozen=True)
-class Combing:
+class DecombPlan:
     """One of the ``letters`` for each frame of a file from number ``start`` on. Samples store them.
 
     - ``.`` stays as it is. So does ``k``, although it is flagged as interlaced.
@@ -46,7 +46,7 @@ class Combing:
         return {"source_combing": found} if letters.strip(".") else {}
 
     @classmethod
-    def from_meta(cls, meta: dict[str, Any], pts_s: np.ndarray) -> "Combing | None":
+    def from_meta(cls, meta: dict[str, Any], pts_s: np.ndarray) -> "DecombPlan | None":
         """Undoes :meth:`to_meta`."""
         found = meta.get("source_combing")
         return cls(int(np.abs(pts_s - found["from_s"]).argmin()), found["frames"]) if found else None
@@ -93,9 +93,9 @@ def _filter(frames: Sequence[av.VideoFrame], letter: str) -> av.VideoFrame:
     """Each frame has a graph of its own, so that it does not matter where reading began."""
     if letter not in _FILTERS:
         return frames[0]
-    graph = _graph(frames[0], *_FILTERS[letter])
+    graph = _build_filter_graph(frames[0], *_FILTERS[letter])
     for frame in frames:
         graph.push(frame)
     if letter.isupper():
         graph.push(None)  # the last field is held back
-    return [*_finished(graph)][-1]
+    return [*_drain_filter_graph(graph)][-1]

@@ -19,7 +19,9 @@ _MAGIC = b"nut/multimedia container"
 _TAG_LETTERS = 1000  # FFmpeg cuts off longer tags
 
 
-def create(target: Path, identity: str, gaps: Iterable[tuple[Fraction, Fraction]]) -> av.container.OutputContainer:
+def create_scratch_container(
+    target: Path, identity: str, gaps: Iterable[tuple[Fraction, Fraction]]
+) -> av.container.OutputContainer:
     """An empty container in ``target``, with what :func:`read_identity` and :func:`read_gaps` will return."""
     container = av.open(str(target.absolute()), "w", format="nut", container_options={"fflags": "+bitexact"})
     lines = textwrap.wrap(" ".join(f"{float(before):.9f},{float(after):.9f}" for before, after in gaps), _TAG_LETTERS)

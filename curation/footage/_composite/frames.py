@@ -14,11 +14,11 @@ from statistics import median_low
 import av
 from PIL import Image
 
-from faceloom.curation.footage._composite.assembled import create
-from faceloom.curation.footage._composite.names import NUMBER, is_picture
-from faceloom.curation.footage._composite.reading import Tally, Unusable, read_ahead, read_file
+from faceloom.curation.footage._composite.assembled import create_scratch_container
+from faceloom.curation.footage._composite.names import FRAME_NUMBER_PLACEHOLDER, has_image_suffix
+from faceloom.curation.footage._composite.reading import ContentChecksum, Unusable, read_ahead, read_file
 from faceloom.curation.footage.containers import MAX_PIXELS
-from faceloom.storage._archives.names import split_member
+from faceloom.storage._archives.names import split_member_path
 from faceloom.storage._whole_files import file_names
 from faceloom.storage.transfers import TooLarge
 
@@ -45,7 +45,12 @@ def group_frames(names: Iterable[str]) -> dict[str, list[str]]:
     """
     shapes = defaultdict(list)
     for name in names:
-        if is_picture(name) and not name.startswith(".") and NUMBER not in name and _DIGITS.search(name):
+        if (
+            has_image_suffix(name)
+            and not name.startswith(".")
+            and FRAME_NUMBER_PLACEHOLDER not in name
+            and _DIGITS.search(name)
+        ):
             shapes[_DIGITS.sub("0", name)].append(name)
     groups = defaultdict(list)
     for alike in shapes.values():
@@ -53,7 +58,7 @@ def group_frames(names: Iterable[str]) -> dict[str, list[str]]:
         place = max(range(len(counts)), key=lambda at: (counts[at] >= MIN_FRAMES, at))
         for name in alike:
             start, stop = list(_DIGITS.finditer(name))[place].span()
-            groups[name[:start] + NUMBER + name[stop:]].append(name)
+            groups[name[:start] + FRAME_NUMBER_PLACEHOLDER + name[stop:]].append(name)
     return {pattern: own for pattern, own in groups.items() if len(own) >= MIN_FRAMES}
 
 
@@ -62,7 +67,7 @@ def order_frames(pattern: str, names: Iterable[str]) -> dict[int, str]:
 
     Raises :class:`Unusable` if the numbers do not count frames.
     """
-    fits = re.compile("([0-9]+)".join(map(re.escape, pattern.split(NUMBER, 1))))
+    fits = re.compile("([0-9]+)".join(map(re.escape, pattern.split(FRAME_NUMBER_PLACEHOLDER, 1))))
     numbered = sorted((int(found[1]), name) for name in names if (found := fits.fullmatch(name)))
     steps = [after[0] - before[0] for before, after in pairwise(numbered)]
     usual = max(1, median_low(steps or [1]))
@@ -82,13 +87,13 @@ def order_frames(pattern: str, names: Iterable[str]) -> dict[int, str]:
 def list_frames(pattern: Path) -> dict[int, str]:
     """As :func:`order_frames`, for the files that are there. Raises ``FileNotFoundError`` if there is none."""
     folder = pattern.parent
-    names = {each.name for each in folder.iterdir()} if split_member(str(pattern)) else file_names(folder)
+    names = {each.name for each in folder.iterdir()} if split_member_path(str(pattern)) else file_names(folder)
     if frames := order_frames(pattern.name, names):
         return frames
     raise FileNotFoundError(pattern)
 
 
-def exact_rate(fps: float) -> Fraction:
+def to_exact_fps(fps: float) -> Fraction:
     """``fps`` as a fraction. 29.97 and 23.98 mean the rates of NTSC."""
     ntsc = Fraction(round(fps) * 1000, 1001)
     return ntsc if round(fps) % 6 == 0 and abs(ntsc - fps) < 0.005 else Fraction(fps).limit_denominator(1000)
@@ -97,8 +102,8 @@ def exact_rate(fps: float) -> Fraction:
 def join_frames(pattern: Path, fps: float, target: Path, scratch: Path, max_bytes: int) -> None:
     """Write the frames into ``target``. A damaged one leaves a gap. Raises :class:`Unusable` and :class:`TooLarge`."""
     frames = list_frames(pattern)
-    rate = exact_rate(fps)
-    tally = Tally(max_bytes)
+    rate = to_exact_fps(fps)
+    tally = ContentChecksum(max_bytes)
     files = read_ahead(pattern.parent, read_file, (pattern.parent / name for name in frames.values()))
     kept: list[tuple[int, int, int, _Form]] = []
     # The tags are written first, but known last.
@@ -112,7 +117,7 @@ def join_frames(pattern: Path, fps: float, target: Path, scratch: Path, max_byte
         form = _choose_form(Counter(each[3] for each in kept))
         kept = [each for each in kept if each[3] == form]
         gaps = [(one / rate, other / rate) for one, other in pairwise(each[0] for each in kept) if other > one + 1]
-        with create(target, tally.identity, gaps) as out:
+        with create_scratch_container(target, tally.identity, gaps) as out:
             stream = out.add_mux_stream(form[0], rate=rate, width=form[1], height=form[2])
             stream.time_base = 1 / rate
             for place, start, size, _ in kept:

@@ -18,17 +18,17 @@ from typing import Any
 import av
 from av.bitstream import BitStreamFilterContext
 
-from faceloom.curation.footage._composite.assembled import create
+from faceloom.curation.footage._composite.assembled import create_scratch_container
 from faceloom.curation.footage._composite.playlists import Playlist
-from faceloom.curation.footage._composite.reading import Tally, Unusable
-from faceloom.curation.footage._composite.segments import Run, copy_runs
-from faceloom.curation.footage._display import describe_display
-from faceloom.curation.footage._soundtrack.sound import _PRIMING, tracks_of
-from faceloom.curation.footage._timeline import SECOND
-from faceloom.curation.footage.containers import _pictures, frames_of, open_footage, packets_of
+from faceloom.curation.footage._composite.reading import ContentChecksum, Unusable
+from faceloom.curation.footage._composite.segments import SegmentRun, copy_segment_runs
+from faceloom.curation.footage._display import make_display_tag
+from faceloom.curation.footage._soundtrack.sound import _PRIMING_TICKS, list_audio_tracks
+from faceloom.curation.footage._timeline import TICKS_PER_SECOND
+from faceloom.curation.footage.containers import _find_video_stream, frames_of, open_footage, packets_of
 
-_TICK = Fraction(1, SECOND)
-_START = 10 * SECOND  # NUT has no times below 0, and decoding begins before the first frame is shown
+_TICK = Fraction(1, TICKS_PER_SECOND)
+_START = 10 * TICKS_PER_SECOND  # NUT has no times below 0, and decoding begins before the first frame is shown
 _OVERFLOW = 1 << 33  # of the clock of a transport stream
 _IN_BAND = {"h264": "h264_mp4toannexb", "hevc": "hevc_mp4toannexb"}
 """Filters that put the headers in front of each key frame, since they may differ from run to run."""
@@ -38,7 +38,7 @@ _IN_BAND = {"h264": "h264_mp4toannexb", "hevc": "hevc_mp4toannexb"}
 class _Span:
     """The pictures of a run, in ticks of its own clock. ``whole`` has the first and last time of each undamaged stretch."""
 
-    run: Run
+    run: SegmentRun
     whole: list[list[int]]
     stop: int
     shift: int = 0
@@ -51,9 +51,9 @@ class _Span:
 def join_playlist(path: Path, target: Path, scratch: Path, max_bytes: int) -> None:
     """Write the playlist ``path`` into ``target``. Raises :class:`Unusable`, ``TooLarge`` and ``av.FFmpegError``."""
     stream = Playlist(path).choose_stream()
-    tally = Tally(max_bytes)
-    video = copy_runs(path.parent, stream.video, scratch / "video", tally)
-    audio = copy_runs(path.parent, stream.audio, scratch / "audio", tally)
+    tally = ContentChecksum(max_bytes)
+    video = copy_segment_runs(path.parent, stream.video, scratch / "video", tally)
+    audio = copy_segment_runs(path.parent, stream.audio, scratch / "audio", tally)
     if len(video) == 1 and not audio:
         shutil.copyfile(video[0].file, target)
         return
@@ -64,7 +64,7 @@ def join_playlist(path: Path, target: Path, scratch: Path, max_bytes: int) -> No
     for span in spans:
         periods[span.run.first.period].append(span)
     heard = [(run, periods[run.first.period]) for run in audio] or [(span.run, [span]) for span in spans]
-    with create(target, tally.identity, _place(spans)) as out:
+    with create_scratch_container(target, tally.identity, _place(spans)) as out:
         # Each of the two adds its stream before its first packet, and merging asks both before it gives one.
         for packet in heapq.merge(_copy_video(spans, out), _copy_audio(heard, out), key=lambda each: each.pts or 0):
             out.mux(packet)
@@ -72,19 +72,19 @@ def join_playlist(path: Path, target: Path, scratch: Path, max_bytes: int) -> No
             raise Unusable("has audio whose times do not match its video; remove the audio's playlist")
 
 
-def _measure(run: Run) -> _Span | None:
+def _measure(run: SegmentRun) -> _Span | None:
     """None if the run has no pictures."""
     whole: list[list[int]] = []
     step = 0
     with suppress(av.InvalidDataError, av.EOFError, av.ArgumentError), open_footage(str(run.file)) as container:
-        if (stream := _pictures(container)) is None or stream.codec_context is None:
+        if (stream := _find_video_stream(container)) is None or stream.codec_context is None:
             return None
         for begins, pts, packet in _read_whole(container, stream, run):
             if begins:
                 whole.append([pts, pts])
             if pts >= whole[-1][1]:
                 whole[-1][1] = pts
-                step = packet.duration or round(SECOND / (stream.guessed_rate or 25))
+                step = packet.duration or round(TICKS_PER_SECOND / (stream.guessed_rate or 25))
     return _Span(run, whole, whole[-1][1] + step) if whole else None
 
 
@@ -93,10 +93,10 @@ def _place(spans: list[_Span]) -> list[tuple[Fraction, Fraction]]:
     spans[0].shift = _START - spans[0].start
     gaps = []
     for before, after in pairwise(spans):
-        missing = round((after.run.start_s - before.run.stop_s) * SECOND)
+        missing = round((after.run.start_s - before.run.stop_s) * TICKS_PER_SECOND)
         pause = after.start - before.stop
         # The clock is more exact than the playlist, where it goes on.
-        if missing and 0 < pause < missing + max(1, before.run.first.seconds) * 2 * SECOND:
+        if missing and 0 < pause < missing + max(1, before.run.first.seconds) * 2 * TICKS_PER_SECOND:
             missing = pause
         after.shift = before.stop + before.shift + missing - after.start
         if missing:
@@ -106,7 +106,7 @@ def _place(spans: list[_Span]) -> list[tuple[Fraction, Fraction]]:
 
 
 def _read_whole(
-    container: av.container.InputContainer, stream: av.VideoStream, run: Run
+    container: av.container.InputContainer, stream: av.VideoStream, run: SegmentRun
 ) -> Iterator[tuple[bool, int, "av.Packet[Any]"]]:
     """The packets that need no lost one, each with whether it begins a stretch, and its time.
 
@@ -125,7 +125,7 @@ def _read_whole(
                 yield begins, pts, packet
 
 
-def _has_loss(group: list["av.Packet[Any]"], following: list["av.Packet[Any]"], run: Run) -> bool:
+def _has_loss(group: list["av.Packet[Any]"], following: list["av.Packet[Any]"], run: SegmentRun) -> bool:
     """Counters may start again in each segment. FFmpeg then blames one of the last two packets of the segment before."""
     segments = [bisect_right(run.joints, each.pos or 0) for each in (*group, *following[:2])]
     return any(each.is_corrupt and len(set(segments[at : at + 3])) == 1 for at, each in enumerate(group))
@@ -146,7 +146,7 @@ def _read_ticks(
     container: av.container.InputContainer, stream: av.VideoStream | av.AudioStream
 ) -> Iterator["av.Packet[Any]"]:
     """The packets with their times in ticks."""
-    scale = (stream.time_base or _TICK) * SECOND
+    scale = (stream.time_base or _TICK) * TICKS_PER_SECOND
     pts = 0
     with suppress(av.InvalidDataError, av.EOFError):
         for packet in packets_of(container, stream):
@@ -162,7 +162,7 @@ def _copy_video(spans: list[_Span], out: av.container.OutputContainer) -> Iterat
     dts = 0
     for span in spans:
         with open_footage(str(span.run.file)) as container:
-            stream = _pictures(container)
+            stream = _find_video_stream(container)
             assert stream is not None
             name = stream.codec_context.codec.canonical_name
             if copy is None:
@@ -183,32 +183,38 @@ def _copy_video(spans: list[_Span], out: av.container.OutputContainer) -> Iterat
                     yield packet
 
 
-def _describe(run: Run) -> dict[str, str]:
+def _describe(run: SegmentRun) -> dict[str, str]:
     """The tag for what the header of an MP4 says. A transport stream says it in its packets."""
     if run.kind == "mp4":
         with open_footage(str(run.file), salvage=True) as container:
-            if (stream := _pictures(container)) and (first := next(frames_of(container, stream, as_stored=True), None)):
-                return describe_display(stream, first)
+            if (stream := _find_video_stream(container)) and (
+                first := next(frames_of(container, stream, as_stored=True), None)
+            ):
+                return make_display_tag(stream, first)
     return {}
 
 
-def _copy_audio(heard: list[tuple[Run, list[_Span]]], out: av.container.OutputContainer) -> Iterator["av.Packet[Any]"]:
+def _copy_audio(
+    heard: list[tuple[SegmentRun, list[_Span]]], out: av.container.OutputContainer
+) -> Iterator["av.Packet[Any]"]:
     """``heard`` has each run with the pictures that share its clock."""
     copy = None
     form = None
     free = 0
     for run, spans in heard:
         with suppress(av.InvalidDataError, av.EOFError), open_footage(str(run.file)) as container:
-            for track in tracks_of(container)[:1]:
+            for track in list_audio_tracks(container)[:1]:
                 own = track.codec_context.name, track.codec_context.extradata if run.kind == "mp4" else None
-                for pts, packet in _move_audio(_read_ticks(container, track), round(run.clock_s * SECOND), spans):
+                for pts, packet in _move_audio(
+                    _read_ticks(container, track), round(run.clock_s * TICKS_PER_SECOND), spans
+                ):
                     if copy is None:
                         copy = _add_like(out, track)
                         form = own
                     if own != form:
                         raise Unusable(f"changes its audio format after {float(run.start_s):.1f} s; split it there")
                     if pts >= free and _decodes(track, packet):
-                        free = pts + (packet.duration or _PRIMING // 4) // 2
+                        free = pts + (packet.duration or _PRIMING_TICKS // 4) // 2
                         packet.stream = copy
                         packet.pts = pts
                         packet.dts = pts
@@ -230,7 +236,7 @@ def _move_audio(
     last: list[_Span] = []
     for packet in packets:
         for span in chain(last, spans):
-            since = ((packet.pts or 0) + clock - span.start + _PRIMING) % _OVERFLOW - _PRIMING
+            since = ((packet.pts or 0) + clock - span.start + _PRIMING_TICKS) % _OVERFLOW - _PRIMING_TICKS
             if since < span.stop - span.start:
                 last = [span]
                 yield span.start + span.shift + since, packet

@@ -32,7 +32,7 @@ class NotVideo(Unusable):
 
 
 @dataclass(frozen=True, slots=True)
-class Extent:
+class FileExtent:
     """``size`` bytes of a file from ``start`` on, or all. ``name`` is relative to the folder of the source."""
 
     name: str
@@ -41,22 +41,22 @@ class Extent:
 
 
 @dataclass(frozen=True, slots=True)
-class Segment:
+class PlaylistSegment:
     """``media`` is None for a stated gap. ``period`` counts the discontinuities before it; each may start a new clock."""
 
-    media: Extent | None
-    header: Extent | None
+    media: FileExtent | None
+    header: FileExtent | None
     seconds: float
     period: int
 
 
 @dataclass(frozen=True)
-class Stream:
+class PlaylistStream:
     """The segments to read, with ``audio`` if that has its own, and the names of the ``playlists`` that lead to them."""
 
     playlists: list[str]
-    video: list[Segment]
-    audio: list[Segment] = field(default_factory=list)
+    video: list[PlaylistSegment]
+    audio: list[PlaylistSegment] = field(default_factory=list)
 
     @property
     def names(self) -> list[str]:
@@ -79,20 +79,20 @@ class Playlist:
         self._real_folder = None if is_remote(path) else os.path.realpath(self.folder)
         self._bytes_left = MAX_TEXT_BYTES
 
-    def choose_stream(self) -> Stream:
+    def choose_stream(self) -> PlaylistStream:
         """Its segments; of a master playlist, the best variant that is there. Raises :class:`Unusable` and ``OSError``."""
         lines = self._read_lines(self._name)
         if any(tag == "#EXT-X-STREAM-INF" for tag, _ in lines):
             return self._choose_variant(lines)
-        return Stream([self._name], _require_pictures(self._parse_segments(self._name, lines)))
+        return PlaylistStream([self._name], _require_pictures(self._parse_segments(self._name, lines)))
 
-    def has_segment_files(self, segment: Segment) -> bool:
+    def has_segment_files(self, segment: PlaylistSegment) -> bool:
         """Whether the files of ``segment`` exist."""
         return bool(segment.media) and all(self.has(each.name) for each in (segment.header, segment.media) if each)
 
-    def _choose_variant(self, lines: list[tuple[str, str]]) -> Stream:
-        variants: list[tuple[dict[str, str], Stream]] = []
-        renditions: list[tuple[dict[str, str], Stream]] = []
+    def _choose_variant(self, lines: list[tuple[str, str]]) -> PlaylistStream:
+        variants: list[tuple[dict[str, str], PlaylistStream]] = []
+        renditions: list[tuple[dict[str, str], PlaylistStream]] = []
         faults: list[Unusable] = []
         entries = list(_parse_entries(lines))
         if len(entries) > MAX_VARIANTS:
@@ -100,13 +100,15 @@ class Playlist:
         for entry in entries:
             try:
                 if "URI" not in entry:  # the audio is in the variant's own segments
-                    renditions.append((entry, Stream([], [])))
+                    renditions.append((entry, PlaylistStream([], [])))
                 elif self.has(name := self._resolve(self._name, entry["URI"])):
                     segments = self._parse_segments(name, self._read_lines(name))
                     if "TYPE" in entry:
-                        renditions.append((entry, Stream([name], [], segments)))
+                        renditions.append((entry, PlaylistStream([name], [], segments)))
                     else:
-                        variants.append((entry, Stream([name], _require_pictures(segments, entry.get("CODECS", "")))))
+                        variants.append(
+                            (entry, PlaylistStream([name], _require_pictures(segments, entry.get("CODECS", ""))))
+                        )
             except Unusable as fault:
                 faults.append(fault)
         if not variants:
@@ -116,10 +118,12 @@ class Playlist:
         tracks = [each for each in renditions if each[0].get("GROUP-ID") == best.get("AUDIO")]
         tracks.sort(key=lambda each: each[0].get("DEFAULT") != "YES")
         self.lacks_audio = "AUDIO" in best and not tracks
-        audio = tracks[0][1] if tracks else Stream([], [])
-        return Stream([self._name, *video.playlists, *audio.playlists], video.video, audio.audio)
+        audio = tracks[0][1] if tracks else PlaylistStream([], [])
+        return PlaylistStream([self._name, *video.playlists, *audio.playlists], video.video, audio.audio)
 
-    def _choose_whole(self, variants: list[tuple[dict[str, str], Stream]]) -> tuple[dict[str, str], Stream]:
+    def _choose_whole(
+        self, variants: list[tuple[dict[str, str], PlaylistStream]]
+    ) -> tuple[dict[str, str], PlaylistStream]:
         """The first that has nearly as much as the fullest. A player's cache holds a few segments of many variants."""
         if len(variants) == 1:
             return variants[0]
@@ -150,8 +154,8 @@ class Playlist:
                 raise Unusable(f"has more than {5 * MAX_SEGMENTS} lines; split it")
         return lines
 
-    def _parse_segments(self, name: str, lines: list[tuple[str, str]]) -> list[Segment]:
-        segments: list[Segment] = []
+    def _parse_segments(self, name: str, lines: list[tuple[str, str]]) -> list[PlaylistSegment]:
+        segments: list[PlaylistSegment] = []
         header = None
         period = 0
         end = 0
@@ -174,14 +178,14 @@ class Playlist:
                 if "#EXTINF" not in stated:
                     raise Unusable(f"states no duration for {value[:80]!r}; download it again")
                 seconds = _parse_number(stated["#EXTINF"])
-                segments.append(Segment(None if "#EXT-X-GAP" in stated else media, header, seconds, period))
+                segments.append(PlaylistSegment(None if "#EXT-X-GAP" in stated else media, header, seconds, period))
                 end = media.start + (media.size or 0)
                 stated = {}
-        self.named.update(Stream([name], segments).names)
+        self.named.update(PlaylistStream([name], segments).names)
         self._check_segments(segments)
         return segments
 
-    def _check_segments(self, segments: list[Segment]) -> None:
+    def _check_segments(self, segments: list[PlaylistSegment]) -> None:
         if sum(each.seconds for each in segments) > MAX_SECONDS:
             raise Unusable(f"is longer than {MAX_SECONDS // 3600} hours; split it")
         if max(Counter(each.media for each in segments if each.media).values(), default=0) > MAX_REPEATS:
@@ -214,7 +218,7 @@ class Playlist:
         return real is not None and not Path(os.path.realpath(self.folder / name)).is_relative_to(real)
 
 
-def _require_pictures(segments: list[Segment], codecs: str = "") -> list[Segment]:
+def _require_pictures(segments: list[PlaylistSegment], codecs: str = "") -> list[PlaylistSegment]:
     is_audio = all(codec.strip().startswith(_AUDIO_CODECS) for codec in codecs.lower().split(","))
     if is_audio or all(each.media.name.lower().endswith(_NO_PICTURES) for each in segments if each.media):
         raise NotVideo("is a playlist of audio or subtitles; list its master playlist")
@@ -258,8 +262,8 @@ def _parse_number(text: str) -> float:
     return float(found[0])
 
 
-def _parse_extent(name: str, byte_range: str | None, end_before: int) -> Extent:
+def _parse_extent(name: str, byte_range: str | None, end_before: int) -> FileExtent:
     if byte_range is None:
-        return Extent(name)
+        return FileExtent(name)
     size, _, start = byte_range.partition("@")
-    return Extent(name, int(_parse_number(start)) if start else end_before, int(_parse_number(size)))
+    return FileExtent(name, int(_parse_number(start)) if start else end_before, int(_parse_number(size)))

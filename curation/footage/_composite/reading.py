@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 import google_crc32c
 
 from faceloom.storage._archives.entries import ArchiveError
-from faceloom.storage._archives.names import split_member
+from faceloom.storage._archives.names import split_member_path
 from faceloom.storage._whole_files import read_range
 from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import TooLarge, current
@@ -27,7 +27,7 @@ class Unusable(ValueError):
     """The files make no video. The message goes on from the source's name."""
 
 
-class Tally:
+class ContentChecksum:
     """The size and the checksum of what has been read."""
 
     def __init__(self, max_bytes: int) -> None:
@@ -53,7 +53,7 @@ def is_file(path: Path) -> bool:
     """Whether a regular file is there. A failure of remote storage is raised, since it must not pass for a gap."""
     if not is_remote(path):
         return os.path.isfile(path)  # noqa: PTH113 - also takes names that no file can have
-    if split_member(str(path)):
+    if split_member_path(str(path)):
         return path.is_file()
     remote: Any = path
     try:

@@ -6,9 +6,9 @@ from fractions import Fraction
 from functools import lru_cache, partial
 from pathlib import Path
 
-from faceloom.curation.footage._composite.playlists import Extent, Segment
-from faceloom.curation.footage._composite.reading import Tally, Unusable, read_ahead, read_file
-from faceloom.curation.footage._timeline import SECOND
+from faceloom.curation.footage._composite.playlists import FileExtent, PlaylistSegment
+from faceloom.curation.footage._composite.reading import ContentChecksum, Unusable, read_ahead, read_file
+from faceloom.curation.footage._timeline import TICKS_PER_SECOND
 
 MAX_RUNS = 2000
 _PACKET_BYTES = 188
@@ -20,12 +20,12 @@ _AUDIO_CLOCK = re.compile(rb"com\.apple\.streaming\.transportStreamTimestamp\0(.
 
 
 @dataclass
-class Run:
+class SegmentRun:
     """``file`` holds the segments from ``start_s`` to ``stop_s`` of the playlist. Packed audio begins at ``clock_s``."""
 
     file: Path
     kind: str
-    first: Segment
+    first: PlaylistSegment
     start_s: Fraction
     stop_s: Fraction
     clock_s: Fraction
@@ -33,17 +33,19 @@ class Run:
     """The byte at which each segment begins."""
 
 
-def copy_runs(folder: Path, segments: list[Segment], scratch: Path, tally: Tally) -> list[Run]:
+def copy_segment_runs(
+    folder: Path, segments: list[PlaylistSegment], scratch: Path, tally: ContentChecksum
+) -> list[SegmentRun]:
     """The runs of ``segments``, in the new folder ``scratch``. One that is cut off or holds no media counts as missing."""
     scratch.mkdir()
     read = partial(read_extent, folder)
     read_header = lru_cache(1)(read)
-    runs: list[Run] = []
+    runs: list[SegmentRun] = []
     run = None
     stop_s = Fraction()
     for segment, data in zip(segments, read_ahead(folder, read, (each.media for each in segments)), strict=True):
         start_s = stop_s
-        stop_s = stop_s + Fraction(round(segment.seconds * SECOND), SECOND)
+        stop_s = stop_s + Fraction(round(segment.seconds * TICKS_PER_SECOND), TICKS_PER_SECOND)
         tally.add(data, "")
         kind, begin, end = _find_media(data)
         if not end:
@@ -57,8 +59,8 @@ def copy_runs(folder: Path, segments: list[Segment], scratch: Path, tally: Tally
             if len(runs) == MAX_RUNS:
                 raise Unusable(f"has more than {MAX_RUNS} gaps and discontinuities; split it")
             clock = _AUDIO_CLOCK.search(data, 0, begin) if kind == "audio" else None
-            clock_s = Fraction(int.from_bytes(clock[1]) if clock else 0, SECOND)
-            runs.append(run := Run(scratch / str(len(runs)), kind, segment, start_s, stop_s, clock_s))
+            clock_s = Fraction(int.from_bytes(clock[1]) if clock else 0, TICKS_PER_SECOND)
+            runs.append(run := SegmentRun(scratch / str(len(runs)), kind, segment, start_s, stop_s, clock_s))
             tally.add(header := read_header(segment.header), f"{start_s} {segment.period}")
             run.file.write_bytes(header)
         run.stop_s = stop_s
@@ -68,7 +70,7 @@ def copy_runs(folder: Path, segments: list[Segment], scratch: Path, tally: Tally
     return runs
 
 
-def read_extent(folder: Path, extent: Extent | None) -> bytes:
+def read_extent(folder: Path, extent: FileExtent | None) -> bytes:
     """Its bytes; empty if the file is missing."""
     return read_file(folder / extent.name, extent.start, extent.size) if extent else b""
 

@@ -14,13 +14,13 @@ from faceloom.curation.footage._damage.log import capture_log
 from faceloom.curation.footage._damage.packets import Span
 from faceloom.curation.footage.containers import (
     DECODER_OPTIONS,
-    _decoder,
-    _Decoding,
-    _make_last_packet,
-    _pictures,
+    _choose_decoder,
+    _find_video_stream,
+    _make_flush_packet,
+    _ResizeSafeDecoder,
     packets_of,
 )
-from faceloom.curation.footage.seeking import _LEADS_S, settling_s
+from faceloom.curation.footage.seeking import _SEEK_LEADS_S, settling_s
 from faceloom.curation.footage.video import Probe
 
 # Whole files cause errors too, about metadata and the quirks of cameras. So only these lines count.
@@ -35,7 +35,7 @@ _DOUBT = re.compile("mmco|co located|reference (picture|frames)", re.IGNORECASE)
 _NEARBY = 16  # packets
 
 
-class Inspection:
+class DamageInspection:
     """Decodes the frames ``first`` to ``last`` of a file that was ``probed`` to be salvaged, once, from their key frame on.
 
     The result is the same whether or not somebody borrows the frames on the way.
@@ -95,11 +95,11 @@ class Inspection:
 
     def _seek(self, container: av.container.InputContainer) -> Iterator["av.Packet[Any]"] | None:
         """The packets from the key frame on; None if no seek finds it."""
-        stream = _pictures(container)
+        stream = _find_video_stream(container)
         assert stream is not None
         tick_s = float(stream.time_base or 1)
         tick = round(self._packets.times_s[self._start] / tick_s)
-        for lead_s in _LEADS_S:
+        for lead_s in _SEEK_LEADS_S:
             with suppress(av.FFmpegError):
                 container.seek(tick - round((lead_s + settling_s(container)) / tick_s), stream=stream)
                 packets = _read_packets(container)
@@ -112,14 +112,14 @@ class Inspection:
         self, container: av.container.InputContainer, packets: Iterator["av.Packet[Any]"], begin: int
     ) -> Generator[av.VideoFrame, None, bool]:
         """The frames of ``packets``, from number ``begin`` on. Returns False, without any, if that is no real key frame."""
-        stream = _pictures(container)
+        stream = _find_video_stream(container)
         known = self._packets
         timed = self._probed.timed
         assert stream is not None
-        decoder = _decoder(stream)
+        decoder = _choose_decoder(stream)
         decoder.options = DECODER_OPTIONS | {"err_detect": "crccheck"}  # stricter checks refuse whole files
-        decode = _Decoding(decoder)
-        end = _make_last_packet(stream)
+        decode = _ResizeSafeDecoder(decoder)
+        end = _make_flush_packet(stream)
         awaited = {int(known.frames[number]): number for number in reversed(range(self._start, self._stop))}
         awaited.pop(-1, None)
         given = 0
@@ -148,7 +148,7 @@ class Inspection:
             )
         return True
 
-    def _check_packet(self, decode: _Decoding, packet: "av.Packet[Any]", number: int) -> list[av.VideoFrame]:
+    def _check_packet(self, decode: _ResizeSafeDecoder, packet: "av.Packet[Any]", number: int) -> list[av.VideoFrame]:
         with capture_log(av.logging.INFO) as lines:
             try:
                 frames: list[av.VideoFrame] | None = [*decode(packet)]
@@ -173,6 +173,6 @@ class Inspection:
 
 
 def _read_packets(container: av.container.InputContainer) -> Iterator["av.Packet[Any]"]:
-    stream = _pictures(container)
+    stream = _find_video_stream(container)
     assert stream is not None
     return (packet for packet in packets_of(container, stream) if packet.size)

@@ -9,8 +9,8 @@ import av
 import numpy as np
 
 from faceloom.curation.footage._composite.assembled import read_gaps
-from faceloom.curation.footage._damage.log import Lines
-from faceloom.curation.footage._damage.packets import USUALLY_REORDERED, Packets
+from faceloom.curation.footage._damage.log import FfmpegLogLines
+from faceloom.curation.footage._damage.packets import USUAL_REORDER_FRAMES, VideoPacketIndex
 
 _OPENING = 64  # packets that FFmpeg may read while it opens a file
 _ZEROS = bytes(16)
@@ -21,10 +21,10 @@ _TS_FORMS = ((188, 0), (192, 4), (204, 0))
 _MOST_BYTES = 1 << 24  # of a frame in a transport stream
 
 
-class PacketWatch:
+class PacketDamageScanner:
     """Looks at all packets of ``stream``. FFmpeg's errors arrive in ``log``, also from opening the file."""
 
-    def __init__(self, container: av.container.InputContainer, stream: av.VideoStream, log: Lines) -> None:
+    def __init__(self, container: av.container.InputContainer, stream: av.VideoStream, log: FfmpegLogLines) -> None:
         self._container = container
         self._stream = stream
         self._log = log
@@ -75,7 +75,7 @@ class PacketWatch:
             elif any(_ZEROS in each.rstrip(b"\0") for each in self._slices(data)):  # both standards forbid three
                 self._zeroed.append(number)
 
-    def finish(self, pts_s: np.ndarray, *, timed: bool, interlaced: bool, incomplete: bool) -> Packets:
+    def finish(self, pts_s: np.ndarray, *, timed: bool, interlaced: bool, incomplete: bool) -> VideoPacketIndex:
         """The packets of a file with frames at ``pts_s[N]``, which is ``incomplete`` if its table promises more."""
         numbers = np.arange(len(self._keys))
         last = len(self._keys) - 1
@@ -86,8 +86,8 @@ class PacketWatch:
             times_s = np.nan_to_num(stated_s[np.maximum.accumulate(np.where(np.isnan(stated_s), 0, numbers))])
             keys &= np.isin(stated_s, pts_s) | (stated_s < pts_s[0])  # not the second field of a frame
         # An interlaced frame is completed from its neighbours. Without times, the order of the frames is a guess.
-        margin = int(interlaced) + (0 if timed else USUALLY_REORDERED)
-        packets = Packets(pts_s, times_s, keys, margin, [after_s for _, after_s in read_gaps(self._container)])
+        margin = int(interlaced) + (0 if timed else USUAL_REORDER_FRAMES)
+        packets = VideoPacketIndex(pts_s, times_s, keys, margin, [after_s for _, after_s in read_gaps(self._container)])
         broken = self._broken | {*self._blame_flags(packets)}
         if len(self._zeroed) < len(keys) / 2:  # else it is a habit of the encoder
             broken.update(self._zeroed)
@@ -116,7 +116,7 @@ class PacketWatch:
             if unit and (unit[0] & 31 in (1, 5) if self._codec == "h264" else unit[0] < 64):
                 yield unit
 
-    def _blame_flags(self, packets: Packets) -> Iterator[int]:
+    def _blame_flags(self, packets: VideoPacketIndex) -> Iterator[int]:
         """In a transport stream, the parser gives a frame away with the flag of the next one."""
         if self._format != "mpegts":
             yield from self._flagged
@@ -125,7 +125,7 @@ class PacketWatch:
             if not self._is_joint(number + 2, packets):
                 yield min(number + 1, len(self._keys) - 1)
 
-    def _is_joint(self, number: int, packets: Packets) -> bool:
+    def _is_joint(self, number: int, packets: VideoPacketIndex) -> bool:
         """Whether the continuity counter only starts again at packet ``number``, as where segments were joined."""
         if number >= len(self._keys) or not self._keys[number]:
             return False
@@ -144,7 +144,7 @@ class PacketWatch:
                 is_padded = np.any(before[-1:] & 32)
                 has_errors = np.any(data[own + 1] & 128)
                 is_unbroken = (np.diff(before) & 15 == 1).all() and not has_errors
-                is_gapless = np.all(abs(packets.before_gaps - number) > USUALLY_REORDERED)
+                is_gapless = np.all(abs(packets.before_gaps - number) > USUAL_REORDER_FRAMES)
                 # A frame may just fill its last packet, a counter may start above 0, and the rate may change.
                 return bool(is_unbroken and sum(map(bool, [is_padded, not np.any(after & 15), is_gapless])) >= 2)
         return False

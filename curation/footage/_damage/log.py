@@ -6,14 +6,14 @@ from threading import RLock
 
 import av.logging
 
-Lines = list[tuple[int, str, str]]
+FfmpegLogLines = list[tuple[int, str, str]]
 """The level, the name of the demuxer or decoder, and the text of each."""
 
 _SETTINGS = RLock()  # the whole process has one level
 
 
 @contextmanager
-def capture_log(level: int) -> Iterator[Lines]:
+def capture_log(level: int) -> Iterator[FfmpegLogLines]:
     """What FFmpeg logs in this thread during the block, up to ``level``."""
     with _SETTINGS, av.logging.Capture() as lines:
         was = av.logging.get_level()

@@ -12,14 +12,14 @@ from faceloom.curation.footage.seeking import SAME_INSTANT_S
 Span = tuple[float, float]
 """``[start, stop)`` in seconds, on the file's clock."""
 
-USUALLY_REORDERED, _MOST_REORDERED = 4, 16  # frames
+USUAL_REORDER_FRAMES, _MOST_REORDERED = 4, 16  # frames
 _HOLE_S = 0.25
 _HOLE_STEPS = 3
 _EVEN_SHARE = 0.95
 
 
 @dataclass(frozen=True, eq=False)
-class Packets:
+class VideoPacketIndex:
     """The P packets of a video in the order of decoding, and the ascending times ``pts_s[N]`` of its frames."""
 
     pts_s: np.ndarray
@@ -84,7 +84,7 @@ class Packets:
         edges = np.unique([0, *holes, *np.flatnonzero(np.diff(bad)) + 1, len(bad)]).tolist()
         for start, stop in pairwise(edges):
             # A few whole frames are shown among the damaged ones that are decoded after them.
-            few = USUALLY_REORDERED if is_entry[max(0, start - self.margin)] else _MOST_REORDERED
+            few = USUAL_REORDER_FRAMES if is_entry[max(0, start - self.margin)] else _MOST_REORDERED
             if bad[start] or (start and stop - start <= few):
                 continue
             spans.append((since_s, float(self.pts_s[start])))

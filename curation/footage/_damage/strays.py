@@ -7,12 +7,12 @@ from typing import Any
 import av
 import numpy as np
 
-from faceloom.curation.footage._timeline import _JUMP, _LONGEST_GAP
+from faceloom.curation.footage._timeline import _MAX_GAP_TICKS, _MIN_JUMP_TICKS
 
 _REORDERED = 16  # frames, at most
 
 
-def drop_strays(packets: Iterable["av.Packet[Any]"]) -> Iterator["av.Packet[Any]"]:
+def drop_stray_packets(packets: Iterable["av.Packet[Any]"]) -> Iterator["av.Packet[Any]"]:
     """``packets`` without the frames whose neighbours contradict their time. Such audio only loses its time.
 
     The packet in front of a dropped one gets an ``opaque``. The order is kept within each stream.
@@ -49,12 +49,16 @@ class _Stream:
         last = self._last
         pts = packet.pts
         dts = packet.dts
-        if last is None or pts is None or dts is None or last <= dts <= pts <= last + _JUMP:
+        if last is None or pts is None or dts is None or last <= dts <= pts <= last + _MIN_JUMP_TICKS:
             return False
         # Of packets stored together, only the first has a position and a time of its own.
         later = [each.dts for each in self.held if each is not packet and each.pos and each.dts is not None]
-        if later and 0 < later[0] - last < _LONGEST_GAP and not last - _JUMP < dts < later[0] + _JUMP:
+        if (
+            later
+            and 0 < later[0] - last < _MAX_GAP_TICKS
+            and not last - _MIN_JUMP_TICKS < dts < later[0] + _MIN_JUMP_TICKS
+        ):
             return True
         # A frame may be shown long after it is decoded, but then the later frames wait as well.
-        wait = _JUMP + _REORDERED * np.median(np.abs(np.diff([last, dts, *later])))
-        return not dts - _JUMP < pts < max([dts, *later[:_REORDERED]]) + wait
+        wait = _MIN_JUMP_TICKS + _REORDERED * np.median(np.abs(np.diff([last, dts, *later])))
+        return not dts - _MIN_JUMP_TICKS < pts < max([dts, *later[:_REORDERED]]) + wait

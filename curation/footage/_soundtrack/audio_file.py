@@ -5,8 +5,8 @@ from pathlib import Path
 
 import av
 
-from faceloom.curation.footage._soundtrack.sound import tracks_of
-from faceloom.curation.footage.containers import _pictures, open_footage, packets_of
+from faceloom.curation.footage._soundtrack.sound import list_audio_tracks
+from faceloom.curation.footage.containers import _find_video_stream, open_footage, packets_of
 from faceloom.curation.footage.video import Probe, VideoError, _AudioFile
 
 _APART_S = 0.5
@@ -37,7 +37,7 @@ def with_audio_file(probed: Probe, path: str, *, is_beside: bool = False) -> Pro
             f"lasts {seconds:.1f} s, and the video {video_s:.1f} s; if they belong together, cut them to the same time"
         )
     with open_footage(probed.path) as container:
-        is_extract = is_beside and any(track.codec_context.rate > rate for track in tracks_of(container))
+        is_extract = is_beside and any(track.codec_context.rate > rate for track in list_audio_tracks(container))
     file = _AudioFile(path, start_s - float(probed.pts_s[0]), not is_extract)
     return replace(probed, has_audio=True, _audio_file=file)
 
@@ -45,15 +45,15 @@ def with_audio_file(probed: Probe, path: str, *, is_beside: bool = False) -> Pro
 def has_only_audio(path: str) -> bool:
     """Whether the file has audio, and no moving pictures. Raises ``av.FFmpegError``."""
     with open_footage(path) as container:
-        return bool(container.streams.audio) and _pictures(container) is None
+        return bool(container.streams.audio) and _find_video_stream(container) is None
 
 
 def _timing(path: str) -> tuple[float, float, int]:
     """Start and length in seconds, and the sample rate. Packets count, because headers guess or lack the length."""
     with open_footage(path) as container:
-        if _pictures(container) is not None:
+        if _find_video_stream(container) is not None:
             raise UnpairedError("is a video itself; rename it, or save its audio alone")
-        if not (tracks := tracks_of(container)):
+        if not (tracks := list_audio_tracks(container)):
             raise UnpairedError("has no audio that can be decoded; convert it to WAV")
         track = tracks[0]
         start = end = track.start_time or 0

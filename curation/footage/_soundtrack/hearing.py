@@ -6,8 +6,8 @@ from typing import Any, Literal
 
 import numpy as np
 
-from faceloom.curation.footage._soundtrack.mixing import unclipped
-from faceloom.curation.footage._soundtrack.sound import padded_blocks, tracks_of
+from faceloom.curation.footage._soundtrack.mixing import prevent_clipping
+from faceloom.curation.footage._soundtrack.sound import iter_padded_blocks, list_audio_tracks
 from faceloom.curation.footage.containers import open_footage
 from faceloom.curation.footage.mp4 import AUDIO_RATE
 from faceloom.curation.footage.sample_video import sound_blocks
@@ -18,7 +18,7 @@ _ROWS = {"left": slice(0, 1), "right": slice(-1, None), "both": slice(None)}
 
 
 @dataclass(frozen=True)
-class Hearing:
+class VoiceSource:
     """Where the voice of a shot is, and by how much it is turned up. By default, the video is read as it is."""
 
     from_file: bool = False
@@ -31,22 +31,22 @@ class Hearing:
 
     def to_meta(self) -> dict[str, Any]:
         """The keys of a sample's ``meta.json``; none for the default."""
-        return {f"audio_{name}": value for name, value in vars(self).items() if value != getattr(Hearing, name)}
+        return {f"audio_{name}": value for name, value in vars(self).items() if value != getattr(VoiceSource, name)}
 
     @classmethod
-    def from_meta(cls, meta: Mapping[str, Any]) -> "Hearing":
+    def from_meta(cls, meta: Mapping[str, Any]) -> "VoiceSource":
         """Undoes :meth:`to_meta`."""
         return cls(**{name: meta.get(f"audio_{name}", default) for name, default in vars(cls()).items()})
 
 
-def plain_hearings(probed: Probe) -> list[Hearing]:
+def list_voice_sources(probed: Probe) -> list[VoiceSource]:
     """One for each track that may have the voice, the likeliest first. Raises ``av.FFmpegError``."""
 
-    def of_file(path: str, from_file: bool) -> list[Hearing]:
+    def of_file(path: str, from_file: bool) -> list[VoiceSource]:
         with open_footage(path) as container:
             every = [track.index for track in container.streams.audio]
-            numbers = [every.index(track.index) for track in tracks_of(container)]
-        return [Hearing(from_file, number if len(numbers) > 1 else None) for number in numbers]
+            numbers = [every.index(track.index) for track in list_audio_tracks(container)]
+        return [VoiceSource(from_file, number if len(numbers) > 1 else None) for number in numbers]
 
     own = of_file(probed.path, False)
     file = probed._audio_file
@@ -55,26 +55,26 @@ def plain_hearings(probed: Probe) -> list[Hearing]:
     return of_file(file.path, True) + own if file.first else own + of_file(file.path, True)
 
 
-def heard(
+def read_voice_audio(
     probed: Probe,
-    hearing: Hearing,
+    hearing: VoiceSource,
     start_s: float,
     duration_s: float,
     rate: int = AUDIO_RATE,
     most_channels: Literal[1, 2] = 2,
 ) -> np.ndarray | None:
-    """The blocks of :func:`heard_blocks` in one array; None if there are none."""
-    blocks = list(heard_blocks(probed, hearing, start_s, duration_s, rate, most_channels))
+    """The blocks of :func:`iter_voice_blocks` in one array; None if there are none."""
+    blocks = list(iter_voice_blocks(probed, hearing, start_s, duration_s, rate, most_channels))
     if not blocks:
         return None
     sound = np.concatenate(blocks, axis=1)
     # A clip may reach a little beyond the shot that its gain was chosen for.
-    return unclipped(sound) if hearing.gain_db or hearing.channel else sound
+    return prevent_clipping(sound) if hearing.gain_db or hearing.channel else sound
 
 
-def heard_blocks(
+def iter_voice_blocks(
     probed: Probe,
-    hearing: Hearing,
+    hearing: VoiceSource,
     start_s: float,
     duration_s: float,
     rate: int = AUDIO_RATE,
@@ -90,7 +90,7 @@ def heard_blocks(
     def of_track(number: int) -> Iterator[np.ndarray]:
         with open_footage(path, salvage=salvage) as container:
             track = container.streams.audio[number]
-            yield from padded_blocks(container, track, start_s, round(duration_s * rate), joined, rate, most)
+            yield from iter_padded_blocks(container, track, start_s, round(duration_s * rate), joined, rate, most)
 
     span = start_s, duration_s, joined, rate, most
     for block in sound_blocks(path, *span, salvage=salvage) if hearing.track is None else of_track(hearing.track):

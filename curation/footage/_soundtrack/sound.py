@@ -7,9 +7,9 @@ from typing import Any
 import av
 import numpy as np
 
-from faceloom.curation.footage._soundtrack.mixing import in_phase, mono, unclipped
-from faceloom.curation.footage._timeline import SECOND, Recording
-from faceloom.curation.footage.containers import _forgives, _is_broadcast, _is_salvaged, _recorded
+from faceloom.curation.footage._soundtrack.mixing import align_polarity, mix_to_mono, prevent_clipping
+from faceloom.curation.footage._timeline import TICKS_PER_SECOND, RecordingSpan
+from faceloom.curation.footage.containers import _can_ignore_error, _demux_with_recordings, _is_broadcast, _is_salvaged
 
 # A frame that starts this far from the end of the one before was recorded after a pause. Smaller differences are rounding,
 # jitter and the resampler's delay, unless half as much stays for some frames.
@@ -17,8 +17,8 @@ _GAP_S = 0.05
 _LASTING = 8
 _CHANGED_DRIFT_S = 0.005  # instead of that half after a change of format, where FFmpeg's first times are guesses
 _SETTLING_S = 0.5  # decoders need some time before their output is right
-_PRIMING = SECOND // 20  # what encoders put in front of a recording
-_ROUNDING = SECOND // 2000
+_PRIMING_TICKS = TICKS_PER_SECOND // 20  # what encoders put in front of a recording
+_ROUNDING = TICKS_PER_SECOND // 2000
 _MIXED_S = 30  # of sound are held and mixed alike
 _SILENT_BLOCK = 48_000  # samples
 
@@ -26,7 +26,7 @@ Block = tuple[int, np.ndarray]
 """The number of the first sample, and float32 ``[channels, n]``."""
 
 
-def tracks_of(container: av.container.InputContainer) -> list[av.AudioStream]:
+def list_audio_tracks(container: av.container.InputContainer) -> list[av.AudioStream]:
     """The tracks that there is a decoder for, unlike a phone's spatial sound. The first is the one that players play."""
     best = container.streams.best("audio")
 
@@ -36,7 +36,7 @@ def tracks_of(container: av.container.InputContainer) -> list[av.AudioStream]:
     return sorted((track for track in container.streams.audio if track.codec_context), key=rank, reverse=True)
 
 
-def track_blocks(
+def iter_track_blocks(
     container: av.container.InputContainer,
     track: av.AudioStream,
     start_s: float,
@@ -74,7 +74,7 @@ def track_blocks(
             return
 
 
-def padded_blocks(
+def iter_padded_blocks(
     container: av.container.InputContainer,
     track: av.AudioStream,
     start_s: float,
@@ -83,9 +83,9 @@ def padded_blocks(
     rate: int,
     most_channels: int,
 ) -> Iterator[np.ndarray]:
-    """The samples of :func:`track_blocks`, with silence where the track has none; nothing if it has none at all."""
+    """The samples of :func:`iter_track_blocks`, with silence where the track has none; nothing if it has none at all."""
     position = channels = 0
-    for at, block in track_blocks(container, track, start_s, count, joined, rate, most_channels):
+    for at, block in iter_track_blocks(container, track, start_s, count, joined, rate, most_channels):
         channels = len(block)
         yield from _silence(channels, at - position)
         yield block
@@ -94,7 +94,7 @@ def padded_blocks(
         yield from _silence(channels, count - position)
 
 
-def samples_of(frame: av.AudioFrame) -> np.ndarray:
+def get_audio_samples(frame: av.AudioFrame) -> np.ndarray:
     """``[channels, n]`` of a frame in a packed format."""
     return frame.to_ndarray().reshape(frame.samples, -1).T
 
@@ -104,7 +104,7 @@ def _silence(channels: int, samples: int) -> Iterator[np.ndarray]:
         yield np.zeros((channels, min(_SILENT_BLOCK, samples - start)), np.float32)
 
 
-def _kind(item: tuple[Recording, av.AudioFrame]) -> tuple[Recording, av.AudioLayout, int, str]:
+def _kind(item: tuple[RecordingSpan, av.AudioFrame]) -> tuple[RecordingSpan, av.AudioLayout, int, str]:
     recording, frame = item
     return recording, frame.layout, frame.sample_rate, frame.format.name
 
@@ -113,9 +113,9 @@ def _mixed(blocks: list[Block], names: list[str], channels: int, limit: bool) ->
     if not blocks:
         return
     sound = np.ascontiguousarray(np.concatenate([block for _, block in blocks], axis=1))
-    sound = in_phase(sound) if len(sound) == channels else mono(sound, names).repeat(channels, axis=0)
+    sound = align_polarity(sound) if len(sound) == channels else mix_to_mono(sound, names).repeat(channels, axis=0)
     if limit:
-        sound = unclipped(sound)
+        sound = prevent_clipping(sound)
     for at, block in blocks:
         yield at, sound[:, : block.shape[1]]
         sound = sound[:, block.shape[1] :]
@@ -123,7 +123,7 @@ def _mixed(blocks: list[Block], names: list[str], channels: int, limit: bool) ->
 
 def _frames(
     container: av.container.InputContainer, track: av.AudioStream, early_s: float, joined: bool
-) -> Iterator[tuple[Recording, av.AudioFrame]]:
+) -> Iterator[tuple[RecordingSpan, av.AudioFrame]]:
     """The frames from about ``early_s`` on, each with its recording."""
     track.codec_context.thread_count = 1
     # The clock of a broadcast overflows every 26.5 hours. If it does so in the first minute, FFmpeg's times start below 0.
@@ -138,9 +138,9 @@ def _frames(
     heard: av.AudioFrame | None = None
     damage: av.FFmpegError | None = None
     due = np.nan
-    for recording, packet in _recorded(container, track, joined):
+    for recording, packet in _demux_with_recordings(container, track, joined):
         # A recording's sound may last longer than its pictures. The rest would be heard with those of another.
-        begin = max(recording.start - _PRIMING, early_s * SECOND)
+        begin = max(recording.start - _PRIMING_TICKS, early_s * TICKS_PER_SECOND)
         if broadcast:
             if joined and packet.pts is not None and not begin - (packet.duration or 0) <= packet.pts < recording.stop:
                 continue
@@ -153,9 +153,9 @@ def _frames(
         try:
             frames = decoder.decode(packet)
         except av.FFmpegError as error:  # broadcasts are cut and joined in the middle of packets
-            if not (broadcast or _forgives(container, error)):
+            if not (broadcast or _can_ignore_error(container, error)):
                 raise
-            damage, frames = error, [_make_silent(heard)] if heard and _forgives(container, error) else []
+            damage, frames = error, [_make_silent(heard)] if heard and _can_ignore_error(container, error) else []
         heard = frames[-1] if frames else heard
         yield from ((recording, frame) for frame in frames)
     if damage and not heard:
@@ -197,5 +197,5 @@ def _resampled(
                 time_s = stated
                 astray = 0
         for block in resampler.resample(frame):
-            yield time_s, samples_of(block)
+            yield time_s, get_audio_samples(block)
             time_s += block.samples / rate

@@ -14,9 +14,9 @@ from typing import Any
 import pyarrow as pa
 
 import faceloom
-from faceloom.host._counting import counting
+from faceloom.host._counting import iter_with_progress
 from faceloom.runtime._tasks import is_connected, map_tasks
-from faceloom.shards._format.leases import writing
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.memos import read_memo, write_memo
 from faceloom.shards._side_tables.receipts import kept_out
 
@@ -27,7 +27,7 @@ _AT_ONCE = 1024
 _TASKS = 4096
 
 
-class Answers:
+class FileResultCache:
     """Answers about files, kept in the catalogue of ``dataset``. ``join`` joins a running cluster."""
 
     def __init__(self, dataset: Path | None, join: Callable[[], object]) -> None:
@@ -54,7 +54,7 @@ class Answers:
         if wants_cluster := len(new) > 1 and is_much(new):
             self._join()
         answers = (_read_in_tasks if wants_cluster and is_connected() else _read_in_threads)(read, new)
-        for (path, version), key in zip(versions.items(), counting(keys, len(keys), unit), strict=True):
+        for (path, version), key in zip(versions.items(), iter_with_progress(keys, len(keys), unit), strict=True):
             if isinstance(packed := stored.get(key) or next(answers), OSError):
                 yield path, packed
                 continue
@@ -69,7 +69,7 @@ class Answers:
         """
         if self._dataset is None or not self._used or self._used == self._stored:
             return
-        with writing(self._dataset, "build", "build"):
+        with lease_for_writing(self._dataset, "build", "build"):
             kept = dict(sorted(self._used.items()))
             if kept_out(self._dataset):
                 kept = {key: each for key, each in kept.items() if isinstance(json.loads(zlib.decompress(each)), int)}

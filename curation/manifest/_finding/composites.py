@@ -6,27 +6,33 @@ from contextlib import suppress
 from dataclasses import asdict
 from typing import Any
 
-from faceloom.curation.footage._composite.finding import Found, Refused, find_frames, find_playlists, has_frames
+from faceloom.curation.footage._composite.finding import (
+    CompositeSource,
+    RefusedComposite,
+    find_frame_sequences,
+    find_playlists,
+    has_numbered_frames,
+)
 from faceloom.curation.footage._composite.frames import order_frames
-from faceloom.curation.footage._composite.names import is_picture, is_playlist, split_rate
+from faceloom.curation.footage._composite.names import has_image_suffix, is_playlist, split_fps_suffix
 from faceloom.curation.footage._composite.reading import Unusable
-from faceloom.curation.manifest._finding.contents import Contents, Place
-from faceloom.curation.manifest._finding.names import escape, is_hidden
-from faceloom.curation.manifest._listing import ASK_FOR_FRAMES
-from faceloom.curation.manifest._survey import MISSING, UNKNOWN, Folder, Stamp, Survey, hash_version
+from faceloom.curation.manifest._finding.contents import FolderContents, FolderFiles
+from faceloom.curation.manifest._finding.names import escape_non_utf8, is_hidden
+from faceloom.curation.manifest._listing import FRAMES_FPS_ADVICE
+from faceloom.curation.manifest._survey import MISSING_SIZE, UNKNOWN, FolderListing, ListingCache, Stamp, hash_version
 from faceloom.curation.manifest.adapters.entries import LeftOut
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.storage._archives.entries import ArchiveError
-from faceloom.storage._archives.names import split_member
+from faceloom.storage._archives.names import split_member_path
 from faceloom.storage.location import location
 
 
-def count_playlists(contents: Contents) -> int:
+def count_playlists(contents: FolderContents) -> int:
     """By their names alone."""
     return sum(len(_name_playlists(place)) for place in contents.places.values())
 
 
-def add_playlists(survey: Survey, contents: Contents) -> None:
+def add_playlists(survey: ListingCache, contents: FolderContents) -> None:
     """Make each HLS playlist a source."""
     below = _group_below_playlists(contents)
     keys = {
@@ -56,7 +62,7 @@ def add_playlists(survey: Survey, contents: Contents) -> None:
             if "reason" in answer:
                 contents.leave_out(path, answer["reason"])
                 continue
-            found = Found(**answer)
+            found = CompositeSource(**answer)
             place = contents.places[folder]
             place.sources[name] = place.prefix + name
             survey.playlists[path] = _stamp_files(survey, top, found.files)
@@ -69,14 +75,14 @@ def add_playlists(survey: Survey, contents: Contents) -> None:
     _note_gaps(contents, notes)
 
 
-def add_frames(contents: Contents, fps: float, *, names_refused: bool) -> None:
+def add_frame_sequences(contents: FolderContents, fps: float, *, names_refused: bool) -> None:
     """Make each run of numbered pictures a source. ``names_refused`` reports the runs that are no video."""
     notes: list[str] = []
     for place in contents.places.values():
         used: set[str] = set()
-        for found in find_frames(_list_pictures(place), fps):
-            if isinstance(found, Refused):
-                contents.left_out += [LeftOut(escape(found.key), found.reason)] if names_refused else []
+        for found in find_frame_sequences(_list_pictures(place), fps):
+            if isinstance(found, RefusedComposite):
+                contents.left_out += [LeftOut(escape_non_utf8(found.key), found.reason)] if names_refused else []
                 continue
             place.sources[found.name.removeprefix(place.prefix)] = found.key
             used.update(key.removeprefix(place.prefix) for key in found.files)
@@ -85,73 +91,77 @@ def add_frames(contents: Contents, fps: float, *, names_refused: bool) -> None:
     _note_gaps(contents, notes)
 
 
-def note_frames(contents: Contents) -> None:
+def report_unread_frames(contents: FolderContents) -> None:
     """Say how to give numbered pictures a rate."""
-    if unread := [place.prefix or "./" for place in contents.places.values() if has_frames(_list_pictures(place))]:
-        folders = counted(len(unread), "folder")
+    if unread := [
+        place.prefix or "./" for place in contents.places.values() if has_numbered_frames(_list_pictures(place))
+    ]:
+        folders = pluralize(len(unread), "folder")
         contents.notes.append(
-            f"not read: numbered images in {folders}, such as {escape(min(unread))}; {ASK_FOR_FRAMES}"
+            f"not read: numbered images in {folders}, such as {escape_non_utf8(min(unread))}; {FRAMES_FPS_ADVICE}"
         )
 
 
-def stamp_composite(survey: Survey, path: str) -> Stamp:
+def stamp_composite(survey: ListingCache, path: str) -> Stamp:
     """A stamp that changes with any file of the source, and with its rate."""
     if path in survey.playlists:
         return survey.playlists[path]
     above, _, name = (path if "/" in path else f"./{path}").rpartition("/")
     with suppress(OSError, Unusable):
-        if frames := split_rate(name):
+        if frames := split_fps_suffix(name):
             if folder := survey.list_folder(above):
                 names = order_frames(frames[0], folder.names)
-                return _stamp_files(survey, above, names.values(), frames[1], [*names]) if names else (MISSING, 0)
+                return _stamp_files(survey, above, names.values(), frames[1], [*names]) if names else (MISSING_SIZE, 0)
         elif (stamp := survey.stamp(path))[0] < 0:
             return stamp
-        elif isinstance(found := next(_read_playlists(survey, above, [name]), None), Found):
+        elif isinstance(found := next(_read_playlists(survey, above, [name]), None), CompositeSource):
             return _stamp_files(survey, above, found.files)
     return UNKNOWN, 0
 
 
-def list_files(survey: Survey, path: str) -> list[str]:
+def list_composite_files(survey: ListingCache, path: str) -> list[str]:
     """The paths of the files that the source is made of, in order; none if it cannot be read."""
     above, _, name = path.rpartition("/")
     names: Iterable[str] = ()
     with suppress(OSError, Unusable):
-        if frames := split_rate(name):
-            names = order_frames(frames[0], (survey.list_folder(above) or Folder()).names).values()
-        elif isinstance(found := next(_read_playlists(survey, above, [name]), None), Found):
+        if frames := split_fps_suffix(name):
+            names = order_frames(frames[0], (survey.list_folder(above) or FolderListing()).names).values()
+        elif isinstance(found := next(_read_playlists(survey, above, [name]), None), CompositeSource):
             names = found.files
     return [f"{above}/{each}" for each in names]
 
 
-def _stamp_files(survey: Survey, folder: str, names: Iterable[str], *more: object) -> Stamp:
+def _stamp_files(survey: ListingCache, folder: str, names: Iterable[str], *more: object) -> Stamp:
     versions = [survey.stamp(f"{folder}/{name}")[1] for name in names]
     return UNKNOWN, hash_version(versions, more) if all(versions) else 0
 
 
-def _read_playlists(survey: Survey, folder: str, keys: list[str]) -> Iterator[Found | Refused]:
-    return find_playlists(location(f"{folder}/"), keys, lambda key: survey.stamp(f"{folder}/{key}")[0] != MISSING)
+def _read_playlists(survey: ListingCache, folder: str, keys: list[str]) -> Iterator[CompositeSource | RefusedComposite]:
+    return find_playlists(location(f"{folder}/"), keys, lambda key: survey.stamp(f"{folder}/{key}")[0] != MISSING_SIZE)
 
 
-def _list_pictures(place: Place) -> list[str]:
-    return [] if place.is_hidden else [place.prefix + name for name in place.names if is_picture(name)]
+def _list_pictures(place: FolderFiles) -> list[str]:
+    return [] if place.is_hidden else [place.prefix + name for name in place.names if has_image_suffix(name)]
 
 
-def _name_playlists(place: Place) -> list[str]:
+def _name_playlists(place: FolderFiles) -> list[str]:
     return [] if place.is_hidden else [name for name in place.names if is_playlist(name) and not is_hidden(name)]
 
 
-def _group_below_playlists(contents: Contents) -> dict[str, list[tuple[str, Place]]]:
+def _group_below_playlists(contents: FolderContents) -> dict[str, list[tuple[str, FolderFiles]]]:
     """The folders by the topmost one above them that has a playlist, which may be the master of those below."""
     tops = {folder for folder, place in contents.places.items() if _name_playlists(place)}
     groups = defaultdict(list)
     for folder, place in contents.places.items() if tops else ():
-        first = len(inside[0]) if (inside := split_member(folder)) else 0  # no playlist leads into an archive
+        first = len(inside[0]) if (inside := split_member_path(folder)) else 0  # no playlist leads into an archive
         above = (folder[:at] for at in range(first, len(folder) + 1) if folder[at : at + 1] in ("/", ""))
         if (top := next(filter(tops.__contains__, above), None)) is not None:
             groups[top].append((folder, place))
     return groups
 
 
-def _note_gaps(contents: Contents, notes: list[str]) -> None:
+def _note_gaps(contents: FolderContents, notes: list[str]) -> None:
     if notes:
-        contents.notes.append(escape(notes[0]) + (f" ({len(notes):,} sources have gaps)" if len(notes) > 1 else ""))
+        contents.notes.append(
+            escape_non_utf8(notes[0]) + (f" ({len(notes):,} sources have gaps)" if len(notes) > 1 else "")
+        )

@@ -3,12 +3,12 @@
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 
-from faceloom.curation.manifest._finding.names import escape, is_companion, is_hidden, is_video
+from faceloom.curation.manifest._finding.names import escape_non_utf8, is_companion, is_hidden, is_video
 from faceloom.curation.manifest.adapters.entries import LeftOut
 
 
 @dataclass(slots=True)
-class Place:
+class FolderFiles:
     """A folder. The keys of its files begin with ``prefix``, which is empty or ends with a slash."""
 
     prefix: str
@@ -34,15 +34,17 @@ class Place:
 
 
 @dataclass
-class Contents:
+class FolderContents:
     """The ``places`` below ``root`` by their paths; those in archives come last."""
 
     root: str
-    places: dict[str, Place] = field(default_factory=dict)
+    places: dict[str, FolderFiles] = field(default_factory=dict)
     left_out: list[LeftOut] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
 
     def leave_out(self, path: str, reason: str) -> None:
         """Report ``path``."""
         below = path.startswith(f"{self.root}/")
-        self.left_out.append(LeftOut(escape(path[len(self.root) + 1 :] if below else path.rpartition("/")[2]), reason))
+        self.left_out.append(
+            LeftOut(escape_non_utf8(path[len(self.root) + 1 :] if below else path.rpartition("/")[2]), reason)
+        )

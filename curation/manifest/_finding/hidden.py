@@ -1,7 +1,7 @@
 """Leaves out what is hidden: deleted videos of phones, and the old versions that editors and sync tools keep."""
 
 from faceloom.curation.footage._composite.names import is_playlist
-from faceloom.curation.manifest._finding.contents import Contents
+from faceloom.curation.manifest._finding.contents import FolderContents
 from faceloom.curation.manifest._finding.names import is_companion, is_hidden, is_video
 from faceloom.shards._format.photos import is_photo
 from faceloom.storage._archives.names import is_archive
@@ -9,7 +9,7 @@ from faceloom.storage._archives.names import is_archive
 _HIDDEN = "hidden, since its name or a folder's begins with a dot; if it is footage, rename or move it"
 
 
-def drop_hidden(contents: Contents, *, photos: bool) -> None:
+def drop_hidden(contents: FolderContents, *, photos: bool) -> None:
     """Forget all hidden files, and name those that would be footage. Companions of macOS have a reason of their own."""
     for folder, place in contents.places.items():
         names = place.names if place.is_hidden else filter(is_hidden, place.names)

@@ -26,7 +26,7 @@ _Range = tuple[str, str | None]
 
 
 @dataclass
-class Page:
+class S3ListingPage:
     """The relative ``names`` of files, two numbers of ``stamps`` for each, and ``folders``, which other pages may repeat."""
 
     names: list[str] = field(default_factory=list)
@@ -36,14 +36,14 @@ class Page:
 
 
 @dataclass(frozen=True)
-class Keys:
+class S3KeyLister:
     """The files below the URL ``root``; if ``flat``, only its own files and folders. ``stamp`` gets S3's entry of a file."""
 
     root: str
     stamp: Callable[[Mapping[str, Any]], tuple[int, int]]
     flat: bool = False
 
-    def list_pages(self, join: Callable[[], object], most: float = math.inf) -> Iterator[Page]:
+    def list_pages(self, join: Callable[[], object], most: float = math.inf) -> Iterator[S3ListingPage]:
         """Each file once, in any order. It may stop after more than ``most``. Raises ``OSError``.
 
         ``join`` is called for a large folder, and joins a running cluster.
@@ -61,7 +61,7 @@ class Keys:
                 pages = (rest.pop() for _ in range(len(rest)))
         yield from pages
 
-    def _list_rest(self, names: Sequence[str], most: float) -> list[Page] | None:
+    def _list_rest(self, names: Sequence[str], most: float) -> list[S3ListingPage] | None:
         """What follows ``names``; None if the driver must list that itself."""
         found = []
         try:
@@ -80,9 +80,9 @@ class Keys:
             return None
         return found
 
-    def _list_range(self, bounds: _Range) -> tuple[Page, list[_Range]] | None:
+    def _list_range(self, bounds: _Range) -> tuple[S3ListingPage, list[_Range]] | None:
         """The first files of a range, and the ranges of the others; None if the keys are not as expected."""
-        (after, last), whole = bounds, Page()
+        (after, last), whole = bounds, S3ListingPage()
         for number, page in enumerate(self._read_pages(StartAfter=after), 1):
             count = page.names.index(last) + 1 if last in page.names else len(page.names)
             whole.names += page.names[:count]
@@ -111,7 +111,7 @@ class Keys:
             cuts.append(found[0])
         return list(zip(cuts, [*cuts[1:], last], strict=True))
 
-    def _read_pages(self, **asked: Any) -> Iterator[Page]:
+    def _read_pages(self, **asked: Any) -> Iterator[S3ListingPage]:
         folder: Any = location(f"{self.root}/")
         bucket, _, prefix = f"{folder.path.rstrip('/')}/".partition("/")
         asked = {"Bucket": bucket, "Prefix": prefix, "MaxKeys": _PAGE_KEYS, **folder.fs.req_kw, **asked}
@@ -121,7 +121,7 @@ class Keys:
             ask = partial(folder.fs.call_s3, "list_objects_v2", **asked, **start)
             said = transfers.current().run(f"listing {folder}", ask)
             files = said.get("Contents", ())
-            yield Page(
+            yield S3ListingPage(
                 [each["Key"].removeprefix(prefix) for each in files],
                 array("q", chain.from_iterable(map(self.stamp, files))),
                 [each["Prefix"].removeprefix(prefix)[:-1] for each in said.get("CommonPrefixes", ())],

@@ -5,7 +5,7 @@ import unicodedata
 
 from faceloom.storage._file_kinds import is_video as is_video
 
-UNLISTED = "cannot be listed, so its videos are missing"
+UNLISTED_REASON = "cannot be listed, so its videos are missing"
 _SYSTEM_FOLDERS = frozenset(
     {"@eadir", ".@__thumb", "#recycle", "@recycle", "$recycle.bin", "#snapshot", "@recently-snapshot"}
     | {"__macosx", ".appledouble"}
@@ -28,11 +28,11 @@ def is_system_folder(name: str) -> bool:
     return name.lower() in _SYSTEM_FOLDERS or name.startswith(".Trash") or name in _OLD_BINS
 
 
-def compose(name: str) -> str:
+def normalise_nfc(name: str) -> str:
     """In Unicode's composed form, which macOS does not keep."""
     return unicodedata.normalize("NFC", name)
 
 
-def escape(path: str) -> str:
+def escape_non_utf8(path: str) -> str:
     """With escapes for bytes that are not UTF-8."""
     return os.fsencode(path).decode("utf-8", "backslashreplace")

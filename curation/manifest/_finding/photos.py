@@ -5,15 +5,15 @@ from collections.abc import Iterator
 from itertools import pairwise
 from statistics import median
 
-from faceloom.curation.footage._composite.finding import Found, find_frames
-from faceloom.curation.manifest._audio_files import UNMERGED
-from faceloom.curation.manifest._finding.contents import Contents
+from faceloom.curation.footage._composite.finding import CompositeSource, find_frame_sequences
+from faceloom.curation.manifest._audio_files import UNMERGED_SUFFIX_PATTERN
+from faceloom.curation.manifest._finding.contents import FolderContents
 from faceloom.curation.manifest._finding.names import is_hidden, is_video
 from faceloom.curation.manifest._finding.unsuffixed import read_head
-from faceloom.curation.manifest._survey import Survey
+from faceloom.curation.manifest._survey import ListingCache
 from faceloom.shards._format.photos import is_photo
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME
-from faceloom.storage._file_kinds import ANIMATED, is_animated
+from faceloom.storage._file_kinds import ANIMATED_IMAGE_MESSAGE, is_animated
 
 _THUMBNAIL = "taken for a thumbnail; if it is a photo, rename or move it"
 _OF_THUMBNAILS = re.compile(r"(?:^|/)(?:thumb(?:nail)?s|thmbnl)/", re.IGNORECASE)
@@ -24,7 +24,7 @@ _UNCOMPRESSED, _MOST_UNCOMPRESSED = (".tif", ".tiff", ".bmp"), 250
 """The size of such files says nothing of what they show. Up to so many are photos."""
 
 
-def add_photos(survey: Survey, contents: Contents) -> None:
+def add_photos(survey: ListingCache, contents: FolderContents) -> None:
     """Make each photo a source, or only count it if photos are not wanted. No file is opened."""
     places = contents.places
     datasets = tuple(f"{at}/" for at in places if f"{at}/{LEDGER_FOLDER}" in places and RECORD_NAME in places[at].names)
@@ -35,7 +35,7 @@ def add_photos(survey: Survey, contents: Contents) -> None:
         if f"{folder}/dataset/" in datasets:
             images.discard("people.png")
         names = set(place.names)
-        videos = {UNMERGED.sub("", _stem(name)) for name in names if is_video(name)}
+        videos = {UNMERGED_SUFFIX_PATTERN.sub("", _stem(name)) for name in names if is_video(name)}
         captioned = {_stem(name) for name in map(str.casefold, names) if name.endswith(".txt")}
         bare = [name for name in images if captioned.isdisjoint((name.casefold(), _stem(name).casefold()))]
         images.difference_update(_find_frames(survey, folder, bare))
@@ -53,7 +53,7 @@ def add_photos(survey: Survey, contents: Contents) -> None:
         place.remove(images)
 
 
-def drop_animated(survey: Survey, contents: Contents) -> None:
+def drop_animated(survey: ListingCache, contents: FolderContents) -> None:
     """Leave out the local photos that move. Remote ones would cost a request each, so a worker refuses those."""
     paths = (
         f"{folder}/{name}" for folder, place in contents.places.items() for name in filter(is_photo, place.sources)
@@ -61,7 +61,7 @@ def drop_animated(survey: Survey, contents: Contents) -> None:
     versions = {path: survey.version(path) for path in paths if "://" not in path}
     for path, answer in survey.answers.read_cached(has_animation, versions, "photo"):
         if answer is True:
-            contents.leave_out(path, ANIMATED)
+            contents.leave_out(path, ANIMATED_IMAGE_MESSAGE)
             folder, _, name = path.rpartition("/")
             del contents.places[folder].sources[name]
 
@@ -81,10 +81,10 @@ def _is_thumbnail(name: str, names: set[str], videos: set[str]) -> bool:
     return _OF_MEDIA_SERVER.sub("", stem) in videos
 
 
-def _find_frames(survey: Survey, folder: str, images: list[str]) -> Iterator[str]:
+def _find_frames(survey: ListingCache, folder: str, images: list[str]) -> Iterator[str]:
     """People number their photos, too. But those files differ in size."""
-    for found in find_frames(images, 1):
-        if isinstance(found, Found):
+    for found in find_frame_sequences(images, 1):
+        if isinstance(found, CompositeSource):
             if found.files[0].lower().endswith(_UNCOMPRESSED) and len(found.files) <= _MOST_UNCOMPRESSED:
                 continue
             sizes = [survey.stamp(f"{folder}/{name}")[0] for name in found.files[:_COMPARED]]

@@ -7,11 +7,11 @@ from functools import partial
 
 from faceloom.curation.footage._composite.names import is_composite
 from faceloom.curation.manifest._finding.archives import unpack_path
-from faceloom.curation.manifest._finding.contents import Contents
-from faceloom.curation.manifest._finding.names import compose
-from faceloom.curation.manifest._survey import Survey, hash_version
+from faceloom.curation.manifest._finding.contents import FolderContents
+from faceloom.curation.manifest._finding.names import normalise_nfc
+from faceloom.curation.manifest._survey import ListingCache, hash_version
 from faceloom.storage._archives.index import read_index
-from faceloom.storage._archives.names import split_member
+from faceloom.storage._archives.names import split_member_path
 from faceloom.storage._whole_files import read_range
 from faceloom.storage.location import location
 
@@ -20,7 +20,7 @@ _TAKEN = "a different file has its place in the folder of the archive's name; re
 _STEP_BYTES = 8 << 20
 
 
-def drop_unpacked(survey: Survey, contents: Contents) -> None:
+def drop_unpacked(survey: ListingCache, contents: FolderContents) -> None:
     """Leave out the members whose namesake has the same size and checksum, and name those whose key is taken."""
     namesakes = list(_find_namesakes(contents))
     copies = _find_copies(survey, [(member, other) for member, other, _ in namesakes])
@@ -37,14 +37,14 @@ def drop_unpacked(survey: Survey, contents: Contents) -> None:
         _drop_other_files(contents, dropped)
 
 
-def _find_namesakes(contents: Contents) -> Iterator[tuple[str, str, bool]]:
+def _find_namesakes(contents: FolderContents) -> Iterator[tuple[str, str, bool]]:
     """A member, the source that may be its copy, and whether that has its key."""
     by_key: dict[str, tuple[str, str]] = {}
     by_name: dict[str, tuple[str, str] | None] = {}
     for folder, place in contents.places.items():
-        inside = split_member(folder)
+        inside = split_member_path(folder)
         for name, key in place.list_videos():
-            first = by_key.setdefault(compose(key), (folder, name))
+            first = by_key.setdefault(normalise_nfc(key), (folder, name))
             short = key.rpartition("/")[2]
             if inside is None:
                 by_name[short] = None if short in by_name else (folder, name)
@@ -54,7 +54,7 @@ def _find_namesakes(contents: Contents) -> Iterator[tuple[str, str, bool]]:
                 yield f"{folder}/{name}", "/".join(by_name[short] or (unpack_path(folder), name)), False
 
 
-def _find_copies(survey: Survey, pairs: list[tuple[str, str]]) -> set[str]:
+def _find_copies(survey: ListingCache, pairs: list[tuple[str, str]]) -> set[str]:
     """The members that equal the other source of their pair. Only sources of equal size are read."""
     versions: dict[str, str | None] = {}
     for pair in pairs:
@@ -69,21 +69,21 @@ def _find_copies(survey: Survey, pairs: list[tuple[str, str]]) -> set[str]:
     return {member for member, other in pairs if member in sums and sums[member] == sums.get(other)}
 
 
-def _list_files(survey: Survey, path: str) -> list[str]:
+def _list_files(survey: ListingCache, path: str) -> list[str]:
     if not is_composite(path):
         return [path]
-    from faceloom.curation.manifest._finding.composites import list_files  # loads FFmpeg
+    from faceloom.curation.manifest._finding.composites import list_composite_files  # loads FFmpeg
 
-    return list_files(survey, path)
+    return list_composite_files(survey, path)
 
 
-def _checksum_source(survey: Survey, path: str) -> int:
+def _checksum_source(survey: ListingCache, path: str) -> int:
     return hash_version([_checksum_file(file, survey.stamp(file)[0]) for file in _list_files(survey, path)])
 
 
 def _checksum_file(path: str, size: int) -> tuple[int, int]:
     """The size and the CRC-32, which the index of a zip or a .tgz has already."""
-    if (inside := split_member(path)) and (index := read_index(inside[0], fresh=False)).kind != "tar":
+    if (inside := split_member_path(path)) and (index := read_index(inside[0], fresh=False)).kind != "tar":
         return size, index.require(inside[1]).crc
     crc = 0
     for start in range(0, size, _STEP_BYTES):
@@ -91,9 +91,9 @@ def _checksum_file(path: str, size: int) -> tuple[int, int]:
     return size, crc
 
 
-def _drop_other_files(contents: Contents, folders: Collection[str]) -> None:
+def _drop_other_files(contents: FolderContents, folders: Collection[str]) -> None:
     """If the archives of ``folders`` have no video left, forget those of their captions and audio that are unpacked too."""
-    archives = {folder: inside[0] for folder in contents.places if (inside := split_member(folder))}
+    archives = {folder: inside[0] for folder in contents.places if (inside := split_member_path(folder))}
     spent = {archives[folder] for folder in folders}
     spent -= {archive for folder, archive in archives.items() if any(contents.places[folder].list_videos())}
     elsewhere = {

@@ -3,9 +3,9 @@
 from pathlib import Path, PurePosixPath
 
 from faceloom.curation.manifest._audio_files import AUDIO_SUFFIXES
-from faceloom.curation.manifest._lists.columns import Layout
-from faceloom.curation.manifest._lists.elsewhere import Elsewhere
-from faceloom.curation.manifest._lists.sample import Sample, mostly, text_of
+from faceloom.curation.manifest._lists.columns import ColumnLayout
+from faceloom.curation.manifest._lists.elsewhere import MisplacedFileFinder
+from faceloom.curation.manifest._lists.sample import ColumnPreview, get_cell_text, is_mostly_true
 from faceloom.curation.manifest.adapters.tree import VIDEO_SUFFIXES
 from faceloom.errors import UserError
 from faceloom.inputs.cell_values import file_path
@@ -16,7 +16,7 @@ _NAMES = ("audio_path", "audio_file", "audio")
 _SUFFIXES = AUDIO_SUFFIXES | VIDEO_SUFFIXES
 
 
-def audio_column(layout: Layout, sample: Sample) -> str | None:
+def find_audio_column(layout: ColumnLayout, sample: ColumnPreview) -> str | None:
     """The heading that ``--column`` names, or else a known one above names of files: ``audio`` may also say yes or no."""
     given = [heading for heading, meaning in layout.given.items() if meaning == "audio"]
     known = [
@@ -24,16 +24,17 @@ def audio_column(layout: Layout, sample: Sample) -> str | None:
         for name in _NAMES
         for heading in layout.unassigned_headings
         if plain(heading) == plain(name)
-        and mostly(
-            PurePosixPath(text_of(row, heading)).suffix.lower() in _SUFFIXES for row in sample.get_filled_rows(heading)
+        and is_mostly_true(
+            PurePosixPath(get_cell_text(row, heading)).suffix.lower() in _SUFFIXES
+            for row in sample.get_filled_rows(heading)
         )
     ]
     return layout._require_unique("audio", given) or next(iter(known), None)
 
 
-def audio_of(row: Row, heading: str, folder: Path, elsewhere: Elsewhere) -> str | None:
+def read_audio_path(row: Row, heading: str, folder: Path, elsewhere: MisplacedFileFinder) -> str | None:
     """The path in the cell. One that cannot be read does not cost the row: the build names it as missing."""
-    text = text_of(row, heading)
+    text = get_cell_text(row, heading)
     try:
         return (elsewhere.find(path := file_path(text, folder)) or str(path)) if text else None
     except (ValueError, UserError):

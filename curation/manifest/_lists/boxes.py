@@ -9,10 +9,10 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import islice
 
-from faceloom.curation.manifest._box_values import Box, checked, numbers_in
-from faceloom.curation.manifest._lists.headings import option
-from faceloom.curation.manifest._lists.sample import Sample, mostly, text_of
-from faceloom.curation.manifest._lists.videos import Videos
+from faceloom.curation.manifest._box_values import Box, parse_box_numbers, validate_box
+from faceloom.curation.manifest._lists.headings import format_column_option
+from faceloom.curation.manifest._lists.sample import ColumnPreview, get_cell_text, is_mostly_true
+from faceloom.curation.manifest._lists.videos import RowVideoFinder
 from faceloom.errors import UserError
 from faceloom.inputs.cell_values import number
 from faceloom.inputs.tables import BadCell, Row, plain
@@ -27,7 +27,7 @@ _ORDERS = {
     "cxcywh": ("cx", "cy", "width", "height"),
 }
 _SAID = {name: name for name in _ORDERS} | {"ltrb": "xyxy", "ltwh": "xywh", "tlwh": "xywh", "tblr": "yyxx"}
-MEANINGS = ("box", *(f"box_{name}" for name in (*_ORDERS, *_ORDERS["xyxy"], *_ORDERS["cxcywh"])))
+BOX_MEANINGS = ("box", *(f"box_{name}" for name in (*_ORDERS, *_ORDERS["xyxy"], *_ORDERS["cxcywh"])))
 """Those of ``--column``."""
 
 _SIZES = (("w", "h"), ("width", "height"))
@@ -71,14 +71,14 @@ class BoxColumns:
         """The row's box; None if it has none. Raises :class:`BadCell`."""
         try:
             corners = self.read_corners(row)
-            return corners and checked(corners)
+            return corners and validate_box(corners)
         except ValueError as error:
-            shown = ", ".join(text_of(row, heading) for heading in self.headings)
+            shown = ", ".join(get_cell_text(row, heading) for heading in self.headings)
             raise BadCell(row.table.path, row.line, ", ".join(self.headings), shown, str(error)) from None
 
     def read_corners(self, row: Row) -> Box | None:
         """Left, top, right and bottom, whether or not they make a box. Raises ``ValueError``."""
-        texts = [text_of(row, heading) for heading in self.headings]
+        texts = [get_cell_text(row, heading) for heading in self.headings]
         if not any(texts):
             return None
         order = self.order
@@ -89,9 +89,9 @@ class BoxColumns:
         elif keyed := dict(_KEYED.findall(texts[0])):
             if len(found := list(_fours(list(keyed)))) == 1:
                 order = found[0].order
-                values = numbers_in(" ".join(keyed[key] for key in found[0].headings))
+                values = parse_box_numbers(" ".join(keyed[key] for key in found[0].headings))
         else:
-            values = numbers_in(texts[0])
+            values = parse_box_numbers(texts[0])
         if len(values) != 4 or not order:
             raise ValueError("is not a box of four numbers")
         at = dict(zip(_ORDERS[order], values, strict=True))
@@ -105,7 +105,7 @@ class BoxColumns:
         return round(x, 9), round(y, 9), round(x + w, 9), round(y + h, 9)
 
 
-class Boxes:
+class BoxColumnFinder:
     """The box of a list: ``columns`` is None if it has none, and ``note`` says what is doubtful.
 
     ``given`` has the meanings of ``--column``, and ``free`` the headings without one. Raises :class:`UserError` if the
@@ -113,13 +113,19 @@ class Boxes:
     """
 
     def __init__(
-        self, given: Mapping[str, str], free: Sequence[str], sample: Sample, videos: Videos, *, of_manifest: bool
+        self,
+        given: Mapping[str, str],
+        free: Sequence[str],
+        sample: ColumnPreview,
+        videos: RowVideoFinder,
+        *,
+        of_manifest: bool,
     ) -> None:
         self._sample = sample
         self._videos = videos
         self.columns: BoxColumns | None = None
         self.note: str | None = None
-        if meant := {heading: meaning for heading, meaning in given.items() if meaning in MEANINGS}:
+        if meant := {heading: meaning for heading, meaning in given.items() if meaning in BOX_MEANINGS}:
             columns = _given(meant)
             if (ordered := self._ordered(columns)) is None:
                 raise UserError(f"--column: {self._ask_order(columns)}")
@@ -134,7 +140,7 @@ class Boxes:
     def _cells(self, headings: Sequence[str]) -> Iterator[BoxColumns]:
         for heading in headings:
             named = _CELL.fullmatch(plain(heading))
-            if named and mostly(len(re.findall(r"[\d.]+", text)) >= 4 for text in self._sample.texts(heading)):
+            if named and is_mostly_true(len(re.findall(r"[\d.]+", text)) >= 4 for text in self._sample.texts(heading)):
                 yield BoxColumns((heading,), _SAID.get(named[1] or named[2], ""))
 
     def _choose(self, found: Sequence[BoxColumns]) -> None:
@@ -144,13 +150,13 @@ class Boxes:
             doubt = f"{' and '.join(map(str, found))} could each be the box; choose one, as in {_options(first)}"
         elif columns is None:
             doubt = self._ask_order(first)
-        elif not mostly(self._box(columns, row) for row in self._rows(columns)):
+        elif not is_mostly_true(self._box(columns, row) for row in self._rows(columns)):
             doubt = (
                 f"the values of {columns} do not make boxes; fix them, or say what each is, as in {_options(columns)}"
             )
         elif self._may_be_percent(columns):
             doubt = f"{columns} may be percent; divide them by 100 or, if they are pixels, add {_options(columns)}"
-        elif not mostly(self._fits(columns, _OVERHANG)):
+        elif not is_mostly_true(self._fits(columns, _OVERHANG)):
             doubt = f"{self._beyond(columns)}, or add {_options(columns)}"
         else:
             self.columns, self.note = columns, self._beyond(columns)
@@ -159,7 +165,7 @@ class Boxes:
 
     def _ordered(self, columns: BoxColumns) -> BoxColumns | None:
         """``columns`` with the only order in which all values are boxes within their videos; None if there is no such."""
-        if columns.order or mostly(map(_KEYED.search, self._sample.texts(columns.headings[0]))):
+        if columns.order or is_mostly_true(map(_KEYED.search, self._sample.texts(columns.headings[0]))):
             return columns
         ways = [replace(columns, order=order) for order in _ORDERS]
         rows = [row for row in self._rows(columns) if any(self._box(way, row) for way in ways)]
@@ -176,8 +182,8 @@ class Boxes:
     def _ask_order(self, columns: BoxColumns) -> str:
         (heading,) = columns.headings
         return (
-            f"the numbers of {heading!r} do not tell their order; add {option(heading, 'box_xyxy')} for left, top, right, "
-            f"bottom, or {option(heading, 'box_xywh')} for left, top, width, height"
+            f"the numbers of {heading!r} do not tell their order; add {format_column_option(heading, 'box_xyxy')} for left, top, right, "
+            f"bottom, or {format_column_option(heading, 'box_xywh')} for left, top, width, height"
         )
 
     def _rows(self, columns: BoxColumns) -> list[Row]:
@@ -241,13 +247,13 @@ def _given(meant: Mapping[str, str]) -> BoxColumns:
         if len(meant) == 4 and parts.keys() == set(sides):
             return BoxColumns(tuple(parts[side] for side in sides), order)
     raise UserError(
-        f"{' '.join(option(*each) for each in meant.items())}: that is not one box; give one column as box_xyxy or "
+        f"{' '.join(format_column_option(*each) for each in meant.items())}: that is not one box; give one column as box_xyxy or "
         "box_xywh, or four as box_left, box_top, and box_right, box_bottom or box_width, box_height"
     )
 
 
 def _options(columns: BoxColumns) -> str:
     if len(columns.headings) == 1:
-        return option(columns.headings[0], f"box_{columns.order or 'xyxy'}")
+        return format_column_option(columns.headings[0], f"box_{columns.order or 'xyxy'}")
     sides = zip(columns.headings, _ORDERS[columns.order], strict=True)
-    return " ".join(option(heading, f"box_{side}") for heading, side in sides)
+    return " ".join(format_column_option(heading, f"box_{side}") for heading, side in sides)

@@ -3,18 +3,18 @@
 from collections.abc import Iterator
 from typing import Any
 
-from faceloom._text.captions import SEVERAL, choose_headings, find_captions, split_cell
+from faceloom._text.captions import SEVERAL_CAPTIONS_NOTE, choose_headings, find_captions, split_cell
 from faceloom._text.placeholders import strip_placeholders
-from faceloom.curation.manifest._lists.columns import Layout
-from faceloom.curation.manifest._lists.headings import option
-from faceloom.curation.manifest._lists.sample import Sample
+from faceloom.curation.manifest._lists.columns import ColumnLayout
+from faceloom.curation.manifest._lists.headings import format_column_option
+from faceloom.curation.manifest._lists.sample import ColumnPreview
 from faceloom.inputs.tables import Row
 
 
-class Captions:
+class CaptionColumns:
     """The captions of a list. Unless they are ``wanted``, or ``--column`` names them, they are only reported."""
 
-    def __init__(self, layout: Layout, sample: Sample, *, wanted: bool, by_form: bool) -> None:
+    def __init__(self, layout: ColumnLayout, sample: ColumnPreview, *, wanted: bool, by_form: bool) -> None:
         given = [heading for heading, meaning in layout.given.items() if meaning == "caption"]
         headings = dict.fromkeys(each for row in sample.rows for each in row.cells if each not in layout.given)
         chosen, others = choose_headings([*headings], [row.cells for row in sample.rows], by_form=by_form)
@@ -46,9 +46,9 @@ class Captions:
         if self._differs:
             best = self._headings[0]
             if not self._wanted:
-                yield f"the captions in {best!r} are not used; add {option(best, 'caption')}"
+                yield f"the captions in {best!r} are not used; add {format_column_option(best, 'caption')}"
             else:
-                yield f"captions from {best!r}" + f"; {SEVERAL}" * self._has_several
+                yield f"captions from {best!r}" + f"; {SEVERAL_CAPTIONS_NOTE}" * self._has_several
         if self._others:
             names = ", ".join(map(repr, self._others))
-            yield f"not used as the caption: {names}; to change that, add {option(self._others[0], 'caption')}"
+            yield f"not used as the caption: {names}; to change that, add {format_column_option(self._others[0], 'caption')}"

@@ -5,23 +5,22 @@ from dataclasses import replace
 from itertools import product
 from pathlib import Path
 
-from faceloom.curation.manifest._lists.boxes import MEANINGS as BOX_MEANINGS
-from faceloom.curation.manifest._lists.boxes import Boxes
+from faceloom.curation.manifest._lists.boxes import BOX_MEANINGS, BoxColumnFinder
 from faceloom.curation.manifest._lists.headings import (
     TimeColumn,
-    only_says_time,
-    option,
-    part_in,
-    time_column,
-    unit_in,
-    words,
+    format_column_option,
+    has_only_time_words,
+    parse_span_part,
+    parse_time_heading,
+    parse_time_unit,
+    split_heading_words,
 )
-from faceloom.curation.manifest._lists.notation import ranges, rough
-from faceloom.curation.manifest._lists.parts import VideoLists
-from faceloom.curation.manifest._lists.sample import Sample, mostly, text_of
-from faceloom.curation.manifest._lists.videos import Videos
+from faceloom.curation.manifest._lists.notation import parse_rough_time, parse_time_ranges
+from faceloom.curation.manifest._lists.parts import VideoListSplitter
+from faceloom.curation.manifest._lists.sample import ColumnPreview, get_cell_text, is_mostly_true
+from faceloom.curation.manifest._lists.videos import RowVideoFinder
 from faceloom.errors import UserError
-from faceloom.inputs._json_rows import OF_SEVERAL
+from faceloom.inputs._json_rows import VIDEO_LIST_HEADINGS
 from faceloom.inputs._row_parts import list_videos
 from faceloom.inputs.tables import Columns, looks_like, plain
 
@@ -37,7 +36,7 @@ _INSTEAD_OF_PATH = (
     *("youtube_id", "ytb_id", "yt_id", "youtube", "youtube_url", "youtube_link"),
     *("video_link", "video_url", "url", "link", "video_id"),
     *("video_file_name", "target_video", "media_path", "clip_path", "vid"),
-    *OF_SEVERAL,
+    *VIDEO_LIST_HEADINGS,
 )
 _TIMES: Columns = {
     "start": ("start_s", "start_sec", "start_seconds", "start_time", "start_time_s", "begin", "from", "t0", "t0_s"),
@@ -55,7 +54,7 @@ _UNITS = ("s", "", "ms", "us", "ns", "min", "frame")
 _TIME_MEANINGS = {f"{part}_{unit}".rstrip("_"): (part, unit) for part in _PARTS for unit in _UNITS}
 
 
-def read_options(options: Sequence[str]) -> dict[str, str]:
+def parse_column_options(options: Sequence[str]) -> dict[str, str]:
     """Heading → meaning, from the values of ``--column``. Raises :class:`UserError`."""
     given: dict[str, str] = {}
     for text in options:
@@ -79,10 +78,10 @@ def header_names(given: Mapping[str, str]) -> Columns:
     return names | {"path": (*_NAMES["path"], *_INSTEAD_OF_PATH, *filter(None, paths))}
 
 
-class Layout:
+class ColumnLayout:
     """The meaning of the columns of the list ``path``. Raises :class:`UserError` where it is not clear."""
 
-    def __init__(self, path: Path, headings: Sequence[str], sample: Sample, given: Mapping[str, str]) -> None:
+    def __init__(self, path: Path, headings: Sequence[str], sample: ColumnPreview, given: Mapping[str, str]) -> None:
         self.path = path
         self.sample = sample
         """With a row for each video."""
@@ -99,13 +98,15 @@ class Layout:
         self.inferred: set[str] = set()
         """The headings of times that have no known name."""
         self._choose_named(headings)
-        self.videos = Videos(path.absolute().parent, self.named["path"])
+        self.videos = RowVideoFinder(path.absolute().parent, self.named["path"])
         self._prefer_files()
-        self.lists = VideoLists(self.named["path"], sample, self.given)
+        self.lists = VideoListSplitter(self.named["path"], sample, self.given)
         if self.lists.are_used:
-            self.sample = sample = Sample(headings, self.lists.split_readable(sample.rows))
+            self.sample = sample = ColumnPreview(headings, self.lists.split_readable(sample.rows))
         of_manifest = self.named.keys() >= {"dataset", "source_key"}
-        self.boxes = Boxes(self.given, [*self._top, *self._nested], sample, self.videos, of_manifest=of_manifest)
+        self.boxes = BoxColumnFinder(
+            self.given, [*self._top, *self._nested], sample, self.videos, of_manifest=of_manifest
+        )
         of_box = self.boxes.columns.headings if self.boxes.columns else ()
         self._top, self._nested = ([h for h in each if h not in of_box] for each in (self._top, self._nested))
         self._origins: set[str] = set()
@@ -131,12 +132,12 @@ class Layout:
         """Refuse a heading that is nearly the name of a column that is missing."""
         for heading in (each for each in self.unassigned_headings if each in self._top):
             absent = {name: also for name, also in _NAMES.items() if name not in self.named}
-            if not self.has_complete_span and self.sample.has_times(heading) and not time_column(heading):
+            if not self.has_complete_span and self.sample.has_times(heading) and not parse_time_heading(heading):
                 absent |= {name: also for name, also in _TIMES.items() if name.partition("_")[0] not in self.times}
             if name := looks_like(heading, absent):
                 raise UserError(
                     f"{self.path}: the column {heading!r} is not known, but looks like {name!r}; say what it is with "
-                    f"{option(heading, name)} or {option(heading, 'label')}"
+                    f"{format_column_option(heading, name)} or {format_column_option(heading, 'label')}"
                 )
 
     def _find(self, heading: str, headings: Sequence[str]) -> str:
@@ -149,7 +150,7 @@ class Layout:
         if len(found) > 1:
             raise UserError(
                 f"{self.path}: the columns {' and '.join(map(repr, found))} could both be {name}; choose one, as in "
-                f"{option(found[0], name)}"
+                f"{format_column_option(found[0], name)}"
             )
         return found[0] if found else None
 
@@ -188,12 +189,12 @@ class Layout:
         heading = self.named["path"]
         if heading in self.given or plain(_last(heading)) not in map(plain, _INSTEAD_OF_PATH):
             return
-        plural = (each for each in self._top if each != heading and plain(each) in map(plain, OF_SEVERAL))
+        plural = (each for each in self._top if each != heading and plain(each) in map(plain, VIDEO_LIST_HEADINGS))
         files = next(
             (each for each in plural if any(list_videos(row, each) for row in self.sample.get_filled_rows(each))), None
         )
         if files and not any(map(self.videos.is_found, self.sample.get_filled_rows(heading))):
-            self.named["path"], self.videos = files, Videos(self.path.absolute().parent, files)
+            self.named["path"], self.videos = files, RowVideoFinder(self.path.absolute().parent, files)
 
     def _choose_times(self) -> None:
         given = [_meant(heading, meaning) for heading, meaning in self.given.items() if meaning in _TIME_MEANINGS]
@@ -223,7 +224,7 @@ class Layout:
         for column in given:
             if column in self.spare:
                 raise UserError(
-                    f"{option(column.heading, self.given[column.heading])} is one too many; give a span, or a start with "
+                    f"{format_column_option(column.heading, self.given[column.heading])} is one too many; give a span, or a start with "
                     "an end or a duration"
                 )
         self._refuse_unclear_units()
@@ -233,7 +234,7 @@ class Layout:
         """The columns that say where videos were cut from: their spans are as long as the files, and lie beyond them."""
         found: set[str] = set()
         for pair in product(
-            *([h for h in self.unassigned_headings if part_in(h) == part] for part in ("start", "end"))
+            *([h for h in self.unassigned_headings if parse_span_part(h) == part] for part in ("start", "end"))
         ):
             starts, ends = (self.sample.pair_with_durations(heading, self.videos) for heading in pair)
             rows = [(t0, t1, length) for (t0, length), (t1, _) in zip(starts, ends, strict=False)]
@@ -251,17 +252,21 @@ class Layout:
                 continue
             above = heading.rpartition(".")[0]
             # duration.start_sec is the start of the clip, but blink.start_sec need not be.
-            inside = only_says_time(above) or time_column(above) or plain(above) in ("info", "meta", "metadata")
-            column = time_column(heading) or (time_column(_last(heading)) if inside else None)
-            if (column or only_says_time(heading)) and self.sample.has_ranges(heading):
+            inside = (
+                has_only_time_words(above) or parse_time_heading(above) or plain(above) in ("info", "meta", "metadata")
+            )
+            column = parse_time_heading(heading) or (parse_time_heading(_last(heading)) if inside else None)
+            if (column or has_only_time_words(heading)) and self.sample.has_ranges(heading):
                 if "{" not in self.sample.texts(heading)[0]:  # objects may be the lines of a transcript
                     found.append(
-                        TimeColumn(heading, "span", "frame" if self._cuts_frames(heading) else unit_in(heading))
+                        TimeColumn(heading, "span", "frame" if self._cuts_frames(heading) else parse_time_unit(heading))
                     )
             elif column and column.part != "span" and self.sample.has_times(heading):
-                found.append(replace(column, heading=heading, unit=column.unit or unit_in(above)))
-        if any("onset" in words(column.heading) for column in found):
-            found = [replace(c, part="end") if c.vague and "offset" in words(c.heading) else c for c in found]
+                found.append(replace(column, heading=heading, unit=column.unit or parse_time_unit(above)))
+        if any("onset" in split_heading_words(column.heading) for column in found):
+            found = [
+                replace(c, part="end") if c.vague and "offset" in split_heading_words(c.heading) else c for c in found
+            ]
         return [c for c in found if not c.vague or any(self._are_pair(c, other) for other in (*decided, *found))]
 
     def _cuts_frames(self, heading: str) -> bool:
@@ -269,16 +274,19 @@ class Layout:
         if heading != "cut" or "fps" not in self.named:
             return False
         rows = (
-            [rough(text) or 0 for text in (*span, text_of(row, self.named["fps"]), text_of(row, "num_frames"))]
+            [
+                parse_rough_time(text) or 0
+                for text in (*span, get_cell_text(row, self.named["fps"]), get_cell_text(row, "num_frames"))
+            ]
             for row in self.sample.get_filled_rows(heading)
-            for span in ranges(row.cells[heading])
+            for span in parse_time_ranges(row.cells[heading])
         )
-        return mostly(end % 1 == 0 and (end - start) * fps > 2 * frames > 0 for start, end, fps, frames in rows)
+        return is_mostly_true(end % 1 == 0 and (end - start) * fps > 2 * frames > 0 for start, end, fps, frames in rows)
 
     def _are_pair(self, one: TimeColumn, other: TimeColumn) -> bool:
         start, end = (one, other) if one.part == "start" else (other, one)
         if (start.part, end.part) == ("start", "end"):
-            return mostly(t0 < t1 for t0, t1 in self.sample.get_joint_values(start.heading, end.heading))
+            return is_mostly_true(t0 < t1 for t0, t1 in self.sample.get_joint_values(start.heading, end.heading))
         if (start.part, end.part) != ("start", "duration"):
             return False
         # An offset may be that of the sound. Then it can be negative, and the duration is that of the file.
@@ -311,7 +319,7 @@ class Layout:
                 if all(seconds < 60 for _, seconds in rows) and any(minutes >= 1 for minutes, _ in rows):
                     raise UserError(
                         f"{self.path}: {spare.heading!r} and {used.heading!r} seem to be parts of one time; join them as "
-                        f"mm:ss, or add {option(spare.heading, 'label')}"
+                        f"mm:ss, or add {format_column_option(spare.heading, 'label')}"
                     )
 
     def _refuse_unclear_units(self) -> None:
@@ -320,11 +328,11 @@ class Layout:
             heading = column.heading
             if column.unit == "frame" and "fps" not in self.named and heading not in self.given:
                 frames = " ".join(
-                    option(c.heading, f"{c.part}_frame") for c in self.times.values() if c.unit == "frame"
+                    format_column_option(c.heading, f"{c.part}_frame") for c in self.times.values() if c.unit == "frame"
                 )
                 raise UserError(
                     f"{self.path}: the column {heading!r} counts frames; add a column fps with their rate, use the rate of "
-                    f"each video with {frames}, or keep it as a label with {option(heading, 'label')}"
+                    f"each video with {frames}, or keep it as a label with {format_column_option(heading, 'label')}"
                 )
             if (
                 "mmss" in plain(heading)
@@ -334,18 +342,18 @@ class Layout:
             ):
                 raise UserError(
                     f"{self.path}: the column {heading!r} says minutes and seconds, but holds plain numbers; write mm:ss, "
-                    f"or add {option(heading, f'{part}_s')} if they are seconds"
+                    f"or add {format_column_option(heading, f'{part}_s')} if they are seconds"
                 )
             if stated and not column.unit and heading in self.inferred and self.sample.has_bare_numbers(heading):
                 raise UserError(
                     f"{self.path}: the column {heading!r} has no unit; give one with "
-                    f"{option(heading, f'{part}_{min(stated)}')} or {option(heading, f'{part}_s')}"
+                    f"{format_column_option(heading, f'{part}_{min(stated)}')} or {format_column_option(heading, f'{part}_s')}"
                 )
 
 
 def _meant(heading: str, meaning: str) -> TimeColumn:
     part, unit = _TIME_MEANINGS[meaning]
-    said = time_column(heading) or TimeColumn(heading, part, unit_in(heading))
+    said = parse_time_heading(heading) or TimeColumn(heading, part, parse_time_unit(heading))
     return TimeColumn(heading, part, unit or said.unit, inclusive=said.inclusive and part == "end")
 
 

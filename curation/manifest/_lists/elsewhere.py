@@ -9,20 +9,20 @@ from functools import cached_property
 from pathlib import Path
 from typing import NamedTuple
 
-from faceloom.curation.footage._composite.names import split_rate
+from faceloom.curation.footage._composite.names import split_fps_suffix
 from faceloom.curation.manifest._audio_files import is_audio
 from faceloom.curation.manifest._finding.archives import unpack_path
-from faceloom.curation.manifest._finding.contents import Contents
-from faceloom.curation.manifest._finding.names import compose, is_video
+from faceloom.curation.manifest._finding.contents import FolderContents
+from faceloom.curation.manifest._finding.names import is_video, normalise_nfc
 from faceloom.curation.manifest._finding.walking import walk_footage
-from faceloom.curation.manifest._listing import ASK_FOR_FRAMES, ASK_FOR_SHAPES
-from faceloom.curation.manifest._survey import MISSING, Folder, current_survey
+from faceloom.curation.manifest._listing import ALL_SHAPES_ADVICE, FRAMES_FPS_ADVICE
+from faceloom.curation.manifest._survey import MISSING_SIZE, FolderListing, get_listing_cache
 from faceloom.curation.manifest.adapters.entries import Entry, Notice
 from faceloom.curation.manifest.adapters.tree import absolute
-from faceloom.storage._archives.names import is_archive, split_member
+from faceloom.storage._archives.names import is_archive, split_member_path
 from faceloom.storage.location import _is_url, location
 
-_OF_TABLES = re.compile(
+_TABLE_FOLDER_PATTERN = re.compile(
     r"(?:.*[_-])?(?:csvs?|annotations?|meta|metadata|labels?|lists?|splits?)|data|train|test|val|valid|validation",
     re.IGNORECASE,
 )
@@ -59,17 +59,17 @@ class _File(NamedTuple):
         return f"{self.where.path}/{self.name}"
 
 
-class Elsewhere:
+class MisplacedFileFinder:
     """The files around a list in ``folder``. They are looked at only if a row's file is not in its place.
 
     If it ``tries_parent``, paths may be written from the folder above, as Open-Sora-Plan's are.
     """
 
     def __init__(self, folder: Path, *, tries_parent: bool = False) -> None:
-        self._survey = current_survey()
+        self._survey = get_listing_cache()
         self._folder = absolute(folder)
         self._given = f"{str(folder).rstrip('/')}/"
-        self._searches = self._survey.listing.all_shapes or split_member(str(folder)) is not None
+        self._searches = self._survey.listing.all_shapes or split_member_path(str(folder)) is not None
         self._lacks_files = self._has_folders = False
         self._example = ""
         parent = str(self._folder).rstrip("/").rpartition("/")[0]
@@ -82,13 +82,13 @@ class Elsewhere:
         """Where the file lies that a row calls ``path``. Raises ``ValueError`` if there are several."""
         text = str(path)
         may_differ = self._survey.listing.as_shown and not text.isascii() and (self._searches or "://" not in text)
-        if may_differ and self._survey.stamp(text)[0] == MISSING:
+        if may_differ and self._survey.stamp(text)[0] == MISSING_SIZE:
             stored = self._survey.match_stored_unicode(text)
             if self._survey.stamp(stored)[0] >= 0:
                 text = stored
                 path = location(stored)
         if is_remote := _is_url(text):
-            if not self._searches or self._survey.stamp(text)[0] != MISSING:
+            if not self._searches or self._survey.stamp(text)[0] != MISSING_SIZE:
                 return text
         elif self._survey.stamp(text)[0] >= 0:
             if is_video(text) or not path.is_dir():
@@ -98,13 +98,13 @@ class Elsewhere:
                 return text
             self._has_folders = True
             return (self._search(text) if self._survey.listing.frames_fps else None) or text
-        if split_rate(text):
+        if split_fps_suffix(text):
             return text
         written = text.removeprefix(self._given)
         found = self._search(text) if self._searches else None
         if not found and (above := self._find_above(text)):
             # If videos lie where the row says, its own was deleted, and the one above is another.
-            if not any(map(is_video, (self._survey.list_folder(text.rpartition("/")[0]) or Folder()).names)):
+            if not any(map(is_video, (self._survey.list_folder(text.rpartition("/")[0]) or FolderListing()).names)):
                 self._from_parent = self._from_parent or f"{written} is {above}"
                 return above
             self._passed_over = self._passed_over or f"{above} is not taken for {written}"
@@ -130,11 +130,13 @@ class Elsewhere:
         for doubt in filter(None, (self._twins, self._passed_over)):
             yield Notice(f"{doubt}; if the paths begin in the folder above, move the list there")
         if self._has_folders and not self._survey.listing.frames_fps:
-            yield Notice(f"some rows name folders; {ASK_FOR_FRAMES}")
+            yield Notice(f"some rows name folders; {FRAMES_FPS_ADVICE}")
         if self._lacks_files and self._searches:
             yield from self._contents.left_out
-        elif self._lacks_files and any(map(is_archive, (self._survey.list_folder(self._given[:-1]) or Folder()).names)):
-            yield Notice(f"not read: the archives beside the list; {ASK_FOR_SHAPES}")
+        elif self._lacks_files and any(
+            map(is_archive, (self._survey.list_folder(self._given[:-1]) or FolderListing()).names)
+        ):
+            yield Notice(f"not read: the archives beside the list; {ALL_SHAPES_ADVICE}")
 
     def _find_above(self, path: str) -> str | None:
         """The file that the row names if its path begins in the parent folder."""
@@ -142,7 +144,7 @@ class Elsewhere:
         if not self._parent or written == path or written.startswith("../"):
             return None
         above = f"{self._parent}/{written}"
-        above = self._survey.match_stored_unicode(above) if self._survey.stamp(above)[0] == MISSING else above
+        above = self._survey.match_stored_unicode(above) if self._survey.stamp(above)[0] == MISSING_SIZE else above
         return above if self._survey.stamp(above)[0] >= 0 and not os.path.isdir(above) else None  # noqa: PTH112
 
     def _note_twin(self, path: str, found: str) -> None:
@@ -155,7 +157,7 @@ class Elsewhere:
     def _search(self, path: str) -> str | None:
         """The folders that a row names may be fewer or more than those of the file, but never contradict them."""
         place = path.rpartition("/")[0]
-        written, _, name = re.sub(r"^(?:\.\./|/)*", "/", compose(path.removeprefix(self._given))).rpartition("/")
+        written, _, name = re.sub(r"^(?:\.\./|/)*", "/", normalise_nfc(path.removeprefix(self._given))).rpartition("/")
         files = self._by_name.get(_stem(name), [])
         if len(files) > _FEW:  # every shard may have a 000000.mp4
             last = written.rpartition("/")[2]
@@ -163,7 +165,7 @@ class Elsewhere:
         exact: list[str] = []
         fitting: list[str] = []
         for file in files:
-            if (compose(file.name) != name) if is_video(name) or is_audio(name) else is_audio(file.name):
+            if (normalise_nfc(file.name) != name) if is_video(name) or is_audio(name) else is_audio(file.name):
                 continue
             if written in (file.where.keyed, file.where.unpacked) or file.where.path == place:
                 exact.append(file.path)
@@ -186,15 +188,19 @@ class Elsewhere:
         return self._by_folder[stem]
 
     @cached_property
-    def _contents(self) -> Contents:
+    def _contents(self) -> FolderContents:
         """Of the list's folder. If that is one for tables, such as OpenVid's ``data/train``, of the dataset's folder."""
         folder = self._folder
-        contents = Contents(str(self._folder))
+        contents = FolderContents(str(self._folder))
         with suppress(OSError):  # remote storage may refuse
             for _ in range(3):
                 contents = walk_footage(self._survey, str(folder), self._survey.listing)
                 has_videos = any(any(place.list_videos()) for place in contents.places.values())
-                if has_videos or not _OF_TABLES.fullmatch(folder.name) or folder.parent in (Path("/"), Path.home()):
+                if (
+                    has_videos
+                    or not _TABLE_FOLDER_PATTERN.fullmatch(folder.name)
+                    or folder.parent in (Path("/"), Path.home())
+                ):
                     break
                 folder = folder.parent
         return contents
@@ -208,13 +214,13 @@ class Elsewhere:
         root = self._contents.root
         found: defaultdict[str, list[_File]] = defaultdict(list)
         for folder, place in self._contents.places.items():
-            keyed = compose(f"/{place.prefix}"[:-1])
-            unpacked = compose(unpack_path(folder).removeprefix(root))
-            inside = split_member(folder)
-            above = compose(inside[0].rpartition("/")[0].removeprefix(root)) if inside else keyed
+            keyed = normalise_nfc(f"/{place.prefix}"[:-1])
+            unpacked = normalise_nfc(unpack_path(folder).removeprefix(root))
+            inside = split_member_path(folder)
+            above = normalise_nfc(inside[0].rpartition("/")[0].removeprefix(root)) if inside else keyed
             where = _Where(folder, keyed, unpacked, keyed.removeprefix(above))
             for name, key in (*place.list_videos(), *((name, name) for name in place.names if is_audio(name))):
-                short = compose(key.rpartition("/")[2])
+                short = normalise_nfc(key.rpartition("/")[2])
                 is_folder = f"{key}/" == place.prefix  # of frames
                 own = _Where(folder, *(each.rpartition("/")[0] for each in where[1:])) if is_folder else where
                 found[_stem(short)].append(_File(own, name))

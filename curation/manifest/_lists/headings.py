@@ -30,7 +30,7 @@ def _set(text: str) -> frozenset[str]:
     return frozenset(_fold(text).split())
 
 
-PER_SECOND = {"": 1.0, "s": 1.0, "ms": 1e3, "us": 1e6, "ns": 1e9, "min": 1 / 60}
+UNITS_PER_SECOND = {"": 1.0, "s": 1.0, "ms": 1e3, "us": 1e6, "ns": 1e9, "min": 1 / 60}
 
 _PARTS = {
     "start": _set(
@@ -84,18 +84,18 @@ _BESIDE = _either({*_FILLERS, *_UNIT_OF, *_AFTER})
 _HEADING = re.compile(f"((?:{_BESIDE}){{0,3}}?)({_either({*_PART_OF})})((?:{_BESIDE}){{0,4}})")
 
 
-def option(heading: str, meaning: str) -> str:
+def format_column_option(heading: str, meaning: str) -> str:
     """The option that gives a column this meaning, as it is typed into a shell."""
     return "--column " + shlex.quote(f"{heading if heading.isprintable() else plain(heading)}={meaning}")
 
 
 @lru_cache(4096)
-def words(heading: str) -> frozenset[str]:
+def split_heading_words(heading: str) -> frozenset[str]:
     """The words of a heading, in lower case and without accents."""
     return frozenset(re.findall(r"[^\W\d_]+", _fold(re.sub(r"(?<=[a-z])(?=[A-Z])", " ", heading))))
 
 
-def time_column(heading: str) -> TimeColumn | None:
+def parse_time_heading(heading: str) -> TimeColumn | None:
     """What the heading means if all its words are about a time, in any order and also run together."""
     found = _HEADING.fullmatch(_fold(plain(heading)))
     if not found:
@@ -108,17 +108,17 @@ def time_column(heading: str) -> TimeColumn | None:
     return TimeColumn(heading, part, unit, found[2] not in _PARTS[part], (found[2], unit) == ("last", "frame"))
 
 
-def unit_in(heading: str) -> str:
+def parse_time_unit(heading: str) -> str:
     """The unit that a heading states; "" for none."""
-    units = {_UNIT_OF[word] for word in words(heading) if word in _UNIT_OF}
+    units = {_UNIT_OF[word] for word in split_heading_words(heading) if word in _UNIT_OF}
     if not re.search(r"minute|[(\[]mins?[)\]]", heading.lower()):  # t_min is a minimum
         units.discard("min")
     return units.pop() if len(units) == 1 else ""
 
 
-def part_in(heading: str) -> str:
+def parse_span_part(heading: str) -> str:
     """The part of a span that one of the words names, as in ``speech_start``; "" for none."""
-    said = words(heading)
+    said = split_heading_words(heading)
     if said == {"last", "frame"}:
         return "end"
     if said - _set("n nb num number of count") - _WHOLE_FILE in ({"frames"}, {"nframes"}, {"seconds"}):
@@ -126,49 +126,55 @@ def part_in(heading: str) -> str:
     return "duration" if said == {"frame", "count"} else next((p for p, all_ in _PARTS.items() if said & all_), "")
 
 
-def only_says_time(heading: str) -> bool:
+def has_only_time_words(heading: str) -> bool:
     """Whether the heading is like ``time``, ``segment`` or ``clip (ms)``."""
-    return bool(said := words(heading)) and said <= {*_FILLERS, *_UNIT_OF}
+    return bool(said := split_heading_words(heading)) and said <= {*_FILLERS, *_UNIT_OF}
 
 
-def numbers_frames(heading: str) -> bool:
+def is_frame_index_heading(heading: str) -> bool:
     """Whether the heading is like ``frame_idx`` or ``frame_no_2``."""
-    said = words(heading)
-    return len(said) == 2 and unit_in(heading) == "frame" and bool(said & _set("idx index indices no nr number id"))
+    said = split_heading_words(heading)
+    return (
+        len(said) == 2
+        and parse_time_unit(heading) == "frame"
+        and bool(said & _set("idx index indices no nr number id"))
+    )
 
 
-def state_one_unit(first: str, second: str) -> bool:
+def have_same_time_unit(first: str, second: str) -> bool:
     """Whether both headings state the same unit of time, as ``left_sec`` and ``right_sec`` do."""
-    plain_time = not any(says_no_time(each) or "per" in words(each) or "/" in each for each in (first, second))
-    return plain_time and unit_in(first) == unit_in(second) not in ("", "frame")
+    plain_time = not any(
+        rules_out_time(each) or "per" in split_heading_words(each) or "/" in each for each in (first, second)
+    )
+    return plain_time and parse_time_unit(first) == parse_time_unit(second) not in ("", "frame")
 
 
-def says_time(heading: str) -> bool:
+def has_time_word(heading: str) -> bool:
     """Whether one of the words means time, or is a unit of it."""
-    return bool(words(heading) & _TIME) or bool(unit_in(heading))
+    return bool(split_heading_words(heading) & _TIME) or bool(parse_time_unit(heading))
 
 
-def says_whole_file(heading: str) -> bool:
+def has_whole_file_word(heading: str) -> bool:
     """Whether the heading is like ``video_duration``."""
-    return bool(words(heading) & _WHOLE_FILE)
+    return bool(split_heading_words(heading) & _WHOLE_FILE)
 
 
-def says_no_time(heading: str) -> bool:
+def rules_out_time(heading: str) -> bool:
     """Whether the heading rules out a time in a video, even beside a word such as ``start`` or above values such as 0:05."""
-    return bool(words(heading) & _NEVER)
+    return bool(split_heading_words(heading) & _NEVER)
 
 
-def says_other_thing(heading: str) -> bool:
+def names_other_quantity(heading: str) -> bool:
     """Whether the heading names a score, a size, a date or something else that is not a time in a video."""
-    if words(heading) in ({"scene"}, {"shot"}, {"clip"}, {"segment"}):  # their numbers
+    if split_heading_words(heading) in ({"scene"}, {"shot"}, {"clip"}, {"segment"}):  # their numbers
         return True
-    return any({word, word.removesuffix("s")} & _OTHER_THINGS for word in words(heading))
+    return any({word, word.removesuffix("s")} & _OTHER_THINGS for word in split_heading_words(heading))
 
 
 def are_counterparts(first: str, second: str) -> bool:
     """Whether the headings differ only as a start and an end do: ``take_in`` and ``take_out``."""
-    starts = words(first) - words(second)
-    ends = words(second) - words(first)
+    starts = split_heading_words(first) - split_heading_words(second)
+    ends = split_heading_words(second) - split_heading_words(first)
     if starts == {"min"} and ends == {"max"}:
-        return says_time(second)
-    return [_PART_OF.get(word) for word in (*starts, *ends)] == ["start", "end"] and not says_no_time(first)
+        return has_time_word(second)
+    return [_PART_OF.get(word) for word in (*starts, *ends)] == ["start", "end"] and not rules_out_time(first)

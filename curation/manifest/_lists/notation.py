@@ -2,13 +2,13 @@
 
 import re
 
-from faceloom.curation.manifest._lists.headings import only_says_time, time_column, unit_in
+from faceloom.curation.manifest._lists.headings import has_only_time_words, parse_time_heading, parse_time_unit
 from faceloom.inputs.cell_values import seconds
 
-TIMECODE = re.compile(r"(\d\d?)[:;]([0-5]\d)[:;]([0-5]\d)[:;](\d{2,3})")
-BARE = re.compile(r"\+?[\d.,]*\d([eE][+-]?\d+)?")
+TIMECODE_PATTERN = re.compile(r"(\d\d?)[:;]([0-5]\d)[:;]([0-5]\d)[:;](\d{2,3})")
+BARE_NUMBER_PATTERN = re.compile(r"\+?[\d.,]*\d([eE][+-]?\d+)?")
 """A number without a unit."""
-SLICE = re.compile(r"(\d+):(\d+)")
+SLICE_PATTERN = re.compile(r"(\d+):(\d+)")
 """A span as Python writes it. Only where frames are counted is that no clock time."""
 _N = r"(\d+(?:\.\d+)?) ?"
 _WITH_UNITS = re.compile(
@@ -17,7 +17,7 @@ _WITH_UNITS = re.compile(
 _UNTIL = re.compile(r"\s*(?:-*>|[-–—~〜→]+|\.{2,3}|\b(?:to|bis)\b)\s*")
 
 
-def time_s(text: str, *, comma_is_decimal: bool) -> float:
+def parse_time_s(text: str, *, comma_is_decimal: bool) -> float:
     """As :func:`faceloom.inputs.cell_values.seconds`, and also ``1m30s``, ``1500 ms`` or ``PT1M30S``."""
     if found := _WITH_UNITS.fullmatch(text):
         hours, minutes, rest, milli = (float(part or 0) for part in found.groups())
@@ -25,7 +25,7 @@ def time_s(text: str, *, comma_is_decimal: bool) -> float:
     return seconds(text, comma_is_decimal=comma_is_decimal)
 
 
-def timecode_s(text: str, fps: float, origin: str | None = None) -> float:
+def parse_timecode_s(text: str, fps: float, origin: str | None = None) -> float:
     """The seconds from ``origin``, the timecode of a video's first frame, to an SMPTE timecode. Raises ``ValueError``.
 
     A timecode that lies before ``origin`` counts from zero. A semicolon in either means drop-frame.
@@ -50,17 +50,17 @@ def timecode_s(text: str, fps: float, origin: str | None = None) -> float:
     return (frame - first if frame >= first else frame) / fps
 
 
-def rough(text: str) -> float | None:
+def parse_rough_time(text: str) -> float | None:
     """About the number or the seconds in ``text``; None if it cannot be a time in a video."""
-    if found := TIMECODE.fullmatch(text):
+    if found := TIMECODE_PATTERN.fullmatch(text):
         text = "{}:{}:{}.{}".format(*found.groups())
     try:
-        return time_s(text, comma_is_decimal=True)
+        return parse_time_s(text, comma_is_decimal=True)
     except ValueError:
         return None
 
 
-def ranges(cell: object) -> list[tuple[str, str]]:
+def parse_time_ranges(cell: object) -> list[tuple[str, str]]:
     """The starts and ends in ``0:05-0:42``, ``[5, 42]``, ``{"start": 5, "end": 42}`` or several of them; none otherwise."""
     if isinstance(cell, list) and all(isinstance(each, dict) for each in cell):
         pairs = list(map(_start_and_end, cell))
@@ -77,9 +77,9 @@ def ranges(cell: object) -> list[tuple[str, str]]:
     else:
         inner = re.findall(r"[\[(]([^\[\]()]*)[\])]", text) if text.startswith(("[", "(")) else []
         pairs = [re.split(r"[,;] ?| ", each.strip()) for each in inner]
-        if not pairs and rough(text) is None:
+        if not pairs and parse_rough_time(text) is None:
             pairs = [re.split(r" ?[,;] ?| ", text)]
-    if all(len(pair) == 2 and None not in map(rough, pair) for pair in pairs):
+    if all(len(pair) == 2 and None not in map(parse_rough_time, pair) for pair in pairs):
         return [(start, end) for start, end in pairs]
     return []
 
@@ -88,9 +88,14 @@ def _start_and_end(row: dict[str, object]) -> list[str]:
     found = {
         column.part: f"{cell}{'ms' if column.unit == 'ms' else ''}"
         for key, cell in row.items()
-        if (column := time_column(key)) and column.unit in ("", "s", "ms")
+        if (column := parse_time_heading(key)) and column.unit in ("", "s", "ms")
     }
     if not found.keys() & {"start", "end"}:  # ActivityNet: {"segment": [5, 42]}
-        inner = [pair for key, cell in row.items() if only_says_time(key) and not unit_in(key) for pair in ranges(cell)]
+        inner = [
+            pair
+            for key, cell in row.items()
+            if has_only_time_words(key) and not parse_time_unit(key)
+            for pair in parse_time_ranges(cell)
+        ]
         return list(inner[0]) if len(inner) == 1 else []
     return [found.get("start", ""), found.get("end", "")]

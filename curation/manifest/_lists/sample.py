@@ -5,9 +5,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from faceloom.curation.manifest._lists.headings import PER_SECOND, unit_in
-from faceloom.curation.manifest._lists.notation import BARE, ranges, rough
-from faceloom.curation.manifest._lists.videos import Videos
+from faceloom.curation.manifest._lists.headings import UNITS_PER_SECOND, parse_time_unit
+from faceloom.curation.manifest._lists.notation import BARE_NUMBER_PATTERN, parse_rough_time, parse_time_ranges
+from faceloom.curation.manifest._lists.videos import RowVideoFinder
 from faceloom.inputs.tables import BadCell, Row
 
 _VALUES = 100
@@ -17,7 +17,7 @@ _OPENED = 8
 _DEPTH = 4
 
 
-def flat(row: Row) -> Row:
+def flatten_row(row: Row) -> Row:
     """The row with a further cell for each nested key, under a heading such as ``duration.start_sec``."""
     nested = dict(_nested(row.cells, "", _DEPTH))
     return replace(row, cells={**nested, **row.cells}) if nested else row
@@ -31,7 +31,7 @@ def _nested(cells: Mapping[str, Any], above: str, depth: int) -> Iterator[tuple[
             yield f"{above}{key}", cell
 
 
-def text_of(row: Row, heading: str) -> str:
+def get_cell_text(row: Row, heading: str) -> str:
     """The cell as text, whatever it holds; "" if it has no value."""
     cell = row.cells.get(heading)
     try:
@@ -40,13 +40,13 @@ def text_of(row: Row, heading: str) -> str:
         return str(cell)
 
 
-def mostly(truths: Iterable[object]) -> bool:
+def is_mostly_true(truths: Iterable[object]) -> bool:
     """Whether at least half are true, and at least one. A few bad cells must not change what a column is."""
     counts = Counter(map(bool, truths))
     return counts[True] >= max(1, counts[False])
 
 
-class Sample:
+class ColumnPreview:
     """The rows with the first values of each column, however far down they are.
 
     ``top`` are the headings of the columns that hold no objects, and ``nested`` those of the keys in the others.
@@ -56,18 +56,18 @@ class Sample:
         self.rows: list[Row] = []
         wanted = Counter(dict.fromkeys(headings, _VALUES))
         for row in rows:
-            if filled := [heading for heading in row.cells if heading in wanted and text_of(row, heading)]:
-                self.rows.append(flat(row))
+            if filled := [heading for heading in row.cells if heading in wanted and get_cell_text(row, heading)]:
+                self.rows.append(flatten_row(row))
                 wanted -= Counter(filled)
             if not wanted:
                 break
         self._filled: dict[str, list[Row]] = {}
         for row in self.rows:
             for heading in row.cells:
-                if text_of(row, heading):
+                if get_cell_text(row, heading):
                     self._filled.setdefault(heading, []).append(row)
         self.top = [
-            h for h in headings if not mostly(isinstance(row.cells[h], dict) for row in self.get_filled_rows(h))
+            h for h in headings if not is_mostly_true(isinstance(row.cells[h], dict) for row in self.get_filled_rows(h))
         ]
         self.nested = [heading for heading in self._filled if heading not in headings]
 
@@ -77,39 +77,46 @@ class Sample:
 
     def texts(self, heading: str) -> list[str]:
         """The values of the column."""
-        return [text_of(row, heading) for row in self.get_filled_rows(heading)]
+        return [get_cell_text(row, heading) for row in self.get_filled_rows(heading)]
 
     def has_times(self, heading: str) -> bool:
         """Whether the values can be times in a video. Dates cannot, also as 20240131 or as seconds since 1970."""
-        most = 1e7 * PER_SECOND.get(unit_in(heading), 1)
-        return mostly((value := rough(text)) is not None and value < most for text in self.texts(heading))
+        most = 1e7 * UNITS_PER_SECOND.get(parse_time_unit(heading), 1)
+        return is_mostly_true(
+            (value := parse_rough_time(text)) is not None and value < most for text in self.texts(heading)
+        )
 
     def has_bare_numbers(self, heading: str) -> bool:
         """Whether the values are numbers without a unit."""
-        return mostly(map(BARE.fullmatch, self.texts(heading)))
+        return is_mostly_true(map(BARE_NUMBER_PATTERN.fullmatch, self.texts(heading)))
 
     def has_ranges(self, heading: str) -> bool:
         """Whether the cells hold a start and a later end."""
-        found = (ranges(row.cells[heading]) for row in self.get_filled_rows(heading))
-        return mostly(any((rough(start) or 0) < (rough(end) or 0) for start, end in each) for each in found)
+        found = (parse_time_ranges(row.cells[heading]) for row in self.get_filled_rows(heading))
+        return is_mostly_true(
+            any((parse_rough_time(start) or 0) < (parse_rough_time(end) or 0) for start, end in each) for each in found
+        )
 
-    def pair_with_durations(self, heading: str, videos: Videos) -> list[tuple[float, float]]:
+    def pair_with_durations(self, heading: str, videos: RowVideoFinder) -> list[tuple[float, float]]:
         """The first values, or ends of ranges, each with the length of its video in seconds, where that is known."""
         found = []
         for row in self.get_filled_rows(heading)[:_OPENED]:
-            spans = ranges(row.cells[heading])
-            value = rough(spans[0][1] if spans else text_of(row, heading))
+            spans = parse_time_ranges(row.cells[heading])
+            value = parse_rough_time(spans[0][1] if spans else get_cell_text(row, heading))
             if value is not None and (length := videos.header(row).duration_s):
                 found.append((value, length))
         return found
 
-    def is_file_length(self, heading: str, videos: Videos, tolerance_s: float) -> bool:
+    def is_file_length(self, heading: str, videos: RowVideoFinder, tolerance_s: float) -> bool:
         """Whether the values are known to be the lengths of the whole videos."""
         known = self.pair_with_durations(heading, videos)
-        rate = PER_SECOND.get(unit_in(heading), 1)
+        rate = UNITS_PER_SECOND.get(parse_time_unit(heading), 1)
         return bool(known) and all(abs(value / rate - length) < tolerance_s for value, length in known)
 
     def get_joint_values(self, *headings: str) -> list[list[float]]:
         """The rough values of these columns in the rows that have all of them."""
-        rows = ([rough(text_of(row, heading)) for heading in headings] for row in self.get_filled_rows(headings[0]))
+        rows = (
+            [parse_rough_time(get_cell_text(row, heading)) for heading in headings]
+            for row in self.get_filled_rows(headings[0])
+        )
         return [[value or 0.0 for value in row] for row in rows if None not in row]

@@ -5,12 +5,12 @@ import math
 from contextlib import suppress
 from pathlib import Path
 
-Section = tuple[float, float]
+DownloadedSection = tuple[float, float]
 """Start and end in the whole video, in seconds."""
 _ROUNDED_S = 0.05
 
 
-def read_section(details: Path) -> Section | None:
+def read_section(details: Path) -> DownloadedSection | None:
     """From an ``.info.json``; None for a whole video, and if the file is missing or damaged."""
     with suppress(FileNotFoundError, ValueError, TypeError, AttributeError):
         if b"section_" in (data := details.read_bytes()).replace(b"\0", b""):  # parsing all formats would take longer
@@ -19,7 +19,7 @@ def read_section(details: Path) -> Section | None:
     return None
 
 
-def shift_span(section: Section, t0_s: float, t1_s: float | None) -> tuple[float, float | None] | None:
+def shift_span(section: DownloadedSection, t0_s: float, t1_s: float | None) -> tuple[float, float | None] | None:
     """A span of the whole video as a span of the file; None if the ``section`` lacks some of it. No span means all."""
     start, end = section
     if (t0_s, t1_s) == (0, None):

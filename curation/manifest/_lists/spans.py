@@ -4,10 +4,17 @@ import re
 from dataclasses import replace
 from functools import partial
 
-from faceloom.curation.manifest._lists.columns import Layout
-from faceloom.curation.manifest._lists.headings import PER_SECOND, TimeColumn, option
-from faceloom.curation.manifest._lists.notation import SLICE, TIMECODE, ranges, rough, time_s, timecode_s
-from faceloom.curation.manifest._lists.sample import Sample, text_of
+from faceloom.curation.manifest._lists.columns import ColumnLayout
+from faceloom.curation.manifest._lists.headings import UNITS_PER_SECOND, TimeColumn, format_column_option
+from faceloom.curation.manifest._lists.notation import (
+    SLICE_PATTERN,
+    TIMECODE_PATTERN,
+    parse_rough_time,
+    parse_time_ranges,
+    parse_time_s,
+    parse_timecode_s,
+)
+from faceloom.curation.manifest._lists.sample import ColumnPreview, get_cell_text
 from faceloom.errors import UserError
 from faceloom.inputs.cell_values import number
 from faceloom.inputs.tables import BadCell, Row
@@ -21,10 +28,10 @@ _FAR = 5
 Span = tuple[float, float | None]
 
 
-class Spans:
+class RowSpanReader:
     """The spans in the rows of one list."""
 
-    def __init__(self, layout: Layout) -> None:
+    def __init__(self, layout: ColumnLayout) -> None:
         self._layout = layout
         self._videos = layout.videos
         self._signs: dict[re.Pattern[str], int] = {}
@@ -34,15 +41,15 @@ class Spans:
         """The spans of a row. Only a cell with several ranges has more than one. Raises :class:`BadCell`."""
         times = self._layout.times
         if both := times.get("span"):
-            sliced = both.unit == "frame" and SLICE.fullmatch(text_of(row, both.heading))
-            found = [(sliced[1], sliced[2])] if sliced else ranges(row.cells.get(both.heading))
-            if not found and text_of(row, both.heading):
+            sliced = both.unit == "frame" and SLICE_PATTERN.fullmatch(get_cell_text(row, both.heading))
+            found = [(sliced[1], sliced[2])] if sliced else parse_time_ranges(row.cells.get(both.heading))
+            if not found and get_cell_text(row, both.heading):
                 raise row.bad(both.heading, "is not a time span; write START-END")
             rows = [[replace(row, cells={**row.cells, both.heading: text}) for text in pair] for pair in found]
             return [self._span(first, both, last, both) for first, last in rows or [[row, row]]]
         return [self._span(row, times.get("start"), row, times.get("end") or times.get("duration"))]
 
-    def check_against_videos(self, sample: Sample) -> str | None:
+    def check_against_videos(self, sample: ColumnPreview) -> str | None:
         """A warning if the first rows do not fit their videos. Raises :class:`UserError` if an inferred unit is wrong."""
         layout = self._layout
         if not layout.times:
@@ -51,7 +58,7 @@ class Spans:
         texts = [text for column in unstated for text in sample.texts(column.heading)]
         whole = bool(texts) and not any(re.search(r":|\.\d*[1-9]", text) for text in texts)
         frames, milli, secs = (
-            " ".join(option(c.heading, f"{c.part}_{u}") for c in unstated) for u in ("frame", "ms", "s")
+            " ".join(format_column_option(c.heading, f"{c.part}_{u}") for c in unstated) for u in ("frame", "ms", "s")
         )
         units = f"for frames, add {frames}; for milliseconds, {milli}; for seconds, {secs}"
         compared = False
@@ -100,21 +107,21 @@ class Spans:
             self._refuse_gap(row, column)
             return None
         self._refuse_both_signs(row, text)
-        if TIMECODE.fullmatch(text):
+        if TIMECODE_PATTERN.fullmatch(text):
             return self._timecode(row, column)
         if column.unit in ("", "s") or (column.unit == "min" and ":" in text):
-            return row.read(heading, partial(time_s, comma_is_decimal=comma))
+            return row.read(heading, partial(parse_time_s, comma_is_decimal=comma))
         count = row.read(heading, partial(number, comma_is_decimal=comma)) or 0.0
         if count < 0:
             raise row.bad(heading, "is before the beginning of the video")
         if column.unit == "frame":
             return (count + column.inclusive) / self._rate(row, heading)
-        return count / PER_SECOND[column.unit]
+        return count / UNITS_PER_SECOND[column.unit]
 
     def _timecode(self, row: Row, column: TimeColumn) -> float | None:
         header = self._videos.header(row)
         origin = None if column.part == "duration" else header.timecode
-        found = row.read(column.heading, partial(timecode_s, fps=self._rate(row, column.heading), origin=origin))
+        found = row.read(column.heading, partial(parse_timecode_s, fps=self._rate(row, column.heading), origin=origin))
         if column.part == "start" and found and header.duration_s and found >= header.duration_s:
             raise row.bad(
                 column.heading, "is after the end of the video; give timecodes of the source, not of a timeline"
@@ -140,11 +147,11 @@ class Spans:
 
     def _fills_gap(self, row: Row, spare: TimeColumn, empty: TimeColumn) -> bool:
         if spare.part == "span":
-            return bool(ranges(row.cells.get(spare.heading)))
-        value = rough(text_of(row, spare.heading))
-        if value and (spare.part, empty.part) == ("duration", "end") and spare.unit in PER_SECOND:
+            return bool(parse_time_ranges(row.cells.get(spare.heading)))
+        value = parse_rough_time(get_cell_text(row, spare.heading))
+        if value and (spare.part, empty.part) == ("duration", "end") and spare.unit in UNITS_PER_SECOND:
             start = self._layout.times.get("start")
-            end_s = ((start and self._seconds(row, start)) or 0) + value / PER_SECOND[spare.unit]
+            end_s = ((start and self._seconds(row, start)) or 0) + value / UNITS_PER_SECOND[spare.unit]
             return end_s + 1 < (self._videos.header(row).duration_s or 0)
         return bool(value) and spare.part == empty.part
 

@@ -5,10 +5,16 @@ from collections.abc import Iterator, Mapping
 from itertools import pairwise, permutations
 
 from faceloom.curation.manifest._lists import headings
-from faceloom.curation.manifest._lists.columns import Layout
-from faceloom.curation.manifest._lists.headings import option
-from faceloom.curation.manifest._lists.notation import BARE, SLICE, TIMECODE, ranges, rough
-from faceloom.curation.manifest._lists.sample import Sample, mostly, text_of
+from faceloom.curation.manifest._lists.columns import ColumnLayout
+from faceloom.curation.manifest._lists.headings import format_column_option
+from faceloom.curation.manifest._lists.notation import (
+    BARE_NUMBER_PATTERN,
+    SLICE_PATTERN,
+    TIMECODE_PATTERN,
+    parse_rough_time,
+    parse_time_ranges,
+)
+from faceloom.curation.manifest._lists.sample import ColumnPreview, get_cell_text, is_mostly_true
 from faceloom.errors import UserError
 from faceloom.inputs.tables import plain
 from faceloom.storage.storage_errors import scrubbed
@@ -26,13 +32,13 @@ _ODD_TIME = re.compile(r"0\d[.-][0-5]\d[.-][0-5]\d([.,-]\d+)?|[\d.,]+ ?(se[ckg]\
 _TIMED_LINK = re.compile(r"youtu\.?be\S+[?&#](t|start)=0*[1-9]")
 
 
-def unread_times(layout: Layout, sample: Sample) -> str | None:
+def check_unused_time_columns(layout: ColumnLayout, sample: ColumnPreview) -> str | None:
     """Raise :class:`UserError` if an unused column looks like part of a span. Returns a warning for weaker signs."""
     if layout.has_complete_span:
         if further := _further_spans(layout, sample):
             raise UserError(
                 f"{layout.path}: {' and '.join(map(repr, further))} may hold further spans; give each span its own row, or "
-                f"add {' '.join(option(heading, 'label') for heading in further)}"
+                f"add {' '.join(format_column_option(heading, 'label') for heading in further)}"
             )
         return None
     judge = _Judge(layout, sample)
@@ -44,35 +50,39 @@ def unread_times(layout: Layout, sample: Sample) -> str | None:
     return f"{layout.path.name}: the labels {_advice(found, sample)}" if found else _timed_link(layout, sample)
 
 
-def _timed_link(layout: Layout, sample: Sample) -> str | None:
+def _timed_link(layout: ColumnLayout, sample: ColumnPreview) -> str | None:
     """A warning for a link with ``?t=90``. It is not taken for the start, because browsers add it unasked."""
     path = layout.named["path"]
-    timed = next((row for row in sample.get_filled_rows(path) if _TIMED_LINK.search(text_of(row, path))), None)
+    timed = next((row for row in sample.get_filled_rows(path) if _TIMED_LINK.search(get_cell_text(row, path))), None)
     if timed is None or "start" in layout.times:
         return None
     return f"{layout.path.name}:{timed.line}: the time in the link is not read; if the clip starts there, add a column start"
 
 
-def _further_spans(layout: Layout, sample: Sample) -> list[str]:
+def _further_spans(layout: ColumnLayout, sample: ColumnPreview) -> list[str]:
     """Columns such as ``start2`` beside ``start``."""
-    used = [headings.words(column.heading) for column in layout.times.values()]
+    used = [headings.split_heading_words(column.heading) for column in layout.times.values()]
     return [
-        h for h in layout.unassigned_headings if h[-1:].isdigit() and headings.words(h) in used and sample.has_times(h)
+        h
+        for h in layout.unassigned_headings
+        if h[-1:].isdigit() and headings.split_heading_words(h) in used and sample.has_times(h)
     ]
 
 
-def _advice(found: Mapping[str, str], sample: Sample) -> str:
+def _advice(found: Mapping[str, str], sample: ColumnPreview) -> str:
     shown = " and ".join(f"{heading!r} ({scrubbed(sample.texts(heading)[0])[:40]!r})" for heading in found)
     first_of = {part: heading for heading, part in reversed(list(found.items()))}
-    mapped = " ".join(option(heading, part) for heading, part in found.items() if first_of[part] == heading)
+    mapped = " ".join(
+        format_column_option(heading, part) for heading, part in found.items() if first_of[part] == heading
+    )
     return (
         f"{shown} may say where clips start or end. If so, add for example {mapped} (also: duration, span, "
-        f"start_ms, end_frame, …). If not, add {' '.join(option(heading, 'label') for heading in found)}"
+        f"start_ms, end_frame, …). If not, add {' '.join(format_column_option(heading, 'label') for heading in found)}"
     )
 
 
 class _Judge:
-    def __init__(self, layout: Layout, sample: Sample) -> None:
+    def __init__(self, layout: ColumnLayout, sample: ColumnPreview) -> None:
         self._layout = layout
         self._sample = sample
         self._missing = "end" if "start" in layout.times else "start"
@@ -80,40 +90,47 @@ class _Judge:
     def guess_span_part(self, heading: str) -> str:
         """The part of a span that the column may be, whatever stands beside it; "" for none."""
         sample = self._sample
-        part = headings.part_in(heading)
+        part = headings.parse_span_part(heading)
         texts = sample.texts(heading)
-        other = headings.says_other_thing(heading)
-        if headings.numbers_frames(heading) and mostly(map(SLICE.fullmatch, texts)):
+        other = headings.names_other_quantity(heading)
+        if headings.is_frame_index_heading(heading) and is_mostly_true(map(SLICE_PATTERN.fullmatch, texts)):
             return "span"
-        if mostly(map(_NO_TIME.fullmatch, texts)) and (
-            other or not sample.has_bare_numbers(heading) or mostly(map(_DATE.fullmatch, texts))
+        if is_mostly_true(map(_NO_TIME.fullmatch, texts)) and (
+            other or not sample.has_bare_numbers(heading) or is_mostly_true(map(_DATE.fullmatch, texts))
         ):
             return ""
-        if headings.says_no_time(heading):
+        if headings.rules_out_time(heading):
             return ""
         if sample.has_ranges(heading):
-            ends = [end for row in sample.get_filled_rows(heading) for _, end in ranges(row.cells[heading])]
-            if not mostly(map(BARE.fullmatch, ends)) or headings.says_time(heading):
+            ends = [end for row in sample.get_filled_rows(heading) for _, end in parse_time_ranges(row.cells[heading])]
+            if not is_mostly_true(map(BARE_NUMBER_PATTERN.fullmatch, ends)) or headings.has_time_word(heading):
                 return "span"
-            long = any((rough(end) or 0) > 1 for end in ends)
+            long = any((parse_rough_time(end) or 0) > 1 for end in ends)
             return "span" if not other and (part or (long and self._plausible(heading))) else ""
-        marks = not other or headings.words(heading) & {"label", "labels"}  # as annotation tools call them
-        if marks and not sample.has_times(heading) and mostly(map(_TIMED_TEXT.search, texts)):
+        marks = not other or headings.split_heading_words(heading) & {
+            "label",
+            "labels",
+        }  # as annotation tools call them
+        if marks and not sample.has_times(heading) and is_mostly_true(map(_TIMED_TEXT.search, texts)):
             return "span"
         if part in ("start", "end"):
             return part if any(re.match(r"\W?\w?\d", text) for text in texts) else ""
         if not other and not part and not sample.has_times(heading):
-            return self._missing if mostly(_ODD_TIME.fullmatch(text.lower()) for text in texts) else ""
+            return self._missing if is_mostly_true(_ODD_TIME.fullmatch(text.lower()) for text in texts) else ""
         if not sample.has_times(heading) or self._is_file_length(heading) or self._is_first_timecode(heading):
             return ""
         if part == "duration":
-            of_clip = not headings.says_whole_file(heading) and (not other or headings.unit_in(heading))
+            of_clip = not headings.has_whole_file_word(heading) and (not other or headings.parse_time_unit(heading))
             return part if self._layout.times and of_clip else ""
         if sample.has_bare_numbers(heading):
-            named = headings.says_time(heading) and (headings.only_says_time(heading) or headings.time_column(heading))
-            in_seconds = headings.unit_in(heading) in ("", "s")
+            named = headings.has_time_word(heading) and (
+                headings.has_only_time_words(heading) or headings.parse_time_heading(heading)
+            )
+            in_seconds = headings.parse_time_unit(heading) in ("", "s")
             return self._missing if named and not other and (not in_seconds or self._plausible(heading)) else ""
-        return self._missing if mostly(map(TIMECODE.fullmatch, texts)) or self._plausible(heading) else ""
+        return (
+            self._missing if is_mostly_true(map(TIMECODE_PATTERN.fullmatch, texts)) or self._plausible(heading) else ""
+        )
 
     def in_pairs(self) -> Iterator[tuple[str, str]]:
         """Neighbours whose values behave like a start and an end or a duration, in whatever language, with their parts."""
@@ -122,12 +139,12 @@ class _Judge:
         used = {column.heading: part for part, column in self._layout.times.items() if part != "duration"}
         numeric = [h for h in (*sample.top, *sample.nested) if (h in undecided or h in used) and sample.has_times(h)]
         for first, second in permutations((heading for heading in numeric if heading not in used), 2):
-            if headings.are_counterparts(first, second) and mostly(
+            if headings.are_counterparts(first, second) and is_mostly_true(
                 a < b for a, b in sample.get_joint_values(first, second)
             ):
                 yield from ((first, "start"), (second, "end"))
         for pair in pairwise(numeric):
-            timed = headings.state_one_unit(*pair) or all(map(headings.numbers_frames, pair))
+            timed = headings.have_same_time_unit(*pair) or all(map(headings.is_frame_index_heading, pair))
             if (not timed and any(map(self._is_other_thing, pair))) or used.get(pair[1]) == "start":
                 continue
             if used.get(pair[0]) == "end":
@@ -139,7 +156,9 @@ class _Judge:
     def possible_pair(self) -> dict[str, str]:
         """Two labels, anywhere in the row, whose values lie within their videos, as those of two scores might."""
         unknown = [
-            h for h in self._layout.unassigned_headings if not headings.part_in(h) and not self._is_other_thing(h)
+            h
+            for h in self._layout.unassigned_headings
+            if not headings.parse_span_part(h) and not self._is_other_thing(h)
         ]
         inside = [h for h in unknown if self._sample.has_times(h) and self._fits(h) and not self._is_file_length(h)]
         for first, second in pairwise(inside):
@@ -152,33 +171,37 @@ class _Judge:
         twin = heading.translate(str.maketrans("xX", "yY"))
         if twin != heading and self._sample.get_filled_rows(twin):  # a box; without ymin, xmin is a time, as in Praat
             return True
-        says = headings.says_other_thing if self._sample.has_bare_numbers(heading) else headings.says_no_time
-        return says(heading) or mostly(map(_NO_TIME.fullmatch, self._sample.texts(heading)))
+        says = headings.names_other_quantity if self._sample.has_bare_numbers(heading) else headings.rules_out_time
+        return says(heading) or is_mostly_true(map(_NO_TIME.fullmatch, self._sample.texts(heading)))
 
     def _second_part(self, first: str, second: str) -> str:
         rows = self._sample.get_joint_values(first, second)
-        if not any(b > 1 for _, b in rows) or headings.part_in(first) == "duration" or self._is_file_length(first):
+        if (
+            not any(b > 1 for _, b in rows)
+            or headings.parse_span_part(first) == "duration"
+            or self._is_file_length(first)
+        ):
             return ""
-        if headings.part_in(second) == "duration":
-            shorter = mostly(value < length - 0.5 for value, length in self._with_lengths(second))
+        if headings.parse_span_part(second) == "duration":
+            shorter = is_mostly_true(value < length - 0.5 for value, length in self._with_lengths(second))
             return "duration" if (shorter and self._plausible(first)) or self._tells_rows_apart(first) else ""
-        rising = sum(a < b for a, b in rows) >= 0.9 * len(rows) and mostly(b - a >= 1 for a, b in rows)
+        rising = sum(a < b for a, b in rows) >= 0.9 * len(rows) and is_mostly_true(b - a >= 1 for a, b in rows)
         if not rising:
             # Only videos that were seen count here: many pairs of scores would pass for an offset and a length.
             seen = list(zip(self._with_lengths(first), self._with_lengths(second), strict=False))
             inside = bool(seen) and all(b >= 1 and a + b <= length + 0.5 for (a, length), (b, _) in seen)
             return "duration" if inside or (self._tells_rows_apart(first) and self._fits(second)) else ""
-        marked = all(headings.says_time(h) or not self._sample.has_bare_numbers(h) for h in (first, second))
+        marked = all(headings.has_time_word(h) or not self._sample.has_bare_numbers(h) for h in (first, second))
         # Whole numbers may be frames or milliseconds, if that makes spans of a second or more.
         whole = all(a.is_integer() and b.is_integer() for a, b in rows)
         counted = whole and any(
-            mostly(b - a >= rate for a, b in rows) and self._fits(second, rate) for rate in (25, 60, 1000)
+            is_mostly_true(b - a >= rate for a, b in rows) and self._fits(second, rate) for rate in (25, 60, 1000)
         )
         return "end" if marked or counted or self._plausible(second) else ""
 
     def _is_first_timecode(self, heading: str) -> bool:
         return all(
-            text_of(row, heading) == self._layout.videos.header(row).timecode
+            get_cell_text(row, heading) == self._layout.videos.header(row).timecode
             for row in self._sample.get_filled_rows(heading)
         )
 
@@ -188,13 +211,16 @@ class _Judge:
     def _tells_rows_apart(self, heading: str) -> bool:
         """Whether the column differs between rows that would otherwise be the same clip."""
         clip = [self._layout.named["path"], *(column.heading for column in self._layout.times.values())]
-        rows = {tuple(text_of(row, each) for each in (heading, *clip)) for row in self._sample.get_filled_rows(heading)}
+        rows = {
+            tuple(get_cell_text(row, each) for each in (heading, *clip))
+            for row in self._sample.get_filled_rows(heading)
+        }
         return len(rows) > len({row[1:] for row in rows})
 
     def _fits(self, heading: str, per_second: float = 1) -> bool:
         """Whether the values lie within their videos, as far as that is known."""
         known = self._with_lengths(heading)
-        return not known or mostly(value / per_second <= length + 1 for value, length in known)
+        return not known or is_mostly_true(value / per_second <= length + 1 for value, length in known)
 
     def _is_file_length(self, heading: str) -> bool:
         return self._sample.is_file_length(heading, self._layout.videos, 0.6)  # it may be rounded to seconds

@@ -9,16 +9,16 @@ from functools import cache, cached_property, lru_cache
 from pathlib import Path, PurePosixPath
 from typing import Any, TypeVar, cast
 
-from faceloom.curation.manifest._finding.names import compose
-from faceloom.curation.manifest._lists.elsewhere import Elsewhere
-from faceloom.curation.manifest._lists.notation import TIMECODE
-from faceloom.curation.manifest._lists.sections import Section, read_section, shift_span
+from faceloom.curation.manifest._finding.names import normalise_nfc
+from faceloom.curation.manifest._lists.elsewhere import MisplacedFileFinder
+from faceloom.curation.manifest._lists.notation import TIMECODE_PATTERN
+from faceloom.curation.manifest._lists.sections import DownloadedSection, read_section, shift_span
 from faceloom.curation.manifest.adapters.tree import YOUTUBE_NAME, Tree, read_tree
 from faceloom.errors import UserError
-from faceloom.inputs._json_rows import KEY
+from faceloom.inputs._json_rows import KEY_HEADING
 from faceloom.inputs.cell_values import file_path
 from faceloom.inputs.tables import BadCell, Row
-from faceloom.runtime.subprocesses import _Pool
+from faceloom.runtime.subprocesses import _SubprocessPool
 from faceloom.storage.location import is_remote, location
 
 _YOUTUBE = re.compile(
@@ -42,13 +42,13 @@ class Header:
     timecode: str | None = None
 
 
-class Videos:
+class RowVideoFinder:
     """The videos that the column ``heading`` of a list in ``folder`` names. The folder is walked only to look up an id."""
 
     def __init__(self, folder: Path, heading: str) -> None:
         self._folder = folder
         self._heading = heading
-        self.elsewhere = Elsewhere(folder, tries_parent=True)
+        self.elsewhere = MisplacedFileFinder(folder, tries_parent=True)
         self._find = lru_cache(1024)(self.elsewhere.find)
         self._packed: dict[Path, str] = {}
         self._header = lru_cache(1024)(_header_of)
@@ -72,17 +72,19 @@ class Videos:
             start, end = map(float, path.stem.split("_")[-2:])
             if t1_s is not None and max(abs(start - t0_s), abs(end - t1_s)) < 0.002:
                 return path, 0.0, None
-        key = str(row.cells.get(KEY))  # CelebV-HQ's script names a clip after its key
+        key = str(row.cells.get(KEY_HEADING))  # CelebV-HQ's script names a clip after its key
         if key.startswith(youtube) and key in self._videos_by_name:
             return self._videos_by_name[key][0], 0.0, None
         raise row.bad(self._heading, "has no video; put or link it below the folder of the list, as YOUTUBE_ID.mp4")
 
-    def list_sections(self, row: Row) -> dict[Path, Section]:
+    def list_sections(self, row: Row) -> dict[Path, DownloadedSection]:
         """The files with the row's YouTube id, if all are sections of it. A row with a path has the file's own times."""
         youtube = _youtube_id(row.text(self._heading))
         files = self._videos_by_name.get(youtube, []) if youtube else []
         details = {
-            file: path for file in files if compose((path := file.with_suffix(_DETAILS)).name) in self._annotations
+            file: path
+            for file in files
+            if normalise_nfc((path := file.with_suffix(_DETAILS)).name) in self._annotations
         }
         sections = {file: section for file, path in details.items() if (section := self._section(path))}
         return sections if len(sections) == len(files) else {}
@@ -118,7 +120,7 @@ class Videos:
 
     def is_cropped(self, row: Row, path: Path) -> bool:
         """Whether ``path``, which :meth:`resolve_clip` gave, was cut by CelebV-HQ's script. That also crops it to the box."""
-        return path.stem == row.cells.get(KEY) and self._find_whole_video(row) is None
+        return path.stem == row.cells.get(KEY_HEADING) and self._find_whole_video(row) is None
 
     def _find_local_file(self, row: Row) -> Path | None:
         try:
@@ -176,8 +178,8 @@ class Videos:
             whole = YOUTUBE_NAME.fullmatch(stem)
             section = _SECTION.fullmatch(stem)
             relative = tree.renamed.get(key, key)
-            path = self._folder / (relative if compose(relative) == key else key)
-            if compose(relative) != key:
+            path = self._folder / (relative if normalise_nfc(relative) == key else key)
+            if normalise_nfc(relative) != key:
                 self._packed[path] = tree._locate(key)
             for name in {f"{section[1]}/"} if section else {stem, whole[1] if whole else stem}:
                 named[name].append(path)
@@ -190,16 +192,16 @@ def _youtube_id(text: str) -> str | None:
 
 
 def _header_of(path: Path) -> Header:
-    from faceloom.curation.footage._header import stated_times
+    from faceloom.curation.footage._header import read_header_times
 
-    duration_s, fps, timecodes = _apart(stated_times, path) or (None, None, [])
-    return Header(duration_s, fps, next(filter(TIMECODE.fullmatch, timecodes), None))
+    duration_s, fps, timecodes = _apart(read_header_times, path) or (None, None, [])
+    return Header(duration_s, fps, next(filter(TIMECODE_PATTERN.fullmatch, timecodes), None))
 
 
 def _size_of(path: Path) -> tuple[float, float] | None:
-    from faceloom.curation.footage._header import shown_size
+    from faceloom.curation.footage._header import read_display_size
 
-    return _apart(shown_size, path)
+    return _apart(read_display_size, path)
 
 
 def _apart(read: Callable[[str], _T | None], path: Path) -> _T | None:
@@ -209,6 +211,6 @@ def _apart(read: Callable[[str], _T | None], path: Path) -> _T | None:
 
 
 @cache
-def _pool(read: Callable[[str], Any], _process: int) -> _Pool[str, Any]:
+def _pool(read: Callable[[str], Any], _process: int) -> _SubprocessPool[str, Any]:
     """One for all lists. A forked process must not share it."""
-    return _Pool(read)
+    return _SubprocessPool(read)

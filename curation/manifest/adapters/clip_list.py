@@ -9,21 +9,21 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from faceloom.curation.manifest._lists.audio import audio_column, audio_of
-from faceloom.curation.manifest._lists.captions import Captions
-from faceloom.curation.manifest._lists.columns import Layout, header_names, read_options
+from faceloom.curation.manifest._lists.audio import find_audio_column, read_audio_path
+from faceloom.curation.manifest._lists.captions import CaptionColumns
+from faceloom.curation.manifest._lists.columns import ColumnLayout, header_names, parse_column_options
 from faceloom.curation.manifest._lists.parts import find_span_lists
-from faceloom.curation.manifest._lists.sample import Sample, flat
-from faceloom.curation.manifest._lists.spans import Spans
-from faceloom.curation.manifest._lists.suspects import unread_times
-from faceloom.curation.manifest._survey import current_survey
+from faceloom.curation.manifest._lists.sample import ColumnPreview, flatten_row
+from faceloom.curation.manifest._lists.spans import RowSpanReader
+from faceloom.curation.manifest._lists.suspects import check_unused_time_columns
+from faceloom.curation.manifest._survey import get_listing_cache
 from faceloom.curation.manifest.adapters.entries import Entry, LeftOut, Notice
 from faceloom.curation.manifest.clips import Clip, label_text, record_batches
 from faceloom.errors import UserError
 from faceloom.inputs._row_parts import split_row
 from faceloom.inputs.cell_values import is_missing, truth
 from faceloom.inputs.delimited import is_text
-from faceloom.inputs.tables import BadCell, NoHeader, Row, Table, _copy_here
+from faceloom.inputs.tables import BadCell, NoHeader, Row, Table, _download_if_remote
 from faceloom.storage.location import AnyPath, location
 
 _TOLD = {"ms": "milliseconds", "us": "microseconds", "ns": "nanoseconds", "min": "minutes", "frame": "frames"}
@@ -39,19 +39,19 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     :class:`UserError` if the table cannot be read, or if a column looks like a time and is not understood.
     """
     path = location(path)
-    given = read_options(columns)
+    given = parse_column_options(columns)
     headings, sample, rows = _open(path, given)
-    layout = Layout(path, headings, sample, given)
+    layout = ColumnLayout(path, headings, sample, given)
     layout.refuse_misspelt()
     sample = layout.sample
     folder = path.absolute().parent
-    unread = unread_times(layout, sample)
+    unread = check_unused_time_columns(layout, sample)
     used = _used(layout)
     # The columns of a box are labels, too, as in released versions: queries may ask for them.
     labels = [heading for heading in headings if heading not in used]
     boxes = layout.boxes.columns
     told = [*used.values(), *([f"box from {boxes}"] if boxes else [])]
-    audio = audio_column(layout, sample)
+    audio = find_audio_column(layout, sample)
     if audio is not None:
         told.append(f"audio from {audio!r}")
     if "labels" in layout.named:
@@ -61,7 +61,7 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     yield Notice(f"{path.name}: {', '.join(told)}; labels: {', '.join(labels) or 'none'}")
     if layout.boxes.note:
         yield Notice(f"{path.name}: {layout.boxes.note}")
-    spans = Spans(layout)
+    spans = RowSpanReader(layout)
     of_spans = list[str]()
     if span := layout.times.get("span"):
         of_spans = find_span_lists(sample, span.heading, [layout.named["path"]])
@@ -71,9 +71,9 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     yield from (Notice(warning) for warning in (unread, spans.check_against_videos(sample)) if warning)
     seen: set[int] = set()
     people: dict[str, str] = {}
-    survey = current_survey()
+    survey = get_listing_cache()
     absent = list[Clip]()
-    captions = Captions(layout, sample, wanted=survey.captions, by_form=survey.by_form)
+    captions = CaptionColumns(layout, sample, wanted=survey.captions, by_form=survey.by_form)
 
     def make_clips(row: Row, footage: list[tuple[Path, float, float | None]], *, is_cropped: bool) -> list[Clip]:
         clips = []
@@ -96,7 +96,7 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
         survey.has_unread_rows = True
 
     def split_rows() -> Iterator[Row | BadCell]:
-        for row in map(flat, rows) if sample.nested else rows:
+        for row in map(flatten_row, rows) if sample.nested else rows:
             try:
                 yield from layout.lists.split(row)
             except BadCell as error:
@@ -113,7 +113,8 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
             clips = make_clips(row, footage, is_cropped=is_cropped)
             if audio is not None:
                 clips = [
-                    replace(clip, audio_path=audio_of(row, audio, folder, layout.videos.elsewhere)) for clip in clips
+                    replace(clip, audio_path=read_audio_path(row, audio, folder, layout.videos.elsewhere))
+                    for clip in clips
                 ]
         except BadCell as error:
             yield LeftOut(error.where, error.reason)
@@ -128,11 +129,11 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     yield from layout.videos.elsewhere.report()
 
 
-def _open(path: Path, given: Mapping[str, str]) -> tuple[Sequence[str], Sample, Iterable[Row]]:
+def _open(path: Path, given: Mapping[str, str]) -> tuple[Sequence[str], ColumnPreview, Iterable[Row]]:
     """The headings, some rows, and all rows."""
     if not path.exists():
         raise UserError(f"{path} does not exist; give --table a list of clips")
-    local = _copy_here(path)
+    local = _download_if_remote(path)
     try:
         table = Table(local, header_names(given), ["path"], "--table", by_heading=True)
     except NoHeader as error:
@@ -142,13 +143,13 @@ def _open(path: Path, given: Mapping[str, str]) -> tuple[Sequence[str], Sample, 
         raise UserError(f"{path}: several columns have the same heading; give each its own")
     if not local.is_file():  # a pipe cannot be read twice
         rows = list(table)
-        return table.others, Sample(table.others, rows), rows
-    sample = Sample(table.others, table)
+        return table.others, ColumnPreview(table.others, rows), rows
+    sample = ColumnPreview(table.others, table)
     table.rewind()
     return table.others, sample, table
 
 
-def _used(layout: Layout) -> dict[str, str]:
+def _used(layout: ColumnLayout) -> dict[str, str]:
     """The headings that are not labels, each with what it was taken for."""
     times = {
         column.heading: f"{part} from {column.heading!r} ({_TOLD.get(column.unit, 'seconds or hh:mm:ss')})"
@@ -164,7 +165,7 @@ def _used(layout: Layout) -> dict[str, str]:
 def _clip(
     row: Row,
     footage: tuple[Path, float, float | None],
-    layout: Layout,
+    layout: ColumnLayout,
     labels: Mapping[str, object],
     folder: Path,
     people: dict[str, str],

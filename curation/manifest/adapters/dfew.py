@@ -27,7 +27,9 @@ _WORKBOOK_MAX_BYTES = 256 << 20
 _CLIP_COLUMNS = ("order", "clip_name", "video_name")
 """Names of the column with the clip's number: in the workbook, in its README, and in the splits."""
 # The README says train(single_labeled), the archive has train(single-labeled).
-_SPLIT = re.compile(r"EmoLabel_DataSplit/(train|test)(?:\(single[-_]labeled\))?/set_([1-5])\.csv", re.ASCII)
+_SPLIT_FILE_PATTERN = re.compile(
+    r"EmoLabel_DataSplit/(train|test)(?:\(single[-_]labeled\))?/set_([1-5])\.csv", re.ASCII
+)
 _SETS = range(1, 6)
 
 _ONLY_THERE = f"clips without a single label, or without a face that the authors detected, are only in {_WORKBOOK}"
@@ -113,7 +115,7 @@ def _read_labels(tree: Tree, known: dict[int, _Known]) -> Iterator[Entry]:
     """Fill ``known``. Rows that cannot be used are left out, and missing files are named."""
     found: set[tuple[str, int]] = set()
     for key in tree.annotations:
-        match = _SPLIT.fullmatch(key)
+        match = _SPLIT_FILE_PATTERN.fullmatch(key)
         if match:
             split = match[1]
             number = int(match[2])

@@ -7,13 +7,13 @@ file fails later under its own name, in the ledger, where it is counted.
 from collections.abc import Iterator
 from itertools import filterfalse
 
-from faceloom.curation.manifest._audio_files import pairs_of
+from faceloom.curation.manifest._audio_files import pair_audio_files
 from faceloom.curation.manifest.adapters.entries import Entry, Notice
 from faceloom.curation.manifest.adapters.table import FOLDER
 from faceloom.curation.manifest.adapters.tree import Tree, read_tree
 from faceloom.curation.manifest.clips import Clip
 from faceloom.shards._format.photos import is_photo
-from faceloom.storage._archives.names import name_stem, split_member
+from faceloom.storage._archives.names import get_archive_stem, split_member_path
 from faceloom.storage.location import AnyPath, location
 
 
@@ -28,10 +28,10 @@ def entries(root: AnyPath) -> Iterator[Entry]:
 def entries_of_tree(tree: Tree) -> Iterator[Entry]:
     """Like :func:`entries`, for a folder that has been walked."""
     name = tree.root.name or str(tree.root).rstrip("/").rpartition("/")[2]  # the path of a bucket has no name
-    if (inside := split_member(str(tree.root))) and not inside[1]:
-        name = name_stem(name.removesuffix("!"))
+    if (inside := split_member_path(str(tree.root))) and not inside[1]:
+        name = get_archive_stem(name.removesuffix("!"))
     yield from map(Notice, tree._notes)
-    pairs = pairs_of([*filterfalse(is_photo, tree.videos)], tree._audio)
+    pairs = pair_audio_files([*filterfalse(is_photo, tree.videos)], tree._audio)
     yield from pairs.adjust_report(tree.passed_over)
     if "://" in str(tree.root):
         yield Notice(f"files below {tree.root} were not compared: copies of one video are listed as separate clips")

@@ -23,9 +23,9 @@ from faceloom.errors import UserError
 from faceloom.storage.location import AnyPath, location
 
 _SUBSETS = ("RD", "WDA", "WRA")
-_TIMES = "annotion_time"
-_TABLES = (_TIMES, "video_url", "crop_wh", "crop_ratio", "resolution")
-_TABLE_NAME = re.compile(rf"({'|'.join(_SUBSETS)})_({'|'.join(_TABLES)})\.txt")
+_TIMES_TABLE = "annotion_time"
+_TABLES = (_TIMES_TABLE, "video_url", "crop_wh", "crop_ratio", "resolution")
+_TABLE_NAME_PATTERN = re.compile(rf"({'|'.join(_SUBSETS)})_({'|'.join(_TABLES)})\.txt")
 _SPAN = re.compile(r"(\d{1,3}):([0-5]\d)-(\d{1,3}):([0-5]\d)", re.ASCII)
 _CUT = re.compile(r"(.+)_(\d{1,3})", re.ASCII | re.DOTALL)
 
@@ -50,7 +50,7 @@ class _Subset:
 
     def count_clips(self, video: str) -> int:
         """How many clips the video has according to ``annotion_time``."""
-        return len(self.cells(_TIMES, video) or ())
+        return len(self.cells(_TIMES_TABLE, video) or ())
 
 
 @dataclass(frozen=True)
@@ -99,10 +99,10 @@ def entries(root: AnyPath) -> Iterator[Entry]:
         else:
             files[role] = key
     for subset in subsets.values():
-        for video, (where, spans) in subset.rows[_TIMES].items():
+        for video, (where, spans) in subset.rows[_TIMES_TABLE].items():
             yield from _clips(tree, files, footage, subset, video, where, spans)
         for video, (where, _) in subset.rows.get("video_url", {}).items():
-            if video not in subset.rows[_TIMES]:
+            if video not in subset.rows[_TIMES_TABLE]:
                 yield LeftOut(f"{where} {video}", "a video without time spans")
     if footage.overlapping:
         named = ", ".join(footage.overlapping[:3]) + (", …" if len(footage.overlapping) > 3 else "")
@@ -113,7 +113,7 @@ def _footage(subsets: Mapping[str, _Subset]) -> _Footage:
     """Videos of one YouTube id are one video, and so the persons that they are named after are one person."""
     videos: defaultdict[str, list[_Role]] = defaultdict(list)
     for subset in subsets.values():
-        for video in subset.rows[_TIMES]:
+        for video in subset.rows[_TIMES_TABLE]:
             if youtube := _youtube_id(subset.cells("video_url", video)):
                 videos[youtube].append(_Role(subset.name, video, None))
     people: dict[str, str] = {}
@@ -250,7 +250,7 @@ def _read_tables(tree: Tree, subsets: dict[str, _Subset]) -> Iterator[Entry]:
     """Fill ``subsets`` with the subsets that have spans."""
     tables: dict[tuple[str, str], str] = {}
     for key in tree.annotations:
-        match = _TABLE_NAME.fullmatch(PurePosixPath(key).name)
+        match = _TABLE_NAME_PATTERN.fullmatch(PurePosixPath(key).name)
         if match is None:
             yield Ignored(".txt")
             continue
@@ -265,9 +265,9 @@ def _read_tables(tree: Tree, subsets: dict[str, _Subset]) -> Iterator[Entry]:
         missing = [kind for kind in _TABLES if (name, kind) not in tables]
         if missing:
             listed = ", ".join(f"{name}_{kind}.txt" for kind in missing)
-            what = "its clips cannot be listed" if _TIMES in missing else "their labels are missing"
+            what = "its clips cannot be listed" if _TIMES_TABLE in missing else "their labels are missing"
             yield Notice(f"not in {tree.root}: {listed}; {what}; get them from {HDTF.origin.partition(';')[0]}")
-        if _TIMES in missing:
+        if _TIMES_TABLE in missing:
             continue
         subset = subsets[name] = _Subset(name)
         for kind in _TABLES:
@@ -296,7 +296,7 @@ def _read_table(tree: Tree, key: str, table: str, rows: dict[str, tuple[str, lis
             yield LeftOut(f"{where} {name[:80]}", "a row that does not begin with a plain file name")
         elif name in rows:
             yield LeftOut(f"{where} {name[:80]}", "a row for a video or clip that its table already has")
-        elif table == _TIMES and not cells:
+        elif table == _TIMES_TABLE and not cells:
             yield LeftOut(f"{where} {name[:80]}", "a video without time spans")
         elif not _is_sound(table, cells):
             yield LeftOut(f"{where} {name[:80]}", f"a row with values that {table} cannot have")

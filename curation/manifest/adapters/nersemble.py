@@ -19,8 +19,8 @@ from faceloom.curation.manifest.adapters.tree import Tree, read_tree
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.storage.location import AnyPath, location
 
-_CALIBRATION = "camera_params.json"
-_SEQUENCES = "metadata_sequences.csv"
+_CALIBRATION_FILE = "camera_params.json"
+_SEQUENCES_FILE = "metadata_sequences.csv"
 _FRONTAL_SERIAL = "222200037"
 """The camera in front of the face, according to the example in the README."""
 _MOST_CAMERAS = 2
@@ -78,20 +78,20 @@ def off_axis_deg(yaw_deg: float, pitch_deg: float) -> float:
 def entries(root: AnyPath) -> Iterator[Entry]:
     """The most frontal cameras of each sequence, at most two. Raises :class:`UserError` if ``root`` is not a folder."""
     root = location(root)
-    tree = read_tree(root, lambda name: name in (_CALIBRATION, _SEQUENCES))
+    tree = read_tree(root, lambda name: name in (_CALIBRATION_FILE, _SEQUENCES_FILE))
     yield from tree.passed_over
     sequences: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)
     for key in tree.videos:
-        place = _place(key)
+        place = _parse_video_key(key)
         if place is None:
             yield LeftOut(key, _MISPLACED)
         else:
             participant, sequence, serial = place
             sequences[participant, sequence][serial] = key
     available: dict[tuple[str, str], str] | None = None
-    if _SEQUENCES in tree.annotations:
+    if _SEQUENCES_FILE in tree.annotations:
         available = {}
-        for row in _available(tree.path(_SEQUENCES)):
+        for row in _available(tree.path(_SEQUENCES_FILE)):
             if isinstance(row, LeftOut):
                 yield row
             else:
@@ -101,10 +101,10 @@ def entries(root: AnyPath) -> Iterator[Entry]:
                 yield LeftOut(name, "an available sequence without a video on disk")
     else:
         yield Notice(
-            f"{_SEQUENCES} is not in {tree.root}: missing sequences cannot be named; nersemble-data stores it now"
+            f"{_SEQUENCES_FILE} is not in {tree.root}: missing sequences cannot be named; nersemble-data stores it now"
         )
     for key in tree.annotations:
-        if key != _SEQUENCES and not re.fullmatch(rf"\d{{3}}/calibration/{_CALIBRATION}", key, re.ASCII):
+        if key != _SEQUENCES_FILE and not re.fullmatch(rf"\d{{3}}/calibration/{_CALIBRATION_FILE}", key, re.ASCII):
             yield Ignored(PurePosixPath(key).suffix)
     angles: dict[str, dict[str, tuple[float, float]] | str] = {}
     for (participant, sequence), keys in sorted(sequences.items()):
@@ -112,14 +112,14 @@ def entries(root: AnyPath) -> Iterator[Entry]:
             angles[participant] = _calibration(tree, participant)
         of_cameras = angles[participant]
         if available is not None and (participant, sequence) not in available:
-            yield from (LeftOut(key, f"{_SEQUENCES} does not have its sequence") for key in keys.values())
+            yield from (LeftOut(key, f"{_SEQUENCES_FILE} does not have its sequence") for key in keys.values())
         elif isinstance(of_cameras, str):
             yield from (LeftOut(key, of_cameras) for key in keys.values())
         else:
             yield from _chosen(tree, participant, sequence, keys, of_cameras)
 
 
-def _place(key: str) -> tuple[str, str, str] | None:
+def _parse_video_key(key: str) -> tuple[str, str, str] | None:
     """Participant, sequence and camera serial of a video."""
     match PurePosixPath(key).parts:
         case (participant, "sequences", sequence, "images", name):
@@ -157,25 +157,25 @@ def _chosen(
                 ),
             )
     for serial in sorted(set(keys) - set(known)):
-        yield LeftOut(keys[serial], f"its camera is not in {_CALIBRATION}")
+        yield LeftOut(keys[serial], f"its camera is not in {_CALIBRATION_FILE}")
 
 
 def _calibration(tree: Tree, participant: str) -> dict[str, tuple[float, float]] | str:
     """The angles of a participant's cameras, or the reason why there are none."""
-    key = f"{participant}/calibration/{_CALIBRATION}"
+    key = f"{participant}/calibration/{_CALIBRATION_FILE}"
     if key not in tree.annotations:
-        return f"its participant has no calibration/{_CALIBRATION}, which shows the frontal cameras; download it"
+        return f"its participant has no calibration/{_CALIBRATION_FILE}, which shows the frontal cameras; download it"
     try:
         matrices = json.loads(tree.path(key).read_text("utf-8-sig"))["world_2_cam"]
         return camera_angles({str(serial): np.asarray(matrix, np.float64) for serial, matrix in matrices.items()})
     except (OSError, ValueError, KeyError, TypeError, AttributeError, RecursionError):
-        return f"its participant's calibration/{_CALIBRATION} cannot be used; download it again"
+        return f"its participant's calibration/{_CALIBRATION_FILE} cannot be used; download it again"
 
 
 def _available(path: Path) -> Iterator[tuple[tuple[str, str], str] | LeftOut]:
     """Every participant and sequence that can be downloaded, with the name of its cell."""
     seen: set[str] = set()
-    for row in csv_rows(path, _SEQUENCES, ["ID"]):
+    for row in csv_rows(path, _SEQUENCES_FILE, ["ID"]):
         if isinstance(row, LeftOut):
             yield row
             continue
@@ -186,9 +186,9 @@ def _available(path: Path) -> Iterator[tuple[tuple[str, str], str] | LeftOut]:
             reason = (
                 "a participant that is listed twice" if participant in seen else "a row whose ID is not a participant"
             )
-            yield LeftOut(f"{_SEQUENCES}:{line} {number[:80]}", reason)
+            yield LeftOut(f"{_SEQUENCES_FILE}:{line} {number[:80]}", reason)
             continue
         seen.add(participant)
         for sequence, mark in cells.items():
             if mark in ("x", "m") and sequence not in ("BACKGROUND", "wears_glasses"):
-                yield (participant, sequence), f"{_SEQUENCES}:{line} {participant} {sequence}"
+                yield (participant, sequence), f"{_SEQUENCES_FILE}:{line} {participant} {sequence}"

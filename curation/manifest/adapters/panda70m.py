@@ -31,9 +31,9 @@ from faceloom.errors import UserError
 from faceloom.runtime.subprocesses import apart
 from faceloom.storage.location import AnyPath, location
 
-_SHARD = re.compile(r"\d{5}", re.ASCII)
-_VIDEO = re.compile(r"((\d{5})\d{1,5})_(\d{5})\.mp4", re.ASCII)
-_NEEDED = ("videoID", "url", "timestamp")
+_SHARD_PATTERN = re.compile(r"\d{5}", re.ASCII)
+_VIDEO_NAME_PATTERN = re.compile(r"((\d{5})\d{1,5})_(\d{5})\.mp4", re.ASCII)
+_REQUIRED_COLUMNS = ("videoID", "url", "timestamp")
 _LOOK_S = 60.0
 _LOW_PX = 480
 
@@ -81,7 +81,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
     disk = _Disk(_videos(root, shards))
     first: Path | None = None
     chosen = True
-    for number, row in enumerate(csv_rows(table, table.name, _NEEDED)):
+    for number, row in enumerate(csv_rows(table, table.name, _REQUIRED_COLUMNS)):
         yield from disk.iter_entries_before(number)
         video = disk.pop_video(number)
         if isinstance(row, LeftOut):
@@ -245,7 +245,7 @@ def _top(root: Path) -> Generator[Entry, None, tuple[Path, list[Path]]]:
         if path.suffix.lower() in VIDEO_SUFFIXES:
             yield LeftOut(shown(path, root), COMPANION if is_companion(entry.name) else _MISPLACED)
         elif entry.is_dir():
-            if _SHARD.fullmatch(entry.name):
+            if _SHARD_PATTERN.fullmatch(entry.name):
                 shards.append(path)
             else:
                 yield LeftOut(f"{shown(path, root)}/", "a folder that is not a shard (five digits)")
@@ -274,7 +274,7 @@ def _videos(root: Path, shards: list[Path]) -> Iterator[_Video | Entry]:
             yield cannot_be_listed(shard, root, error)
             continue
         for name in names:
-            match = _VIDEO.fullmatch(name)
+            match = _VIDEO_NAME_PATTERN.fullmatch(name)
             suffix = os.path.splitext(name)[1].lower()  # noqa: PTH122
             if is_companion(name) and suffix in VIDEO_SUFFIXES:
                 yield LeftOut(shown(shard / name, root), COMPANION)

@@ -16,7 +16,7 @@ from faceloom.curation.manifest.adapters.tree import read_tree
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.storage.location import AnyPath, location
 
-_NAME = re.compile(r"(0[1-3])-(0[12])-(0[1-8])-(0[12])-(0[12])-(0[12])-(0[1-9]|1\d|2[0-4])", re.ASCII)
+_FILE_NAME_PATTERN = re.compile(r"(0[1-3])-(0[12])-(0[1-8])-(0[12])-(0[12])-(0[12])-(0[1-9]|1\d|2[0-4])", re.ASCII)
 # Archives of one actor hold equal folders. People rename them (Actor_01_speech), or macOS does (Actor_01 2).
 _FOLDER = re.compile(r"Actor_(\d\d)(?!\d).*", re.ASCII | re.IGNORECASE | re.DOTALL)
 _CHANNELS = {"01": "speech", "02": "song"}
@@ -47,7 +47,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
     by_actor: defaultdict[tuple[str, str], set[str]] = defaultdict(set)
     for key in tree.videos:
         name = PurePosixPath(key).stem
-        match = _NAME.fullmatch(name) if key.lower().endswith(".mp4") else None
+        match = _FILE_NAME_PATTERN.fullmatch(name) if key.lower().endswith(".mp4") else None
         reason = _objection(key, match, takes, listed)
         if match is None or reason:
             yield LeftOut(key, reason)

@@ -9,15 +9,15 @@ from functools import cached_property
 from pathlib import Path
 
 from faceloom.curation.manifest._audio_files import is_audio
-from faceloom.curation.manifest._finding.archives import is_packed
-from faceloom.curation.manifest._finding.names import UNLISTED, compose, escape, is_video
+from faceloom.curation.manifest._finding.archives import is_read_as_folder
+from faceloom.curation.manifest._finding.names import UNLISTED_REASON, escape_non_utf8, is_video, normalise_nfc
 from faceloom.curation.manifest._finding.names import is_companion as is_companion
 from faceloom.curation.manifest._finding.walking import skip_none, walk_footage
-from faceloom.curation.manifest._survey import current_survey
+from faceloom.curation.manifest._survey import get_listing_cache
 from faceloom.curation.manifest.adapters.entries import Ignored, LeftOut
 from faceloom.errors import UserError
 from faceloom.inputs.delimited import is_text
-from faceloom.storage._archives.names import split_member
+from faceloom.storage._archives.names import split_member_path
 from faceloom.storage._file_kinds import VIDEO_SUFFIXES as VIDEO_SUFFIXES
 from faceloom.storage.location import is_remote, location
 
@@ -65,7 +65,7 @@ class Tree:
 
 def absolute(path: Path) -> Path:
     """``path`` from the root and without ``..``. Links are not resolved."""
-    if inside := split_member(str(path)):
+    if inside := split_member_path(str(path)):
         return location(f"{absolute(location(inside[0]))}!/{inside[1]}")
     return path if is_remote(path) else Path(os.path.normpath(path.absolute()))
 
@@ -83,7 +83,7 @@ def folder_of(root: Path) -> Path:
 
 def _open_folder(root: Path) -> Path:
     """As :func:`folder_of`, but an archive gives its top folder."""
-    is_file = is_packed(root, current_survey().listing) and root.is_file()
+    is_file = is_read_as_folder(root, get_listing_cache().listing) and root.is_file()
     return location(f"{absolute(root)}!") if is_file else folder_of(root)
 
 
@@ -100,7 +100,7 @@ def read_tree(
     only the first is listed. A URL is read in a single listing. Raises :class:`UserError` if ``root`` is not a folder.
     """
     root = _open_folder(root)
-    survey = current_survey()
+    survey = get_listing_cache()
     contents = walk_footage(survey, str(root), survey.listing, skip)
     videos: list[tuple[str, str]] = []
     annotations: list[tuple[str, str]] = []
@@ -112,7 +112,7 @@ def read_tree(
         videos += (_pair(key, above + name) for name, key in place.list_videos())
         for name in place.names:
             if is_video(name):
-                left_out += [LeftOut(escape(above + name), COMPANION)] if is_companion(name) else []
+                left_out += [LeftOut(escape_non_utf8(above + name), COMPANION)] if is_companion(name) else []
                 continue
             if is_audio(name) and not is_companion(name):
                 audio.append(_pair(place.prefix + name, above + name))
@@ -127,7 +127,7 @@ def read_tree(
 
 
 def _pair(key: str, path: str) -> tuple[str, str]:
-    key = compose(key)
+    key = normalise_nfc(key)
     return key, key if key == path else path  # one string for both
 
 
@@ -136,7 +136,9 @@ def _order_keys(files: list[tuple[str, str]], left_out: list[LeftOut], renamed: 
     keys: list[str] = []
     for key, path in sorted(files, key=lambda file: (file[0], "!/" in file[1], file[1])):
         if not is_text(path):
-            left_out.append(LeftOut(escape(path), "its path is not UTF-8; rename the part that is escaped here"))
+            left_out.append(
+                LeftOut(escape_non_utf8(path), "its path is not UTF-8; rename the part that is escaped here")
+            )
         elif keys[-1:] != [key]:
             keys.append(key)
             if key != path:
@@ -148,9 +150,9 @@ def _order_keys(files: list[tuple[str, str]], left_out: list[LeftOut], renamed: 
 
 def shown(path: Path, root: Path) -> str:
     """The path relative to ``root``, with escapes for bytes that are not UTF-8, so that it can be printed."""
-    return escape(path.relative_to(root).as_posix())
+    return escape_non_utf8(path.relative_to(root).as_posix())
 
 
 def cannot_be_listed(folder: Path, root: Path, error: OSError) -> LeftOut:
     """The entry for a folder that the file system refuses to list."""
-    return LeftOut(shown(folder, root), f"{UNLISTED} ({error.strerror})")
+    return LeftOut(shown(folder, root), f"{UNLISTED_REASON} ({error.strerror})")

@@ -19,7 +19,7 @@ from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 
-READY = {
+BUILTIN_MEASURES = {
     "words": "faceloom.curation.measure.words:Words",
     "transcript": "faceloom.curation.measure._transcript:Transcription",
     "speaker": "faceloom.curation.measure._speaker:Speaker",
@@ -32,12 +32,12 @@ READY = {
 """The measures that come with Faceloom and are off unless asked for, by name."""
 
 
-def find(spec: str) -> type[Measure]:
-    """The class that ``--measure`` names: ``file.py:Class``, ``package.module:Class``, or one of :data:`READY`.
+def find_measure_class(spec: str) -> type[Measure]:
+    """The class that ``--measure`` names: ``file.py:Class``, ``package.module:Class``, or one of :data:`BUILTIN_MEASURES`.
 
     ``:Class`` may be left out if there is only one. This runs the file. Raises :class:`UserError`.
     """
-    where, colon, name = READY.get(spec, spec).rpartition(":")
+    where, colon, name = BUILTIN_MEASURES.get(spec, spec).rpartition(":")
     if not colon or not name.isidentifier():
         where = spec
         name = ""
@@ -60,7 +60,7 @@ def _module(where: str, spec: str) -> ModuleType:
     is_file = path.suffix.lower() == ".py" or path.is_file()
     unknown = UserError(
         f"--measure {spec}: there is no such {'file' if is_file else 'module'}; give FILE.py:CLASS, MODULE:CLASS or one "
-        f"of: {', '.join(READY)}"
+        f"of: {', '.join(BUILTIN_MEASURES)}"
     )
     if not (path.is_file() if is_file else all(word.isidentifier() for word in where.split("."))):
         raise unknown
@@ -104,7 +104,7 @@ class _Source:
 
 
 @dataclass(frozen=True)
-class Code:
+class SerialisedMeasure:
     """A measure with its settings, in a form that any process can receive.
 
     Single files travel as text, and classes of a script or notebook as a pickle. Packages must be installed on each node.
@@ -114,7 +114,7 @@ class Code:
     pickled: bytes
 
     @classmethod
-    def from_measure(cls, measure: Measure) -> "Code":
+    def from_measure(cls, measure: Measure) -> "SerialisedMeasure":
         """Raises :class:`UserError` if it cannot be pickled."""
         from ray import cloudpickle
 
@@ -135,7 +135,7 @@ class Code:
         return measure
 
 
-def file_hashes(measure: Measure) -> list[str]:
+def hash_measure_files(measure: Measure) -> list[str]:
     """A hash of each file that defines the class or a base of it. Comments and layout do not count.
 
     Faceloom's own files are left out: they have a revision, which outlives releases.
@@ -144,7 +144,7 @@ def file_hashes(measure: Measure) -> list[str]:
     return [hashlib.sha256(text.encode()).hexdigest() for text in texts]
 
 
-def script_hash(measure: Measure) -> str | None:
+def hash_script_measure(measure: Measure) -> str | None:
     """For a class of a script or notebook, whose other lines may change: a hash of its methods and the globals they use."""
     seen: dict[int, Any] = {}  # holds the objects, so that their ids are not used again
 

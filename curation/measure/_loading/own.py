@@ -15,7 +15,12 @@ from pydantic.alias_generators import to_snake
 
 from faceloom.config import Section, kind_of, load_tree
 from faceloom.curation.footage.video import VideoError
-from faceloom.curation.measure._loading.code import Code, file_hashes, find, script_hash
+from faceloom.curation.measure._loading.code import (
+    SerialisedMeasure,
+    find_measure_class,
+    hash_measure_files,
+    hash_script_measure,
+)
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import Shot, SourceWindow, Window
 from faceloom.errors import UserError
@@ -32,7 +37,7 @@ class MeasureError(Exception):
     """A measure raised an exception, or returned something else than it declares."""
 
 
-class Declaration(BaseModel):
+class MeasureDeclaration(BaseModel):
     """What a dataset records of a measure. It is enough for the audit, and names no code."""
 
     model_config = ConfigDict(frozen=True)
@@ -83,24 +88,24 @@ class Declaration(BaseModel):
         return f"measures.{self.name}.{setting}"
 
 
-def name_of(measure: Measure | type[Measure]) -> str:
+def get_measure_name(measure: Measure | type[Measure]) -> str:
     """The name in settings, columns and messages."""
     kind = measure if isinstance(measure, type) else type(measure)
     return kind.name or to_snake(kind.__name__).strip("_")
 
 
-def configured(given: "str | Measure | type[Measure]", settings: Mapping[str, Mapping[str, Any]]) -> Measure:
+def configure_measure(given: "str | Measure | type[Measure]", settings: Mapping[str, Mapping[str, Any]]) -> Measure:
     """The measure that a user has given, with its part of ``settings``. What an instance has set itself wins.
 
     Raises :class:`UserError` if it is no measure, or if a setting is unknown or not valid.
     """
-    found = find(given) if isinstance(given, str) else given
+    found = find_measure_class(given) if isinstance(given, str) else given
     kind = found if isinstance(found, type) else type(found)
     if not issubclass(kind, Measure):
         raise UserError(f"{given!r} is not a measure; subclass faceloom.Measure")
     _refuse_slips(kind)
     own = {} if isinstance(found, type) else {name: getattr(found, name) for name in found.model_fields_set}
-    name = name_of(kind)
+    name = get_measure_name(kind)
     return load_tree(kind, {**settings.get(name, {}), **own}, f"measures.{name}")
 
 
@@ -122,7 +127,7 @@ def _refuse_slips(kind: type[Measure]) -> None:
 
 
 @dataclass(frozen=True)
-class Ready:
+class LoadedMeasure:
     """A measure that is loaded. ``prefix`` goes in front of the names of its statistics."""
 
     measure: Measure
@@ -131,7 +136,7 @@ class Ready:
     @property
     def name(self) -> str:
         """The measure's name."""
-        return name_of(self.measure)
+        return get_measure_name(self.measure)
 
     @property
     def has_limits(self) -> bool:
@@ -193,25 +198,25 @@ class Ready:
 
 
 @dataclass(frozen=True)
-class Own:
+class DeclaredMeasure:
     """A measure of a run. If it was read from a dataset, there is only the declaration."""
 
-    declaration: Declaration
-    code: Code | None = None
+    declaration: MeasureDeclaration
+    code: SerialisedMeasure | None = None
     models: tuple[str, ...] = ()
     memory_gib: float = 0.0
     window_s: float = 0.0
     uses_gpu: bool = False
 
     @classmethod
-    def from_measure(cls, measure: Measure) -> "Own":
+    def from_measure(cls, measure: Measure) -> "DeclaredMeasure":
         """Raises :class:`UserError` if the class contradicts itself, or if its weights are missing."""
-        name = name_of(measure)
+        name = get_measure_name(measure)
         if not all(isinstance(limit, Limit) for limit in measure.limits):
             raise UserError(f"the measure {name}: limits must be a list of faceloom.Limit")
         try:
-            code = (*file_hashes(measure), *filter(None, [script_hash(measure)]))
-            declaration = Declaration(
+            code = (*hash_measure_files(measure), *filter(None, [hash_script_measure(measure)]))
+            declaration = MeasureDeclaration(
                 name=name,
                 revision=str(measure.revision),
                 code=code,
@@ -228,27 +233,27 @@ class Own:
         except ValidationError as error:
             raise UserError(f"the measure {name}: {_problem(error)}") from None
         needs = measure.memory_gib, measure.window_s, measure.uses_gpu
-        return cls(declaration, Code.from_measure(measure), tuple(measure.models), *needs)
+        return cls(declaration, SerialisedMeasure.from_measure(measure), tuple(measure.models), *needs)
 
-    def with_versions(self, versions: WeightsConfig) -> "Own":
+    def with_versions(self, versions: WeightsConfig) -> "DeclaredMeasure":
         """One of Faceloom's measures with these versions of its weights. Any other stays as it is."""
         if self.code is None or self.declaration.code:
             return self
-        return Own.from_measure(self.code.load_measure()._with_versions(versions))
+        return DeclaredMeasure.from_measure(self.code.load_measure()._with_versions(versions))
 
     def fetch(self) -> None:
         """Let it download here, so that the user sees the progress or the error before Ray starts."""
         if self.code is not None:
             self.code.load_measure().fetch()
 
-    def open(self, device: str) -> Ready:
+    def open(self, device: str) -> LoadedMeasure:
         """Load it in a worker. Raises :class:`UserError` if that fails, or if this node has other code or weights."""
         assert self.code is not None
         declared = self.declaration
         here = f"the measure {declared.name} on {socket.gethostname()}"
         try:
             measure = self.code.load_measure()
-            if not set(file_hashes(measure)) <= set(declared.code):
+            if not set(hash_measure_files(measure)) <= set(declared.code):
                 raise UserError("its code differs from the driver's; install the same version on every node")
             measure.fetch()
             if tuple(measure.weight_hashes()) != declared.weights:
@@ -260,7 +265,7 @@ class Own:
             if "'__main__'" in told:  # such as a function with functools.cache, which is pickled by its name
                 hint = "; move the class and what it uses into a file of its own"
             raise UserError(f"{here} cannot be loaded: {told}{hint}") from error
-        return Ready(measure.using(loaded), declared.column_name(""))
+        return LoadedMeasure(measure.using(loaded), declared.column_name(""))
 
 
 def worker_device() -> str:

@@ -7,29 +7,29 @@ from typing import Any
 
 import numpy as np
 
-from faceloom.curation._audio.whisper import Heard
-from faceloom.curation.measure._loading.own import Own, Ready
+from faceloom.curation._audio.whisper import WhisperResult
+from faceloom.curation.measure._loading.own import DeclaredMeasure, LoadedMeasure
 from faceloom.curation.measure._transcript import Transcription
 from faceloom.curation.measure.view import Window
 
-Ask = Callable[..., Any]
+RemoteMeasureCall = Callable[..., Any]
 """``ask(name, function, *arguments)`` returns ``function(ready, *arguments)`` from where the measure ``name`` is ready."""
 _Results = tuple[dict[str, float], dict[str, str]]
 
 
-def stand_in(own: Own, ask: Ask) -> Ready:
+def make_remote_measure(own: DeclaredMeasure, ask: RemoteMeasureCall) -> LoadedMeasure:
     """``own`` without its network. It gives the same results."""
     assert own.code is not None
     measure = own.code.load_measure()
     prefix = own.declaration.column_name("")
     there = partial(ask, own.declaration.name)
     if isinstance(measure, Transcription):  # it hears whole shots, through the stored analysis
-        return Ready(measure.using(measure._make_tools(partial(there, _hear))), prefix)
+        return LoadedMeasure(measure.using(measure._make_tools(partial(there, _hear))), prefix)
     return _Remote(measure, prefix, there=there)
 
 
 @dataclass(frozen=True)
-class _Remote(Ready):
+class _Remote(LoadedMeasure):
     """Sends only the frames that the measure asks for, because all of a window's take 50 MB or more."""
 
     there: Callable[..., Any] = field(kw_only=True)
@@ -70,13 +70,13 @@ class _SentWindow(Window):
         return np.take(self._points, at, axis=0)
 
 
-def _measure(ready: Ready, window: _SentWindow) -> _Results | list[int]:
+def _measure(ready: LoadedMeasure, window: _SentWindow) -> _Results | list[int]:
     try:
         return ready.compute_results(window)
     except _Lacking as lacking:
         return list(lacking.args)
 
 
-def _hear(ready: Ready, audio: np.ndarray, language: str | None) -> Heard:
-    heard: Heard = ready.measure.loaded.whisper(audio.copy(), language)
+def _hear(ready: LoadedMeasure, audio: np.ndarray, language: str | None) -> WhisperResult:
+    heard: WhisperResult = ready.measure.loaded.whisper(audio.copy(), language)
     return heard

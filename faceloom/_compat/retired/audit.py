@@ -10,13 +10,13 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from faceloom.audit.moves import _as_json, _write_list, moves_of
-from faceloom.audit.page._fields import SampleFields
-from faceloom.audit.page.contents import _Charts
-from faceloom.audit.page.previews import Preview, _kept_preview, _source_previews
+from faceloom.audit.moves import _move_to_json, _write_moves_csv, moves_of
+from faceloom.audit.page._fields import SampleFieldReader
+from faceloom.audit.page.contents import _ChartBuilder
+from faceloom.audit.page.previews import Preview, _make_sample_preview, _make_source_previews
 from faceloom.audit.rejected_sheet import _write_sheets
 from faceloom.audit.what_if import Columns, WhatIf, ledger_columns, what_if
-from faceloom.curation._pipeline.judged import Judged
+from faceloom.curation._pipeline.judged import CuratedSource
 from faceloom.curation.config import CurationConfig, reconfigured, recorded_config
 from faceloom.curation.manifest.clips import Clip
 from faceloom.shards._contents.clips import ClipTable
@@ -30,12 +30,12 @@ def write_moves(ledger: pa.Table, result: WhatIf, out: AnyPath) -> int:
 
     Raises :class:`UserError` if ``out`` cannot be written, or exists and is no such list.
     """
-    return _write_list(moves_of(ledger, result), location(out))
+    return _write_moves_csv(moves_of(ledger, result), location(out))
 
 
 def moves_as_json(ledger: pa.Table, result: WhatIf, most: int) -> list[Mapping[str, Any]]:
     """The first ``most`` of :func:`moves_of`."""
-    return list(map(_as_json, islice(moves_of(ledger, result), most)))
+    return list(map(_move_to_json, islice(moves_of(ledger, result), most)))
 
 
 def charts_and_controls(columns: Columns, kept: npt.NDArray[np.bool_], config: CurationConfig) -> dict[str, Any]:
@@ -43,7 +43,7 @@ def charts_and_controls(columns: Columns, kept: npt.NDArray[np.bool_], config: C
 
     A control lists the charts in which it moves a limit. The first is one whose limit is the setting itself, if there is one.
     """
-    charts = _Charts(config)
+    charts = _ChartBuilder(config)
     charts.survey(columns, len(kept))
     charts.count(columns, kept)
     return charts.as_json()
@@ -51,7 +51,7 @@ def charts_and_controls(columns: Columns, kept: npt.NDArray[np.bool_], config: C
 
 def kept_preview(dataset: AnyPath, part: int, clip_id: str, text_boxes: Sequence[float] | None = None) -> Preview:
     """The beginning of a kept clip's sample in part ``part``, with its stored landmarks and ``text_boxes`` drawn on it."""
-    return _kept_preview(SampleFields(location(dataset)), part, clip_id, text_boxes)
+    return _make_sample_preview(SampleFieldReader(location(dataset)), part, clip_id, text_boxes)
 
 
 def source_previews(
@@ -62,7 +62,7 @@ def source_previews(
     They also show the ``text_boxes`` that the ledger has, by clip id.
     A bad source raises nothing. Its preview has no video, and a note with the reason.
     """
-    return _source_previews([(Judged(clip), clip, text_boxes.get(clip.clip_id)) for clip in clips])
+    return _make_source_previews([(CuratedSource(clip), clip, text_boxes.get(clip.clip_id)) for clip in clips])
 
 
 def write_rejected(dataset: AnyPath, out: AnyPath, rows: pa.Table, by_source: bool = True) -> Iterator[Path]:

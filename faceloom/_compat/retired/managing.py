@@ -6,7 +6,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.errors import UserError
-from faceloom.managing._splitting.drawing import HELD, draw_sides
+from faceloom.managing._splitting.drawing import HELD_OUT_SIDE, draw_sides
 from faceloom.shards.plan import permutation
 
 
@@ -24,5 +24,7 @@ def hold_out(groups: pa.ChunkedArray, share: float, seed: int) -> tuple[npt.NDAr
             "all selected clips may show one person, so none can be held out; see which clips are connected: "
             'faceloom audit sql DATASET "SELECT person_group, count(*) FROM ledger GROUP BY 1"'
         )
-    held = draw_sides(sizes, np.zeros((0, 2), np.int64), permutation(len(sizes), "hold out", seed), share) == HELD
+    held = (
+        draw_sides(sizes, np.zeros((0, 2), np.int64), permutation(len(sizes), "hold out", seed), share) == HELD_OUT_SIDE
+    )
     return held[group], int(np.count_nonzero(held))

@@ -5,8 +5,8 @@ from typing import Any
 
 from faceloom.managing.repack import repack
 from faceloom.storage.location import AnyPath, location
-from faceloom.training._validating.uses import describe_unused
-from faceloom.training.demo import _metrics
+from faceloom.training._validating.uses import describe_unused_inputs
+from faceloom.training.demo import _read_metrics
 
 LEAST_USE = 1.05
 """The model is said to use its landmarks if those of another clip make the held-out loss at least this many times as high."""
@@ -33,7 +33,7 @@ def split(dataset: AnyPath, training: AnyPath, held_out: AnyPath, held_out_keys:
 
 def unlearned(run: AnyPath) -> list[str]:
     """One sentence for each thing that the run in ``run`` should have learned but did not."""
-    lines = _metrics(location(run))
+    lines = _read_metrics(location(run))
     measured: list[dict[str, Any]] = [line for line in lines if "held_out" in line]
     last = measured[-1]
     before = measured[0]["held_out"]
@@ -47,4 +47,4 @@ def unlearned(run: AnyPath) -> list[str]:
             f"the model hardly uses its landmarks: the held-out loss is {last['held_out']:.4f}, and only "
             f"{last['held_out_other_landmarks']:.4f} with the landmarks of another clip"
         )
-    return [*surprises, *describe_unused(last, ["head", "lips"])]
+    return [*surprises, *describe_unused_inputs(last, ["head", "lips"])]

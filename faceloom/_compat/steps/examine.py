@@ -6,19 +6,19 @@ from dataclasses import dataclass, field, replace
 import numpy as np
 
 from faceloom.audit.evidence import Trace as Trace
-from faceloom.curation._analyse.lanes import Lane
+from faceloom.curation._analyse.lanes import AnalysedLane
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.tools import FaceTools as FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._cut.drafts import Draft, cut_draft
 from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation._select.candidates import Candidate
-from faceloom.curation._select.selection import Chosen, with_span
+from faceloom.curation._select.selection import ChosenWindow, narrow_clip_to_window
 from faceloom.curation._stretches import Stretch
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, Probe, probe
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure.hands import _looks
+from faceloom.curation.measure.hands import _sample_frame_indices
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.shards._side_tables.signatures import Signature
 
@@ -50,15 +50,15 @@ class Passed:
     probed: Probe
     sampling: Sampling
     windows: list[Candidate]
-    _parts: Sequence[Chosen] = ()
-    _lane: Lane | None = None
+    _parts: Sequence[ChosenWindow] = ()
+    _lane: AnalysedLane | None = None
 
     def clip_of(self, clip: Clip, number: int) -> Clip:
         """The clip that window ``number`` is recorded as: ``clip`` for the first, else one with the window's span."""
         if number == 0:
             return clip
         if not self._parts:
-            return with_span(clip, self.windows[number], self.sampling, self.probed.pts_s[0])
+            return narrow_clip_to_window(clip, self.windows[number], self.sampling, self.probed.pts_s[0])
         own = self._parts[number].clip
         return replace(clip, t0_s=own.t0_s, t1_s=own.t1_s, box=own.box)
 
@@ -106,7 +106,7 @@ def examine(
 
 def hand_looks(window: Candidate, sampling: Sampling) -> np.ndarray:
     """The positions among the sampled frames where hands are looked for."""
-    return _looks(window.start, window.stop, sampling.fps)
+    return _sample_frame_indices(window.start, window.stop, sampling.fps)
 
 
 def make_draft(

@@ -7,15 +7,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate, chain
 from typing import NamedTuple
 
-from faceloom._opening.shapes import Order, ShapePlan
-from faceloom.shards._format.clip_shards import Shape
-from faceloom.shards.plan import PERIOD, DatasetShape, Draw, Plan, _draw_numbers, _Order
+from faceloom._opening.shapes import ShapeOrder, ShapePlan
+from faceloom.shards._format.clip_shards import ClipShape
+from faceloom.shards.plan import PERIOD, DatasetShape, Draw, Plan, _draw_numbers, _EpochOrder
 
 
 class _Run(NamedTuple):
     """The samples of one shape in one dataset. ``first`` is a number in the mix, and ``sizes`` are by shard."""
 
-    shape: Shape
+    shape: ClipShape
     dataset: int
     first: int
     sizes: tuple[int, ...]
@@ -23,14 +23,14 @@ class _Run(NamedTuple):
     """Of all samples that are drawn; 0 without weights."""
 
 
-class Blend:
+class MixLayout:
     """Datasets whose shards have these ``sizes`` by shape. With ``quotas``, each gets so many of ``PERIOD`` draws.
 
     An epoch is as long as the mix, but at least ``least``.
     """
 
     def __init__(
-        self, sizes: Sequence[Mapping[Shape, tuple[int, ...]]], quotas: Sequence[int] | None, least: int = 0
+        self, sizes: Sequence[Mapping[ClipShape, tuple[int, ...]]], quotas: Sequence[int] | None, least: int = 0
     ) -> None:
         self.sizes = sizes
         self.quotas = quotas
@@ -50,7 +50,7 @@ class Blend:
         dataset = bisect_right(self.starts, number) - 1
         return dataset, number - self.starts[dataset]
 
-    def make_orders(self, seed: int) -> list[Order]:
+    def make_orders(self, seed: int) -> list[ShapeOrder]:
         """One for each shape."""
         length = max(self.starts[-1], self._least)
         groups = ([run for run in self._runs if run.shape == shape] for shape in self.shapes)
@@ -75,7 +75,7 @@ class _Joined:
         self._runs = runs
         self._starts = [0, *accumulate(sum(run.sizes) for run in runs)]
         whole = DatasetShape(str(runs[0].shape), tuple(chain.from_iterable(run.sizes for run in runs)))
-        self._order = _Order(whole, seed, fixed_windows=False)
+        self._order = _EpochOrder(whole, seed, fixed_windows=False)
 
     def __len__(self) -> int:
         return len(self._order)
@@ -105,12 +105,12 @@ class _Weighted:
         return draw.epoch, self._runs[draw.dataset].first + draw.sample
 
 
-class BlendPlan(ShapePlan):
+class MixPlan(ShapePlan):
     """The plan of a mix of ``datasets``."""
 
-    def __init__(self, datasets: Sequence[DatasetShape], blend: Blend, seed: int, batch: int) -> None:
+    def __init__(self, datasets: Sequence[DatasetShape], blend: MixLayout, seed: int, batch: int) -> None:
         # No user sees these epochs. Long ones keep the rounding of the shapes' shares small.
-        self._blend = Blend(blend.sizes, blend.quotas, least=PERIOD)
+        self._blend = MixLayout(blend.sizes, blend.quotas, least=PERIOD)
         super().__init__(datasets, self._blend, seed, batch)
 
     @property

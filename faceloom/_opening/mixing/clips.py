@@ -8,40 +8,40 @@ from contextlib import suppress
 from itertools import chain, combinations
 from typing import Any
 
-from faceloom._opening.clips import Clips
-from faceloom._opening.mixing.blend import Blend, BlendPlan
-from faceloom._opening.mixing.keys import DATASET
+from faceloom._opening.clips import ClipDataset
+from faceloom._opening.mixing.blend import MixLayout, MixPlan
+from faceloom._opening.mixing.keys import DATASET_INDEX_KEY
 from faceloom._opening.shapes import ShapeSampler
 from faceloom.errors import UserError
 from faceloom.shards._reading.files import load_records
 from faceloom.shards._reading.gaps import TakenDown
 from faceloom.shards.plan import DatasetShape, Plan
-from faceloom.shards.reader import _all_taken_down
+from faceloom.shards.reader import _make_all_taken_down_error
 from faceloom.shards.schema import TOKENS_LAYER
 
 _TOKENS = "face_tokens.npy"
 
 
-class MixedClips(Clips):
+class MixedClipDataset(ClipDataset):
     """The samples of one dataset after the other. Each has the place of its dataset in the list as ``__dataset__``.
 
     ``listed`` has None for a dataset without samples. Raises :class:`UserError` if one batch cannot hold them all.
     """
 
-    _groups: Blend
+    _groups: MixLayout
 
-    def __init__(self, listed: Sequence[Clips | None], quotas: Sequence[int] | None) -> None:
+    def __init__(self, listed: Sequence[ClipDataset | None], quotas: Sequence[int] | None) -> None:
         self._listed = listed
         self._has_sampler = False
         self._places = [place for place, each in enumerate(listed) if each is not None]
         self._parts = [each for each in listed if each is not None]
         _check_fields(self._parts)
         sizes = [each._sizes for each in self._parts]
-        self._groups = Blend(sizes, quotas)
+        self._groups = MixLayout(sizes, quotas)
         self.shapes = dict(sum((Counter(each.shapes) for each in self._parts), Counter()))
 
     @property
-    def _members(self) -> Sequence[Clips]:
+    def _members(self) -> Sequence[ClipDataset]:
         return self._parts
 
     def __len__(self) -> int:
@@ -57,9 +57,9 @@ class MixedClips(Clips):
             part = self._parts[dataset]
             with suppress(TakenDown):
                 clip = part._decoder(part._reader._read_without_fallback(sample, part._reader._read_sample))
-                clip[DATASET] = self._places[dataset]
+                clip[DATASET_INDEX_KEY] = self._places[dataset]
                 return clip
-        raise _all_taken_down([each._reader for each in self._parts])
+        raise _make_all_taken_down_error([each._reader for each in self._parts])
 
     def __getitems__(self, indexes: Sequence[int]) -> list[dict[str, Any]]:
         """A ``DataLoader`` reads its batches with this."""
@@ -74,13 +74,13 @@ class MixedClips(Clips):
 
     def _make_plan(self, seed: int, batch: int) -> Plan:
         datasets = [DatasetShape(each._reader.digest, each._reader.shard_sizes) for each in self._parts]
-        return BlendPlan(datasets, self._groups, seed, batch)
+        return MixPlan(datasets, self._groups, seed, batch)
 
     def __repr__(self) -> str:
         return f"<mix of {', '.join(map(repr, self._parts))}>"
 
 
-def _check_fields(parts: Sequence[Clips]) -> None:
+def _check_fields(parts: Sequence[ClipDataset]) -> None:
     for (one, ours), (other, theirs) in combinations([(each, _describe_fields(each)) for each in parts], 2):
         for name in (name for name in ours if theirs.get(name, ours[name]) != ours[name]):
             raise UserError(
@@ -89,7 +89,7 @@ def _check_fields(parts: Sequence[Clips]) -> None:
             )
 
 
-def _describe_fields(clips: Clips) -> Mapping[str, object]:
+def _describe_fields(clips: ClipDataset) -> Mapping[str, object]:
     """What must be equal wherever it is known. Latents and tokens of different networks may well have equal shapes."""
     reader = clips._reader
     facts = dict[str, object]()

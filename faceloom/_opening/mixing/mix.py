@@ -10,27 +10,27 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 import pyarrow as pa
 
 from faceloom._opening.dataset import Dataset, NothingFound
-from faceloom._opening.export import Export
-from faceloom._opening.mixing.copies import find_copies
-from faceloom._opening.mixing.keys import DATASET, STATES
+from faceloom._opening.export import ExportDataset
+from faceloom._opening.mixing.copies import find_cross_dataset_copies
+from faceloom._opening.mixing.keys import DATASET_INDEX_KEY, DATASET_STATES_KEY
 from faceloom._opening.mixing.selection import MixedSelection
-from faceloom._opening.notebook import Sample, html_table
+from faceloom._opening.notebook import NotebookSample, render_html_table
 from faceloom._opening.packages import explain_missing_package
-from faceloom._opening.selection import Selection
+from faceloom._opening.selection import SelectedSamples
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.shards._contents.table import Scope
-from faceloom.shards.plan import DatasetShape, _quotas
+from faceloom.shards.plan import DatasetShape, _compute_quotas
 
 if TYPE_CHECKING:
-    from faceloom._opening.clips import Clips
+    from faceloom._opening.clips import ClipDataset
     from faceloom.shards.cache import ShardCache
 
 logger = logging.getLogger("faceloom.shards.reader")
 _T = TypeVar("_T")
 
 
-class Mix(Dataset):
+class DatasetMix(Dataset):
     """Several ``datasets`` as one. ``scope`` and ``where`` apply to each, and ``__dataset__`` numbers them in samples.
 
     Training also lacks the copies that ``faceloom copies`` has found between them. The ``weights`` count where samples are
@@ -42,7 +42,9 @@ class Mix(Dataset):
         self.weights = None if weights is None else _check_weights(weights, len(datasets))
         named = zip(datasets, self.weights or (), strict=False)
         self._quotas = (
-            _quotas([DatasetShape(str(each.path), (), weight) for each, weight in named]) if self.weights else None
+            _compute_quotas([DatasetShape(str(each.path), (), weight) for each, weight in named])
+            if self.weights
+            else None
         )
         seen: dict[str, Dataset] = {}
         for each in datasets:
@@ -65,7 +67,7 @@ class Mix(Dataset):
     ) -> pa.RecordBatchReader:
         """The rows of one dataset after the other. Without ``columns``, what a dataset lacks is null in its rows."""
         wanted = [columns] if isinstance(columns, str) else columns
-        asked = None if wanted is None else [name for name in wanted if name != DATASET] or ["clip_id"]
+        asked = None if wanted is None else [name for name in wanted if name != DATASET_INDEX_KEY] or ["clip_id"]
         readers = []
         for each in self._without_copies():
             with _naming(each):
@@ -74,12 +76,12 @@ class Mix(Dataset):
             schema = pa.unify_schemas([each.schema for each in readers], promote_options="permissive")
         except pa.ArrowException as error:
             raise UserError(f"the tables of {self} do not fit together ({error}); name other columns") from None
-        schema = schema.append(pa.field(DATASET, pa.int64()))
+        schema = schema.append(pa.field(DATASET_INDEX_KEY, pa.int64()))
         schema = schema if wanted is None else pa.schema(map(schema.field, dict.fromkeys(wanted)))
         batches = (_widen(batch, place, schema) for place, each in enumerate(readers) for batch in each)
         return pa.RecordBatchReader.from_batches(schema, batches)
 
-    def sample(self, which: int | str = 0, *, scope: Scope = "training") -> Sample:
+    def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
         """One sample, by its row in :meth:`samples`, or by a clip id that only one of the datasets has."""
         datasets = self._without_copies()
         found = {}
@@ -100,7 +102,7 @@ class Mix(Dataset):
             while row >= counts[place]:
                 place, row = place + 1, row - counts[place]
             sample = datasets[place].sample(row, scope=scope)
-        return Sample(sample | {DATASET: place})
+        return NotebookSample(sample | {DATASET_INDEX_KEY: place})
 
     def search(self, *_: Any, **__: Any) -> NoReturn:
         """Refuses, because the vectors are a dataset's."""
@@ -110,7 +112,7 @@ class Mix(Dataset):
         """Refuses, because the views are a dataset's."""
         raise UserError("a mix has no views; use samples(where=…), or sql() of each of its `datasets`")
 
-    def _select_samples(self, fields: Sequence[str] | None, where: str | None, scope: Scope) -> Selection:
+    def _select_samples(self, fields: Sequence[str] | None, where: str | None, scope: Scope) -> SelectedSamples:
         if self.weights:
             raise UserError(
                 "a stream has each sample once, and takes no weights; use loader(), or torch() with its sampler"
@@ -126,23 +128,23 @@ class Mix(Dataset):
         audio_rate: int,
         cache: "ShardCache | None",
         state: Mapping[str, Any] | None,
-    ) -> "Clips":
+    ) -> "ClipDataset":
         with explain_missing_package("torch()"):
-            from faceloom._opening.mixing.clips import MixedClips
+            from faceloom._opening.mixing.clips import MixedClipDataset
 
-        def open_clips(dataset: Dataset, begun: Mapping[str, Any] | None = None) -> "Clips":
+        def open_clips(dataset: Dataset, begun: Mapping[str, Any] | None = None) -> "ClipDataset":
             return dataset._open_clips(fields, where, scope, audio_rate, cache, begun)
 
         if not state:
-            return MixedClips(self._ask_each(open_clips), self._quotas)
-        states = state.get(STATES, [state])
+            return MixedClipDataset(self._ask_each(open_clips), self._quotas)
+        states = state.get(DATASET_STATES_KEY, [state])
         if len(states) != len(self.datasets) or (self.weights and not all(states)):
             raise UserError(
-                f"the state is of a run on {counted(sum(map(bool, states)), 'dataset')}, not on {self}; open the "
+                f"the state is of a run on {pluralize(sum(map(bool, states)), 'dataset')}, not on {self}; open the "
                 "datasets of that run, or start a new one"
             )
         listed = [open_clips(each, begun) if begun else None for each, begun in zip(self.datasets, states, strict=True)]
-        return MixedClips(listed, self._quotas)
+        return MixedClipDataset(listed, self._quotas)
 
     def _ask_each(self, ask: Callable[[Dataset], _T]) -> list[_T | None]:
         """None for a dataset without samples. With weights that is an error, because the dataset cannot get its share."""
@@ -165,8 +167,10 @@ class Mix(Dataset):
 
     def _without_copies(self) -> list[Dataset]:
         datasets = [copy.copy(each) for each in self.datasets]
-        tables = {place: each._read_table() for place, each in enumerate(datasets) if not isinstance(each, Export)}
-        for place, rows in find_copies(tables).items():
+        tables = {
+            place: each._read_table() for place, each in enumerate(datasets) if not isinstance(each, ExportDataset)
+        }
+        for place, rows in find_cross_dataset_copies(tables).items():
             datasets[place]._copies = rows
         return datasets
 
@@ -177,8 +181,8 @@ class Mix(Dataset):
     def _repr_html_(self) -> str:
         weights = [f", weight {weight:g}" for weight in self.weights] if self.weights else [""] * len(self.datasets)
         pairs = zip(self._without_copies(), weights, strict=True)
-        return html_table(
-            {str(each.path): counted(len(each), "sample", grouped=True) + weight for each, weight in pairs}
+        return render_html_table(
+            {str(each.path): pluralize(len(each), "sample", grouped=True) + weight for each, weight in pairs}
         )
 
 
@@ -188,7 +192,9 @@ def _check_weights(weights: Any, count: int) -> tuple[float, ...]:
         with suppress(TypeError, ValueError):
             numbers = tuple(map(float, weights))
     if len(numbers) != count or not all(0 < number < math.inf for number in numbers):
-        raise UserError(f"weights={weights!r}: give a list of {counted(count, 'number')} above 0, one for each dataset")
+        raise UserError(
+            f"weights={weights!r}: give a list of {pluralize(count, 'number')} above 0, one for each dataset"
+        )
     return numbers
 
 
@@ -204,6 +210,6 @@ def _naming(dataset: Dataset) -> Iterator[None]:
 
 
 def _widen(batch: pa.RecordBatch, place: int, schema: pa.Schema) -> pa.RecordBatch:
-    own = dict(zip(batch.schema.names, batch.columns, strict=True)) | {DATASET: pa.repeat(place, len(batch))}
+    own = dict(zip(batch.schema.names, batch.columns, strict=True)) | {DATASET_INDEX_KEY: pa.repeat(place, len(batch))}
     cells = [own[each.name].cast(each.type) if each.name in own else pa.nulls(len(batch), each.type) for each in schema]
     return pa.RecordBatch.from_arrays(cells, schema=schema)

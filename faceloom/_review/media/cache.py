@@ -5,19 +5,19 @@ from collections import OrderedDict
 from collections.abc import Hashable
 from pathlib import Path
 
-from faceloom._review.media.jobs import Made
+from faceloom._review.media.jobs import MediaFile
 from faceloom.storage.scratch import Scratch
 
 MOST_BYTES = 512 << 20
 _ENTRY_BYTES = 16 << 10  # for its folder, and so that entries without files of their own are limited, too
 
 
-class Cache:
+class MediaCache:
     """Beyond :data:`MOST_BYTES`, what was not used for longest goes. Raises :class:`UserError` without a temporary folder."""
 
     def __init__(self) -> None:
         self._scratch = Scratch(None)
-        self._entries: OrderedDict[Hashable, tuple[Made, Path, int]] = OrderedDict()
+        self._entries: OrderedDict[Hashable, tuple[MediaFile, Path, int]] = OrderedDict()
         self._bytes = 0
 
     def new_folder(self) -> Path:
@@ -26,14 +26,14 @@ class Cache:
         folder.mkdir(0o700, parents=True)  # a system may clear temporary files while the page is open
         return folder
 
-    def get(self, key: Hashable) -> Made | None:
+    def get(self, key: Hashable) -> MediaFile | None:
         """What was put under ``key``, which may be out of date."""
         if key not in self._entries:
             return None
         self._entries.move_to_end(key)
         return self._entries[key][0]
 
-    def put(self, key: Hashable, made: Made, folder: Path) -> None:
+    def put(self, key: Hashable, made: MediaFile, folder: Path) -> None:
         """Keep a result and its ``folder``, in place of an earlier one."""
         if key in self._entries:
             self._remove(key)

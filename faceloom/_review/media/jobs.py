@@ -5,20 +5,20 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
 
-from faceloom.storage._remote_files import list_entries, version_in
+from faceloom.storage._remote_files import get_entry_version, list_entries
 from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import current
 
-LONGEST_S = 20.0
+MAX_STRETCH_VIDEO_S = 20.0
 """Of the video of a stretch."""
 
-Signal = Literal["landmarks", "control", "flow"]
-Kind = Signal | Literal["video", "still", "portrait", "small", "large", "footage", "scene"]
-Version = tuple[object, ...] | None
+OverlaySignal = Literal["landmarks", "control", "flow"]
+Kind = OverlaySignal | Literal["video", "still", "portrait", "small", "large", "footage", "scene"]
+FileVersion = tuple[object, ...] | None
 
 
 @dataclass(frozen=True)
-class Item:
+class MediaItem:
     """A kept sample or, with times, a stretch or a lane. ``part`` is the fragment of the ledger that has ``clip_id``.
 
     With times, ``clip_id`` names the row that holds the stretch or lane, and they count from the source's first frame.
@@ -34,29 +34,31 @@ class Item:
 
 
 @dataclass(frozen=True)
-class Job:
+class MediaRequest:
     """Asks for one ``kind`` of file. New files go into the empty ``folder``."""
 
     dataset: Path
     export: Path | None
     kind: Kind
-    item: Item
+    item: MediaItem
     folder: Path
 
 
 @dataclass(frozen=True)
-class Made:
+class MediaFile:
     """The result of a job: a file in its folder, or one of the export. It depends on these ``versions`` of other files."""
 
     path: Path
-    versions: Mapping[Path, Version]
+    versions: Mapping[Path, FileVersion]
 
     def is_current(self) -> bool:
         """Whether the file is still there, and would be made in the same way now."""
-        return self.path.is_file() and all(version_of(path) == version for path, version in self.versions.items())
+        return self.path.is_file() and all(
+            read_file_version(path) == version for path, version in self.versions.items()
+        )
 
 
-def version_of(path: Path) -> Version:
+def read_file_version(path: Path) -> FileVersion:
     """What changes with a file, or with the names in a folder; None if there is none."""
     if is_remote(path):
         return _ask_version(path)
@@ -67,11 +69,11 @@ def version_of(path: Path) -> Version:
     return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
 
 
-def _ask_version(path: Any) -> Version:
+def _ask_version(path: Any) -> FileVersion:
     """Raises ``OSError`` if the storage fails, since a takedown must not go unnoticed. Only files have a suffix here."""
     if not path.suffix:
         return tuple(sorted(list_entries(path))) or None
     try:
-        return version_in(current().run(f"reading {path}", lambda: path.fs.info(path.path)))
+        return get_entry_version(current().run(f"reading {path}", lambda: path.fs.info(path.path)))
     except FileNotFoundError:
         return None

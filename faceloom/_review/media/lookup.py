@@ -10,26 +10,31 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom._review.media.jobs import Job, Version, version_of
-from faceloom.audit.page._sources import WITHHELD, find_on_disk, unreadable
-from faceloom.audit.page._timelines import lost_samples
-from faceloom.curation._analyse.combs import decombed
+from faceloom._review.media.jobs import FileVersion, MediaRequest, read_file_version
+from faceloom.audit.page._sources import WITHHELD_NOTE, explain_unreadable, get_container_path
+from faceloom.audit.page._timelines import flag_removed_samples
+from faceloom.curation._analyse.combs import detect_interlacing_around
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline import judged
-from faceloom.curation._pipeline.fetch import FetchError, SourceChangedError, _Sources
+from faceloom.curation._pipeline.fetch import FetchError, SourceChangedError, _LastSourceCache
 from faceloom.curation._time import table as time_table
 from faceloom.curation.footage._soundtrack.audio_file import UnpairedError
 from faceloom.curation.footage.video import Probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.exports._files import file_of
-from faceloom.exports._packing.tars import find_video
+from faceloom.exports._files import find_exported_file
+from faceloom.exports._packing.tars import read_packed_video
 from faceloom.exports._updating.recut import find_exported_twins
 from faceloom.exports.plan import RECORD, read_record
 from faceloom.exports.targets import ASIDE, Part, Target
 from faceloom.host._commands import quote_path
-from faceloom.shards._decisions.decisions import Place
-from faceloom.shards._decisions.places import OF_LEDGER, Places, fragments, samples_in
+from faceloom.shards._decisions.decisions import FaceSpan
+from faceloom.shards._decisions.places import (
+    SPAN_LEDGER_COLUMNS,
+    FaceSpanIndex,
+    extract_sample_spans,
+    iter_ledger_fragments,
+)
 from faceloom.shards._decisions.stills import STILL_FILE, STILLS_FOLDER
 from faceloom.shards._side_tables import analysis, receipts
 from faceloom.shards._side_tables.people import EMBEDDINGS_TABLE
@@ -40,24 +45,26 @@ from faceloom.shards.schema import FRAMES
 from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import StorageConfig, download
 
-_COLUMNS = [*dict.fromkeys([*receipts.COLUMNS, *time_table.COLUMNS, *OF_LEDGER, *judged.COLUMNS, "combed_share"])]
+_COLUMNS = [
+    *dict.fromkeys([*receipts.COLUMNS, *time_table.COLUMNS, *SPAN_LEDGER_COLUMNS, *judged.COLUMNS, "combed_share"])
+]
 SAMPLE_FILE = "sample.mp4"
 _COPIES = 2
 _SAME_PLACE = 0.002  # of the frame; boxes are rounded
 
 
-class Lookup:
+class MediaLookup:
     """The item of a ``job``, with its ``row`` of the ledger. ``versions`` has the files that were looked at so far.
 
     Only the ledger leads to files. Raises :class:`UserError` if it does not have the item, or if that was taken down.
     Close it before a result is used.
     """
 
-    def __init__(self, job: Job) -> None:
+    def __init__(self, job: MediaRequest) -> None:
         self._reading = ExitStack()
-        self._opened: tuple[Clip, _Sources] | None = None
+        self._opened: tuple[Clip, _LastSourceCache] | None = None
         self.job = job
-        self.versions = dict[Path, Version]()
+        self.versions = dict[Path, FileVersion]()
         root = job.dataset
         item = job.item
         self._version = self._record_version(ledger_path(root, item.part))
@@ -125,10 +132,12 @@ class Lookup:
 
     def find_overlapping_sample(self) -> str | None:
         """A sample that shows the item's face during its time."""
-        samples = samples_in(self._kept_out.without(self._rows), self.job.item.part)
+        samples = extract_sample_spans(self._kept_out.without(self._rows), self.job.item.part)
         t0_s, t1_s = self.span
         source = {"dataset": self.row["dataset"], "source": self.row["source_key"]}
-        found = Places(samples).find_overlapping(Place(**source, t0_s=t0_s, t1_s=t1_s, face=self.job.item.face))
+        found = FaceSpanIndex(samples).find_overlapping(
+            FaceSpan(**source, t0_s=t0_s, t1_s=t1_s, face=self.job.item.face)
+        )
         return samples["clip_id"][int(found[len(found) // 2])].as_py() if len(found) else None
 
     def find_best_look(self) -> tuple[float, list[float]] | None:
@@ -158,7 +167,7 @@ class Lookup:
             or name in _with_losses(root, self.job.item.part, self._version)
             or name in _with_unnamed_losses(root, self._takedowns)
         ):
-            raise UserError(WITHHELD)
+            raise UserError(WITHHELD_NOTE)
         return self.open_source(fetch=True)
 
     def open_source(self, *, fetch: bool = False) -> Probe:
@@ -168,7 +177,7 @@ class Lookup:
         """
         root = self.job.dataset
         opener = _opener(self.job.folder.parent)
-        (source,) = _finder(root, version_of(root / SOURCES_NAME)).find([self.row], [self.job.item.part])
+        (source,) = _finder(root, read_file_version(root / SOURCES_NAME)).find([self.row], [self.job.item.part])
         if why := self._check_source(source.clip.path, fetch):
             raise UserError(why)
         try:
@@ -196,7 +205,7 @@ class Lookup:
 
     def decomb(self, probed: Probe, frames: np.ndarray) -> Probe:
         """The source ``probed`` without combs in these ascending ``frames``, if curation has found any."""
-        return decombed(probed, frames) if self.row.get("combed_share") else probed
+        return detect_interlacing_around(probed, frames) if self.row.get("combed_share") else probed
 
     def close(self) -> None:
         """Raise :class:`SourceChangedError` if the source has changed while it was read."""
@@ -204,19 +213,19 @@ class Lookup:
 
     def _check_source(self, path: str, fetch: bool) -> str:
         """Why it cannot be read; empty if that is worth a try."""
-        holder = find_on_disk(path)
+        holder = get_container_path(path)
         root = self.job.dataset
         if fetch and is_remote(root) and holder.startswith("".join(str(root).partition("://")[:2])):
             return ""
         self._record_version(Path(holder))
-        return unreadable(path, f"its source {path}")
+        return explain_unreadable(path, f"its source {path}")
 
     def find_exported(self, part: Part) -> Path | None:
         """As :meth:`find_exported_video`, for any file of the clip."""
         if (export := self.job.export) is None:
             return None
         clip: str = self.row["clip_id"]
-        target = _target(export, version_of(export / RECORD))
+        target = _target(export, read_file_version(export / RECORD))
         if target is not None and part not in target.parts:
             return None
         if (file := self._open_exported(export, target, part, clip, self.job.item.part)) is None:
@@ -228,11 +237,11 @@ class Lookup:
     def _open_exported(self, export: Path, target: Target | None, part: Part, clip: str, block: int) -> Path | None:
         if target is not None and target._packed:
             self._record_version(export / RECORD)
-            if data := find_video(export, block, clip, part):
+            if data := read_packed_video(export, block, clip, part):
                 (copy := self.job.folder / Path(target.file(part, "fetched")).name).write_bytes(data)
                 return copy
         if not is_remote(export):
-            file = file_of(export, part, clip)
+            file = find_exported_file(export, part, clip)
             return file and self._resolve_inside_export(export, file)
         if target is None or Path(clip).name != clip:
             return None
@@ -252,9 +261,9 @@ class Lookup:
             raise UserError(f"{file} is reached by a link that leads out of the export, so it is not shown")
         return real
 
-    def _record_version(self, path: Path) -> Version:
+    def _record_version(self, path: Path) -> FileVersion:
         if path not in self.versions:
-            self.versions[path] = version_of(path)
+            self.versions[path] = read_file_version(path)
         return self.versions[path]
 
 
@@ -262,27 +271,27 @@ class Lookup:
 
 
 @lru_cache(maxsize=64)
-def _fragment(root: Path, part: int, _: Version) -> pa.Table:
-    return next(fragments(root, _COLUMNS, [part]))[1]
+def _fragment(root: Path, part: int, _: FileVersion) -> pa.Table:
+    return next(iter_ledger_fragments(root, _COLUMNS, [part]))[1]
 
 
 @lru_cache(maxsize=1)
-def _target(export: Path, version: Version) -> Target | None:
+def _target(export: Path, version: FileVersion) -> Target | None:
     return None if version is None else read_record(export).target
 
 
 @lru_cache(maxsize=1)
-def _twins(root: Path, export: Path, _: Version) -> dict[str, dict[str, Any]]:
+def _twins(root: Path, export: Path, _: FileVersion) -> dict[str, dict[str, Any]]:
     return find_exported_twins(root, export)
 
 
 @lru_cache(maxsize=64)
-def _index(path: Path, _: Version) -> LayerIndex:
+def _index(path: Path, _: FileVersion) -> LayerIndex:
     return read_index(path)
 
 
 @lru_cache(maxsize=64)
-def _lanes(root: Path, part: int, _: Version) -> dict[str, list[dict[str, Any]]]:
+def _lanes(root: Path, part: int, _: FileVersion) -> dict[str, list[dict[str, Any]]]:
     """The lanes of the stored analysis by clip; none if it is missing or damaged."""
     lanes: dict[str, list[dict[str, Any]]] = {}
     with suppress(analysis.AnalysisError):
@@ -294,36 +303,36 @@ def _lanes(root: Path, part: int, _: Version) -> dict[str, list[dict[str, Any]]]
 
 
 @lru_cache(maxsize=1)
-def _kept_out(root: Path, _: Version) -> receipts.KeptOut:
+def _kept_out(root: Path, _: FileVersion) -> receipts.KeptOut:
     return receipts.kept_out(root)
 
 
 @lru_cache(maxsize=64)
-def _with_losses(root: Path, part: int, version: Version) -> set[tuple[str, str]]:
+def _with_losses(root: Path, part: int, version: FileVersion) -> set[tuple[str, str]]:
     return _losing(_fragment(root, part, version))
 
 
 @lru_cache(maxsize=1)
-def _with_unnamed_losses(root: Path, _: Version) -> set[tuple[str, str]]:
+def _with_unnamed_losses(root: Path, _: FileVersion) -> set[tuple[str, str]]:
     """Receipts of released versions name no files. Any part may then be the one that shows what a source has lost."""
     if all(receipts.KeptOut(frozenset(each.keys)).knows("file") for each in receipts.read_receipts(root)):
         return set()
-    return {name for _part, rows in fragments(root, _COLUMNS) for name in _losing(rows)}
+    return {name for _part, rows in iter_ledger_fragments(root, _COLUMNS) for name in _losing(rows)}
 
 
 def _losing(rows: pa.Table) -> set[tuple[str, str]]:
     """Dataset and key of the sources that have lost samples in these ``rows`` of the ledger."""
-    stretches = time_table.stretch_table(rows, FRAMES, {})
-    lost = stretches.filter(lost_samples(stretches, rows))
+    stretches = time_table.build_stretch_table(rows, FRAMES, {})
+    lost = stretches.filter(flag_removed_samples(stretches, rows))
     return set(zip(lost["dataset"].to_pylist(), lost["source_key"].to_pylist(), strict=True))
 
 
 @lru_cache(maxsize=1)
-def _finder(root: Path, _: Version) -> judged.Finder:
-    return judged.Finder(root)
+def _finder(root: Path, _: FileVersion) -> judged.SourceFinder:
+    return judged.SourceFinder(root)
 
 
 @lru_cache(maxsize=1)
-def _opener(cache: Path) -> judged.Opener:
+def _opener(cache: Path) -> judged.SourceOpener:
     """Its copies lie in the server's ``cache``, because a worker is killed at the end."""
-    return judged.Opener(StorageConfig(scratch=str(cache)), _COPIES)
+    return judged.SourceOpener(StorageConfig(scratch=str(cache)), _COPIES)

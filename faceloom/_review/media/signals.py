@@ -11,12 +11,12 @@ from pathlib import Path
 import cv2
 import numpy as np
 
-from faceloom._review.media.lookup import Lookup
-from faceloom.audit._heat import FLOW_TITLE, draw_legend, lay_heat
+from faceloom._review.media.lookup import MediaLookup
+from faceloom.audit._heat import FLOW_TITLE, draw_legend, overlay_heatmap
 from faceloom.curation.config import recorded_config
 from faceloom.curation.flow._flow import STRIDE
 from faceloom.curation.footage.video import FrameReader, probe
-from faceloom.exports._cutting.reframing import Shapes
+from faceloom.exports._cutting.reframing import ExportCrops
 from faceloom.exports._record import read_record
 from faceloom.exports.cutting import long_enough
 from faceloom.landmarks.drawing import draw_on
@@ -28,7 +28,7 @@ _DOT = (0, 255, 0)
 _DIMMED = 0.5  # below a drawing, whose lines are thin
 
 
-def lay_signal(lookup: Lookup, signal: str) -> tuple[Path, Iterator[np.ndarray]]:
+def overlay_signal(lookup: MediaLookup, signal: str) -> tuple[Path, Iterator[np.ndarray]]:
     """A video of the item's sample, and its RGB frames with the ``signal``. Raises :class:`UserError` if it has none.
 
     That is the exported clip, unless only the sample's own video fits the signal.
@@ -44,7 +44,7 @@ def lay_signal(lookup: Lookup, signal: str) -> tuple[Path, Iterator[np.ndarray]]
     return video, map(_draw_dots if signal == "landmarks" else _draw_control, _decode(video), points)
 
 
-def _find_points(lookup: Lookup, exported: Path | None) -> tuple[Path, np.ndarray]:
+def _find_points(lookup: MediaLookup, exported: Path | None) -> tuple[Path, np.ndarray]:
     """A video, and the landmarks ``[T, 478, 2]`` in its px. They are NaN where a clip goes on beyond its sample."""
     if exported and (own := lookup.find_exported("landmarks")):
         with np.load(own, allow_pickle=False) as arrays:
@@ -58,7 +58,7 @@ def _find_points(lookup: Lookup, exported: Path | None) -> tuple[Path, np.ndarra
         size = (probed.width, probed.height)
         config = recorded_config(DatasetRecord.load(lookup.job.dataset).config)
         if not record.crops or (
-            Shapes(record.crops, config).matches_main_sizes and tuple(clip["framed"]["size"]) == size
+            ExportCrops(record.crops, config).matches_main_sizes and tuple(clip["framed"]["size"]) == size
         ):
             known_s = np.array(meta["pts_s"][: meta["n_valid"]])
             at_s = clip["pts_s"][0] + np.arange(len(probed.pts_s)) / record.target.fps
@@ -89,7 +89,7 @@ def _draw_flow(frames: Iterator[np.ndarray], flow: np.ndarray) -> Iterator[np.nd
     fastest = max(1.0, float(np.percentile(flow.astype(np.float32), 99.5)))
     legend = draw_legend(FLOW_TITLE, fastest)
     for at, frame in enumerate(frames):
-        yield np.vstack([legend, lay_heat(frame, flow[-(-at // STRIDE)], fastest)[len(legend) :]])
+        yield np.vstack([legend, overlay_heatmap(frame, flow[-(-at // STRIDE)], fastest)[len(legend) :]])
 
 
 def _draw_control(frame: np.ndarray, points: np.ndarray) -> np.ndarray:

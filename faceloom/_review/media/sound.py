@@ -8,14 +8,14 @@ from typing import Any
 import av
 import numpy as np
 
-from faceloom._review.media.lookup import Lookup
-from faceloom.curation._audio.finding import VOICE_KEY, VoiceConfig, find_voice, speech_finder
+from faceloom._review.media.lookup import MediaLookup
+from faceloom.curation._audio.finding import VOICE_KEY, VoiceConfig, find_voice, load_speech_finder
 from faceloom.curation._pipeline.fetch import SourceChangedError
-from faceloom.curation.footage._soundtrack.hearing import Hearing, heard, plain_hearings
+from faceloom.curation.footage._soundtrack.hearing import VoiceSource, list_voice_sources, read_voice_audio
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.footage.video import Probe, VideoError
 from faceloom.errors import UserError
-from faceloom.exports._cutting.timeline import UnfitError, on_timeline, shown_frames, sound_start_s
+from faceloom.exports._cutting.timeline import UnfitError, align_meta_times, get_sound_start_s, shown_frames
 from faceloom.exports.cutting import long_enough
 from faceloom.exports.plan import read_record
 from faceloom.shards.dataset import DatasetRecord
@@ -25,30 +25,32 @@ from faceloom.shards.index import DamageError
 _UNHEARD = (av.FFmpegError, ValueError, VideoError, UserError, DamageError, UnfitError)
 
 
-def of_file(path: Path, start_s: float, duration_s: float) -> np.ndarray | None:
+def read_file_audio(path: Path, start_s: float, duration_s: float) -> np.ndarray | None:
     """That of a file of the dataset or its export. Before the file begins, there is silence."""
     with suppress(*_UNHEARD):
         return read_sound(str(path), start_s, duration_s)
     return None
 
 
-def of_export(lookup: Lookup, duration_s: float) -> np.ndarray | None:
+def read_export_audio(lookup: MediaLookup, duration_s: float) -> np.ndarray | None:
     """For an exported video without a track: the export's audio file, the source's audio, or as much as the sample has."""
     assert lookup.job.export is not None
     record = read_record(lookup.job.export)
     target = record.target
     if (file := lookup.find_exported_audio()) is not None:
-        return of_file(file, -target.delay / target.fps, duration_s)
+        return read_file_audio(file, -target.delay / target.fps, duration_s)
     with suppress(*_UNHEARD):
         sample = json.loads(lookup.read_sample_field("meta.json"))
         meta = long_enough(sample, target.fps, target.written(record.frames))
         with suppress(*_UNHEARD):
             return _of_source(lookup, meta, duration_s)
-        return of_file(lookup.copy_sample_video(), sound_start_s(meta) - sound_start_s(sample), duration_s)
+        return read_file_audio(
+            lookup.copy_sample_video(), get_sound_start_s(meta) - get_sound_start_s(sample), duration_s
+        )
     return None
 
 
-def of_sample(lookup: Lookup, _duration_s: float) -> np.ndarray | None:
+def read_sample_audio(lookup: MediaLookup, _duration_s: float) -> np.ndarray | None:
     """For a sample's video without a track. It ends where the padding begins."""
     with suppress(*_UNHEARD):
         meta = json.loads(lookup.read_sample_field("meta.json"))
@@ -56,27 +58,27 @@ def of_sample(lookup: Lookup, _duration_s: float) -> np.ndarray | None:
     return None
 
 
-def of_stretch(lookup: Lookup, probed: Probe, start_s: float, duration_s: float) -> np.ndarray | None:
+def read_stretch_audio(lookup: MediaLookup, probed: Probe, start_s: float, duration_s: float) -> np.ndarray | None:
     """From ``start_s`` on the clock of the source ``probed``, with the file, track and gain that curation would take."""
     with suppress(*_UNHEARD):
         config = VoiceConfig(**DatasetRecord.load(lookup.job.dataset).config.get("voice", {}))
-        hearing = Hearing()
+        hearing = VoiceSource()
         if config.find and (probed := lookup.with_audio_file(probed)).has_audio:
             try:
-                hearing = find_voice(probed, start_s, duration_s, config, speech_finder(VOICE_KEY))
+                hearing = find_voice(probed, start_s, duration_s, config, load_speech_finder(VOICE_KEY))
             except UserError:  # this machine lacks the detector
-                hearing = Hearing(any(each.from_file for each in plain_hearings(probed)[:1]))
-        return heard(probed, hearing, start_s, duration_s)
+                hearing = VoiceSource(any(each.from_file for each in list_voice_sources(probed)[:1]))
+        return read_voice_audio(probed, hearing, start_s, duration_s)
     return None
 
 
-def _of_source(lookup: Lookup, meta: dict[str, Any], duration_s: float) -> np.ndarray | None:
+def _of_source(lookup: MediaLookup, meta: dict[str, Any], duration_s: float) -> np.ndarray | None:
     probed = lookup.open_source()
-    hearing = Hearing.from_meta(meta)
-    meta = on_timeline(meta, probed)
+    hearing = VoiceSource.from_meta(meta)
+    meta = align_meta_times(meta, probed)
     shown_frames(probed, meta, 1, 1)  # raises if it is another file now
     if hearing.from_file:
         probed = lookup.with_audio_file(probed)
         if probed._audio_file is None or Path(probed._audio_file.path).stat().st_size != meta["audio_file_bytes"]:
             raise SourceChangedError
-    return heard(probed, hearing, sound_start_s(meta), duration_s)
+    return read_voice_audio(probed, hearing, get_sound_start_s(meta), duration_s)

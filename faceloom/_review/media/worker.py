@@ -4,27 +4,27 @@ import asyncio
 import importlib
 import os
 
-from faceloom._review.media.jobs import Job, Made
-from faceloom.runtime.subprocesses import _Worker
+from faceloom._review.media.jobs import MediaFile, MediaRequest
+from faceloom.runtime.subprocesses import _SubprocessWorker
 
 DEADLINE_S = 120.0
 _NICENESS = 5
 """The browser may run on the same cores, and its scrolling comes first."""
 
 
-class Worker:
+class MediaWorker:
     """Does one job at a time. Its process starts again after one that it did not survive."""
 
     def __init__(self) -> None:
-        self._process: _Worker[Job, Made | str] | None = None
+        self._process: _SubprocessWorker[MediaRequest, MediaFile | str] | None = None
 
-    def start(self) -> _Worker[Job, Made | str]:
+    def start(self) -> _SubprocessWorker[MediaRequest, MediaFile | str]:
         """Its process, which is started unless it runs."""
         if self._process is None or not self._process.lives:
-            self._process = _Worker(_make, _prepare)
+            self._process = _SubprocessWorker(_make, _prepare)
         return self._process
 
-    async def run_request(self, job: Job) -> Made | str:
+    async def run_request(self, job: MediaRequest) -> MediaFile | str:
         """The result, or why there is none. If this is cancelled, close the worker."""
         process = self.start()
         loop = asyncio.get_running_loop()
@@ -57,7 +57,7 @@ def _prepare() -> None:
     importlib.import_module("faceloom._review.media.making")
 
 
-def _make(job: Job) -> Made | str:
-    from faceloom._review.media.making import make  # takes seconds, and the server does not need it
+def _make(job: MediaRequest) -> MediaFile | str:
+    from faceloom._review.media.making import make_media_file  # takes seconds, and the server does not need it
 
-    return make(job)
+    return make_media_file(job)

@@ -7,7 +7,7 @@ from faceloom.shards.layers import LayerRecord, layer_names
 from faceloom.storage._whole_files import file_sizes
 
 
-def find_foreign_tars(root: Path) -> list[str]:
+def find_oversized_tars(root: Path) -> list[str]:
     """The tars that are larger than their records say, as when an older backup has brought them back."""
     base = DatasetRecord.load(root)
     sizes = file_sizes(root / SHARD_FOLDER)

@@ -5,13 +5,13 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from faceloom._takedown.derivatives.runs import find_share
+from faceloom._takedown.derivatives.runs import find_run_samples
 from faceloom.errors import UserError
 from faceloom.exports._record import RECORD, read_record
 from faceloom.host._commands import format_command
 from faceloom.managing._lineage.recording import find_repacks
-from faceloom.managing._lineage.uses import RUN_RECORD
-from faceloom.managing._splitting.earlier import HELD_OUT
+from faceloom.managing._lineage.uses import RUN_RECORD_FILE
+from faceloom.managing._splitting.earlier import HELD_OUT_SUFFIX
 from faceloom.shards._format.build_folder import (
     DATASET_FOLDER,
     EXPORT_FOLDER,
@@ -22,7 +22,7 @@ from faceloom.shards._side_tables.derivatives import (
     Kind,
     list_derivative_files,
     read_derivative,
-    register,
+    register_derivative,
 )
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.storage._whole_files import file_names, read_bytes, remove_files, resolve
@@ -32,7 +32,7 @@ _ORPHAN = "its dataset is gone, so no takedown can clean it; delete it"
 
 
 @dataclass(frozen=True)
-class Made:
+class LocatedDerivative:
     """The ``entry`` of the dataset ``origin``, which is at ``path`` today unless there is a ``problem``."""
 
     origin: Path
@@ -64,19 +64,19 @@ class Made:
         return None
 
 
-def find_made(root: Path, record: DatasetRecord, named: Sequence[Path]) -> Iterator[Made]:
+def find_derivatives(root: Path, record: DatasetRecord, named: Sequence[Path]) -> Iterator[LocatedDerivative]:
     """What the dataset ``root`` has recorded. A repack or second cut that has moved may be one of the ``named`` datasets."""
     found = []
     for file in list_derivative_files(root):
         try:
             entry = read_derivative(file)
         except (UserError, OSError) as error:  # which must not keep somebody in the dataset
-            yield Made(root, Derivative(kind="export", path=str(file)), file, str(error))
+            yield LocatedDerivative(root, Derivative(kind="export", path=str(file)), file, str(error))
             continue
         if entry.kind == "original":  # what is taken down from a repack need not go from its build
             continue
         # A second cut with the same settings has the id of ``root``, and so of its backups.
-        found.append(locate(root, record, entry, () if entry.dataset_id in (None, record._id) else named))
+        found.append(locate_derivative(root, record, entry, () if entry.dataset_id in (None, record._id) else named))
     there = {made.entry.name for made in found if not made.problem}
     for made in (each for each in found if each.entry.through not in there):
         is_orphan = made.entry.through and not (made.is_dataset or made.problem)
@@ -86,8 +86,10 @@ def find_made(root: Path, record: DatasetRecord, named: Sequence[Path]) -> Itera
 def record_origin(root: Path, origin: Path) -> None:
     """Tell the second cut ``root`` of ``origin``, and of what was made from that. The user may delete ``origin`` alone."""
     record = DatasetRecord.load(origin)
-    register(root, own := Derivative.from_output(root, "origin", origin, record._id if record.complete else None))
-    for made in (*find_own_export(origin, record), *find_made(origin, record, ())):
+    register_derivative(
+        root, own := Derivative.from_output(root, "origin", origin, record._id if record.complete else None)
+    )
+    for made in (*find_own_export(origin, record), *find_derivatives(origin, record, ())):
         entry = made.entry
         # A run keeps its checkpoints in any case.
         kind = entry.kind
@@ -97,10 +99,12 @@ def record_origin(root: Path, origin: Path) -> None:
             place = place / "validation"
         if made.problem in ("", _ORPHAN) and resolve(place) != resolve(root) and file_names(place):
             other = Derivative.from_output(root, kind, place, entry.dataset_id)
-            register(root, other.model_copy(update={"through": own.name, "owner": None}))
+            register_derivative(root, other.model_copy(update={"through": own.name, "owner": None}))
 
 
-def locate(root: Path, record: DatasetRecord, entry: Derivative, others: Sequence[Path] = ()) -> Made:
+def locate_derivative(
+    root: Path, record: DatasetRecord, entry: Derivative, others: Sequence[Path] = ()
+) -> LocatedDerivative:
     """Look for ``entry`` in its places, and then in ``others``."""
     place = root / DERIVATIVES_FOLDER / entry.name
     try:
@@ -112,12 +116,12 @@ def locate(root: Path, record: DatasetRecord, entry: Derivative, others: Sequenc
                         and not entry.through
                         and bool(read_record(place)._find_stale_parts(record))
                     )
-                    return Made(root, entry, place, is_ahead=is_ahead)
+                    return LocatedDerivative(root, entry, place, is_ahead=is_ahead)
     except (UserError, OSError, ValueError) as error:
-        return Made(root, entry, place, f"it cannot be read: {getattr(error, 'strerror', None) or error}")
+        return LocatedDerivative(root, entry, place, f"it cannot be read: {getattr(error, 'strerror', None) or error}")
     command = format_command("verify", root, "--forget", DERIVATIVES_FOLDER)
     remedy = f"name it if it has moved; to give it up, run: {command}"
-    return Made(
+    return LocatedDerivative(
         root,
         entry,
         entry.list_candidate_paths(root)[-1],
@@ -126,35 +130,35 @@ def locate(root: Path, record: DatasetRecord, entry: Derivative, others: Sequenc
     )
 
 
-def find_own_export(root: Path, record: DatasetRecord) -> Iterator[Made]:
+def find_own_export(root: Path, record: DatasetRecord) -> Iterator[LocatedDerivative]:
     """The export beside the dataset of a build, which needs no entry."""
     export = root.parent / EXPORT_FOLDER
-    if root.name == DATASET_FOLDER and find_kind(export) == "export":
-        made = locate(root, record, Derivative.from_output(root, "export", export))
+    if root.name == DATASET_FOLDER and find_folder_kind(export) == "export":
+        made = locate_derivative(root, record, Derivative.from_output(root, "export", export))
         problem = (
             "it was made from another dataset, or from a state that this one has lost; name that dataset, or delete it"
         )
-        yield Made(root, made.entry, export, problem) if made.is_gone else made
+        yield LocatedDerivative(root, made.entry, export, problem) if made.is_gone else made
 
 
 def find_held_out(root: Path, record: DatasetRecord) -> Iterator[Path]:
     """The held-out half of the repack ``root``."""
     origin = record.config.get("repacked_from", {})
     if origin.get("hold_out_people") is not None:
-        half = resolve(root).with_name(resolve(root).name + HELD_OUT)
+        half = resolve(root).with_name(resolve(root).name + HELD_OUT_SUFFIX)
         if RECORD_NAME in file_names(half) and DatasetRecord.load(half).config.get("repacked_from") == origin:
             yield half
 
 
-def find_kind(folder: Path) -> Kind | None:
+def find_folder_kind(folder: Path) -> Kind | None:
     """Whether ``folder`` is an export or a run; None for a dataset, and for anything else."""
     with suppress(OSError):  # whoever opens it says what is wrong
         if RECORD_NAME not in (names := file_names(folder)):
-            return "export" if RECORD in names else "run" if RUN_RECORD in names else None
+            return "export" if RECORD in names else "run" if RUN_RECORD_FILE in names else None
     return None
 
 
-def forget_gone(root: Path) -> list[str]:
+def prune_derivative_entries(root: Path) -> list[str]:
     """Delete the entries that are damaged, or whose derivative is no longer there. Returns what they were of."""
     gone = _forget_own(root)
     for repack in find_repacks(root):  # they have recorded the same runs
@@ -172,7 +176,7 @@ def _forget_own(root: Path, among: Collection[str] | None = None) -> list[str]:
         except UserError:
             gone[file] = str(file)
             continue
-        if locate(root, record, entry).is_gone:
+        if locate_derivative(root, record, entry).is_gone:
             gone[file] = entry.path
     remove_files([file for file, path in gone.items() if among is None or path in among])
     return list(dict.fromkeys(gone.values()))
@@ -186,6 +190,6 @@ def _is_at(place: Path, entry: Derivative, root: Path, record: DatasetRecord) ->
     if entry.kind == "evaluation":
         return bool(file_names(place))
     if entry.kind == "run":
-        return find_share(place, root, record) is not None
+        return find_run_samples(place, root, record) is not None
     read_bytes(place / RECORD_NAME)  # tells a missing dataset from one that cannot be read
     return entry.dataset_id in (None, DatasetRecord.load(place)._id)

@@ -8,10 +8,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.managing._lineage.originals import list_states
-from faceloom.managing._lineage.uses import LINEAGE, Hashes, hash_samples, list_removed, read_uses
-from faceloom.shards._reading.gaps import Gaps
-from faceloom.shards._side_tables.derivatives import DRIVEN_BY
+from faceloom.managing._lineage.originals import list_state_ids
+from faceloom.managing._lineage.uses import LINEAGE_FILE, SampleHashes, hash_samples, list_removed_hashes, read_uses
+from faceloom.shards._reading.gaps import TakedownGaps
+from faceloom.shards._side_tables.derivatives import DRIVEN_BY_SEPARATOR
 from faceloom.shards._side_tables.receipts import Receipt
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import CLIP_ID
@@ -19,10 +19,10 @@ from faceloom.storage._whole_files import file_names, files_below, resolve
 
 
 @dataclass(frozen=True)
-class Share:
+class TrainingRunSamples:
     """The ``samples`` that a run had of a dataset, or None if they are unknown, and whether it ``validates`` on any."""
 
-    samples: Hashes | None = None
+    samples: SampleHashes | None = None
     validates: bool = True
     is_stored: bool = False
     """Otherwise the samples were worked out today, and may include later ones."""
@@ -36,13 +36,13 @@ class Share:
     def had_removed(self, record: DatasetRecord, receipts: Sequence[Receipt]) -> bool:
         """Whether it is known to have had a sample that went from the dataset with one of these ``receipts``."""
         bases = {receipt.base for receipt in receipts}
-        removed = list_removed(removal for removal in record.removals if removal.base in bases)
+        removed = list_removed_hashes(removal for removal in record.removals if removal.base in bases)
         return self.samples is not None and bool(np.isin(removed, self.samples).any())
 
 
-def find_share(run: Path, root: Path, record: DatasetRecord) -> Share | None:
+def find_run_samples(run: Path, root: Path, record: DatasetRecord) -> TrainingRunSamples | None:
     """None if ``run`` has nothing of the dataset ``root``. Raises like :func:`read_uses`."""
-    states = list_states(record)
+    states = list_state_ids(record)
     # Data of which nothing is known may have been a repack of this dataset.
     uses = [
         use
@@ -54,16 +54,16 @@ def find_share(run: Path, root: Path, record: DatasetRecord) -> Share | None:
     known = [use.samples for use in uses if use.samples is not None]
     validates = not all(use.trains for use in uses)
     if len(known) < len(uses):
-        return Share(None, validates)
-    return Share(np.concatenate(known), validates, LINEAGE in file_names(run))
+        return TrainingRunSamples(None, validates)
+    return TrainingRunSamples(np.concatenate(known), validates, LINEAGE_FILE in file_names(run))
 
 
-def list_showing(folder: Path, record: DatasetRecord, going: pa.Table) -> list[Path]:
+def list_removed_sample_files(folder: Path, record: DatasetRecord, going: pa.Table) -> list[Path]:
     """The files below ``folder`` that are named after a sample that is ``going``, or that ``record`` has lost before."""
-    gone = Gaps([each.model_copy(update={"doubtful": ()}) for each in record.removals])
+    gone = TakedownGaps([each.model_copy(update={"doubtful": ()}) for each in record.removals])
     ids = set(going["clip_id"].to_pylist())
 
     def shows(names: list[str]) -> bool:
         return all(map(CLIP_ID.fullmatch, names)) and any(name in ids or gone.is_removed(name) for name in names)
 
-    return [file for file in files_below(folder) if shows(file.stem.split(DRIVEN_BY))]
+    return [file for file in files_below(folder) if shows(file.stem.split(DRIVEN_BY_SEPARATOR))]

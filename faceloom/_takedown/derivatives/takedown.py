@@ -6,16 +6,16 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
-from faceloom._takedown.beside import Beside
-from faceloom._takedown.derivatives.checking import find_foreign_tars
-from faceloom._takedown.derivatives.finding import Made
-from faceloom._takedown.derivatives.reach import Reach
-from faceloom._takedown.derivatives.runs import Share, find_share, list_showing
+from faceloom._takedown.beside import BuildOutputs
+from faceloom._takedown.derivatives.checking import find_oversized_tars
+from faceloom._takedown.derivatives.finding import LocatedDerivative
+from faceloom._takedown.derivatives.reach import TakedownReach
+from faceloom._takedown.derivatives.runs import TrainingRunSamples, find_run_samples, list_removed_sample_files
 from faceloom._takedown.takedown import Found, Request, find, surely_lacks, take_down
 from faceloom.errors import UserError
 from faceloom.exports._record import read_record
 from faceloom.host._commands import quote_path
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.managing._lineage.recording import adopt_derivatives
 from faceloom.shards._side_tables.receipts import RECEIPTS_FOLDER, KeptOut, Receipt, kept_out, key_of, read_receipts
 from faceloom.shards.dataset import DatasetRecord
@@ -26,13 +26,13 @@ _COPIES = "an evaluation has copied some of the samples here; delete these, thei
 _NAMES = "its record keeps the name in its --where; delete it, and make it again without that name"
 
 
-class Takedown:
+class TakedownPlan:
     """The plan for ``request``. Only :meth:`carry_out` writes. Everything here raises :class:`UserError`.
 
     With ``checked``, the user has looked through all that could not be searched.
     """
 
-    def __init__(self, reach: Reach, named: Sequence[Path], request: Request, *, checked: bool = False) -> None:
+    def __init__(self, reach: TakedownReach, named: Sequence[Path], request: Request, *, checked: bool = False) -> None:
         self._reach = reach
         self._request = request
         self._load = cache(DatasetRecord.load)  # only for the plan; the reach was found before any lease
@@ -58,7 +58,7 @@ class Takedown:
         """Their validation videos that go."""
         reached = {resolve(made.path) for made in filter(reach.covers, reach.made) if made.entry.kind == "export"}
         left = (made for made in reach.made if not reach.covers(made) and resolve(made.path) not in reached)
-        left_once: dict[Path, Made] = {}
+        left_once: dict[Path, LocatedDerivative] = {}
         for made in filter(self._may_hold, left):
             # The build comes first, and its command to forget a run also serves its repacks.
             if not (made.is_gone and resolve(made.path) in left_once):
@@ -109,18 +109,18 @@ class Takedown:
                 remove_files([file])
         except OSError as error:
             raise UserError(f"cannot delete a validation video ({error}); fix that, then run this again") from None
-        lines += [f"deleted {counted(len(self.videos), 'validation video')}"] if self.videos else []
+        lines += [f"deleted {pluralize(len(self.videos), 'validation video')}"] if self.videos else []
         _remove_indexes()
         self.unexplained = dict(self._find_unexplained())
         return dict(self._settle_receipts()) | receipts, lines
 
-    def _list_outputs(self) -> list[Beside]:
-        outputs = [Beside.from_dataset(root) for root in self._reach.datasets]
+    def _list_outputs(self) -> list[BuildOutputs]:
+        outputs = [BuildOutputs.from_dataset(root) for root in self._reach.datasets]
         exports = (made for made in filter(self._reach.covers, self._reach.made) if made.entry.kind == "export")
         for made in sorted(exports, key=self._reach.rank):
             taken = (resolve(each.export) for each in outputs if each.export is not None)
             if resolve(made.path) not in taken:
-                outputs.append(Beside(made.origin, export=made.path))
+                outputs.append(BuildOutputs(made.origin, export=made.path))
         return outputs
 
     def _clear_outputs(self, roots: Collection[Path]) -> list[str]:
@@ -129,12 +129,12 @@ class Takedown:
 
     def _find_unexplained(self) -> Iterator[tuple[Path, str]]:
         for root in self._found:
-            if tars := find_foreign_tars(root):
+            if tars := find_oversized_tars(root):
                 yield root, f"{tars[0]} holds more than its rows; see: faceloom verify {quote_path(root)}"
         for each in self.outputs:
             if each.export and each.unexplained and not self._accepts:
                 files = (
-                    f"files of {counted(len(each.unexplained), 'clip')} without a row, such as {each.unexplained[0]}"
+                    f"files of {pluralize(len(each.unexplained), 'clip')} without a row, such as {each.unexplained[0]}"
                 )
                 yield each.export, f"it has {files}; delete them, or look at them and add --checked"
 
@@ -171,14 +171,14 @@ class Takedown:
         checked = {key for each in receipts for key in each.checked} - unchecked | self._checked[found.root]
         return found._with_gaps([gap for gap in found._gaps if not gap.keys <= checked])
 
-    def _is_naming(self, made: Made) -> bool:
+    def _is_naming(self, made: LocatedDerivative) -> bool:
         """Whether the condition that chose the samples of ``made`` names a person who is taken down."""
         where = read_record(made.path).where if made.entry.kind == "export" else None
         if made.is_dataset:
             where = self._load(made.path).config.get("repacked_from", {}).get("where")
         return any(key_of("person", text) in self.findings.keys for text in (where or "").split("'")[1::2])
 
-    def _may_hold(self, made: Made) -> bool:
+    def _may_hold(self, made: LocatedDerivative) -> bool:
         found = self._found.get(made.origin)
         if made.entry.kind == "run":
             if found is None:
@@ -188,7 +188,11 @@ class Takedown:
             return True
         if made.entry.kind == "evaluation":
             base = self._load(made.origin)
-            return bool(list_showing(made.path, base, found.rows)) if found else not self._is_clean(made.origin)
+            return (
+                bool(list_removed_sample_files(made.path, base, found.rows))
+                if found
+                else not self._is_clean(made.origin)
+            )
         if made.is_dataset:
             return not self._is_clean(made.path)
         if not self._is_clean(made.origin) if found is None else found.changes:
@@ -220,7 +224,7 @@ class Takedown:
             return False
         return surely_lacks(root, KeptOut(self.findings.keys))
 
-    def _had_samples(self, run: Made) -> bool:
+    def _had_samples(self, run: LocatedDerivative) -> bool:
         if any(run.entry.name in receipt.runs for receipt in self.findings.done):
             return True
         if run.origin not in self._found:
@@ -232,13 +236,15 @@ class Takedown:
         # It may not have been known at the time, or be a later branch.
         return bool(done and (share.had_removed(self._load(run.origin), done) or self._list_videos(run)))
 
-    def _list_videos(self, run: Made) -> list[Path]:
+    def _list_videos(self, run: LocatedDerivative) -> list[Path]:
         if run.problem or not self._shares[run].validates:
             return []
-        return list_showing(run.path / "validation", self._load(run.origin), self._found[run.origin].rows)
+        return list_removed_sample_files(run.path / "validation", self._load(run.origin), self._found[run.origin].rows)
 
-    def _find_run_samples(self, run: Made) -> Share:
-        return (None if run.problem else find_share(run.path, run.origin, self._load(run.origin))) or Share()
+    def _find_run_samples(self, run: LocatedDerivative) -> TrainingRunSamples:
+        return (
+            None if run.problem else find_run_samples(run.path, run.origin, self._load(run.origin))
+        ) or TrainingRunSamples()
 
 
 def _remove_indexes() -> None:

@@ -9,27 +9,27 @@ from collections.abc import Iterator, Mapping, Sequence
 import numpy as np
 import numpy.typing as npt
 
-from faceloom.audit._marking.marked import Mark
+from faceloom.audit._marking.marked import ReviewMark
 from faceloom.audit.limits import Limit, Values
-from faceloom.audit.proposals import LEAST_CORRECTED, _by_setting
+from faceloom.audit.proposals import LEAST_CORRECTED, _group_limits_by_setting
 
-CHANCE = 0.05
+SIGNIFICANCE_LEVEL = 0.05
 """How often, at most, marks that have nothing to do with any statistic blame a limit."""
 _SHUFFLES = 199
 
 _Flags = npt.NDArray[np.bool_]
 
 
-def is_unexplained(mark: Mark) -> bool:
+def is_unexplained_drop(mark: ReviewMark) -> bool:
     """Whether ``mark`` is the decision to drop a sample, and names no rule. In a table, the note is there to name one."""
     return mark.table is None and mark.lacks_rule
 
 
-def blame(
-    marks: Sequence[Mark], limits: Sequence[Limit], columns: Mapping[str, Values]
+def find_explaining_limits(
+    marks: Sequence[ReviewMark], limits: Sequence[Limit], columns: Mapping[str, Values]
 ) -> Iterator[tuple[Limit, list[int]]]:
     """Each limit that explains drops, with the positions of those ``marks``. ``columns`` have a value for each mark."""
-    drops = np.array([is_unexplained(mark) for mark in marks], bool)
+    drops = np.array([is_unexplained_drop(mark) for mark in marks], bool)
     # Samples of one face in one shot are alike, whatever is wrong with them, so only one of them is evidence.
     tracks = {
         (mark.row["track"], mark.review.keep): at
@@ -38,7 +38,9 @@ def blame(
     }
     counts = np.zeros(len(marks), bool)
     counts[list(tracks.values())] = True
-    settings = [(own[0], np.nan_to_num(worst, nan=-np.inf)) for own, _, worst in _by_setting(limits, columns)]
+    settings = [
+        (own[0], np.nan_to_num(worst, nan=-np.inf)) for own, _, worst in _group_limits_by_setting(limits, columns)
+    ]
     while settings and (found := _best_cut(np.array([worst[counts] for _, worst in settings]), drops[counts])):
         limit, worst = settings.pop(found[0])
         beyond = drops & (worst >= found[1])
@@ -71,7 +73,7 @@ def _best_cut(values: Values, dropped: _Flags) -> tuple[int, float] | None:
     best = found.max()
     for _ in range(_SHUFFLES):
         as_good += bool(surprise(rng.permutation(dropped)).max() >= best)
-        if as_good > CHANCE * (_SHUFFLES + 1):
+        if as_good > SIGNIFICANCE_LEVEL * (_SHUFFLES + 1):
             return None
     setting, at = np.unravel_index(np.argmax(found), found.shape)
     return int(setting), float(ranked[setting, at])

@@ -8,15 +8,15 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._time.reading import stretch_batches
+from faceloom.curation._time.reading import iter_stretch_batches
 from faceloom.errors import UserError
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.decisions import Decision, Draw, Question
-from faceloom.shards._decisions.places import place_of
-from faceloom.shards._decisions.sample_places import read_places
+from faceloom.shards._decisions.decisions import ReviewDecision, SpotCheckDraw, SpotCheckQuestion
+from faceloom.shards._decisions.places import get_face_span
+from faceloom.shards._decisions.sample_places import iter_sample_spans
 from faceloom.shards._decisions.spot_checks import hash_left_out
-from faceloom.shards._format.photos import without_photos
+from faceloom.shards._format.photos import drop_photo_stretches
 from faceloom.shards.schema import FPS, FRAMES
 
 _NO_LOSS = ("duplicate", "other_person", "audio_only", "damaged")
@@ -39,7 +39,7 @@ class _Moment:
         return t0_s, min(t0_s + length_s, self.source_s[1])
 
 
-def draw_check(table: SampleTable, clips: int, rng: np.random.Generator) -> list[Decision]:
+def sample_spot_check(table: SampleTable, clips: int, rng: np.random.Generator) -> list[ReviewDecision]:
     """Draw so many ``clips`` of those that training gets, and half as many rejected moments; fewer of a small dataset.
 
     Every clip is as likely as any other, and so is every second in which nobody is kept. Returns the lines to save.
@@ -49,7 +49,7 @@ def draw_check(table: SampleTable, clips: int, rng: np.random.Generator) -> list
     spans = dict[str, tuple[float, float]]()
     moments = dict[int, _Moment]()
     rejected_s = 0.0
-    for batch in map(without_photos, stretch_batches(table.root)):
+    for batch in map(drop_photo_stretches, iter_stretch_batches(table.root)):
         drawn = batch.filter(pc.field("sample").isin(samples["clip_id"].combine_chunks()) & ~pc.field("estimated"))
         spans |= {row["sample"]: (row["t0_s"], row["t1_s"]) for row in drawn.to_pylist()}
         lost = batch.filter((pc.field("outcome") == "rejected") & ~pc.field("rule").isin(_NO_LOSS))
@@ -67,7 +67,7 @@ def draw_check(table: SampleTable, clips: int, rng: np.random.Generator) -> list
         raise UserError(
             f"{table.root} has neither clips for training nor rejected footage, so there is nothing to check"
         )
-    draw = Draw(
+    draw = SpotCheckDraw(
         asked=clips,
         clips=len(samples),
         of_clips=of_clips,
@@ -76,13 +76,15 @@ def draw_check(table: SampleTable, clips: int, rng: np.random.Generator) -> list
         dataset=table.record.checksum,
         left_out=hash_left_out(table.read_left_out()),
     )
-    first = Decision(action="check", check=draw)
+    first = ReviewDecision(action="check", check=draw)
 
-    def ask(row: dict[str, Any], shown_s: tuple[float, float] | None) -> Decision:
-        question = Question(draw=first.id, part=row["part"], shown_s=shown_s)
+    def ask(row: dict[str, Any], shown_s: tuple[float, float] | None) -> ReviewDecision:
+        question = SpotCheckQuestion(draw=first.id, part=row["part"], shown_s=shown_s)
         rule = row.get("rule")
-        places = (place_of(row, row["clip_id"]),)
-        return Decision(action="check", of="stretch" if rule else "clip", rule=rule, places=places, check=question)
+        places = (get_face_span(row, row["clip_id"]),)
+        return ReviewDecision(
+            action="check", of="stretch" if rule else "clip", rule=rule, places=places, check=question
+        )
 
     lines = [ask(row, spans.get(row["clip_id"])) for row in samples.to_pylist()]
     lines += [
@@ -93,10 +95,10 @@ def draw_check(table: SampleTable, clips: int, rng: np.random.Generator) -> list
 
 def _draw_samples(table: SampleTable, clips: int, rng: np.random.Generator) -> tuple[pa.Table, int]:
     """The places of so many samples for training, and the number of all."""
-    ids = pa.concat_tables(read_places(table.root, None, ["clip_id"]))["clip_id"]
+    ids = pa.concat_tables(iter_sample_spans(table.root, None, ["clip_id"]))["clip_id"]
     ids = ids.filter(pc.invert(pc.is_in(ids, table.read_left_out()["clip_id"])))
     drawn = ids.take(rng.choice(len(ids), min(clips, len(ids)), replace=False))
-    places = (rows.filter(pc.is_in(rows["clip_id"], drawn)) for rows in read_places(table.root, None))
+    places = (rows.filter(pc.is_in(rows["clip_id"], drawn)) for rows in iter_sample_spans(table.root, None))
     return pa.concat_tables(places), len(ids)
 
 

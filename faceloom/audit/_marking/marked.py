@@ -14,20 +14,20 @@ from faceloom.audit.reviews import Review, read_reviews, rows_of_reviews
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
-from faceloom.shards._contents.clips import ClipTable, joined
-from faceloom.shards._decisions.decisions import DECISIONS_NAME, Decision, Place, in_force
-from faceloom.shards._decisions.places import Places, place_of
-from faceloom.shards._decisions.spot_checks import list_drawn
-from faceloom.shards._format.ledger_columns import STRETCHES
-from faceloom.shards._format.tracks import track_of
+from faceloom.host._plural import pluralize
+from faceloom.shards._contents.clips import ClipTable, concat_ledger_rows
+from faceloom.shards._decisions.decisions import DECISIONS_NAME, FaceSpan, ReviewDecision, list_active_decisions
+from faceloom.shards._decisions.places import FaceSpanIndex, get_face_span
+from faceloom.shards._decisions.spot_checks import list_spot_check_items
+from faceloom.shards._format.ledger_columns import STRETCHES_TYPE
+from faceloom.shards._format.tracks import get_track_ids
 
 _COLUMNS = ("clip_id", "of_clip", "track", "dataset", "source_key", "t0_s", "t1_s", "outcome", "rule", "stretches")
 _MOST_OF = 0.5
 
 
 @dataclass(frozen=True)
-class Mark:
+class ReviewMark:
     """A ``review`` of what lies at ``place``, whose ``outcome`` and ``rule`` are those of the ledger.
 
     The mark is from ``table``, or else a decision. It is about the ledger's ``row``, or about a rejected stretch. That has no
@@ -36,7 +36,7 @@ class Mark:
 
     review: Review
     table: Path | None
-    place: Place
+    place: FaceSpan
     outcome: str
     rule: str | None
     row: Mapping[str, Any] | None
@@ -53,9 +53,9 @@ def read_marks(
     config: CurationConfig,
     tables: Sequence[Path],
     option: str,
-    decisions: Sequence[Decision] = (),
+    decisions: Sequence[ReviewDecision] = (),
     statistics: Iterable[str] = (),
-) -> tuple[list[Mark], list[str]]:
+) -> tuple[list[ReviewMark], list[str]]:
     """One mark for each clip or stretch of the dataset ``root`` that has any, in the ledger's order, and notes on the rest.
 
     The user gave the ``tables`` with ``option``. Of the ``decisions``, which are in force, the newest about a clip or stretch
@@ -70,8 +70,8 @@ def read_marks(
     sources = {review.source for review in reviews} | {place.source for _, place in decided}
     subjects = _Subjects(_rows_of(root, sources, {review.clip_id for review in reviews}, statistics))
     rules = {rule.name for rule in rules_under(config)}
-    marks: dict[int, Mark] = {}
-    gone: set[Place] = set()
+    marks: dict[int, ReviewMark] = {}
+    gone: set[FaceSpan] = set()
     for decision, place in decided:
         if (subject := subjects.find_best_match(place, decision.of == "stretch")) is None:
             gone.add(place)
@@ -91,26 +91,26 @@ def read_marks(
             mark = subjects.make_mark(row, review, table)
             shown = subjects.shown_for(row)
             marks[shown] = _agreed(marks[shown], mark, root) if shown in marks else mark
-    notes = [f"{counted(missing, 'reviewed clip is', 'reviewed clips are')} not in {root}"] if missing else []
+    notes = [f"{pluralize(missing, 'reviewed clip is', 'reviewed clips are')} not in {root}"] if missing else []
     return [marks[subject] for subject in subjects.in_order(marks)], notes
 
 
-def with_spot_marks(decisions: Sequence[Decision]) -> list[Decision]:
+def merge_spot_check_marks(decisions: Sequence[ReviewDecision]) -> list[ReviewDecision]:
     """The ``decisions`` in force, and in their order the marks of spot checks, as keeps and drops that have a ``check``."""
-    found = {line.id: line for line in in_force(decisions)} | {
+    found = {line.id: line for line in list_active_decisions(decisions)} | {
         list(item.marks)[-1]: item.line.model_copy(update={"action": "keep" if item.mark == "fit" else "drop"})
-        for item in list_drawn(decisions)
+        for item in list_spot_check_items(decisions)
         if item.mark in ("fit", "unfit")
     }
     return [found[line.id] for line in decisions if line.id in found]
 
 
-def is_mark(decision: Decision) -> bool:
+def is_mark(decision: ReviewDecision) -> bool:
     """Whether ``decision`` judges the rules. A shot or a person is dropped for what it shows."""
     return decision.action in ("drop", "keep") and decision.of in ("clip", "stretch")
 
 
-def _agreed(earlier: Mark, mark: Mark, root: Path) -> Mark:
+def _agreed(earlier: ReviewMark, mark: ReviewMark, root: Path) -> ReviewMark:
     review = mark.review
     if earlier.review.keep != review.keep:
         raise UserError(
@@ -133,7 +133,7 @@ def _rows_of(root: Path, sources: set[str], clips: set[str], statistics: Iterabl
         found.append(batch.filter(pc.or_(pc.is_in(keys, named), pc.is_in(keys, of_clips))))
     if not found:
         raise UserError(f"{root} has no decided clips yet; try again when `faceloom curate` has decided some")
-    return joined(found)
+    return concat_ledger_rows(found)
 
 
 class _Subjects:
@@ -141,9 +141,9 @@ class _Subjects:
 
     def __init__(self, rows: pa.Table) -> None:
         has_stretches = "stretches" in rows.column_names
-        lists = rows["stretches"].combine_chunks() if has_stretches else pa.nulls(len(rows), STRETCHES)
+        lists = rows["stretches"].combine_chunks() if has_stretches else pa.nulls(len(rows), STRETCHES_TYPE)
         rows = rows.drop_columns([name for name in ("stretches", "track") if name in rows.column_names]).append_column(
-            "track", track_of(rows)
+            "track", get_track_ids(rows)
         )
         ids = rows["clip_id"].cast(pa.string()).combine_chunks()
         stretches = pc.list_flatten(lists)
@@ -157,9 +157,9 @@ class _Subjects:
         columns |= {name: pc.struct_field(self._stretches, name) for name in ("t0_s", "t1_s", "face")}
         columns["clip_id"] = pa.concat_arrays([ids, pa.repeat("", len(self._holders) - len(rows))])
         self._table = pa.table(columns)
-        self._places = Places(self._table)
+        self._places = FaceSpanIndex(self._table)
 
-    def find_best_match(self, place: Place, was_rejected: bool) -> int | None:
+    def find_best_match(self, place: FaceSpan, was_rejected: bool) -> int | None:
         """What has most in common with ``place``. After another cut, one decision is still only one mark."""
         found = self._places.find_overlapping(place, _MOST_OF)
         t0_s = self._places.t0_s[found]
@@ -185,14 +185,14 @@ class _Subjects:
         lengths_s = {at: each["t1_s"] - each["t0_s"] for at, each in enumerate(own, start) if each["rule"] == rule}
         return max(lengths_s, key=lengths_s.__getitem__, default=subject)
 
-    def make_mark(self, subject: int, review: Review, table: Path | None) -> Mark:
+    def make_mark(self, subject: int, review: Review, table: Path | None) -> ReviewMark:
         """The mark that ``review`` puts on ``subject``."""
         (row,) = self.rows.slice(self._holders[subject], 1).to_pylist()
-        place = place_of(self._table.slice(self.shown_for(subject), 1).to_pylist()[0], row["clip_id"])
+        place = get_face_span(self._table.slice(self.shown_for(subject), 1).to_pylist()[0], row["clip_id"])
         if subject < len(self.rows):
-            return Mark(review, table, place, row["outcome"], row["rule"], row)
+            return ReviewMark(review, table, place, row["outcome"], row["rule"], row)
         stretch = self._stretches[subject].as_py()
-        return Mark(review, table, place, "rejected", stretch["rule"], None, stretch["value"])
+        return ReviewMark(review, table, place, "rejected", stretch["rule"], None, stretch["value"])
 
     def in_order(self, subjects: Iterable[int]) -> list[int]:
         """The ``subjects`` in the order of the ledger."""

@@ -18,7 +18,7 @@ _MOST_SURVEYED = 1024
 """The lengths of so many blocks stand for all."""
 
 
-def draw_clips(dataset: Path, parts: Sequence[int], most_s: float) -> tuple[dict[int, pa.Table], float]:
+def pick_random_clips(dataset: Path, parts: Sequence[int], most_s: float) -> tuple[dict[int, pa.Table], float]:
     """By part, clips with about ``most_s`` of footage, and how many times as much all ``parts`` have.
 
     Each equal share of the footage gives random clips of one block, so all clips have about the same chance.
@@ -29,9 +29,9 @@ def draw_clips(dataset: Path, parts: Sequence[int], most_s: float) -> tuple[dict
         surveyed = [parts[int(at)] for at in _spread(rng, _MOST_SURVEYED, len(parts))]
         surveyed = list(dict.fromkeys(surveyed))
     lengths = _read_clips(dataset, surveyed, ["of_clip"])
-    if len(surveyed) < len(parts) and sum(map(count_seconds, lengths.values())) < 4 * most_s:
+    if len(surveyed) < len(parts) and sum(map(sum_clip_seconds, lengths.values())) < 4 * most_s:
         lengths = _read_clips(dataset, surveyed := list(parts), ["of_clip"])
-    blocks_s = np.array(list(map(count_seconds, lengths.values())))
+    blocks_s = np.array(list(map(sum_clip_seconds, lengths.values())))
     whole_s = float(blocks_s.sum()) * len(parts) / max(len(surveyed), 1)
     if whole_s <= most_s:
         return _read_clips(dataset, parts), 1.0
@@ -45,10 +45,10 @@ def draw_clips(dataset: Path, parts: Sequence[int], most_s: float) -> tuple[dict
         timed = rows.filter(pc.greater(rows["duration_s"], 0))
         count = max(1, int(shares[part] * len(timed) + rng.random()))
         drawn[part] = timed.take(np.sort(rng.permutation(len(timed))[:count]))
-    return drawn, round(whole_s / sum(map(count_seconds, drawn.values())), 9)
+    return drawn, round(whole_s / sum(map(sum_clip_seconds, drawn.values())), 9)
 
 
-def draw_blocks(dataset: Path, parts: Sequence[int], most_s: float) -> dict[int, pa.Table]:
+def pick_random_blocks(dataset: Path, parts: Sequence[int], most_s: float) -> dict[int, pa.Table]:
     """All clips of random ``parts``, until they have ``most_s`` of footage. A build's suggestions can afford no more."""
     drawn = {}
     seconds = 0.0
@@ -57,11 +57,11 @@ def draw_blocks(dataset: Path, parts: Sequence[int], most_s: float) -> dict[int,
         if seconds >= most_s:
             break
         drawn[part] = manifest_rows(rows)
-        seconds += count_seconds(drawn[part])
+        seconds += sum_clip_seconds(drawn[part])
     return drawn
 
 
-def count_seconds(clips: pa.Table) -> float:
+def sum_clip_seconds(clips: pa.Table) -> float:
     """The footage of these rows of the ledger."""
     return float(np.nansum(np.asarray(clips["duration_s"], np.float64)))
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True)
-class Foreseen:
+class PredictedSample:
     """A sample of the time ``[t0_s, t1_s)`` of one person, which is ``new``, the ``same`` as now, or ``gone``.
 
     ``unseen`` names the measures that would still have to see it, and may reject it. ``why`` is the reason for one that is
@@ -23,7 +23,7 @@ class Foreseen:
 
 
 @dataclass
-class Outlook:
+class ReselectionTotals:
     """The samples and the seconds of footage in them, ``before`` and ``after``, of ``seconds`` of footage.
 
     Of the samples after, ``unsure`` have not been seen by the measures in ``unseen``. ``open_s`` is the footage without a
@@ -48,7 +48,7 @@ class Outlook:
         """Below 0 for a loss."""
         return self.seconds_after - self.seconds_before
 
-    def add(self, other: "Outlook") -> None:
+    def add(self, other: "ReselectionTotals") -> None:
         """Count ``other`` footage, too."""
         for name, value in vars(other).items():
             setattr(self, name, getattr(self, name) + value)

@@ -8,26 +8,26 @@ from dataclasses import asdict, dataclass, fields
 from pathlib import Path
 from typing import Any
 
-from faceloom.audit._reselect.block import Question
-from faceloom.audit._reselect.dataset import Reselected, reselect_dataset
-from faceloom.audit._reselect.outlook import Foreseen
-from faceloom.curation._time.words import amount, clock, compare_samples
+from faceloom.audit._reselect.block import ReselectionQuery
+from faceloom.audit._reselect.dataset import ReselectionResult, reselect_dataset
+from faceloom.audit._reselect.outlook import PredictedSample
+from faceloom.curation._time.words import describe_sample_change, format_footage_duration, format_video_time
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.inputs.cell_values import guarded
 from faceloom.storage._whole_files import replacement
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 
-_HEADINGS = [each.name for each in fields(Foreseen)]
+_HEADINGS = [each.name for each in fields(PredictedSample)]
 
 
 @dataclass(frozen=True)
 class SelectionReport:
     """What was ``found``, and the ``first`` samples that come or go."""
 
-    found: Reselected
-    first: list[Foreseen]
+    found: ReselectionResult
+    first: list[PredictedSample]
 
     def as_json(self) -> dict[str, Any]:
         """The figures are those of the clips that were selected again."""
@@ -48,7 +48,7 @@ class SelectionReport:
         """The same as text."""
         found = self.found
         (outlook,), whole_s = found.outlooks, found.outlooks[0].seconds
-        yield compare_samples(
+        yield describe_sample_change(
             (outlook.samples_before, outlook.samples_after),
             (outlook.seconds_before, outlook.seconds_after),
             whole_s,
@@ -58,23 +58,27 @@ class SelectionReport:
             samples = round(outlook.samples_after * found.scale)
             seconds = outlook.seconds_after * found.scale
             yield (
-                f"this is from {amount(whole_s, whole_s)} of footage, in {found.blocks} of {found.of_blocks} blocks; "
-                f"all would give about {samples:,} ({amount(seconds, seconds)}); --hours takes more"
+                f"this is from {format_footage_duration(whole_s, whole_s)} of footage, in {found.blocks} of {found.of_blocks} blocks; "
+                f"all would give about {samples:,} ({format_footage_duration(seconds, seconds)}); --hours takes more"
             )
         if outlook.unsure:
-            unsure = counted(outlook.unsure, "of them has", "of them have")
+            unsure = pluralize(outlook.unsure, "of them has", "of them have")
             yield f"open: {unsure} not been measured yet ({', '.join(sorted(outlook.unseen))}), and may still be rejected"
         if round(outlook.open_s, 1):
-            yield f"open: {amount(outlook.open_s, whole_s)} without a sample were not analysed far enough to tell"
+            yield f"open: {format_footage_duration(outlook.open_s, whole_s)} without a sample were not analysed far enough to tell"
         if not (outlook.fates["new"] or outlook.fates["gone"]):
-            if others := [f"{amount(s, whole_s)} {why}" for why, s in outlook.instead.most_common(3) if round(s, 1)]:
+            if others := [
+                f"{format_footage_duration(s, whole_s)} {why}"
+                for why, s in outlook.instead.most_common(3)
+                if round(s, 1)
+            ]:
                 yield f"no sample changes, because the time is now lost for other reasons: {'; '.join(others)}"
             elif not round(outlook.open_s, 1):
                 yield "no sample changes, because all still pass, and what was lost still breaks the same rules"
         yield from (f"note: {message}" for message in outlook.damage[:1])
         for each in self.first:
             note = "  (open)" if each.unseen else f": {each.why}" if each.why else ""
-            span = f"{clock(each.t0_s)} to {clock(each.t1_s)}"
+            span = f"{format_video_time(each.t0_s)} to {format_video_time(each.t1_s)}"
             yield f"  {each.fate:4} {each.clip_id}  {each.source_key}, {span}, lane {each.lane}{note}"
         if (more := outlook.fates["new"] + outlook.fates["gone"] - len(self.first)) and self.first:
             yield f"  and {more} more; --samples FILE lists all"
@@ -87,7 +91,7 @@ def report_selection(
 
     All samples are written to the CSV file ``out``, if it is given. Raises :class:`UserError`.
     """
-    first: list[Foreseen] = []
+    first: list[PredictedSample] = []
     try:
         with ExitStack() as files:
             table = None
@@ -96,16 +100,16 @@ def report_selection(
                 table = csv.writer(codecs.getwriter("utf-8")(files.enter_context(replacement(out.absolute()))))
                 table.writerow(_HEADINGS)
 
-            def name(samples: Sequence[Foreseen]) -> None:
+            def name(samples: Sequence[PredictedSample]) -> None:
                 first.extend([each for each in samples if each.fate != "same"][: limit - len(first)])
                 if table is not None:
                     table.writerows(map(_cells, samples))
 
-            return SelectionReport(reselect_dataset(dataset, [Question(config)], most_s, name), first)
+            return SelectionReport(reselect_dataset(dataset, [ReselectionQuery(config)], most_s, name), first)
     except OSError as error:
         raise UserError(f"cannot write --samples {out}: {error.strerror}; choose another file") from None
 
 
-def _cells(sample: Foreseen) -> list[object]:
+def _cells(sample: PredictedSample) -> list[object]:
     cells = asdict(sample) | {"unseen": " ".join(sample.unseen)}
     return [guarded(cell) if isinstance(cell, str) else cell for cell in cells.values()]

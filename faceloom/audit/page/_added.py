@@ -11,15 +11,21 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.audit.page.histograms import _Counting
+from faceloom.audit.page.histograms import _HistogramBuilder
 from faceloom.audit.page.packing import pack_columns
 from faceloom.curation._audio.said import WORDS_COLUMN
 from faceloom.host._commands import quote_path
-from faceloom.shards._contents.batches import rows_in
-from faceloom.shards._contents.clips import PART, ROW
-from faceloom.shards._selecting.scratch_sql import Scratch
-from faceloom.shards._selecting.where import identifier
-from faceloom.shards._side_tables.measures import Column, MeasureRecord, read_measures, read_values, with_values
+from faceloom.shards._contents.batches import locate_rows_in_batch
+from faceloom.shards._contents.clips import PART_COLUMN, ROW_COLUMN
+from faceloom.shards._selecting.scratch_sql import ScratchDatabase
+from faceloom.shards._selecting.where import quote_identifier
+from faceloom.shards._side_tables.measures import (
+    MeasureColumn,
+    MeasureRecord,
+    join_measure_values,
+    read_measure_values,
+    read_measures,
+)
 from faceloom.shards.dataset import DatasetRecord
 
 _VALUES_SHOWN = 8
@@ -28,19 +34,21 @@ _Flags = npt.NDArray[np.bool_]
 _Floats = npt.NDArray[np.float64]
 
 
-def values_of(dataset: Path, measures: Sequence[MeasureRecord], batch: pa.Table) -> dict[str, pa.Table]:
+def collect_added_values(dataset: Path, measures: Sequence[MeasureRecord], batch: pa.Table) -> dict[str, pa.Table]:
     """The rows that each of ``measures`` has for the fragments of ``batch``, by its name."""
-    parts = pc.unique(batch[PART]).to_pylist()
-    return {name: read_values(dataset, each, parts) for name, each in {each.name: each for each in measures}.items()}
+    parts = pc.unique(batch[PART_COLUMN]).to_pylist()
+    return {
+        name: read_measure_values(dataset, each, parts) for name, each in {each.name: each for each in measures}.items()
+    }
 
 
 class AddedColumns:
     """Each column's distribution, its values in the examples, and the packed values of the samples.
 
-    All batches go to :meth:`survey`, and after :meth:`choose` to :meth:`count`, with the :func:`values_of` ``measures``.
+    All batches go to :meth:`survey`, and after :meth:`choose` to :meth:`count`, with the :func:`collect_added_values` ``measures``.
     """
 
-    def __init__(self, dataset: Path, base: DatasetRecord, scratch: Scratch) -> None:
+    def __init__(self, dataset: Path, base: DatasetRecord, scratch: ScratchDatabase) -> None:
         records = read_measures(dataset)
         self.measures = [record for record in records if not record.explain_unusable(base)]
         self._dataset, self._notes = dataset, [why for record in records if (why := record.explain_unusable(base))]
@@ -59,7 +67,7 @@ class AddedColumns:
         """Note the range or the words of each column."""
         for shown, cells, kept in self._cells(batch, values):
             shown.filled |= cells.null_count < len(cells)
-            shown.counts.survey(cells, kept, batch[ROW][0].as_py())
+            shown.counts.survey(cells, kept, batch[ROW_COLUMN][0].as_py())
 
     def choose(self, kept: _Flags, examples: Sequence[int], most_rows: int) -> None:
         """``kept[N]`` marks the samples among all rows. Of more than ``most_rows``, so many are drawn at random."""
@@ -71,13 +79,15 @@ class AddedColumns:
 
     def count(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> None:
         """Count the values, and take those of the chosen rows."""
-        drawn = rows_in(batch, self._drawn)
-        examples = rows_in(batch, np.sort(self._examples))
+        drawn = locate_rows_in_batch(batch, self._drawn)
+        examples = locate_rows_in_batch(batch, np.sort(self._examples))
         for shown, cells, kept in self._cells(batch, values):
             numbers = shown.counts.count(cells, kept)
             shown.missing += int(np.isnan(numbers[kept]).sum())
             shown.drawn.append(numbers[drawn])
-            shown.examples |= zip(batch[ROW].take(examples).to_pylist(), cells.take(examples).to_pylist(), strict=True)
+            shown.examples |= zip(
+                batch[ROW_COLUMN].take(examples).to_pylist(), cells.take(examples).to_pylist(), strict=True
+            )
 
     def as_json(self) -> dict[str, Any]:
         """What the page gets."""
@@ -85,7 +95,7 @@ class AddedColumns:
         for shown in self._columns:
             cells = [shown.examples[row] for row in self._examples.tolist()]
             more = {
-                "sql": identifier(shown.column.name),
+                "sql": quote_identifier(shown.column.name),
                 "missing": shown.missing,
                 "examples": [cell[:_LONGEST] if isinstance(cell, str) else cell for cell in cells],
             }
@@ -95,7 +105,7 @@ class AddedColumns:
         return {"columns": columns, "notes": self._notes, "dataset": quote_path(self._dataset), **samples}
 
     def _cells(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> Iterator[tuple["_Shown", pa.Array, _Flags]]:
-        rows = {each.name: with_values(batch.select(["clip_id"]), values[each.name]) for each in self.measures}
+        rows = {each.name: join_measure_values(batch.select(["clip_id"]), values[each.name]) for each in self.measures}
         kept = pc.equal(batch["outcome"], "kept").to_numpy()
         for shown in self._columns:
             yield shown, rows[shown.measure][shown.column.name].combine_chunks(), kept
@@ -104,7 +114,7 @@ class AddedColumns:
 class _Shown:
     """What is known of a column so far. ``filled`` is whether any row has a value."""
 
-    def __init__(self, measure: str, column: Column, counts: "_Numbers | _Words") -> None:
+    def __init__(self, measure: str, column: MeasureColumn, counts: "_Numbers | _Words") -> None:
         self.measure = measure
         self.column = column
         self.counts = counts
@@ -117,12 +127,12 @@ class _Shown:
 class _Numbers:
     """The histogram, and the range that the limits of the measure allow."""
 
-    def __init__(self, record: MeasureRecord, column: Column) -> None:
+    def __init__(self, record: MeasureRecord, column: MeasureColumn) -> None:
         limits = [limit for limit in record.limits if limit.column == column.name]
         self._lows = [limit.value for limit in limits if not limit.at_most and not limit.absolute]
         self._lows += [-limit.value for limit in limits if limit.at_most and limit.absolute]
         self._highs = [limit.value for limit in limits if limit.at_most]
-        self._counting = _Counting([*self._lows, *self._highs], countable=column.kind == "integer")
+        self._counting = _HistogramBuilder([*self._lows, *self._highs], countable=column.kind == "integer")
 
     def survey(self, cells: pa.Array, _kept: _Flags, _start: int) -> None:
         self._counting.survey(self._numbers(cells))
@@ -147,7 +157,7 @@ class _Numbers:
 class _Words:
     """The values that most samples have, with their counts. Every sample may have another, so ``table`` holds them."""
 
-    def __init__(self, record: MeasureRecord, column: Column, scratch: Scratch, table: str) -> None:
+    def __init__(self, record: MeasureRecord, column: MeasureColumn, scratch: ScratchDatabase, table: str) -> None:
         self._failures = column.name == record.failure_column
         self._scratch = scratch
         self._table = table

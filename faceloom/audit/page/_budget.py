@@ -9,8 +9,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from faceloom.audit.page._sources import Readers
-from faceloom.curation.footage.containers import _pictures, packets_of
+from faceloom.audit.page._sources import ReaderProcessPool
+from faceloom.curation.footage.containers import _find_video_stream, packets_of
 from faceloom.curation.footage.seeking import SAME_INSTANT_S
 from faceloom.curation.footage.video import Probe
 from faceloom.host.machine import cores
@@ -26,23 +26,23 @@ _EDGE_S = 0.1
 
 
 @dataclass(frozen=True)
-class Budget:
+class DecodeBudget:
     """The ``frames`` that timelines may decode, the ``loops`` that are made from sources, and the ``readers`` for both."""
 
     frames: int
     loops: int
-    readers: Readers
+    readers: ReaderProcessPool
 
 
 @contextmanager
-def grant_budget(footage_s: float) -> Iterator[Budget]:
+def open_decode_budget(footage_s: float) -> Iterator[DecodeBudget]:
     """A budget in proportion to the footage. Its processes end with the block."""
-    with closing(Readers(min(cores(), 1 + int(footage_s / _PROCESS_S)))) as readers:
-        yield Budget(int(footage_s / _FRAME_S), int(footage_s / _LOOP_S), readers)
+    with closing(ReaderProcessPool(min(cores(), 1 + int(footage_s / _PROCESS_S)))) as readers:
+        yield DecodeBudget(int(footage_s / _FRAME_S), int(footage_s / _LOOP_S), readers)
 
 
 @dataclass(frozen=True)
-class Wish:
+class FrameRequest:
     """A picture of ``[t0_s, t1_s)``. An ``important`` one is from the middle half, and outside the budget."""
 
     t0_s: float
@@ -50,7 +50,7 @@ class Wish:
     important: bool = False
 
 
-def count_ways(probed: Probe) -> np.ndarray:
+def count_preroll_frames(probed: Probe) -> np.ndarray:
     """How many frames must be decoded in front of each frame; int ``[N]``."""
     numbers = np.arange(len(probed.pts_s))
     keys = np.zeros(1, np.int64)
@@ -62,12 +62,14 @@ def count_ways(probed: Probe) -> np.ndarray:
     return np.asarray(numbers - keys[np.searchsorted(keys, numbers, "right") - 1])
 
 
-def find_cheapest(ways: np.ndarray, frames: np.ndarray) -> int:
+def find_cheapest_frame(ways: np.ndarray, frames: np.ndarray) -> int:
     """The position in ``frames[K]`` of the one with the shortest way; of several, the one nearest to the middle."""
     return int(np.lexsort((np.abs(np.arange(len(frames)) - len(frames) // 2), ways[frames]))[0])
 
 
-def choose_frames(shown_s: np.ndarray, ways: np.ndarray, wishes: Sequence[Wish], frames: int) -> list[int | None]:
+def choose_frames(
+    shown_s: np.ndarray, ways: np.ndarray, wishes: Sequence[FrameRequest], frames: int
+) -> list[int | None]:
     """The number of a frame for each wish, or None where about so many decoded ``frames`` do not suffice.
 
     ``shown_s[N]`` are the times of all frames. The wishes with most seconds per decoded frame come first.
@@ -82,7 +84,7 @@ def choose_frames(shown_s: np.ndarray, ways: np.ndarray, wishes: Sequence[Wish],
     }
     chosen: list[int | None] = [None] * len(wishes)
     for at in sorted(worth, key=worth.__getitem__, reverse=True):
-        frame = int(inside[at][find_cheapest(left, inside[at])])
+        frame = int(inside[at][find_cheapest_frame(left, inside[at])])
         if not (wishes[at].important and left[frame] <= _LONGEST_WAY):
             if (cost := _PICTURE + left[frame]) > frames:
                 continue
@@ -93,7 +95,7 @@ def choose_frames(shown_s: np.ndarray, ways: np.ndarray, wishes: Sequence[Wish],
     return chosen
 
 
-def _list_candidates(shown_s: np.ndarray, ways: np.ndarray, wish: Wish, affordable: int) -> np.ndarray:
+def _list_candidates(shown_s: np.ndarray, ways: np.ndarray, wish: FrameRequest, affordable: int) -> np.ndarray:
     """The frames of the middle half, which show the reason best; if their way is not ``affordable``, nearly all."""
     quarter_s = (wish.t1_s - wish.t0_s) / 4
     for edge_s in (quarter_s, min(quarter_s, _EDGE_S)):
@@ -109,7 +111,7 @@ def _find_keys_s(probed: Probe) -> np.ndarray:
     if probed._packets is not None:
         return np.asarray(probed._packets.times_s[probed._packets.keys])
     with probed._open() as container:
-        stream = _pictures(container)
+        stream = _find_video_stream(container)
         assert stream is not None
         ticks = [each.pts for each in packets_of(container, stream) if each.is_keyframe and each.pts is not None]
         return np.array(ticks, np.float64) * float(stream.time_base or 0)

@@ -7,8 +7,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.audit.page._rows import _DATASETS_SHOWN
-from faceloom.curation._time.table import conformed
-from faceloom.shards._format.photos import without_photos
+from faceloom.curation._time.table import conform_ledger_columns
+from faceloom.shards._format.photos import drop_photo_stretches
 
 
 class DatasetTally:
@@ -21,10 +21,10 @@ class DatasetTally:
     def add(self, rows: pa.Table, stretches: pa.Table) -> None:
         """Count these ``rows`` of the ledger, and their ``stretches``."""
         keys = ["dataset", "outcome"]
-        clips = rows.select(keys).filter(pc.is_null(conformed(rows)["of_clip"]))
+        clips = rows.select(keys).filter(pc.is_null(conform_ledger_columns(rows)["of_clip"]))
         for totals, table, how in (
             (self._clips, clips, ("outcome", "count")),
-            (self._seconds, without_photos(stretches), ("seconds", "sum")),
+            (self._seconds, drop_photo_stretches(stretches), ("seconds", "sum")),
         ):
             for each in table.group_by(keys, use_threads=False).aggregate([how]).to_pylist():
                 totals[each["dataset"]][each["outcome"]] += each["_".join(how)]

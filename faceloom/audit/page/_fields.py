@@ -7,12 +7,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.shards.dataset import index_path, tar_path
-from faceloom.shards.index import DamageError, Entry, _read_rows, read_field
+from faceloom.shards.index import DamageError, Entry, _read_index_table, read_field
 
 _HELD_INDEXES = 32
 
 
-class SampleFields:
+class SampleFieldReader:
     """The base layer of ``dataset``. It keeps the latest indexes, since one sample often has several pictures."""
 
     def __init__(self, dataset: Path) -> None:
@@ -30,7 +30,7 @@ class SampleFields:
     def _read_index(self, part: int) -> pa.Table:
         path = index_path(self.dataset, part)
         try:
-            return _read_rows(path)
+            return _read_index_table(path)
         except DamageError as error:
             if isinstance(error.__cause__, FileNotFoundError):
                 raise DamageError(f"{path} does not exist") from None

@@ -11,20 +11,20 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from faceloom.audit.page._fields import SampleFields
-from faceloom.audit.page._stills import small_jpeg
-from faceloom.shards._contents.batches import rows_in
-from faceloom.shards._contents.clips import PART, ROW
-from faceloom.shards._side_tables.people_of_samples import lanes_with
+from faceloom.audit.page._fields import SampleFieldReader
+from faceloom.audit.page._stills import encode_thumbnail
+from faceloom.shards._contents.batches import locate_rows_in_batch
+from faceloom.shards._contents.clips import PART_COLUMN, ROW_COLUMN
+from faceloom.shards._side_tables.people_of_samples import read_matching_lanes
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError
 
 PICTURES = 10
 _CANDIDATES = 200
-_COLUMNS = (ROW, PART, "clip_id", "dataset", "source_key", "lane", "track")
+_COLUMNS = (ROW_COLUMN, PART_COLUMN, "clip_id", "dataset", "source_key", "lane", "track")
 
 
-class Gallery:
+class SampleGallery:
     """Chooses among the rows of a ledger that are ``kept[N]``: at random, but each source and person before any repeats."""
 
     def __init__(self, kept: npt.NDArray[np.bool_]) -> None:
@@ -36,14 +36,14 @@ class Gallery:
 
     def collect_candidates(self, batch: pa.Table) -> None:
         """Note the candidates in the next batch."""
-        if len(found := rows_in(batch, self.candidates)):
+        if len(found := locate_rows_in_batch(batch, self.candidates)):
             taken = batch.select([name for name in _COLUMNS if name in batch.column_names]).take(found)
-            self._rows |= {row[ROW]: row for row in taken.to_pylist()}
+            self._rows |= {row[ROW_COLUMN]: row for row in taken.to_pylist()}
 
     def look_up_people(self, dataset: Path) -> None:
         """Learn whom the candidates show, after all batches were taken. Else a lane's number stands for a person."""
         tracks = pa.array([row["track"] for row in self._rows.values() if row.get("track")], pa.string())
-        lanes = lanes_with(dataset, "track", tracks, ["track", "person"]).to_pylist()
+        lanes = read_matching_lanes(dataset, "track", tracks, ["track", "person"]).to_pylist()
         self._people = {lane["track"]: lane["person"] for lane in lanes}
 
     def choose_rows(self) -> list[dict[str, Any]]:
@@ -59,13 +59,13 @@ class Gallery:
         return [self._rows[number] for number in sorted(sorted(repeats, key=repeats.__getitem__)[:PICTURES])]
 
 
-def kept_picture(fields: SampleFields, row: Mapping[str, Any]) -> dict[str, Any]:
+def read_sample_thumbnail(fields: SampleFieldReader, row: Mapping[str, Any]) -> dict[str, Any]:
     """The reference frame of the sample of ``row``, as JSON. If it cannot be read, ``note`` says why."""
     made = {"source": row["source_key"], "sample": row["clip_id"], "picture": None, "note": ""}
-    index = index_path(fields.dataset, row[PART])
-    tar = tar_path(fields.dataset, row[PART])
+    index = index_path(fields.dataset, row[PART_COLUMN])
+    tar = tar_path(fields.dataset, row[PART_COLUMN])
     try:
-        stored = fields.read(row[PART], row["clip_id"], "reference.jpg")
+        stored = fields.read(row[PART_COLUMN], row["clip_id"], "reference.jpg")
         frame = cv2.imdecode(np.frombuffer(stored, np.uint8), cv2.IMREAD_COLOR) if stored else None
     except KeyError:
         return made | {"note": f"{index} lists no reference frame of this sample"}
@@ -73,4 +73,6 @@ def kept_picture(fields: SampleFields, row: Mapping[str, Any]) -> dict[str, Any]
         return made | {"note": str(error)}
     if frame is None:
         return made | {"note": f"{tar}: the reference frame of this sample is not a valid JPEG"}
-    return made | {"picture": base64.b64encode(small_jpeg(cv2.cvtColor(frame, cv2.COLOR_BGR2RGB))).decode("ascii")}
+    return made | {
+        "picture": base64.b64encode(encode_thumbnail(cv2.cvtColor(frame, cv2.COLOR_BGR2RGB))).decode("ascii")
+    }

@@ -22,8 +22,8 @@ class _Appearance:
     stretches: list[int]
 
 
-def lines_by_person(stretches: Sequence[Mapping[str, Any]]) -> tuple[list[int], dict[str, Any] | None]:
-    """The line of each of the ``stretches``, and who is in them; :func:`lines_of` and None if none has a ``person``.
+def assign_lines_by_person(stretches: Sequence[Mapping[str, Any]]) -> tuple[list[int], dict[str, Any] | None]:
+    """The line of each of the ``stretches``, and who is in them; :func:`assign_timeline_lines` and None if none has a ``person``.
 
     Those with most time get a line each, and all others share the lines below. ``known`` has the id and name of each person,
     of whom the first ``own`` have a line. ``of`` has the position of each stretch's person there, or None.
@@ -37,13 +37,13 @@ def lines_by_person(stretches: Sequence[Mapping[str, Any]]) -> tuple[list[int], 
             seconds[person][1] += length_s
             names[person] = stretch["person_name"]
     if not seconds:
-        return lines_of(stretches), None
+        return assign_timeline_lines(stretches), None
     place = {person: at for at, person in enumerate(sorted(seconds, key=seconds.__getitem__, reverse=True))}
     own = min(MOST_OWN_LINES, sum(kept_s > 0 or seen_s >= _PASSING_S for kept_s, seen_s in seconds.values()))
     of = [place.get(stretch["person"]) for stretch in stretches]
     lines = [at or 0 for at in of]
     others = [n for n, at in enumerate(of) if (at is None or at >= own) and not _is_empty_picture(stretches[n])]
-    for number, line in zip(others, lines_of([stretches[number] for number in others]), strict=True):
+    for number, line in zip(others, assign_timeline_lines([stretches[number] for number in others]), strict=True):
         lines[number] = own + line % MOST_SHARED_LINES
     return lines, {"known": [[person, names[person]] for person in place], "own": own, "of": of}
 
@@ -53,7 +53,7 @@ def _is_empty_picture(stretch: Mapping[str, Any]) -> bool:
     return bool(stretch["lane"] is None and stretch["seconds"] >= stretch["t1_s"] - stretch["t0_s"] - _SAME_S / 2)
 
 
-def lines_of(stretches: Sequence[Mapping[str, Any]]) -> list[int]:
+def assign_timeline_lines(stretches: Sequence[Mapping[str, Any]]) -> list[int]:
     """The line of each of the ``stretches``, which are in the order of time.
 
     A person stays in one line until they leave, and somebody else may then take it. So there are only as many lines as

@@ -10,12 +10,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.audit.page._fields import SampleFields
-from faceloom.shards._contents.clips import PART
+from faceloom.audit.page._fields import SampleFieldReader
+from faceloom.shards._contents.clips import PART_COLUMN
 from faceloom.shards._decisions.replaced import read_replaced
-from faceloom.shards._selecting.scratch_sql import Scratch
-from faceloom.shards._selecting.traits import Samples
-from faceloom.shards._side_tables.people_of_samples import has_people, people_batches
+from faceloom.shards._selecting.scratch_sql import ScratchDatabase
+from faceloom.shards._selecting.traits import LedgerSamples
+from faceloom.shards._side_tables.people_of_samples import has_people, iter_people_batches
 from faceloom.shards.index import DamageError
 from faceloom.storage._whole_files import map_parts
 
@@ -51,15 +51,15 @@ _ABOUT = (
 )
 
 
-class PeopleSurvey:
+class PeopleGalleryBuilder:
     """Adds up the time of each person in ``scratch``, so that memory does not grow with their number."""
 
-    def __init__(self, dataset: Path, scratch: Scratch) -> None:
+    def __init__(self, dataset: Path, scratch: ScratchDatabase) -> None:
         self._dataset = dataset
         self._scratch = scratch
         self._known = has_people(dataset)
 
-    def add(self, batch: pa.Table, samples: Samples) -> None:
+    def add(self, batch: pa.Table, samples: LedgerSamples) -> None:
         """Count the ``samples`` of a ``batch`` of the ledger."""
         if not self._known:
             return
@@ -67,17 +67,17 @@ class PeopleSurvey:
         height_px, yaw_deg = (np.nan_to_num(samples.rows[n].to_numpy()) for n in ("face_height_px", "yaw_p95_deg"))
         # The best picture is the most frontal one among those that are large enough.
         worth = np.minimum(height_px, _PICTURE_PX) * np.cos(np.radians(yaw_deg))
-        part = batch[PART].filter(pc.equal(batch["outcome"], "kept"))
+        part = batch[PART_COLUMN].filter(pc.equal(batch["outcome"], "kept"))
         columns = {"track": samples.track, "clip_id": ids, "part": part, "seconds": samples.seconds, "worth": worth}
         self._scratch.append("pictured", pa.table(columns))
 
-    def finish(self, stored: SampleFields) -> dict[str, Any] | None:
+    def finish(self, stored: SampleFieldReader) -> dict[str, Any] | None:
         """The gallery as JSON, after at least one batch; None if the dataset does not know its people."""
         if not self._known:
             return None
         scratch = self._scratch
         replaced = read_replaced(self._dataset)
-        for lanes in people_batches(self._dataset, [*_LANES, *["clip_id"] * bool(replaced)]):
+        for lanes in iter_people_batches(self._dataset, [*_LANES, *["clip_id"] * bool(replaced)]):
             scratch.append("lanes", replaced.drop_replaced(lanes).select(_LANES))
         scratch.run(_TOTALS.format(MOST_PEOPLE))
         (counts,) = scratch.select("SELECT count(*) AS people, count(nullif(samples, 0)) AS with_samples FROM totals")
@@ -93,7 +93,7 @@ class PeopleSurvey:
         return {**counts.to_pylist()[0], "shown": list(shown.values())}
 
 
-def add_glimpses(people: Mapping[str, Any], framed: Iterable[tuple[Mapping[str, Any], bytes]]) -> None:
+def add_fallback_portraits(people: Mapping[str, Any], framed: Iterable[tuple[Mapping[str, Any], bytes]]) -> None:
     """Give those in the gallery who lack a picture their largest face in the ``framed`` stretches, each with its JPEG.
 
     The timelines show these frames anyway, so nothing is shown that they withhold.
@@ -109,7 +109,7 @@ def add_glimpses(people: Mapping[str, Any], framed: Iterable[tuple[Mapping[str, 
         wanted[person]["picture"] = _small(cv2.getRectSubPix(frame, (side, side), ((low + high) / 2).tolist()))
 
 
-def _read_faces(stored: SampleFields, samples: Iterable[Mapping[str, Any]]) -> dict[str, str | None]:
+def _read_faces(stored: SampleFieldReader, samples: Iterable[Mapping[str, Any]]) -> dict[str, str | None]:
     """The picture of each of the ``samples``, which have ``part`` and ``clip_id``, by that id."""
     ids: dict[int, list[str]] = {}
     for sample in samples:
@@ -120,7 +120,7 @@ def _read_faces(stored: SampleFields, samples: Iterable[Mapping[str, Any]]) -> d
     return dict(face for faces in parts for face in faces)
 
 
-def _aligned_face(stored: SampleFields, sample: str, part: int) -> str | None:
+def _aligned_face(stored: SampleFieldReader, sample: str, part: int) -> str | None:
     """None if it cannot be read; the opening of the page says why."""
     try:
         face = _decoded(stored.read(part, sample, "face.jpg"))

@@ -7,7 +7,7 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from faceloom.audit.page._gallery import Gallery
+from faceloom.audit.page._gallery import SampleGallery
 from faceloom.audit.page.contents import otherwise_decided, packed_rows, strata_json
 from faceloom.audit.page.examples import Example, choose
 from faceloom.audit.page.strata import Stratum, stratify
@@ -17,19 +17,19 @@ from faceloom.curation.rules.redecide import (
     FAILED,
     KEPT,
     Decisions,
-    _without_cuts,
+    _mask_reviewer_cuts,
     recorded,
     statistic_columns,
     statistics_of_rules,
 )
-from faceloom.shards._contents.batches import rows_in
-from faceloom.shards._contents.clips import ROW, joined
-from faceloom.shards._format.ledger_columns import CUT
+from faceloom.shards._contents.batches import locate_rows_in_batch
+from faceloom.shards._contents.clips import ROW_COLUMN, concat_ledger_rows
+from faceloom.shards._format.ledger_columns import CUT_COLUMN
 
 _DATASETS_SHOWN = 40
 
 
-class Rows:
+class PageRowSampler:
     """Chooses and takes the rows that the page decides again, and its ``examples``; ``shown`` has those by their row."""
 
     def __init__(self, config: CurationConfig) -> None:
@@ -37,7 +37,7 @@ class Rows:
         self.total = self._otherwise = 0
         self.examples: list[Example] = []
         self.shown: dict[int, dict[str, Any]] = {}
-        self.gallery = Gallery(np.zeros(0, bool))
+        self.gallery = SampleGallery(np.zeros(0, bool))
         self._datasets: dict[str, int] = {}
         self._names: list[str] = []
         self._columns: dict[str, list[npt.NDArray[Any]]] = {}
@@ -63,7 +63,7 @@ class Rows:
             self._needed.intersection_update(needed_statistics(statistics, kept, self._config))
         if not self._config._fills_shots:
             self._otherwise += otherwise_decided(
-                _without_cuts(statistics, batch), decisions.outcome, decisions.rule, self._config
+                _mask_reviewer_cuts(statistics, batch), decisions.outcome, decisions.rule, self._config
             )
         self.total += len(batch)
 
@@ -79,24 +79,29 @@ class Rows:
         if has_sliders or review:
             self.examples = choose(replace(decisions, outcome=np.where(hidden, np.int8(FAILED), outcome)), review)
         self._example_rows = np.array(sorted(example.row for example in self.examples), np.int64)
-        self.gallery = Gallery(may_show)
+        self.gallery = SampleGallery(may_show)
         shown = self._example_rows, self.gallery.candidates
         self._chosen = np.unique(np.concatenate([*shown, *(stratum.rows for stratum in self._strata)]))
         return outcome
 
     def collect_chosen_rows(self, batch: pa.Table) -> None:
-        packed = {"source_key", "t0_s", "t1_s", *ledger_columns(self._config)} - {"leap_marks", CUT}
-        taken = batch.select([name for name in batch.column_names if name in packed]).take(rows_in(batch, self._chosen))
+        packed = {"source_key", "t0_s", "t1_s", *ledger_columns(self._config)} - {"leap_marks", CUT_COLUMN}
+        taken = batch.select([name for name in batch.column_names if name in packed]).take(
+            locate_rows_in_batch(batch, self._chosen)
+        )
         self._taken.append(taken)
         self.gallery.collect_candidates(batch)
-        if len(examples := rows_in(batch, self._example_rows)):
-            self.shown |= {row[ROW]: row for row in batch.take(examples).to_pylist()}
+        if len(examples := locate_rows_in_batch(batch, self._example_rows)):
+            self.shown |= {row[ROW_COLUMN]: row for row in batch.take(examples).to_pylist()}
 
     def as_json(self) -> dict[str, Any]:
-        taken = joined(self._taken)
+        taken = concat_ledger_rows(self._taken)
         columns = statistic_columns(taken, self._config)
         strata = [replace(stratum, rows=np.searchsorted(self._chosen, stratum.rows)) for stratum in self._strata]
-        pictured = [*(example.row for example in self.examples), *(row[ROW] for row in self.gallery.choose_rows())]
+        pictured = [
+            *(example.row for example in self.examples),
+            *(row[ROW_COLUMN] for row in self.gallery.choose_rows()),
+        ]
         shown = np.searchsorted(self._chosen, pictured).tolist()
         needed = sorted(self._needed & columns.keys())
         return {

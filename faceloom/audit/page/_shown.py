@@ -10,13 +10,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.exports._updating.differences import compare_counts
-from faceloom.shards._contents.clips import PART
+from faceloom.shards._contents.clips import PART_COLUMN
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.left_out import dropped_ids
+from faceloom.shards._decisions.left_out import get_dropped_ids
 
 
 @dataclass(frozen=True)
-class Export:
+class ExportLookup:
     """An export of the dataset. ``prompts`` gives those of a part's exported clips by id; ``video`` finds the file of one."""
 
     prompts: Callable[[int], Mapping[str, str]]
@@ -26,12 +26,12 @@ class Export:
     """The ids of the exported clips of some parts."""
 
 
-class Shown:
+class DisplayableSamples:
     """Learns that from the batches of the ledger of ``dataset``. ``dropped`` has the ids of the dropped samples."""
 
-    def __init__(self, dataset: Path, export: Export | None) -> None:
+    def __init__(self, dataset: Path, export: ExportLookup | None) -> None:
         table = SampleTable(dataset)
-        self.dropped: set[str] = dropped_ids(table.read_left_out("not_dropped"))
+        self.dropped: set[str] = get_dropped_ids(table.read_left_out("not_dropped"))
         self._note = table.describe_training_subset()
         self._training = table.count() if export else 0
         self._clips = None if export is None else export.clips
@@ -45,7 +45,7 @@ class Shown:
             staying = staying & np.array([clip not in self.dropped for clip in batch["clip_id"].to_pylist()], bool)
         self._staying.append(staying)
         if self._clips is not None:
-            exported = self._clips(pc.unique(batch[PART].filter(staying)).to_pylist())
+            exported = self._clips(pc.unique(batch[PART_COLUMN].filter(staying)).to_pylist())
             self._exported.append(staying & pc.is_in(batch["clip_id"], exported).to_numpy())
 
     @property

@@ -10,21 +10,21 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from faceloom.audit.page._lines import lines_by_person
+from faceloom.audit.page._lines import assign_lines_by_person
 from faceloom.audit.page.packing import pack_json
-from faceloom.curation._time.account import Account
-from faceloom.curation._time.words import CUTS, reason
+from faceloom.curation._time.account import TimeBreakdown
+from faceloom.curation._time.words import CUT_TIMES_KEY, describe_stretch_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.runtime._tasks import map_tasks
 
-CHUNK = 50
+TIMELINES_PER_CHUNK = 50
 """So many timelines are packed together, and unpacked when one of them is shown."""
-_TASK_SOURCES = 80 * CHUNK
+_TASK_SOURCES = 80 * TIMELINES_PER_CHUNK
 _Causes = Mapping[tuple[str, str], int]
 
 
 @dataclass
-class Source:
+class TimelineSource:
     """A source with its ``rows`` in a table of stretches."""
 
     path: str
@@ -56,7 +56,11 @@ class Packed:
 
 
 def pack_timelines(
-    sources: Sequence[Source], table: pa.Table, account: Account, config: CurationConfig, dropped: Container[str]
+    sources: Sequence[TimelineSource],
+    table: pa.Table,
+    account: TimeBreakdown,
+    config: CurationConfig,
+    dropped: Container[str],
 ) -> Packed:
     """Pack the ``sources`` of ``table``. A cause is a position in the ``account``."""
     causes = {(cost.outcome, cost.rule): at for at, cost in enumerate(account.costs)}
@@ -72,14 +76,14 @@ def pack_timelines(
 
 
 def _pack_group(
-    causes: _Causes, config: CurationConfig, dropped: Container[str], group: tuple[Sequence[Source], pa.Table]
+    causes: _Causes, config: CurationConfig, dropped: Container[str], group: tuple[Sequence[TimelineSource], pa.Table]
 ) -> Packed:
     """The table of the ``group`` has the stretches of each of its sources in turn."""
     (sources, table), packed = group, Packed()
     rows = (row for batch in table.to_batches(256) for row in batch.to_pylist())
-    for start in range(0, len(sources), CHUNK):
+    for start in range(0, len(sources), TIMELINES_PER_CHUNK):
         drawn = []
-        for source in sources[start : start + CHUNK]:
+        for source in sources[start : start + TIMELINES_PER_CHUNK]:
             entry, timeline = _pack_source(source, list(islice(rows, len(source.rows))), causes, config, dropped)
             packed.listed.append(entry)
             drawn.append(timeline)
@@ -90,13 +94,17 @@ def _pack_group(
 
 
 def _pack_source(
-    source: Source, rows: Sequence[Mapping[str, Any]], causes: _Causes, config: CurationConfig, dropped: Container[str]
+    source: TimelineSource,
+    rows: Sequence[Mapping[str, Any]],
+    causes: _Causes,
+    config: CurationConfig,
+    dropped: Container[str],
 ) -> tuple[list[Any], dict[str, Any]]:
     """The entry of ``source`` in the list: dataset, key, and seconds by cause. And what its timeline draws."""
     seconds: defaultdict[int, float] = defaultdict(float)
     clips: dict[str, int] = {}
     stretches = []
-    lines, people = lines_by_person(rows)
+    lines, people = assign_lines_by_person(rows)
     for at, (row, line) in enumerate(zip(rows, lines, strict=True)):
         cause = causes[row["outcome"], row["rule"] or ""]
         seconds[cause] += row["seconds"]
@@ -107,7 +115,9 @@ def _pack_source(
                 *(round(row["t0_s"], 3), round(row["t1_s"], 3), line, row["lane"], cause),
                 since
                 if row["outcome"] == "kept"
-                else reason({**row, CUTS: source.cuts_s[at]} if at in source.cuts_s else row, config),
+                else describe_stretch_outcome(
+                    {**row, CUT_TIMES_KEY: source.cuts_s[at]} if at in source.cuts_s else row, config
+                ),
                 *(clips.setdefault(row["clip_id"], len(clips)), row["sample"], int(row["estimated"])),
                 row["face"] and [round(1000 * side) for side in row["face"]],
                 *(time_s, picture),

@@ -10,31 +10,49 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.audit._cuts import add_cuts
-from faceloom.audit.page._budget import Budget, Wish
-from faceloom.audit.page._fields import SampleFields
-from faceloom.audit.page._gallery import kept_picture
-from faceloom.audit.page._people import add_glimpses
-from faceloom.audit.page._sources import WITHHELD, unreadable
-from faceloom.audit.page._stills import Plan, Wishes, fair_parts, moments, read_stills
-from faceloom.audit.page._timeline_packing import CHUNK, Source, pack_timelines
+from faceloom.audit._cuts import add_cut_times
+from faceloom.audit.page._budget import DecodeBudget, FrameRequest
+from faceloom.audit.page._fields import SampleFieldReader
+from faceloom.audit.page._gallery import read_sample_thumbnail
+from faceloom.audit.page._people import add_fallback_portraits
+from faceloom.audit.page._sources import WITHHELD_NOTE, explain_unreadable
+from faceloom.audit.page._stills import (
+    FrameReadPlan,
+    FrameRequestBatch,
+    allocate_fairly,
+    choose_frame_times,
+    read_thumbnails,
+)
+from faceloom.audit.page._timeline_packing import TIMELINES_PER_CHUNK, TimelineSource, pack_timelines
 from faceloom.audit.page.packing import pack_json
 from faceloom.audit.page.strata import MOST_ROWS
 from faceloom.curation._pipeline import judged
-from faceloom.curation._time.account import Account
-from faceloom.curation._time.people import with_persons
-from faceloom.curation._time.reading import LOOKED_UP, places, unplaced, window_frames
-from faceloom.curation._time.sources import SOURCE
+from faceloom.curation._time.account import TimeBreakdown
+from faceloom.curation._time.people import add_person_columns
+from faceloom.curation._time.reading import (
+    MAX_SPAN_LOOKUPS,
+    get_window_frames,
+    list_clips_without_span,
+    read_sample_spans,
+)
+from faceloom.curation._time.sources import SOURCE_NUMBER_COLUMN
 from faceloom.curation._time.spans import Flags, Floats, Ints
-from faceloom.curation._time.table import COLUMNS, REMOVED, conformed, source_names, source_numbers, stretch_table
-from faceloom.curation._time.words import CUTS, SHORT_SHOT, label
+from faceloom.curation._time.table import (
+    COLUMNS,
+    REMOVED_REASON,
+    build_stretch_table,
+    conform_ledger_columns,
+    source_names,
+    source_numbers,
+)
+from faceloom.curation._time.words import CUT_TIMES_KEY, SHORT_SHOT_RULE, label_outcome
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.host._counting import counting
-from faceloom.shards._contents.clips import PART, ROW, joined
-from faceloom.shards._format.photos import without_photos
-from faceloom.shards._format.tracks import TAKEN_DOWN
+from faceloom.host._counting import iter_with_progress
+from faceloom.shards._contents.clips import PART_COLUMN, ROW_COLUMN, concat_ledger_rows
+from faceloom.shards._format.photos import drop_photo_stretches
+from faceloom.shards._format.tracks import TAKEN_DOWN_RULE
 from faceloom.shards._side_tables.receipts import KeptOut, kept_out
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import is_remote
@@ -60,13 +78,13 @@ _Wanted = Sequence[dict[int, dict[str, Any]]]
 """For each source, the stretches that should get a frame, by their position."""
 
 
-class SourceSample:
+class TimelineSourceSampler:
     """The rows of the sources that fit into the page: the ``named`` ones, the worst by each cause, then the worst of all.
 
     ``named`` are clip ids or source keys. ``sources`` is their number in the ledger.
     """
 
-    COLUMNS = (*dict.fromkeys([*COLUMNS, *judged.COLUMNS]), "track", "box", "single_shot", ROW, PART)
+    COLUMNS = (*dict.fromkeys([*COLUMNS, *judged.COLUMNS]), "track", "box", "single_shot", ROW_COLUMN, PART_COLUMN)
 
     def __init__(self, sources: int, named: Sequence[str]) -> None:
         self.named = named
@@ -82,7 +100,7 @@ class SourceSample:
 
     def add(self, rows: pa.Table, stretches: pa.Table) -> None:
         """Consider these ``rows`` of whole sources, with the :attr:`COLUMNS` and ``SOURCE``, and their ``stretches``."""
-        numbers = rows[SOURCE].to_numpy()
+        numbers = rows[SOURCE_NUMBER_COLUMN].to_numpy()
         names = source_names(rows)
         self._is_named[numbers[_named_rows(rows, self.named)]] = True
         self._missing = [name for name in self._missing if not _named_rows(rows, [name]).any()]
@@ -93,7 +111,7 @@ class SourceSample:
         self._count_losses(
             sources, pc.index_in(own.dictionary, names.dictionary).take(own.indices).to_numpy(), stretches
         )
-        recorded, lane = (conformed(rows)[name] for name in ("stretches", "lane"))
+        recorded, lane = (conform_ledger_columns(rows)[name] for name in ("stretches", "lane"))
         told = np.bincount(at, pc.fill_null(pc.list_value_length(recorded), 1).to_numpy())
         # Rows with a lane are among the stretches, unless a repack has dropped those.
         laned, bare = (np.bincount(at, each.to_numpy()) for each in (pc.is_valid(lane), pc.is_null(recorded)))
@@ -109,7 +127,7 @@ class SourceSample:
         self._wins[self._winners] = True
         self._held.append(self._winning(rows))
         if len(self._held) > _HELD_TABLES:
-            self._held = [joined(map(self._winning, self._held))]
+            self._held = [concat_ledger_rows(map(self._winning, self._held))]
 
     def _count_losses(self, sources: Ints, at: Ints, stretches: pa.Table) -> None:
         """``at`` has the position of each stretch's source among the ``sources``."""
@@ -139,25 +157,25 @@ class SourceSample:
                 f"--frames-of {self._missing[0]}: {dataset} has no decided clip with this id or source key; to list its "
                 f"clips, run: faceloom status {quote_path(dataset)} --clips"
             )
-        rows = joined(map(self._winning, self._held))
+        rows = concat_ledger_rows(map(self._winning, self._held))
         self._held.clear()
-        own = rows[SOURCE].to_numpy()
-        order = np.lexsort((rows[ROW].to_numpy(), -self._lost_s[own], ~self._is_named[own]))
+        own = rows[SOURCE_NUMBER_COLUMN].to_numpy()
+        order = np.lexsort((rows[ROW_COLUMN].to_numpy(), -self._lost_s[own], ~self._is_named[own]))
         return rows.take(order), int(self._is_named.sum())
 
     def _winning(self, rows: pa.Table) -> pa.Table:
-        return rows.filter(self._wins[rows[SOURCE].to_numpy()])
+        return rows.filter(self._wins[rows[SOURCE_NUMBER_COLUMN].to_numpy()])
 
 
-def timelines(
-    stored: SampleFields,
+def build_timelines(
+    stored: SampleFieldReader,
     record: DatasetRecord,
-    account: Account,
-    sample: SourceSample,
+    account: TimeBreakdown,
+    sample: TimelineSourceSampler,
     say: Callable[[str], None],
     people: Mapping[str, Any] | None,
     dropped: Container[str],
-    budget: Budget | None,
+    budget: DecodeBudget | None,
 ) -> dict[str, Any]:
     """The ``account`` of a dataset, and timelines of the ``sample`` of its sources. ``people`` gains pictures.
 
@@ -166,20 +184,22 @@ def timelines(
     ledger lacks one of them.
     """
     dataset = stored.dataset
-    (taken, named), config, frames = sample.finish(dataset), recorded_config(record.config), window_frames(record)
-    table = stretch_table(taken, frames, places(dataset, taken, unplaced(taken)[:LOOKED_UP], frames))
-    table = with_persons(dataset, table, taken).combine_chunks()
-    found = list(_sources(table, taken, kept_out(dataset), judged.Finder(dataset, config)))
+    (taken, named), config, frames = sample.finish(dataset), recorded_config(record.config), get_window_frames(record)
+    table = build_stretch_table(
+        taken, frames, read_sample_spans(dataset, taken, list_clips_without_span(taken)[:MAX_SPAN_LOOKUPS], frames)
+    )
+    table = add_person_columns(dataset, table, taken).combine_chunks()
+    found = list(_sources(table, taken, kept_out(dataset), judged.SourceFinder(dataset, config)))
     sources = [source for source, _ in found]
     files = {source.rows: file for source, file in found}
-    of_named = conformed(taken).select(["of_clip", "clip_id"]).filter(_named_rows(taken, sample.named))
+    of_named = conform_ledger_columns(taken).select(["of_clip", "clip_id"]).filter(_named_rows(taken, sample.named))
     clips = set(pc.coalesce(*of_named.columns).to_pylist())
-    timed = set(without_photos(table.append_column(ROW, [np.arange(len(table))]))[ROW].to_pylist())
+    timed = set(drop_photo_stretches(table.append_column(ROW_COLUMN, [np.arange(len(table))]))[ROW_COLUMN].to_pylist())
     videos = [each for each in sources if each.rows[-1] in timed]
     portraits = _choose_portraits([each for each in sources if each.rows[-1] not in timed], table, people)
     pictured = sources[:named] if named else _pictured(videos, table) + portraits
     for source in pictured:
-        source.note = source.note or unreadable(source.path)
+        source.note = source.note or explain_unreadable(source.path)
     pictured = [source for source in pictured if not source.note]
     stretches = (table.slice(source.rows.start, len(source.rows)).to_pylist() for source in pictured)
     wanted = [{at: row for at, row in enumerate(own) if not clips or row["clip_id"] in clips} for own in stretches]
@@ -189,7 +209,7 @@ def timelines(
     pictures = _add_frames(pictured, plans, files, _ASKED_PATIENCE_S if clips else _PATIENCE_S, budget, say)
     if people:
         framed = ((table.slice(each.rows[at], 1), n) for each in sources for at, (_, n) in each.frames.items())
-        add_glimpses(people, ((row.to_pylist()[0], pictures[number]) for row, number in framed))
+        add_fallback_portraits(people, ((row.to_pylist()[0], pictures[number]) for row, number in framed))
     encoded = [base64.b64encode(picture).decode("ascii") for picture in pictures]
     for (number, at), picture in of_samples.items():
         pictured[number].frames[at] = None, len(encoded)
@@ -201,7 +221,7 @@ def timelines(
         **_totals(account, packed.examples, config),
         "listed": pack_json(packed.listed),
         "kept": _kept(table) if len(videos) == account.sources and not config._fills_shots else None,
-        "chunk": CHUNK,
+        "chunk": TIMELINES_PER_CHUNK,
         "chunks": packed.chunks,
         "pictures": encoded,
         "dataset": quote_path(dataset),
@@ -209,27 +229,27 @@ def timelines(
 
 
 def _note_cuts(
-    dataset: Path, config: CurationConfig, sources: Sequence[Source], table: pa.Table, ledger: pa.Table
+    dataset: Path, config: CurationConfig, sources: Sequence[TimelineSource], table: pa.Table, ledger: pa.Table
 ) -> None:
     """Give the first ``sources`` the times of their cuts."""
-    short = np.flatnonzero(pc.equal(table["rule"], SHORT_SHOT).fill_null(False).to_numpy())
+    short = np.flatnonzero(pc.equal(table["rule"], SHORT_SHOT_RULE).fill_null(False).to_numpy())
     names = table["clip_id"].take(short).unique()
-    rows = conformed(ledger).select(["clip_id", "duration_s"])
+    rows = conform_ledger_columns(ledger).select(["clip_id", "duration_s"])
     at = pc.index_in(names, rows["clip_id"].combine_chunks()).drop_null()[:PICTURED_SOURCES]
     lengths_s = rows["duration_s"].take(at).fill_null(0).to_numpy()
     chosen = ledger.take(at.filter(np.cumsum(lengths_s) - lengths_s < _CUTS_S))
     short = short[pc.is_in(table["clip_id"].take(short), chosen["clip_id"]).to_numpy()]
-    clips = ({**row, "part": row[PART]} for row in chosen.to_pylist())
-    found = zip(short.tolist(), add_cuts(dataset, config, table.take(short).to_pylist(), clips), strict=True)
-    cuts = {at: each[CUTS] for at, each in found if CUTS in each}
+    clips = ({**row, "part": row[PART_COLUMN]} for row in chosen.to_pylist())
+    found = zip(short.tolist(), add_cut_times(dataset, config, table.take(short).to_pylist(), clips), strict=True)
+    cuts = {at: each[CUT_TIMES_KEY] for at, each in found if CUT_TIMES_KEY in each}
     for source in sources if cuts else ():
         source.cuts_s = {at - source.rows.start: cuts[at] for at in source.rows if at in cuts}
 
 
-def _totals(account: Account, examples: Mapping[int, object], config: CurationConfig) -> dict[str, Any]:
+def _totals(account: TimeBreakdown, examples: Mapping[int, object], config: CurationConfig) -> dict[str, Any]:
     totals = account.as_json()
     for at, row in enumerate(totals["spent"]):
-        row |= {"label": label(row["outcome"], row["because"], config), "example": examples.get(at)}
+        row |= {"label": label_outcome(row["outcome"], row["because"], config), "example": examples.get(at)}
     return totals
 
 
@@ -242,48 +262,48 @@ def _kept(table: pa.Table) -> str | None:
     return pack_json([source_numbers(kept).tolist(), *times_s, kept["sample"].to_pylist()])
 
 
-def lost_samples(table: pa.Table, ledger: pa.Table) -> Flags:
+def flag_removed_samples(table: pa.Table, ledger: pa.Table) -> Flags:
     """Which stretches of ``table``, which was made from ``ledger``, show that samples of their source were removed."""
-    gone = pc.is_in(table["rule"], pa.array([REMOVED, TAKEN_DOWN]))
+    gone = pc.is_in(table["rule"], pa.array([REMOVED_REASON, TAKEN_DOWN_RULE]))
     return np.asarray(pc.or_(gone, pc.invert(pc.is_in(table["clip_id"], ledger["clip_id"]))).to_numpy(), bool)
 
 
 def _named_rows(rows: pa.Table, named: Sequence[str]) -> Flags:
     found = np.zeros(len(rows), bool)
     for column in ("clip_id", "source_key", "of_clip") if named else ():
-        found |= pc.is_in(conformed(rows)[column], pa.array(named, pa.string())).to_numpy()
+        found |= pc.is_in(conform_ledger_columns(rows)[column], pa.array(named, pa.string())).to_numpy()
     return found
 
 
 def _sources(
-    table: pa.Table, ledger: pa.Table, taken_down: KeptOut, finder: judged.Finder
-) -> Iterator[tuple[Source, judged.Judged]]:
+    table: pa.Table, ledger: pa.Table, taken_down: KeptOut, finder: judged.SourceFinder
+) -> Iterator[tuple[TimelineSource, judged.CuratedSource]]:
     """The sources of a ``table`` of stretches, which was made from ``ledger``, each with its file."""
     starts = np.flatnonzero(np.diff(source_numbers(table), prepend=-1))
     # A kept row tells most about the file, and a failed one least.
     order = np.argsort(
         pc.index_in(ledger["outcome"], pa.array(["kept", "rejected"])).fill_null(2).to_numpy(), kind="stable"
     )
-    names = ledger.select([name for name in (*judged.COLUMNS, PART) if name in ledger.column_names])
+    names = ledger.select([name for name in (*judged.COLUMNS, PART_COLUMN) if name in ledger.column_names])
     rows = names.take(order[np.unique(source_numbers(ledger)[order], return_index=True)[1]]).to_pylist()
-    files = zip(rows, finder.find(rows, [row[PART] for row in rows]), strict=True)
+    files = zip(rows, finder.find(rows, [row[PART_COLUMN] for row in rows]), strict=True)
     paths = {(row["dataset"], row["source_key"]): (row["path"], file) for row, file in files}
-    is_gone = lost_samples(table, ledger).tolist()
+    is_gone = flag_removed_samples(table, ledger).tolist()
     firsts = table.select(["dataset", "source_key"]).take(starts).to_pylist()
     for (start, stop), first in zip(pairwise([*starts.tolist(), len(table)]), firsts, strict=True):
         path, file = paths[first["dataset"], first["source_key"]]
-        note = WITHHELD if any(is_gone[start:stop]) or taken_down.may_show(first | {"path": path}) else ""
-        yield Source(file.clip.path, range(start, stop), note), file
+        note = WITHHELD_NOTE if any(is_gone[start:stop]) or taken_down.may_show(first | {"path": path}) else ""
+        yield TimelineSource(file.clip.path, range(start, stop), note), file
 
 
-def _pictured(sources: Sequence[Source], table: pa.Table) -> list[Source]:
+def _pictured(sources: Sequence[TimelineSource], table: pa.Table) -> list[TimelineSource]:
     """The sources that get frames: for each cause, one that shows it; then the first."""
-    chosen: dict[int, Source] = {}
+    chosen: dict[int, TimelineSource] = {}
     seen: set[str | None] = set()
     all_rules = table["rule"].to_pylist()
-    for at, source in enumerate(counting(sources, len(sources), "source")):
+    for at, source in enumerate(iter_with_progress(sources, len(sources), "source")):
         rules = set(all_rules[source.rows.start : source.rows.stop])
-        source.note = source.note or unreadable(source.path)
+        source.note = source.note or explain_unreadable(source.path)
         if not source.note and not rules <= seen:
             chosen[at] = source
             seen |= rules
@@ -291,7 +311,9 @@ def _pictured(sources: Sequence[Source], table: pa.Table) -> list[Source]:
     return list(chosen.values())[:PICTURED_SOURCES]
 
 
-def _choose_portraits(photos: Sequence[Source], table: pa.Table, people: Mapping[str, Any] | None) -> list[Source]:
+def _choose_portraits(
+    photos: Sequence[TimelineSource], table: pa.Table, people: Mapping[str, Any] | None
+) -> list[TimelineSource]:
     """One of the ``photos`` for each of the ``people`` who has no picture, with as few others in it as can be."""
     if not photos or not people:
         return []
@@ -303,52 +325,62 @@ def _choose_portraits(photos: Sequence[Source], table: pa.Table, people: Mapping
 
 
 def _take_samples(
-    wanted: _Wanted, stored: SampleFields, ledger: pa.Table, dropped: Container[str]
+    wanted: _Wanted, stored: SampleFieldReader, ledger: pa.Table, dropped: Container[str]
 ) -> dict[tuple[int, int], str]:
     """The pictures of kept stretches from their samples, by source and position. These are no longer ``wanted``."""
     kept = [[at for at, row in rows.items() if row["outcome"] == "kept"] for rows in wanted]
-    parts = fair_parts([len(each) for each in kept], MOST_FRAMES // 2)
+    parts = allocate_fairly([len(each) for each in kept], MOST_FRAMES // 2)
     asked = {wanted[n][at]["sample"]: (n, at) for n, most in enumerate(parts) for at in kept[n][:most]}
     is_asked = pc.is_in(ledger["clip_id"], pa.array([each for each in asked if each not in dropped], pa.string()))
-    rows = ledger.select(["clip_id", "source_key", PART]).filter(is_asked).to_pylist()
-    found = {asked[row["clip_id"]]: picture for row in rows if (picture := kept_picture(stored, row)["picture"])}
+    rows = ledger.select(["clip_id", "source_key", PART_COLUMN]).filter(is_asked).to_pylist()
+    found = {
+        asked[row["clip_id"]]: picture for row in rows if (picture := read_sample_thumbnail(stored, row)["picture"])
+    }
     for number, at in found:
         del wanted[number][at]
     return found
 
 
-def _plan_middles(wanted: _Wanted, *, every: bool) -> Iterator[tuple[list[int], Plan]]:
+def _plan_middles(wanted: _Wanted, *, every: bool) -> Iterator[tuple[list[int], FrameReadPlan]]:
     """For each source, the positions of the stretches that get a frame, and its times."""
-    needed = [len(set(moments([*rows.values()], len(rows))) - {None}) for rows in wanted]
-    for rows, most in zip(wanted, needed if every else fair_parts(needed, MOST_FRAMES), strict=True):
-        times = {at: at_s for at, at_s in zip(rows, moments([*rows.values()], most), strict=True) if at_s is not None}
+    needed = [len(set(choose_frame_times([*rows.values()], len(rows))) - {None}) for rows in wanted]
+    for rows, most in zip(wanted, needed if every else allocate_fairly(needed, MOST_FRAMES), strict=True):
+        times = {
+            at: at_s
+            for at, at_s in zip(rows, choose_frame_times([*rows.values()], most), strict=True)
+            if at_s is not None
+        }
         yield [*times], [*times.values()]
 
 
-def _plan_wishes(wanted: _Wanted, account: Account, budget: Budget) -> Iterator[tuple[list[int], Plan]]:
+def _plan_wishes(
+    wanted: _Wanted, account: TimeBreakdown, budget: DecodeBudget
+) -> Iterator[tuple[list[int], FrameReadPlan]]:
     """As :func:`_plan_middles`, within the ``budget``. The examples of the opening are important."""
     by_length = sorted((row for rows in wanted for row in rows.values()), key=lambda row: row["t1_s"] - row["t0_s"])
     longest = {row["rule"]: row for row in by_length}
     important = [longest.get(cost.rule) for cost in account.costs if cost.outcome != "kept"][:_IN_OPENING]
     chosen = [positions for positions, _ in _plan_middles(wanted, every=False)]
     for rows, positions in zip(wanted, chosen, strict=True):
-        wishes = [Wish(rows[at]["t0_s"], rows[at]["t1_s"], rows[at] in important) for at in positions]
-        yield positions, Wishes(wishes, budget.frames * len(positions) // max(1, sum(map(len, chosen))))
+        wishes = [FrameRequest(rows[at]["t0_s"], rows[at]["t1_s"], rows[at] in important) for at in positions]
+        yield positions, FrameRequestBatch(wishes, budget.frames * len(positions) // max(1, sum(map(len, chosen))))
 
 
 def _add_frames(
-    sources: Sequence[Source],
-    plans: Iterable[tuple[list[int], Plan]],
-    files: Mapping[range, judged.Judged],
+    sources: Sequence[TimelineSource],
+    plans: Iterable[tuple[list[int], FrameReadPlan]],
+    files: Mapping[range, judged.CuratedSource],
     patience_s: float,
-    budget: Budget | None,
+    budget: DecodeBudget | None,
     say: Callable[[str], None],
 ) -> list[bytes]:
     """Give ``sources`` the frames of their ``plans``, and return the pictures."""
     planned = [(source, *plan) for source, plan in zip(sources, plans, strict=True) if plan[0]]
     asked = [(files[source.rows], plan) for source, _, plan in planned]
     pictures: list[bytes] = []
-    read = counting(read_stills(asked, patience_s, budget.readers if budget else None), len(asked), "source")
+    read = iter_with_progress(
+        read_thumbnails(asked, patience_s, budget.readers if budget else None), len(asked), "source"
+    )
     for done, ((source, positions, _), stills) in enumerate(zip(planned, read, strict=True), 1):
         numbers = {time_s: len(pictures) + at for at, time_s in enumerate(stills.pictures)}
         pictures += stills.pictures.values()

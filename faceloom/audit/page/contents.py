@@ -12,12 +12,12 @@ import pyarrow.compute as pc
 
 from faceloom.audit.explain import source_text
 from faceloom.audit.page.controls import control, settings_read
-from faceloom.audit.page.histograms import Histogram, _Counting, round_step
+from faceloom.audit.page.histograms import Histogram, _HistogramBuilder, round_step
 from faceloom.audit.page.limits import Limit, describe, limits
 from faceloom.audit.page.packing import pack_columns, pack_json
 from faceloom.audit.page.strata import Stratum
 from faceloom.audit.what_if import Columns, ledger_columns, needed_statistics
-from faceloom.curation._time.words import label
+from faceloom.curation._time.words import label_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.effects import effect_of
 from faceloom.curation.rules.expressions import (
@@ -41,8 +41,8 @@ _TITLES = {
     "window.min_frames": "shortest sample",
     "window.min_take_frames": "shortest sample of a short take",
     "video.fps": "frame rate of the samples",
-    "crop.max_upscale": label("rejected", "upscale"),
-    "sound.min_speech_share": label("rejected", "no_speech"),
+    "crop.max_upscale": label_outcome("rejected", "upscale"),
+    "sound.min_speech_share": label_outcome("rejected", "no_speech"),
     "motion.mode": "kinds of motion that are needed",
     "motion.min_expression_activity": "expression changes too little",
     "motion.min_head_range_deg": "head moves too little",
@@ -65,7 +65,7 @@ def rule_texts(config: CurationConfig | None = None) -> list[dict[str, Any]]:
     return [
         made
         | {
-            "label": label("rejected", rule.name, config),
+            "label": label_outcome("rejected", rule.name, config),
             "asks": f"{describe(rule.value)} {'≤' if rule.at_most else '≥'} {describe(rule.threshold)}",
             "reads": sorted(statistics_in(rule.value) | statistics_in(rule.threshold)),
         }
@@ -73,13 +73,13 @@ def rule_texts(config: CurationConfig | None = None) -> list[dict[str, Any]]:
     ]
 
 
-class _Charts:
+class _ChartBuilder:
     """:func:`charts_and_controls` of rows that come in batches. All go to :meth:`survey`, and then all to :meth:`count`."""
 
     def __init__(self, config: CurationConfig) -> None:
         self._config = config
         self._bounds = limits(rules_under(config))
-        self._countings: dict[Expression, _Counting] = {}
+        self._countings: dict[Expression, _HistogramBuilder] = {}
 
     def survey(self, columns: Columns, rows: int) -> None:
         config = self._config
@@ -88,7 +88,7 @@ class _Charts:
                 lines = [float(evaluate(limit.threshold, {}, config)) for limit in self._limits(value)]
                 # A share is not a count, even if it happens to be 0 or 1 in every clip.
                 countable = all(statistics_under(config)[name].unit != "share" for name in statistics_in(value))
-                self._countings[value] = _Counting(lines, countable)
+                self._countings[value] = _HistogramBuilder(lines, countable)
         for value, counting in self._countings.items():
             counting.survey(np.broadcast_to(evaluate(value, columns, config), rows))
 
@@ -117,7 +117,7 @@ def _controls(charts: Sequence[_Chart], config: CurationConfig) -> list[dict[str
         made = control(path, config) | _effect(path, config) | {"charts": shown, "rules": of_rules}
         if path == "window.min_frames":
             made["most"] = config.window.frames
-        made["title"] = _TITLES.get(path) or label("rejected", rules[of_rules[0]].name, config)
+        made["title"] = _TITLES.get(path) or label_outcome("rejected", rules[of_rules[0]].name, config)
         if made["kind"] in {"number", "whole"}:
             made |= _range(made, charts[shown[0]] if shown else None, config)
         controls.append(made)
@@ -219,12 +219,12 @@ def strata_json(strata: Sequence[Stratum]) -> list[dict[str, Any]]:
 
 def failures(ledger: pa.Table) -> list[dict[str, Any]]:
     """Causes of failure, most frequent first, each with some clips and their error messages."""
-    found = _Failures()
+    found = _FailureTally()
     found.add(ledger)
     return found.as_json()
 
 
-class _Failures:
+class _FailureTally:
     """:func:`failures` of rows that come in batches."""
 
     def __init__(self) -> None:
@@ -254,12 +254,12 @@ class _Failures:
 
 def licences(ledger: pa.Table) -> list[dict[str, Any]]:
     """The number of clips by licence and outcome, the most frequent licence first."""
-    found = _Licences()
+    found = _LicenceTally()
     found.add(ledger)
     return found.as_json()
 
 
-class _Licences:
+class _LicenceTally:
     """:func:`licences` of rows that come in batches."""
 
     def __init__(self) -> None:

@@ -38,13 +38,13 @@ def histogram(
     It spans all but the outermost 0.2 % at either end. ``countable`` values that are all whole numbers get one bin per
     number, unless they spread too far.
     """
-    counting = _Counting(shown, countable)
+    counting = _HistogramBuilder(shown, countable)
     counting.survey(values)
     counting.count(values, kept)
     return counting.histogram
 
 
-class _Counting:
+class _HistogramBuilder:
     """A :func:`histogram` of values that come in batches. All go to :meth:`survey`, and then all to :meth:`count`.
 
     Counts are always exact. Above 16 million values, the span may be narrower if most outliers come early.

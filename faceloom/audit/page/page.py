@@ -11,24 +11,24 @@ from typing import Any
 
 import faceloom
 from faceloom.audit.explain import source_text
-from faceloom.audit.page._budget import Budget, grant_budget
-from faceloom.audit.page._exported import exported_picture, exported_preview, prompt_of
-from faceloom.audit.page._fields import SampleFields
-from faceloom.audit.page._gallery import kept_picture
-from faceloom.audit.page._rules.charts import SecondCuts, chart_rules
-from faceloom.audit.page._rules.tried import read_tried
-from faceloom.audit.page._shown import Export, Shown
-from faceloom.audit.page._sources import WITHHELD
-from faceloom.audit.page._survey import Asked, survey
-from faceloom.audit.page._timelines import timelines
+from faceloom.audit.page._budget import DecodeBudget, open_decode_budget
+from faceloom.audit.page._exported import get_exported_prompt, make_exported_preview, read_exported_thumbnail
+from faceloom.audit.page._fields import SampleFieldReader
+from faceloom.audit.page._gallery import read_sample_thumbnail
+from faceloom.audit.page._rules.charts import RebuildCommandFactory, chart_rules
+from faceloom.audit.page._rules.tried import read_tried_changes
+from faceloom.audit.page._shown import DisplayableSamples, ExportLookup
+from faceloom.audit.page._sources import WITHHELD_NOTE
+from faceloom.audit.page._survey import AuditPageRequest, summarise_ledger
+from faceloom.audit.page._timelines import build_timelines
 from faceloom.audit.page.contents import rule_texts
 from faceloom.audit.page.examples import Example
-from faceloom.audit.page.previews import Preview, _kept_preview, _source_previews
+from faceloom.audit.page.previews import Preview, _make_sample_preview, _make_source_previews
 from faceloom.audit.page.strata import MOST_ROWS
 from faceloom.curation._audio.said import WORDS_COLUMN
-from faceloom.curation._pipeline.judged import Finder
-from faceloom.curation._time.account import Account
-from faceloom.curation._time.words import label
+from faceloom.curation._pipeline.judged import SourceFinder
+from faceloom.curation._time.account import TimeBreakdown
+from faceloom.curation._time.words import label_outcome
 from faceloom.curation.config import CurationConfig, other_than_default, recorded_config
 from faceloom.curation.footage.given_files import check_writable
 from faceloom.curation.manifest.clips import Clip
@@ -36,19 +36,19 @@ from faceloom.curation.rules.redecide import NO_RULE
 from faceloom.curation.rules.statistics import own_texts
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.host._counting import counting
-from faceloom.page.html import _script_json, assemble, is_page
-from faceloom.shards._contents.clips import PART
+from faceloom.host._counting import iter_with_progress
+from faceloom.page.html import _to_script_json, assemble, is_page
+from faceloom.shards._contents.clips import PART_COLUMN
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions.decisions import read_decisions
-from faceloom.shards._decisions.replaced import Replaced
+from faceloom.shards._decisions.replaced import ReplacedRows
 from faceloom.shards._decisions.sample_captions import SampleCaptions
-from faceloom.shards._decisions.spot_checks import describe_checks, list_checks
+from faceloom.shards._decisions.spot_checks import describe_latest_checks, list_spot_checks
 from faceloom.shards._format.build_folder import DATASET_FOLDER
 from faceloom.shards._format.commits import find_last_commit
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._side_tables.receipts import kept_out
-from faceloom.shards._side_tables.trigger import with_trigger
+from faceloom.shards._side_tables.trigger import add_trigger_word
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import read_bytes, write_atomic
 from faceloom.storage.location import AnyPath, is_remote, location
@@ -79,7 +79,7 @@ class Written:
     sampled: bool
     previews: int
     bytes: int
-    _account: Account | None = field(default=None, compare=False, repr=False)
+    _account: TimeBreakdown | None = field(default=None, compare=False, repr=False)
 
 
 def write_page(
@@ -90,11 +90,11 @@ def write_page(
     review: int = 0,
     frames_of: Sequence[str] = (),
     *,
-    export: Export | None = None,
+    export: ExportLookup | None = None,
     stamp: str = "",
     _on_cluster: bool = False,
     _sparing: bool = False,
-    _second_cuts: SecondCuts | None = None,
+    _second_cuts: RebuildCommandFactory | None = None,
 ) -> Written:
     """Write the page of ``dataset`` to ``out``. ``say`` receives the progress. At least ``review`` clips are shown, if there
     are as many. If ``frames_of`` names clip ids or source keys, the timelines have a frame of each of their stretches.
@@ -112,17 +112,19 @@ def write_page(
     refuse_foreign(out, is_audit_page)
     record = DatasetRecord.load(dataset)
     config = recorded_config(record.config)
-    shown = Shown(dataset, export)
-    stored = SampleFields(dataset)
-    asked = Asked(dataset, record, config, most_rows, review, frames_of, shown)
-    surveyed = survey(asked, stored, say, on_cluster=_on_cluster)
+    shown = DisplayableSamples(dataset, export)
+    stored = SampleFieldReader(dataset)
+    asked = AuditPageRequest(dataset, record, config, most_rows, review, frames_of, shown)
+    surveyed = summarise_ledger(asked, stored, say, on_cluster=_on_cluster)
     found = surveyed.decided
     makeup = surveyed.makeup
     spent = surveyed.spent
     export = export if found.exported else None
     withheld = surveyed.list_withheld(kept_out(dataset))
-    with grant_budget(spent.account.seconds) if _sparing else nullcontext() as budget:
-        time = timelines(stored, record, spent.account, spent.sources, say, makeup["people"], shown.dropped, budget)
+    with open_decode_budget(spent.account.seconds) if _sparing else nullcontext() as budget:
+        time = build_timelines(
+            stored, record, spent.account, spent.sources, say, makeup["people"], shown.dropped, budget
+        )
         examples = _examples(stored, export, found.examples, withheld, [*own_texts(config)], say, budget)
         by_rule = None
         if config._fills_shots:
@@ -141,17 +143,20 @@ def write_page(
         "version": faceloom.__version__,
         "complete": record.complete,
         "written": _written(dataset),
-        "clips": record.manifest.clips - Replaced(dataset, record).count_clips(),
+        "clips": record.manifest.clips - ReplacedRows(dataset, record).count_clips(),
         "fingerprint": record.config_fingerprint,
         "rules": rule_texts(config),
         "config": other_than_default(config),
         **found.contents,
         **makeup,
         "time": time,
-        "gallery": [exported_picture(export, row) if export else kept_picture(stored, row) for row in found.gallery],
+        "gallery": [
+            read_exported_thumbnail(export, row) if export else read_sample_thumbnail(stored, row)
+            for row in found.gallery
+        ],
         "examples": examples,
         "by_rule": by_rule,
-        "tried": read_tried(dataset, record),
+        "tried": read_tried_changes(dataset, record),
     }
     page = render(contents)
     try:
@@ -183,18 +188,18 @@ def render(contents: Mapping[str, Any]) -> bytes:
     return assemble(_TITLE, files("faceloom.audit.page") / "assets", _SCRIPTS, contents)
 
 
-def _shows_checks(page: Path, dataset: Path) -> bool:
+def _has_current_spot_checks(page: Path, dataset: Path) -> bool:
     """Whether ``page`` says of the spot checks what a new one would."""
     record = DatasetRecord.load(dataset)
     told = _describe_checks(dataset, record, recorded_config(record.config))
-    return f'"checks":{_script_json(told)}'.encode() in read_bytes(page)
+    return f'"checks":{_to_script_json(told)}'.encode() in read_bytes(page)
 
 
 def _describe_checks(dataset: Path, record: DatasetRecord, config: CurationConfig) -> list[list[str]]:
-    if not (checks := list_checks(read_decisions(dataset))):
+    if not (checks := list_spot_checks(read_decisions(dataset))):
         return []
     left_out = SampleTable(dataset, record).read_left_out()
-    return describe_checks(checks, record, left_out, lambda rule: label("rejected", rule, config))
+    return describe_latest_checks(checks, record, left_out, lambda rule: label_outcome("rejected", rule, config))
 
 
 def _written(dataset: Path) -> str:
@@ -204,32 +209,32 @@ def _written(dataset: Path) -> str:
 
 
 def _examples(
-    stored: SampleFields,
-    export: Export | None,
+    stored: SampleFieldReader,
+    export: ExportLookup | None,
     examples: Sequence[tuple[Example, Mapping[str, Any]]],
     withheld: set[int],
     text_columns: Sequence[str],
     say: Callable[[str], None],
-    budget: Budget | None,
+    budget: DecodeBudget | None,
 ) -> list[dict[str, Any]]:
     rows = [row for _, row in examples]
     text_boxes = {row["clip_id"]: row.get("text_boxes") for row in rows}
     said = _read_captions(stored.dataset, [row for row in rows if not export or row["outcome"] != "kept"])
     lost = [row for example, row in examples if row["outcome"] != "kept" and example.row not in withheld]
-    sources = zip(Finder(stored.dataset).find(lost, [row[PART] for row in lost]), lost, strict=True)
-    from_sources = _source_previews(
+    sources = zip(SourceFinder(stored.dataset).find(lost, [row[PART_COLUMN] for row in lost]), lost, strict=True)
+    from_sources = _make_source_previews(
         [(source, _rejected_part(row), row.get("text_boxes")) for source, row in sources], budget
     )
     made = []
-    for number, (example, row) in enumerate(counting(examples, len(examples), "preview"), 1):
+    for number, (example, row) in enumerate(iter_with_progress(examples, len(examples), "preview"), 1):
         caption = said.get(row["clip_id"])
         if row["outcome"] == "kept" and export:
-            preview = exported_preview(export, row)
-            caption = prompt_of(export, row)
+            preview = make_exported_preview(export, row)
+            caption = get_exported_prompt(export, row)
         elif row["outcome"] == "kept":
-            preview = _kept_preview(stored, row[PART], row["clip_id"], text_boxes[row["clip_id"]])
+            preview = _make_sample_preview(stored, row[PART_COLUMN], row["clip_id"], text_boxes[row["clip_id"]])
         elif example.row in withheld:
-            preview = Preview(None, WITHHELD)
+            preview = Preview(None, WITHHELD_NOTE)
         else:
             preview = next(from_sources)
         texts = [[name, row[name][:_TEXT_SHOWN]] for name in text_columns if row.get(name) and name != WORDS_COLUMN]
@@ -241,9 +246,9 @@ def _examples(
 def _read_captions(dataset: Path, rows: Sequence[Mapping[str, Any]]) -> dict[str, str]:
     captions = SampleCaptions(dataset)
     said = dict[str, str]()
-    for part in {row[PART] for row in rows}:
-        found = captions.read(part, [row for row in rows if row[PART] == part])
-        said |= {clip: with_trigger(each.text, captions.trigger) for clip, each in found.items()}
+    for part in {row[PART_COLUMN] for row in rows}:
+        found = captions.read(part, [row for row in rows if row[PART_COLUMN] == part])
+        said |= {clip: add_trigger_word(each.text, captions.trigger) for clip, each in found.items()}
     return said
 
 

@@ -9,11 +9,11 @@ import av
 import cv2
 import numpy as np
 
-from faceloom.audit.page._budget import Budget, count_ways, find_cheapest
-from faceloom.audit.page._fields import SampleFields
-from faceloom.audit.page._sources import note_of, read_apart, unreadable
-from faceloom.audit.page._stills import resize
-from faceloom.curation._pipeline.judged import Judged
+from faceloom.audit.page._budget import DecodeBudget, count_preroll_frames, find_cheapest_frame
+from faceloom.audit.page._fields import SampleFieldReader
+from faceloom.audit.page._sources import explain_unreadable, format_error_note, read_in_subprocesses
+from faceloom.audit.page._stills import resize_frame
+from faceloom.curation._pipeline.judged import CuratedSource
 from faceloom.curation.character._faces import CensusConfig, FaceFinder
 from faceloom.curation.footage._photo_file import shrink_photo
 from faceloom.curation.footage.video import FrameReader, in_span, sample_indices
@@ -29,16 +29,16 @@ from faceloom.shards.video import decode_video, encode_video
 
 PREVIEW_HEIGHT = 160
 _WIDEST = 284
-_FPS = 12
+_PREVIEW_FPS = 12
 _FRAMES = 30
 _CHEAP_FRAMES = 18
-_CRF = 27
+_PREVIEW_CRF = 27
 _DRAWN = 2
 """Landmarks are drawn on a picture enlarged by this factor. Scaled down again, their lines are thin and smooth."""
 _TEXT = (255, 60, 200)
 _CENSUS_EVERY = 6
 _DEADLINE_S = 120.0
-_Asked = tuple[Judged, Clip, Sequence[float] | None]
+_Asked = tuple[CuratedSource, Clip, Sequence[float] | None]
 """A source, a span of it, and the boxes of its text."""
 
 
@@ -50,7 +50,9 @@ class Preview:
     note: str = ""
 
 
-def _kept_preview(stored: SampleFields, part: int, clip_id: str, text_boxes: Sequence[float] | None) -> Preview:
+def _make_sample_preview(
+    stored: SampleFieldReader, part: int, clip_id: str, text_boxes: Sequence[float] | None
+) -> Preview:
     try:
         video, landmarks, meta = (
             decode_field(name, stored.read(part, clip_id, name))
@@ -61,29 +63,30 @@ def _kept_preview(stored: SampleFields, part: int, clip_id: str, text_boxes: Seq
         points = to_crop(dequantise(landmarks), meta["source_wh"], meta["crop_xywh"], size)
         text = to_crop(_corners(text_boxes), meta["source_wh"], meta["crop_xywh"], size)
         pictures = [
-            _small(_framed(draw_on(resize(frame, size), at), text)) for frame, at in zip(frames, points, strict=False)
+            _small(_framed(draw_on(resize_frame(frame, size), at), text))
+            for frame, at in zip(frames, points, strict=False)
         ]
-        return Preview(encode_video(pictures, round(meta["fps"]), _CRF))
+        return Preview(encode_video(pictures, round(meta["fps"]), _PREVIEW_CRF))
     except KeyError:
         return Preview(None, f"{index_path(stored.dataset, part)} does not list this clip")
     except (DamageError, av.FFmpegError, ValueError) as error:
         return Preview(None, str(error))
 
 
-def _source_previews(asked: Sequence[_Asked], budget: Budget | None = None) -> Iterator[Preview]:
+def _make_source_previews(asked: Sequence[_Asked], budget: DecodeBudget | None = None) -> Iterator[Preview]:
     """The loops of a ``budget`` go to the last, because later rules are more about motion. The others get one frame."""
     try:
         task_file = landmarker_file("faceloom audit")
         missing = ""
     except UserError as error:
         task_file, missing = None, f"without landmarks: {error}"
-    notes = [unreadable(source.clip.path, source.clip.path) for source, _, _ in asked]
+    notes = [explain_unreadable(source.clip.path, source.clip.path) for source, _, _ in asked]
     tried = [each for each, note in zip(asked, notes, strict=True) if not note]
     if budget is None:
-        made = read_apart(_source_preview, tried, _DEADLINE_S, partial(_start, task_file))
+        made = read_in_subprocesses(_make_source_preview, tried, _DEADLINE_S, partial(_start, task_file))
     else:
         sized = [(each, _CHEAP_FRAMES if len(tried) - at <= budget.loops else 1) for at, each in enumerate(tried)]
-        made = read_apart(_cheap_preview, sized, _DEADLINE_S, partial(_start, task_file), budget.readers)
+        made = read_in_subprocesses(_cheap_preview, sized, _DEADLINE_S, partial(_start, task_file), budget.readers)
     for note in notes:
         if isinstance(preview := note or next(made), str):
             yield Preview(None, preview)
@@ -101,10 +104,10 @@ def _start(task_file: Path | None) -> None:
 
 
 def _cheap_preview(sized: tuple[_Asked, int]) -> Preview:
-    return _source_preview(*sized, near_key=True)
+    return _make_source_preview(*sized, near_key=True)
 
 
-def _source_preview(asked: _Asked, count: int = _FRAMES, *, near_key: bool = False) -> Preview:
+def _make_source_preview(asked: _Asked, count: int = _FRAMES, *, near_key: bool = False) -> Preview:
     """``count`` frames from the middle of the span; or from its middle half, where they are ``near_key`` frames."""
     source, clip, text_boxes = asked
     try:
@@ -112,16 +115,16 @@ def _source_preview(asked: _Asked, count: int = _FRAMES, *, near_key: bool = Fal
             span = in_span(probed.pts_s, clip.t0_s, clip.t1_s)
             if not len(span):
                 return Preview(None, "its span lies outside the video")
-            chosen = span[sample_indices(probed.pts_s[span], _FPS)]
+            chosen = span[sample_indices(probed.pts_s[span], _PREVIEW_FPS)]
             spare = max(0, len(chosen) - count)
             first, edge = spare // 2, spare // 4
             if near_key:
-                first = edge + find_cheapest(count_ways(probed), chosen[edge : spare - edge + 1])
+                first = edge + find_cheapest_frame(count_preroll_frames(probed), chosen[edge : spare - edge + 1])
             frames = FrameReader(shrink_photo(probed)).frames(chosen[first : first + count])
             note = "one frame; faceloom audit makes a video" if count == 1 and spare else ""
-            return Preview(encode_video(_drawn(frames, _corners(text_boxes)), _FPS, _CRF), note)
+            return Preview(encode_video(_drawn(frames, _corners(text_boxes)), _PREVIEW_FPS, _PREVIEW_CRF), note)
     except Exception as error:  # the page then lacks only this preview
-        return Preview(None, note_of(error))
+        return Preview(None, format_error_note(error))
 
 
 def _drawn(frames: Iterator[np.ndarray], text: np.ndarray) -> Iterator[np.ndarray]:
@@ -129,15 +132,15 @@ def _drawn(frames: Iterator[np.ndarray], text: np.ndarray) -> Iterator[np.ndarra
     faces: list[Face] = []
     for number, frame in enumerate(frames):
         faces = _faces(frame, faces, look=number % _CENSUS_EVERY == 0)
-        width, height = _fitting(frame)
+        width, height = _compute_preview_size(frame)
         size = (width * _DRAWN, height * _DRAWN)
-        picture = resize(frame, size)
+        picture = resize_frame(frame, size)
         for face in faces:
             picture = draw_on(picture, face.points[:, :2] * np.array(size, np.float32))
         yield _small(_framed(picture, text * size))
 
 
-def _fitting(frame: np.ndarray) -> tuple[int, int]:
+def _compute_preview_size(frame: np.ndarray) -> tuple[int, int]:
     """Width and height of ``frame`` in a preview."""
     height, width = frame.shape[:2]
     scale = min(PREVIEW_HEIGHT / height, _WIDEST / width)
@@ -168,7 +171,7 @@ def _faces(frame: np.ndarray, before: Sequence[Face], look: bool) -> list[Face]:
 
 def _small(picture: np.ndarray) -> np.ndarray:
     height, width = picture.shape[:2]
-    return resize(picture, (width // _DRAWN, height // _DRAWN))
+    return resize_frame(picture, (width // _DRAWN, height // _DRAWN))
 
 
 def _even(length: float) -> int:

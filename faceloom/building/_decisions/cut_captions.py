@@ -9,26 +9,26 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.building._prompts.in_writer import caption_sample
-from faceloom.building._prompts.view import View
+from faceloom.building._prompts.view import ClipFormat
 from faceloom.curation import ledger
-from faceloom.curation._cut.shared_tokens import Fields
-from faceloom.curation._running.writing import Captioning, Describe
-from faceloom.managing.captions._by_build import BY_BUILD
+from faceloom.curation._cut.shared_tokens import EncodedFields
+from faceloom.curation._running.writing import BlockCaptioning, CaptionFunction
+from faceloom.managing.captions._by_build import BUILD_SOURCE_PREFIX
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._decisions.cuts import Row
 from faceloom.shards._decisions.replaced import read_replaced
-from faceloom.shards._format.ledger_columns import CUT
-from faceloom.shards._side_tables.analysis import Tables
+from faceloom.shards._format.ledger_columns import CUT_COLUMN
+from faceloom.shards._side_tables.analysis import ClipTables
 from faceloom.shards._side_tables.captions import Caption, StoredCaptions, by_clip
 from faceloom.shards._side_tables.prompts import read_prompts
 
 _OF_LANE = ("dataset", "source_key", "lane")
-_COLUMNS = [*_OF_LANE, "clip_id", "t0_s", "t1_s", "stretches", "file_checksum", CUT]
+_COLUMNS = [*_OF_LANE, "clip_id", "t0_s", "t1_s", "stretches", "file_checksum", CUT_COLUMN]
 _Known = Mapping[tuple[object, ...], Sequence[tuple[Row, Caption]]]
 """The earlier samples by :data:`_OF_LANE`, oldest first."""
 
 
-def carry_captions(dataset: Path, pieces: Sequence[Row], view: View) -> Captioning:
+def carry_captions(dataset: Path, pieces: Sequence[Row], view: ClipFormat) -> BlockCaptioning:
     """For the writers of these ``pieces``. A clip that an undo brings back has its caption in an even earlier block."""
     parts = sorted(read_replaced(dataset).recut_parts.union(row["part"] for row in pieces))
     keys = pa.array({row["source_key"] for row in pieces})
@@ -42,7 +42,7 @@ def carry_captions(dataset: Path, pieces: Sequence[Row], view: View) -> Captioni
                 known[tuple(map(row.get, _OF_LANE))].append((_with_own_time(row), caption))
     prompts = read_prompts(dataset)
     describe = None if prompts is None else partial(caption_sample, view, prompts.caption)
-    return Captioning(partial(_find_caption, known, describe), ())
+    return BlockCaptioning(partial(_find_caption, known, describe), ())
 
 
 def _with_own_time(row: Row) -> Row:
@@ -52,7 +52,11 @@ def _with_own_time(row: Row) -> Row:
 
 
 def _find_caption(
-    known: _Known, describe: Describe | None, decision: ledger.Decision, fields: Fields, analysis: Callable[[], Tables]
+    known: _Known,
+    describe: CaptionFunction | None,
+    decision: ledger.Decision,
+    fields: EncodedFields,
+    analysis: Callable[[], ClipTables],
 ) -> Caption | None:
     """The user's words also hold for a clip that was moved. The build's words were true of another crop and time."""
     new = _with_own_time(ledger.row(decision, None))
@@ -61,8 +65,8 @@ def _find_caption(
     moved = None
     for old, caption in earlier:
         if old.get("file_checksum") in (None, new["file_checksum"]) and old["t0_s"] <= middle_s < old["t1_s"]:
-            if old.get(CUT) == new.get(CUT):
+            if old.get(CUT_COLUMN) == new.get(CUT_COLUMN):
                 return caption
-            if not caption.source.startswith(BY_BUILD) and caption.source != "measured":
+            if not caption.source.startswith(BUILD_SOURCE_PREFIX) and caption.source != "measured":
                 moved = moved or caption
     return moved or (describe(decision, fields, analysis) if describe else None)

@@ -11,52 +11,52 @@ import pyarrow as pa
 from rich.console import Console
 
 import faceloom
-from faceloom._takedown.beside import Beside
-from faceloom.audit.page._rules.tried import Tried, write_tried
-from faceloom.audit.page._shown import Export
+from faceloom._takedown.beside import BuildOutputs
+from faceloom.audit.page._rules.tried import TriedChange, write_tried_changes
+from faceloom.audit.page._shown import ExportLookup
 from faceloom.audit.page.page import render, write_page
-from faceloom.building._changes import recipe_of, second_cut
-from faceloom.building._request import Request
-from faceloom.building._result import keep_account
+from faceloom.building._changes import format_rebuild_command, recover_recipe
+from faceloom.building._request import BuildRequest
+from faceloom.building._result import cache_time_breakdown
 from faceloom.curation.config import recorded_config
 from faceloom.errors import UserError
-from faceloom.exports._files import video_of
+from faceloom.exports._files import find_exported_video
 from faceloom.exports._updating.recut import find_exported_twins
 from faceloom.exports.outcomes import exported_clips, fragment_path
 from faceloom.exports.plan import read_record
 from faceloom.fingerprint import fingerprint
 from faceloom.runtime._tasks import map_tasks
-from faceloom.shards._contents.kinds import KINDS
-from faceloom.shards._format.catalogue import Catalogue, Extract
-from faceloom.shards._format.leases import writing
+from faceloom.shards._contents.kinds import DATASET_FILE_KINDS
+from faceloom.shards._format.catalogue import Catalogue, CatalogueTable
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._side_tables.measures import MEASURES_FOLDER, catalogue_measures, read_measures
 from faceloom.shards.dataset import DatasetRecord, part_name
-from faceloom.storage._versions import file_versions
+from faceloom.storage._versions import read_file_versions
 from faceloom.storage._whole_files import map_parts, read_bytes
 from faceloom.storage.location import is_remote
 
 _IDS = pa.schema([("clip_id", pa.string())])
 
 
-def export_beside(dataset: Path) -> Export | None:
+def find_build_export(dataset: Path) -> ExportLookup | None:
     """The export of the build that made ``dataset``, if there is one. Raises :class:`UserError` if there is no dataset."""
-    folder = Beside.from_dataset(dataset).export
+    folder = BuildOutputs.from_dataset(dataset).export
     return None if folder is None else _ExportFiles(dataset, folder).for_page(dataset)
 
 
-def list_second_cuts(dataset: Path, count: int) -> list[str]:
+def list_rebuild_commands(dataset: Path, count: int) -> list[str]:
     """``count`` commands that build ``dataset`` again, each in another folder. Empty unless it is a finished build's."""
-    if (manifest := Beside.from_dataset(dataset).manifest) is None:
+    if (manifest := BuildOutputs.from_dataset(dataset).manifest) is None:
         return []
     try:
-        recipe = recipe_of(dataset, recorded_config(DatasetRecord.load(dataset).config))
-        return [second_cut(manifest, manifest.parent, recipe, number=number) for number in range(count)]
+        recipe = recover_recipe(dataset, recorded_config(DatasetRecord.load(dataset).config))
+        return [format_rebuild_command(manifest, manifest.parent, recipe, number=number) for number in range(count)]
     except UserError:
         return []
 
 
 @contextmanager
-def page_afterwards(request: Request, console: Console) -> Iterator[None]:
+def update_page_on_exit(request: BuildRequest, console: Console) -> Iterator[None]:
     """Update the page after the block, which exports. Also if that is refused, since the page helps to find out why."""
     if not DatasetRecord.load(request.dataset).manifest.clips:
         raise UserError(f"all clips of {request.footage_names} were taken down; add other footage")
@@ -64,17 +64,17 @@ def page_afterwards(request: Request, console: Console) -> Iterator[None]:
         yield
     except UserError:
         with suppress(UserError), console.status("writing the audit page"):
-            update_page(request.dataset, request.audit)
+            update_audit_page(request.dataset, request.audit)
         raise
     with console.status("writing the audit page"):
-        update_page(request.dataset, request.audit)
+        update_audit_page(request.dataset, request.audit)
 
 
-def update_page(dataset: Path, page: Path) -> None:
+def update_audit_page(dataset: Path, page: Path) -> None:
     """Write the ``page`` of ``dataset``, unless it was made from the same files. Raises :class:`UserError`."""
-    with writing(dataset, "build", "build"):
+    with lease_for_writing(dataset, "build", "build"):
         # Before the page reads them: a decision that is made meanwhile must leave it outdated.
-        folder = Beside.from_dataset(dataset).export
+        folder = BuildOutputs.from_dataset(dataset).export
         ledger = DatasetRecord.load(dataset).ledger
         export = None if folder is None else _ExportFiles(dataset, folder)
         stamp = _stamp(dataset, export)
@@ -84,19 +84,19 @@ def update_page(dataset: Path, page: Path) -> None:
         if page.is_file() and stamp.encode() in read_bytes(page):
             return
         shown = export.for_page(dataset) if export else None
-        cuts = partial(list_second_cuts, dataset)
+        cuts = partial(list_rebuild_commands, dataset)
         written = write_page(
             dataset, page, export=shown, stamp=stamp, _on_cluster=True, _sparing=True, _second_cuts=cuts
         )
     if written._account is not None:
-        keep_account(dataset, ledger, written._account)
+        cache_time_breakdown(dataset, ledger, written._account)
 
 
-def show_tried(request: Request, tried: Sequence[Tried]) -> None:
+def add_tried_changes(request: BuildRequest, tried: Sequence[TriedChange]) -> None:
     """Add the settings that the build has ``tried`` to its page, if that is possible. The summary has them anyway."""
     # Under the lease, or this could bring back a page that a takedown has just deleted.
-    with suppress(OSError, ValueError, UserError), writing(request.dataset, "build", "build"):
-        write_tried(request.audit, tried)
+    with suppress(OSError, ValueError, UserError), lease_for_writing(request.dataset, "build", "build"):
+        write_tried_changes(request.audit, tried)
 
 
 class _ExportFiles:
@@ -106,8 +106,8 @@ class _ExportFiles:
         self.folder = folder.absolute()
         self._catalogue = Catalogue(dataset.absolute())
         self._twins: dict[str, dict[str, Any]] = {}
-        self.versions = versions = file_versions(fragment_path(folder, 0).parent)
-        self._extract = Extract(
+        self.versions = versions = read_file_versions(fragment_path(folder, 0).parent)
+        self._extract = CatalogueTable(
             "exported",
             1,
             partial(_read_ids, self.folder),
@@ -117,14 +117,14 @@ class _ExportFiles:
     def update_catalogue(self) -> None:
         self._catalogue.update([self._extract], map_tasks)
 
-    def for_page(self, dataset: Path) -> Export:
+    def for_page(self, dataset: Path) -> ExportLookup:
         with suppress(UserError):
             self._twins = find_exported_twins(dataset, self.folder)
-        return Export(cache(self._read_prompts), cache(self._find_video), self._read_clips)
+        return ExportLookup(cache(self._read_prompts), cache(self._find_video), self._read_clips)
 
     def _find_video(self, clip: str, part: int) -> Path | None:
         twin = self._twins.get(clip, {})
-        return video_of(self.folder, twin.get("clip_id", clip), twin.get("part", part))
+        return find_exported_video(self.folder, twin.get("clip_id", clip), twin.get("part", part))
 
     def _read_prompts(self, part: int) -> dict[str, str]:
         # A part may not be exported yet. The export's own command reports one that is damaged.
@@ -146,9 +146,9 @@ def _read_ids(export: Path, _dataset: Path, part: int, version: str) -> pa.Table
 
 def _stamp(dataset: Path, export: _ExportFiles | None) -> str:
     """A hash of what the page is made from. Records stand for the files whose checksums they have."""
-    names = [kind.name for kind in KINDS if kind.affects and kind.name != MEASURES_FOLDER]
+    names = [kind.name for kind in DATASET_FILE_KINDS if kind.affects and kind.name != MEASURES_FOLDER]
     if is_remote(dataset):
-        files = file_versions(dataset)
+        files = read_file_versions(dataset)
     else:  # the user may keep large files in the folder
         files = {
             name: hashlib.sha256(read_bytes(dataset / name)).hexdigest() for name in names if (dataset / name).is_file()
@@ -157,5 +157,5 @@ def _stamp(dataset: Path, export: _ExportFiles | None) -> str:
         page=[faceloom.__version__, hashlib.sha256(render({})).hexdigest(), str(dataset)],
         export=export and [read_record(export.folder).model_dump(mode="json"), export.versions],
         measures=[each.checksum for each in read_measures(dataset)],
-        files={name: files.get(name) or file_versions(dataset / name) for name in names},
+        files={name: files.get(name) or read_file_versions(dataset / name) for name in names},
     )

@@ -3,8 +3,8 @@
 from collections import Counter
 from pathlib import Path
 
-from faceloom.host._plural import counted
-from faceloom.shards._side_tables.worse_copies import left_out
+from faceloom.host._plural import pluralize
+from faceloom.shards._side_tables.worse_copies import select_worse_copies
 
 _NAMED = 5
 
@@ -28,14 +28,14 @@ def describe_copies(pairs: Counter[tuple[str, str]]) -> list[str]:
     ]
 
 
-def find_copies(dataset: Path) -> list[str]:
+def mark_worse_copies(dataset: Path) -> list[str]:
     """Mark the worse copies in ``dataset``, if its settings ask for that. Returns lines that tell of them."""
     from faceloom.managing._copies.best_copies import choose_best_copies  # imports SciPy
 
-    worse = left_out(choose_best_copies(dataset, "build"))
+    worse = select_worse_copies(choose_best_copies(dataset, "build"))
     pairs = zip(worse["source_key"].to_pylist(), worse["better_source"].to_pylist(), strict=True)
     return describe_copies(Counter(pairs))
 
 
 def _samples(number: int) -> str:
-    return counted(number, "sample", grouped=True)
+    return pluralize(number, "sample", grouped=True)

@@ -7,24 +7,32 @@ from rich.console import Console
 
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
-from faceloom.shards._side_tables.measures import SEARCH, begin, find_measure, find_vectors, measure_lease
+from faceloom.shards._side_tables.measures import (
+    SEARCH_MEASURE,
+    begin_measure,
+    find_measure,
+    find_vectors_record,
+    measure_lease,
+)
 from faceloom.shards.dataset import DatasetRecord
 
 
-def extend_vectors(
+def embed_new_samples(
     dataset: Path, reused: Sequence[Path], config: CurationConfig, console: Console, address: str | None
 ) -> list[str]:
     """Embed the samples that lack a vector. The export does not need them, so an error is returned as a note."""
     try:
-        if (earlier := next(filter(None, map(find_vectors, reused)), None)) and find_measure(dataset, SEARCH) is None:
-            with measure_lease(dataset, SEARCH):
-                begin(dataset, earlier, keep=False)  # for its model and its phrases
-        record = find_vectors(dataset)
+        if (earlier := next(filter(None, map(find_vectors_record, reused)), None)) and find_measure(
+            dataset, SEARCH_MEASURE
+        ) is None:
+            with measure_lease(dataset, SEARCH_MEASURE):
+                begin_measure(dataset, earlier, keep=False)  # for its model and its phrases
+        record = find_vectors_record(dataset)
         if record and not (record.complete and record.base == DatasetRecord.load(dataset).checksum):
-            from faceloom.managing.adding._columns.api import carry_out  # imports DuckDB
+            from faceloom.managing.adding._columns.api import run_measure_plans  # imports DuckDB
             from faceloom.managing.adding._search.run import plan_search
 
-            carry_out([plan_search(dataset, config, {})], console, address)
+            run_measure_plans([plan_search(dataset, config, {})], console, address)
     except UserError as error:
         return [f"note: the vectors for search are not up to date: {error}"]
     return []

@@ -30,7 +30,7 @@ class BuildCosts:
 
 
 @dataclass(frozen=True)
-class Costs:
+class MeasuredCosts:
     """Of a build of the paper's ``dataset`` and one ``for_trainer``, both on CPUs."""
 
     source: str

@@ -9,7 +9,7 @@ from itertools import islice
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.building._forecast.pixel_rate import pixel_rate
+from faceloom.building._forecast.pixel_rate import read_pixel_rate
 from faceloom.curation._planning.lengths import LengthReader
 from faceloom.curation.preflight import CurationPlan
 from faceloom.runtime.subprocesses import apart
@@ -19,7 +19,7 @@ _DEADLINE_S = 30.0
 
 
 @dataclass(frozen=True)
-class Footage:
+class FootageSize:
     """So many ``seconds`` in so many ``pieces``, each of which is the work of one face worker."""
 
     seconds: float
@@ -34,18 +34,18 @@ class Footage:
     lengths_s: NDArray[np.float64] | None = field(default=None, compare=False)
     """Of the pieces that were read, which stand for all. None if all are equally long."""
 
-    def scale_to_duration(self, seconds: float) -> "Footage":
+    def scale_to_duration(self, seconds: float) -> "FootageSize":
         """More or less of such footage."""
         pieces = max(1.0, self.pieces * seconds / self.seconds)
         return replace(self, seconds=seconds, pieces=pieces, longest_s=min(self.longest_s, seconds), unread=0)
 
 
-def footage_left(plan: CurationPlan) -> Footage | None:
+def estimate_remaining_footage(plan: CurationPlan) -> FootageSize | None:
     """Reads the headers of a few files. None if no clip that is left has a known length."""
     seconds, unread, mean_s = _lengths(plan)
     if not (known_s := float(seconds.sum())):
         return None
-    known = Footage(known_s, int(np.count_nonzero(seconds)), float(seconds.max()), _pixels_per_s(plan, seconds))
+    known = FootageSize(known_s, int(np.count_nonzero(seconds)), float(seconds.max()), _pixels_per_s(plan, seconds))
     return replace(
         known.scale_to_duration(known_s + unread * mean_s), unread=unread, clip_s=mean_s, lengths_s=seconds[seconds > 0]
     )
@@ -73,6 +73,6 @@ def _pixels_per_s(plan: CurationPlan, seconds: NDArray[np.float64]) -> float | N
     hits = Counter(np.searchsorted(seconds.cumsum(), moments).tolist())
     clips = islice((clip for _, block in plan.blocks() for clip in block), max(hits) + 1)
     paths = Counter(clip.path for at, clip in enumerate(clips) for _ in range(hits[at]))
-    rates = apart(pixel_rate, list(paths), 1 + len(paths) // 16, _DEADLINE_S)
+    rates = apart(read_pixel_rate, list(paths), 1 + len(paths) // 16, _DEADLINE_S)
     told = [rate for rate, times in zip(rates, paths.values(), strict=True) if rate for _ in range(times)]
     return float(np.mean(told)) if told else None

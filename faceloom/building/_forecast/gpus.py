@@ -3,7 +3,7 @@
 import re
 from dataclasses import dataclass
 
-from faceloom.building._forecast.operations import Operations
+from faceloom.building._forecast.operations import OperationCounts
 
 # The shares of the peaks that are assumed.
 _OF_FP32 = 0.7
@@ -24,7 +24,7 @@ class GpuKind:
     bandwidth: float
     fp32_share: float = _OF_FP32
 
-    def estimate_seconds(self, operations: Operations, *, tensor_cores: bool = False) -> float:
+    def estimate_seconds(self, operations: OperationCounts, *, tensor_cores: bool = False) -> float:
         """Only convolutions use the ``tensor_cores``."""
         plain = self.fp32 * self.fp32_share
         convolving = max(plain, self.tf32 * _OF_TF32) if tensor_cores else plain
@@ -33,7 +33,7 @@ class GpuKind:
 
 
 A800 = GpuKind("A800", 80, 19.5, 156, 2.04)
-KINDS = (
+GPU_KINDS = (
     A800,
     GpuKind("A100", 80, 19.5, 156, 2.04),
     GpuKind("H100", 80, 67, 495, 3.35),
@@ -59,14 +59,16 @@ KINDS = (
 )
 
 
-def kind_of(name: str) -> GpuKind | None:
+def find_gpu_kind(name: str) -> GpuKind | None:
     """The model in a name such as ``NVIDIA A800-SXM4-80GB`` or ``rtx4090``; None if it is not known."""
-    words = split_name(name)
+    words = split_gpu_name(name)
     return max(
-        (kind for kind in KINDS if split_name(kind.name) <= words), key=lambda kind: len(kind.name), default=None
+        (kind for kind in GPU_KINDS if split_gpu_name(kind.name) <= words),
+        key=lambda kind: len(kind.name),
+        default=None,
     )
 
 
-def split_name(name: str) -> set[str]:
+def split_gpu_name(name: str) -> set[str]:
     """The words that tell one model from another, in upper case."""
     return set(re.findall(r"[^\W_]+", re.sub("PCIE|NVL", r" \g<0>", name.upper()).replace("RTX", " ")))

@@ -4,8 +4,8 @@ import re
 
 from ray._private.ray_constants import DEFAULT_OBJECT_STORE_MEMORY_PROPORTION
 
-from faceloom.building._forecast.gpus import A800, KINDS, GpuKind, kind_of, split_name
-from faceloom.building._hardware import Hardware
+from faceloom.building._forecast.gpus import A800, GPU_KINDS, GpuKind, find_gpu_kind, split_gpu_name
+from faceloom.building._hardware import ClusterHardware
 from faceloom.errors import UserError
 from faceloom.host.machine import Gpu
 
@@ -15,7 +15,7 @@ _MODEL = "accelerator_type:"
 """Ray gives a node this resource, with the model of its GPUs."""
 
 
-def described(text: str) -> Hardware:
+def parse_machine_spec(text: str) -> ClusterHardware:
     """What a build would find on idle nodes like ``cores=128,gib=512,gpus=8,gpu=A800,nodes=4``.
 
     Only ``cores`` is needed. Raises :class:`UserError` for all that is not understood.
@@ -26,10 +26,10 @@ def described(text: str) -> Hardware:
         raise UserError(f"--machine {text}: {error}; for example: cores=128,gib=512,gpus=8,gpu=A800") from None
 
 
-def gpu_of(hardware: Hardware) -> GpuKind | None:
+def find_slowest_gpu(hardware: ClusterHardware) -> GpuKind | None:
     """The slowest model of ``hardware``; None if it has none, or one that is not known."""
     of_nodes = [name for node in hardware.nodes for name in node if name.startswith(_MODEL)]
-    kinds = [kind_of(name) for name in [gpu.name for gpu in hardware.gpus] or of_nodes]
+    kinds = [find_gpu_kind(name) for name in [gpu.name for gpu in hardware.gpus] or of_nodes]
     return None if None in kinds else min(filter(None, kinds), key=lambda kind: kind.bandwidth, default=None)
 
 
@@ -50,15 +50,15 @@ def _values(text: str) -> dict[str, str]:
     return values
 
 
-def _hardware(values: dict[str, str]) -> Hardware:
+def _hardware(values: dict[str, str]) -> ClusterHardware:
     cores = int(values["cores"])
     gpus = int(values.get("gpus", "gpu" in values))
     nodes = int(values.get("nodes", 1))
     name = values.get("gpu", A800.name)
     # The whole name, so that "8 A800" is not read as one GPU.
-    if (kind := kind_of(name)) is None or split_name(kind.name) != split_name(name):
-        raise ValueError(f"gpu must be one of {', '.join(each.name for each in KINDS)}")
+    if (kind := find_gpu_kind(name)) is None or split_gpu_name(kind.name) != split_gpu_name(name):
+        raise ValueError(f"gpu must be one of {', '.join(each.name for each in GPU_KINDS)}")
     memory = int(values.get("gib", _GIB_PER_CORE * cores)) * 2**30 * (1 - DEFAULT_OBJECT_STORE_MEMORY_PROPORTION)
     node = {"CPU": float(cores), "memory": memory} | ({"GPU": float(gpus), _MODEL + kind.name: 1.0} if gpus else {})
     seen = gpus if nodes == 1 else 0  # a build cannot ask the GPUs of a cluster for their memory
-    return Hardware([node] * nodes, [Gpu(kind.name, kind.gib << 10, kind.gib << 10, None)] * seen)
+    return ClusterHardware([node] * nodes, [Gpu(kind.name, kind.gib << 10, kind.gib << 10, None)] * seen)

@@ -1,8 +1,8 @@
 """Measured costs and yields, as ``python -m bench.forecast`` prints them."""
 
-from faceloom.building._forecast.costs import BuildCosts, Costs
+from faceloom.building._forecast.costs import BuildCosts, MeasuredCosts
 
-COSTS = Costs(
+MEASURED_COSTS = MeasuredCosts(
     source="1.9 min of footage, on Intel(R) Xeon(R) Processor @ 2.00GHz",
     dataset=BuildCosts(
         kept=0.949,

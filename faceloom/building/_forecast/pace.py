@@ -4,23 +4,23 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from faceloom.building._forecast.footage import Footage
-from faceloom.building._forecast.overhead import Overhead
-from faceloom.building._forecast.work import Work
-from faceloom.building._hardware import Hardware
+from faceloom.building._forecast.footage import FootageSize
+from faceloom.building._forecast.overhead import BuildOverhead
+from faceloom.building._forecast.work import WorkEstimate
+from faceloom.building._hardware import ClusterHardware
 from faceloom.curation.config import RunConfig
 from faceloom.curation.preflight import PoolSizes
 
-CORES = "cores"
-GPUS = "GPUs"
-LONGEST = "the longest piece"
+CORES_LABEL = "cores"
+GPUS_LABEL = "GPUs"
+LONGEST_PIECE_LABEL = "the longest piece"
 FACE = "face workers"
 FLOW = "flow workers"
-MEASURE = "measure workers"
+MEASURE_WORKERS_LABEL = "measure workers"
 
 
 @dataclass(frozen=True)
-class Pace:
+class WallTimeEstimate:
     """Seconds on the clock."""
 
     busy_s: Mapping[str, float]
@@ -45,9 +45,14 @@ class Pace:
         return self.curation_s + self.export_s + sum(self.added_s.values())
 
 
-def pace_of(
-    work: Work, footage: Footage, hardware: Hardware, run: RunConfig, sizes: PoolSizes, overhead: Overhead
-) -> Pace:
+def estimate_wall_time(
+    work: WorkEstimate,
+    footage: FootageSize,
+    hardware: ClusterHardware,
+    run: RunConfig,
+    sizes: PoolSizes,
+    overhead: BuildOverhead,
+) -> WallTimeEstimate:
     """Pools that were given more workers than ``hardware`` holds count as if nodes had joined for them."""
     pools = (sizes.face, run.face.gpus), (sizes.flow, run.flow.gpus), (sizes.measure, run.measure.gpus)
     # A worker uses one GPU at most, and Ray fills one GPU after the other.
@@ -61,13 +66,15 @@ def pace_of(
     face_s += 0.0 if sizes.flow else work.flow_s
     busy_s = {
         # CUDA keeps a core busy while it waits.
-        CORES: (work.face_s + work.flow_s + work.ray_s + gpu_s) / cores,
-        GPUS: max((seconds / math.ceil(gpus) for seconds, gpus in loads if seconds), default=0.0),
+        CORES_LABEL: (work.face_s + work.flow_s + work.ray_s + gpu_s) / cores,
+        GPUS_LABEL: max((seconds / math.ceil(gpus) for seconds, gpus in loads if seconds), default=0.0),
         FACE: face_s / sizes.face,
         FLOW: (work.flow_s + work.flow_gpu_s) / min(sizes.flow, at_once) if sizes.flow else 0.0,
-        MEASURE: work.whisper_gpu_s / sizes.measure if sizes.measure else 0.0,
-        LONGEST: face_s * footage.longest_s / footage.seconds,
+        MEASURE_WORKERS_LABEL: work.whisper_gpu_s / sizes.measure if sizes.measure else 0.0,
+        LONGEST_PIECE_LABEL: face_s * footage.longest_s / footage.seconds,
         **overhead.busy_s,
     }
     used = {name: seconds for name, seconds in busy_s.items() if seconds}
-    return Pace(used, work.export_s / min(cores, at_once), {"start and end": work.fixed_s, **overhead.added_s})
+    return WallTimeEstimate(
+        used, work.export_s / min(cores, at_once), {"start and end": work.fixed_s, **overhead.added_s}
+    )

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from faceloom.building._forecast.footage import Footage
+from faceloom.building._forecast.footage import FootageSize
 from faceloom.curation.config import CurationConfig
 from faceloom.shards.schema import FRAMES
 
@@ -13,7 +13,7 @@ _SHORT_WINDOWS = 2
 
 
 @dataclass(frozen=True)
-class Yield:
+class YieldEstimate:
     """So many ``samples``, and what the mean one is like."""
 
     samples: float
@@ -23,7 +23,7 @@ class Yield:
     """The share of a whole window that it shows. Less than 1 only where pieces are short."""
 
 
-def estimate_yield(footage: Footage, config: CurationConfig, kept: float, faces: float) -> Yield:
+def estimate_yield(footage: FootageSize, config: CurationConfig, kept: float, faces: float) -> YieldEstimate:
     """A short piece gives all windows that fit. For the others, ``kept`` and ``faces`` are those of the measured costs."""
     window = config.window
     fps = config.video.fps
@@ -40,10 +40,10 @@ def estimate_yield(footage: Footage, config: CurationConfig, kept: float, faces:
     if window.per_minute:
         samples = np.minimum(samples, window.per_minute * np.ceil(lengths_s / 60))
     if not (total := float(samples.sum())):
-        return Yield(0.0, faces, 1.0)
+        return YieldEstimate(0.0, faces, 1.0)
     # Pieces do not share their tokens.
     passes = np.maximum(faces * samples, np.minimum(samples, 1))
-    return Yield(
+    return YieldEstimate(
         samples=total * footage.seconds / float(lengths_s.sum()),
         faces=float(passes.sum()) / total,
         filled=float(shown.sum() / found.sum()),

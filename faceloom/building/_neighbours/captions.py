@@ -16,31 +16,33 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom._text.captions import SEVERAL, choose_headings, find_captions, lift_nested
-from faceloom._text.cells import one_line, strip_codes
+from faceloom._text.captions import SEVERAL_CAPTIONS_NOTE, choose_headings, find_captions, flatten_nested_cells
+from faceloom._text.cells import strip_terminal_codes, to_single_line
 from faceloom._text.placeholders import strip_placeholders
-from faceloom._text.wording import LONG_S, MAY_BE_SPOKEN, no_caption, seems_spoken
-from faceloom.building._neighbours.folders import read_small
-from faceloom.building._neighbours.readings import Readings, parse_answer
-from faceloom.building._neighbours.unused import Unused
-from faceloom.building._sources.tables import flags, hash_originals
-from faceloom.inputs._plain_text import decoded
-from faceloom.managing.captions._by_build import BY_BUILD
+from faceloom._text.wording import LONG_VIDEO_S, MAYBE_TRANSCRIPT_NOTE, find_caption_problem, is_likely_transcript
+from faceloom.building._neighbours.folders import read_small_file
+from faceloom.building._neighbours.readings import SidecarReadCache, parse_read_result
+from faceloom.building._neighbours.unused import UnusedFiles
+from faceloom.building._sources.tables import hash_originals, to_bool_mask
+from faceloom.inputs._plain_text import decode_text
+from faceloom.managing.captions._by_build import BUILD_SOURCE_PREFIX
 from faceloom.managing.captions.store import FROM_FILE, Caption, write_captions
 from faceloom.runtime._tasks import map_tasks
-from faceloom.runtime.lease import _check_held
-from faceloom.shards._contents.clips import ROW, ClipTable
+from faceloom.runtime.lease import _check_held_leases
+from faceloom.shards._contents.clips import ROW_COLUMN, ClipTable
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue
-from faceloom.shards._format.leases import writing
-from faceloom.shards._format.photos import PHOTO
+from faceloom.shards._format.leases import lease_for_writing
+from faceloom.shards._format.photos import PHOTO_RULE
 from faceloom.shards._side_tables.captions import CAPTIONS, StoredCaptions, by_clip
 from faceloom.shards._side_tables.receipts import COLUMNS, KeptOut, kept_out
 from faceloom.shards._side_tables.sources import hash_sources
 from faceloom.shards.dataset import DatasetRecord
 
-Source = tuple[str, str]
+DatasetSourceKey = tuple[str, str]
 """Dataset and source key."""
-FILES = pa.schema({"source": pa.uint64(), "path": pa.large_string(), "text": pa.large_string(), "photo": pa.bool_()})
+CAPTION_FILES_SCHEMA = pa.schema(
+    {"source": pa.uint64(), "path": pa.large_string(), "text": pa.large_string(), "photo": pa.bool_()}
+)
 """A row for each listed source, by its hash. ``path`` has its caption. For a table, ``text`` is the answer."""
 
 _MOST_KIB = 64
@@ -63,21 +65,21 @@ class Captioned:
     """The files that are the caption of a long video."""
     notes: dict[str, str] = field(default_factory=dict)
     """What there is to say about files that are used."""
-    of_photos: dict[Source, Caption | None] = field(default_factory=dict)
+    of_photos: dict[DatasetSourceKey, Caption | None] = field(default_factory=dict)
     """These are not stored here. A photo is missing if it is not listed, or if its file cannot be read now."""
     refused: dict[str, str] = field(default_factory=dict)
     """The files that are not used, with the reasons."""
 
 
-def give_captions(dataset: Path, files: pa.Table, unused: Unused, readings: Readings) -> Captioned:
-    """Make the captions of the complete ``dataset`` follow the ``files`` of its sources, which are :data:`FILES`.
+def sync_sidecar_captions(dataset: Path, files: pa.Table, unused: UnusedFiles, readings: SidecarReadCache) -> Captioned:
+    """Make the captions of the complete ``dataset`` follow the ``files`` of its sources, which are :data:`CAPTION_FILES_SCHEMA`.
 
     A caption from anywhere else stays, unless the build made it. So does that of a source that is no longer listed, or whose
     file cannot be read now.
     Raises :class:`UserError` if the dataset is damaged, or while another command writes captions.
     """
     done = Captioned()
-    with writing(dataset, "build", "captions"):
+    with lease_for_writing(dataset, "build", "captions"):
         record = DatasetRecord.load_complete(dataset)
         root = dataset.absolute()
         parts = range(record.manifest.blocks)
@@ -117,7 +119,7 @@ def _follow_files(
     """Write the captions of some parts, given the answers about their sources. The ``listed`` sources are sorted."""
     (parts, asked), done = job, Captioned()
     rows = zip(*asked.to_pydict().values(), strict=True)
-    answers = {source: (path, seconds, parse_answer(text)) for source, path, seconds, text in rows}
+    answers = {source: (path, seconds, parse_read_result(text)) for source, path, seconds, text in rows}
 
     def look_up(rows: pa.Table) -> Iterator[tuple[str, float, Caption | None, bool]]:
         """For each row: its file, its source's seconds, the file's caption, and whether it is known what the file says."""
@@ -130,10 +132,10 @@ def _follow_files(
 
     ledgers = ClipTable(dataset, parts).iter_blocks([*COLUMNS, "outcome", "rule", "labels"])
     for (part, ledger), stored in zip(ledgers, StoredCaptions(dataset).read(parts), strict=True):
-        if len(photos := ledger.filter(pc.equal(ledger["rule"], PHOTO))):
+        if len(photos := ledger.filter(pc.equal(ledger["rule"], PHOTO_RULE))):
             for row, (_, _, caption, is_known) in zip(photos.to_pylist(), look_up(photos), strict=True):
                 if is_known:
-                    done.of_photos[row["dataset"], row["source_key"]] = of_table(row["labels"]) or caption
+                    done.of_photos[row["dataset"], row["source_key"]] = get_label_caption(row["labels"]) or caption
         if not answers and (stored is None or FROM_FILE not in stored["caption_from"].unique().to_pylist()):
             done.samples += pc.sum(pc.equal(ledger["outcome"], "kept"), min_count=0).as_py()
             continue
@@ -146,23 +148,23 @@ def _follow_files(
         for clip, labels, (path, seconds, caption, is_known) in zip(
             kept["clip_id"].to_pylist(), kept["labels"].to_pylist(), look_up(kept), strict=True
         ):
-            by_build = clip in before and before[clip].source.startswith(BY_BUILD)
+            by_build = clip in before and before[clip].source.startswith(BUILD_SOURCE_PREFIX)
             stays = clip in before and before[clip].source != FROM_FILE and not by_build
-            other = before[clip] if stays else of_table(labels)
+            other = before[clip] if stays else get_label_caption(labels)
             if path and other:
                 now[clip] = other
                 if not caption or caption.text != other.text:
                     done.refused.setdefault(path, _outranked(other))
             elif caption:
                 now[clip] = caption
-                if seconds >= LONG_S:
+                if seconds >= LONG_VIDEO_S:
                     done.of_long_videos[path] = None
             elif is_known and not (other or by_build):
                 now.pop(clip, None)
         done.samples += len(current)
         done.from_files += sum(now[clip].source == FROM_FILE for clip in current if clip in now)
         if now != before:
-            _check_held()
+            _check_held_leases()
             write_captions(dataset, part, now)
     return done
 
@@ -178,10 +180,12 @@ def _list_sources(dataset: Path, parts: range) -> pa.Table:
     columns = ["dataset", "source_key", "duplicate_of", "t0_s", "duration_s", "outcome", "rule"]
     for rows in ClipTable(dataset, parts).iter_batches(columns):
         seconds = pc.add(rows["t0_s"], rows["duration_s"].fill_null(0.0))
-        sampled = flags(pc.equal(rows["outcome"], "kept")) | flags(pc.equal(rows["rule"], PHOTO))
+        sampled = to_bool_mask(pc.equal(rows["outcome"], "kept")) | to_bool_mask(pc.equal(rows["rule"], PHOTO_RULE))
         own = pa.table([hash_sources(rows), hash_originals(rows), seconds, sampled], _SOURCES)
-        each = own.append_column(ROW, rows[ROW]).group_by(["source", "original"], use_threads=False)
-        each = each.aggregate([("seconds", "max"), ("sampled", "any"), (ROW, "min")]).sort_by(f"{ROW}_min")
+        each = own.append_column(ROW_COLUMN, rows[ROW_COLUMN]).group_by(["source", "original"], use_threads=False)
+        each = each.aggregate([("seconds", "max"), ("sampled", "any"), (ROW_COLUMN, "min")]).sort_by(
+            f"{ROW_COLUMN}_min"
+        )
         tables.append(pa.table(each.select(["source", "original", "seconds_max", "sampled_any"]).columns, _SOURCES))
     return pa.concat_tables(tables)
 
@@ -197,8 +201,8 @@ def _ask(files: pa.Table, found: Sequence[pa.Table]) -> pa.Table:
     seconds = np.zeros(len(files))
     is_sampled = np.zeros(len(files), bool)
     np.fmax.at(seconds, at, np.asarray(rows["seconds"]))
-    is_sampled[at[flags(rows["sampled"])]] = True
-    has_file = flags(files["path"].is_valid())
+    is_sampled[at[to_bool_mask(rows["sampled"])]] = True
+    has_file = to_bool_mask(files["path"].is_valid())
     givers = np.arange(len(files))
     gives = (originals >= 0) & has_file[at] & ~has_file[originals]
     takers, first = np.unique(originals[gives], return_index=True)
@@ -212,21 +216,21 @@ def _ask(files: pa.Table, found: Sequence[pa.Table]) -> pa.Table:
 def read_caption(path: str, video_s: float, *, by_form: bool = True) -> tuple[str | None, str | None]:
     """The caption in a file and a note on it, or None and why there is none. Raises ``OSError``."""
     most = _MOST_JSON_KIB if is_json(path) else _MOST_KIB
-    if (data := read_small(path, most << 10)) is None:
+    if (data := read_small_file(path, most << 10)) is None:
         return None, f"it has more than {most} KiB, far too much for a caption; shorten it"
     try:
-        text, note = _parse_json(decoded(data), by_form=by_form) if is_json(path) else (decoded(data), None)
+        text, note = _parse_json(decode_text(data), by_form=by_form) if is_json(path) else (decode_text(data), None)
     except (json.JSONDecodeError, RecursionError):
         return None, "it is not valid JSON; fix it"
     except ValueError as error:
         return None, str(error)
     if text is None:
         return None, note
-    text = strip_placeholders(strip_codes(text) if by_form else text)
-    if reason := no_caption(text, video_s, by_form=by_form):
+    text = strip_placeholders(strip_terminal_codes(text) if by_form else text)
+    if reason := find_caption_problem(text, video_s, by_form=by_form):
         return None, reason
-    line = one_line(text)
-    return line, MAY_BE_SPOKEN if seems_spoken(line) else note
+    line = to_single_line(text)
+    return line, MAYBE_TRANSCRIPT_NOTE if is_likely_transcript(line) else note
 
 
 def is_json(path: str) -> bool:
@@ -239,7 +243,7 @@ def _parse_json(text: str, *, by_form: bool) -> tuple[str | None, str | None]:
     if isinstance(document, list) and len(document) == 1:
         (document,) = document
     cells = {"text": document} if isinstance(document, str) else document if isinstance(document, dict) else {}
-    cells = lift_nested(cells)
+    cells = flatten_nested_cells(cells)
     chosen, others = choose_headings([*cells], [cells], by_form=by_form)
     if timed := [each for each in chosen if _is_timed(cells[each])]:
         chosen = [each for each in chosen if each not in timed]
@@ -248,7 +252,7 @@ def _parse_json(text: str, *, by_form: bool) -> tuple[str | None, str | None]:
         others = [each for each in others if each != chosen[0]]
     note = f"{others[0]!r} is not taken for the caption; if it is, call it caption" if others else None
     if texts := find_captions(cells, chosen, by_form=by_form):
-        return texts[0], SEVERAL if texts[1:] else note
+        return texts[0], SEVERAL_CAPTIONS_NOTE if texts[1:] else note
     if "url" in cells and "status" in cells:  # video2dataset's, which has given the address
         return None, note
     return None, note or "it has no caption under a key such as caption, prompt or text"
@@ -268,12 +272,14 @@ def _take(path: str, answer: Any, done: Captioned) -> Caption | None:
     return None if text is None else Caption(text, FROM_FILE)
 
 
-def of_table(labels: str | None) -> Caption | None:
+def get_label_caption(labels: str | None) -> Caption | None:
     """The caption in the user's list of clips, however its heading is capitalised."""
     if not labels:
         return None
     cells = json.loads(labels)
-    texts = (one_line(text) for name, text in cells.items() if name.lower() == "caption" and isinstance(text, str))
+    texts = (
+        to_single_line(text) for name, text in cells.items() if name.lower() == "caption" and isinstance(text, str)
+    )
     return next((Caption(text, "label") for text in texts if text), None)
 
 

@@ -5,9 +5,9 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from faceloom._text.captions import rank_headings
-from faceloom.building._neighbours.folders import Folders, split_video
-from faceloom.curation.manifest._finding.names import compose, is_companion, is_video
-from faceloom.inputs._paired_lines import OF_VIDEOS
+from faceloom.building._neighbours.folders import FootageFolders, split_video_path
+from faceloom.curation.manifest._finding.names import is_companion, is_video, normalise_nfc
+from faceloom.inputs._paired_lines import VIDEO_LIST_FILES
 
 _FIELD = re.compile(r"(.+)\.([a-z]\w*)", re.IGNORECASE)
 _MAIN = ("", "video", "base", "target", "rgb", "clip")
@@ -19,17 +19,17 @@ _AUXILIARY = re.compile(
 _OF_JSON = ("", "meta", "metadata")
 
 
-class Keys:
+class KeyedCaptionFinder:
     """``shared`` has the files that are the caption of several videos, of which none is plainly the main one."""
 
-    def __init__(self, folders: Folders) -> None:
+    def __init__(self, folders: FootageFolders) -> None:
         self._folders = folders
         self.shared = dict[str, None]()
         self._known: dict[str, tuple[dict[str, list[str]], dict[str, list[str]]]] = {}
 
     def find(self, video: str) -> list[str]:
         """The files that may have the video's caption, the best first."""
-        folder, name, stem = split_video(video)
+        folder, name, stem = split_video_path(video)
         if folder not in self._known:
             self._known[folder] = _group(self._folders.list_names(folder))
         files, fields = self._known[folder]
@@ -44,9 +44,9 @@ class Keys:
         return [f"{folder}/{each}" for each in dict.fromkeys(found)]
 
 
-def is_auxiliary(video: str) -> bool:
+def is_auxiliary_video(video: str) -> bool:
     """Whether its field or its folder says that it is a control video, a mask or the like."""
-    folder, _, stem = split_video(video)
+    folder, _, stem = split_video_path(video)
     return bool(_AUXILIARY.search(_split(stem)[1]) or any(map(_AUXILIARY.search, folder.split("/")[-2:])))
 
 
@@ -57,17 +57,17 @@ def _split(stem: str) -> tuple[str, str]:
 def _group(listed: Iterable[str]) -> tuple[dict[str, list[str]], dict[str, list[str]]]:
     """By key: the files, and the fields of the videos. Plain pairs of video and text take no memory here."""
     names = [name for name in listed if not is_companion(name)]
-    videos = [_split(compose(name.rpartition(".")[0])) for name in filter(is_video, names)]
+    videos = [_split(normalise_nfc(name.rpartition(".")[0])) for name in filter(is_video, names)]
     fields: dict[str, list[str]] = {key: [] for key, field in videos if field}
     for key, field in videos:
         fields.get(key, []).append(field)
     ranked = defaultdict[str, list[tuple[bool, bool, str, str]]](list)
     own = [name for name in names if name in ("caption.txt", "prompt.txt")]
     main = [key for key, field in (videos if own else ()) if not _AUXILIARY.fullmatch(field or key)]
-    if len(main) == 1 and {*OF_VIDEOS}.isdisjoint(names):  # a folder for each sample
+    if len(main) == 1 and {*VIDEO_LIST_FILES}.isdisjoint(names):  # a folder for each sample
         ranked[main[0]] += [(False, True, "", name) for name in own]
     for name in names:
-        stem, _, suffix = compose(name).rpartition(".")
+        stem, _, suffix = normalise_nfc(name).rpartition(".")
         (key, field), suffix = _split(stem), suffix.lower()
         if suffix == "json" or (rank_headings([suffix]) and suffix != "description"):  # yt-dlp's, of an upload
             if not (rank_headings([field]) or (suffix == "json" and field in _OF_JSON)):

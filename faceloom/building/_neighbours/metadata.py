@@ -7,21 +7,21 @@ from collections.abc import Callable, Iterable
 from functools import cache, cached_property
 from typing import NamedTuple
 
-from faceloom._text.captions import SEVERAL, find_captions, rank_headings
-from faceloom.building._neighbours.folders import DETAILS, Folders, split_video
-from faceloom.building._neighbours.unused import Unused
+from faceloom._text.captions import SEVERAL_CAPTIONS_NOTE, find_captions, rank_headings
+from faceloom.building._neighbours.folders import INFO_JSON_SUFFIX, FootageFolders, split_video_path
+from faceloom.building._neighbours.unused import UnusedFiles
 from faceloom.curation.manifest._finding.archives import unpack_path
-from faceloom.curation.manifest._finding.names import compose, is_video
-from faceloom.curation.manifest._lists.elsewhere import _OF_TABLES, Elsewhere
-from faceloom.curation.manifest._lists.headings import only_says_time, time_column, unit_in
-from faceloom.curation.manifest._survey import Folder, _climb
+from faceloom.curation.manifest._finding.names import is_video, normalise_nfc
+from faceloom.curation.manifest._lists.elsewhere import _TABLE_FOLDER_PATTERN, MisplacedFileFinder
+from faceloom.curation.manifest._lists.headings import has_only_time_words, parse_time_heading, parse_time_unit
+from faceloom.curation.manifest._survey import FolderListing, _iter_path_and_parents
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
-from faceloom.inputs._caption_tables import CaptionTable, crosses_splits, tidy_name
+from faceloom.host._plural import pluralize
+from faceloom.inputs._caption_tables import CaptionTable, crosses_splits, normalise_source_path
 from faceloom.inputs._json_rows import OutOfMemory
-from faceloom.inputs._paired_lines import OF_CAPTIONS, OF_VIDEOS, UnequalLines, find_partner
-from faceloom.inputs.tables import NoHeader, _copy_here, plain
-from faceloom.storage._archives.names import split_member
+from faceloom.inputs._paired_lines import CAPTION_LIST_FILES, VIDEO_LIST_FILES, UnequalLines, find_paired_file
+from faceloom.inputs.tables import NoHeader, _download_if_remote, plain
+from faceloom.storage._archives.names import split_member_path
 from faceloom.storage.location import _is_url, location
 
 _SUFFIXES = (".csv", ".tsv", ".jsonl", ".ndjson", ".json", ".parquet", ".xlsx")
@@ -35,14 +35,14 @@ _MOST_JSON_MIB = 256
 _AS_LIST = "give the table in place of the folder"
 
 
-class Described(NamedTuple):
+class TableCaption(NamedTuple):
     """A video's caption."""
 
     table: str
     text: str
 
 
-class Metadata:
+class MetadataCaptions:
     """The ``captions`` that tables other than ``own`` give, by the path of the video.
 
     ``off`` is a reason to name the tables without opening them.
@@ -51,8 +51,8 @@ class Metadata:
 
     def __init__(
         self,
-        folders: Folders,
-        unused: Unused,
+        folders: FootageFolders,
+        unused: UnusedFiles,
         list_videos: Callable[[], Iterable[str]],
         own: str,
         off: str | None,
@@ -63,8 +63,8 @@ class Metadata:
         self._unused = unused
         self._list_videos = list_videos
         self._by_form = by_form
-        self._elsewhere = cache(lambda folder: Elsewhere(location(folder)))
-        self.captions: dict[str, Described] = {}
+        self._elsewhere = cache(lambda folder: MisplacedFileFinder(location(folder)))
+        self.captions: dict[str, TableCaption] = {}
         self.is_partial = False
         """Whether a table cannot be read now."""
         for path in (path for path in self._list_tables() if path != own):
@@ -77,8 +77,8 @@ class Metadata:
                 if not (size := folders.survey.stamp(path)[0]) or size > most << 20:
                     unused.mark_refused(path, f"it has more than {most} MiB; {_AS_LIST}" if size > 0 else "it is empty")
                     continue
-                local = str(copy := _copy_here(location(path)))
-                if partner := find_partner(copy):
+                local = str(copy := _download_if_remote(location(path)))
+                if partner := find_paired_file(copy):
                     unused.mark_used(f"{posixpath.dirname(path)}/{partner.name}")
                 self._read(path, CaptionTable(copy, given=False, by_form=by_form))
             except (UserError, OSError) as error:
@@ -98,9 +98,9 @@ class Metadata:
         counts = Counter(path.rpartition(".")[2] for path in inside if not _is_usual(path))
         tables = {path for path in inside if _is_usual(path) or counts[path.rpartition(".")[2]] <= _MOST_TABLES}
         near = {root} if root else {posixpath.dirname(video) for video in self._list_videos()}
-        above = {posixpath.dirname(member[0] if (member := split_member(each)) else each) for each in near}
+        above = {posixpath.dirname(member[0] if (member := split_member_path(each)) else each) for each in near}
         for folder in {each for each in above if not _is_url(each)} | near - {root}:
-            paths = (f"{folder}/{name}" for name in (survey.list_folder(folder) or Folder()).names)
+            paths = (f"{folder}/{name}" for name in (survey.list_folder(folder) or FolderListing()).names)
             tables.update(path for path in paths if _is_usual(path) and self._is_table(path))
         if len(documents := {path for path in tables if path.endswith(".json")}) > _MOST_DOCUMENTS:
             tables -= documents
@@ -109,13 +109,18 @@ class Metadata:
     def _is_table(self, path: str) -> bool:
         """By its name, which is not that of a video. A Parquet file with videos was opened as an archive."""
         folder, _, name = path.rpartition("/")
-        if name.lower() in OF_VIDEOS:
+        if name.lower() in VIDEO_LIST_FILES:
             return any(
-                each.lower() in OF_CAPTIONS for each in (self._folders.survey.list_folder(folder) or Folder()).names
+                each.lower() in CAPTION_LIST_FILES
+                for each in (self._folders.survey.list_folder(folder) or FolderListing()).names
             )
-        if not name.lower().endswith(_SUFFIXES) or name.endswith(DETAILS) or path in self._folders.survey.problems:
+        if (
+            not name.lower().endswith(_SUFFIXES)
+            or name.endswith(INFO_JSON_SUFFIX)
+            or path in self._folders.survey.problems
+        ):
             return False
-        stem = split_video(path)[2]
+        stem = split_video_path(path)[2]
         return _is_usual(path) or self._stems.isdisjoint(map(hash, (stem, stem.rpartition(".")[0])))
 
     def _read(self, path: str, table: CaptionTable) -> None:
@@ -144,13 +149,13 @@ class Metadata:
                 path, "no row with a caption names one of the videos; write paths from its folder"
             )
         else:
-            lost = sum(self.captions.setdefault(v, Described(path, text)).text != text for v, text in found.items())
+            lost = sum(self.captions.setdefault(v, TableCaption(path, text)).text != text for v, text in found.items())
             self._unused.mark_used(path)
             for applies, note in (
-                (several, SEVERAL),
+                (several, SEVERAL_CAPTIONS_NOTE),
                 (has_times, f"its times are not read, so each caption is for a whole video; otherwise {_AS_LIST}"),
                 (table.passed_over, f"the captions are from {table.captions[0]!r}, not from {others}"),
-                (missing, f"not used: {counted(missing, 'row', grouped=True)} whose name fits no video, or several"),
+                (missing, f"not used: {pluralize(missing, 'row', grouped=True)} whose name fits no video, or several"),
                 (lost, "its captions are not used where another table has one; keep one table"),
             ):
                 if applies:
@@ -164,13 +169,13 @@ class Metadata:
             names = [name for heading, name in cells.items() if not (plain(heading) == "id" and name.isdigit())]
         for name in [*filter(is_video, names)][:1] or names:
             if video := self._find(table, name):
-                ends = [each.split("/")[::-1] for each in (tidy_name(name), _spell(video))]
+                ends = [each.split("/")[::-1] for each in (normalise_source_path(name), _spell(video))]
                 return video, len(posixpath.commonprefix(ends))
         return None, 0
 
     def _find(self, table: str, written: str) -> str | None:
         """The listed video that a row of ``table`` means."""
-        name = tidy_name(written)
+        name = normalise_source_path(written)
         folder = posixpath.dirname(table)
         root = self._folders.root
         last = posixpath.basename(name)
@@ -183,7 +188,11 @@ class Metadata:
         is_inside = root is not None and table.startswith(f"{root}/")
         # Each folder may have its own metadata.csv, also one whose videos were not downloaded.
         above = posixpath.basename(folder)
-        is_own = name == last and "/metadata." in table and not (_OF_TABLES.fullmatch(above) or rank_headings([above]))
+        is_own = (
+            name == last
+            and "/metadata." in table
+            and not (_TABLE_FOLDER_PATTERN.fullmatch(above) or rank_headings([above]))
+        )
         bases = [folder, root] if root and is_inside and not is_own and folder not in self._with_videos else [folder]
         for tail in (name, *("/".join(parts[at:]) for at in tails)):
             for path in (tail, *(f"{base}/{tail}" for base in bases)):
@@ -200,7 +209,7 @@ class Metadata:
     @cached_property
     def _stems(self) -> set[int]:
         """Hashes of the videos' stems and keys."""
-        stems = (split_video(video)[2] for video in self._list_videos())
+        stems = (split_video_path(video)[2] for video in self._list_videos())
         return {hash(each) for stem in stems for each in (stem, stem.rpartition(".")[0]) if each}
 
     @cached_property
@@ -208,7 +217,7 @@ class Metadata:
         """By their paths, and by those that they would have if they were unpacked; None if several would."""
         listed = {_spell(video): video for video in self._list_videos()}
         unpacked = dict[str, str | None]()
-        for video in filter(split_member, listed.values()):
+        for video in filter(split_member_path, listed.values()):
             path = _spell(unpack_path(video))
             unpacked[path] = None if path in unpacked else video
         return unpacked | listed
@@ -216,16 +225,16 @@ class Metadata:
     @cached_property
     def _with_videos(self) -> set[str]:
         folders = {posixpath.dirname(video) for video in self._list_videos()}
-        return {above for folder in folders for above in _climb(folder)}
+        return {above for folder in folders for above in _iter_path_and_parents(folder)}
 
 
 def _spell(path: str) -> str:
-    return compose(posixpath.normpath(path))
+    return normalise_nfc(posixpath.normpath(path))
 
 
 def _is_time(heading: str) -> bool:
-    column = time_column(heading)
-    return column.part != "duration" if column else only_says_time(heading) and not unit_in(heading)
+    column = parse_time_heading(heading)
+    return column.part != "duration" if column else has_only_time_words(heading) and not parse_time_unit(heading)
 
 
 def _is_usual(path: str) -> bool:

@@ -15,10 +15,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 import faceloom
-from faceloom.building._neighbours.folders import Folders
-from faceloom.building._sources.tables import Flags, flags, take_rows
-from faceloom.curation.manifest._finding.names import escape
-from faceloom.host._counting import counting
+from faceloom.building._neighbours.folders import FootageFolders
+from faceloom.building._sources.tables import Flags, take_rows, to_bool_mask
+from faceloom.curation.manifest._finding.names import escape_non_utf8
+from faceloom.host._counting import iter_with_progress
 from faceloom.runtime._tasks import is_connected, map_tasks
 from faceloom.shards._format.memos import read_memo, write_memo
 from faceloom.shards._side_tables.sources import hash_texts
@@ -33,7 +33,7 @@ _ERROR = "!"
 """Begins the text of an error, and no JSON."""
 
 
-class Readings:
+class SidecarReadCache:
     """The answers of ``read``, which gets a question and returns JSON values, in the catalogue of ``dataset``.
 
     ``join`` connects to the build's cluster, if that is running. It then reads the files, if they are many.
@@ -43,7 +43,7 @@ class Readings:
         self,
         dataset: Path | None,
         name: str,
-        folders: Folders,
+        folders: FootageFolders,
         read: Callable[..., Any],
         join: Callable[[], object] | None,
     ) -> None:
@@ -56,7 +56,7 @@ class Readings:
         self._stored_keys = self._current["key"]
 
     def read_files(self, questions: pa.Table) -> pa.ChunkedArray:
-        """A text for :func:`parse_answer` for each row, which is a :data:`Question`."""
+        """A text for :func:`parse_read_result` for each row, which is a :data:`Question`."""
         stored = _SCHEMA.empty_table()
         if self._dataset is not None and (memo := read_memo(self._dataset, self._name)[0]).schema == _SCHEMA:
             stored = memo
@@ -79,7 +79,7 @@ class Readings:
                 ask(_list_rows(questions.slice(row, 1)))[0] if text.startswith(_ERROR) else text
                 for row, text in zip(new, read, strict=True)
             )
-        texts = counting(read, len(new), "file")
+        texts = iter_with_progress(read, len(new), "file")
         answers = [pa.array(some, pa.large_string()) for some in iter(lambda: [*islice(texts, _TASK_FILES)], [])]
         known = pa.table({"answer": pa.chunked_array([*stored["answer"].chunks, *answers], pa.large_string())})
         self._current, self._stored_keys = pa.table([keys, take_rows(known, at)["answer"]], _SCHEMA), stored["key"]
@@ -92,7 +92,7 @@ class Readings:
         """
         table = self._current
         self._current = _SCHEMA.empty_table()
-        counts = flags(pc.and_not(table["key"].is_valid(), pc.starts_with(table["answer"], _ERROR))) & wanted
+        counts = to_bool_mask(pc.and_not(table["key"].is_valid(), pc.starts_with(table["answer"], _ERROR))) & wanted
         keys = table["key"].filter(counts)
         table = take_rows(table, np.flatnonzero(counts)[np.unique(pc.index_in(keys, keys))])
         if self._dataset is not None and not table["key"].equals(self._stored_keys):
@@ -104,7 +104,7 @@ class Readings:
         return hashlib.blake2b(ascii((faceloom.__version__, version, question)).encode(), digest_size=16).digest()
 
 
-def parse_answer(text: str) -> Any:
+def parse_read_result(text: str) -> Any:
     """What ``read`` has returned, or its ``OSError``."""
     return OSError(0, text[1:]) if text.startswith(_ERROR) else json.loads(text)
 
@@ -121,7 +121,7 @@ def _read_files(read: Callable[..., Any], here: Path, questions: Sequence[Questi
         try:
             return json.dumps(read(path if "://" in path else str(here / path), *more))
         except OSError as error:
-            return escape(f"{_ERROR}{error.strerror}")
+            return escape_non_utf8(f"{_ERROR}{error.strerror}")
 
     if not any("://" in question[0] for question in questions):
         return list(map(answer, questions))

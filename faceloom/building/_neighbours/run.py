@@ -14,22 +14,29 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom._text.captions import choose_headings
-from faceloom.building._neighbours.captions import FILES, Source, give_captions, is_json, of_table, read_caption
-from faceloom.building._neighbours.downloads import add_details, read_details
-from faceloom.building._neighbours.folders import CAPTION, DETAILS, SUBTITLES, Folders
-from faceloom.building._neighbours.keys import Keys, is_auxiliary
-from faceloom.building._neighbours.metadata import Metadata
-from faceloom.building._neighbours.readings import Readings
-from faceloom.building._neighbours.siblings import find_captions
-from faceloom.building._neighbours.unused import ADVICE, Unused
+from faceloom.building._neighbours.captions import (
+    CAPTION_FILES_SCHEMA,
+    DatasetSourceKey,
+    get_label_caption,
+    is_json,
+    read_caption,
+    sync_sidecar_captions,
+)
+from faceloom.building._neighbours.downloads import add_download_info, read_download_info
+from faceloom.building._neighbours.folders import CAPTION, INFO_JSON_SUFFIX, SUBTITLE_SUFFIXES, FootageFolders
+from faceloom.building._neighbours.keys import KeyedCaptionFinder, is_auxiliary_video
+from faceloom.building._neighbours.metadata import MetadataCaptions
+from faceloom.building._neighbours.readings import SidecarReadCache
+from faceloom.building._neighbours.siblings import find_sibling_captions
+from faceloom.building._neighbours.unused import ADVICE_BY_SUFFIX, UnusedFiles
 from faceloom.building._sources.tables import take_rows
 from faceloom.curation.manifest._beside import BesideConfig
-from faceloom.curation.manifest._listing import PLAIN, ListingConfig
+from faceloom.curation.manifest._listing import PLAIN_LISTING, ListingConfig
 from faceloom.curation.manifest.clips import open_manifest
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.managing.captions.store import Caption
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._format.leases import writing
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.photos import is_photo
 from faceloom.shards._side_tables.sources import hash_sources
 
@@ -47,7 +54,7 @@ _SHARED = "every video with its key gets this caption; check that it is true of 
 _ROWS = 8192
 
 
-class Neighbours:
+class SidecarFiles:
     """The files beside the videos of ``footage``, which was listed as the local file ``manifest``.
 
     Unless the footage ``is_manifest`` itself, this adds the licences and addresses of downloads to ``manifest``. Raises
@@ -63,39 +70,45 @@ class Neighbours:
         is_manifest: bool,
         dataset: Path | None = None,
         join: Callable[[], object] | None = None,
-        listing: ListingConfig = PLAIN,
+        listing: ListingConfig = PLAIN_LISTING,
     ) -> None:
         self._config = config
-        self._folders = Folders(footage, listing)
-        self._unused = Unused(self._folders)
+        self._folders = FootageFolders(footage, listing)
+        self._unused = UnusedFiles(self._folders)
         self.corpora = self._folders.corpora
         """The known corpora in a folder, which are read as plain videos."""
         reads_details = config.downloads and not is_manifest
-        self._details = Readings(dataset, "details", self._folders, read_details, join)
-        self._texts = Readings(dataset, "captions", self._folders, partial(read_caption, by_form=config.by_form), join)
+        self._details = SidecarReadCache(dataset, "details", self._folders, read_download_info, join)
+        self._texts = SidecarReadCache(
+            dataset, "captions", self._folders, partial(read_caption, by_form=config.by_form), join
+        )
         self._detailed = np.empty(0, np.uint64)
         if reads_details:
-            self._detailed = add_details(manifest, self._folders, self._unused, self._details)
+            self._detailed = add_download_info(manifest, self._folders, self._unused, self._details)
         self._manifest = open_manifest(manifest).file if is_manifest else manifest
         if is_manifest:
             self._folders.survey.open_containing_archives(self._videos())
         self._notes: list[str] = []
-        self.photo_captions: dict[Source, Caption | None] = {}
+        self.photo_captions: dict[DatasetSourceKey, Caption | None] = {}
         """After :meth:`apply`: from the text file or the list; see :attr:`Captioned.of_photos`."""
         refused = {
             CAPTION: None if config.captions else _OFF.format("beside.captions"),
-            DETAILS: None if reads_details else _OF_MANIFEST if config.downloads else _OFF.format("beside.downloads"),
-            SUBTITLES[0]: ADVICE[SUBTITLES[0]],
+            INFO_JSON_SUFFIX: None
+            if reads_details
+            else _OF_MANIFEST
+            if config.downloads
+            else _OFF.format("beside.downloads"),
+            SUBTITLE_SUFFIXES[0]: ADVICE_BY_SUFFIX[SUBTITLE_SUFFIXES[0]],
         }
-        apart = find_captions(self._folders, self._videos)
+        apart = find_sibling_captions(self._folders, self._videos)
         own = str(footage.absolute())
         off = refused[CAPTION] or (None if config.metadata else _OFF.format("beside.metadata"))
-        keys = Keys(self._folders)
-        tables = Metadata(self._folders, self._unused, self._videos, own, off, by_form=config.by_form)
+        keys = KeyedCaptionFinder(self._folders)
+        tables = MetadataCaptions(self._folders, self._unused, self._videos, own, off, by_form=config.by_form)
         auxiliary: list[str] = []
 
         def find_caption(video: str, is_labelled: bool) -> tuple[str | None, str | None]:
-            """Its ``path`` and ``text`` in :data:`FILES`. Also tells ``unused`` of all files beside the video."""
+            """Its ``path`` and ``text`` in :data:`CAPTION_FILES_SCHEMA`. Also tells ``unused`` of all files beside the video."""
             found = {kind: self._folders.find_sidecars(video, kind) for kind in refused}
             for path in filterfalse(is_json, apart.get(video, ())):
                 if not listing.all_shapes and not found[CAPTION]:
@@ -120,11 +133,11 @@ class Neighbours:
                 if path == best:
                     self._unused.mark_used(path)
                     self._unused.clear_refusal(path)
-                elif path not in found[CAPTION] and (path not in found[DETAILS] or (off and not best)):
+                elif path not in found[CAPTION] and (path not in found[INFO_JSON_SUFFIX] or (off and not best)):
                     self._unused.mark_refused(path, off or (_UNREAD if is_json(path) else _ELSEWHERE))
             if table and table != best:
                 self._unused.add_note(table, _OUTRANKED)
-            if not (best or is_labelled) and is_auxiliary(video.removeprefix(self._folders.root or "")):
+            if not (best or is_labelled) and is_auxiliary_video(video.removeprefix(self._folders.root or "")):
                 auxiliary.append(video)
             return best, json.dumps([text, None], ensure_ascii=False) if table and table == best else None
 
@@ -146,7 +159,7 @@ class Neighbours:
         captioned = are_photos[np.asarray(self._captions["path"].is_valid(), bool)]
         kinds = Counter("photo" if each else "video" for each in captioned)
         for kind, count in kinds.items() if self._config.captions else ():
-            yield f"captions: {counted(count, f'{kind} has', f'{kind}s have', grouped=True)} a text file or metadata"
+            yield f"captions: {pluralize(count, f'{kind} has', f'{kind}s have', grouped=True)} a text file or metadata"
         yield from self.format_lines()
 
     def apply(self, dataset: Path) -> None:
@@ -156,10 +169,10 @@ class Neighbours:
             self._store_details(dataset)
         if not self._config.captions:
             return
-        done = give_captions(dataset, self._captions, self._unused, self._texts)
+        done = sync_sidecar_captions(dataset, self._captions, self._unused, self._texts)
         self.photo_captions = done.of_photos
         if done.from_files:
-            samples = counted(done.samples, "sample", grouped=True)
+            samples = pluralize(done.samples, "sample", grouped=True)
             self._notes.append(f"captions: from text files for {done.from_files:,} of {samples}")
         if done.of_long_videos:
             self._notes.append(
@@ -169,7 +182,9 @@ class Neighbours:
 
     def add_captions(self, dataset: Path) -> None:
         """Give the captions that are found, and remove none: a build may have searched more folders."""
-        give_captions(dataset, self._captions.filter(self._captions["path"].is_valid()), self._unused, self._texts)
+        sync_sidecar_captions(
+            dataset, self._captions.filter(self._captions["path"].is_valid()), self._unused, self._texts
+        )
 
     def format_lines(self) -> Iterator[str]:
         """What was used, and what was not."""
@@ -182,7 +197,7 @@ class Neighbours:
         """Name the captions that the first rows of a manifest have under another label."""
         with suppress(ValueError, TypeError, AttributeError):  # edited labels may be any text
             labels = next(self._batches(["labels"]))["labels"].drop_null()[:100].to_pylist()
-            rows = [json.loads(each) for each in labels if not of_table(each)]
+            rows = [json.loads(each) for each in labels if not get_label_caption(each)]
             for name in choose_headings(sorted({key for row in rows for key in row}), rows)[0][:1]:
                 self._unused.add_note(
                     manifest, f"the label {name!r} is not used as the caption; run `faceloom ingest` again"
@@ -197,14 +212,14 @@ class Neighbours:
         return (video for batch in self._batches(["path"]) for video in batch["path"].to_pylist())
 
     def _list_captions(self, find: Callable[[str, bool], tuple[str | None, str | None]]) -> pa.Table:
-        """The :data:`FILES`. Of the clips of a source, the last counts."""
+        """The :data:`CAPTION_FILES_SCHEMA`. Of the clips of a source, the last counts."""
         tables = []
         for batch in self._batches(["dataset", "source_key", "path", "labels"]):
             videos = batch["path"].to_pylist()
             keys = batch["source_key"].to_pylist()
             labelled = pc.match_substring(batch["labels"], '"caption":"', ignore_case=True).fill_null(False)
             paths, texts = zip(*map(find, videos, labelled.to_pylist()), strict=True)
-            files = pa.table([hash_sources(batch), paths, texts, [*map(is_photo, keys)]], FILES)
+            files = pa.table([hash_sources(batch), paths, texts, [*map(is_photo, keys)]], CAPTION_FILES_SCHEMA)
             # In a folder that cannot be listed, a caption would look deleted.
             tables.append(files.filter([video.rpartition("/")[0] not in self._folders.unlisted for video in videos]))
         files = pa.concat_tables(tables)
@@ -213,7 +228,7 @@ class Neighbours:
 
     def _store_details(self, dataset: Path) -> None:
         """Remember nothing of a video that was taken down."""
-        with writing(dataset, "build", "build"):
+        with lease_for_writing(dataset, "build", "build"):
             sources = [
                 np.unique(hash_sources(rows)) for rows in ClipTable(dataset).iter_batches(["dataset", "source_key"])
             ]

@@ -12,12 +12,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from faceloom.building._neighbours.folders import CAPTION, DETAILS, SUBTITLES, Folders
+from faceloom.building._neighbours.folders import CAPTION, INFO_JSON_SUFFIX, SUBTITLE_SUFFIXES, FootageFolders
 from faceloom.curation.manifest._audio_files import AUDIO_SUFFIXES
 from faceloom.curation.manifest._listing import RAW_ADVICE, RAW_SUFFIXES
 from faceloom.exports.plan import RECORD
-from faceloom.host._plural import counted
-from faceloom.shards._format.photos import SUFFIXES, is_photo
+from faceloom.host._plural import pluralize
+from faceloom.shards._format.photos import PHOTO_SUFFIXES, is_photo
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage._archives.names import is_archive
 
@@ -27,29 +27,29 @@ _NO_VIDEO = "no video beside it has its name"
 _GIVE_RATE = "give their rate, as in --set listing.frames_fps=25"
 _FRAMES = f"taken for the frames of a video; {_GIVE_RATE}, or if they are photos, give each a {CAPTION} or another name"
 _KINDS = {
-    SUBTITLES: "subtitles are not read; words come from the audio, with --measure transcript",
+    SUBTITLE_SUFFIXES: "subtitles are not read; words come from the audio, with --measure transcript",
     (CAPTION,): f"{_NO_VIDEO}; rename it if it is a caption",
-    (DETAILS,): f"{_NO_VIDEO}; rename it if it is about one",
+    (INFO_JSON_SUFFIX,): f"{_NO_VIDEO}; rename it if it is about one",
     tuple(AUDIO_SUFFIXES): "audio that is paired with no video; give it the name of its video, or merge the two",
     (".part", ".ytdl", ".crdownload", ".partial", ".download", ".aria2"): "a download that is not complete; finish it",
     (".gz", ".xz"): "a single compressed file is not opened; unpack it",
     (".braw", ".r3d", ".crm", ".ari", ".nev"): "a camera's raw format is not read; export it as MP4 or ProRes",
-    SUFFIXES: f"images are not read; photos are with --stills N, and numbered frames if you {_GIVE_RATE}",
+    PHOTO_SUFFIXES: f"images are not read; photos are with --stills N, and numbered frames if you {_GIVE_RATE}",
     RAW_SUFFIXES: RAW_ADVICE,
     (".gif", ".exr", ".jxl", ".psd"): "this kind of image is not read; convert it to PNG, or to MP4 if it moves",
     (".csv", ".tsv", ".xlsx", ".json", ".jsonl", ".parquet"): (
         "no caption was taken from it; if it is a table, give it in place of the folder, or to `faceloom captions --table`"
     ),
 }
-ADVICE = {ending: advice for endings, advice in _KINDS.items() for ending in endings}
+ADVICE_BY_SUFFIX = {ending: advice for endings, advice in _KINDS.items() for ending in endings}
 _CLUTTER = re.compile(r"\..*|thumbs\.db|desktop\.ini", re.IGNORECASE | re.DOTALL)
 _OUTPUTS = ("manifest.parquet", "audit.html", "people.png")
 
 
-class Unused:
+class UnusedFiles:
     """Learns which files were used, and why others were not."""
 
-    def __init__(self, folders: Folders) -> None:
+    def __init__(self, folders: FootageFolders) -> None:
         self._folders = folders
         self._used = array("q")
         """The hashes of the paths, which take a twentieth of their memory."""
@@ -89,7 +89,7 @@ class Unused:
             path_or_photo = photos.get(path.removesuffix(CAPTION), path)  # a caption shares the fate of its photo
             if self._folders.survey.photos and is_photo(path_or_photo):
                 kinds.setdefault(_FRAMES, []).append(path)
-            elif advice := self._name_ingest(path) or ADVICE.get(_ending(path_or_photo)):
+            elif advice := self._name_ingest(path) or ADVICE_BY_SUFFIX.get(_ending(path_or_photo)):
                 kinds.setdefault(advice, []).append(path)
             else:
                 others[_ending(path_or_photo)] += 1
@@ -99,7 +99,7 @@ class Unused:
             counts = [
                 f"{count:,} {self._folders.format_path(ending)}" for ending, count in others.most_common(_MOST_ENDINGS)
             ]
-            files = counted(others.total(), "other file", grouped=True)
+            files = pluralize(others.total(), "other file", grouped=True)
             more = ", …" * (len(others) > _MOST_ENDINGS)
             yield f"not used: {files} ({', '.join(counts)}{more}); if one is a video, give it a video's extension"
 
@@ -138,8 +138,8 @@ def _is_output(folder: str, names: list[str], folders: Mapping[str, list[str]]) 
 
 def _ending(path: str) -> str:
     name = path.rpartition("/")[2].lower()
-    if name.endswith(DETAILS):
-        return DETAILS
+    if name.endswith(INFO_JSON_SUFFIX):
+        return INFO_JSON_SUFFIX
     _, dot, ending = name.rpartition(".")
     return ".part" if ending.startswith("part-frag") else f".{ending}" if dot else "without extension"
 

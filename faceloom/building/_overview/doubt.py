@@ -8,7 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.curation._time.words import label
+from faceloom.curation._time.words import label_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.table import Rule, rules_under
@@ -22,13 +22,13 @@ _WORTH_SAYING = 0.5
 Floats = NDArray[np.float64]
 
 
-def statistics_of(config: CurationConfig) -> set[str]:
-    """The columns of the ledger that :class:`Doubts` reads."""
+def get_rule_statistics(config: CurationConfig) -> set[str]:
+    """The columns of the ledger that :class:`LimitProximity` reads."""
     return {name for rule in _rules(config) for part in (rule.value, rule.threshold) for name in statistics_in(part)}
 
 
 @dataclass(frozen=True)
-class Doubts:
+class LimitProximity:
     """For each sample, the rule to whose limit it comes nearest.
 
     ``share[N]`` is 0 for the dataset's median and anything safer, and 1 at the limit.
@@ -41,7 +41,9 @@ class Doubts:
     threshold: Floats
 
     @classmethod
-    def from_statistics(cls, statistics: Mapping[str, Floats], samples: int, config: CurationConfig) -> "Doubts":
+    def from_statistics(
+        cls, statistics: Mapping[str, Floats], samples: int, config: CurationConfig
+    ) -> "LimitProximity":
         """Judge so many ``samples`` by their ``statistics``, each ``[N]`` with NaN for what was not measured."""
         found = cls(config, np.zeros(samples), np.zeros(samples, np.int16), np.zeros(samples), np.zeros(samples))
         for number, rule in enumerate(_rules(config)):
@@ -68,10 +70,12 @@ class Doubts:
         side = "above" if rule.at_most else "below"
         measured = f"at its limit, {limit}" if value == limit else f"{value}, rejected {side} {limit}"
         names = statistics_in(rule.value)
-        return label("rejected", rule.name, self.config), f"{min(names)} is {measured}" if len(names) == 1 else measured
+        return label_outcome("rejected", rule.name, self.config), f"{min(names)} is {measured}" if len(
+            names
+        ) == 1 else measured
 
 
-def narrowness(stretches: pa.Table) -> Floats:
+def score_near_misses(stretches: pa.Table) -> Floats:
     """``[N]``: near 1 for a stretch that has only just broken its rule; 0 if it is far off, or lacks length."""
     value, threshold = (np.abs(np.asarray(stretches[name], np.float64)) for name in ("value", "threshold"))
     with np.errstate(invalid="ignore"):

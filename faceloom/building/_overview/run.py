@@ -12,8 +12,8 @@ from pathlib import Path
 import pyarrow as pa
 
 import faceloom
-from faceloom._takedown.beside import Beside
-from faceloom.building._overview.fates import list_fates
+from faceloom._takedown.beside import BuildOutputs
+from faceloom.building._overview.fates import list_export_outcomes
 from faceloom.building._overview.ranking import rank_samples
 from faceloom.errors import UserError
 from faceloom.exports.outcomes import fragment_path
@@ -21,13 +21,13 @@ from faceloom.exports.plan import ExportRecord, read_record
 from faceloom.fingerprint import fingerprint
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.places import SAMPLES
-from faceloom.shards._decisions.sample_places import read_places
-from faceloom.shards._format.leases import writing
+from faceloom.shards._decisions.places import SAMPLE_SPANS_SCHEMA
+from faceloom.shards._decisions.sample_places import iter_sample_spans
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.memos import read_memo, write_memo
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.storage._versions import file_versions
+from faceloom.storage._versions import read_file_versions
 from faceloom.storage.location import is_remote
 
 logger = getLogger("faceloom.overview")
@@ -39,7 +39,7 @@ _REVISION = 2
 _SAMPLE_BYTES = 800
 
 
-class Overview:
+class ReviewOverview:
     """Of the complete ``dataset``. It ``stores`` what it had to compute, if the caller holds a lease.
 
     Everything raises :class:`UserError` if the dataset is unfinished, damaged or too large.
@@ -62,14 +62,18 @@ class Overview:
         """All stored ``SAMPLES``, each column in one piece."""
 
         def read(names: list[str]) -> list[pa.Array]:
-            columns = pa.concat_tables(read_places(self._dataset, self.table.sources.parts, names)).columns
+            columns = pa.concat_tables(iter_sample_spans(self._dataset, self.table.sources.parts, names)).columns
             return [columns.pop(0).combine_chunks() for _ in names]  # one by one, so that each frees its memory
 
         # This is the longest step before the first page, so two threads share the columns.
-        shares = [SAMPLES.names[:4], SAMPLES.names[4:]] if self.is_large else [SAMPLES.names]
+        shares = (
+            [SAMPLE_SPANS_SCHEMA.names[:4], SAMPLE_SPANS_SCHEMA.names[4:]]
+            if self.is_large
+            else [SAMPLE_SPANS_SCHEMA.names]
+        )
         with ThreadPoolExecutor() as pool:
             reads = [pool.submit(copy_context().run, read, names) for names in shares]
-        samples = pa.table([column for each in reads for column in each.result()], SAMPLES)
+        samples = pa.table([column for each in reads for column in each.result()], SAMPLE_SPANS_SCHEMA)
         self.is_large &= len(samples) == self._count  # or else fragments were put back, and no stored row number holds
         return samples
 
@@ -79,10 +83,10 @@ class Overview:
         return self._remember("review_ranking", given, lambda: rank_samples(self.table, samples()))
 
     def read_export_outcomes(self, export: Path, record: ExportRecord) -> pa.Table:
-        """See :func:`list_fates`."""
+        """See :func:`list_export_outcomes`."""
         chooses = record.selection is not None or record.where is not None
         given = [chooses, _list_versions(fragment_path(export, 0).parent)]
-        return self._remember("review_fates", given, partial(list_fates, self.table, export, chooses))
+        return self._remember("review_fates", given, partial(list_export_outcomes, self.table, export, chooses))
 
     @cached_property
     def _base(self) -> str:
@@ -105,7 +109,7 @@ def update_overview(dataset: Path) -> None:
     """Store the tables that are outdated, each in a task. A failure only costs the next review time."""
     if LEAST_SAMPLES <= (count := _count_samples(DatasetRecord.load(dataset))) <= MOST_SAMPLES:
         try:
-            with writing(dataset, "build", "build"):
+            with lease_for_writing(dataset, "build", "build"):
                 store = partial(_store, dataset.absolute())
                 list(map_tasks(store, ["ranking", "fates"], None, memory_bytes=count * _SAMPLE_BYTES, retries=0))
         except (UserError, OSError) as error:
@@ -113,10 +117,10 @@ def update_overview(dataset: Path) -> None:
 
 
 def _store(dataset: Path, name: str) -> None:
-    overview = Overview(dataset, stores=True)
+    overview = ReviewOverview(dataset, stores=True)
     if name == "ranking":
         overview.read_ranking(overview.read_samples)
-    elif (export := Beside.from_dataset(dataset).export) is not None:
+    elif (export := BuildOutputs.from_dataset(dataset).export) is not None:
         overview.read_export_outcomes(export, read_record(export))
 
 
@@ -127,7 +131,7 @@ def _count_samples(record: DatasetRecord) -> int:
 def _list_versions(folder: Path) -> dict[str, str]:
     """Hashing local files would take as long as reading them."""
     if is_remote(folder):
-        return file_versions(folder)
+        return read_file_versions(folder)
     with suppress(FileNotFoundError), os.scandir(folder) as entries:
         return {each.name: f"{each.stat().st_size} {each.stat().st_mtime_ns}" for each in entries}
     return {}

@@ -10,31 +10,31 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.building._person.remembering import recall_choice, remember_choice
-from faceloom.building._person.shares import Shares, shares_of
-from faceloom.building._person.wanted import Wanted, start_again, unused_note
-from faceloom.building._request import Request
-from faceloom.curation._time.words import name_moment
+from faceloom.building._person.shares import PerPersonTotals, count_per_person
+from faceloom.building._person.wanted import PersonQuery, describe_unused_photo, suggest_new_build
+from faceloom.building._request import BuildRequest
+from faceloom.curation._time.words import format_source_time
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.host._plural import counted
-from faceloom.managing._people.names import EVERYBODY, people_called
-from faceloom.managing._people.photos import Photo
-from faceloom.managing._people.writing import changing_people
-from faceloom.shards._format.leases import writing
-from faceloom.shards._selecting.composition import duration
-from faceloom.shards._side_tables.people import has_choice, read_people, with_choice, write_people
-from faceloom.shards._side_tables.worse_copies import base_of
+from faceloom.host._plural import pluralize
+from faceloom.managing._people.names import ALL_PEOPLE, find_people_by_name
+from faceloom.managing._people.photos import EmbeddedPhoto
+from faceloom.managing._people.writing import lease_people_table
+from faceloom.shards._format.leases import lease_for_writing
+from faceloom.shards._selecting.composition import format_duration
+from faceloom.shards._side_tables.people import has_person_choice, mark_chosen_people, read_people, write_people
+from faceloom.shards._side_tables.worse_copies import get_base_checksum
 from faceloom.shards.dataset import DatasetRecord
 
 if TYPE_CHECKING:
-    from faceloom.managing._people.matching import Candidate, Match, Matcher
+    from faceloom.managing._people.matching import PersonCandidate, PhotoMatch, PhotoMatcher
 
 _NAMED = 8
 
 
 @dataclass(frozen=True)
-class Choice:
+class PersonChoiceResult:
     """What is ``told`` at the end of the build, or the ``refusal``. That waits until the audit page is written."""
 
     told: Sequence[str] = ()
@@ -47,58 +47,60 @@ class Choice:
         return self.told
 
 
-def choose_people(request: Request, wanted: Wanted, config: CurationConfig) -> Choice:
+def choose_people(request: BuildRequest, wanted: PersonQuery, config: CurationConfig) -> PersonChoiceResult:
     """Choose the ``wanted`` people in the complete dataset of ``request``. If none are, an earlier choice stays.
 
     It also stays after a refusal. Raises :class:`UserError` if the dataset is damaged or in use.
     """
     if not config.people.find:
-        return Choice()
-    if not (request.person or config.people.photos or has_choice(read_people(request.dataset, ["chosen"]))):
-        return Choice()
-    from faceloom.building._person.sheet import remove_sheet
+        return PersonChoiceResult()
+    if not (request.person or config.people.photos or has_person_choice(read_people(request.dataset, ["chosen"]))):
+        return PersonChoiceResult()
+    from faceloom.building._person.sheet import remove_people_sheet
 
-    with writing(request.dataset, "build", "build"), changing_people(request.dataset, "build"):
+    with lease_for_writing(request.dataset, "build", "build"), lease_people_table(request.dataset, "build"):
         if request.person:
-            remove_sheet(request)
+            remove_people_sheet(request)
         if told := recall_choice(request, wanted):
-            return Choice(told)
+            return PersonChoiceResult(told)
         people = read_people(request.dataset)
 
         def store(chosen: Collection[str] | None) -> pa.Table:
-            table = with_choice(people, None if chosen is None else pa.array(chosen, pa.string()))
+            table = mark_chosen_people(people, None if chosen is None else pa.array(chosen, pa.string()))
             if not table.equals(people, check_metadata=True):
-                write_people(request.dataset, table, base_of(people) or "")
+                write_people(request.dataset, table, get_base_checksum(people) or "")
             return table
 
-        if config.people.photos and not has_choice(people):
+        if config.people.photos and not has_person_choice(people):
             people = store([])  # those who merely look a little like the photos must not be exported
         notes: list[str] = []
-        if EVERYBODY in request.person:
+        if ALL_PEOPLE in request.person:
             store(None)
-            return Choice(["kept: everybody"])
-        shares = shares_of(request.dataset, people)
+            return PersonChoiceResult(["kept: everybody"])
+        shares = count_per_person(request.dataset, people)
         if request.person:
             try:
                 people = store(_Search(wanted, config, people, shares, notes).everybody())
             except UserError as error:
-                return Choice(refusal=error)
+                return PersonChoiceResult(refusal=error)
         if not pc.any(people["chosen"], min_count=0).as_py():
-            remedy = "" if config.people.photos else f", or --person {EVERYBODY}"
-            return Choice(refusal=UserError(f"nobody is chosen in {request.out}; give --person WHO{remedy}"))
+            remedy = "" if config.people.photos else f", or --person {ALL_PEOPLE}"
+            return PersonChoiceResult(
+                refusal=UserError(f"nobody is chosen in {request.out}; give --person WHO{remedy}")
+            )
         told = [*_lines(request, config, people, shares), *notes]
         remember_choice(request, wanted, told)
-    return Choice(told)
+    return PersonChoiceResult(told)
 
 
 @dataclass(frozen=True)
 class _Search:
     """Finds the ``wanted`` among ``people``, and adds to ``notes``. Its methods raise :class:`UserError`."""
 
-    wanted: Wanted
+    wanted: PersonQuery
     config: CurationConfig
     people: pa.Table
-    shares: Shares
+    shares: PerPersonTotals
     notes: list[str]
 
     def everybody(self) -> list[str]:
@@ -110,20 +112,22 @@ class _Search:
         for some in found:
             self._refuse_skipped(some)
         if self.wanted.photos:
-            from faceloom.managing._people.matching import Matcher  # imports SciPy
-            from faceloom.managing._people.run import limit_of
+            from faceloom.managing._people.matching import PhotoMatcher  # imports SciPy
+            from faceloom.managing._people.run import get_max_distance
 
             dataset = self.wanted.request.dataset
-            matcher = Matcher(dataset, self.people, limit_of(DatasetRecord.load(dataset).config))
+            matcher = PhotoMatcher(dataset, self.people, get_max_distance(DatasetRecord.load(dataset).config))
             found += [self._in_photos(matcher, *each, named) for each in self.wanted.photos.items()]
         return sorted({person for some in found for person in some})
 
     def _find_by_name(self, who: str, why_not: str) -> list[str]:
-        if found := people_called(self.people, who):
+        if found := find_people_by_name(self.people, who):
             return found
         raise UserError(f"--person {who}: {why_not}; give a photo, or {self._listing}")
 
-    def _in_photos(self, matcher: "Matcher", given: Path, photos: Sequence[Photo], named: Collection[str]) -> list[str]:
+    def _in_photos(
+        self, matcher: "PhotoMatcher", given: Path, photos: Sequence[EmbeddedPhoto], named: Collection[str]
+    ) -> list[str]:
         """Those who are ``named`` by id or name settle a doubt."""
         match = self._without_strays(matcher, given, photos)
         doubtful = [each for each in match.others if each.person not in named]
@@ -138,14 +142,14 @@ class _Search:
             seconds = self.shares.seconds[each.person]
             in_photos = self.shares.count_photos([each.person])
             if seconds or in_photos:
-                amount = duration(seconds) if seconds else counted(in_photos, "photo")
+                amount = format_duration(seconds) if seconds else pluralize(in_photos, "photo")
                 self.notes.append(
                     f"note: {each.person} ({amount}, {_where(each)}) looks a little like {given}, and is left "
                     f"out; if it is the same person, add --person {each.person}"
                 )
         return taken
 
-    def _without_strays(self, matcher: "Matcher", given: Path, photos: Sequence[Photo]) -> "Match":
+    def _without_strays(self, matcher: "PhotoMatcher", given: Path, photos: Sequence[EmbeddedPhoto]) -> "PhotoMatch":
         """The footage tells a photo of somebody who looks alike better than the other photos do."""
         clear = [(photo, matcher.match(photo.embedding[None]).taken) for photo in photos] if len(photos) > 2 else []
         votes = [taken[0].person for _, taken in clear if taken]
@@ -156,12 +160,12 @@ class _Search:
                 for photo, taken in clear
                 if taken and all(matcher.are_different_people(usual, each.person) for each in taken)
             ]
-            self.notes.extend(unused_note(photo, given) for photo in strays)
+            self.notes.extend(describe_unused_photo(photo, given) for photo in strays)
             photos = [photo for photo in photos if photo not in strays]
         return matcher.match(np.array([photo.embedding for photo in photos]))
 
-    def _undecided(self, given: Path, candidates: Sequence["Candidate"]) -> UserError:
-        from faceloom.building._person.sheet import write_sheet
+    def _undecided(self, given: Path, candidates: Sequence["PersonCandidate"]) -> UserError:
+        from faceloom.building._person.sheet import write_people_sheet
 
         if not candidates:
             return UserError(
@@ -173,13 +177,13 @@ class _Search:
             else "nobody matches clearly, but this is the nearest"
         )
         lines = [
-            f"  {each.person}: distance {each.distance:.2f}, {duration(self.shares.seconds[each.person])} of samples, "
+            f"  {each.person}: distance {each.distance:.2f}, {format_duration(self.shares.seconds[each.person])} of samples, "
             + _where(each)
             for each in candidates
         ]
         options = " or ".join(f"--person {each.person}" for each in candidates)
         remedy = f"if you see the person, add {options} to the same command"
-        sheet = write_sheet(self.wanted.request, candidates)
+        sheet = write_people_sheet(self.wanted.request, candidates)
         return UserError("\n".join([f"--person {given}: {what}:", *lines, sheet, remedy]))
 
     def _refuse_skipped(self, ids: Collection[str]) -> None:
@@ -187,7 +191,7 @@ class _Search:
             request = self.wanted.request
             raise UserError(
                 f"{request.out} was begun with photos of somebody else, and has skipped {', '.join(ids)}; "
-                f"{start_again(request)}"
+                f"{suggest_new_build(request)}"
             )
 
     @property
@@ -195,11 +199,11 @@ class _Search:
         return f"look at the people: faceloom people {quote_path(self.wanted.request.dataset)}"
 
 
-def _where(candidate: "Candidate") -> str:
-    return f"seen in {name_moment(candidate.lane['source_key'], candidate.lane['best_s'])}"
+def _where(candidate: "PersonCandidate") -> str:
+    return f"seen in {format_source_time(candidate.lane['source_key'], candidate.lane['best_s'])}"
 
 
-def _lines(request: Request, config: CurationConfig, people: pa.Table, shares: Shares) -> Iterator[str]:
+def _lines(request: BuildRequest, config: CurationConfig, people: pa.Table, shares: PerPersonTotals) -> Iterator[str]:
     """Who is kept, and how much of the others is not."""
     rows = people.filter(people["chosen"]).group_by(["person", "person_name"]).aggregate([]).to_pylist()
     names = {row["person"]: row["person_name"] for row in rows}
@@ -207,8 +211,8 @@ def _lines(request: Request, config: CurationConfig, people: pa.Table, shares: S
     def amount(ids: Collection[str | None]) -> str:
         samples = sum(shares.samples[each] for each in ids)
         photos = shares.count_photos(ids)
-        filmed = f"{duration(sum(shares.seconds[each] for each in ids))} in {counted(samples, 'sample', grouped=True)}"
-        pictured = counted(photos, "photo", grouped=True)
+        filmed = f"{format_duration(sum(shares.seconds[each] for each in ids))} in {pluralize(samples, 'sample', grouped=True)}"
+        pictured = pluralize(photos, "photo", grouped=True)
         return f"{filmed} and {pictured}" if samples and photos else pictured if photos else filmed
 
     seen = shares.samples.keys() | shares.photos.keys()
@@ -219,13 +223,13 @@ def _lines(request: Request, config: CurationConfig, people: pa.Table, shares: S
     if rest := [each for each in ranked[_NAMED:] if each in seen]:
         yield f"      and {len(rest):,} more, {amount(rest)}"
     if others := seen - names.keys():
-        back = "" if config.people.photos else f"; --person {EVERYBODY} brings them back"
+        back = "" if config.people.photos else f"; --person {ALL_PEOPLE} brings them back"
         yield f"      exports and training leave out {amount(others)} of other people{back}"
     lost_s = sum(shares.skipped_s[each] for each in names)
     if skipped_s := sum(seconds for each, seconds in shares.skipped_s.items() if each not in names):
-        yield f"      {duration(skipped_s)} of other people's faces were skipped"
+        yield f"      {format_duration(skipped_s)} of other people's faces were skipped"
     if lost_s:
         yield (
-            f"note: {duration(lost_s)} of the chosen people were skipped as too unlike the photos; to get them, "
-            f"{start_again(request)} and --person {ranked[0]}"
+            f"note: {format_duration(lost_s)} of the chosen people were skipped as too unlike the photos; to get them, "
+            f"{suggest_new_build(request)} and --person {ranked[0]}"
         )

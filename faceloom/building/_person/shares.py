@@ -11,17 +11,17 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation.rules.table import NOT_IN_PHOTOS
-from faceloom.shards._contents.clips import ClipTable, joined
+from faceloom.shards._contents.clips import ClipTable, concat_ledger_rows
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS
-from faceloom.shards._format.photos import PHOTO_S
-from faceloom.shards._format.tracks import track_of
+from faceloom.shards._format.photos import PHOTO_DURATION_S
+from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards.dataset import DatasetRecord
 
 _COLUMNS = ["clip_id", "of_clip", "track", "outcome", "stretches"]
 
 
 @dataclass(frozen=True)
-class Shares:
+class PerPersonTotals:
     """By person's id; under None, what belongs to nobody's lane."""
 
     samples: Counter[str | None]
@@ -37,20 +37,20 @@ class Shares:
         return len({photo for each in people for photo in self.photos.get(each, ())})
 
 
-def shares_of(dataset: Path, people: pa.Table) -> Shares:
+def count_per_person(dataset: Path, people: pa.Table) -> PerPersonTotals:
     """Count the complete ``dataset``. Raises :class:`UserError` if its ledger cannot be read."""
     clips = ClipTable(dataset, range(DatasetRecord.load(dataset).manifest.blocks))
-    in_photos = clips.replaced.drop_replaced(people.filter(pc.equal(people["t1_s"], PHOTO_S)))
-    shares = Shares(Counter(), Counter(), Counter(), {})
+    in_photos = clips.replaced.drop_replaced(people.filter(pc.equal(people["t1_s"], PHOTO_DURATION_S)))
+    shares = PerPersonTotals(Counter(), Counter(), Counter(), {})
     for lane in in_photos.select(["person", "clip_id"]).to_pylist():
         shares.photos.setdefault(lane["person"], []).append(lane["clip_id"])
     people, parts = people.select(["clip_id", "lane", "t0_s", "track", "person"]), people["part"].to_numpy()
     blocks = (rows for _, rows in clips.iter_blocks(_COLUMNS))
     for first in range(0, len(clips.parts), VOLUME_BLOCKS):
-        ledger = joined(islice(blocks, VOLUME_BLOCKS))
+        ledger = concat_ledger_rows(islice(blocks, VOLUME_BLOCKS))
         lanes = people.filter((first <= parts) & (parts < first + VOLUME_BLOCKS))
         kept = ledger.drop_columns("stretches").filter(pc.equal(ledger["outcome"], "kept"))
-        owners = lanes["person"].take(pc.index_in(track_of(kept), lanes["track"]))
+        owners = lanes["person"].take(pc.index_in(get_track_ids(kept), lanes["track"]))
         shares.samples.update(owners.to_numpy())
         lists = ledger["stretches"].combine_chunks()
         stretches = pa.Table.from_struct_array(lists.flatten())

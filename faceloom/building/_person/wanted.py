@@ -9,18 +9,18 @@ from pathlib import Path
 import numpy as np
 import pyarrow.parquet as pq
 
-from faceloom.building._request import Request
+from faceloom.building._request import BuildRequest
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.exports.plan import RECORD, read_record
 from faceloom.exports.targets import CAPTION
 from faceloom.host._commands import quote_path
-from faceloom.host._plural import counted
-from faceloom.managing._people.names import EVERYBODY, tidy_name
-from faceloom.managing._people.photos import Photo, needs_download, photo_files, read_photos
-from faceloom.shards._decisions.decisions import in_force, read_decisions
+from faceloom.host._plural import pluralize
+from faceloom.managing._people.names import ALL_PEOPLE, normalise_person_name
+from faceloom.managing._people.photos import EmbeddedPhoto, list_photo_files, needs_download, read_photos
+from faceloom.shards._decisions.decisions import list_active_decisions, read_decisions
 from faceloom.shards._side_tables.people import read_people
-from faceloom.shards._side_tables.reviewed_people import as_found
+from faceloom.shards._side_tables.reviewed_people import revert_review
 
 _GENEROUS = 1.1
 """A face is skipped at this multiple of the distance at which two photos show two people."""
@@ -28,7 +28,7 @@ _MOST_TURN_DEG = 40
 """A face in profile is as far from the same face from the front as from somebody else's."""
 
 
-def with_export(request: Request) -> Request:
+def inherit_export_target(request: BuildRequest) -> BuildRequest:
     """``request`` for the trainer of the build's export, if it changes who is chosen. Else that would keep the others."""
     if not request.person or request.target or not (request.export / RECORD).is_file():
         return request
@@ -37,19 +37,19 @@ def with_export(request: Request) -> Request:
     return replace(request, target=record.trainer) if by_build else request
 
 
-def start_again(request: Request) -> str:
+def suggest_new_build(request: BuildRequest) -> str:
     """The remedy if this build cannot serve."""
     return f"build into a new folder, with --reuse {quote_path(request.out)}"
 
 
 @dataclass(frozen=True)
-class Wanted:
+class PersonQuery:
     """The people of a ``request``: by ``ids``, by ``names`` as in ``person_name``, and by the ``photos`` of each."""
 
-    request: Request
+    request: BuildRequest
     ids: Sequence[str] = ()
     names: Sequence[str] = ()
-    photos: Mapping[Path, Sequence[Photo]] = field(default_factory=dict)
+    photos: Mapping[Path, Sequence[EmbeddedPhoto]] = field(default_factory=dict)
     """By file or folder, without those that show somebody else."""
     faces: Mapping[str, np.ndarray] = field(default_factory=dict)
     """The embeddings of all photos, by their sha256."""
@@ -61,8 +61,8 @@ class Wanted:
 
     @classmethod
     def from_request(
-        cls, request: Request, config: CurationConfig, manifest: Path, reused: Sequence[Path], *, downloads: bool
-    ) -> "Wanted":
+        cls, request: BuildRequest, config: CurationConfig, manifest: Path, reused: Sequence[Path], *, downloads: bool
+    ) -> "PersonQuery":
         """Look up what ``request`` names: in ``manifest``, among the people of its dataset or the ``reused`` one, or on disk.
 
         Without ``downloads``, photos are read only if the networks are here. Raises :class:`UserError`.
@@ -72,14 +72,16 @@ class Wanted:
             raise UserError("people.photos is set by --person; give the photos to that")
         if not request.person:
             return cls(request)
-        if EVERYBODY in request.person:
+        if ALL_PEOPLE in request.person:
             _check_everybody(request, config)
             return cls(request)
         if not config.people.find:
-            remedy = "leave people.find, character.each and run.store_analysis on" if is_new else start_again(request)
+            remedy = (
+                "leave people.find, character.each and run.store_analysis on" if is_new else suggest_new_build(request)
+            )
             raise UserError(f"--person needs people.find, which this build does not have; {remedy}")
         ids, names, given, paths = _sorted(request, manifest, reused)
-        files = {path: photo_files(path) for path in paths}
+        files = {path: list_photo_files(path) for path in paths}
         if not files:
             return cls(request, ids, names, given=given)
         if not downloads and needs_download(config.people.model):
@@ -88,7 +90,7 @@ class Wanted:
         by_path = {photo.path: photo for photo in read}
         photos = {path: _of_one_person(path, [by_path[file] for file in some], apart) for path, some in files.items()}
         unused = [(by_path[file], path) for path in files for file in files[path] if by_path[file] not in photos[path]]
-        notes = [unused_note(*each) for each in unused]
+        notes = [describe_unused_photo(*each) for each in unused]
         limit = config.people.max_photo_distance
         if "max_photo_distance" not in config.people.model_fields_set:
             limit = round(_GENEROUS * apart, 2)
@@ -108,10 +110,10 @@ class Wanted:
     def refuse_without_photos(self, config: CurationConfig) -> None:
         """Raise :class:`UserError` if curating with the fitted ``config`` needs photos that were not given."""
         if config.people.photos and not config.people._faces:
-            photos = counted(len(config.people.photos), "photo")
+            photos = pluralize(len(config.people.photos), "photo")
             raise UserError(
                 f"{self.request.out} was begun with {photos}, of which it keeps nothing, and skips other people; to go on, "
-                f"give the same to --person again; for somebody else, {start_again(self.request)}"
+                f"give the same to --person again; for somebody else, {suggest_new_build(self.request)}"
             )
 
     def describe(self, config: CurationConfig) -> str:
@@ -120,22 +122,24 @@ class Wanted:
         return ", ".join(map(str, self.request.person)) + skipped
 
 
-def unused_note(photo: Photo, folder: Path) -> str:
+def describe_unused_photo(photo: EmbeddedPhoto, folder: Path) -> str:
     """What the user is told of a ``photo`` that does not count."""
     if photo.turn_deg > _MOST_TURN_DEG:
         return f"note: {photo.path} shows the face from the side, and does not count"
     return f"note: {photo.path} seems to show somebody else than the other photos in {folder}, and does not count"
 
 
-def _check_everybody(request: Request, config: CurationConfig) -> None:
+def _check_everybody(request: BuildRequest, config: CurationConfig) -> None:
     if len(request.person) > 1:
-        raise UserError(f"--person {EVERYBODY} takes everybody; give it alone")
+        raise UserError(f"--person {ALL_PEOPLE} takes everybody; give it alone")
     if config.people.photos:
-        raise UserError(f"{request.out} was begun with photos, and has skipped other people; {start_again(request)}")
+        raise UserError(
+            f"{request.out} was begun with photos, and has skipped other people; {suggest_new_build(request)}"
+        )
 
 
 def _sorted(
-    request: Request, manifest: Path, reused: Sequence[Path]
+    request: BuildRequest, manifest: Path, reused: Sequence[Path]
 ) -> tuple[list[str], list[str], list[str], list[Path]]:
     """The ids, the list's names, the reviewers' names and the paths among ``request.person``.
 
@@ -151,8 +155,8 @@ def _sorted(
     given = []
     paths = []
     for who in dict.fromkeys(request.person):
-        if isinstance(who, str) and tidy_name(who) in known_given:
-            given.append(tidy_name(who))
+        if isinstance(who, str) and normalise_person_name(who) in known_given:
+            given.append(normalise_person_name(who))
             continue
         path = Path(os.path.expanduser(who))  # noqa: PTH111 - leaves an unknown ~name as it is
         meant = [who] if who in known_names else sorted(full for full, name in known_names.items() if name == who)
@@ -174,17 +178,17 @@ def _sorted(
 def _known_ids(dataset: Path, reused: Sequence[Path]) -> Iterator[str]:
     for root in (dataset, *reused):
         people = read_people(root)
-        for view in (people, as_found(people)):  # an id that was merged away still finds its person
+        for view in (people, revert_review(people)):  # an id that was merged away still finds its person
             yield from view["person"].unique().to_pylist()
 
 
 def _given_names(dataset: Path, reused: Sequence[Path]) -> Iterator[str]:
     for root in (dataset, *reused):
-        named = (each.text for each in in_force(read_decisions(root)) if each.action == "name")
-        yield from filter(None, (tidy_name(text or "") for text in named))
+        named = (each.text for each in list_active_decisions(read_decisions(root)) if each.action == "name")
+        yield from filter(None, (normalise_person_name(text or "") for text in named))
 
 
-def _unknown(request: Request, who: str, known: Sequence[str], has_people: bool) -> UserError:
+def _unknown(request: BuildRequest, who: str, known: Sequence[str], has_people: bool) -> UserError:
     if "://" in who:
         return UserError(f"--person {who}: photos must be on this machine; download it first")
     by_lower = {each.lower(): each for each in known}
@@ -196,7 +200,7 @@ def _unknown(request: Request, who: str, known: Sequence[str], has_people: bool)
     return UserError(f"--person {who}: there is no such file, name in the list of clips, or person's id; {remedy}")
 
 
-def _of_one_person(folder: Path, photos: Sequence[Photo], apart: float) -> list[Photo]:
+def _of_one_person(folder: Path, photos: Sequence[EmbeddedPhoto], apart: float) -> list[EmbeddedPhoto]:
     """Those ``photos`` from the front that are within ``apart`` of the most typical.
 
     Raises :class:`UserError` unless most are.

@@ -6,16 +6,16 @@ from urllib.parse import urlsplit
 
 from rich.console import Console
 
-from faceloom.building._prompts.asking import word_for_build
+from faceloom.building._prompts.asking import strip_max_tokens_hint
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.managing.captions import sources
-from faceloom.managing.captions._captioning import Work
-from faceloom.managing.captions._endpoint import served_models
-from faceloom.managing.captions.run import _ask
+from faceloom.managing.captions._captioning import CaptionWorkload
+from faceloom.managing.captions._endpoint import list_served_models
+from faceloom.managing.captions.run import _request_captions
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.progress import progress_display
-from faceloom.shards._format.leases import writing
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.weights import hub
 
 KEY_VARIABLE = "FACELOOM_CAPTIONER_KEY"
@@ -39,7 +39,7 @@ _FORMS = (
 )
 
 
-def normalised(captioner: str) -> str:
+def normalise_captioner(captioner: str) -> str:
     """``captioner`` as it is remembered. Raises :class:`UserError` if it has none of the three forms."""
     if not _is_address(captioner):
         if (folder := Path(captioner).expanduser()).is_dir():
@@ -61,8 +61,8 @@ def normalised(captioner: str) -> str:
     return parts._replace(path=parts.path.rstrip("/").removesuffix("/chat/completions")).geturl()
 
 
-def fetch(captioner: str) -> Path | None:
-    """The folder of a :func:`normalised` model, which is downloaded if need be; None for an address."""
+def fetch_captioner_model(captioner: str) -> Path | None:
+    """The folder of a :func:`normalise_captioner` model, which is downloaded if need be; None for an address."""
     if _is_address(captioner):
         return None
     folder = Path(captioner) if Path(captioner).is_dir() else hub.fetch(captioner, wanted_by="--captioner")
@@ -71,13 +71,13 @@ def fetch(captioner: str) -> Path | None:
     return folder
 
 
-class Captioner:
-    """A :func:`normalised` ``captioner``, and its ``question``."""
+class BuildCaptioner:
+    """A :func:`normalise_captioner` ``captioner``, and its ``question``."""
 
     def __init__(self, captioner: str, *, trigger: bool, of_stills: bool = False) -> None:
         self.given = captioner
         self.question = WITHOUT_LOOKS if trigger else sources.PROMPT
-        wording = sources._FIRST_WORDING.get(self.question, self.question)
+        wording = sources._ORIGINAL_PROMPTS.get(self.question, self.question)
         self.fingerprint = fingerprint(captioner=captioner, question=wording)
         if of_stills:
             self.question = _STILL_WITHOUT_LOOKS if trigger else _STILL_WITH_LOOKS
@@ -92,17 +92,22 @@ class Captioner:
     def check(self) -> str:
         """Fetch the model, or ask the server about a grey picture. Returns the model's name, or raises :class:`UserError`."""
         if self._name is None:
-            if (folder := fetch(self.given)) is None:
+            if (folder := fetch_captioner_model(self.given)) is None:
                 self._name = self._served()
             else:
-                from faceloom.managing.captions.local_model import _refuse_unusable  # imports torch
+                from faceloom.managing.captions.local_model import _refuse_unusable_model  # imports torch
 
-                _refuse_unusable(folder, f"--captioner {self.given}")
+                _refuse_unusable_model(folder, f"--captioner {self.given}")
                 self._name = folder.name if folder == Path(self.given) else self.given
         return self._name
 
     def ask(
-        self, root: Path, work: Work, console: Console, address: str | None, sizes: dict[int, int] | None = None
+        self,
+        root: Path,
+        work: CaptionWorkload,
+        console: Console,
+        address: str | None,
+        sizes: dict[int, int] | None = None,
     ) -> None:
         """Do ``work``; a model of our own runs on the cluster at ``address``. Raises :class:`UserError`.
 
@@ -110,14 +115,19 @@ class Captioner:
         """
         self.check()
         if (source := self._server) is not None:
-            with console.status("asking the captioner") as status, writing(root, "build", "captions") as lease:
-                _ask(source, work, lease, lambda done, of: status.update(f"asking the captioner: {done} of {of} parts"))
+            with (
+                console.status("asking the captioner") as status,
+                lease_for_writing(root, "build", "captions") as lease,
+            ):
+                _request_captions(
+                    source, work, lease, lambda done, of: status.update(f"asking the captioner: {done} of {of} parts")
+                )
             return
-        from faceloom.managing.captions._model_run import ModelRunner
+        from faceloom.managing.captions._model_run import CaptionModelRunner
 
         connect(address)
         with progress_display(console, "asking the captioner") as report:
-            ModelRunner(root, self.given, self.question, None, report).run_workload(work, sizes)
+            CaptionModelRunner(root, self.given, self.question, None, report).run_workload(work, sizes)
 
     @property
     def _url(self) -> str:
@@ -126,13 +136,13 @@ class Captioner:
     def _served(self) -> str:
         key, name = os.environ.get(KEY_VARIABLE), self.given.partition("#")[2]
         try:
-            names = [name] if name else served_models(self._url, key)
+            names = [name] if name else list_served_models(self._url, key)
             if len(names) == 1:
                 self._server = sources.of_model(self._url, names[0], self.question, key, _AT_ONCE)
                 sources._try_model(self._server)
         except UserError as error:
             raise UserError(
-                f"--captioner {self.given} gives no caption: {word_for_build(str(error))}; check that the server runs, that "
+                f"--captioner {self.given} gives no caption: {strip_max_tokens_hint(str(error))}; check that the server runs, that "
                 f"the address ends before /chat/completions, that the model takes pictures, and that {KEY_VARIABLE} has the "
                 "key if one is needed; --captioner none does without"
             ) from None

@@ -7,16 +7,16 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from faceloom.building._prompts.motion import find_motion, open_analysis
-from faceloom.building._prompts.sentence import sentence
-from faceloom.building._prompts.view import View
-from faceloom.building._prompts.voice import voice_in
+from faceloom.building._prompts.sentence import compose_measured_caption
+from faceloom.building._prompts.view import ClipFormat
+from faceloom.building._prompts.voice import identify_voice
 from faceloom.curation._audio.said import Transcript
 from faceloom.errors import UserError
-from faceloom.exports._prompts.words import transcripts
+from faceloom.exports._prompts.words import read_transcripts
 from faceloom.managing.captions.measured import FIELDS
 from faceloom.managing.captions.sources import Sample
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._side_tables.analysis import Tables
+from faceloom.shards._side_tables.analysis import ClipTables
 
 _AT_ONCE = 16
 """Samples that are read side by side, since remote storage answers slowly."""
@@ -28,7 +28,7 @@ _HEARD = {
 """What a captioner, which hears nothing, is told."""
 
 
-class Described(NamedTuple):
+class ClipDescription(NamedTuple):
     """The measured ``text``, what a captioner is ``told``, and the sample's ``meta``."""
 
     text: str
@@ -36,7 +36,9 @@ class Described(NamedTuple):
     meta: dict[str, Any]
 
 
-def describe(root: Path, part: int, samples: Sequence[Sample], view: View) -> Iterator[Described | UserError]:
+def describe_samples(
+    root: Path, part: int, samples: Sequence[Sample], view: ClipFormat
+) -> Iterator[ClipDescription | UserError]:
     """One result for each of these ``samples``: the error if it is damaged."""
     if not samples:
         return
@@ -44,7 +46,7 @@ def describe(root: Path, part: int, samples: Sequence[Sample], view: View) -> It
     clips = {row["clip_id"]: row.get("of_clip") or row["clip_id"] for row in ledger.to_pylist()}
     analysis = open_analysis(root, part)
     try:
-        words = transcripts(root, part, [sample.clip_id for sample in samples])
+        words = read_transcripts(root, part, [sample.clip_id for sample in samples])
     except UserError:  # an export that quotes them says so
         words = {}
     with ThreadPoolExecutor(_AT_ONCE) as pool:
@@ -59,16 +61,16 @@ def describe(root: Path, part: int, samples: Sequence[Sample], view: View) -> It
 
 
 def describe_fields(
-    fields: Mapping[str, Any], view: View, said: Transcript | None, fetch_analysis: Callable[[], Tables]
-) -> Described:
+    fields: Mapping[str, Any], view: ClipFormat, said: Transcript | None, fetch_analysis: Callable[[], ClipTables]
+) -> ClipDescription:
     """Describe the sample with these decoded ``fields``."""
     meta = fields["meta.json"]
     seconds = view.get_duration_s(meta)
     crop = view.find_crop(meta)
     motion = find_motion(fields, seconds, fetch_analysis)
-    voice = voice_in(meta, seconds, said, motion.lips_hz)
+    voice = identify_voice(meta, seconds, said, motion.lips_hz)
     shot = None if crop is None else motion.classify_framing(meta["statistics"]["face_height_px"], crop)
-    return Described(sentence(motion, shot, voice), _HEARD[voice], meta)
+    return ClipDescription(compose_measured_caption(motion, shot, voice), _HEARD[voice], meta)
 
 
 def _read(sample: Sample) -> dict[str, Any] | UserError:

@@ -9,8 +9,8 @@ import numpy as np
 import pyarrow as pa
 
 from faceloom.curation._analyse.store import read_cell
-from faceloom.managing.captions.measured import _Motion
-from faceloom.shards._side_tables.analysis import AnalysisError, BlockAnalysis, Tables
+from faceloom.managing.captions.measured import _FaceMotion
+from faceloom.shards._side_tables.analysis import AnalysisError, BlockAnalysis, ClipTables
 
 _SAME_S = 0.001
 _SAME_FACE = 0.01
@@ -18,10 +18,10 @@ _SAME_FACE = 0.01
 _SHAPES = {"points": (478, 3), "blendshapes": (52,), "pose": (4, 4)}
 
 
-def find_motion(fields: Mapping[str, Any], seconds: float, fetch_analysis: Callable[[], Tables]) -> _Motion:
+def find_motion(fields: Mapping[str, Any], seconds: float, fetch_analysis: Callable[[], ClipTables]) -> _FaceMotion:
     """The first ``seconds`` from the start of a sample, as far as it and the analysis of its clip know them."""
     meta = fields["meta.json"]
-    own = _Motion.from_fields(fields.__getitem__)
+    own = _FaceMotion.from_fields(fields.__getitem__)
     times_s = np.array(meta["pts_s"][: meta["n_valid"]])
     end_s = times_s[0] + seconds + _SAME_S
     if end_s < times_s[-1] + 1 / own.fps:
@@ -36,11 +36,11 @@ def find_motion(fields: Mapping[str, Any], seconds: float, fetch_analysis: Calla
             points = track["points"][inside][..., :2]
             if np.abs(points[0] - face / size).mean() < _SAME_FACE:
                 blendshapes, pose = (track[name][inside].astype(np.float64) for name in ("blendshapes", "pose"))
-                return _Motion(points * size, blendshapes, pose, own.fps)
+                return _FaceMotion(points * size, blendshapes, pose, own.fps)
     return own
 
 
-def open_analysis(root: Path, part: int) -> Callable[[str], Tables]:
+def open_analysis(root: Path, part: int) -> Callable[[str], ClipTables]:
     """A function that gives the stored analysis of a clip of ``part``. Nothing is read until it is called."""
 
     @cache

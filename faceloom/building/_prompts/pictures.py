@@ -9,16 +9,22 @@ from typing import Any
 import numpy as np
 from PIL import Image
 
-from faceloom.building._prompts.view import View
+from faceloom.building._prompts.view import ClipFormat
 from faceloom.curation._pipeline.fetch import FetchError
-from faceloom.curation._pipeline.judged import Judged, Opener
+from faceloom.curation._pipeline.judged import CuratedSource, SourceOpener
 from faceloom.curation.crop._crop import render_window
 from faceloom.curation.footage.video import FrameReader, VideoError
 from faceloom.errors import UserError
-from faceloom.exports._cutting.reframing import Reframer, stored_frame
-from faceloom.exports._cutting.timeline import UnfitError, as_curated, on_timeline, shown_frames, window_of
+from faceloom.exports._cutting.reframing import Reframer, get_stored_crop
+from faceloom.exports._cutting.timeline import (
+    UnfitError,
+    align_meta_times,
+    match_curated_format,
+    shown_frames,
+    window_of,
+)
 from faceloom.landmarks.record import dequantise
-from faceloom.managing.captions.sources import Sample, _spread
+from faceloom.managing.captions.sources import Sample, _sample_frames_evenly
 from faceloom.shards.video import decode_video
 
 logger = getLogger("faceloom.curation.captions.run")
@@ -34,25 +40,29 @@ class _Footage:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._opener: Opener | None = None
+        self._opener: SourceOpener | None = None
         self._reframer: Reframer | None = None
 
-    def read(self, sample: Sample, meta: dict[str, Any], source: Judged, view: View) -> Iterable[np.ndarray]:
+    def read(
+        self, sample: Sample, meta: dict[str, Any], source: CuratedSource, view: ClipFormat
+    ) -> Iterable[np.ndarray]:
         with self._lock:
-            self._opener = self._opener or Opener(view.storage, _COPIES)
+            self._opener = self._opener or SourceOpener(view.storage, _COPIES)
             with self._opener.open(source) as (opened, _):
-                whole = on_timeline(view.extend_meta(meta), opened)
-                probed = as_curated(opened, whole)
+                whole = align_meta_times(view.extend_meta(meta), opened)
+                probed = match_curated_format(opened, whole)
                 shown = shown_frames(probed, whole, view.fps, view.lengths[0])
                 shown = shown[: max(each for each in view.lengths if each <= len(shown))]
                 if view.shapes is None:
-                    crop = stored_frame(whole) if view.crop == "framed" else window_of(whole)
+                    crop = get_stored_crop(whole) if view.crop == "framed" else window_of(whole)
                 else:
                     self._reframer = self._reframer or Reframer(view.shapes)
                     points = dequantise(sample.field("landmarks.u16.npy")[: meta["n_valid"]])
-                    times_s = np.array(on_timeline(meta, opened)["pts_s"][: meta["n_valid"]])
+                    times_s = np.array(align_meta_times(meta, opened)["pts_s"][: meta["n_valid"]])
                     crop, _ = self._reframer.choose_crop(probed, shown, view.fps, points, times_s, whole)
-                frames = (render_window(frame, crop) for frame in FrameReader(probed).frames(_spread(shown)))
+                frames = (
+                    render_window(frame, crop) for frame in FrameReader(probed).frames(_sample_frames_evenly(shown))
+                )
                 # A local file is decoded after the turn, but a copy may be gone by then.
                 return frames if probed.path == source.clip.path else list(frames)
 
@@ -63,10 +73,12 @@ class _Footage:
             self._opener = self._reframer = None
 
 
-FOOTAGE = _Footage()
+SOURCE_FRAME_READER = _Footage()
 
 
-def read_pictures(sample: Sample, meta: dict[str, Any], source: Judged, view: View) -> list[Image.Image]:
+def read_captioner_frames(
+    sample: Sample, meta: dict[str, Any], source: CuratedSource, view: ClipFormat
+) -> list[Image.Image]:
     """Four frames of the clip in this ``view``, from its first to its last. Raises :class:`UserError`.
 
     They come from the ``sample`` if that has all of the clip, if the ``source`` is gone, or if there will be no clip.
@@ -75,7 +87,10 @@ def read_pictures(sample: Sample, meta: dict[str, Any], source: Judged, view: Vi
     if not view.is_in_sample(meta):
         try:
             with suppress(UnfitError):
-                return [shrink(Image.fromarray(frame)) for frame in FOOTAGE.read(sample, meta, source, view)]
+                return [
+                    shrink_for_captioner(Image.fromarray(frame))
+                    for frame in SOURCE_FRAME_READER.read(sample, meta, source, view)
+                ]
         except VideoError as error:
             logger.warning("%s: the captioner sees only the sample: %s", sample.clip_id, error)
         except (FetchError, OSError) as error:
@@ -84,10 +99,13 @@ def read_pictures(sample: Sample, meta: dict[str, Any], source: Judged, view: Vi
         (np.array(meta["pts_s"][: meta["n_valid"]]) - meta["pts_s"][0] <= view.get_duration_s(meta) + 1e-3).sum()
     )
     x0, x1 = meta["valid_x0x1"]
-    return [Image.fromarray(frame) for frame in _spread(decode_video(sample.field("video.mp4"))[:frames, :, x0:x1])]
+    return [
+        Image.fromarray(frame)
+        for frame in _sample_frames_evenly(decode_video(sample.field("video.mp4"))[:frames, :, x0:x1])
+    ]
 
 
-def shrink(picture: Image.Image) -> Image.Image:
+def shrink_for_captioner(picture: Image.Image) -> Image.Image:
     """``picture`` in RGB, no larger than a captioner needs."""
     picture.thumbnail((_LONGEST_PX, _LONGEST_PX))
     return picture.convert("RGB")

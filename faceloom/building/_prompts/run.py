@@ -8,27 +8,27 @@ from pathlib import Path
 
 from rich.console import Console
 
-from faceloom._text.cells import one_line
+from faceloom._text.cells import to_single_line
 from faceloom.building._neighbours.captions import catalogue_captions
-from faceloom.building._prompts.asking import Asking
-from faceloom.building._prompts.captioner import Captioner, normalised
-from faceloom.building._prompts.in_writer import caption_sample, clear_uncommitted
-from faceloom.building._prompts.pictures import FOOTAGE
-from faceloom.building._prompts.storing import find_unsettled, stand_ins
-from faceloom.building._prompts.summary import summary_lines
-from faceloom.building._prompts.view import View
-from faceloom.building._request import Request
-from faceloom.curation._running.writing import Captioning
+from faceloom.building._prompts.asking import SampleCaptioningWork
+from faceloom.building._prompts.captioner import BuildCaptioner, normalise_captioner
+from faceloom.building._prompts.in_writer import caption_sample, clear_uncommitted_captions
+from faceloom.building._prompts.pictures import SOURCE_FRAME_READER
+from faceloom.building._prompts.storing import find_outdated_parts, make_fallback_captions
+from faceloom.building._prompts.summary import describe_prompt_origins
+from faceloom.building._prompts.view import ClipFormat
+from faceloom.building._request import BuildRequest
+from faceloom.curation._running.writing import BlockCaptioning
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.host._counting import counting
+from faceloom.host._counting import iter_with_progress
 from faceloom.managing.captions.store import write_captions
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.lease import Lease
-from faceloom.shards._format.catalogue import LEAST_BLOCKS
-from faceloom.shards._format.inventory import expect_files, has_file
-from faceloom.shards._format.leases import writing
+from faceloom.shards._format.catalogue import MIN_CATALOGUE_BLOCKS
+from faceloom.shards._format.inventory import add_to_inventory, has_file
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._side_tables.captions import StoredCaptions, by_clip
 from faceloom.shards._side_tables.prompts import PROMPTS_NAME, PromptsRecord, read_prompts, write_prompts
 from faceloom.shards._side_tables.receipts import kept_out
@@ -39,7 +39,7 @@ _NONE = "none"
 """Takes an option back, as an empty text does, which some shells do not pass on."""
 
 
-class Prompts:
+class BuildPrompts:
     """The prompts of ``request``. Options that it leaves out are those of earlier runs; a new build has the caption and
     the trigger of the datasets that are ``reused``.
 
@@ -47,7 +47,7 @@ class Prompts:
     the options. Everything here raises :class:`UserError`.
     """
 
-    def __init__(self, request: Request, reused: Sequence[Path], *, new: bool) -> None:
+    def __init__(self, request: BuildRequest, reused: Sequence[Path], *, new: bool) -> None:
         self._request = request
         self._root = request.dataset
         given = {name: _text(name, value) for name in _OPTIONS if (value := getattr(request, name)) is not None}
@@ -68,7 +68,7 @@ class Prompts:
         self._active = new or before is not None or bool(given)
         self._record = (before or PromptsRecord()).model_copy(update=given)
         name = self._record.captioner
-        self._captioner = None if name is None else Captioner(name, trigger=self._record.trigger is not None)
+        self._captioner = None if name is None else BuildCaptioner(name, trigger=self._record.trigger is not None)
         self._asked = self._captioner.fingerprint if self._captioner else None
 
     def describe(self) -> str | None:
@@ -86,25 +86,25 @@ class Prompts:
         if self._captioner is not None and (downloads or not self._captioner.needs_download):
             self._captioner.check()
 
-    def prepare(self, view: View | None, committed: Collection[int]) -> Captioning | None:
+    def prepare(self, view: ClipFormat | None, committed: Collection[int]) -> BlockCaptioning | None:
         """Store the options, so that a run that resumes has them. Returns how the writers describe new samples.
 
         None leaves that to :meth:`apply`: without a ``view``, or if the stored captions are of another one.
         """
         if not self._active:
             return None
-        with writing(self._root, "build", "captions"):
+        with lease_for_writing(self._root, "build", "captions"):
             self._save()
-            captioned = clear_uncommitted(self._root, committed)
+            captioned = clear_uncommitted_captions(self._root, committed)
             if view is not None and not captioned:
                 # Without an inventory, a build that has described its samples would count as finished.
-                expect_files(self._root, [PROMPTS_NAME])
+                add_to_inventory(self._root, [PROMPTS_NAME])
                 self._save(described=_fingerprint(view), asked=self._asked)
         if view is None or self._record.described != _fingerprint(view):
             return None
-        return Captioning(partial(caption_sample, view, self._record.caption), captioned)
+        return BlockCaptioning(partial(caption_sample, view, self._record.caption), captioned)
 
-    def apply(self, view: View, console: Console) -> None:
+    def apply(self, view: ClipFormat, console: Console) -> None:
         """Store a caption for each sample of the complete dataset, as the trainer gets it in this ``view``."""
         if not self._active:
             return
@@ -113,41 +113,46 @@ class Prompts:
         forget = self._asked != self._record.asked
         if forget:
             self.check()  # before the answers of another one are gone
-        with writing(self._root, "build", "captions") as lease:
+        with lease_for_writing(self._root, "build", "captions") as lease:
             if redescribe:  # an interrupted run leaves captions of both kinds
                 self._save(described=None)
             self._settle(view, lease, redescribe=redescribe, forget=forget)
             self._save(described=described, asked=self._asked)
         if self._captioner is not None:
-            work = Asking(self._root, view, again=self._request.captioner is not None)
+            work = SampleCaptioningWork(self._root, view, again=self._request.captioner is not None)
             if work.is_needed():
                 work.name = self._captioner.check()
-                with closing(FOOTAGE):
+                with closing(SOURCE_FRAME_READER):
                     self._captioner.ask(self._root, work, console, self._request.address)
-                with writing(self._root, "build", "captions"):
+                with lease_for_writing(self._root, "build", "captions"):
                     catalogue_captions(self._root)
 
     def format_lines(self) -> Iterator[str]:
         """Where the prompts are from."""
         if self._active or self._request.target is not None:
-            yield from summary_lines(self._root)
+            yield from describe_prompt_origins(self._root)
         if self._left_behind:
             option = shlex.join(["--captioner", self._left_behind])
             yield f"note: the build that was reused has a captioner; to ask it here, too, run this again with {option}"
 
-    def _settle(self, view: View, lease: Lease, *, redescribe: bool, forget: bool) -> None:
+    def _settle(self, view: ClipFormat, lease: Lease, *, redescribe: bool, forget: bool) -> None:
         """Store the captions that the writers have not made, or that must be made again."""
         root = self._root
         given = self._record.caption
         catalogue_captions(root)
         parts: Sequence[int] = range(DatasetRecord.load_complete(root).manifest.blocks)
-        if not (parts := parts if redescribe or forget else list(find_unsettled(root, parts, given))):
+        if not (parts := parts if redescribe or forget else list(find_outdated_parts(root, parts, given))):
             return
         describe = partial(
-            stand_ins, taken_down=kept_out(root), view=view, given=given, redescribe=redescribe, forget=forget
+            make_fallback_captions,
+            taken_down=kept_out(root),
+            view=view,
+            given=given,
+            redescribe=redescribe,
+            forget=forget,
         )
-        if len(parts) < LEAST_BLOCKS:
-            described = counting((describe(root, part) for part in parts), len(parts), "block")
+        if len(parts) < MIN_CATALOGUE_BLOCKS:
+            described = iter_with_progress((describe(root, part) for part in parts), len(parts), "block")
         else:
             connect(self._request.address)
             described = map_tasks(partial(describe, root.absolute()), parts, "block")
@@ -163,7 +168,7 @@ class Prompts:
             write_prompts(self._root, self._record)
 
 
-def _fingerprint(view: View) -> str:
+def _fingerprint(view: ClipFormat) -> str:
     # Another revision would rewrite the stored sentences of every build that has begun.
     return fingerprint(view=(view.lengths, view.fps, view.crop), revision=1)
 
@@ -172,7 +177,7 @@ def _text(option: str, value: object) -> str | None:
     """What is stored for an option; None if it is taken back."""
     if not isinstance(value, str) and not (option == "captioner" and isinstance(value, Path)):
         raise UserError(f'{option}={value!r}: give a text, or "" to take it back')
-    text = str(value).strip() if option == "captioner" else one_line(str(value))
+    text = str(value).strip() if option == "captioner" else to_single_line(str(value))
     if text.lower() in ("", _NONE):
         return None
-    return normalised(text) if option == "captioner" else text
+    return normalise_captioner(text) if option == "captioner" else text

@@ -8,19 +8,24 @@ from pathlib import Path
 from PIL import Image
 from rich.console import Console
 
-from faceloom._text.cells import one_line
-from faceloom.building._prompts.asking import note_answer
-from faceloom.building._prompts.captioner import Captioner
-from faceloom.building._prompts.pictures import shrink
+from faceloom._text.cells import to_single_line
+from faceloom.building._prompts.asking import track_captioner_failures
+from faceloom.building._prompts.captioner import BuildCaptioner
+from faceloom.building._prompts.pictures import shrink_for_captioner
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.host._plural import counted
-from faceloom.managing.captions._by_build import BY_BUILD, GIVEN, MEASURED, UNANSWERED
-from faceloom.managing.captions._captioning import Answer, Failures
-from faceloom.managing.captions._claims import name_shot
-from faceloom.managing.captions.sources import Sample, _Shown
-from faceloom.shards._decisions.stills import STILLS_FOLDER, Still
-from faceloom.shards._format.inventory import find_bytes
+from faceloom.host._plural import pluralize
+from faceloom.managing.captions._by_build import (
+    BUILD_SOURCE_PREFIX,
+    CAPTION_OPTION_SOURCE,
+    CAPTIONER_FAILED_SUFFIX,
+    MEASURED,
+)
+from faceloom.managing.captions._captioning import CaptionAnswer, CaptionFailureCounter
+from faceloom.managing.captions._claims import classify_framing
+from faceloom.managing.captions.sources import Sample, _CaptionImages
+from faceloom.shards._decisions.stills import STILLS_FOLDER, StillRow
+from faceloom.shards._format.inventory import read_dataset_file
 from faceloom.shards._side_tables.prompts import PromptsRecord, read_prompts
 
 _IN_A_PART = 256
@@ -28,7 +33,7 @@ _IN_A_PART = 256
 
 def caption_stills(
     dataset: Path,
-    stills: Sequence[Still],
+    stills: Sequence[StillRow],
     console: Console | None = None,
     address: str | None = None,
     *,
@@ -44,47 +49,49 @@ def caption_stills(
         for still in stills:
             _stand_in(still, record.caption)
         return []
-    captioner = Captioner(record.captioner, trigger=record.trigger is not None, of_stills=True)
+    captioner = BuildCaptioner(record.captioner, trigger=record.trigger is not None, of_stills=True)
     mark, waiting = f" #{captioner.fingerprint[:8]}", []
     for still in stills:
         source = still.get("caption_source") or ""
-        failed = source.endswith(UNANSWERED + mark)
+        failed = source.endswith(CAPTIONER_FAILED_SUFFIX + mark)
         if failed or not source:
-            _stand_in(still, record.caption, (UNANSWERED + mark) * failed)
+            _stand_in(still, record.caption, (CAPTIONER_FAILED_SUFFIX + mark) * failed)
         if not source.endswith(mark) or (failed and again):
             waiting.append(still)
     if waiting:
         work = _Asking(dataset, waiting, record.caption, captioner.check(), mark)
         sizes = {part: len(samples) for part, samples in work.parts()}
         captioner.ask(dataset, work, console or Console(quiet=True), address, sizes)
-    lacking = sum(UNANSWERED in still["caption_source"] for still in stills)
-    return [f"note: the captioner failed at {counted(lacking, 'still')} (give it again to retry)"] if lacking else []
+    lacking = sum(CAPTIONER_FAILED_SUFFIX in still["caption_source"] for still in stills)
+    return [f"note: the captioner failed at {pluralize(lacking, 'still')} (give it again to retry)"] if lacking else []
 
 
-def describe_still(still: Still) -> str:
+def describe_still(still: StillRow) -> str:
     """What is sure of one picture: its framing."""
     face_px = dict(still.get("statistics") or ()).get("face_height_px")
     crop = still.get("crop")
-    shot = name_shot(face_px / (crop[3] - crop[1])) if face_px and crop else None
+    shot = classify_framing(face_px / (crop[3] - crop[1])) if face_px and crop else None
     return f"A {shot or 'photo'} of a person."
 
 
-def _stand_in(still: Still, given: str | None, mark: str = "") -> None:
-    still.update(caption=given or describe_still(still), caption_source=(GIVEN if given else MEASURED) + mark)
+def _stand_in(still: StillRow, given: str | None, mark: str = "") -> None:
+    still.update(
+        caption=given or describe_still(still), caption_source=(CAPTION_OPTION_SOURCE if given else MEASURED) + mark
+    )
 
 
 class _Asking:
-    """A :class:`faceloom.managing.captions._captioning.Work` whose answers go into the rows ``stills``."""
+    """A :class:`faceloom.managing.captions._captioning.CaptionWorkload` whose answers go into the rows ``stills``."""
 
     open: tuple[int, ...] = ()
 
-    def __init__(self, root: Path, stills: list[Still], given: str | None, name: str, mark: str) -> None:
+    def __init__(self, root: Path, stills: list[StillRow], given: str | None, name: str, mark: str) -> None:
         self._root = root.absolute()
         self._given = given
         self._name = name
         self._mark = mark
         self._stills = {still["still_id"]: still for still in stills}
-        self._failures = Failures()
+        self._failures = CaptionFailureCounter()
         self.blocks = -(-len(stills) // _IN_A_PART)
 
     def parts(self) -> Iterator[tuple[int, list[Sample]]]:
@@ -92,26 +99,28 @@ class _Asking:
         for part in range(self.blocks):
             yield part, [self._show(still) for still in stills[part * _IN_A_PART : (part + 1) * _IN_A_PART]]
 
-    def take(self, answer: Answer) -> None:
+    def take(self, answer: CaptionAnswer) -> None:
         still = self._stills[answer.clip_id]
-        failed_before = still["caption_source"].endswith(UNANSWERED + self._mark)
-        if text := one_line(answer.text or ""):
-            still.update(caption=text, caption_source=BY_BUILD + self._name + self._mark)
+        failed_before = still["caption_source"].endswith(CAPTIONER_FAILED_SUFFIX + self._mark)
+        if text := to_single_line(answer.text or ""):
+            still.update(caption=text, caption_source=BUILD_SOURCE_PREFIX + self._name + self._mark)
         else:
-            _stand_in(still, self._given, UNANSWERED + self._mark)
-        note_answer(self._failures, answer, self._name, failed_before=failed_before)
+            _stand_in(still, self._given, CAPTIONER_FAILED_SUFFIX + self._mark)
+        track_captioner_failures(self._failures, answer, self._name, failed_before=failed_before)
 
     def save(self, number: int) -> None:
         """The caller stores the rows."""
 
-    def _show(self, still: Still) -> Sample:
+    def _show(self, still: StillRow) -> Sample:
         read = partial(_read_picture, self._root, f"{STILLS_FOLDER}/{still['file']}")
-        return Sample(still["still_id"], still["source_key"], still.get, _Shown(read))
+        return Sample(still["still_id"], still["source_key"], still.get, _CaptionImages(read))
 
 
 def _read_picture(root: Path, name: str) -> list[Image.Image]:
     try:
-        return [shrink(Image.open(io.BytesIO(find_bytes(root, name) or b""), formats=("JPEG", "PNG")))]
+        return [
+            shrink_for_captioner(Image.open(io.BytesIO(read_dataset_file(root, name) or b""), formats=("JPEG", "PNG")))
+        ]
     except (OSError, Image.DecompressionBombError):
         raise UserError(
             f"{root / name} cannot be read; find all damage with: faceloom verify {quote_path(root)}"

@@ -6,8 +6,13 @@ from pathlib import Path
 
 import numpy as np
 
-from faceloom.host._plural import counted
-from faceloom.managing.captions._by_build import BY_BUILD, GIVEN, MEASURED, UNANSWERED
+from faceloom.host._plural import pluralize
+from faceloom.managing.captions._by_build import (
+    BUILD_SOURCE_PREFIX,
+    CAPTION_OPTION_SOURCE,
+    CAPTIONER_FAILED_SUFFIX,
+    MEASURED,
+)
 from faceloom.managing.captions.store import FROM_FILE
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._side_tables.captions import COLUMNS
@@ -15,14 +20,14 @@ from faceloom.shards._side_tables.captions import COLUMNS
 _WORDS = {
     MEASURED: "measured",
     "measured": "measured",
-    GIVEN: "from --caption",
+    CAPTION_OPTION_SOURCE: "from --caption",
     FROM_FILE: "from text files",
     "label": "from your table",
     "table": "from your table",
 }
 
 
-def summary_lines(root: Path) -> Iterator[str]:
+def describe_prompt_origins(root: Path) -> Iterator[str]:
     """About the samples of the complete dataset ``root`` that are not left out; nothing if there are none."""
     table = SampleTable(root)
     trigger = table.sources.captions.trigger
@@ -35,15 +40,15 @@ def summary_lines(root: Path) -> Iterator[str]:
             if origin is None:
                 sources["with the default text"] += samples
             else:
-                source = origin.removesuffix(UNANSWERED)
-                sources[_WORDS.get(source, f"from {source.removeprefix(BY_BUILD)}")] += samples
+                source = origin.removesuffix(CAPTIONER_FAILED_SUFFIX)
+                sources[_WORDS.get(source, f"from {source.removeprefix(BUILD_SOURCE_PREFIX)}")] += samples
                 unanswered += samples * (source != origin)
     if not sources:
         return
     texts = 1 + int(np.count_nonzero(np.diff(np.sort(np.concatenate(different)))))  # a set would take gigabytes
     line = f"prompts: {', '.join(f'{number:,} {words}' for words, number in sources.most_common())}"
-    line += f"; {counted(texts, 'different text', grouped=True)}"
+    line += f"; {pluralize(texts, 'different text', grouped=True)}"
     line += f"; trigger: {trigger}" if trigger else ""
     if unanswered:
-        line += f"; the captioner failed at {counted(unanswered, 'sample', grouped=True)} (give it again to retry)"
+        line += f"; the captioner failed at {pluralize(unanswered, 'sample', grouped=True)} (give it again to retry)"
     yield line

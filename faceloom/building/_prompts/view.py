@@ -4,9 +4,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from faceloom.building._request import ExportOptions, Request
+from faceloom.building._request import BuildRequest, ExportOptions
 from faceloom.curation.config import CurationConfig
-from faceloom.exports._cutting.reframing import Shapes
+from faceloom.exports._cutting.reframing import ExportCrops
 from faceloom.exports.cutting import long_enough
 from faceloom.exports.plan import read_record
 from faceloom.shards._format.inventory import has_file
@@ -18,7 +18,7 @@ _SLACK_S = 0.002
 
 
 @dataclass(frozen=True)
-class View:
+class ClipFormat:
     """Clips of these ``lengths`` at ``fps``; without any, the samples as they are stored.
 
     ``crop`` is ``sample``, ``framed`` for the one that curation chose for the export, or None if the export chooses it
@@ -28,11 +28,11 @@ class View:
     lengths: tuple[int, ...] = ()
     fps: int = 0
     crop: str | None = "sample"
-    shapes: Shapes | None = None
+    shapes: ExportCrops | None = None
     storage: StorageConfig = field(default_factory=StorageConfig)
 
     @classmethod
-    def from_request(cls, request: Request, options: ExportOptions | None, config: CurationConfig) -> "View":
+    def from_request(cls, request: BuildRequest, options: ExportOptions | None, config: CurationConfig) -> "ClipFormat":
         """That of the export that ``request`` asks for with these ``options``, or else of the one that the build has."""
         if request.target is not None and options is not None:
             target = options.make_target(request.target)
@@ -45,7 +45,7 @@ class View:
             crops = record.crops
         else:
             return cls()
-        shapes = None if crops is None else Shapes(crops, config)
+        shapes = None if crops is None else ExportCrops(crops, config)
         crop = "sample" if shapes is None else "framed" if shapes.matches_curation else None
         return cls(tuple(map(target.written, lengths)), target.fps, crop, None if crop else shapes, config.storage)
 
@@ -75,6 +75,6 @@ class View:
 def _find_export(dataset: Path) -> Path | None:
     if not has_file(dataset, RECORD_NAME):
         return None
-    from faceloom._takedown.beside import Beside  # imports DuckDB
+    from faceloom._takedown.beside import BuildOutputs  # imports DuckDB
 
-    return Beside.from_dataset(dataset).export
+    return BuildOutputs.from_dataset(dataset).export

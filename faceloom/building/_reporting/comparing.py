@@ -11,15 +11,15 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.building._remembering import remember
+from faceloom.building._remembering import memoise_in_catalogue
 from faceloom.config import leaves, values
-from faceloom.curation._time.reading import stretch_batches
-from faceloom.curation._time.words import amount, compare_samples
+from faceloom.curation._time.reading import iter_stretch_batches
+from faceloom.curation._time.words import describe_sample_change, format_footage_duration
 from faceloom.curation.config import recorded_config
 from faceloom.curation.rules.effects import EFFECTS
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
-from faceloom.shards._format.photos import without_photos
+from faceloom.host._plural import pluralize
+from faceloom.shards._format.photos import drop_photo_stretches
 from faceloom.shards._side_tables.sources import hash_sources, hash_texts
 from faceloom.shards.dataset import DatasetRecord
 
@@ -48,7 +48,7 @@ def compare_builds(dataset: Path, earlier: Path) -> dict[str, Any]:
         count = partial(_count_changes, dataset, earlier)
         stamp = [was.ledger, len(was.revisions) + len(was.history)]
         name = f"compared_{hash_texts(pa.array([named['dataset']]))[0]:x}"
-        counts = remember(dataset, name, count, stamp) if was.complete else count()
+        counts = memoise_in_catalogue(dataset, name, count, stamp) if was.complete else count()
         return named | {"complete": was.complete, "settings": _list_settings(was, now)} | counts
     except UserError as error:  # this build is finished, and must say so
         return named | {"error": str(error)}
@@ -65,7 +65,7 @@ def describe_comparison(found: Mapping[str, Any], earlier: Path, overrides: Sequ
     for each in settings[:_SETTINGS_SHOWN]:
         yield f"      {each['setting']}: {_show(each['before'])} before, {_show(each['now'])} after"
     if more := len(settings[_SETTINGS_SHOWN:]):
-        yield f"      and {counted(more, 'more setting')}; --json lists all"
+        yield f"      and {pluralize(more, 'more setting')}; --json lists all"
     if not settings:
         yield "      no setting"
     others = {
@@ -75,11 +75,11 @@ def describe_comparison(found: Mapping[str, Any], earlier: Path, overrides: Sequ
     }
     if found["videos"]:
         samples, seconds = ((found[f"{name}_before"], found[f"{name}_now"]) for name in ("samples", "seconds"))
-        line = compare_samples(samples, seconds, max(seconds), (found["new"], found["gone"]))
-        yield f"      {line}" + f", in the {counted(found['videos'], 'video')} of both builds" * bool(others)
+        line = describe_sample_change(samples, seconds, max(seconds), (found["new"], found["gone"]))
+        yield f"      {line}" + f", in the {pluralize(found['videos'], 'video')} of both builds" * bool(others)
     for where, each in others.items():
-        kept = f"{counted(each['samples'], 'sample')} ({amount(each['seconds'], each['seconds'])})"
-        yield f"      only in {where}: {counted(each['videos'], 'video')} with {kept}"
+        kept = f"{pluralize(each['samples'], 'sample')} ({format_footage_duration(each['seconds'], each['seconds'])})"
+        yield f"      only in {where}: {pluralize(each['videos'], 'video')} with {kept}"
 
 
 def _show(value: object) -> str:
@@ -123,7 +123,7 @@ def _read_samples(dataset: Path) -> _Samples:
     """As for ``what-if``, a sample stays the same if its times and its lane do."""
     none = np.zeros(0, np.uint64)
     found = [_Samples(none, none, none, np.zeros(0))]
-    for stretches in map(without_photos, stretch_batches(dataset)):
+    for stretches in map(drop_photo_stretches, iter_stretch_batches(dataset)):
         videos = hash_sources(stretches)
         is_kept = pc.equal(stretches["outcome"], "kept")
         kept = stretches.filter(is_kept)

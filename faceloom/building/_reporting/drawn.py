@@ -5,15 +5,15 @@ from pathlib import Path
 
 import numpy as np
 
-from faceloom.building._remembering import remember
+from faceloom.building._remembering import memoise_in_catalogue
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.face_tokens._face_tokens import FaceConfig, _is_papers, describe_encoder
+from faceloom.curation.face_tokens._face_tokens import FaceConfig, _is_paper_model, describe_encoder
 from faceloom.curation.face_tokens._siglip_head import PoolingHead
 from faceloom.curation.measure.view import Window
-from faceloom.curation.measure.words import _DRAWN, Words
-from faceloom.host._counting import counting
-from faceloom.host._plural import counted
-from faceloom.managing.adding._columns.stored_window import StoredSample, StoredWindow, stored_samples
+from faceloom.curation.measure.words import _DRAWN_FACE_PHRASE, Words
+from faceloom.host._counting import iter_with_progress
+from faceloom.host._plural import pluralize
+from faceloom.managing.adding._columns.stored_window import StoredSample, StoredWindow, iter_stored_samples
 from faceloom.runtime.failures import message_of
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.weights import hub
@@ -24,7 +24,7 @@ _LIMIT = 0.25
 """The score above which a face counts as drawn; see bench.drawn."""
 
 
-def drawn_lines(dataset: Path, config: CurationConfig) -> Iterator[str]:
+def describe_drawn_samples(dataset: Path, config: CurationConfig) -> Iterator[str]:
     """A note, if some samples of the complete ``dataset`` look drawn. Of a large one, only some are looked at.
 
     Nothing is downloaded for this, so SigLIP's text tower must be on this machine.
@@ -37,7 +37,9 @@ def drawn_lines(dataset: Path, config: CurationConfig) -> Iterator[str]:
     try:
         record = DatasetRecord.load_complete(dataset)
         embedded = config.weights.locate("drawn_captions")
-        judged = remember(dataset, "drawn", lambda: _judge(dataset, record, model, embedded), record.checksum)
+        judged = memoise_in_catalogue(
+            dataset, "drawn", lambda: _judge(dataset, record, model, embedded), record.checksum
+        )
         drawn = [clip_id for clip_id, is_drawn in judged.items() if is_drawn]
     except Exception as error:  # the build is finished, and must say so
         yield f"note: the samples were not searched for drawn faces: {message_of(error)}"
@@ -45,7 +47,7 @@ def drawn_lines(dataset: Path, config: CurationConfig) -> Iterator[str]:
     if drawn:
         tried = "" if len(judged) == sum(shard.samples for shard in record.shards) else " that were looked at"
         yield (
-            f"note: in {len(drawn)} of {counted(len(judged), 'sample')}{tried}, such as {drawn[0]}, the face looks drawn "
+            f"note: in {len(drawn)} of {pluralize(len(judged), 'sample')}{tried}, such as {drawn[0]}, the face looks drawn "
             f"or rendered; to leave these out, build with --measure words --set measures.words.max_drawn={_LIMIT}"
         )
 
@@ -58,7 +60,7 @@ def _judge(dataset: Path, record: DatasetRecord, model: str, embedded: Path) -> 
     # A face is drawn throughout its shot, so borrowed tokens will do.
     return {
         each.clip_id: score(StoredWindow(dataset, each, borrows=True)) > _LIMIT
-        for each in counting(samples, len(samples), "sample")
+        for each in iter_with_progress(samples, len(samples), "sample")
     }
 
 
@@ -67,21 +69,21 @@ def _load_scorer(model: str, embedded: Path) -> Callable[[Window], float]:
 
     ``embedded`` has that model's embeddings of the captions, by text and times its scale. ``bench.drawn`` writes them.
     """
-    if not (_is_papers(model) and (folder := hub.cached(model))):
+    if not (_is_paper_model(model) and (folder := hub.cached(model))):
         words = Words(model=model)
         words = words.using(words.load("cpu"))
         return lambda window: words(window)["drawn"]
     pool = PoolingHead(folder)
     encoder = describe_encoder(FaceConfig(encoder="siglip", siglip_model=model))
     with np.load(embedded, allow_pickle=False) as stored:
-        captions = np.stack([stored[text] for text in (*_DRAWN.text, *_DRAWN.against)])
+        captions = np.stack([stored[text] for text in (*_DRAWN_FACE_PHRASE.text, *_DRAWN_FACE_PHRASE.against)])
 
     def score(window: Window) -> float:
         if encoder is None or (tokens := window.face_tokens(encoder.fingerprint)) is None:
             raise ValueError(f"their tokens are not those of {model}")
         logits = captions @ pool(tokens)
         odds = np.exp(logits - logits.max())
-        return float(odds[: len(_DRAWN.text)].sum() / odds.sum())
+        return float(odds[: len(_DRAWN_FACE_PHRASE.text)].sum() / odds.sum())
 
     return score
 
@@ -90,7 +92,7 @@ def _spread(dataset: Path, record: DatasetRecord) -> list[StoredSample]:
     """Samples from all over the dataset."""
     parts = [shard.part for shard in record.shards if shard.samples]
     chosen = [parts[at] for at in _evenly(len(parts), _MOST_PARTS)]
-    samples = [sample for _, of_part in stored_samples(dataset, record, chosen) for sample in of_part]
+    samples = [sample for _, of_part in iter_stored_samples(dataset, record, chosen) for sample in of_part]
     return [samples[at] for at in _evenly(len(samples), _MOST_SAMPLES)]
 
 

@@ -10,15 +10,21 @@ from typing import NamedTuple, TypedDict
 import numpy as np
 import pyarrow as pa
 
-from faceloom.audit._reselect.block import Block, Question, Stretch, count_seconds, reselect
-from faceloom.audit._reselect.drawing import draw_blocks
-from faceloom.audit._reselect.outlook import Outlook
-from faceloom.curation._stretches import LEFTOVER
+from faceloom.audit._reselect.block import (
+    ReselectionBlock,
+    ReselectionQuery,
+    Stretch,
+    count_covered_seconds,
+    reselect_block,
+)
+from faceloom.audit._reselect.drawing import pick_random_blocks
+from faceloom.audit._reselect.outlook import ReselectionTotals
+from faceloom.curation._stretches import LEFTOVER_REASON
 from faceloom.curation.ledger import committed
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.table import RULES, rules_under
-from faceloom.shards._format.photos import PHOTO_S
-from faceloom.shards._side_tables.analysis import analysed_parts
+from faceloom.shards._format.photos import PHOTO_DURATION_S
+from faceloom.shards._side_tables.analysis import list_analysed_parts
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord
 
@@ -35,7 +41,7 @@ _LEAST_TRIED = 0.1
 _TOO_SHORT = frozenset({"too_short", "shot_too_short"})
 
 
-class Gain(NamedTuple):
+class GainEstimate(NamedTuple):
     """Seconds that pass, that lack an analysis, and that the ledger shows within reach if too little was tried."""
 
     sure_s: float
@@ -44,14 +50,14 @@ class Gain(NamedTuple):
 
 
 class Gains(TypedDict):
-    """As JSON: the fields of a :class:`Gain` for each question, and whether an analysis was ``damaged``."""
+    """As JSON: the fields of a :class:`GainEstimate` for each question, and whether an analysis was ``damaged``."""
 
     gains: list[Sequence[float]]
     damaged: bool
 
 
 @dataclass(frozen=True)
-class _Loss:
+class _RecoverableLoss:
     """The clip in ``row`` of ``part`` has ``lost_s`` that a ``question`` may win, and takes ``work_s`` to try."""
 
     question: int
@@ -69,56 +75,60 @@ class _Loss:
         return self.likely_s + _UNLIKELY * (self.lost_s - self.likely_s)
 
 
-def estimate_gains(dataset: Path, questions: Sequence[Question], footage_s: float, work_s: float) -> Gains:
+def estimate_gains(dataset: Path, questions: Sequence[ReselectionQuery], footage_s: float, work_s: float) -> Gains:
     """The gains in all ``footage_s`` of ``dataset``. All questions together select in ``work_s`` of followed people.
 
     Each person counts. Raises :class:`UserError` if the ledger cannot be read.
     """
     parts = sorted(committed(dataset, DatasetRecord.load(dataset).manifest.blocks))
-    clips = draw_blocks(dataset, parts, _LEDGER_S)
+    clips = pick_random_blocks(dataset, parts, _LEDGER_S)
     scale = 1.0 if len(clips) == len(parts) else footage_s / sum(map(_count_footage_s, clips.values()))
     losses = [_list_losses(clips, number, each) for number, each in enumerate(questions)]
     rows: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
-    tried: list[list[_Loss]] = [[] for _ in questions]
+    tried: list[list[_RecoverableLoss]] = [[] for _ in questions]
     for loss in filter(None, chain.from_iterable(zip_longest(*losses))):
         if loss.work_s <= work_s:
             work_s -= loss.work_s
             tried[loss.question].append(loss)
             rows[loss.part, loss.question].append(loss.row)
-    outlooks = [Outlook() for _ in questions]
-    analysed = set(analysed_parts(dataset))
+    outlooks = [ReselectionTotals() for _ in questions]
+    analysed = set(list_analysed_parts(dataset))
     taken_down = kept_out(dataset)
     for (part, number), own in rows.items():
-        block = Block(part, clips[part].take(own), part in analysed)
-        outlooks[number].add(reselect(dataset, block, [replace(questions[number], each_person=True)], taken_down)[0][0])
+        block = ReselectionBlock(part, clips[part].take(own), part in analysed)
+        outlooks[number].add(
+            reselect_block(dataset, block, [replace(questions[number], each_person=True)], taken_down)[0][0]
+        )
     return {
-        "gains": [[scale * seconds for seconds in gain] for gain in map(_scale_up, outlooks, tried, losses)],
+        "gains": [[scale * seconds for seconds in gain] for gain in map(_extrapolate_gain, outlooks, tried, losses)],
         "damaged": any(outlook.damage for outlook in outlooks),
     }
 
 
-def _scale_up(outlook: Outlook, tried: Sequence[_Loss], losses: Sequence[_Loss]) -> Gain:
+def _extrapolate_gain(
+    outlook: ReselectionTotals, tried: Sequence[_RecoverableLoss], losses: Sequence[_RecoverableLoss]
+) -> GainEstimate:
     """The gain in all ``losses``, from the ``outlook`` of the ``tried`` ones."""
     weight, tried_weight = (sum(each.weight for each in some) for some in (losses, tried))
     if tried_weight <= _LEAST_TRIED * weight:
-        return Gain(0.0, 0.0, sum(each.likely_s for each in losses))
+        return GainEstimate(0.0, 0.0, sum(each.likely_s for each in losses))
     unseen_s, tried_unseen_s = (sum(each.unseen_s for each in some) for some in (losses, tried))
     seen = weight - unseen_s
     tried_seen = tried_weight - tried_unseen_s
     lost_s = sum(each.lost_s for each in losses)
     sure_s = min(lost_s, outlook.gain_s * (seen / tried_seen if tried_seen > max(0, _LEAST_TRIED * seen) else 1))
     open_s = max(outlook.open_s * weight / tried_weight, unseen_s - tried_unseen_s)
-    return Gain(sure_s, min(lost_s - sure_s, open_s), 0.0)
+    return GainEstimate(sure_s, min(lost_s - sure_s, open_s), 0.0)
 
 
-def _list_losses(clips: Mapping[int, pa.Table], number: int, question: Question) -> list[_Loss]:
+def _list_losses(clips: Mapping[int, pa.Table], number: int, question: ReselectionQuery) -> list[_RecoverableLoss]:
     """The clips that lost time to the question's rules, or to any. Their order is a seeded draw by weight."""
     losses = []
     rules = question.rules
     is_in_reach = _judge_reach(question)
     for part, rows in clips.items():
         for at, row in enumerate(rows.to_pylist()):
-            stretches = [each for each in row.get("stretches") or () if each["t1_s"] != PHOTO_S]
+            stretches = [each for each in row.get("stretches") or () if each["t1_s"] != PHOTO_DURATION_S]
             kept = [each for each in stretches if each["outcome"] == "kept"]
             lost = [each for each in stretches if rules is None or each["rule"] in rules]
             if lost_s := round(_count_s([*kept, *lost]) - _count_s(kept), 3):
@@ -127,12 +137,12 @@ def _list_losses(clips: Mapping[int, pa.Table], number: int, question: Question)
                 likely = [*filter(is_in_reach, lost)]
                 unseen = [each for each in likely if each["rule"] in _TOO_SHORT]
                 likely_s, unseen_s = (_count_s([*kept, *some]) - _count_s(kept) for some in (likely, unseen))
-                losses.append(_Loss(number, part, at, lost_s, likely_s, unseen_s, work_s))
+                losses.append(_RecoverableLoss(number, part, at, lost_s, likely_s, unseen_s, work_s))
     lots = np.random.default_rng(0).exponential(size=len(losses)) / [each.weight for each in losses]
     return [losses[at] for at in np.argsort(lots, kind="stable")]
 
 
-def _judge_reach(question: Question) -> Callable[[Stretch], bool]:
+def _judge_reach(question: ReselectionQuery) -> Callable[[Stretch], bool]:
     """Tells whether a stretch's value passes the new limit of its rule, or whether other lengths may use its time."""
     config = question.config
     take = {"duration_s": 0.0}  # a short take has the lowest limits
@@ -143,7 +153,7 @@ def _judge_reach(question: Question) -> Callable[[Stretch], bool]:
         value = stretch["value"]
         if question.rules is None:
             fits = (value or 0.0) * config.video.fps >= config.window.min_frames - 1
-            return bool(rule == LEFTOVER or (rule in _TOO_SHORT and fits))
+            return bool(rule == LEFTOVER_REASON or (rule in _TOO_SHORT and fits))
         at_most, limit = limits[rule]
         return value is not None and bool(value <= limit if at_most else value >= limit)
 
@@ -165,4 +175,6 @@ def _count_work_s(stretch: Stretch) -> float:
 
 
 def _count_s(stretches: Sequence[Stretch], *, each_person: bool = True) -> float:
-    return count_seconds([(each["t0_s"], each["t1_s"], each["lane"]) for each in stretches], each_person=each_person)
+    return count_covered_seconds(
+        [(each["t0_s"], each["t1_s"], each["lane"]) for each in stretches], each_person=each_person
+    )

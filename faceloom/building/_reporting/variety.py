@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from faceloom.host._commands import quote_path
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.stills import judge_stills
+from faceloom.shards._decisions.stills import resolve_still_decisions
 
 _MOST_SAMPLES = 10_000
 """A larger dataset is not read for these notes."""
@@ -21,7 +21,7 @@ def describe_variety(table: SampleTable) -> Iterator[str]:
     rows = table.read([name for name in ("source_key", "track", "person") if name in table.schema.names]).to_pylist()
     review = f"faceloom review {quote_path(table.sources.root)}"
     trigger = table.sources.captions.trigger
-    stills = [row for row in judge_stills(table.sources.root) if not row["left_out"]] if trigger else []
+    stills = [row for row in resolve_still_decisions(table.sources.root) if not row["left_out"]] if trigger else []
     people = Counter(filter(None, (row.get("person") for row in rows + stills)))
     if trigger and len(people) > 1:
         nouns = " and ".join(["samples"] * bool(rows) + ["stills"] * bool(stills))

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from faceloom.building._exporting import Exported
+from faceloom.building._exporting import ExportSummary
 from faceloom.building._result import BuildResult, describe_failure
 from faceloom.errors import UserError
 from faceloom.runtime.logs import _JSON_ONLY
@@ -14,7 +14,7 @@ logger = logging.getLogger("faceloom.build")
 
 
 @dataclass(frozen=True)
-class Limits:
+class BuildSuccessLimits:
     """The shares of ``--min-yield`` and ``--max-failed``. They decide only the exit code, so nothing stores them."""
 
     min_yield: float | None = None
@@ -25,7 +25,7 @@ class Limits:
             if share is not None and not 0 <= share <= 1:
                 raise UserError(f"{option} {share:g}: give a share from 0 to 1, such as 0.2 for 20 %")
 
-    def list_breaches(self, result: BuildResult, exported: Exported) -> Iterator[str]:
+    def list_breaches(self, result: BuildResult, exported: ExportSummary) -> Iterator[str]:
         """Yield a message for each limit that is broken. If no footage could be read, the yield counts as 0."""
         if self.min_yield is not None and (share := _compute_yield(result) or 0.0) < self.min_yield:
             yield (
@@ -41,7 +41,9 @@ class Limits:
                 )
 
 
-def judge_build(result: BuildResult, exported: Exported, limits: Limits, said: Sequence[str]) -> dict[str, Any]:
+def report_build_verdict(
+    result: BuildResult, exported: ExportSummary, limits: BuildSuccessLimits, said: Sequence[str]
+) -> dict[str, Any]:
     """Log the totals, and return what ``build --json`` prints. ``said`` has the lines that were printed for people."""
     breaches = list(limits.list_breaches(result, exported))
     failure = describe_failure(result)
@@ -63,7 +65,7 @@ def judge_build(result: BuildResult, exported: Exported, limits: Limits, said: S
     }
 
 
-def _count_totals(result: BuildResult, exported: Exported) -> dict[str, Any]:
+def _count_totals(result: BuildResult, exported: ExportSummary) -> dict[str, Any]:
     export = {"clips": exported.clips, "left_out": exported.left_out, "failed": exported.failed}
     return {
         "videos": result.videos,

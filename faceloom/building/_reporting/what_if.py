@@ -3,11 +3,17 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from faceloom._takedown.beside import Beside
+from faceloom._takedown.beside import BuildOutputs
 from faceloom.audit._reselect.dataset import can_reselect
 from faceloom.audit._reselect.report import SelectionReport, report_selection
-from faceloom.building._changes import changed, recipe_of, replace_config, second_cut, settings_of
-from faceloom.building._recipe import Recipe
+from faceloom.building._changes import (
+    format_rebuild_command,
+    override_recipe,
+    recover_recipe,
+    replace_config,
+    resolve_recipe_config,
+)
+from faceloom.building._recipe import BuildRecipe
 from faceloom.curation.config import reconfigured, recorded_config
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord
@@ -25,7 +31,9 @@ class SecondCut:
         return [*self.report.format_lines(), *([f"to build it: {self.command}"] if self.command else [])]
 
 
-def foresee(dataset: Path, asked: Recipe, hours: float, limit: int, samples: Path | None) -> SecondCut | None:
+def predict_rebuild(
+    dataset: Path, asked: BuildRecipe, hours: float, limit: int, samples: Path | None
+) -> SecondCut | None:
     """Select again from about ``hours`` of footage, with the settings of ``dataset`` and what is ``asked`` on top.
 
     None if the ledger tells all there is to tell. See :func:`report_selection` for the other arguments and the errors.
@@ -42,15 +50,15 @@ def foresee(dataset: Path, asked: Recipe, hours: float, limit: int, samples: Pat
         return None
     if not (reshaped or asked.config or asked.overrides or samples):
         return None
-    beside = Beside.from_dataset(dataset)
+    beside = BuildOutputs.from_dataset(dataset)
     recipe = None
     is_build = beside.manifest is not None and (beside.export is not None or not was.export.seconds)
     if reshaped or asked.config or is_build:
-        recipe = recipe_of(dataset, was)
+        recipe = recover_recipe(dataset, was)
         if asked.config:
             recipe = replace_config(recipe, asked.config)
-        recipe = changed(recipe, asked.target, asked.frames, asked.size, asked.framing, asked.overrides)
-    config = reconfigured(was, None, asked.overrides) if recipe is None else settings_of(recipe, was)
+        recipe = override_recipe(recipe, asked.target, asked.frames, asked.size, asked.framing, asked.overrides)
+    config = reconfigured(was, None, asked.overrides) if recipe is None else resolve_recipe_config(recipe, was)
     same_pieces = config.video.piece_s == was.video.piece_s and config.video.piece_frames in (0, was.video.piece_frames)
     if not (same_pieces and config._fills_shots):
         if reshaped or samples is not None:
@@ -58,5 +66,6 @@ def foresee(dataset: Path, asked: Recipe, hours: float, limit: int, samples: Pat
         return None
     report = report_selection(dataset, config, hours * 3600, limit, samples)
     return SecondCut(
-        report, second_cut(beside.manifest, beside.manifest.parent, recipe) if recipe and beside.manifest else None
+        report,
+        format_rebuild_command(beside.manifest, beside.manifest.parent, recipe) if recipe and beside.manifest else None,
     )

@@ -8,21 +8,21 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.building._footage import is_given_manifest, is_list
-from faceloom.building._request import Request
-from faceloom.curation._planning.revisions import hash_listed
+from faceloom.building._footage import is_clip_list, is_given_manifest
+from faceloom.building._request import BuildRequest
+from faceloom.curation._planning.revisions import hash_manifest_sources
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, open_manifest, write_batches
-from faceloom.curation.manifest.ingest import _printable
+from faceloom.curation.manifest.ingest import _escape_unprintable
 from faceloom.curation.preflight import _refuse_absent_footage
 from faceloom.errors import UserError
 from faceloom.host._commands import format_command
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.storage._whole_files import resolve
 
 _OWN_NAME = "give it a name of its own with `faceloom ingest ... --dataset NAME`"
 
 
-class Part(NamedTuple):
+class CorpusManifest(NamedTuple):
     """One of the manifests, with the names of its ``datasets`` and the hash of each row's source."""
 
     manifest: Manifest
@@ -30,7 +30,7 @@ class Part(NamedTuple):
     sources: NDArray[np.uint64]
 
 
-def combine_manifests(request: Request, out: Path, *, is_new: bool) -> list[Part]:
+def combine_manifests(request: BuildRequest, out: Path, *, is_new: bool) -> list[CorpusManifest]:
     """Write the rows of all manifests of ``request`` to the local file ``out``, in order and unchanged.
 
     Raises :class:`UserError` for footage that is no manifest, for a source that two manifests have, and, if the build
@@ -51,10 +51,10 @@ def combine_manifests(request: Request, out: Path, *, is_new: bool) -> list[Part
     return parts
 
 
-def describe_parts(parts: Sequence[Part]) -> Iterator[str]:
+def describe_manifests(parts: Sequence[CorpusManifest]) -> Iterator[str]:
     """Yield a line for each manifest, and notes on what may not be meant."""
     for manifest, datasets, _ in parts:
-        yield f"{manifest.path}: {counted(manifest.clips, 'clip', grouped=True)} of {_join_names(datasets)}"
+        yield f"{manifest.path}: {pluralize(manifest.clips, 'clip', grouped=True)} of {_join_names(datasets)}"
         if manifest.unused:
             yield f"note: {manifest.path}: not used: {', '.join(manifest.unused)}; put anything worth keeping in labels"
     if shared := frozenset().union(*(first.datasets & second.datasets for first, second in combinations(parts, 2))):
@@ -64,12 +64,12 @@ def describe_parts(parts: Sequence[Part]) -> Iterator[str]:
         )
 
 
-def _open_part(path: Path) -> Part:
+def _open_part(path: Path) -> CorpusManifest:
     if not path.exists():
         raise UserError(f"{path} does not exist")
     if not is_given_manifest(path, ()):
         remedy = "for several videos, give their folder"
-        if is_list(path) or not path.is_file():
+        if is_clip_list(path) or not path.is_file():
             kind = ("table", "--table") if path.is_file() else ("folder", "--root")
             remedy = (
                 f"make one with `faceloom ingest`, such as: {format_command('ingest', *kind, path)} --out NAME.parquet"
@@ -81,18 +81,18 @@ def _open_part(path: Path) -> Part:
         for _, rows in manifest._iter_row_batches(None, ["dataset"])
         for name in rows["dataset"].unique().to_pylist()
     )
-    return Part(manifest, frozenset(datasets), hash_listed(manifest))
+    return CorpusManifest(manifest, frozenset(datasets), hash_manifest_sources(manifest))
 
 
-def _refuse_shared_sources(first: Part, second: Part) -> None:
+def _refuse_shared_sources(first: CorpusManifest, second: CorpusManifest) -> None:
     """Two files under one dataset and key would share their ids, decisions and takedowns."""
     if (is_shared := np.isin(second.sources, first.sources)).any():
         clip = next(second.manifest._iter_chosen_clips(is_shared))
         raise UserError(
-            f"{first.manifest.path} and {second.manifest.path} both list {_printable(f'{clip.dataset}/{clip.source_key}')}; "
+            f"{first.manifest.path} and {second.manifest.path} both list {_escape_unprintable(f'{clip.dataset}/{clip.source_key}')}; "
             f"list each video in one manifest, or, if one is another corpus, {_OWN_NAME}"
         )
 
 
 def _join_names(datasets: frozenset[str]) -> str:
-    return ", ".join(map(_printable, sorted(datasets)))
+    return ", ".join(map(_escape_unprintable, sorted(datasets)))

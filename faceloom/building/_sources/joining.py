@@ -7,8 +7,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom._arrow.changed_columns import with_columns
-from faceloom.building._sources.tables import among, keep_rows
-from faceloom.shards._side_tables.sources import strip_audio
+from faceloom.building._sources.tables import is_in_array, keep_rows
+from faceloom.shards._side_tables.sources import strip_audio_checksums
 
 
 def join_sources(judged: Sequence[pa.Table], seen: Sequence[pa.Table]) -> tuple[pa.Table, pa.Table]:
@@ -23,9 +23,9 @@ def join_sources(judged: Sequence[pa.Table], seen: Sequence[pa.Table]) -> tuple[
     lost = last.filter(last["taken_down"].is_valid())
     files = [rows.select(["source", "checksum"]), pa.table({"source": lost["source"], "checksum": lost["taken_down"]})]
     both = pa.concat_tables(files, promote_options="permissive")
-    counts = with_columns(both, checksum=strip_audio(both["checksum"])).group_by("source")
+    counts = with_columns(both, checksum=strip_audio_checksums(both["checksum"])).group_by("source")
     shared = counts.aggregate([("checksum", "count_distinct")]).filter(pc.field("checksum_count_distinct") > 1)
-    rows = rows.filter(~among(rows["source"], shared["source"]))
+    rows = rows.filter(~is_in_array(rows["source"], shared["source"]))
     return _keep_first(rows), _keep_first(pa.concat_tables([lost, last]))
 
 

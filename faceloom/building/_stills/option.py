@@ -4,24 +4,26 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from faceloom.building._person.wanted import start_again
-from faceloom.building._request import Request
+from faceloom.building._person.wanted import suggest_new_build
+from faceloom.building._request import BuildRequest
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
-from faceloom.exports._targets.control import parse_control, with_control
+from faceloom.exports._targets.control import add_control_videos, parse_control
 from faceloom.exports.plan import RECORD, read_record
 from faceloom.exports.targets import TARGETS, target_of
-from faceloom.shards._decisions.stills import STILLS_NAME, count_wanted, read_stills
+from faceloom.shards._decisions.stills import STILLS_NAME, get_stills_per_person, read_stills
 from faceloom.shards._format.inventory import has_file
 
-MOST_OF_ONE = 1000
+MAX_STILLS_PER_PERSON = 1000
 
 
-def refuse_stills(request: Request, config: CurationConfig) -> None:
+def validate_stills_option(request: BuildRequest, config: CurationConfig) -> None:
     """Raise :class:`UserError` if the build cannot give the stills that ``request`` names."""
     stills = request.stills
-    if stills is not None and (type(stills) is not int or not 0 <= stills <= MOST_OF_ONE):
-        raise UserError(f"--stills {stills!r}: give the number of pictures of each person, from 0 to {MOST_OF_ONE}")
+    if stills is not None and (type(stills) is not int or not 0 <= stills <= MAX_STILLS_PER_PERSON):
+        raise UserError(
+            f"--stills {stills!r}: give the number of pictures of each person, from 0 to {MAX_STILLS_PER_PERSON}"
+        )
     if not stills:
         return
     before = read_record(request.export) if (request.export / RECORD).is_file() else None
@@ -32,20 +34,20 @@ def refuse_stills(request: Request, config: CurationConfig) -> None:
     if request.voice_references or (before and before.voice_references):
         raise UserError("--stills and --voice-references cannot be combined, because a picture has no voice")
     control = parse_control(request.control) or (before.control if before else ())
-    if not with_control(trainer, target_of(trainer, None), control)._takes_stills:
+    if not add_control_videos(trainer, target_of(trainer, None), control)._takes_stills:
         raise UserError("--stills and --control cannot be combined, because a picture has no control video")
     for name, is_on in {"people.find": config.people.find, "run.store_analysis": config.run.store_analysis}.items():
         if not is_on:
-            remedy = "leave that setting on" if request.read_stored_settings() is None else start_again(request)
+            remedy = "leave that setting on" if request.read_stored_settings() is None else suggest_new_build(request)
             raise UserError(f"--stills needs {name}=true; {remedy}")
 
 
-def recall_stills(request: Request, reused: Sequence[Path], *, is_begun: bool) -> Request:
+def restore_stills_option(request: BuildRequest, reused: Sequence[Path], *, is_begun: bool) -> BuildRequest:
     """``request`` with the ``stills`` of its last run, or else of the ``reused`` datasets, unless it names some."""
     if is_begun and has_file(request.dataset, STILLS_NAME):
-        last = count_wanted(read_stills(request.dataset))
+        last = get_stills_per_person(read_stills(request.dataset))
         return replace(request, stills=last if request.stills is None else request.stills)
     if request.stills is None:
-        counts = (count_wanted(read_stills(each)) for each in reused if has_file(each, STILLS_NAME))
+        counts = (get_stills_per_person(read_stills(each)) for each in reused if has_file(each, STILLS_NAME))
         return replace(request, stills=max(counts, default=0) or None)
     return replace(request, stills=request.stills or None)  # there is nothing to take back

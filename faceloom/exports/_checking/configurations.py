@@ -6,7 +6,14 @@ from pathlib import Path
 
 import yaml
 
-from faceloom.exports._checking.listing import Bucket, Listing, describe_absence, find_videos, list_images, report_fault
+from faceloom.exports._checking.listing import (
+    BucketSizeFn,
+    Listing,
+    find_videos,
+    list_images,
+    make_fault_listing,
+    make_missing_folder_fault,
+)
 from faceloom.exports._relocate import Move
 from faceloom.exports._targets.frames import Lengths
 from faceloom.exports._targets.loader import AT_START, Loader
@@ -15,42 +22,42 @@ from faceloom.exports.rows import Fault, beside
 
 
 @dataclass(frozen=True)
-class Folder:
+class TrainerVideoFolder:
     """A folder of videos, and the ``lengths`` that they are trained in. Each must give the shortest."""
 
     path: Path
     loader: Loader
     lengths: Lengths
-    bucket: Bucket | None = None
+    bucket: BucketSizeFn | None = None
     no_videos: Fault | None = None
     """If only its images are read: the fault of having videos there."""
 
 
-def any_length(target: Target, most: int = 1000) -> Lengths:
+def list_valid_lengths(target: Target, most: int = 1000) -> Lengths:
     """The lengths of a trainer that takes as many frames of each video as the model can, up to ``most``."""
     return tuple(filter(target.takes, range(most + 1))) or (target.fewest,)
 
 
 def list_folders(
-    path: Path, named: Iterator[Folder | Fault], target: Target, asked: Lengths | None, move: Move
+    path: Path, named: Iterator[TrainerVideoFolder | Fault], target: Target, asked: Lengths | None, move: Move
 ) -> Iterator[Listing]:
     """``named`` reads the configuration at ``path``, and may fail at bad content. Raises ``OSError`` if it is unreadable."""
     for found in _collect(named, target):
-        if not isinstance(found, Folder):
-            yield report_fault(path, target, found)
+        if not isinstance(found, TrainerVideoFolder):
+            yield make_fault_listing(path, target, found)
             continue
         folder, reader = Path(move.follow(str(found.path))), replace(target, loader=found.loader)
         if found.no_videos:
             has_videos = any(row.cells for row in beside(folder, reader))
-            yield report_fault(path, target, found.no_videos) if has_videos else list_images(folder, reader)
+            yield make_fault_listing(path, target, found.no_videos) if has_videos else list_images(folder, reader)
         elif not folder.is_dir():
-            yield report_fault(path, target, describe_absence(folder))
+            yield make_fault_listing(path, target, make_missing_folder_fault(folder))
         else:
             rows = find_videos(folder, reader)
             yield Listing._from_lengths(rows, reader, asked or found.lengths, target.fps, Path(), found.bucket)
 
 
-def _collect(found: Iterator[Folder | Fault], target: Target) -> list[Folder | Fault]:
+def _collect(found: Iterator[TrainerVideoFolder | Fault], target: Target) -> list[TrainerVideoFolder | Fault]:
     try:
         return list(found) or [Fault("names no folder", AT_START, "add one")]
     except KeyError as error:

@@ -7,8 +7,8 @@ from pathlib import Path
 import av
 import numpy as np
 
-from faceloom.curation.footage._soundtrack.mixing import SILENCE, peak
-from faceloom.curation.footage._soundtrack.sound import samples_of, tracks_of
+from faceloom.curation.footage._soundtrack.mixing import SILENCE_AMPLITUDE, peak_amplitude
+from faceloom.curation.footage._soundtrack.sound import get_audio_samples, list_audio_tracks
 from faceloom.curation.footage.containers import open_footage, packets_of
 from faceloom.curation.footage.video import NotAFileError
 from faceloom.errors import UserError
@@ -21,7 +21,7 @@ _MUTE = "learns lips that move without a voice"
 
 
 @dataclass
-class Heard:
+class AudioLevelStats:
     """How long a sound lasts, its peak, how many values are at full scale and stay there, and its energy."""
 
     seconds: float = 0.0
@@ -37,7 +37,7 @@ class Heard:
         """Add the next block, float32 ``[channels, n]``."""
         full = np.abs(sound) >= _FULL_SCALE
         self.seconds += sound.shape[1] / rate
-        self.peak = max(self.peak, peak(sound))
+        self.peak = max(self.peak, peak_amplitude(sound))
         self.full += int(full.sum())
         self.flat += int((full[:, 1:] & full[:, :-1]).sum())
         self.energy += float(np.square(sound).sum()) / len(sound)
@@ -45,7 +45,7 @@ class Heard:
 
     def find_level_fault(self, column: str) -> Fault | None:
         """What is wrong with its level."""
-        if self.peak <= SILENCE:
+        if self.peak <= SILENCE_AMPLITUDE:
             return Fault(f"{column} is silent", _MUTE, "use the track with the voice, or delete the row")
         if self.mixed_energy < _CANCELLED * self.energy:
             return Fault(f"{column} has channels that cancel each other", _MUTE, "keep one of them")
@@ -55,14 +55,14 @@ class Heard:
         return None
 
 
-def listen(path: Path) -> Heard:
+def measure_audio_levels(path: Path) -> AudioLevelStats:
     """Raises :class:`NotAFileError` or :class:`UserError` if ``path`` has no audio that can be read."""
     if not path.is_file():
         raise NotAFileError(f"{path} does not exist")
-    heard = Heard()
+    heard = AudioLevelStats()
     try:
         with open_footage(str(path)) as container:
-            tracks = tracks_of(container)
+            tracks = list_audio_tracks(container)
             if not tracks:
                 raise UserError(f"{path} has no audio")
             frames = (frame for packet in packets_of(container, tracks[0]) for frame in tracks[0].decode(packet))
@@ -72,7 +72,7 @@ def listen(path: Path) -> Heard:
                     if not heard.seconds:
                         heard.start_s = frame.time or 0.0
                     for block in in_floats.resample(frame):
-                        heard.add(samples_of(block), block.sample_rate)
+                        heard.add(get_audio_samples(block), block.sample_rate)
     except av.FFmpegError as error:
         raise UserError(f"{path} cannot be read as audio ({error.strerror})") from None
     return heard

@@ -7,10 +7,10 @@ from pathlib import Path
 from faceloom.exports._targets.frames import Lengths
 from faceloom.exports._targets.sizes import Size
 from faceloom.exports._targets.target import ASIDE, Target
-from faceloom.exports.rows import Fault, Row, _stills_in, beside, listed
-from faceloom.shards._decisions.left_out import DROPPED
+from faceloom.exports.rows import Fault, Row, _iter_still_rows, beside, listed
+from faceloom.shards._decisions.left_out import DROPPED_REASON
 
-Bucket = Callable[[Size, int], Size]
+BucketSizeFn = Callable[[Size, int], Size]
 """The size that a video of this size is trained at, if it gives so many frames."""
 
 
@@ -26,7 +26,7 @@ class Listing:
     """How many frames per second its videos need."""
     root: Path
     """What the paths of files are relative to."""
-    bucket: Bucket | None = None
+    bucket: BucketSizeFn | None = None
     """None if the trainer's configuration is not known, or keeps the shape of each video."""
     longer: tuple[int, ...] = ()
     """Further lengths, ascending. A video is trained in the longest that it has."""
@@ -37,12 +37,18 @@ class Listing:
 
     @classmethod
     def _from_lengths(
-        cls, rows: Iterator[Row], target: Target, lengths: Lengths, fps: float, root: Path, bucket: Bucket | None = None
+        cls,
+        rows: Iterator[Row],
+        target: Target,
+        lengths: Lengths,
+        fps: float,
+        root: Path,
+        bucket: BucketSizeFn | None = None,
     ) -> "Listing":
         return cls(rows, target, lengths[0], fps, root, bucket, lengths[1:])
 
 
-def with_optional(path: Path, target: Target, form: str = "") -> Target:
+def add_optional_columns(path: Path, target: Target, form: str = "") -> Target:
     """The target with those of its optional columns that any row of the list has. The trainer then needs them in all."""
     optional = {**target.optional, **{column: part for part, column in target._controls.items()}}
     found = {column for row in (listed(path, target, form) if optional else ()) for column in row.cells or ()}
@@ -60,17 +66,17 @@ def find_videos(folder: Path, target: Target, *, named: bool = True) -> Iterator
             is_empty = False
             yield row
         elif named:
-            yield Row(row.name, None, (Fault(DROPPED, "trains on it", "name only the folder of the videos"),))
+            yield Row(row.name, None, (Fault(DROPPED_REASON, "trains on it", "name only the folder of the videos"),))
     if is_empty:
         yield Row(str(folder), None, (Fault("has no videos", "has nothing to read", "give another folder"),))
 
 
-def report_fault(path: Path, target: Target, fault: Fault) -> Listing:
+def make_fault_listing(path: Path, target: Target, fault: Fault) -> Listing:
     """One row with a ``fault`` of the configuration at ``path``."""
     return Listing(iter([Row(path.name, None, (fault,))]), target, 1, target.fps, Path())
 
 
-def describe_absence(folder: Path) -> Fault:
+def make_missing_folder_fault(folder: Path) -> Fault:
     """The fault of naming a ``folder`` that does not exist."""
     remedy = "correct the path" if folder.is_absolute() else "write the absolute path"
     return Fault(f"{folder} does not exist, seen from {Path.cwd()}", "finds nothing there", remedy)
@@ -81,13 +87,13 @@ def list_images(folder: Path, target: Target) -> Listing:
 
     def find_rows() -> Iterator[Row]:
         row = None
-        for row in _stills_in(folder, target):
+        for row in _iter_still_rows(folder, target):
             yield replace(row, name=f"{folder.name}/{row.name}")
         if row is None:
             fault = (
                 Fault("has no images", "has nothing to read", "restore them")
                 if folder.is_dir()
-                else describe_absence(folder)
+                else make_missing_folder_fault(folder)
             )
             yield Row(str(folder), None, (fault,))
 

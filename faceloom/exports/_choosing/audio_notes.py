@@ -5,21 +5,21 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from faceloom.curation._audio import roles as _roles
-from faceloom.curation._audio.said import TRANSCRIPT
-from faceloom.curation._audio.whisper import SCRIPTS
+from faceloom.curation._audio.said import TRANSCRIPT_MEASURE
+from faceloom.curation._audio.whisper import CHINESE_SCRIPT_PROMPTS
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.measure._transcript import CPU_MODEL, GPU_MODEL
 from faceloom.exports._choosing.audio_rules import is_judged_later
 from faceloom.exports.plan import ExportPlan
 from faceloom.host._commands import quote_path
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.shards._side_tables.measures import find_measure
 from faceloom.shards.dataset import DatasetRecord
 
 _SMALL_WHISPER = re.compile(r"whisper-(?:tiny|base|small|medium)(?:\.en)?/?$")
 
 
-def audio_notes(plan: ExportPlan, clips: int, with_words: int, in_chinese: int) -> Iterator[str]:
+def describe_audio_problems(plan: ExportPlan, clips: int, with_words: int, in_chinese: int) -> Iterator[str]:
     """The lines for an export of so many ``clips``, of which ``with_words`` have what is said in their prompt.
 
     ``in_chinese`` of these quote Chinese.
@@ -33,21 +33,21 @@ def audio_notes(plan: ExportPlan, clips: int, with_words: int, in_chinese: int) 
             why = "their speech was not understood well enough, or was not transcribed when they were cut"
             why = f"they have another voice, {why}" if plan.record.other_voices else why
         else:
-            command = f"faceloom measure {quote_path(plan.dataset)} --measure {TRANSCRIPT}"
+            command = f"faceloom measure {quote_path(plan.dataset)} --measure {TRANSCRIPT_MEASURE}"
             why = f"run `{command}`, then export to a new folder"
-        yield f"note: no words in {clips - with_words} of {counted(clips, 'prompt')}; {why}"
+        yield f"note: no words in {clips - with_words} of {pluralize(clips, 'prompt')}; {why}"
         if whisper and (better := _better(whisper)):
             yield f"note: {better}"
-    if in_chinese and whisper and whisper.get("language") not in SCRIPTS:
+    if in_chinese and whisper and whisper.get("language") not in CHINESE_SCRIPT_PROMPTS:
         yield (
-            f"note: Whisper chose between simplified and traditional characters for {counted(in_chinese, 'prompt')}; "
+            f"note: Whisper chose between simplified and traditional characters for {pluralize(in_chinese, 'prompt')}; "
             "to choose yourself, transcribe with --set measures.transcript.language=zh-Hans or zh-Hant"
         )
     sound = config.sound
     unchecked = []
     if not (is_judged_later(sound) or sound.fix_sync or sound.max_offset_ms is not None):
         unchecked.append("sync")
-    if not (plan.record.other_voices or _roles.MEASURE in config.measures):
+    if not (plan.record.other_voices or _roles.SPEAKER_MEASURE in config.measures):
         unchecked.append("people who speak at once")
     if unchecked:
         yield (
@@ -58,9 +58,9 @@ def audio_notes(plan: ExportPlan, clips: int, with_words: int, in_chinese: int) 
 
 def _transcript_settings(plan: ExportPlan, config: CurationConfig) -> Mapping[str, Any] | None:
     """None if the dataset has no transcripts, and empty if they come from a table or from a measure of the user's."""
-    if TRANSCRIPT in config.measures:
-        return {"model": CPU_MODEL, **config.measures[TRANSCRIPT]}
-    record = find_measure(plan.dataset, TRANSCRIPT)
+    if TRANSCRIPT_MEASURE in config.measures:
+        return {"model": CPU_MODEL, **config.measures[TRANSCRIPT_MEASURE]}
+    record = find_measure(plan.dataset, TRANSCRIPT_MEASURE)
     return None if record is None else dict((record.declaration or {}).get("settings", {}))
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pyarrow as pa
 
-from faceloom.curation._audio.roles import MEASURE
+from faceloom.curation._audio.roles import SPEAKER_MEASURE
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.rules.table import first_failure
@@ -26,7 +26,7 @@ _REASONS = {
 }
 
 
-def audio_limits(sound: SoundConfig) -> dict[str, float]:
+def get_audio_limits(sound: SoundConfig) -> dict[str, float]:
     """The limits by their keys in the section ``sound``, for a run with these settings."""
     limits = _LIMITS | ({"min_sync_gain": _MIN_SYNCNET_GAIN} if sound.syncnet else {})
     return {key: value for key, value in limits.items() if not (sound.fix_sync and key == "max_offset_ms")}
@@ -42,7 +42,7 @@ def is_judged_later(sound: SoundConfig) -> bool:
     return sound.own_turns and not has_limits(sound)
 
 
-def unfit_audio(dataset: Path, part: int, config: CurationConfig) -> dict[str, str]:
+def find_unfit_audio(dataset: Path, part: int, config: CurationConfig) -> dict[str, str]:
     """The clips of ``part`` that break a limit, each with the reason. A clip without a statistic passes its limit."""
     if not is_judged_later(config.sound):
         return {}
@@ -55,7 +55,7 @@ def judge_audio(table: pa.Table, config: CurationConfig) -> dict[str, str]:
     sound = config.sound
     if not is_judged_later(sound):
         return {}
-    limited = config.model_copy(update={"sound": sound.model_copy(update=audio_limits(sound))})
+    limited = config.model_copy(update={"sound": sound.model_copy(update=get_audio_limits(sound))})
     # The table skips every rule but those of the audio, because only their statistics are read.
     found = {}
     for row in table.to_pylist():
@@ -67,8 +67,8 @@ def judge_audio(table: pa.Table, config: CurationConfig) -> dict[str, str]:
 
 def require_speakers(option: str, dataset: Path, config: CurationConfig) -> None:
     """Raise :class:`UserError` for ``option`` unless ``dataset`` says who speaks. It need not exist yet."""
-    if MEASURE not in config.measures and find_measure(dataset, MEASURE) is None:
+    if SPEAKER_MEASURE not in config.measures and find_measure(dataset, SPEAKER_MEASURE) is None:
         raise UserError(
             f"{option}: {dataset} does not say who speaks; first run: "
-            f"faceloom measure {quote_path(dataset)} --measure {MEASURE}"
+            f"faceloom measure {quote_path(dataset)} --measure {SPEAKER_MEASURE}"
         )

@@ -19,19 +19,19 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from faceloom.curation._select.clip_lengths import _ROUNDED_S
+from faceloom.curation._select.clip_lengths import _TIMESTAMP_ERROR_S
 from faceloom.errors import UserError
-from faceloom.exports._states import UNCHOSEN
+from faceloom.exports._states import UNCHOSEN_MESSAGE
 from faceloom.exports.outcomes import _read_fragments
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.cuts import find_successors, read_cut_samples
-from faceloom.shards._decisions.left_out import despite, unwanted
-from faceloom.shards._decisions.replaced import Replaced
-from faceloom.shards._selecting.choosing import choose
-from faceloom.shards._selecting.composition import choice_lines
-from faceloom.shards._selecting.selection import Selection
-from faceloom.shards._selecting.traits import read_traits, samples_meeting
+from faceloom.shards._decisions.cuts import find_recut_sample_ids, read_cut_samples
+from faceloom.shards._decisions.left_out import filter_still_left_out, get_always_left_out_ids
+from faceloom.shards._decisions.replaced import ReplacedRows
+from faceloom.shards._selecting.choosing import choose_samples
+from faceloom.shards._selecting.composition import describe_selection
+from faceloom.shards._selecting.selection import SampleQuota
+from faceloom.shards._selecting.traits import mask_matching_samples, read_traits
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import parquet_source, write_table
@@ -40,7 +40,7 @@ _NAME = "chosen.parquet"
 
 
 @dataclass(frozen=True)
-class Choice:
+class ExportClipChoice:
     """The chosen clips of each part of the dataset, and lines that tell of them."""
 
     parts: tuple[frozenset[str], ...]
@@ -59,25 +59,25 @@ class Choice:
         write_table(out / _NAME, pa.table(columns, metadata={"parts": str(len(self.parts))}))
 
 
-def select(
+def select_export_clips(
     dataset: Path,
     base: DatasetRecord,
     out: Path,
-    selection: Selection,
+    selection: SampleQuota,
     where: str | None,
     seconds: Sequence[float],
     done: Collection[int],
-) -> Choice:
+) -> ExportClipChoice:
     """The clips for the export ``out``, each of which lasts the longest of the ascending ``seconds`` that its sample has.
 
     The parts ``done`` are cut already. Raises :class:`UserError` if no clip is chosen, or if those of an earlier run
     cannot be chosen again.
     """
     traits = read_traits(dataset, base)
-    fitting = np.searchsorted(seconds, traits.seconds + _ROUNDED_S, "right")
+    fitting = np.searchsorted(seconds, traits.seconds + _TIMESTAMP_ERROR_S, "right")
     traits = replace(traits, seconds=np.array(seconds)[np.maximum(fitting - 1, 0)])
     table = SampleTable(dataset, base)
-    allowed = samples_meeting(table, traits, where, may_be_none=bool(done))
+    allowed = mask_matching_samples(table, traits, where, may_be_none=bool(done))
     ids = [rows["clip_id"].combine_chunks() for rows in ClipTable(dataset, range(base.manifest.blocks)).iter_samples()]
     stored, decided = _read(out) or (pa.table({"clip_id": pa.array([], pa.string())}), 0)
     was_unwanted = was_dropped = np.zeros(len(traits), bool)
@@ -87,41 +87,45 @@ def select(
     before = traits.mask_clips(stored["clip_id"]) & ~was_unwanted & ~was_dropped
     left_out = table.read_left_out()
     is_dropped = traits.mask_clips(table.sources.dropped["clip_id"])
-    is_unwanted = (traits.mask_clips(unwanted(left_out)) & ~is_dropped) | (is_dropped & was_unwanted)
+    is_unwanted = (traits.mask_clips(get_always_left_out_ids(left_out)) & ~is_dropped) | (is_dropped & was_unwanted)
     allowed = allowed & ~is_unwanted
     before |= traits.mask_clips(
-        pa.array(find_successors(dataset, traits.clip_id.filter(before & is_unwanted).to_pylist()), pa.string())
+        pa.array(find_recut_sample_ids(dataset, traits.clip_id.filter(before & is_unwanted).to_pylist()), pa.string())
     )
     afresh = not decided or np.any(was_unwanted & allowed)
     new = allowed & ~is_dropped
     if not afresh and not np.any(before & ~allowed):
         new &= traits.mask_clips(pa.chunked_array(ids[decided:], pa.string())) | was_dropped
     before = np.zeros(len(traits), bool) if afresh else before & allowed
-    before |= allowed & ~is_dropped & traits.mask_clips(read_cut_samples(dataset, Replaced(dataset, base))["clip_id"])
+    before |= (
+        allowed & ~is_dropped & traits.mask_clips(read_cut_samples(dataset, ReplacedRows(dataset, base))["clip_id"])
+    )
     # A worse copy would use up a part of the amounts.
-    new &= ~traits.mask_clips(despite(left_out, traits.clip_id.filter(~allowed))["clip_id"])
+    new &= ~traits.mask_clips(filter_still_left_out(left_out, traits.clip_id.filter(~allowed))["clip_id"])
     taken = (
-        choose(traits, selection, new, before)
+        choose_samples(traits, selection, new, before)
         if new.any() or not (decided or (is_unwanted | is_dropped).any())
         else before
     )
     chosen = frozenset(traits.clip_id.filter(taken).to_pylist())
     parts = tuple(chosen.intersection(of_part.to_pylist()) for of_part in ids)
-    if not decided and any(held != parts[part] for part, held in read_held(out, done).items()):
+    if not decided and any(held != parts[part] for part, held in read_previous_choice(out, done).items()):
         raise UserError(f"{selection} selects other clips now than those that {out} holds; choose another --out")
-    notes = choice_lines(traits, selection, allowed & ~is_dropped, taken & ~is_dropped)
+    notes = describe_selection(traits, selection, allowed & ~is_dropped, taken & ~is_dropped)
     if not afresh:
         # The caps need not be why there is less: what was taken down is not replaced.
         notes = (notes[0], "note: the clips of earlier runs stay chosen; to choose afresh, export to another folder")
     waiting = (is_dropped | ~allowed) & ~is_unwanted & ~taken
     others = (tuple(traits.clip_id.filter(each).to_pylist()) for each in (is_unwanted, waiting))
-    return Choice(parts, notes, *others)
+    return ExportClipChoice(parts, notes, *others)
 
 
-def read_held(out: Path, parts: Collection[int]) -> dict[int, frozenset[str]]:
+def read_previous_choice(out: Path, parts: Collection[int]) -> dict[int, frozenset[str]]:
     """The clips that were chosen when each of these committed ``parts`` was last updated."""
     return {
-        part: frozenset(rows["clip_id"].filter(pc.not_equal(rows["message"].fill_null(""), UNCHOSEN)).to_pylist())
+        part: frozenset(
+            rows["clip_id"].filter(pc.not_equal(rows["message"].fill_null(""), UNCHOSEN_MESSAGE)).to_pylist()
+        )
         for part, rows in _read_fragments(out, parts, ["clip_id", "message"])
     }
 

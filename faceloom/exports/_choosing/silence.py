@@ -6,21 +6,23 @@ from pathlib import Path
 
 import pyarrow as pa
 
-from faceloom.curation._audio.roles import MEASURE, ROLE_COLUMN, SPEAKING_COLUMN, keeps_silent
+from faceloom.curation._audio.roles import ROLE_COLUMN, SPEAKER_MEASURE, SPEAKING_COLUMN, is_silent_or_listening
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.exports._choosing.audio_rules import require_speakers
-from faceloom.exports._states import State
+from faceloom.exports._states import ClipExportState
 from faceloom.exports._updating.left_out import SCHEMA
 from faceloom.exports.targets import TARGETS
-from faceloom.managing._measured import measured_rows
+from faceloom.managing._measured import read_measure_rows
 from faceloom.shards._contents.table import SampleTable
 
 OPTION = "--silent-share"
-SURPLUS = f"the person is silent or listens, and {OPTION} leaves no room"
+SURPLUS_SILENCE_MESSAGE = f"the person is silent or listens, and {OPTION} leaves no room"
 
 
-def refuse_silence(share: float, trainer: str, dataset: Path, config: CurationConfig, *, has_voices: bool) -> None:
+def validate_silent_share(
+    share: float, trainer: str, dataset: Path, config: CurationConfig, *, has_voices: bool
+) -> None:
     """Raise :class:`UserError` unless the trainer gets audio, and ``dataset`` can have such clips. It need not exist yet."""
     if not (isinstance(share, int | float) and 0 <= share <= 1):
         raise UserError(f"{OPTION} {share}: give a share from 0 to 1, such as 0.15")
@@ -41,8 +43,12 @@ def refuse_silence(share: float, trainer: str, dataset: Path, config: CurationCo
 
 def find_silent(dataset: Path, part: int) -> dict[str, str]:
     """``silent`` or ``listening``, by id, for each such sample of ``part``."""
-    rows = measured_rows(dataset, part, MEASURE, [ROLE_COLUMN, SPEAKING_COLUMN])
-    return {row["clip_id"]: row[ROLE_COLUMN] for row in rows if keeps_silent(row[ROLE_COLUMN], row[SPEAKING_COLUMN])}
+    rows = read_measure_rows(dataset, part, SPEAKER_MEASURE, [ROLE_COLUMN, SPEAKING_COLUMN])
+    return {
+        row["clip_id"]: row[ROLE_COLUMN]
+        for row in rows
+        if is_silent_or_listening(row[ROLE_COLUMN], row[SPEAKING_COLUMN])
+    }
 
 
 def find_surplus(table: SampleTable, share: float, chosen: Set[str] | None, absent: Set[str]) -> pa.Table:
@@ -57,8 +63,15 @@ def find_surplus(table: SampleTable, share: float, chosen: Set[str] | None, abse
         for clip, part, role, speaking_s in zip(*batch.to_pydict().values(), strict=True):
             if clip in absent or (chosen is not None and clip not in chosen):
                 continue
-            if keeps_silent(role, speaking_s):
-                rows.append({"clip_id": clip, "part": part, "state": State.UNWANTED, "message": SURPLUS})
+            if is_silent_or_listening(role, speaking_s):
+                rows.append(
+                    {
+                        "clip_id": clip,
+                        "part": part,
+                        "state": ClipExportState.UNWANTED,
+                        "message": SURPLUS_SILENCE_MESSAGE,
+                    }
+                )
             else:
                 others += 1
         found.append(pa.Table.from_pylist(rows, SCHEMA))

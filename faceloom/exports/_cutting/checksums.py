@@ -15,16 +15,16 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.curation._analyse.store import digest
+from faceloom.curation._analyse.store import hash_inputs
 from faceloom.errors import UserError
-from faceloom.exports._cutting.copying import EARLIER_SCHEMA
+from faceloom.exports._cutting.copying import REUSABLE_FILES_SCHEMA
 from faceloom.exports._packing import contents
-from faceloom.exports._storage import find_bytes
+from faceloom.exports._storage import read_bytes_if_exists
 from faceloom.exports.cutting import Cut
 from faceloom.exports.outcomes import _open_fragments, is_set_aside
 from faceloom.exports.plan import read_record
 from faceloom.exports.targets import ASIDE
-from faceloom.shards._side_tables.analysis import EXPORT_TABLE, analysed_parts, record_path, table_path
+from faceloom.shards._side_tables.analysis import EXPORT_TABLE, list_analysed_parts, record_path, table_path
 from faceloom.storage._whole_files import map_parts, parquet_source, remove_temporaries, write_table
 
 _SCHEMA = pa.schema(dict.fromkeys(("clip", "key", "part", "sha256"), pa.string()))
@@ -32,17 +32,19 @@ _UNREADABLE = UserError, OSError, KeyError, ValueError, pa.ArrowException
 
 
 @dataclass(frozen=True)
-class Checksums:
+class ExportChecksums:
     """Those that an export of ``dataset`` leaves there, and the files of an ``earlier`` export that it may copy."""
 
     dataset: Path
     earlier: pa.Table
 
     @classmethod
-    def load(cls, dataset: Path, exports: Mapping[Path, Path] | None = None) -> "Checksums":
+    def load(cls, dataset: Path, exports: Mapping[Path, Path] | None = None) -> "ExportChecksums":
         """``exports`` are the earlier ones, by their datasets. What cannot be read of them is left out."""
         parts = [table for each in (exports or {}).items() for table in _files(*each)]
-        return cls(dataset, pa.concat_tables([EARLIER_SCHEMA.empty_table(), *parts]).sort_by("key").combine_chunks())
+        return cls(
+            dataset, pa.concat_tables([REUSABLE_FILES_SCHEMA.empty_table(), *parts]).sort_by("key").combine_chunks()
+        )
 
     def remove_unfinished_writes(self) -> None:
         """Delete what a killed export has left among the checksums."""
@@ -50,21 +52,21 @@ class Checksums:
 
     def write(self, part: int, cuts: Sequence[Cut], listed: Sequence[str] = ()) -> None:
         """Store those of one part, if it has an analysis. The other clips that its fragment has ``listed`` keep theirs."""
-        if find_bytes(record_path(self.dataset, part)) is None:
+        if read_bytes_if_exists(record_path(self.dataset, part)) is None:
             return
         rows = [
-            {"clip": digest(cut.clip.clip_id), "key": cut._written.key, "part": name, "sha256": sha256}
+            {"clip": hash_inputs(cut.clip.clip_id), "key": cut._written.key, "part": name, "sha256": sha256}
             for cut in cuts
             if cut._written is not None
             for name, sha256 in sorted(cut._written.sha256.items())
         ]
         path = table_path(self.dataset, EXPORT_TABLE, part)
         ids = [cut.clip.clip_id for cut in cuts]
-        if hashes := set(map(digest, set(listed) - set(ids))):
+        if hashes := set(map(hash_inputs, set(listed) - set(ids))):
             with suppress(*_UNREADABLE):
                 rows += [row for row in _stored(self.dataset, part) if row["clip"] in hashes]
             # The bytes must not depend on which clips had to wait for their source.
-            order = {digest(clip): at for at, clip in enumerate(dict.fromkeys([*listed, *ids]))}
+            order = {hash_inputs(clip): at for at, clip in enumerate(dict.fromkeys([*listed, *ids]))}
             rows.sort(key=lambda row: order[row["clip"]])
         write_table(path, pa.Table.from_pylist(rows, _SCHEMA))
 
@@ -85,20 +87,20 @@ def _files(dataset: Path, export: Path) -> list[pa.Table]:
     def of_part(part: int) -> pa.Table:
         with suppress(*_UNREADABLE):
             places = {
-                digest(row["clip_id"]): (f"{folder}/{ASIDE}" if is_set_aside(row) else folder, row["clip_id"])
+                hash_inputs(row["clip_id"]): (f"{folder}/{ASIDE}" if is_set_aside(row) else folder, row["clip_id"])
                 for row in read(part).to_pylist()
                 if row["outcome"] == "exported" or is_set_aside(row)
             }
-            packed = find_packed(part // contents.VOLUME_PARTS)
+            packed = find_packed(part // contents.PARTS_PER_VOLUME)
             files = [
                 {**row, "path": packed.get(place[1]) or f"{place[0]}/{target.file(row['part'], place[1])}"}
                 for row in _stored(dataset, part)
                 if (place := places.get(row["clip"]))
             ]
-            return pa.Table.from_pylist(files, EARLIER_SCHEMA)
-        return EARLIER_SCHEMA.empty_table()
+            return pa.Table.from_pylist(files, REUSABLE_FILES_SCHEMA)
+        return REUSABLE_FILES_SCHEMA.empty_table()
 
-    return map_parts(dataset, of_part, analysed_parts(dataset))
+    return map_parts(dataset, of_part, list_analysed_parts(dataset))
 
 
 def _stored(dataset: Path, part: int) -> list[dict[str, Any]]:

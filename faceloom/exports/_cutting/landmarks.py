@@ -15,7 +15,7 @@ from av.video.reformatter import VideoReformatter
 from faceloom.curation._frames.spans import runs_of
 from faceloom.curation.crop._planes import Picture
 from faceloom.curation.footage.mp4 import Mp4Writer
-from faceloom.exports._cutting.takes import Take
+from faceloom.exports._cutting.takes import ClipCutSpec
 from faceloom.exports._cutting.timeline import UnfitError
 from faceloom.exports.faces import _mesh_boxes
 from faceloom.exports.targets import Part
@@ -38,13 +38,13 @@ def _load_models(blendshapes: bool) -> tuple[Landmarker, CanonicalFace]:
     return Landmarker(file, _blendshapes=blendshapes), read_geometry(file)
 
 
-class FaceFollower:
+class ClipFaceTracker:
     """Measures the face in the pictures of a ``take``; blendshapes and pose only if they are wanted ``in_full``.
 
     The sample says which face it is. Beyond the sample, that face is followed from frame to frame, also backwards.
     """
 
-    def __init__(self, take: Take, fps: int, *, in_full: bool) -> None:
+    def __init__(self, take: ClipCutSpec, fps: int, *, in_full: bool) -> None:
         self._take = take
         self._fps = fps
         self._in_full = in_full
@@ -98,7 +98,7 @@ class FaceFollower:
         return interpolate_missing(LandmarkRecord(points, blendshapes, pose, found, *size), most)
 
 
-def write_measured(path: Path, part: Part, record: LandmarkRecord, fps: int, thickness: int) -> None:
+def write_landmark_file(path: Path, part: Part, record: LandmarkRecord, fps: int, thickness: int) -> None:
     """Write one of :data:`MEASURED`."""
     points_px = record.points * np.array([record.width, record.height, record.width], np.float32)
     if part == "landmarks":

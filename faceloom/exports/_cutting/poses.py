@@ -5,14 +5,14 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from faceloom.landmarks._body_networks import BodyNetworks
-from faceloom.landmarks._body_tracking import Tracker
-from faceloom.landmarks._skeleton import POINTS, draw
-from faceloom.landmarks._steadying import inside, steady
+from faceloom.landmarks._body_networks import BodyModels
+from faceloom.landmarks._body_tracking import SkeletonTracker
+from faceloom.landmarks._skeleton import POINTS, draw_skeleton
+from faceloom.landmarks._steadying import hide_outside_points, smooth_skeleton
 from faceloom.landmarks.landmarker import Box, Landmarker
 from faceloom.weights.node_models import bring_to_node
 
-__all__ = ["POSE_MODELS", "Follower", "Poses", "draw", "in_crop", "points_file"]
+__all__ = ["POSE_MODELS", "Follower", "PoseModels", "draw_skeleton", "encode_points_npy", "map_points_to_crop"]
 
 POSE_MODELS: dict[str, str] = dict.fromkeys(
     ("face_landmarker", "pose_landmark", "palm_detection", "hand_landmark"), "the skeleton of exported clips"
@@ -21,23 +21,23 @@ POSE_MODELS: dict[str, str] = dict.fromkeys(
 _MIN_LOOKS_PER_S = 11.9  # every second frame at 23.976 fps
 
 
-class Poses:
+class PoseModels:
     """The networks of one worker, on one thread. Raises :class:`faceloom.errors.UserError` if a model cannot be fetched."""
 
     def __init__(self) -> None:
         files = bring_to_node(POSE_MODELS)
         self._faces = Landmarker(files["face_landmarker"])
-        self._networks = BodyNetworks(files["pose_landmark"], files["palm_detection"], files["hand_landmark"])
+        self._networks = BodyModels(files["pose_landmark"], files["palm_detection"], files["hand_landmark"])
 
     def start_tracking(self, fps: float) -> "Follower":
         """Begin a clip with ``fps`` frames per second. Clips do not affect each other."""
-        return Follower(Tracker(self._networks, self._faces), float(fps))
+        return Follower(SkeletonTracker(self._networks, self._faces), float(fps))
 
 
 class Follower:
     """Collects the skeleton of one clip. The networks see at least 12 frames per second; the others are interpolated."""
 
-    def __init__(self, tracker: Tracker, fps: float) -> None:
+    def __init__(self, tracker: SkeletonTracker, fps: float) -> None:
         self._tracker = tracker
         self._fps = fps
         self._every = max(int(fps / _MIN_LOOKS_PER_S), 1)
@@ -59,19 +59,21 @@ class Follower:
         if not self._frames:
             return np.zeros((0, POINTS, 3), np.float32)
         face_px = float(np.median(self._faces_px))
-        return steady(self._tracker.build_skeletons(), self._every, self._frames, self._fps, face_px, self._size)
+        return smooth_skeleton(
+            self._tracker.build_skeletons(), self._every, self._frames, self._fps, face_px, self._size
+        )
 
 
-def in_crop(points: np.ndarray, crop_xywh: Sequence[float], size: tuple[int, int]) -> np.ndarray:
+def map_points_to_crop(points: np.ndarray, crop_xywh: Sequence[float], size: tuple[int, int]) -> np.ndarray:
     """``points[T, 62, 3]`` of the source, in px of its part ``crop_xywh`` scaled to ``size`` = (width, height).
 
     Points outside are hidden, and the neck with either shoulder: Wan's network is not confident of what it cannot see.
     """
     x, y, width, height = crop_xywh
-    return inside((points - np.array([x, y, 0])) * np.array([size[0] / width, size[1] / height, 1]), size)
+    return hide_outside_points((points - np.array([x, y, 0])) * np.array([size[0] / width, size[1] / height, 1]), size)
 
 
-def points_file(points: np.ndarray) -> bytes:
+def encode_points_npy(points: np.ndarray) -> bytes:
     """``points[T, 62, 3]`` as a ``.npy`` file of float32."""
     file = io.BytesIO()
     np.save(file, np.ascontiguousarray(points, "<f4"), allow_pickle=False)

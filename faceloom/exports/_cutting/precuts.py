@@ -13,15 +13,15 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from faceloom.exports._cutting.copying import Written, _checked, _sha256, make_key
+from faceloom.exports._cutting.copying import ClipFileChecksums, _read_verified, _sha256, make_cache_key
 from faceloom.exports._cutting.landmarks import MEASURED
-from faceloom.exports._cutting.reframing import Shapes
+from faceloom.exports._cutting.reframing import ExportCrops
 from faceloom.exports._cutting.s3 import copy_unchanged, is_s3, remove_many, write_video
 from faceloom.exports.targets import Part, Target
 from faceloom.host._files import sync_folder
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards.dataset import _PRECUT_FOLDER, DatasetRecord
-from faceloom.shards.schema import _TOKENS_FROM
+from faceloom.shards.schema import _TOKENS_FROM_KEY
 from faceloom.storage._whole_files import (
     file_names,
     files_below,
@@ -33,7 +33,7 @@ from faceloom.storage._whole_files import (
 )
 from faceloom.storage.location import is_remote
 
-_ADDED_LATER = {"flow", "face_frame", "reference_frame", "face_encoder", "statistics", _TOKENS_FROM}
+_ADDED_LATER = {"flow", "face_frame", "reference_frame", "face_encoder", "statistics", _TOKENS_FROM_KEY}
 """What may differ between the ``meta`` of a draft and that of its sample."""
 _DIGITS = 2
 """So many of a name are its subfolder, which a task can list and empty."""
@@ -42,7 +42,7 @@ _BLOCKS_PER_TASK = 32
 
 @dataclass(frozen=True)
 class Precut:
-    """A ``video`` that has passed the export's checks. ``key`` is that of :class:`Written`."""
+    """A ``video`` that has passed the export's checks. ``key`` is that of :class:`ClipFileChecksums`."""
 
     video: bytes
     key: str
@@ -74,7 +74,7 @@ def store_precut(path: Path, precut: bytes) -> None:
 
 
 @dataclass(frozen=True)
-class Stored:
+class StoredPrecut:
     """What the note says of the video at ``path``."""
 
     path: Path
@@ -86,7 +86,7 @@ class Stored:
     """The same two for each file beside it."""
 
     @classmethod
-    def find(cls, path: Path) -> "Stored | None":
+    def find(cls, path: Path) -> "StoredPrecut | None":
         """None if the note is missing or damaged. The single file of a released version is split first."""
         note = _read_sealed(_locate_note(path))
         released = path.parent.with_name(path.stem)
@@ -96,21 +96,23 @@ class Stored:
             note = _read_sealed(_locate_note(path))
         return None if note is None else cls(path, *json.loads(note))
 
-    def place_all_files(self, locate: Callable[[Part], Path]) -> Written | None:
+    def place_all_files(self, locate: Callable[[Part], Path]) -> ClipFileChecksums | None:
         """Do :meth:`place_video` for each of the clip's files, or for none."""
         files: dict[Part, tuple[str, str | None]] = {**self.others, "video": (self.sha256, self.etag)}
         for done, (part, checks) in enumerate(files.items()):
-            if not Stored(self.path.with_suffix(f".{part}"), self.key, self.frames, *checks).place_video(locate(part)):
+            if not StoredPrecut(self.path.with_suffix(f".{part}"), self.key, self.frames, *checks).place_video(
+                locate(part)
+            ):
                 remove_many([*map(locate, files)][:done])
                 return None
-        return Written(self.key, {part: sha256 for part, (sha256, _) in files.items()}, copied=False)
+        return ClipFileChecksums(self.key, {part: sha256 for part, (sha256, _) in files.items()}, copied=False)
 
     def place_video(self, target: Path) -> bool:
         """Make ``target`` this video, or return False if that is lost or damaged. Raises ``OSError``."""
         if self.etag and is_s3(self.path) and is_s3(target) and copy_unchanged(self.path, target, self.etag):
             return True
-        if (video := _checked(self.path, self.sha256)) is None:
-            return _checked(target, self.sha256) is not None  # a killed run may have renamed it
+        if (video := _read_verified(self.path, self.sha256)) is None:
+            return _read_verified(target, self.sha256) is not None  # a killed run may have renamed it
         make_folder(target.parent)
         if not (is_remote(self.path) or is_remote(target)):
             with suppress(OSError):  # such as on another disk
@@ -122,12 +124,12 @@ class Stored:
 
 
 def remove_precuts(paths: Sequence[Path], others: Sequence[Part] = ()) -> None:
-    """Delete these videos, their ``others`` and their notes. What remains is left to :func:`remove_leftovers`."""
+    """Delete these videos, their ``others`` and their notes. What remains is left to :func:`remove_leftover_precuts`."""
     with suppress(OSError):
         remove_many([path.with_suffix(f".{kind}") for kind in ("video", *others, "note") for path in paths])
 
 
-def remove_leftovers(root: Path) -> None:
+def remove_leftover_precuts(root: Path) -> None:
     """Delete all that waits in the dataset ``root``: in a large one, with tasks."""
     top = root.absolute() / _PRECUT_FOLDER
     if (is_remote(top) or not top.is_symlink()) and (names := sorted(file_names(top))):
@@ -160,13 +162,13 @@ def _locate_note(path: Path) -> Path:
     return path.with_suffix(".note")
 
 
-def can_precut(target: Target, shapes: Shapes | None) -> bool:
+def can_precut(target: Target, shapes: ExportCrops | None) -> bool:
     """Whether curation knows the crops, and the trainer needs nothing else of a source than the clip."""
     is_known = shapes is not None and shapes.matches_curation
     return is_known and target.parts - MEASURED <= {"video", "caption"} and not target.together
 
 
-def can_precut_videos(target: Target, shapes: Shapes | None) -> bool:
+def can_precut_videos(target: Target, shapes: ExportCrops | None) -> bool:
     """Whether a clip with landmarks can be precut but for its reference image, which a worker of the export then adds."""
     is_known = shapes is not None and shapes.matches_curation
     return is_known and bool(target.parts & MEASURED) and target.parts - MEASURED == {"video", "caption", "reference"}
@@ -175,5 +177,5 @@ def can_precut_videos(target: Target, shapes: Shapes | None) -> bool:
 def precut_path(root: Path, meta: Mapping[str, Any], checksum: str | None, options: object) -> Path:
     """The file for the draft or sample with ``meta``, whose source has this ``file_checksum``."""
     drafted = {name: value for name, value in meta.items() if name not in _ADDED_LATER}
-    name = make_key([drafted, checksum, options])
+    name = make_cache_key([drafted, checksum, options])
     return root / f"{_PRECUT_FOLDER}/{name[:_DIGITS]}/{name}.video"

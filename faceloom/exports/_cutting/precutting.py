@@ -6,13 +6,13 @@ from pathlib import Path
 
 from faceloom.curation._clock import StepClock
 from faceloom.curation._cut.drafts import Draft
-from faceloom.curation._pipeline.fetch import _Sources
+from faceloom.curation._pipeline.fetch import _LastSourceCache
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.exports._cutting.copying import EARLIER_SCHEMA
+from faceloom.exports._cutting.copying import REUSABLE_FILES_SCHEMA
 from faceloom.exports._cutting.precuts import Precut, store_precut
-from faceloom.exports._cutting.reframing import Shapes
+from faceloom.exports._cutting.reframing import ExportCrops
 from faceloom.exports._targets.frames import Lengths
 from faceloom.exports.cutting import ClipCutter, KeptClip
 from faceloom.exports.targets import Target
@@ -28,11 +28,11 @@ class Precutter:
     root: str
     target: Target
     lengths: Lengths
-    shapes: Shapes
+    shapes: ExportCrops
     _can_store: bool = True
 
     def cut(
-        self, clip: Clip, sources: _Sources, draft: Draft, probed: Probe, reader: FrameReader, clock: StepClock
+        self, clip: Clip, sources: _LastSourceCache, draft: Draft, probed: Probe, reader: FrameReader, clock: StepClock
     ) -> Draft:
         """``draft`` with its clip. ``sources`` has ``clip`` open, and ``reader`` reads its part ``probed``."""
         if draft._earlier or not self._can_store:  # a build that has the sample's video mostly has the clip, too
@@ -62,11 +62,13 @@ class _DraftCutter(ClipCutter):
     def __init__(self, wanted: Precutter, out: str) -> None:
         config = wanted.shapes.config
         repeats = config.video.max_repeated_share if config.quality.judge_exports else None
-        how = wanted.target, wanted.lengths, config.storage, wanted.shapes, EARLIER_SCHEMA.empty_table(), repeats
+        how = wanted.target, wanted.lengths, config.storage, wanted.shapes, REUSABLE_FILES_SCHEMA.empty_table(), repeats
         super().__init__(wanted.root, out, *how)
         self._salvage = config.video.salvage
 
-    def cut_draft(self, clip: Clip, sources: _Sources, draft: Draft, probed: Probe, reader: FrameReader) -> Precut:
+    def cut_draft(
+        self, clip: Clip, sources: _LastSourceCache, draft: Draft, probed: Probe, reader: FrameReader
+    ) -> Precut:
         """As :meth:`Precutter.cut`, but raises whatever keeps the clip from being exported."""
         self._sources, kept = sources, KeptClip(0, clip, clip.clip_id, {}, "")
         landmarks = decode_field("landmarks.u16.npy", draft.fields["landmarks.u16.npy"])

@@ -7,17 +7,21 @@ from typing import Any
 import numpy as np
 
 from faceloom.curation._analyse.census import census_times
-from faceloom.curation._analyse.looks import Looks, look_at
+from faceloom.curation._analyse.looks import CensusFrames, scan_census_frames
 from faceloom.curation._select.sizing import blame_enlargement, frame_subject
 from faceloom.curation._select.snapping import fit_crop
 from faceloom.curation.character._bystanders import bystanders
-from faceloom.curation.character._character import Cast, _linked, face_height_px
+from faceloom.curation.character._character import Cast, _link_face_tracks, face_height_px
 from faceloom.curation.character._faces import FaceFinder
-from faceloom.curation.character._silhouettes import SilhouetteFinder, between, lasting
+from faceloom.curation.character._silhouettes import (
+    SilhouetteFinder,
+    keep_lasting_silhouettes,
+    merge_silhouettes_between,
+)
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop._crop import CropWindow, head_boxes
 from faceloom.curation.crop._export_crop import ExportConfig
-from faceloom.curation.crop._neighbours import corners
+from faceloom.curation.crop._neighbours import boxes_to_array
 from faceloom.curation.crop._surroundings import ASIDE, Surroundings
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.measure.text import TEXT_LOOKS_PER_S, find_text
@@ -26,13 +30,13 @@ from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Box, Face, Region, landmark_box
-from faceloom.shards._format.ledger_columns import CUT
+from faceloom.shards._format.ledger_columns import CUT_COLUMN
 from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
 
 
 @dataclass(frozen=True)
-class Shapes:
+class ExportCrops:
     """The crops that are ``wanted`` of a dataset that was curated with ``config``."""
 
     wanted: ExportConfig
@@ -60,7 +64,7 @@ class Shapes:
         return {} if self.matches_curation else census_weights(self.config) | _silhouette_weights(self.config) | text
 
 
-def stored_frame(meta: Mapping[str, Any]) -> CropWindow:
+def get_stored_crop(meta: Mapping[str, Any]) -> CropWindow:
     """The crop that curation chose for the export of a sample."""
     x, y, w, h = meta["framed"]["crop_xywh"]
     width, height = meta["framed"]["size"]
@@ -70,7 +74,7 @@ def stored_frame(meta: Mapping[str, Any]) -> CropWindow:
 class Reframer:
     """Keeps the networks loaded that find faces, silhouettes and text."""
 
-    def __init__(self, shapes: Shapes) -> None:
+    def __init__(self, shapes: ExportCrops) -> None:
         bring_to_node(shapes.models)
         self._wanted = shapes.wanted
         self._config = shapes.config
@@ -99,9 +103,9 @@ class Reframer:
         """
         config = self._config
         size = (probed.width, probed.height)
-        if self._stored_sizes and (stored := stored_frame(meta)).size in self._stored_sizes:
+        if self._stored_sizes and (stored := get_stored_crop(meta)).size in self._stored_sizes:
             return stored, None
-        if given := meta.get(CUT, {}).get("crop"):
+        if given := meta.get(CUT_COLUMN, {}).get("crop"):
             return fit_crop(given, size, self._wanted.sizes), None
         looks_s = census_times(probed.pts_s[shown], fps, config)
         known = [landmark_box(each, *size) for each in points]
@@ -109,12 +113,12 @@ class Reframer:
         # The clip's person may be small beside another face, so every face counts as a character and gets its silhouettes.
         everybody = config.character.model_copy(update={"second_face_area": 0.0})
         frames = reader.frames(np.searchsorted(probed.pts_s, looks_s))
-        looks = look_at(frames, looks_s, self._finder, self._silhouettes, everybody)
+        looks = scan_census_frames(frames, looks_s, self._finder, self._silhouettes, everybody)
         content = tuple(meta.get("panel_xywh", ())) or ((0, 0, *size) if reader.transparent else looks.content)
         within = (looks_s[0] <= times_s) & (times_s <= looks_s[-1])
         cast = _cast(looks_s, looks.faces, known, times_s)
         own = [box for box, inside in zip(known, within, strict=True) if inside]
-        boxes = corners(own + [face.box for face in cast.main if face is not None] or known)
+        boxes = boxes_to_array(own + [face.box for face in cast.main if face is not None] or known)
         others = self._find_other_heads(
             cast, size, content[2] * content[3], float(np.median([box.area for box in known]))
         )
@@ -158,16 +162,20 @@ class Reframer:
         for track in cast.tracks:
             kind = next((one.kind for one in aside if one.faces is track), "person")
             if kind != "person" or sum(face.box.area >= least for face in track.values()) > character.max_contested_run:
-                found[kind] += [Box(*head) for head in head_boxes(corners([f.box for f in track.values()])).tolist()]
+                found[kind] += [
+                    Box(*head) for head in head_boxes(boxes_to_array([f.box for f in track.values()])).tolist()
+                ]
         return found
 
 
-def _bodies(looks: Looks, cast: Cast, content: Region) -> list[Box] | None:
+def _bodies(looks: CensusFrames, cast: Cast, content: Region) -> list[Box] | None:
     """The silhouettes beside the main face; None if they were not searched for."""
     if looks.beside is None:
         return None
     beside = {look: looks.beside[id(face)] for look, face in enumerate(cast.main) if face}
-    return between(lasting(beside, content), looks.times_s, looks.times_s[0], looks.times_s[-1])
+    return merge_silhouettes_between(
+        keep_lasting_silhouettes(beside, content), looks.times_s, looks.times_s[0], looks.times_s[-1]
+    )
 
 
 def _cast(looks_s: np.ndarray, faces: list[list[Face]], known: list[Box], times_s: np.ndarray) -> Cast:
@@ -178,7 +186,7 @@ def _cast(looks_s: np.ndarray, faces: list[list[Face]], known: list[Box], times_
 
     main: list[Face | None] = [None] * len(faces)
     rest = []
-    for track in _linked(faces):
+    for track in _link_face_tracks(faces):
         if any(agrees(look, face) for look, face in track.items()) and all(main[look] is None for look in track):
             for look, face in track.items():
                 main[look] = face

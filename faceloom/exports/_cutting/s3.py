@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from faceloom.storage._remote_files import _split, delete_file
+from faceloom.storage._remote_files import _split_remote_path, delete_file
 from faceloom.storage._whole_files import remove_files
 from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import current
@@ -17,7 +17,7 @@ _MOST_KEYS = 1000
 
 def is_s3(path: Path) -> bool:
     """Whether the file lies there."""
-    return is_remote(path) and "s3" in _split(path)[0].protocol
+    return is_remote(path) and "s3" in _split_remote_path(path)[0].protocol
 
 
 def write_video(path: Path, data: bytes) -> str | None:
@@ -56,7 +56,7 @@ def _delete_together(paths: Sequence[Path]) -> bool:
 
 
 def _call(verb: str, path: Path, method: str, **arguments: object) -> dict[str, Any]:
-    system = _split(path)[0]
+    system = _split_remote_path(path)[0]
     place = _locate(path)
     if "Delete" in arguments:
         del place["Key"]
@@ -64,5 +64,5 @@ def _call(verb: str, path: Path, method: str, **arguments: object) -> dict[str, 
 
 
 def _locate(path: Path) -> dict[str, str]:
-    system, key = _split(path)
+    system, key = _split_remote_path(path)
     return dict(zip(("Bucket", "Key"), system.split_path(key), strict=False))

@@ -9,13 +9,13 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.fetch import RESTORE, SourceChangedError, _Sources
+from faceloom.curation._pipeline.fetch import RESTORE, SourceChangedError, _LastSourceCache
 from faceloom.curation.crop._crop import CropWindow
-from faceloom.curation.footage._combing.repair import Combing
-from faceloom.curation.footage._exact_rgb import ExactRgb
+from faceloom.curation.footage._combing.repair import DecombPlan
+from faceloom.curation.footage._exact_rgb import ExactRgbReader
 from faceloom.curation.footage._interpolation import interpolated
-from faceloom.curation.footage._sizes import same_shape
-from faceloom.curation.footage.containers import Clock, _pictures, open_footage, packets_of
+from faceloom.curation.footage._sizes import has_same_aspect
+from faceloom.curation.footage.containers import Clock, _find_video_stream, open_footage, packets_of
 from faceloom.curation.footage.video import FrameReader, Probe, _part_at, sample_indices
 from faceloom.curation.manifest.clips import Clip
 from faceloom.shards.schema import WIDTH
@@ -28,7 +28,7 @@ class UnfitError(Exception):
     """Nothing is wrong with the clip, but a trainer cannot use it. The message says why."""
 
 
-def with_audio(sources: _Sources, clip: Clip, probed: Probe, size: int, clock: StepClock) -> Probe:
+def attach_curated_audio(sources: _LastSourceCache, clip: Clip, probed: Probe, size: int, clock: StepClock) -> Probe:
     """``probed`` with the audio file that had ``size`` bytes when it was curated."""
     probed = sources.with_audio(clip, probed, clock)
     if probed._audio_file is None or Path(probed._audio_file.path).stat().st_size != size:
@@ -36,19 +36,19 @@ def with_audio(sources: _Sources, clip: Clip, probed: Probe, size: int, clock: S
     return probed
 
 
-def sound_start_s(meta: dict[str, Any]) -> float:
+def get_sound_start_s(meta: dict[str, Any]) -> float:
     """When the audio begins that belongs to the first frame of ``meta``, on the source's clock."""
     return float(meta["pts_s"][0] - meta.get("audio_moved_ms", 0) / 1000)
 
 
-def on_timeline(meta: dict[str, Any], probed: Probe) -> dict[str, Any]:
+def align_meta_times(meta: dict[str, Any], probed: Probe) -> dict[str, Any]:
     """``meta`` with the times that its frames have in ``probed``. Earlier versions counted joined recordings differently."""
     if not probed.joined or meta.get("source_joined"):
         return meta
 
     def times_s(clock: Clock | None) -> NDArray[np.float64]:
         with open_footage(probed.path) as container:
-            stream = _pictures(container)
+            stream = _find_video_stream(container)
             assert stream is not None
             ticks = [packet.pts if probed.timed else packet.dts for packet in packets_of(container, stream, clock)]
             return np.array([tick for tick in ticks if tick is not None]) * float(stream.time_base or 0)
@@ -62,19 +62,19 @@ def _sizes_of(probed: Probe) -> set[tuple[int, int]]:
     return {(part.width, part.height) for part in probed.parts} | {(probed.width, probed.height)}
 
 
-def as_curated(probed: Probe, meta: dict[str, Any]) -> Probe:
+def match_curated_format(probed: Probe, meta: dict[str, Any]) -> Probe:
     """``probed`` with the combing of the sample, and at the size that it was cut from, if the file has several.
 
     Raises :class:`UnfitError` if an earlier version stretched the sample's frames to that size.
     """
-    if (combing := Combing.from_meta(meta, probed.pts_s)) != probed._combing:
+    if (combing := DecombPlan.from_meta(meta, probed.pts_s)) != probed._combing:
         probed = replace(probed, _combing=combing)
     width, height = meta["source_wh"]
     if len(probed.parts) < 2 or (width, height) not in _sizes_of(probed):
         return probed
     first, last = np.searchsorted(probed.pts_s, np.array(meta["pts_s"])[[0, meta["n_valid"] - 1]] - _MOVED_S)
     parts = {_part_at(probed, index) for index in range(first, last + 1)}
-    if not all(same_shape((part.width, part.height), (width, height)) for part in parts):
+    if not all(has_same_aspect((part.width, part.height), (width, height)) for part in parts):
         raise UnfitError("was distorted where its source changes shape; curate it again")
     return replace(probed, width=width, height=height)
 
@@ -98,14 +98,14 @@ def shown_frames(probed: Probe, meta: dict[str, Any], fps: int, frames: int) -> 
     return probed._combing.resample_telecine(shown, probed.pts_s, fps) if probed._combing else np.asarray(shown)
 
 
-def read_evenly(probed: Probe, shown: NDArray[np.int64], fps: int) -> Iterator[np.ndarray]:
+def read_interpolated_frames(probed: Probe, shown: NDArray[np.int64], fps: int) -> Iterator[np.ndarray]:
     """In place of the frames ``shown``, the pictures at the very instants of a video at ``fps``; uint8 RGB ``[H, W, 3]``."""
     if probed._combing and "r" in probed._combing.letters:  # a telecined film was not shot at the times of its frames
-        return ExactRgb(FrameReader(probed)).read(shown)
+        return ExactRgbReader(FrameReader(probed)).read(shown)
     every = np.arange(shown[0], shown[-1] + 1)  # a frame beyond may belong to another shot
     places = np.interp(probed.pts_s[shown[0]] + np.arange(len(shown)) / fps, probed.pts_s[every], every - shown[0])
     places = np.where(np.abs(places - places.round()) <= _ALIKE, places.round(), places)
-    return interpolated(ExactRgb(FrameReader(probed)).read(every), places)
+    return interpolated(ExactRgbReader(FrameReader(probed)).read(every), places)
 
 
 def window_of(meta: dict[str, Any]) -> CropWindow:

@@ -6,24 +6,24 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
-from faceloom.curation._analyse.store import digest
-from faceloom.curation._card.card import ADDRESS_LABEL, _replace, declare, declare_field
+from faceloom.curation._analyse.store import hash_inputs
+from faceloom.curation._card.card import ADDRESS_LABEL, _write_unless_edited, declare, declare_field
 from faceloom.curation._card.sections import (
-    UNCHECKED,
+    UNCHECKED_SECTION,
     declare_licence,
     describe_sources,
     describe_spot_checks,
     escape_cell,
     format_table,
     inherit_checks,
-    tell_checks,
+    summarise_spot_checks,
 )
-from faceloom.exports._packing.samples import ARRAYS
+from faceloom.exports._packing.samples import LANDMARK_ARRAY_SPECS
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
 from faceloom.shards._contents.kinds import CARD_NAME, SHARDS_CARD_NAME
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._format.clip_shards import ClipShards, find_clip_shards
+from faceloom.shards._format.clip_shards import ClipShardList, find_clip_shards
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 
 _README = """\
@@ -58,18 +58,18 @@ For exact epochs, a resume, and batches of one shape, read this folder with `fac
 _REMEDY = "delete it to get a new one when the export next changes"
 
 
-def write_cards(dataset: Path, out: Path, listed: ClipShards) -> None:
+def write_cards(dataset: Path, out: Path, listed: ClipShardList) -> None:
     """A file that the user has edited stays. Raises :class:`UserError`."""
     features = [_declare_member(name) for name in listed.fields]
-    description = f"Faceloom clips {digest([each.sha256 for each in listed.shards])}"
+    description = f"Faceloom clips {hash_inputs([each.sha256 for each in listed.shards])}"
     at_top, beside = (declare(description, f"{folder}*.tar", features) for folder in (f"{SHARD_FOLDER}/", ""))
     text = _README.format(fps=listed.fps, fields=", ".join(f"`{name}`" for name in listed.fields))
     licence = declare_licence(licence for each in listed.origins.values() for _, licence, _ in each)
     text += "\n".join(_describe(dataset, listed))
-    _replace(out / CARD_NAME, f"---\n{licence}{at_top}---\n\n{text}\n", "<!-- {} -->\n", _REMEDY)
+    _write_unless_edited(out / CARD_NAME, f"---\n{licence}{at_top}---\n\n{text}\n", "<!-- {} -->\n", _REMEDY)
     # This overrules the README. With an edited one, `datasets` would go on serving dropped clips from its cache.
-    _replace(out / SHARDS_CARD_NAME, at_top, "# {}\n", _REMEDY)
-    _replace(out / SHARD_FOLDER / SHARDS_CARD_NAME, beside, "# {}\n", _REMEDY)
+    _write_unless_edited(out / SHARDS_CARD_NAME, at_top, "# {}\n", _REMEDY)
+    _write_unless_edited(out / SHARD_FOLDER / SHARDS_CARD_NAME, beside, "# {}\n", _REMEDY)
 
 
 def refresh_cards(dataset: Path, out: Path | None) -> bool:
@@ -83,14 +83,14 @@ def refresh_cards(dataset: Path, out: Path | None) -> bool:
     return True
 
 
-def _describe(dataset: Path, listed: ClipShards) -> Iterator[str]:
+def _describe(dataset: Path, listed: ClipShardList) -> Iterator[str]:
     hours = sum(shape[0] * count for each in listed.shards for shape, count in each.shapes) / listed.fps / 3600
     samples = sum(each.samples for each in listed.shards)
     size = sum(each.bytes for each in listed.shards)
     yield from format_table(("samples", "GB", "hours"), [(samples, f"{size / 1e9:,.2f}", f"{hours:,.2f}")])
     record = DatasetRecord.load(dataset)
     yield from describe_spot_checks(
-        inherit_checks(tell_checks(dataset, record, lambda: SampleTable(dataset, record).read_left_out()))
+        inherit_checks(summarise_spot_checks(dataset, record, lambda: SampleTable(dataset, record).read_left_out()))
     )
     sources = defaultdict[tuple[str, str], Counter[str]](Counter)
     for source, licence, count in chain.from_iterable(listed.origins.values()):
@@ -98,9 +98,9 @@ def _describe(dataset: Path, listed: ClipShards) -> Iterator[str]:
     if sources:
         yield from describe_sources(sources, ["samples"])
         yield f"Each `meta.json` has its `licence`, and the address of a download as `{ADDRESS_LABEL}`.\n"
-    yield UNCHECKED
+    yield UNCHECKED_SECTION
 
 
 def _declare_member(name: str) -> dict[str, Any]:
-    dtype, of_frame = ARRAYS.get(name, (None, None))
+    dtype, of_frame = LANDMARK_ARRAY_SPECS.get(name, (None, None))
     return declare_field(name, dtype, None if of_frame is None else (None, *of_frame))

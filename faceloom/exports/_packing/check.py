@@ -6,7 +6,7 @@ from pathlib import Path
 
 from faceloom.errors import UserError
 from faceloom.exports._record import RECORD, read_record
-from faceloom.exports._storage import find_bytes, find_files, open_file
+from faceloom.exports._storage import find_files, open_file, read_bytes_if_exists
 from faceloom.exports.rows import Fault, Row
 from faceloom.shards._format.clip_shards import ClipShard, read_clip_shards
 from faceloom.shards.dataset import SHARD_FOLDER
@@ -15,10 +15,10 @@ from faceloom.shards.dataset import SHARD_FOLDER
 def check_shards(out: Path) -> Iterator[Row]:
     """A row for each sample of an intact shard, and for each faulty file. Raises :class:`UserError` if it is unfinished."""
     shards = read_clip_shards(out).shards
-    if find_bytes(out / RECORD) and not read_record(out).complete:
+    if read_bytes_if_exists(out / RECORD) and not read_record(out).complete:
         raise UserError(f"{out} is unfinished; run the command that made it again")
     for shard in shards:
-        faulty = find_faulty(out, shard)
+        faulty = find_faulty_files(out, shard)
         fix = "copy it again, or delete it and run the export's command again"
         for name in faulty:
             yield Row(name, faults=(Fault("is missing or damaged", "may stop or lose clips", fix),))
@@ -29,7 +29,7 @@ def check_shards(out: Path) -> Iterator[Row]:
             yield Row(name, faults=(Fault("is not a shard of this export", "reads it too", "delete it"),))
 
 
-def find_faulty(out: Path, shard: ClipShard) -> list[str]:
+def find_faulty_files(out: Path, shard: ClipShard) -> list[str]:
     """Its tar and its index, unless they are as they were written."""
     files = {shard.file: shard.sha256, shard.index_file: shard.index_sha256}
     return [name for name, sha256 in files.items() if _hash(out / name) != sha256]

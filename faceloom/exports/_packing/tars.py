@@ -13,20 +13,20 @@ import google_crc32c
 from faceloom.errors import UserError
 from faceloom.exports._cutting.s3 import remove_many
 from faceloom.exports._packing import contents
-from faceloom.exports._packing.contents import Slot, find_volume, locate_shard, read_slots
+from faceloom.exports._packing.contents import ShardSlot, locate_shard, parse_volume_number, read_slots
 from faceloom.exports._packing.samples import (
-    ARRAYS,
-    Sample,
-    join_arrays,
+    LANDMARK_ARRAY_SPECS,
+    SampleFiles,
+    encode_landmarks_npz,
     list_fields,
     list_members,
-    read_loose,
-    write_loose,
+    read_loose_files,
+    write_loose_files,
 )
-from faceloom.exports._states import KEPT_ASIDE
-from faceloom.exports._storage import find_bytes
+from faceloom.exports._states import SET_ASIDE_STATES
+from faceloom.exports._storage import read_bytes_if_exists
 from faceloom.exports.targets import ASIDE, Target
-from faceloom.shards._format.clip_shards import CLIP_LAYER, ClipShard, Shape
+from faceloom.shards._format.clip_shards import CLIP_LAYER, ClipShape, ClipShard
 from faceloom.shards._format.writer import Member, write_tar
 from faceloom.shards.dataset import SHARD_FOLDER
 from faceloom.shards.index import DamageError, Entry, _parse_index, _read_fields, read_field
@@ -40,22 +40,22 @@ _AT_ONCE = 16
 
 def rewrite_shard(out: Path, target: Target, shard: str) -> tuple[ClipShard | None, list[str]]:
     """Make a tar agree with its slots. Returns it unless it is empty, and the clips that are lost. This may be repeated."""
-    if (slots := read_slots(out, find_volume(shard), shard=shard)) is None:
+    if (slots := read_slots(out, parse_volume_number(shard), shard=shard)) is None:
         raise UserError(
-            f"the table for {shard} in {out / contents.CONTENTS} cannot be read; run the same command again"
+            f"the table for {shard} in {out / contents.CONTENTS_FOLDER} cannot be read; run the same command again"
         )
     wanted = sorted((slot for slot in slots if slot.texts), key=lambda slot: (slot.shape, slot.clip_id))
-    (tar, index), shapes, lost, listed = locate_shard(out, shard), Counter[Shape](), [], None
+    (tar, index), shapes, lost, listed = locate_shard(out, shard), Counter[ClipShape](), [], None
     with open_shard(out, shard) as (old, entries):
 
-        def read_packed(slot: Slot) -> Sample | None:
+        def read_packed(slot: ShardSlot) -> SampleFiles | None:
             with suppress(DamageError):
                 if tuple(each.field for each in entries.get(slot.clip_id, ())) == list_fields(target):
                     return _read_fields(old, entries[slot.clip_id])
             return None
 
-        def read(at: int) -> Sample | None:
-            return read_packed(wanted[at]) or read_loose(out, target, wanted[at].clip_id)
+        def read(at: int) -> SampleFiles | None:
+            return read_packed(wanted[at]) or read_loose_files(out, target, wanted[at].clip_id)
 
         def gather() -> Iterator[tuple[str, list[Member]]]:
             for first in range(0, len(wanted), _AT_ONCE):
@@ -69,8 +69,8 @@ def rewrite_shard(out: Path, target: Target, shard: str) -> tuple[ClipShard | No
             remove_files([index])  # just before the tar is replaced, so that an index is never that of another tar
 
         for slot in slots:
-            if slot.state in KEPT_ASIDE and (sample := read_packed(slot)):
-                write_loose(out / ASIDE, target, slot, sample)
+            if slot.state in SET_ASIDE_STATES and (sample := read_packed(slot)):
+                write_loose_files(out / ASIDE, target, slot, sample)
         if (head := next(samples := gather(), None)) is None:
             remove_files([tar])
         else:
@@ -108,7 +108,7 @@ def open_shard(out: Path, shard: str) -> Iterator[tuple[Path, dict[str, list[Ent
 def unpack_clips(out: Path, target: Target, clips: Mapping[str, int], folder: Path) -> None:
     """Copy these ``clips``, each with its block, from their shards into ``folder``."""
     shards = defaultdict(list)
-    for volume in {block // contents.VOLUME_PARTS for block in clips.values()}:
+    for volume in {block // contents.PARTS_PER_VOLUME for block in clips.values()}:
         for slot in read_slots(out, volume) or ():
             if slot.clip_id in clips:
                 shards[slot.shard].append(slot)
@@ -116,28 +116,28 @@ def unpack_clips(out: Path, target: Target, clips: Mapping[str, int], folder: Pa
         with open_shard(out, shard) as (tar, entries):
             for slot in slots:
                 with suppress(DamageError, KeyError):
-                    write_loose(folder, target, slot, _read_fields(tar, dict(entries)[slot.clip_id]))
+                    write_loose_files(folder, target, slot, _read_fields(tar, dict(entries)[slot.clip_id]))
 
 
-def find_video(out: Path, block: int, clip: str, part: str = "video") -> bytes | None:
+def read_packed_video(out: Path, block: int, clip: str, part: str = "video") -> bytes | None:
     """The video, or another ``part``, of a clip of ``block``; None if no shard has it whole. Raises ``OSError``."""
-    slots = read_slots(out, block // contents.VOLUME_PARTS, clip_id=clip)
-    return read_part(locate_shard(out, slots[0].shard)[0], clip, part) if slots else None
+    slots = read_slots(out, block // contents.PARTS_PER_VOLUME, clip_id=clip)
+    return read_packed_part(locate_shard(out, slots[0].shard)[0], clip, part) if slots else None
 
 
-def read_part(tar: Path, clip: str, part: str) -> bytes | None:
+def read_packed_part(tar: Path, clip: str, part: str) -> bytes | None:
     """A video or the landmarks of a clip, as they were cut; None if ``tar`` does not have them whole."""
     with suppress(DamageError, KeyError):
         index = _parse_index(tar.with_suffix(".parquet"), keys=[clip])
         if part == "landmarks":
-            return join_arrays(_read_fields(tar, [index.entry(clip, name) for name in ARRAYS]))
+            return encode_landmarks_npz(_read_fields(tar, [index.entry(clip, name) for name in LANDMARK_ARRAY_SPECS]))
         return read_field(tar, index.entry(clip, f"{part}.mp4"))
     return None
 
 
 def _list_entries(tar: Path, index: Path) -> Iterator[Entry]:
     try:
-        yield from _parse_index(index, find_bytes(index) or b"").entries
+        yield from _parse_index(index, read_bytes_if_exists(index) or b"").entries
     except DamageError:  # as after a kill between tar and index
         with suppress(tarfile.TarError), tarfile.open(tar, "r:") as members:
             for member in members:

@@ -8,11 +8,26 @@ from pathlib import Path
 
 from faceloom._text.cells import plain
 from faceloom._text.wording import find_quotations
-from faceloom.curation._audio.said import CONFIDENCE_COLUMN, LANGUAGE_COLUMN, TRANSCRIPT, WORDS_COLUMN, Transcript, Word
+from faceloom.curation._audio.said import (
+    CONFIDENCE_COLUMN,
+    LANGUAGE_COLUMN,
+    TRANSCRIPT_MEASURE,
+    WORDS_COLUMN,
+    TimedWord,
+    Transcript,
+)
 from faceloom.errors import UserError
-from faceloom.managing._measured import measured_rows
+from faceloom.managing._measured import read_measure_rows
 
-__all__ = ["Transcript", "Word", "prompt", "quotes_chinese", "tells_speech", "transcripts", "with_references"]
+__all__ = [
+    "TimedWord",
+    "Transcript",
+    "build_prompt",
+    "format_reference_prompt",
+    "has_speech_sentence",
+    "quotes_chinese",
+    "read_transcripts",
+]
 
 _CODES = (
     "af:Afrikaans am:Amharic ar:Arabic as:Assamese az:Azerbaijani ba:Bashkir be:Belarusian bg:Bulgarian bn:Bengali "
@@ -31,8 +46,8 @@ _LANGUAGES = dict(pair.replace("_", " ").split(":") for pair in _CODES.split())
 """English names by Whisper's codes."""
 _DOUBLE_QUOTES = re.compile('["\u201c-\u201f\u00ab\u00bb\u2033\u301d-\u301f\uff02]')
 _BRACKETS = re.compile(r"[<>\[\]]")
-NO_SPEECH = "No one speaks."
-_SILENCE = {"silent": NO_SPEECH, "listening": "The person listens silently while someone else speaks."}
+NO_SPEECH_SENTENCE = "No one speaks."
+_SILENCE = {"silent": NO_SPEECH_SENTENCE, "listening": "The person listens silently while someone else speaks."}
 _SPEECH = re.compile("|".join(['The person says[^:]*: "', "<d>", *map(re.escape, _SILENCE.values())]))
 _SENTENCE = re.compile(
     r'(?:The person says[^:]*: "[^"]*"|No one speaks\.)$|(?:The person|<Subject 1>) \(S1\) says: <d>.*?</d>'
@@ -65,7 +80,7 @@ _DENIES_MUSIC = re.compile(
 )
 
 
-def transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str, Transcript]:
+def read_transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str, Transcript]:
     """The transcripts that these clips of ``part`` have, from curation or from ``faceloom measure``.
 
     Raises :class:`UserError` if they are damaged, or if the measuring is unfinished.
@@ -75,9 +90,9 @@ def transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str
     # Apart from the others, because a user's own measure of this name need not have it.
     confidence = {
         row["clip_id"]: row.get(CONFIDENCE_COLUMN)
-        for row in measured_rows(dataset, part, TRANSCRIPT, [CONFIDENCE_COLUMN])
+        for row in read_measure_rows(dataset, part, TRANSCRIPT_MEASURE, [CONFIDENCE_COLUMN])
     }
-    for row in measured_rows(dataset, part, TRANSCRIPT, [WORDS_COLUMN, LANGUAGE_COLUMN]):
+    for row in read_measure_rows(dataset, part, TRANSCRIPT_MEASURE, [WORDS_COLUMN, LANGUAGE_COLUMN]):
         if row["clip_id"] in wanted and row[WORDS_COLUMN] is not None:
             try:
                 language, sure = row.get(LANGUAGE_COLUMN) or "", confidence.get(row["clip_id"])
@@ -89,7 +104,7 @@ def transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str
     return found
 
 
-def prompt(
+def build_prompt(
     convention: str | None, caption: str, said: Transcript | None, *, music: bool = False, loosely: bool = True
 ) -> str:
     """The ``caption``, any ``music`` and what is ``said``, as the model of the ``convention`` was trained to read them.
@@ -112,15 +127,15 @@ def prompt(
     return _H3_FIELD.sub(r"\n\n\1", text).strip()
 
 
-def with_silence(caption: str, silence: str | None) -> str:
+def add_silence_sentence(caption: str, silence: str | None) -> str:
     """``caption``, which also says so if the person is ``silent`` or ``listening``."""
     return (
         caption if silence is None or _SILENCE[silence] in caption else _add_to_description(caption, _SILENCE[silence])
     )
 
 
-def with_references(text: str, *, voice: bool) -> str:
-    """A :func:`prompt` for MiniMax-H3 in its form for clips with a picture of the person, and maybe with their ``voice``.
+def format_reference_prompt(text: str, *, voice: bool) -> str:
+    """A :func:`build_prompt` for MiniMax-H3 in its form for clips with a picture of the person, and maybe with their ``voice``.
 
     One that defines its own subjects stays as it is.
     """
@@ -175,7 +190,7 @@ def _with_speech(convention: str, caption: str, said: Transcript | None) -> str:
         # LTX-2's captions quote speech, name its language unless that is English, and state that there is none.
         spoken_in = f" in {language}" if language not in (None, "English") else ""
         quoted = _DOUBLE_QUOTES.sub("'", words)
-        return _joined(caption, f'The person says{spoken_in}: "{quoted}"' if words else NO_SPEECH)
+        return _joined(caption, f'The person says{spoken_in}: "{quoted}"' if words else NO_SPEECH_SENTENCE)
     words = _line(_BRACKETS.sub(" ", words))
     if not words or "<d>" in caption:
         return caption
@@ -189,12 +204,12 @@ def _add_to_description(caption: str, sentence: str) -> str:
     return f"{_joined(caption[:at].rstrip(), sentence)} {caption[at:]}".rstrip()
 
 
-def tells_speech(text: str) -> bool:
+def has_speech_sentence(text: str) -> bool:
     """Whether a prompt says what is spoken, or that nothing is."""
     return _SPEECH.search(text) is not None
 
 
-def differs_in_speech(text: str, silent: str) -> bool:
+def is_same_except_speech(text: str, silent: str) -> bool:
     """Whether the prompt ``text`` is the prompt ``silent``, but for the sentence about speech that it may have."""
     forms = [text]
     if found := _SENTENCE.search(text):

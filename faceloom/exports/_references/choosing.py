@@ -13,17 +13,22 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom._arrow.codes import codes
-from faceloom.curation._audio.roles import LISTENING_COLUMN, MEASURE, OVERLAP_COLUMN
+from faceloom._arrow.codes import factorize
+from faceloom.curation._audio.roles import LISTENING_COLUMN, OVERLAP_COLUMN, SPEAKER_MEASURE
 from faceloom.curation._pipeline import judged
 from faceloom.curation.config import CurationConfig
 from faceloom.exports._choosing.audio_rules import judge_audio
-from faceloom.exports._references.origins import Candidate, Candidates, Place, drawn
-from faceloom.exports._references.places import PEOPLE_COLUMNS, Numbers, Places, places_of
-from faceloom.exports._references.samples import Chosen, is_chosen, kept_samples, read_licences
+from faceloom.exports._references.origins import (
+    ClipReferenceCandidates,
+    ReferenceCandidate,
+    ReferenceProximity,
+    hash_to_index,
+)
+from faceloom.exports._references.places import PEOPLE_COLUMNS, Int64Array, SampleGroupIds, compute_group_ids
+from faceloom.exports._references.samples import ChosenClipsByPart, is_chosen, iter_kept_samples, read_licences
 from faceloom.exports.targets import Target
-from faceloom.managing._measured import measured_rows
-from faceloom.managing._music import MOST_IN_VOICE, find_music
+from faceloom.managing._measured import read_measure_rows
+from faceloom.managing._music import MAX_REFERENCE_MUSIC_SCORE, find_music
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._side_tables.people import read_people
@@ -42,20 +47,22 @@ _STATISTICS = ("face_height_px", "yaw_p95_deg", "occluded_share", "sharpness")
 _COLUMNS = pa.schema(dict.fromkeys(_TEXTS, pa.string()) | dict.fromkeys(_STATISTICS, pa.float64()))
 
 
-class Chooser:
+class ReferenceChooser:
     """For an export of ``dataset`` for ``target``, which may have only the ``chosen`` clips of each of its ``parts``.
 
     Raises :class:`UserError` if a table cannot be read.
     """
 
-    def __init__(self, dataset: Path, parts: int, config: CurationConfig, target: Target, chosen: Chosen) -> None:
-        tables = list(kept_samples(dataset, parts, _COLUMNS))
+    def __init__(
+        self, dataset: Path, parts: int, config: CurationConfig, target: Target, chosen: ChosenClipsByPart
+    ) -> None:
+        tables = list(iter_kept_samples(dataset, parts, _COLUMNS))
         self._starts = np.cumsum([0, *map(len, tables)])
-        self._finder = judged.Finder(dataset, config)
+        self._finder = judged.SourceFinder(dataset, config)
         self._samples = samples = self._finder.moves.update_paths(pa.concat_tables(tables)).combine_chunks()
-        places = places_of(samples, read_people(dataset, PEOPLE_COLUMNS), read_copies(dataset))
+        places = compute_group_ids(samples, read_people(dataset, PEOPLE_COLUMNS), read_copies(dataset))
         if target._revision > 1:  # a clip states only its own licence, so a person counts as another under each
-            places = replace(places, person=places.person + len(samples) * codes(read_licences(samples)))
+            places = replace(places, person=places.person + len(samples) * factorize(read_licences(samples)))
         self._places = places
         self._usable = is_chosen(samples, chosen, SampleTable(dataset).read_left_out()["clip_id"])
         elsewhere = "reference" in target.parts and not target.pose_on_reference
@@ -74,7 +81,7 @@ class Chooser:
         """The samples of ``part`` that the export must not show."""
         return frozenset(self._id(row) for row in self._rows(part) if not self._usable[row])
 
-    def choose_candidates(self, part: int) -> dict[str, Candidates]:
+    def choose_candidates(self, part: int) -> dict[str, ClipReferenceCandidates]:
         """Those of each sample of ``part``."""
         return {self._id(row): self._choose_for_row(row) for row in self._rows(part)}
 
@@ -84,7 +91,7 @@ class Chooser:
     def _id(self, row: int) -> str:
         return str(self._samples["clip_id"][row].as_py())
 
-    def _choose_for_row(self, row: int) -> Candidates:
+    def _choose_for_row(self, row: int) -> ClipReferenceCandidates:
         places = self._places
         sample = self._id(row)
         own = places.person[row], places.video[row], places.shot[row]
@@ -96,29 +103,31 @@ class Chooser:
             if other != row and (place == "another video" or places.source[other] == places.source[row])
         ]
         named = [tuple(self._make_candidate(*each) for each in kind) for kind in (images, voices)]
-        return Candidates(named[0], named[1], self._whole_windows)
+        return ClipReferenceCandidates(named[0], named[1], self._whole_windows)
 
-    def _make_candidate(self, row: int, place: Place) -> Candidate:
+    def _make_candidate(self, row: int, place: ReferenceProximity) -> ReferenceCandidate:
         cells = {name: self._samples[name][row].as_py() for name in judged.COLUMNS}
         part = int(np.searchsorted(self._starts, row, "right")) - 1
-        return Candidate(cells["clip_id"], part, self._finder.describe(cells, part), place)
+        return ReferenceCandidate(cells["clip_id"], part, self._finder.describe(cells, part), place)
 
 
 @dataclass(frozen=True)
 class _Pool:
     """Some ``rows``, sorted by their ``keys``: person, video and shot. So whatever shares these is a range."""
 
-    rows: Numbers
-    keys: tuple[Numbers, Numbers, Numbers]
+    rows: Int64Array
+    keys: tuple[Int64Array, Int64Array, Int64Array]
     merit: NDArray[np.float64]
 
     @classmethod
-    def from_groups(cls, places: Places, wanted: NDArray[np.bool_], merit: NDArray[np.float64]) -> "_Pool":
+    def from_groups(cls, places: SampleGroupIds, wanted: NDArray[np.bool_], merit: NDArray[np.float64]) -> "_Pool":
         rows = np.flatnonzero(wanted)
         rows = rows[np.lexsort((places.shot[rows], _mixed(places.video[rows]), places.person[rows]))]
         return cls(rows, (places.person[rows], _mixed(places.video[rows]), places.shot[rows]), merit)
 
-    def draw(self, sample: str, person: np.int64, video: np.int64, shot: np.int64) -> Iterator[tuple[int, Place]]:
+    def draw(
+        self, sample: str, person: np.int64, video: np.int64, shot: np.int64
+    ) -> Iterator[tuple[int, ReferenceProximity]]:
         """A few rows of the person from each place, the farthest place first."""
         of_person = self._narrow_range(range(len(self.rows)), 0, person)
         of_video = self._narrow_range(of_person, 1, _mixed(video))
@@ -132,13 +141,13 @@ class _Pool:
             )
             at = others[-1].stop
             left = left - len(others[-1])
-        first = drawn(sample, "video", len(others)) if others else 0
+        first = hash_to_index(sample, "video", len(others)) if others else 0
         for other in others[first:] + others[:first]:
             yield from ((row, "another video") for row in self._some(sample, other, range(other.start, other.start)))
         yield from ((row, "another shot") for row in self._some(sample, of_video, of_shot))
         yield from ((row, "the same shot") for row in self._some(sample, of_shot, range(of_shot.start, of_shot.start)))
 
-    def _narrow_range(self, span: range, level: int, key: Numbers | np.int64) -> range:
+    def _narrow_range(self, span: range, level: int, key: Int64Array | np.int64) -> range:
         keys = self.keys[level][span.start : span.stop]
         return range(span.start + int(keys.searchsorted(key)), span.start + int(keys.searchsorted(key, "right")))
 
@@ -151,12 +160,12 @@ class _Pool:
             at = span.start + number % count
             return int(self.rows[at + len(hole) * (at >= hole.start)])
 
-        numbers = [drawn(sample, str(draw), count) for draw in range(_DRAWS)]
+        numbers = [hash_to_index(sample, str(draw), count) for draw in range(_DRAWS)]
         best = sorted(map(row, numbers), key=lambda each: -self.merit[each])
         return list(dict.fromkeys(best + [row(numbers[0] + step) for step in range(1, _DRAWS)]))[:_DRAWS]
 
 
-def _mixed(videos: Numbers | np.int64) -> Numbers:
+def _mixed(videos: Int64Array | np.int64) -> Int64Array:
     """Other numbers for them, in another order: files whose names follow each other often show one occasion."""
     return np.asarray(videos * 2654435761 % 2**32)
 
@@ -170,10 +179,12 @@ def _looks(samples: pa.Table) -> NDArray[np.float64]:
 
 def _clean_speech_s(dataset: Path, part: int, ledger: pa.Table, config: CurationConfig) -> dict[str, float]:
     """How long the person speaks in each sample of ``part`` that has their voice, no other at any moment, and no music."""
-    unfit = {*judge_audio(ledger, config), *find_music(dataset, part, MOST_IN_VOICE)}
+    unfit = {*judge_audio(ledger, config), *find_music(dataset, part, MAX_REFERENCE_MUSIC_SCORE)}
     in_ledger = _SPEAKING_COLUMN in ledger.column_names
     return {
         row["clip_id"]: row[_SPEAKING_COLUMN] or 0
-        for row in (ledger.to_pylist() if in_ledger else measured_rows(dataset, part, MEASURE, _SPEAKER_COLUMNS))
+        for row in (
+            ledger.to_pylist() if in_ledger else read_measure_rows(dataset, part, SPEAKER_MEASURE, _SPEAKER_COLUMNS)
+        )
         if not (row[LISTENING_COLUMN] or row[OVERLAP_COLUMN] or row["clip_id"] in unfit)
     }

@@ -10,8 +10,8 @@ from typing import Any
 from faceloom.curation.footage.given_files import image_size
 from faceloom.curation.footage.video import VideoError, skim
 from faceloom.errors import UserError
-from faceloom.exports._checking.listening import listen
-from faceloom.exports._checking.tracks import OfVoice
+from faceloom.exports._checking.listening import measure_audio_levels
+from faceloom.exports._checking.tracks import VoiceFaultFinder
 from faceloom.exports._targets.loader import AT_START
 from faceloom.exports.rows import Fault
 
@@ -23,9 +23,11 @@ _LABELS = {"Picture": "image", "Video": "video", "Audio": "audio"}
 _IGNORES = "learns to ignore the reference"
 
 
-def voice_reference_faults(path: Path, name: str, video: Path | None, of_voice: OfVoice) -> Iterator[Fault]:
-    """Those of the voice in ``path`` for ``video``. Raises the errors of :func:`listen`."""
-    heard = listen(path)
+def find_voice_reference_faults(
+    path: Path, name: str, video: Path | None, of_voice: VoiceFaultFinder
+) -> Iterator[Fault]:
+    """Those of the voice in ``path`` for ``video``. Raises the errors of :func:`measure_audio_levels`."""
+    heard = measure_audio_levels(path)
     if video is not None and video.exists() and path.samefile(video):
         yield Fault(f"{name} is the video itself", "learns to copy it", "take the voice from another clip")
     elif heard.seconds < _LEAST_VOICE_S:
@@ -37,7 +39,7 @@ def voice_reference_faults(path: Path, name: str, video: Path | None, of_voice: 
         )
 
 
-def mixed_fault(cells: Mapping[str, Any], name: str, first: dict[bool, str]) -> Iterator[Fault]:
+def find_mixed_reference_fault(cells: Mapping[str, Any], name: str, first: dict[bool, str]) -> Iterator[Fault]:
     """The fault of a row that differs from the first in having references. ``first`` has the first row of each kind."""
     has = bool(cells.get("references"))
     first.setdefault(has, name)
@@ -46,7 +48,9 @@ def mixed_fault(cells: Mapping[str, Any], name: str, first: dict[bool, str]) -> 
         yield Fault(what, f"{AT_START} with any --task", "give references to all rows, or to none")
 
 
-def references_faults(cells: Mapping[str, Any], folder: Path, video: Path | None, of_voice: OfVoice) -> Iterator[Fault]:
+def find_reference_list_faults(
+    cells: Mapping[str, Any], folder: Path, video: Path | None, of_voice: VoiceFaultFinder
+) -> Iterator[Fault]:
     """Those of a row of the list in ``folder``, which its paths are relative to."""
     if not (references := cells.get("references")):
         return
@@ -78,9 +82,9 @@ def _is_reference(each: object) -> bool:
     return isinstance(each, dict) and each.get("type") in tuple(_MOST) and isinstance(each.get("path"), str)
 
 
-def _of_file(kind: str, path: Path, name: str, video: Path | None, of_voice: OfVoice) -> Iterator[Fault]:
+def _of_file(kind: str, path: Path, name: str, video: Path | None, of_voice: VoiceFaultFinder) -> Iterator[Fault]:
     if kind == "audio":
-        yield from voice_reference_faults(path, name, video, of_voice)
+        yield from find_voice_reference_faults(path, name, video, of_voice)
     elif kind == "image":
         image_size(path)
     else:

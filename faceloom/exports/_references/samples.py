@@ -8,15 +8,15 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom._arrow.codes import codes
+from faceloom._arrow.codes import factorize
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._side_tables.receipts import kept_out
 
-Chosen = Sequence[Collection[str]] | None
+ChosenClipsByPart = Sequence[Collection[str]] | None
 """The clips of each part that ``--where``, caps and ``--take`` leave; None for all."""
 
 
-def kept_samples(dataset: Path, parts: int, columns: pa.Schema) -> Iterator[pa.Table]:
+def iter_kept_samples(dataset: Path, parts: int, columns: pa.Schema) -> Iterator[pa.Table]:
     """For each part, these ``columns`` of the samples that were not taken down; null where the ledger lacks one."""
     for rows in ClipTable(dataset, range(parts)).iter_samples(columns.names, kept_out(dataset)):
         known = rows.column_names
@@ -33,13 +33,13 @@ def read_licences(samples: pa.Table) -> pa.ChunkedArray:
 def group_by_licence(dataset: Path, parts: int) -> dict[str, int]:
     """A number for the licence of each sample, by its id. To save memory, the most common licence is left out."""
     columns = pa.schema(dict.fromkeys(("clip_id", "licence"), pa.string()))
-    samples = pa.concat_tables(kept_samples(dataset, parts, columns))
-    numbers = codes(read_licences(samples))
+    samples = pa.concat_tables(iter_kept_samples(dataset, parts, columns))
+    numbers = factorize(read_licences(samples))
     is_rare = numbers != np.bincount(numbers, minlength=1).argmax()
     return dict(zip(samples["clip_id"].filter(is_rare).to_pylist(), numbers[is_rare].tolist(), strict=True))
 
 
-def is_chosen(samples: pa.Table, chosen: Chosen, left_out: pa.Array | pa.ChunkedArray) -> NDArray[np.bool_]:
+def is_chosen(samples: pa.Table, chosen: ChosenClipsByPart, left_out: pa.Array | pa.ChunkedArray) -> NDArray[np.bool_]:
     """Which of these rows of the ledger are ``chosen`` for the export, and not among the ids ``left_out``."""
     wanted = ~is_among(samples["clip_id"], left_out)
     if chosen is not None:

@@ -9,12 +9,12 @@ from typing import NamedTuple
 from faceloom.exports._targets.frames import Lengths
 from faceloom.exports._targets.sizes import Size
 
-REVISION = 2
+EXPORT_REVISION = 2
 """Of new exports; see ``ExportRecord.revision``."""
 
 
 @dataclass(frozen=True)
-class Contents:
+class ExportContents:
     """What an export holds."""
 
     out: Path
@@ -44,7 +44,7 @@ class Contents:
     """Whether clips come with a video of their landmarks, and with a mask of the face."""
     samples: int = 0
     """Clips and stills."""
-    revision: int = REVISION
+    revision: int = EXPORT_REVISION
 
     @property
     def steps(self) -> int:
@@ -72,19 +72,19 @@ class Contents:
         return self.lengths[-1]
 
 
-SizeArguments = Callable[[Contents], str]
-Recipe = Callable[[Contents], Mapping[str, str]]
+SizeArguments = Callable[[ExportContents], str]
+TrainerConfigFn = Callable[[ExportContents], Mapping[str, str]]
 """Gives the text of each configuration file by its name."""
-Guide = str | Callable[[Contents], str]
+ReadmeGuide = str | Callable[[ExportContents], str]
 """Commands for the README. ``PRINTED`` stands for the export's arguments."""
 
 README = "README.md"
-DATASET = "dataset.toml"
+DATASET_TOML = "dataset.toml"
 TRAIN_TOML = "train.toml"
 TRAIN_YAML = "train.yaml"
 
 
-class Listed(NamedTuple):
+class TrainerListEntry(NamedTuple):
     """A clip in a list. ``size`` and ``frames`` are None where the export records none."""
 
     clip_id: str

@@ -19,13 +19,13 @@ def parse_control(given: str | Sequence[str] | None) -> tuple[str, ...]:
     return tuple(word for word in CONTROLS if word in asked)
 
 
-def with_control(trainer: str, target: Target, control: Sequence[str]) -> Target:
+def add_control_videos(trainer: str, target: Target, control: Sequence[str]) -> Target:
     """``target`` with these videos beside each clip. Raises :class:`UserError` if the trainer does not read one."""
-    target = require_control(trainer, target, control)
+    target = add_control_columns(trainer, target, control)
     return target._trainer.add_control(target) if control else target
 
 
-def require_control(trainer: str, target: Target, control: Sequence[str]) -> Target:
+def add_control_columns(trainer: str, target: Target, control: Sequence[str]) -> Target:
     """The same with only the columns of these videos, which is what ``--check`` needs."""
     columns = dict(target.columns)
     for word in control:

@@ -4,17 +4,17 @@ import re
 from pathlib import Path
 
 from faceloom.exports._relocate import quote
-from faceloom.exports._storage import as_trainer_sees, find_bytes, keep_copy
-from faceloom.exports._targets.contents import DATASET
+from faceloom.exports._storage import back_up_edited_file, get_trainer_path, read_bytes_if_exists
+from faceloom.exports._targets.contents import DATASET_TOML
 from faceloom.storage._whole_files import make_folder, write_atomic
 
 _UNEDITED, _ROOT = "outcomes/.configuration", b"$EXPORT"
 """The file as it was last written, with a placeholder for the export's path."""
 
 
-def is_unrecorded(out: Path) -> bool:
+def is_legacy_dataset_toml(out: Path) -> bool:
     """Whether a released version wrote the file, so that nothing tells the user's edits yet."""
-    return find_bytes(out / _UNEDITED) is None and find_bytes(out / DATASET) is not None
+    return read_bytes_if_exists(out / _UNEDITED) is None and read_bytes_if_exists(out / DATASET_TOML) is not None
 
 
 def write_dataset_toml(out: Path, text: str, unchanged: bool) -> list[Path]:
@@ -22,9 +22,9 @@ def write_dataset_toml(out: Path, text: str, unchanged: bool) -> list[Path]:
 
     ``unchanged`` says that the clips are the same as when the file was last written.
     """
-    root = quote(as_trainer_sees(out))[1:-1].encode()
-    found = find_bytes(out / DATASET)
-    stored = find_bytes(out / _UNEDITED)
+    root = quote(get_trainer_path(out))[1:-1].encode()
+    found = read_bytes_if_exists(out / DATASET_TOML)
+    stored = read_bytes_if_exists(out / _UNEDITED)
     now = text.encode().replace(root, _ROOT)
     copies = []
     last = now if unchanged else stored
@@ -33,8 +33,8 @@ def write_dataset_toml(out: Path, text: str, unchanged: bool) -> list[Path]:
     patterns = (anywhere.join(map(re.escape, each.split(_ROOT))) for each in (now, last) if each)
     is_edited = found is not None and not any(re.fullmatch(each, found) for each in patterns)
     if not (found and is_edited and last == now and (stored or root in found)):
-        copies = [keep_copy(out, out / DATASET)] if is_edited else []
-        write_atomic(out / DATASET, text.encode())
+        copies = [back_up_edited_file(out, out / DATASET_TOML)] if is_edited else []
+        write_atomic(out / DATASET_TOML, text.encode())
     if stored != now:
         make_folder((out / _UNEDITED).parent)
         write_atomic(out / _UNEDITED, now)

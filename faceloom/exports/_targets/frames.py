@@ -32,12 +32,12 @@ def parse_frames(given: Frames) -> Lengths:
     return tuple(sorted(numbers))
 
 
-def as_option(given: Frames) -> str:
+def format_frames_option(given: Frames) -> str:
     """As the command line has it."""
     return ",".join(map(str, given)) if isinstance(given, Iterable) and not isinstance(given, str) else str(given)
 
 
-def in_words(lengths: Lengths) -> str:
+def describe_lengths(lengths: Lengths) -> str:
     """``81``, ``49 or 81``, or for many ``41 to 81``."""
     *shorter, longest = lengths
     if len(shorter) > 2:

@@ -13,10 +13,10 @@ from pathlib import Path
 from tempfile import SpooledTemporaryFile
 from typing import IO, Any
 
-from faceloom.exports._moving import follow_move, write_script
+from faceloom.exports._moving import update_moved_paths, write_relocate_script
 from faceloom.exports._relocate import quote
-from faceloom.exports._storage import as_trainer_sees, find_files, write_settings
-from faceloom.exports._targets.contents import DATASET, README, Contents, Listed
+from faceloom.exports._storage import find_files, get_trainer_path, write_unless_edited
+from faceloom.exports._targets.contents import DATASET_TOML, README, ExportContents, TrainerListEntry
 from faceloom.exports._targets.dataset_toml import write_dataset_toml
 from faceloom.exports._targets.frames import Lengths
 from faceloom.exports._targets.readme import compose_readme
@@ -38,7 +38,7 @@ def find_lists(out: Path, target: Target) -> list[Path]:
 
 
 def write_all_lists(
-    out: Path, target: Target, lengths: Lengths, clips: Iterable[Listed], unchanged: bool = False
+    out: Path, target: Target, lengths: Lengths, clips: Iterable[TrainerListEntry], unchanged: bool = False
 ) -> list[Path]:
     """It does not hold the clips in memory. See :func:`write_dataset_toml` for ``unchanged`` and the result."""
     if target._packed:  # its list and README follow the tars
@@ -51,9 +51,9 @@ def write_all_lists(
     samples = count(len(stills))
     clips = (clip for clip, _ in zip(chain(first, clips), samples, strict=False))
     apart = target._trainer.bucket_lists
-    follow_move(out)
+    update_moved_paths(out)
 
-    def bucket_of(clip: Listed) -> tuple[Size, int]:
+    def bucket_of(clip: TrainerListEntry) -> tuple[Size, int]:
         bucket = clip.size or SAMPLE_SIZE, clip.frames or lengths[-1]
         if clip.size or clip.frames or target._digits:
             buckets.add(bucket)
@@ -69,7 +69,7 @@ def write_all_lists(
             write_atomic(out / target.listing, partial(_write_list, target, rows))
         elif apart and target.recipe:
             spell, name_list = (
-                _make_speller(partial(apart.make_row, as_trainer_sees(out), target)),
+                _make_speller(partial(apart.make_row, get_trainer_path(out), target)),
                 cache(apart.name_list),
             )
             for clip in clips:
@@ -88,43 +88,45 @@ def write_all_lists(
         )
         contents = replace(contents, samples=next(samples))
         files = _configure(target, contents, sizes)
-        named = [name for name in lists if f'/{name}"' in files[DATASET]]
+        named = [name for name in lists if f'/{name}"' in files[DATASET_TOML]]
         for name in named:
             lists[name].seek(0)
             write_atomic(out / name, partial(shutil.copyfileobj, lists[name]))
     copies = []
     for name, text in files.items():
-        if name != DATASET:
-            write_settings(out / name, text)
+        if name != DATASET_TOML:
+            write_unless_edited(out / name, text)
         else:
             copies = write_dataset_toml(out, text, unchanged)
     if apart:  # the last clip of a bucket may have been taken down or dropped
         remove_files([path for path in find_files(out, apart.pattern) if path.name not in named])
     if files:
-        write_script(out)
+        write_relocate_script(out)
     arguments = target._format_arguments("$EXPORT", contents, sizes)
     readme = compose_readme(target._guide, contents, arguments, relocates=bool(files))
-    write_settings(out / README, readme, "<!-- {} -->")
+    write_unless_edited(out / README, readme, "<!-- {} -->")
     return copies
 
 
-def _make_speller(make_row: Callable[[Listed], Mapping[str, object]]) -> Callable[[Listed, Size], bytes]:
+def _make_speller(
+    make_row: Callable[[TrainerListEntry], Mapping[str, object]],
+) -> Callable[[TrainerListEntry, Size], bytes]:
     """Gives the row of a clip in a size as JSON. Filling in a pattern is several times faster than making each row."""
 
     @cache
     def make_pattern(size: Size, voiced: bool) -> str:
-        line = json_line(make_row(Listed(_ANY_ID, _ANY_PROMPT, size, None, voiced)))
+        line = json_line(make_row(TrainerListEntry(_ANY_ID, _ANY_PROMPT, size, None, voiced)))
         line = line.replace("{", "{{").replace("}", "}}").replace(_ANY_ID, "{0}").replace(f'"{_ANY_PROMPT}"', "{1}")
         return re.sub(f"{_ANY_ID[0]}+", lambda subfolder: f"{{0:.{len(subfolder[0])}}}", line)
 
-    def spell(clip: Listed, size: Size) -> bytes:
+    def spell(clip: TrainerListEntry, size: Size) -> bytes:
         texts = encode_basestring(clip.clip_id)[1:-1], encode_basestring(clip.prompt)
         return escape_breaks(make_pattern(size, clip.voiced).format(*texts)).encode()
 
     return spell
 
 
-def _make_row(target: Target, clip: Listed) -> dict[str, Any]:
+def _make_row(target: Target, clip: TrainerListEntry) -> dict[str, Any]:
     row = target.row(clip.clip_id, clip.prompt)
     if "width" in target.loader.constants:
         row["width"], row["height"] = clip.size or SAMPLE_SIZE
@@ -141,13 +143,13 @@ def _write_list(target: Target, rows: Iterable[bytes], stream: IO[bytes]) -> Non
     stream.write(before if in_lines else b"\n]\n")  # an empty line would stop the trainer
 
 
-def _configure(target: Target, contents: Contents, sizes: Collection[Size]) -> Mapping[str, str]:
+def _configure(target: Target, contents: ExportContents, sizes: Collection[Size]) -> Mapping[str, str]:
     """The text of each configuration file by its name."""
     is_plain = contents.has_clips and len(contents.lengths) == 1 and not (contents.subfolders or contents.control)
     if target.settings is not None and target._uses_sample_size(sizes) and is_plain:
         places = {"videos": quote(contents.videos), "cache": quote(contents.out / "cache")}
         text = target.settings.format(**places, frames=contents.frames)
-        return {DATASET: text + target._trainer.extend_settings(contents)}
+        return {DATASET_TOML: text + target._trainer.extend_settings(contents)}
     return {} if target.recipe is None else target.recipe(contents)
 
 

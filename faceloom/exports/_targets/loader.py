@@ -4,16 +4,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from faceloom.exports._targets.trainer import Trainer
+from faceloom.exports._targets.trainer import TrainerAdapter
 
 AT_START = "stops at its start"
 ON_ROW = "stops when this row comes up"
-NO_TEXT = "uses it without a text"
-TWICE = "shows frames twice"
-PICTURE_ONLY = "trains on its frames alone"
-AS_STILL = "trains on it as a sample of one frame"
+NO_TEXT_EFFECT = "uses it without a text"
+REPEATED_FRAMES_EFFECT = "shows frames twice"
+NO_AUDIO_EFFECT = "trains on its frames alone"
+AS_STILL_EFFECT = "trains on it as a sample of one frame"
 # What pandas reads as a missing value, by its documentation.
-PANDAS = frozenset(
+PANDAS_NA_VALUES = frozenset(
     ("", "#N/A", "#N/A N/A", "#NA", "-1.#IND", "-1.#QNAN", "-NaN", "-nan", "1.#IND", "1.#QNAN", "<NA>", "N/A", "NA")
 ) | {"NULL", "NaN", "None", "n/a", "nan", "null"}
 
@@ -31,7 +31,7 @@ class Loader:
     short_sound: str = ""
     no_caption: str = ""
     """For a row without a caption, if that is not as :attr:`broken`."""
-    empty_caption: str = NO_TEXT
+    empty_caption: str = NO_TEXT_EFFECT
     videos: frozenset[str] = frozenset({".mp4", ".avi", ".mov", ".mkv", ".webm", ".flv", ".wmv", ".gif"})
     """Endings of the videos that it reads; empty if it reads any."""
     lists: tuple[str, ...] = ()
@@ -91,7 +91,7 @@ class Loader:
     """Whether videos of several lengths are each trained on whole."""
     references: bool = False
     """Whether a row of its list may have ``references``: images, videos and audio that the prompt names."""
-    _trainer: Trainer = field(default_factory=Trainer)
+    _trainer: TrainerAdapter = field(default_factory=TrainerAdapter)
 
 
 ANY = Loader(

@@ -3,17 +3,17 @@
 from contextlib import suppress
 from typing import get_args
 
-from faceloom.curation._select.clip_lengths import SLACK_S
+from faceloom.curation._select.clip_lengths import WINDOW_SLACK_S
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop._export_crop import ExportConfig, Framing
 from faceloom.errors import UserError
-from faceloom.exports._targets.frames import Frames, Lengths, as_option, is_auto, parse_frames
-from faceloom.exports._targets.sizes import spelled
+from faceloom.exports._targets.frames import Frames, Lengths, format_frames_option, is_auto, parse_frames
+from faceloom.exports._targets.sizes import format_sizes
 from faceloom.exports.targets import SAMPLE_S, TARGETS, Target
 from faceloom.shards.schema import FRAMES
 
 
-def crops_of(
+def resolve_export_crops(
     target: Target, size: str | None, framing: str | None, known: ExportConfig, lengths: Lengths
 ) -> ExportConfig | None:
     """The crops for ``--size`` and ``--framing``; None for those of the samples.
@@ -28,7 +28,7 @@ def crops_of(
     sizes = target.sizes_of(next(iter(target.sizes)) if size is None else size)
     if size is None and known.sizes:
         with suppress(UserError):  # they are another model's
-            sizes = target.sizes_of(spelled(known.sizes))
+            sizes = target.sizes_of(format_sizes(known.sizes))
     small = target._choose_small_size(lengths, sizes) if size is None and known.small_size else None
     return ExportConfig.model_validate(
         {"sizes": sizes, "small_size": small, "framing": framing or known.framing, "video": known.video}
@@ -38,7 +38,7 @@ def crops_of(
 def window_seconds(config: CurationConfig) -> float:
     """The time from the first to the last frame of the longest clip that fits into the windows of a dataset."""
     frames = config.window.frames
-    return SAMPLE_S if frames == FRAMES else (frames - 1) / config.video.fps - SLACK_S + 1e-6
+    return SAMPLE_S if frames == FRAMES else (frames - 1) / config.video.fps - WINDOW_SLACK_S + 1e-6
 
 
 def resolve_lengths(target: Target, given: Frames) -> Lengths:
@@ -50,7 +50,7 @@ def resolve_lengths(target: Target, given: Frames) -> Lengths:
     if (is_auto(given) or len(lengths) > 1) and not target.loader.several_lengths:
         others = dict.fromkeys(name.partition(":")[0] for name, each in TARGETS.items() if each.loader.several_lengths)
         raise UserError(
-            f"--frames {as_option(given)}: this trainer has no buckets of frames, and needs one length for all clips; "
+            f"--frames {format_frames_option(given)}: this trainer has no buckets of frames, and needs one length for all clips; "
             f"give one, such as {target.usual_frames}, or take another trainer: {', '.join(others)}"
         )
     return lengths

@@ -9,7 +9,7 @@ import numpy as np
 
 from faceloom.exports._targets.sizes import Size, area
 
-STILL_SIDE = 1024
+STILL_SIDE_PX = 1024
 """A still gets at most the pixels of this square. One frame is cheap, so it may be larger than the clips."""
 _ROUNDING = 0.002  # of a shape's logarithm: diffusion-pipe keeps three decimals
 _ENOUGH = 0.8  # of the pixels that a still would get alone
@@ -65,7 +65,7 @@ def separate_sizes(stills: Collection[Size], multiple: int) -> dict[Size, Size]:
 
 
 def _fit(size: Size, multiple: int) -> Size:
-    scale = min(1, STILL_SIDE / math.sqrt(area(size)))
+    scale = min(1, STILL_SIDE_PX / math.sqrt(area(size)))
     width, height = (max(1, round(side * scale) // multiple) * multiple for side in size)
     return width, height
 

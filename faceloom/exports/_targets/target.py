@@ -8,12 +8,27 @@ from typing import Any, Literal
 
 from faceloom.errors import UserError
 from faceloom.exports._stills import ExportedStill, list_stills
-from faceloom.exports._storage import as_trainer_sees
-from faceloom.exports._targets.contents import REVISION, Contents, Guide, Recipe, SizeArguments
+from faceloom.exports._storage import get_trainer_path
+from faceloom.exports._targets.contents import (
+    EXPORT_REVISION,
+    ExportContents,
+    ReadmeGuide,
+    SizeArguments,
+    TrainerConfigFn,
+)
 from faceloom.exports._targets.frames import Lengths, parse_frames
 from faceloom.exports._targets.loader import Loader
-from faceloom.exports._targets.sizes import SMALL, SMALL_APART, WAN, Size, area, family, parse_sizes, spelled
-from faceloom.exports._targets.trainer import Trainer
+from faceloom.exports._targets.sizes import (
+    SMALL_NON_SQUARE_SIZE,
+    SMALL_SIZE,
+    WAN_SIZES,
+    Size,
+    area,
+    find_size_family,
+    format_sizes,
+    parse_sizes,
+)
+from faceloom.exports._targets.trainer import TrainerAdapter
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.location import AnyPath, location
 
@@ -40,7 +55,7 @@ TEXTS: frozenset[Part] = frozenset({"caption", "driver_caption"})
 """The parts that are no files."""
 _DRAWN: tuple[Part, ...] = ("control", "face_mask", "lip_mask")
 """The videos of ``--control``."""
-VIDEO_AND_TEXT: Mapping[str, Part] = {"video": "video", "caption": "caption"}
+VIDEO_CAPTION_COLUMNS: Mapping[str, Part] = {"video": "video", "caption": "caption"}
 
 BLACK = "black.mp4"
 ASIDE = "dropped"
@@ -90,7 +105,7 @@ class Target:
     """Whether all files of a clip lie side by side, and the caption's file also says where the clip comes from."""
     optional: Mapping[str, Part] = field(default_factory=dict)
     """Columns that the model can do without. Exports have them only if asked. Lists that have them are checked with them."""
-    sizes: Mapping[str, tuple[Size, ...]] = field(default_factory=lambda: WAN)
+    sizes: Mapping[str, tuple[Size, ...]] = field(default_factory=lambda: WAN_SIZES)
     """The model's own sizes, by the name that ``--size`` takes: landscape, upright and square."""
     takes_samples: bool = True
     """Whether an export without ``--size`` has the samples' 720×480. If not, it has the first of ``sizes``."""
@@ -113,7 +128,7 @@ class Target:
     """Gives the arguments that name the sizes of the clips."""
     sample_arguments: str = ""
     """Those of :attr:`arguments` that they replace. Without any, they come last."""
-    recipe: Recipe | None = None
+    recipe: TrainerConfigFn | None = None
     """Gives the trainer's configuration files."""
     caches: tuple[str, ...] = ()
     """Folders of the export that the trainer fills with latents, also in subfolders, in files named after the clip's id."""
@@ -123,17 +138,17 @@ class Target:
     """Whether the model lays the pose video over the reference image, which must therefore be of the clip's own shot."""
     _digits: int = 0
     """So many digits at the start of a clip's id name the subfolder of its files."""
-    _guide: Guide = ""
+    _guide: ReadmeGuide = ""
     """What the export's README says about training."""
     _control_columns: Mapping[Part, str] = field(default_factory=dict)
     _packed: bool = False
     """Whether clips go into tars. Their files lie in :attr:`folder` only until then."""
     _thickness: int = 0
     """See ``ExportRecord.line_thickness``."""
-    _revision: int = REVISION
+    _revision: int = EXPORT_REVISION
 
     @property
-    def _trainer(self) -> Trainer:
+    def _trainer(self) -> TrainerAdapter:
         return self.loader._trainer
 
     @property
@@ -187,18 +202,20 @@ class Target:
         """
         sizes = parse_sizes(given, self.sizes, self.multiple)
         if len(sizes) > 1 and self.loader.one_shape:
-            raise UserError(f"--size {given}: this trainer takes one size for all clips, such as {spelled(sizes[:1])}")
-        if len(sizes) > 1 and self.loader.own_buckets and family(sizes, self.sizes) is None:
+            raise UserError(
+                f"--size {given}: this trainer takes one size for all clips, such as {format_sizes(sizes[:1])}"
+            )
+        if len(sizes) > 1 and self.loader.own_buckets and find_size_family(sizes, self.sizes) is None:
             nearest = min(self.sizes.values(), key=lambda own: abs(area(own[0]) - area(sizes[0])))
             raise UserError(
                 f"--size {given}: this trainer would crop these to buckets of its own; give one size, or some of "
-                f"{spelled(nearest)}"
+                f"{format_sizes(nearest)}"
             )
         return sizes
 
     def _choose_small_size(self, lengths: Lengths, sizes: Collection[Size]) -> Size | None:
         """A last resort beside ``sizes``; None if the trainer would enlarge it again."""
-        small = SMALL_APART if self._trainer.buckets_by_shape else SMALL
+        small = SMALL_NON_SQUARE_SIZE if self._trainer.buckets_by_shape else SMALL_SIZE
         try:
             self._trainer.validate_buckets(lengths, (*sizes, small))
         except UserError:
@@ -232,7 +249,7 @@ class Target:
         contents = self._make_contents(out, parse_frames(frames), sizes, self._list_stills(out), bool(sizes))
         return self._format_arguments(shlex.quote(str(contents.out)), contents, sizes)
 
-    def _format_arguments(self, out: str, contents: Contents, sizes: Collection[Size]) -> str:
+    def _format_arguments(self, out: str, contents: ExportContents, sizes: Collection[Size]) -> str:
         text = self.arguments + self._trainer.extend_arguments(contents)
         if self.size_arguments and not self._uses_sample_size(sizes):
             own = self.size_arguments(contents)
@@ -248,12 +265,12 @@ class Target:
 
     def _make_contents(
         self, out: Path, lengths: Lengths, sizes: Collection[Size], stills: Collection[ExportedStill], has_clips: bool
-    ) -> Contents:
+    ) -> ExportContents:
         # An export without clips still gets valid files.
         present = tuple(sorted(set(sizes), key=lambda size: (-size[0], -size[1]))) or next(iter(self.sizes.values()))
-        own = family(present, self.sizes) or present
-        places = as_trainer_sees(out), as_trainer_sees(out) / self.folder
-        contents = Contents(*places, lengths, self.fps, present, own, self.multiple, "voice" in self.parts)
+        own = find_size_family(present, self.sizes) or present
+        places = get_trainer_path(out), get_trainer_path(out) / self.folder
+        contents = ExportContents(*places, lengths, self.fps, present, own, self.multiple, "voice" in self.parts)
         contents = replace(contents, control="control" in self.parts, masks="keep_mask" in self.parts)
         contents = replace(contents, revision=self._revision)
         of_stills = {(still.width, still.height) for still in stills}

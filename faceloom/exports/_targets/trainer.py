@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar
 
 from faceloom.exports._relocate import Move
-from faceloom.exports._targets.contents import DATASET, Contents, Listed
+from faceloom.exports._targets.contents import DATASET_TOML, ExportContents, TrainerListEntry
 from faceloom.exports._targets.frames import Lengths
 from faceloom.exports._targets.sizes import Size
 
@@ -25,15 +25,15 @@ class BucketLists:
     """Of video and prompt."""
     name_list: Callable[[Size, int, Lengths], str]
     """From a clip's size and frames, and all lengths."""
-    make_row: Callable[[Path, "Target", Listed], Mapping[str, object]]
+    make_row: Callable[[Path, "Target", TrainerListEntry], Mapping[str, object]]
     """The path is the export's, as the trainer sees it."""
 
 
 @dataclass(frozen=True)
-class Trainer:
+class TrainerAdapter:
     """A trainer that needs nothing special. The others override what differs."""
 
-    configuration: ClassVar[str] = DATASET
+    configuration: ClassVar[str] = DATASET_TOML
     """The file of an export that :meth:`read_configuration` reads."""
     bucket_lists: ClassVar[BucketLists | None] = None
     buckets_by_shape: ClassVar[bool] = False
@@ -52,11 +52,11 @@ class Trainer:
     def validate_buckets(self, lengths: Lengths, sizes: Collection[Size]) -> None:
         """Raise :class:`UserError` if it cannot have a bucket for each of ``sizes`` in each of ``lengths``."""
 
-    def extend_arguments(self, export: Contents) -> str:
+    def extend_arguments(self, export: ExportContents) -> str:
         """What follows ``Target.arguments``, with a space before it."""
         return ""
 
-    def extend_settings(self, export: Contents) -> str:
+    def extend_settings(self, export: ExportContents) -> str:
         """What follows ``Target.settings``."""
         return ""
 

@@ -11,28 +11,28 @@ from typing import Any
 
 import yaml
 
-from faceloom.exports._checking.configurations import Folder, any_length, list_folders
+from faceloom.exports._checking.configurations import TrainerVideoFolder, list_folders, list_valid_lengths
 from faceloom.exports._checking.listing import Listing
 from faceloom.exports._relocate import Move, quote
 from faceloom.exports._stills import IMAGES
-from faceloom.exports._storage import find_bytes
-from faceloom.exports._targets.contents import TRAIN_YAML, Contents
+from faceloom.exports._storage import read_bytes_if_exists
+from faceloom.exports._targets.contents import TRAIN_YAML, ExportContents
 from faceloom.exports._targets.frames import Lengths
-from faceloom.exports._targets.loader import AS_STILL, NO_TEXT, PICTURE_ONLY, Loader
-from faceloom.exports._targets.readme import describe_disk, describe_run, show
+from faceloom.exports._targets.loader import AS_STILL_EFFECT, NO_AUDIO_EFFECT, NO_TEXT_EFFECT, Loader
+from faceloom.exports._targets.readme import describe_disk, describe_run, format_code_block
 from faceloom.exports._targets.sizes import Size, area
-from faceloom.exports._targets.still_buckets import STILL_SIDE
+from faceloom.exports._targets.still_buckets import STILL_SIDE_PX
 from faceloom.exports._targets.target import Target
-from faceloom.exports._targets.trainer import Trainer
+from faceloom.exports._targets.trainer import TrainerAdapter
 from faceloom.exports._trainers import models
 from faceloom.exports.rows import Fault
 
 
-class _AiToolkit(Trainer):
+class _AiToolkit(TrainerAdapter):
     configuration = TRAIN_YAML
 
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
-        if target._list_stills(out) and f"/{IMAGES}".encode() not in (find_bytes(out / TRAIN_YAML) or b""):
+        if target._list_stills(out) and f"/{IMAGES}".encode() not in (read_bytes_if_exists(out / TRAIN_YAML) or b""):
             yield f"you have edited {out / TRAIN_YAML}, so it lacks the stills; add {IMAGES}/ to its datasets"
 
     def read_configuration(self, path: Path, target: Target, asked: Lengths | None, move: Move) -> Iterator[Listing]:
@@ -42,20 +42,20 @@ class _AiToolkit(Trainer):
 AI_TOOLKIT = Loader(
     broken="stops, or leaves it out",
     short="stretches it, too slow",
-    no_caption=NO_TEXT,
+    no_caption=NO_TEXT_EFFECT,
     videos=frozenset({".mp4", ".avi", ".mov", ".webm", ".mkv", ".wmv", ".m4v", ".flv"}),
     beside=".txt",
     subfolders=True,
     spreads=True,
     repeats="plays it too fast, or shows frames twice",
-    images=AS_STILL,
+    images=AS_STILL_EFFECT,
     hides=True,
     settings="ai-toolkit",
     several_lengths=True,
     _trainer=_AiToolkit(),
 )
 AI_TOOLKIT_AUDIO = replace(
-    AI_TOOLKIT, mute=PICTURE_ONLY, short_sound="stretches it, out of sync and at a lower pitch", ignores_start=True
+    AI_TOOLKIT, mute=NO_AUDIO_EFFECT, short_sound="stretches it, out of sync and at a lower pitch", ignores_start=True
 )
 
 
@@ -68,7 +68,7 @@ class _Recipe:
     network: tuple[str, ...] = ("linear: 32", "linear_alpha: 32")
     audio: bool = True
 
-    def __call__(self, export: Contents) -> Mapping[str, str]:
+    def __call__(self, export: ExportContents) -> Mapping[str, str]:
         """It never enlarges, so each video that has at most ``resolution`` squared pixels is its own bucket."""
         network, train, model = ("\n        ".join(lines) for lines in (self.network, self.train, self.model))
         # Without it, short clips are stretched to num_frames.
@@ -85,7 +85,7 @@ class _Recipe:
         stills = f"""
         - folder_path: {quote(export.out / IMAGES)}
           caption_ext: txt
-          resolution: {STILL_SIDE}
+          resolution: {STILL_SIDE_PX}
           num_frames: 1
           cache_latents_to_disk: true"""
         return {
@@ -151,25 +151,25 @@ _H3 = _Recipe(
 )
 
 
-def _read_folders(path: Path, target: Target) -> Iterator[Folder | Fault]:
+def _read_folders(path: Path, target: Target) -> Iterator[TrainerVideoFolder | Fault]:
     text = re.sub(r"\$\{([^}]+)\}", lambda named: os.environ.get(named[1], named[0]), path.read_text("utf-8"))
     for process in yaml.safe_load(text)["config"]["process"]:
         for dataset in process["datasets"]:
             yield from _read_dataset(dataset, target)
 
 
-def _read_dataset(dataset: Mapping[str, Any], target: Target) -> Iterator[Folder | Fault]:
+def _read_dataset(dataset: Mapping[str, Any], target: Target) -> Iterator[TrainerVideoFolder | Fault]:
     frames = int(dataset.get("num_frames", 1))
     fps = dataset.get("fps", 24)
     loader = replace(target.loader, beside="." + dataset.get("caption_ext", "txt").removeprefix("."))
     folder = Path(dataset.get("dataset_path") or dataset["folder_path"])
     lengths: Lengths = (frames,)
     if dataset.get("auto_frame_count"):
-        lengths = any_length(target)
+        lengths = list_valid_lengths(target)
         loader = replace(loader, spreads=False, repeats="shows frames twice")
     elif frames <= 1:
         fault = Fault("num_frames is missing or 1", "reads no videos there", f"add num_frames: {target.usual_frames}")
-        yield Folder(folder, loader, (1,), no_videos=fault)
+        yield TrainerVideoFolder(folder, loader, (1,), no_videos=fault)
         return
     elif not target.takes(frames):
         yield Fault(f"num_frames is {frames}", "trains on fewer, or stops", f"take {target.lengths}")
@@ -182,10 +182,10 @@ def _read_dataset(dataset: Mapping[str, Any], target: Target) -> Iterator[Folder
         loader = replace(loader, mute="")
     if not dataset.get("buckets", True):
         yield Fault("buckets is off", "stops at the first video", "delete that line")
-    yield Folder(folder, loader, lengths)
+    yield TrainerVideoFolder(folder, loader, lengths)
 
 
-def _guide(lora_gb: float | None, export: Contents) -> str:
+def _guide(lora_gb: float | None, export: ExportContents) -> str:
     memory = (
         f"It is unknown: the trainer gives no figure for video. `{TRAIN_YAML}` already quantises the weights.\n"
         "If they do not fit, these settings under `model` keep a share of them in main memory."
@@ -197,7 +197,7 @@ def _guide(lora_gb: float | None, export: Contents) -> str:
     }
     return (
         "In a checkout of https://github.com/ostris/ai-toolkit (tried at commit 27a03a9):"
-        + show("python run.py PRINTED")
+        + format_code_block("python run.py PRINTED")
         + describe_run(export, memory, options, "To resume, run the same command again.")
         + describe_disk(export, lora_gb, "If you raise `steps`, raise `max_step_saves_to_keep` too.")
     )

@@ -7,14 +7,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from faceloom.exports._targets.contents import Contents
-from faceloom.exports._targets.loader import ON_ROW, PANDAS, Loader
-from faceloom.exports._targets.readme import describe_disk, describe_run, introduce_inference, show
+from faceloom.exports._targets.contents import ExportContents
+from faceloom.exports._targets.loader import ON_ROW, PANDAS_NA_VALUES, Loader
+from faceloom.exports._targets.readme import describe_disk, describe_run, format_code_block, introduce_inference
 from faceloom.exports._targets.sizes import Size, area
 from faceloom.exports._targets.target import Part, Target
-from faceloom.exports._targets.trainer import Trainer
+from faceloom.exports._targets.trainer import TrainerAdapter
 from faceloom.exports._trainers import models
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.shards.schema import HEIGHT, WIDTH
 
 _ARGUMENTS = (
@@ -23,7 +23,7 @@ _ARGUMENTS = (
 )
 
 
-class _DiffSynth(Trainer):
+class _DiffSynth(TrainerAdapter):
     def add_control(self, target: Target) -> Target:
         # It takes the first frame of a video as the image. Wan 2.2's Fun-Control would ignore an input_image.
         inputs = "control_video,reference_image"
@@ -43,23 +43,23 @@ DIFFSYNTH = Loader(
     short_control="pairs the video with fewer frames of it",
     short_sound="adds silence",
     lists=(".json", ".jsonl", ".csv"),
-    absent=PANDAS,
+    absent=PANDAS_NA_VALUES,
     several_lengths=True,  # a step takes one video, at its own length
     _trainer=_DiffSynth(),
 )
 
 
-def _spell_sizes(export: Contents) -> str:
+def _spell_sizes(export: ExportContents) -> str:
     """Without a fixed size, DiffSynth-Studio keeps that of each video, up to ``max_pixels``."""
     (width, height), *others = export.sizes
     return f"--max_pixels {max(map(area, export.sizes))}" if others else f"--width {width} --height {height}"
 
 
-def _guide(model: str, export: Contents, *, experts: bool = False, cached: bool = False, claim: str = "") -> str:
+def _guide(model: str, export: ExportContents, *, experts: bool = False, cached: bool = False, claim: str = "") -> str:
     """For the example script of ``model``. It has a launch for each of its ``experts``, or one to get its data ``cached``."""
     run = f"--dataset_repeat 1 --num_epochs {export.epochs} --save_steps {export.save_steps}"
     if cached:
-        edits = f"Append this to its first `accelerate launch`:{show('PRINTED')}Append this to the second"
+        edits = f"Append this to its first `accelerate launch`:{format_code_block('PRINTED')}Append this to the second"
     else:
         edits = "Append this to each `accelerate launch`"
         run = f"PRINTED {run}"
@@ -74,18 +74,18 @@ def _guide(model: str, export: Contents, *, experts: bool = False, cached: bool 
         "To resume, append `--lora_checkpoint` with the last `step-N.safetensors`, the remaining `--num_epochs`, and a new "
         "`--output_path`.\nThe optimizer, the epoch and the count of steps start anew."
     )
-    length = f"{counted(export.epochs, 'epoch')}, and saves every {export.save_steps} steps"
+    length = f"{pluralize(export.epochs, 'epoch')}, and saves every {export.save_steps} steps"
     return (
         "In a checkout of https://github.com/modelscope/DiffSynth-Studio (tried at commit fed7b18f), edit "
         f"`examples/wanvideo/model_training/lora/{model}.sh`.\nSet `EXPORT` there, and delete its `modelscope download`, "
-        f"`--height` and `--width`.\n{edits}, and run the script:{show(run)}"
-        + f"{models.BOTH_EXPERTS}\n\n" * experts
+        f"`--height` and `--width`.\n{edits}, and run the script:{format_code_block(run)}"
+        + f"{models.BOTH_EXPERTS_NOTE}\n\n" * experts
         + describe_run(export, memory, options if experts else {}, resume, length)
         + describe_disk(export, models.WAN_LORA_GB, saves=math.ceil(export.epochs * export.samples / export.save_steps))
     )
 
 
-def _guide_control(export: Contents) -> str:
+def _guide_control(export: ExportContents) -> str:
     """Its inference is a script without arguments."""
     (width, height) = export.sizes[0]
     model = "Wan2.2-Fun-A14B-Control"
@@ -94,7 +94,7 @@ def _guide_control(export: Contents) -> str:
     return _guide(model, export, experts=True) + (
         f"{introduce_inference(export)}, edit the following script.\nName the last `step-N.safetensors` in each `load_lora`, "
         "end it with these lines after them, and run it:"
-        + show(
+        + format_code_block(
             f'control = VideoData("control.mp4", {size})',
             'video = pipe(prompt="A person talks to the camera.",',
             '    reference_image=Image.open("control_portrait.png").convert("RGB"),',
@@ -102,7 +102,7 @@ def _guide_control(export: Contents) -> str:
             f'save_video(video, "result.mp4", fps={export.fps})',
             language="python",
         ).rstrip()
-        + show(f"python {script}")
+        + format_code_block(f"python {script}")
     )
 
 

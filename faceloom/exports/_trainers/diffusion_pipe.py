@@ -11,36 +11,43 @@ from typing import Any
 import numpy as np
 
 from faceloom.errors import UserError
-from faceloom.exports._checking.configurations import Folder, list_folders
+from faceloom.exports._checking.configurations import TrainerVideoFolder, list_folders
 from faceloom.exports._checking.listing import Listing
 from faceloom.exports._relocate import Move, quote
 from faceloom.exports._stills import IMAGES
-from faceloom.exports._storage import as_trainer_sees
-from faceloom.exports._targets.contents import DATASET, TRAIN_TOML, Contents
+from faceloom.exports._storage import get_trainer_path
+from faceloom.exports._targets.contents import DATASET_TOML, TRAIN_TOML, ExportContents
 from faceloom.exports._targets.frames import Lengths
-from faceloom.exports._targets.loader import ANY, AS_STILL, AT_START, PICTURE_ONLY, TWICE, Loader
-from faceloom.exports._targets.readme import describe_disk, describe_run, show
-from faceloom.exports._targets.sizes import Size, area, spelled
+from faceloom.exports._targets.loader import (
+    ANY,
+    AS_STILL_EFFECT,
+    AT_START,
+    NO_AUDIO_EFFECT,
+    REPEATED_FRAMES_EFFECT,
+    Loader,
+)
+from faceloom.exports._targets.readme import describe_disk, describe_run, format_code_block
+from faceloom.exports._targets.sizes import Size, area, format_sizes
 from faceloom.exports._targets.still_buckets import choose_buckets
 from faceloom.exports._targets.target import Target
-from faceloom.exports._targets.trainer import Trainer
+from faceloom.exports._targets.trainer import TrainerAdapter
 from faceloom.exports._trainers import models
 from faceloom.exports.rows import Fault
 from faceloom.storage.location import is_remote
 
 
-class _DiffusionPipe(Trainer):
+class _DiffusionPipe(TrainerAdapter):
     buckets_by_shape = True
 
     def validate_buckets(self, lengths: Lengths, sizes: Collection[Size]) -> None:
         if len(lengths) > 1 and not _find_resolution(sizes):
             raise UserError(
-                f"--size {spelled(sizes)}: with several lengths, diffusion-pipe gives all sizes one area, and would "
+                f"--size {format_sizes(sizes)}: with several lengths, diffusion-pipe gives all sizes one area, and would "
                 "scale these; give one size, 480p or 720p, or one length"
             )
 
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
-        yield f"set the paths of the weights in {(as_trainer_sees(out) if is_remote(out) else out) / TRAIN_TOML}"
+        yield f"set the paths of the weights in {(get_trainer_path(out) if is_remote(out) else out) / TRAIN_TOML}"
 
     def read_configuration(self, path: Path, target: Target, asked: Lengths | None, move: Move) -> Iterator[Listing]:
         return list_folders(path, _read_folders(path, target, move), target, asked, move)
@@ -51,16 +58,16 @@ DIFFUSION_PIPE = Loader(
     short="leaves it out, or puts it in a shorter bucket",
     videos=ANY.videos | {".m4v", ".mpg", ".mpeg", ".ts", ".mts", ".3gp"},
     beside=".txt",
-    repeats=TWICE,
+    repeats=REPEATED_FRAMES_EFFECT,
     counts_time=True,
-    images=f"{AS_STILL} if it has a caption and a bucket",
+    images=f"{AS_STILL_EFFECT} if it has a caption and a bucket",
     skips=frozenset({".txt", ".npz", ".json", ".parquet", ".bak", ".db"}),
     all_captions="captions.json",
     settings="diffusion-pipe",
     several_lengths=True,
     _trainer=_DiffusionPipe(),
 )
-DIFFUSION_PIPE_AUDIO = replace(DIFFUSION_PIPE, mute=PICTURE_ONLY, short_sound="adds silence")
+DIFFUSION_PIPE_AUDIO = replace(DIFFUSION_PIPE, mute=NO_AUDIO_EFFECT, short_sound="adds silence")
 
 
 def _find_resolution(sizes: Collection[Size]) -> int | None:
@@ -75,7 +82,7 @@ def _find_resolution(sizes: Collection[Size]) -> int | None:
     return next((side for side in near if all(bucket(side, round(w / h, 3)) == (w, h) for w, h in sizes)), None)
 
 
-def _spell_buckets(export: Contents) -> str:
+def _spell_buckets(export: ExportContents) -> str:
     # It sorts the shapes of size_buckets, but not the buckets, and then picks one by the position of its shape.
     sizes = sorted(export.sizes, key=lambda size: size[0] / size[1])
     if len(export.lengths) == 1:
@@ -102,7 +109,7 @@ class _Recipe:
     claim: str
     lora_gb: float | None = None
 
-    def __call__(self, export: Contents) -> Mapping[str, str]:
+    def __call__(self, export: ExportContents) -> Mapping[str, str]:
         """The dataset's file, and a file for each training, which names it."""
         directory = "[[directory]]\npath = {}\nnum_repeats = 1\n"
         parts = []
@@ -110,9 +117,9 @@ class _Recipe:
             parts += [_spell_buckets(export) + "\n", directory.format(quote(export.videos))]
         if buckets := [[*size, 1] for size in choose_buckets(export.stills, export.multiple)]:
             parts.append(directory.format(quote(export.out / IMAGES)) + f"size_buckets = {buckets}\n")
-        return {DATASET: "\n".join(parts)} | {name: self._configure(export, name) for name in self.trainings}
+        return {DATASET_TOML: "\n".join(parts)} | {name: self._configure(export, name) for name in self.trainings}
 
-    def guide(self, export: Contents) -> str:
+    def guide(self, export: ExportContents) -> str:
         """A command for each training."""
         memory = f"For these clips it is unknown. With the last row, the trainer claims 24 GB for {self.claim}."
         options = {
@@ -127,18 +134,20 @@ class _Recipe:
         return (
             f"Set the paths of the weights in `{'` and `'.join(self.trainings)}`. "
             "Then, in a checkout of https://github.com/tdrussell/diffusion-pipe (tried at commit 8f83dbf):"
-            + show(*(f"deepspeed --num_gpus=1 train.py --deepspeed --config $EXPORT/{name}" for name in self.trainings))
-            + f"{models.BOTH_EXPERTS}\n\n" * (len(self.trainings) > 1)
+            + format_code_block(
+                *(f"deepspeed --num_gpus=1 train.py --deepspeed --config $EXPORT/{name}" for name in self.trainings)
+            )
+            + f"{models.BOTH_EXPERTS_NOTE}\n\n" * (len(self.trainings) > 1)
             + describe_run(export, memory, options, resume)
             + describe_disk(export, self.lora_gb, states)
         )
 
-    def _configure(self, export: Contents, name: str) -> str:
+    def _configure(self, export: ExportContents, name: str) -> str:
         """Each training has its own output, because the trainer resumes the latest run there."""
         # Unshifted, its times end at 0.976, below the first steps of Wan's inference.
         shift = "shift = 12\n" * (name == _HIGH and export.revision > 1)
         return f"""\
-dataset = {quote(export.out / DATASET)}
+dataset = {quote(export.out / DATASET_TOML)}
 output_dir = "{Path(name).stem.replace("train", "output")}"
 epochs = 1000  # max_steps ends it sooner
 max_steps = {export.steps}
@@ -194,7 +203,7 @@ _WAN = _Recipe(
 _H3 = _Recipe({TRAIN_TOML: _H3_MODEL}, 48, "its own example")
 
 
-def _read_folders(path: Path, target: Target, move: Move) -> Iterator[Folder | Fault]:
+def _read_folders(path: Path, target: Target, move: Move) -> Iterator[TrainerVideoFolder | Fault]:
     settings = tomllib.loads(path.read_text("utf-8"))
     if "dataset" in settings:  # the training's file
         named = Path(move.follow(settings["dataset"]))
@@ -216,7 +225,7 @@ def _read_folders(path: Path, target: Target, move: Move) -> Iterator[Folder | F
         if all(frames == 1 for *_, frames in buckets):
             remedy = f"add a bucket of {target.usual_frames} frames"
             fault = Fault("has no bucket of more than one frame", "leaves out every video", remedy)
-            yield Folder(Path(directory["path"]), target.loader, (1,), no_videos=fault)
+            yield TrainerVideoFolder(Path(directory["path"]), target.loader, (1,), no_videos=fault)
             continue
         buckets = [bucket for bucket in buckets if bucket[2] > 1]
         if odd := sorted({frames for _, _, frames in buckets if not target.takes(frames)}):
@@ -227,7 +236,7 @@ def _read_folders(path: Path, target: Target, move: Move) -> Iterator[Folder | F
         if not directory.get("skip_empty_caption", True):
             loader = replace(loader, no_caption=loader.empty_caption)
         lengths = tuple(sorted({frames for *_, frames in buckets}))
-        yield Folder(Path(directory["path"]), loader, lengths, partial(_nearest, buckets))
+        yield TrainerVideoFolder(Path(directory["path"]), loader, lengths, partial(_nearest, buckets))
 
 
 def _read_buckets(directory: Mapping[str, Any], multiple: int) -> list[tuple[int, int, int]]:

@@ -1,7 +1,7 @@
 """For any other trainer: all files of a clip lie side by side."""
 
 from faceloom.exports._targets.loader import ANY
-from faceloom.exports._targets.target import VIDEO_AND_TEXT, Target
+from faceloom.exports._targets.target import VIDEO_CAPTION_COLUMNS, Target
 
 _GUIDE = (
     "Each clip in `clips/` has its caption in a JSON file. Stills, if any, are in `images/`, each with a text file."
@@ -11,7 +11,7 @@ TARGETS = {
         loader=ANY,
         fps=24,
         folder="clips",
-        columns={**VIDEO_AND_TEXT, "reference": "reference", "sound": "sound", "points": "points"},
+        columns={**VIDEO_CAPTION_COLUMNS, "reference": "reference", "sound": "sound", "points": "points"},
         nullable=frozenset({"reference", "sound", "points"}),
         track=(48_000, 2),
         multiple=2,

@@ -6,16 +6,16 @@ from pathlib import Path
 
 from faceloom.exports._relocate import quote
 from faceloom.exports._stills import IMAGES
-from faceloom.exports._storage import as_trainer_sees
-from faceloom.exports._targets.contents import TRAIN_YAML, Contents
-from faceloom.exports._targets.loader import PANDAS, Loader
-from faceloom.exports._targets.readme import PROMPT, describe_disk, describe_run, introduce_inference, show
-from faceloom.exports._targets.sizes import Size, spelled
+from faceloom.exports._storage import get_trainer_path
+from faceloom.exports._targets.contents import TRAIN_YAML, ExportContents
+from faceloom.exports._targets.loader import PANDAS_NA_VALUES, Loader
+from faceloom.exports._targets.readme import PROMPT, describe_disk, describe_run, format_code_block, introduce_inference
+from faceloom.exports._targets.sizes import Size, format_sizes
 from faceloom.exports._targets.still_buckets import choose_buckets
 from faceloom.exports._targets.target import Target
-from faceloom.exports._targets.trainer import Trainer
+from faceloom.exports._targets.trainer import TrainerAdapter
 from faceloom.exports._trainers import models
-from faceloom.exports.rows import _IMAGES
+from faceloom.exports.rows import _IMAGE_SUFFIXES
 from faceloom.storage.location import is_remote
 
 _STILLS = "train_stills.yaml"
@@ -54,7 +54,7 @@ _OPTIONS = {
 }
 
 
-class _Ltx2(Trainer):
+class _Ltx2(TrainerAdapter):
     buckets_by_shape = True
 
     def add_control(self, target: Target) -> Target:
@@ -66,7 +66,7 @@ class _Ltx2(Trainer):
         return replace(target, columns={**target.columns, **target.optional}, caches=(*target.caches, cache))
 
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
-        file = (as_trainer_sees(out) if is_remote(out) else out) / TRAIN_YAML
+        file = (get_trainer_path(out) if is_remote(out) else out) / TRAIN_YAML
         yield f"the arguments are for process_dataset.py; then set the weights in {file}, and train"
         if "voice" in target.parts:
             yield _ON_VOICES
@@ -77,7 +77,7 @@ class _Ltx2(Trainer):
         return "run process_dataset.py again" + ", with --overwrite" * new_prompts
 
     def is_control_substitute(self, path: Path) -> bool:
-        return path.suffix.lower() in _IMAGES
+        return path.suffix.lower() in _IMAGE_SUFFIXES
 
 
 LTX2 = Loader(
@@ -88,7 +88,7 @@ LTX2 = Loader(
     videos=frozenset(),
     lists=(".json", ".jsonl", ".csv"),
     beside=".txt",  # not read; with it, the export's videos/ also serves the trainers that have no list
-    absent=PANDAS,
+    absent=PANDAS_NA_VALUES,
     any_rate=True,
     sideways=True,
     audio_column="audio",
@@ -100,14 +100,16 @@ LTX2 = Loader(
 )
 
 
-def _spell_buckets(export: Contents) -> str:
+def _spell_buckets(export: ExportContents) -> str:
     """A bucket for each size in each length. If a clip's own were missing, it could land in one of another shape."""
-    buckets = [f"{spelled([size])}x{frames}" for size in export.sizes for frames in export.lengths if export.has_clips]
-    buckets += [f"{spelled([size])}x1" for size in choose_buckets(export.stills, export.multiple)]
+    buckets = [
+        f"{format_sizes([size])}x{frames}" for size in export.sizes for frames in export.lengths if export.has_clips
+    ]
+    buckets += [f"{format_sizes([size])}x1" for size in choose_buckets(export.stills, export.multiple)]
     return f"--resolution-buckets '{';'.join(buckets)}'" + " --skip-audio" * (not export.has_clips)
 
 
-def _configure(export: Contents) -> Mapping[str, str]:
+def _configure(export: ExportContents) -> Mapping[str, str]:
     """Video and audio from a text, and half of the time from the first frame. A voice is nearly always given.
 
     Stills need a configuration with neither: the trainer skips samples without audio, and does not learn a given frame.
@@ -125,7 +127,7 @@ def _configure(export: Contents) -> Mapping[str, str]:
     return files | ({_STILLS: _configure_training(export, "", "stills")} if export.stills else {})
 
 
-def _configure_training(export: Contents, strategy: str, name: str) -> str:
+def _configure_training(export: ExportContents, strategy: str, name: str) -> str:
     validation = "interval: null  # add samples to turn it on"
     if export.voice:
         # No clip's prompt: in an edited file, its words would outlast a takedown.
@@ -173,7 +175,7 @@ output_dir: outputs/{name}
 """
 
 
-def _guide(export: Contents) -> str:
+def _guide(export: ExportContents) -> str:
     """Its command names the configuration that trains on everything."""
     name = _STILLS if export.stills else TRAIN_YAML
     folder = f"outputs/{'stills' if export.stills else 'faces'}/checkpoints"
@@ -183,7 +185,7 @@ def _guide(export: Contents) -> str:
     return (
         f"Set the paths of the weights in `{name}`. Then, in `packages/ltx-trainer` of https://github.com/Lightricks/LTX-2 "
         "(tried at commit 400fd31):"
-        + show(
+        + format_code_block(
             "python scripts/process_dataset.py PRINTED --model-path models/ltx-2.safetensors "
             "--text-encoder-path models/gemma",
             f"python scripts/train.py $EXPORT/{name}",
@@ -198,9 +200,9 @@ def _guide(export: Contents) -> str:
     )
 
 
-def _guide_inference(export: Contents) -> str:
+def _guide_inference(export: ExportContents) -> str:
     width, height = export.sizes[0]
-    return f"{introduce_inference(export)}, which the pipeline's second stage doubles in size:" + show(
+    return f"{introduce_inference(export)}, which the pipeline's second stage doubles in size:" + format_code_block(
         "python -m ltx_pipelines.ic_lora --distilled-checkpoint-path models/ltx-2-distilled.safetensors "
         "--spatial-upsampler-path models/ltx-2-spatial-upscaler.safetensors --gemma-root models/gemma "
         f"--lora outputs/faces/checkpoints/lora_weights_step_{export.steps:05}.safetensors 1.0 "

@@ -11,26 +11,26 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from faceloom.exports._checking.configurations import any_length
+from faceloom.exports._checking.configurations import list_valid_lengths
 from faceloom.exports._checking.listing import (
     Listing,
-    describe_absence,
+    add_optional_columns,
     find_videos,
     list_images,
-    report_fault,
-    with_optional,
+    make_fault_listing,
+    make_missing_folder_fault,
 )
 from faceloom.exports._relocate import BRACKETS, LISTS, Move, quote
 from faceloom.exports._stills import IMAGES
-from faceloom.exports._storage import as_trainer_sees
-from faceloom.exports._targets.contents import DATASET, Contents, Listed
+from faceloom.exports._storage import get_trainer_path
+from faceloom.exports._targets.contents import DATASET_TOML, ExportContents, TrainerListEntry
 from faceloom.exports._targets.frames import Lengths
-from faceloom.exports._targets.loader import AT_START, PICTURE_ONLY, TWICE, Loader
-from faceloom.exports._targets.readme import PROMPT, describe_disk, describe_run, introduce_inference, show
-from faceloom.exports._targets.sizes import Size, area, spelled
-from faceloom.exports._targets.still_buckets import STILL_SIDE
-from faceloom.exports._targets.target import VIDEO_AND_TEXT, Part, Target
-from faceloom.exports._targets.trainer import BucketLists, Trainer
+from faceloom.exports._targets.loader import AT_START, NO_AUDIO_EFFECT, REPEATED_FRAMES_EFFECT, Loader
+from faceloom.exports._targets.readme import PROMPT, describe_disk, describe_run, format_code_block, introduce_inference
+from faceloom.exports._targets.sizes import Size, area, format_sizes
+from faceloom.exports._targets.still_buckets import STILL_SIDE_PX
+from faceloom.exports._targets.target import VIDEO_CAPTION_COLUMNS, Part, Target
+from faceloom.exports._targets.trainer import BucketLists, TrainerAdapter
 from faceloom.exports._trainers import models
 from faceloom.exports.rows import Fault, Row, listed
 from faceloom.shards.schema import HEIGHT, WIDTH
@@ -51,14 +51,14 @@ frame_extraction = "head"
 
 
 def _name_bucket(size: Size, frames: int, lengths: Lengths) -> str:
-    return spelled([size]) + f"x{frames}" * (len(lengths) > 1)
+    return format_sizes([size]) + f"x{frames}" * (len(lengths) > 1)
 
 
 def _name_list(size: Size, frames: int, lengths: Lengths) -> str:
     return f"musubi_{_name_bucket(size, frames, lengths)}.jsonl"
 
 
-def _make_row(root: Path, target: Target, clip: Listed) -> dict[str, object]:
+def _make_row(root: Path, target: Target, clip: TrainerListEntry) -> dict[str, object]:
     row: dict[str, object] = {"video_path": f"{root}/{target.file('video', clip.clip_id)}", "caption": clip.prompt}
     if "control" in target.parts:
         row["control_path"] = f"{root}/{target.file('control', clip.clip_id)}"
@@ -69,19 +69,19 @@ def _make_row(root: Path, target: Target, clip: Listed) -> dict[str, object]:
     return row
 
 
-class _Musubi(Trainer):
+class _Musubi(TrainerAdapter):
     bucket_lists = BucketLists(LISTS, ("video_path", "caption"), _name_list, _make_row)
 
     def add_control(self, target: Target) -> Target:
         return replace(target, _guide=_guide_control)
 
-    def extend_settings(self, export: Contents) -> str:
+    def extend_settings(self, export: ExportContents) -> str:
         return _configure_stills(export)
 
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
         if target.names_references:
             yield "pass the arguments to both caching scripts and to the training, with the Ref2VA weights as --dit"
-        if re.search(r"\[[^/]+\]", str(as_trainer_sees(out))):
+        if re.search(r"\[[^/]+\]", str(get_trainer_path(out))):
             yield BRACKETS
         yield from models.advise_on_fun_control(target, out)
 
@@ -101,7 +101,7 @@ class _MusubiH3(_Musubi):
         columns: Mapping[str, Part] = {**target.columns, "image": "reference", "audio": "voice"}
         return replace(target, columns=columns, arguments=f"{target.arguments} --task ref2va")
 
-    def extend_arguments(self, export: Contents) -> str:
+    def extend_arguments(self, export: ExportContents) -> str:
         return " --one_frame" * bool(export.stills)
 
 
@@ -117,8 +117,8 @@ MUSUBI = Loader(
 )
 MUSUBI_H3 = replace(
     MUSUBI,
-    repeats=TWICE,
-    mute=PICTURE_ONLY,
+    repeats=REPEATED_FRAMES_EFFECT,
+    mute=NO_AUDIO_EFFECT,
     short_sound="stops",
     audio_column="audio_path",
     references=True,
@@ -127,7 +127,7 @@ MUSUBI_H3 = replace(
 )
 
 
-def _configure(export: Contents) -> Mapping[str, str]:
+def _configure(export: ExportContents) -> Mapping[str, str]:
     """One dataset if the clips have one length, and the buckets of one resolution include all sizes.
 
     Otherwise each size in each length is a dataset with a list: several ``target_frames`` in one would train on the beginning
@@ -150,18 +150,18 @@ def _configure(export: Contents) -> Mapping[str, str]:
         if not export.buckets or (has_all and not (several or export.voices or export.subfolders)):
             source = f"video_directory = {quote(export.videos)}"
             source += f"\ncontrol_directory = {quote(export.out / 'control')}" * export.control
-            return {DATASET: text + dataset(resolution, export.frames, source, cache) + _configure_stills(export)}
+            return {DATASET_TOML: text + dataset(resolution, export.frames, source, cache) + _configure_stills(export)}
     for size, frames in filter(export.buckets.__contains__, itertools.product(export.sizes, export.lengths)):
         bucket = _name_bucket(size, frames, export.lengths)
         name = _name_list(size, frames, export.lengths)
         text += dataset(size, frames, f"video_jsonl_file = {quote(export.out / name)}", cache / bucket)
-    return {DATASET: text + _configure_stills(export)}
+    return {DATASET_TOML: text + _configure_stills(export)}
 
 
-def _configure_stills(export: Contents) -> str:
+def _configure_stills(export: ExportContents) -> str:
     """The dataset of the stills, if there are any."""
     return bool(export.stills) * (
-        f"\n[[datasets]]\nresolution = {[STILL_SIDE] * 2}\nimage_directory = {quote(export.out / IMAGES)}\n"
+        f"\n[[datasets]]\nresolution = {[STILL_SIDE_PX] * 2}\nimage_directory = {quote(export.out / IMAGES)}\n"
         f"cache_directory = {quote(export.out / 'cache' / IMAGES)}\nbucket_no_upscale = true\n"
     )
 
@@ -170,7 +170,7 @@ def _read_datasets(path: Path, target: Target, asked: Lengths | None, move: Move
     """The datasets of musubi-tuner's settings. Relative paths in them count from where the trainer is started."""
 
     def faulty(what: str, effect: str, remedy: str) -> Listing:
-        return report_fault(path, target, Fault(what, effect, remedy))
+        return make_fault_listing(path, target, Fault(what, effect, remedy))
 
     try:
         settings = tomllib.loads(path.read_text("utf-8"))
@@ -210,7 +210,7 @@ def _read_datasets(path: Path, target: Target, asked: Lengths | None, move: Move
             continue
         if dataset.get("frame_extraction") == "full":
             most = dataset.get("max_frames")
-            trained = list(any_length(target, most if type(most) is int else _MAX_FRAMES))
+            trained = list(list_valid_lengths(target, most if type(most) is int else _MAX_FRAMES))
         elif max(trained) == 1:
             yield faulty("target_frames is missing", "trains one frame of each video", f"add {example}")
         elif not all(target.takes(number) for number in trained):
@@ -227,11 +227,11 @@ def _read_datasets(path: Path, target: Target, asked: Lengths | None, move: Move
             rate = float(target.fps)
         source = Path(move.follow(str(folder or table)))
         if not source.exists():
-            yield report_fault(path, target, describe_absence(source))
+            yield make_fault_listing(path, target, make_missing_folder_fault(source))
             continue
         lines = replace(target.loader, beside="", lists=(".jsonl",))
         reader = replace(target, columns={"video" if folder else "video_path": "video", "caption": "caption"})
-        reader = reader if folder else with_optional(source, replace(reader, loader=lines), ".jsonl")
+        reader = reader if folder else add_optional_columns(source, replace(reader, loader=lines), ".jsonl")
         rows = find_videos(source, target) if folder else _follow_rows(listed(source, reader, ".jsonl"), move)
         if folder and target._controls and (controls := dataset.get("control_directory")):
             reader = replace(reader, columns={**reader.columns, "control_path": "control"})
@@ -278,10 +278,10 @@ class _Memory:
     fixed: float
     work: float
 
-    def list_options(self, export: Contents) -> Iterator[tuple[str, float]]:
+    def list_options(self, export: ExportContents) -> Iterator[tuple[str, float]]:
         """Options and their GiB for the largest sample, from the fastest to the leanest."""
         buckets = export.buckets or [(size, export.frames) for size in export.sizes if export.has_clips]
-        tokens = max([area(size) * (frames // 4 + 1) for size, frames in buckets] + [STILL_SIDE**2]) / 256
+        tokens = max([area(size) * (frames // 4 + 1) for size, frames in buckets] + [STILL_SIDE_PX**2]) / 256
         least = self.fixed + self.work * tokens / 32_760
         inputs = _BLOCKS * tokens * _WIDTH * 2 / 2**30
         yield "", least + inputs + _BLOCKS * self.block
@@ -293,7 +293,7 @@ class _Memory:
         for swapped in range(4, _BLOCKS, 4):
             yield f"{options} --blocks_to_swap {swapped}", least + (_BLOCKS + 1 - swapped) * self.block / 2
 
-    def describe(self, export: Contents, name: str) -> str:
+    def describe(self, export: ExportContents, name: str) -> str:
         """The README's sections for the training whose output has this ``name``."""
         options = dict(self.list_options(export))
         rows = {}
@@ -324,14 +324,14 @@ _CACHE_PROMPTS = f"python src/musubi_tuner/wan_cache_text_encoder_outputs.py PRI
 _EXPERT = "wan2.2_t2v_{}_noise_14B_fp16.safetensors"
 
 
-def _spell_run(export: Contents, name: str) -> str:
+def _spell_run(export: ExportContents, name: str) -> str:
     return (
         f"--sdpa --gradient_checkpointing --max_train_steps {export.steps} --save_every_n_steps {export.save_steps} "
         f"--save_state --save_last_n_steps_state {export.save_steps} --output_dir lora --output_name {name}"
     )
 
 
-def _spell_training(export: Contents, model: str, precision: str, name: str) -> str:
+def _spell_training(export: ExportContents, model: str, precision: str, name: str) -> str:
     return (
         f"accelerate launch --mixed_precision {precision} src/musubi_tuner/wan_train_network.py PRINTED {model} "
         "--network_module networks.lora_wan --network_dim 32 --optimizer_type adamw --learning_rate 2e-4 "
@@ -339,7 +339,7 @@ def _spell_training(export: Contents, model: str, precision: str, name: str) -> 
     )
 
 
-def _explain_resuming(export: Contents, name: str) -> str:
+def _explain_resuming(export: ExportContents, name: str) -> str:
     done = export.save_steps
     return (
         "To resume, name the last saved state. The trainer counts from 0 again, so give it the remaining steps and a new "
@@ -348,7 +348,7 @@ def _explain_resuming(export: Contents, name: str) -> str:
     )
 
 
-def _guide(export: Contents) -> str:
+def _guide(export: ExportContents) -> str:
     """One run can train both experts, but it holds both, or copies them to and fro."""
     width, height = export.sizes[0]
     trainings = (
@@ -363,14 +363,14 @@ def _guide(export: Contents) -> str:
     )
     return (
         _FOR_WAN
-        + show(f"python src/musubi_tuner/wan_cache_latents.py PRINTED {_VAE}", _CACHE_PROMPTS, *trainings)
-        + f"This trains text to video. {models.BOTH_EXPERTS}\n"
+        + format_code_block(f"python src/musubi_tuner/wan_cache_latents.py PRINTED {_VAE}", _CACHE_PROMPTS, *trainings)
+        + f"This trains text to video. {models.BOTH_EXPERTS_NOTE}\n"
         "For image to video, add `--i2v` to the first command, and train its weights with "
         "`--task i2v-A14B --discrete_flow_shift 5.0`, and with 900 in place of 875.\n"
         "Stills do not suit image to video, because the model is given the only frame.\n\n"
         + _T2V.describe(export, "faces_low")
         + "## Generating\n\nOn a small GPU, append `--fp8 --fp8_scaled --blocks_to_swap 20`."
-        + show(
+        + format_code_block(
             f"python src/musubi_tuner/wan_generate_video.py --task t2v-A14B --dit {_EXPERT.format('low')} "
             f"--dit_high_noise {_EXPERT.format('high')} --lazy_loading --force_v2_1_time_embedding {_VAE} {_T5} "
             "--lora_weight lora/faces_low.safetensors --lora_weight_high_noise lora/faces_high.safetensors "
@@ -379,7 +379,7 @@ def _guide(export: Contents) -> str:
     )
 
 
-def _guide_control(export: Contents) -> str:
+def _guide_control(export: ExportContents) -> str:
     """Image to video. Of Fun-Control, it has only Wan 2.1's first version."""
     width, height = export.sizes[0]
     size = f"{height + 8} {width}" if height > width else f"{height} {width + 8}"
@@ -387,7 +387,7 @@ def _guide_control(export: Contents) -> str:
     model = "--task i2v-14B-FC --dit Wan2.1-Fun-14B-Control/diffusion_pytorch_model.safetensors"
     return (
         _FOR_WAN
-        + show(
+        + format_code_block(
             f"python src/musubi_tuner/wan_cache_latents.py PRINTED --i2v {encoders}",
             _CACHE_PROMPTS,
             _spell_training(export, f"{model} --discrete_flow_shift 3.0", "bf16", "faces"),
@@ -395,7 +395,7 @@ def _guide_control(export: Contents) -> str:
         + "This trains Wan 2.1 Fun-Control. A task without `-FC` ignores the control videos.\n\n"
         + _CONTROL.describe(export, "faces")
         + f"{introduce_inference(export)}, with 8 added to the longer side, because the script rounds down:"
-        + show(
+        + format_code_block(
             f"python src/musubi_tuner/wan_generate_video.py {model} {encoders} {_T5} "
             "--lora_weight lora/faces.safetensors --image_path control_portrait.png --control_path control.mp4 "
             f"--video_size {size} --video_length {export.frames} --fps {export.fps} {PROMPT} --save_path results"
@@ -403,7 +403,7 @@ def _guide_control(export: Contents) -> str:
     )
 
 
-def _guide_h3(export: Contents) -> str:
+def _guide_h3(export: ExportContents) -> str:
     """With voices, the arguments name the task, which has weights of its own.
 
     Without the guidance loss, training undoes the model's distillation: videos wash out, and stills lose their proportions.
@@ -420,7 +420,7 @@ def _guide_h3(export: Contents) -> str:
     }
     return (
         _WHERE.format("later than commit 4d3ddce, at which the loader was tried", "minimax_h3")
-        + show(
+        + format_code_block(
             f"python minimax_h3_cache_latents.py {given} --video_vae minimax_h3_video_vae_fp16.safetensors "
             "--audio_vae minimax_h3_audio_vae_fp32.safetensors",
             f"python minimax_h3_cache_text_encoder_outputs.py {given} --text_encoder qwen3vl_32b_minimax_h3_bf16.safetensors "
@@ -447,7 +447,7 @@ TARGETS = {
         loader=MUSUBI,
         fps=16,
         folder="videos",
-        columns=VIDEO_AND_TEXT,
+        columns=VIDEO_CAPTION_COLUMNS,
         settings=_SETTINGS,
         **_SHARED,
         _guide=_guide,

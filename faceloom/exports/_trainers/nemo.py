@@ -4,16 +4,16 @@ import math
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
-from faceloom.exports._targets.contents import Contents
+from faceloom.exports._targets.contents import ExportContents
 from faceloom.exports._targets.loader import Loader
-from faceloom.exports._targets.readme import describe_disk, describe_run, show
-from faceloom.exports._targets.sizes import WAN, Size, area
-from faceloom.exports._targets.target import VIDEO_AND_TEXT, Target
-from faceloom.exports._targets.trainer import Trainer
-from faceloom.host._plural import counted
+from faceloom.exports._targets.readme import describe_disk, describe_run, format_code_block
+from faceloom.exports._targets.sizes import WAN_SIZES, Size, area
+from faceloom.exports._targets.target import VIDEO_CAPTION_COLUMNS, Target
+from faceloom.exports._targets.trainer import TrainerAdapter
+from faceloom.host._plural import pluralize
 
 
-class _NeMo(Trainer):
+class _NeMo(TrainerAdapter):
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
         if not target.paired and len(set(sizes)) > 1:
             yield "leave out --resolution_preset, which the trainer refuses together with --max_pixels"
@@ -46,19 +46,19 @@ NEMO_TRIPLETS = Loader(
 )
 
 
-def _spell_sizes(export: Contents) -> str:
+def _spell_sizes(export: ExportContents) -> str:
     """With the area of Wan's landscape size, NeMo's buckets include Wan's three."""
     (width, height), *others = export.sizes
     return f"--max_pixels {area(export.family[0])}" if others else f"--width {width} --height {height}"
 
 
-def _spell_triplet_size(export: Contents) -> str:
+def _spell_triplet_size(export: ExportContents) -> str:
     """It scales the one shape to this area and rounds down. One more pixel keeps a float's error from costing 16."""
     return f"--max_pixels {area(export.sizes[0]) + 1}"
 
 
-def _spell_commands(export: Contents, version: str, preprocessing: str, recipe: str) -> str:
-    return f"In a checkout of https://github.com/NVIDIA-NeMo/Automodel{version}:" + show(
+def _spell_commands(export: ExportContents, version: str, preprocessing: str, recipe: str) -> str:
+    return f"In a checkout of https://github.com/NVIDIA-NeMo/Automodel{version}:" + format_code_block(
         f"python -m tools.diffusion.preprocessing_multiprocess {preprocessing} --output_dir cache PRINTED",
         f"torchrun --nproc-per-node 8 examples/diffusion/finetune/finetune.py -c examples/diffusion/finetune/{recipe} "
         "--data.dataloader.cache_dir cache --checkpoint.checkpoint_dir checkpoints "
@@ -66,15 +66,15 @@ def _spell_commands(export: Contents, version: str, preprocessing: str, recipe: 
     )
 
 
-def _describe_run(export: Contents, memory: str) -> str:
-    length = f"{counted(export.epochs, 'epoch')}, and saves every {export.save_steps // 2} steps of 8 samples"
+def _describe_run(export: ExportContents, memory: str) -> str:
+    length = f"{pluralize(export.epochs, 'epoch')}, and saves every {export.save_steps // 2} steps of 8 samples"
     memory = f"This recipe trains the whole model, on 8 GPUs. {memory}"
     saves = math.ceil(export.epochs * export.samples / 8 / (export.save_steps // 2))
     disk = describe_disk(export, 14 * 4 * 3, "Each has 14 billion weights and AdamW's state, in 32 bits.", saves)
     return describe_run(export, memory, {}, "To resume, run the second command again.", length) + disk
 
 
-def _guide(export: Contents) -> str:
+def _guide(export: ExportContents) -> str:
     return (
         _spell_commands(export, " (tried at commit 36044ad3)", "video --processor wan", "wan2_1_t2v_flow.yaml")
         + "For clips of 720×480, append `--width 720 --height 480` to the first command.\n\n"
@@ -82,7 +82,7 @@ def _guide(export: Contents) -> str:
     )
 
 
-def _guide_triplets(export: Contents) -> str:
+def _guide_triplets(export: ExportContents) -> str:
     preprocessing = "wan-animate --model_name Wan-AI/Wan2.2-Animate-2-14B-Diffusers"
     commands = _spell_commands(export, "/pull/3496 (tried at commit dcc956a0)", preprocessing, "wan_animate2_flow.yaml")
     return commands + _describe_run(export, "Its memory is unknown.")
@@ -93,7 +93,7 @@ TARGETS = {
         loader=NEMO,
         fps=16,
         folder="videos",
-        columns=VIDEO_AND_TEXT,
+        columns=VIDEO_CAPTION_COLUMNS,
         arguments="--video_dir {out}/videos --caption_format sidecar --target_frames {frames}",
         size_arguments=_spell_sizes,
         _guide=_guide,
@@ -110,7 +110,7 @@ TARGETS = {
         },
         listing="triplets.jsonl",
         arguments="--manifest {out}/triplets.jsonl --num_frames {frames} --fps 24 --resolution_preset 512p",
-        sizes={name: sizes[:1] for name, sizes in WAN.items()},
+        sizes={name: sizes[:1] for name, sizes in WAN_SIZES.items()},
         size_arguments=_spell_triplet_size,
         sample_arguments="--resolution_preset 512p",
         _guide=_guide_triplets,

@@ -14,6 +14,6 @@ TRAINERS = {
 """Each has a module of its name in this folder, and these models besides its usual one."""
 
 
-def list_names() -> list[str]:
+def list_target_names() -> list[str]:
     """All that ``--for`` takes."""
     return [name for each, models in TRAINERS.items() for name in (each, *(f"{each}:{model}" for model in models))]

@@ -7,16 +7,16 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from faceloom.exports._targets.contents import Contents
+from faceloom.exports._targets.contents import ExportContents
 from faceloom.exports._targets.loader import Loader
-from faceloom.exports._targets.readme import describe_disk, describe_run, introduce_inference, show
-from faceloom.exports._targets.sizes import Named, Size
+from faceloom.exports._targets.readme import describe_disk, describe_run, format_code_block, introduce_inference
+from faceloom.exports._targets.sizes import Size, SizePresets
 from faceloom.exports._targets.target import Part, Target
-from faceloom.exports._targets.trainer import Trainer
+from faceloom.exports._targets.trainer import TrainerAdapter
 from faceloom.exports._trainers import models
 from faceloom.shards.schema import HEIGHT, WIDTH
 
-_SIZES: Named = {
+_SIZES: SizePresets = {
     "480p": ((832, 480), (480, 832), (640, 640)),
     "720p": ((1280, 720), (720, 1280), (976, 976)),
 }
@@ -28,7 +28,7 @@ _ARGUMENTS = (
 _COLUMNS: Mapping[str, Part] = {"file_path": "video", "text": "caption"}
 
 
-class _VideoXFun(Trainer):
+class _VideoXFun(TrainerAdapter):
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
         if target.size_arguments is _spell_sizes and len(set(sizes)) > 1:
             yield "delete --random_hw_adapt from the trainer's script, or it scales the clips down at random"
@@ -67,7 +67,7 @@ VIDEOX_CONTROLLED = replace(
 VIDEOX_SPEECH = replace(VIDEOX_CONTROLLED, lists=(".json",))
 
 
-def _spell_sizes(export: Contents) -> str:
+def _spell_sizes(export: ExportContents) -> str:
     """Its buckets scale with ``video_sample_size``, and it takes fewer frames if ``token_sample_size`` is smaller."""
     (width, height), *others = export.sizes
     if not others:
@@ -76,12 +76,12 @@ def _spell_sizes(export: Contents) -> str:
     return f"--video_sample_size={side} --token_sample_size={side}"
 
 
-def _spell_image_sizes(export: Contents) -> str:
+def _spell_image_sizes(export: ExportContents) -> str:
     """For the script that also trains on images: it draws each video's size from up to that of images."""
     return _spell_sizes(export) + (f" --image_sample_size={export.family[-1][0]}" if export.sizes[1:] else "")
 
 
-def _guide(script: str, export: Contents, *, experts: bool = False, repair: str = "") -> str:
+def _guide(script: str, export: ExportContents, *, experts: bool = False, repair: str = "") -> str:
     """For the model whose example is ``script``.
 
     The scripts with two ``experts`` load a state only into their own kind of LoRA, not into PEFT's. The others load the
@@ -96,12 +96,12 @@ def _guide(script: str, export: Contents, *, experts: bool = False, repair: str 
     if experts:
         run += f" --save_state{' --checkpoints_total_limit=5' * (export.revision == 1)} --resume_from_checkpoint=latest"
         edits = (
-            f" and `--use_peft_lora`. With the latter, it cannot resume.\n{models.BOTH_EXPERTS}\n"
+            f" and `--use_peft_lora`. With the latter, it cannot resume.\n{models.BOTH_EXPERTS_NOTE}\n"
             "Run the script twice, each time with one of these lines appended to its `accelerate launch`:"
-        ) + show(*(f"{run} --boundary_type={each} --output_dir=lora_{each}" for each in ("low", "high")))
+        ) + format_code_block(*(f"{run} --boundary_type={each} --output_dir=lora_{each}" for each in ("low", "high")))
         resume = "To resume, run the script again."
     else:
-        edits = f".{repair}\nAppend this to its `accelerate launch`, and run the script:" + show(run)
+        edits = f".{repair}\nAppend this to its `accelerate launch`, and run the script:" + format_code_block(run)
         resume = (
             "As written, the script saves only the LoRA, and cannot resume.\nTo be able to, launch it with FSDP from the "
             "start, as the README beside it shows, and append `--resume_from_checkpoint=latest`."
@@ -119,20 +119,20 @@ def _guide(script: str, export: Contents, *, experts: bool = False, repair: str 
     )
 
 
-def _guide_control(export: Contents) -> str:
+def _guide_control(export: ExportContents) -> str:
     """The trainer draws its reference image from the clip."""
     width, height = export.sizes[0]
     lora = f"checkpoint-{export.steps}/lora_diffusion_pytorch_model.safetensors"
     return _guide("wan2.2_fun/train_control_lora.sh", export, experts=True) + (
         f"{introduce_inference(export)}, set `prompt` and these in the following script, and run it:"
-        + show(
+        + format_code_block(
             f'lora_path = "lora_low/{lora}"\nlora_high_path = "lora_high/{lora}"',
             "lora_weight = 1.0\nlora_high_weight = 1.0",
             'control_video = "control.mp4"\nref_image = "control_portrait.png"',
             f"sample_size = {[height, width]}\nvideo_length = {export.frames}",
             language="python",
         ).rstrip()
-        + show("python examples/wan2.2_fun/predict_v2v_control_ref.py")
+        + format_code_block("python examples/wan2.2_fun/predict_v2v_control_ref.py")
     )
 
 

@@ -1,14 +1,14 @@
 """For the user's own code: ``_packing/`` puts the clips into tars."""
 
 from faceloom.exports._targets.loader import ANY
-from faceloom.exports._targets.target import VIDEO_AND_TEXT, Target
+from faceloom.exports._targets.target import VIDEO_CAPTION_COLUMNS, Target
 
 TARGETS = {
     "webdataset": Target(
         loader=ANY,
         fps=24,
         folder="unpacked",
-        columns={**VIDEO_AND_TEXT, "reference": "reference", "landmarks": "landmarks"},
+        columns={**VIDEO_CAPTION_COLUMNS, "reference": "reference", "landmarks": "landmarks"},
         track=(48_000, 2),
         takes_samples=False,
         multiple=2,

@@ -17,9 +17,9 @@ import pyarrow.compute as pc
 from faceloom.exports._clip_ids import ClipIds
 from faceloom.exports._cutting.s3 import remove_many
 from faceloom.exports._mirror import OUTCOMES
-from faceloom.exports._states import KEPT_ASIDE, LOST, State
+from faceloom.exports._states import LOST, SET_ASIDE_STATES, ClipExportState
 from faceloom.exports._stills import list_stills
-from faceloom.exports._storage import find_bytes
+from faceloom.exports._storage import read_bytes_if_exists
 from faceloom.exports.cutting import Cut
 from faceloom.exports.outcomes import _find_clips, _read_fragments
 from faceloom.exports.targets import ASIDE, Target
@@ -31,7 +31,7 @@ from faceloom.storage.location import is_remote
 Move = tuple[str, str | None]
 """The path of a file in the export, and its new path. None deletes it."""
 _OF_CLIP = re.compile(r"([0-9a-f]{16})[._]")
-_MARK = f"{OUTCOMES}/.changing"
+_DIRTY_MARKER = f"{OUTCOMES}/.changing"
 _TASK_FILES = 1024
 _TASK_FOLDERS = 16
 
@@ -54,7 +54,7 @@ def list_files(root: Path, target: Target) -> Iterator[tuple[str, str]]:
     return _with_clips(f"{folder}/{name}" for folder in folders for name in storage.file_names(root / folder))
 
 
-def name_files(root: Path, target: Target, clips: Collection[str]) -> Iterator[tuple[str, str]]:
+def list_possible_files(root: Path, target: Target, clips: Collection[str]) -> Iterator[tuple[str, str]]:
     """The same for the files that these ``clips`` may have in a remote export. Only the trainer's caches are listed."""
     yield from ((clip, name) for clip in clips for name in target._list_clip_files(clip))
     beside = {target.file("video", clip).rpartition("/")[0] for clip in clips}
@@ -82,7 +82,7 @@ def remove_files(out: Path, target: Target, clips: Set[str]) -> None:
     All packed caches go too; the trainer fills them again.
     """
     if is_remote(out):
-        names = [name for _, name in name_files(out, target, clips)]
+        names = [name for _, name in list_possible_files(out, target, clips)]
         names += [f"{ASIDE}/{name}" for clip, name in list_files(out / ASIDE, target) if clip in clips]
         names += _walk(out, target.packed_caches)
         move_files(out, [(name, None) for name in names])
@@ -103,7 +103,7 @@ def remove_unfinished(root: Path, target: Target) -> None:
             storage.remove_temporaries(root / folder)
 
 
-def remove_strays(out: Path, target: Target, cuts: Iterable[Cut]) -> None:
+def remove_stale_attempt_files(out: Path, target: Target, cuts: Iterable[Cut]) -> None:
     """In a remote export, delete what an earlier try may have left of these clips, and their new rows will not tell of."""
     names = []
     for cut in cuts if is_remote(out) else ():
@@ -115,24 +115,24 @@ def remove_strays(out: Path, target: Target, cuts: Iterable[Cut]) -> None:
 
 
 @contextmanager
-def changing(out: Path, target: Target) -> Iterator[None]:
+def mark_files_dirty(out: Path, target: Target) -> Iterator[None]:
     """In this block, files may disagree with their rows. After an error, the mark stays."""
-    recover(out, target)
+    recover_dirty_files(out, target)
     if is_remote(out):
-        storage.write_atomic(out / _MARK, b"\n")
+        storage.write_atomic(out / _DIRTY_MARKER, b"\n")
     yield
     if is_remote(out):
-        delete_file(out / _MARK)
+        delete_file(out / _DIRTY_MARKER)
 
 
-def recover(out: Path, target: Target) -> None:
+def recover_dirty_files(out: Path, target: Target) -> None:
     """If a remote export has the mark, make all its files agree with their rows."""
-    if is_remote(out) and find_bytes(out / _MARK):
-        follow_rows(out, target)
-        delete_file(out / _MARK)
+    if is_remote(out) and read_bytes_if_exists(out / _DIRTY_MARKER):
+        sync_files_with_rows(out, target)
+        delete_file(out / _DIRTY_MARKER)
 
 
-def follow_rows(
+def sync_files_with_rows(
     out: Path, target: Target, is_stray: Callable[[str], bool] = lambda _: True, changed: Set[str] | None = None
 ) -> int:
     """Put each file where its row says. A file without a place goes if its clip ``is_stray``, waits or has ``changed``.
@@ -140,8 +140,10 @@ def follow_rows(
     This lists the whole export, unless that is remote and the ``changed`` clips are given. Returns the number of
     files that it has moved or deleted.
     """
-    listed = ClipIds(chain(_find_clips(out, outcome=State.EXPORTED), (each.still_id for each in list_stills(out))))
-    void = {*_find_clips(out, stage=State.WAITING), *(changed or ())}
+    listed = ClipIds(
+        chain(_find_clips(out, outcome=ClipExportState.EXPORTED), (each.still_id for each in list_stills(out)))
+    )
+    void = {*_find_clips(out, stage=ClipExportState.WAITING), *(changed or ())}
     shelved = {name: clip for clip, name in list_files(out / ASIDE, target)}
     aside, stays = _read_aside(out, target, set(shelved.values()))
     twice = set()
@@ -152,7 +154,7 @@ def follow_rows(
                 twice.add(name)
             yield clip, name
 
-    files = name_files(out, target, changed) if is_remote(out) and changed is not None else look()
+    files = list_possible_files(out, target, changed) if is_remote(out) and changed is not None else look()
     moves: list[Move] = [
         (name, f"{ASIDE}/{name}" if clip in aside and name not in twice and stays(clip, name) else None)
         for clip, name in listed.exclude_files(files)
@@ -179,9 +181,9 @@ def _read_aside(out: Path, target: Target, shelved: Set[str]) -> tuple[set[str],
     voiceless = set[str]()
     for _, rows in _read_fragments(out, None, ["clip_id", "stage", "message", "voice_sample"]):
         for row in rows.filter(pc.is_valid(rows["stage"])).to_pylist():
-            if row["stage"] in KEPT_ASIDE:
+            if row["stage"] in SET_ASIDE_STATES:
                 aside.add(row["clip_id"])
-            if row["stage"] == State.BEREFT:
+            if row["stage"] == ClipExportState.BEREFT:
                 bereft.add(row["clip_id"])
             if row["message"] == LOST:
                 waiting.add(row["clip_id"])
@@ -199,7 +201,7 @@ def _read_aside(out: Path, target: Target, shelved: Set[str]) -> tuple[set[str],
     return aside, stays
 
 
-def remove_mended(out: Path, target: Target, cuts: Iterable[Cut]) -> None:
+def remove_superseded_files(out: Path, target: Target, cuts: Iterable[Cut]) -> None:
     """Delete what was set aside of the clips that have new files, and new rows."""
     mended = (cut.clip.clip_id for cut in cuts if cut.clip._aside and not (cut.failure or cut.unfit))
     remove_many([out / ASIDE / name for clip in mended for name in target._list_clip_files(clip)])

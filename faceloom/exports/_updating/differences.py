@@ -7,8 +7,8 @@ from faceloom.errors import UserError
 from faceloom.exports._record import read_record
 from faceloom.exports._updating.recut import find_exported_twins
 from faceloom.exports.outcomes import _find_fragment, fragment_path
-from faceloom.host._plural import counted
-from faceloom.shards._decisions.left_out import DROPPED, IS_COPY, REASONS
+from faceloom.host._plural import pluralize
+from faceloom.shards._decisions.left_out import COPY_REASON_PREFIX, DROPPED_REASON, LEFT_OUT_REASONS
 from faceloom.shards._format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import is_remote
@@ -16,15 +16,15 @@ from faceloom.storage.location import is_remote
 NOT_EXPORTED = "not in the export"
 ONLY_EXPORTED = "only in the export"
 NOT_CHOSEN = "was not chosen for the export"
-NOT_YET = "waits for the export to be updated"
-STANDS_IN = "stands in for a better copy that the export lacks"
+AWAITS_UPDATE_MESSAGE = "waits for the export to be updated"
+STANDS_IN_MESSAGE = "stands in for a better copy that the export lacks"
 
 
 def compare_counts(training: int, exported: int | None) -> str | None:
     """Tell how many samples training gets and the export has, if they differ. ``exported`` is None without an export."""
     if exported in (None, training):
         return None
-    samples = counted(training, "sample", grouped=True)
+    samples = pluralize(training, "sample", grouped=True)
     return f"faceloom train and faceloom.open get {samples}, but the export has {exported:,}; review shows why"
 
 
@@ -49,14 +49,16 @@ def describe_differences(
     except (UserError, OSError):  # there is no export, or its own commands report the damage
         return {}
     chooses = record.where is not None or record.selection is not None
-    unlisted = NOT_CHOSEN if chooses and fragment_path(export, part).exists() else NOT_YET
+    unlisted = NOT_CHOSEN if chooses and fragment_path(export, part).exists() else AWAITS_UPDATE_MESSAGE
     found = {}
     for name in samples:
         why = left_out.get(name)
         if why and name in listed:
-            is_copy = why.startswith(IS_COPY) and not why.endswith(DROPPED)
-            found[name] = f"{ONLY_EXPORTED}: {STANDS_IN if is_copy else NOT_YET}"
+            is_copy = why.startswith(COPY_REASON_PREFIX) and not why.endswith(DROPPED_REASON)
+            found[name] = f"{ONLY_EXPORTED}: {STANDS_IN_MESSAGE if is_copy else AWAITS_UPDATE_MESSAGE}"
         elif not why and name not in listed:
             message = rows[name]["message"] if name in rows else unlisted
-            found[name] = f"{NOT_EXPORTED}: {NOT_YET if not message or message.startswith(REASONS) else message}"
+            found[name] = (
+                f"{NOT_EXPORTED}: {AWAITS_UPDATE_MESSAGE if not message or message.startswith(LEFT_OUT_REASONS) else message}"
+            )
     return found

@@ -8,16 +8,16 @@ from pathlib import Path
 from faceloom.curation.config import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports._record import ExportRecord, read_record
-from faceloom.exports._targets.shapes import crops_of
-from faceloom.exports._targets.sizes import spelled
-from faceloom.exports._updating.recaptioning import find_outdated
+from faceloom.exports._targets.shapes import resolve_export_crops
+from faceloom.exports._targets.sizes import format_sizes
+from faceloom.exports._updating.recaptioning import find_outdated_prompts
 from faceloom.exports.outcomes import committed_parts
 from faceloom.exports.targets import CAPTION
 from faceloom.host._commands import format_command
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.shards._format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
 from faceloom.shards._side_tables.derivatives import read_derivatives
-from faceloom.shards._side_tables.measures import mentions
+from faceloom.shards._side_tables.measures import mentions_columns
 from faceloom.shards.dataset import DatasetRecord
 
 
@@ -26,8 +26,8 @@ def describe_old_prompts(dataset: Path) -> Iterator[str]:
 
     def count(out: Path, record: ExportRecord, base: DatasetRecord) -> str | None:
         parts = sorted(committed_parts(out, base.manifest.blocks))
-        old = sum(len(clips) for _, clips in find_outdated(dataset, out, record.target, record.caption, parts))
-        return f"has {counted(old, 'outdated prompt', grouped=True)}" if old else None
+        old = sum(len(clips) for _, clips in find_outdated_prompts(dataset, out, record.target, record.caption, parts))
+        return f"has {pluralize(old, 'outdated prompt', grouped=True)}" if old else None
 
     return _describe(dataset, count)
 
@@ -36,7 +36,9 @@ def describe_old_choices(dataset: Path, columns: Sequence[str]) -> Iterator[str]
     """A note for each export of ``dataset`` whose condition reads one of these ``columns``, which have changed."""
     return _describe(
         dataset,
-        lambda _, record, __: "was chosen by the former values" if mentions(record.where or "", columns) else None,
+        lambda _, record, __: (
+            "was chosen by the former values" if mentions_columns(record.where or "", columns) else None
+        ),
     )
 
 
@@ -62,9 +64,10 @@ def _list_words(dataset: Path, base: DatasetRecord, out: Path, record: ExportRec
     """The ``export-clips`` command that has this ``record``."""
     known = recorded_config(base.config).export
     crops = record.crops
-    shapes = product((None, spelled(crops.sizes)), (None, crops.framing)) if crops else ()
+    shapes = product((None, format_sizes(crops.sizes)), (None, crops.framing)) if crops else ()
     size, framing = next(
-        (each for each in shapes if crops_of(record.target, *each, known, record.lengths) == crops), (None, None)
+        (each for each in shapes if resolve_export_crops(record.target, *each, known, record.lengths) == crops),
+        (None, None),
     )
     options: dict[str, object] = {
         "--for": record.trainer,

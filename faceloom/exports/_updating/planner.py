@@ -15,32 +15,41 @@ from faceloom._arrow.id_index import is_among
 from faceloom.exports._choosing.silence import find_surplus
 from faceloom.exports._clip_ids import ClipIds
 from faceloom.exports._record import ExportRecord
-from faceloom.exports._references.origins import KINDS, has_origins
-from faceloom.exports._references.samples import Chosen, group_by_licence
-from faceloom.exports._states import KEPT_ASIDE, UNCHOSEN, WITH_FILES, Reason, State, is_refused, is_waiting, read_state
+from faceloom.exports._references.origins import REFERENCE_KINDS, has_origins
+from faceloom.exports._references.samples import ChosenClipsByPart, group_by_licence
+from faceloom.exports._states import (
+    SET_ASIDE_STATES,
+    STATES_WITH_FILES,
+    UNCHOSEN_MESSAGE,
+    ClipExportState,
+    ExportExclusionReason,
+    is_retryable_failure,
+    is_waiting,
+    read_state,
+)
 from faceloom.exports._updating.clip_files import list_files
-from faceloom.exports._updating.left_out import SCHEMA, LeftOut
-from faceloom.exports._updating.recaptioning import find_outdated
-from faceloom.exports.outcomes import _STATE, _open_fragments, committed_parts, drivers_of
+from faceloom.exports._updating.left_out import SCHEMA, ExportExclusions
+from faceloom.exports._updating.recaptioning import find_outdated_prompts
+from faceloom.exports.outcomes import _STATE_COLUMNS, _open_fragments, committed_parts, drivers_of
 from faceloom.exports.targets import ASIDE, Part
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._contents.columns import Sources
+from faceloom.shards._contents.columns import SideTableCache
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.cuts import find_twins
-from faceloom.shards._decisions.left_out import despite, unwanted
-from faceloom.shards._decisions.verdicts import list_withheld
+from faceloom.shards._decisions.cuts import find_renamed_samples
+from faceloom.shards._decisions.left_out import filter_still_left_out, get_always_left_out_ids
+from faceloom.shards._decisions.verdicts import list_withheld_samples
 from faceloom.shards._side_tables.receipts import KeptOut, kept_out
 from faceloom.shards.dataset import DatasetRecord
 
 Scope = Literal["takedowns", "review", "all", "run"]
 """What exported clips follow. ``review`` adds drops and captions to ``takedowns``. ``all`` adds copies and chosen people,
 for a caller that can cut what takes their place. ``run`` is ``all`` while clips are cut: samples and captions are settled."""
-_LENDERS = [f"{kind}_sample" for kind in KINDS]
+_LENDERS = [f"{kind}_sample" for kind in REFERENCE_KINDS]
 _COLUMNS = ["clip_id", "source_key", "outcome", "stage", "error", "message", *_LENDERS]
 _Row = dict[str, Any]
 
 
-class Action(Enum):
+class ClipUpdateAction(Enum):
     """A clip's source may be gone. So only ``FORGET`` may cost it its video, and only after a takedown."""
 
     SET_ASIDE = auto()
@@ -55,17 +64,17 @@ class Action(Enum):
 
 
 @dataclass
-class Changes:
+class ExportUpdatePlan:
     """How the committed ``parts`` of an export differ from its dataset, which has the record ``base``."""
 
     scope: Scope
     base: DatasetRecord
     parts: list[int]
     chosen: frozenset[str] | None
-    left_out: LeftOut
+    left_out: ExportExclusions
     stale: list[int]
     """Further parts, which were cut from blocks that the dataset no longer has. All their clips go."""
-    actions: dict[int, dict[str, Action]] = field(default_factory=dict)
+    actions: dict[int, dict[str, ClipUpdateAction]] = field(default_factory=dict)
     erased: set[str] = field(default_factory=set)
     """The clips that the dataset no longer has."""
     bereft: set[str] = field(default_factory=set)
@@ -100,11 +109,11 @@ def plan_changes(
     out: Path,
     record: ExportRecord,
     scope: Scope,
-    chosen: Chosen = None,
+    chosen: ChosenClipsByPart = None,
     stale: Collection[int] = (),
     *,
     looks: bool = False,
-) -> Changes:
+) -> ExportUpdatePlan:
     """Compare ``out``, which is to have this ``record``, with ``dataset``. Raises :class:`UserError` for a damaged table.
 
     Unless this ``looks``, it trusts that exported clips have their files.
@@ -114,7 +123,13 @@ def plan_changes(
 
 class _Planner:
     def __init__(
-        self, dataset: Path, out: Path, record: ExportRecord, scope: Scope, chosen: Chosen, stale: Collection[int]
+        self,
+        dataset: Path,
+        out: Path,
+        record: ExportRecord,
+        scope: Scope,
+        chosen: ChosenClipsByPart,
+        stale: Collection[int],
     ) -> None:
         self._dataset = dataset
         self._out = out
@@ -128,7 +143,7 @@ class _Planner:
         self._parts = sorted(set(committed) - set(stale))
         self._read = _open_fragments(out, _COLUMNS)
         self._wanted = None if chosen is None else frozenset[str]().union(*chosen)
-        self._sources = Sources(dataset, self._base, range(self._base.manifest.blocks), reviewed=True)
+        self._sources = SideTableCache(dataset, self._base, range(self._base.manifest.blocks), reviewed=True)
         self._left_out = self._find_reasons()
         self._twins = set(self._keep_twins())
         if self._wanted is not None:
@@ -136,28 +151,34 @@ class _Planner:
         if record.silent_share is not None:
             self._limit_silence(record.silent_share)
 
-    def plan(self, *, looks: bool) -> Changes:
-        changes = Changes(self._scope, self._base, self._parts, self._wanted, self._left_out, self._stale)
+    def plan(self, *, looks: bool) -> ExportUpdatePlan:
+        changes = ExportUpdatePlan(self._scope, self._base, self._parts, self._wanted, self._left_out, self._stale)
         has_clips = cache(lambda: any("exported" in self._read(part)["outcome"].to_pylist() for part in self._parts))
         samples = [None] * len(self._parts) if self._scope == "run" else self._read_samples(self._parts)
         for part, stored in zip(self._parts, samples, strict=True):
             self._plan_part(part, stored, changes, has_clips, looks=looks)
         if self._parts and self._scope in ("review", "all"):
-            outdated = find_outdated(self._dataset, self._out, self._target, self._record.caption, self._parts)
+            outdated = find_outdated_prompts(self._dataset, self._out, self._target, self._record.caption, self._parts)
             changes.recaptioned.update(part for part, _ in outdated)
-        changes.recaptioned.update(part for part, own in changes.actions.items() if Action.RESTORE in own.values())
+        changes.recaptioned.update(
+            part for part, own in changes.actions.items() if ClipUpdateAction.RESTORE in own.values()
+        )
         return changes
 
-    def _find_reasons(self) -> LeftOut:
+    def _find_reasons(self) -> ExportExclusions:
         """A copy takes the place of a better clip that is not chosen, has failed or is unfit."""
         left_out = self._sources.left_out
         missing = set[str]()
         if len(better := left_out["instead"].combine_chunks().flatten()):
             missing = set() if self._wanted is None else set(better.to_pylist()) - self._wanted
             missing |= self._unusable
-        rows = despite(left_out, pa.array(missing, pa.string()))
-        states = pc.if_else(is_among(rows["clip_id"], self._sources.barred["clip_id"]), State.DROPPED, State.UNWANTED)
-        return LeftOut(pa.table([rows["clip_id"], rows["part"], states, rows["reason"]], SCHEMA))
+        rows = filter_still_left_out(left_out, pa.array(missing, pa.string()))
+        states = pc.if_else(
+            is_among(rows["clip_id"], self._sources.barred["clip_id"]),
+            ClipExportState.DROPPED,
+            ClipExportState.UNWANTED,
+        )
+        return ExportExclusions(pa.table([rows["clip_id"], rows["part"], states, rows["reason"]], SCHEMA))
 
     def _limit_silence(self, share: float) -> None:
         """A dropped clip keeps its place in the ``share``, so that a drop changes no other clip."""
@@ -165,31 +186,44 @@ class _Planner:
         dropped = self._sources.dropped["clip_id"]
         absent = self._unusable.union(rows["clip_id"].filter(pc.invert(is_among(rows["clip_id"], dropped))).to_pylist())
         surplus = find_surplus(SampleTable(self._dataset, self._base), share, self._wanted, absent)
-        self._left_out = LeftOut(
+        self._left_out = ExportExclusions(
             pa.concat_tables([rows, surplus.filter(pc.invert(is_among(surplus["clip_id"], dropped)))])
         )
 
     def _keep_twins(self) -> Iterator[str]:
         """Let clips that have files stand for the samples that are the same under new ids. Yields these clips."""
-        if not (twins := find_twins(self._dataset, self._sources.replaced)):
+        if not (twins := find_renamed_samples(self._dataset, self._sources.replaced)):
             return
         parts = {row["part"] for pair in twins for row in pair}
         rows = (row for part in parts.intersection(self._parts) for row in self._read(part).to_pylist())
-        states = {row["clip_id"]: state for row in rows if (state := read_state(row)) in WITH_FILES}
+        states = {row["clip_id"]: state for row in rows if (state := read_state(row)) in STATES_WITH_FILES}
         pairs = [(old["clip_id"], new["clip_id"], new["part"]) for old, new in twins if old["clip_id"] in states]
         left_out = {clip for part in parts for clip in self._left_out.get_part_reasons(part)}
         standing = {}
-        for old, new, part in sorted(pairs, key=lambda pair: states[pair[0]] in KEPT_ASIDE):
+        for old, new, part in sorted(pairs, key=lambda pair: states[pair[0]] in SET_ASIDE_STATES):
             is_wanted = new not in left_out and (self._wanted is None or new in self._wanted)
             if is_wanted and new not in states and old in left_out:
                 left_out ^= {old, new}
-                standing[old] = {"clip_id": new, "part": part, "state": State.TWIN, "message": f"is exported as {old}"}
+                standing[old] = {
+                    "clip_id": new,
+                    "part": part,
+                    "state": ClipExportState.TWIN,
+                    "message": f"is exported as {old}",
+                }
         others = self._left_out.rows.filter(~pc.field("clip_id").isin(pa.array([*standing], pa.string())))
-        self._left_out = LeftOut(pa.concat_tables([others, pa.Table.from_pylist([*standing.values()], SCHEMA)]))
+        self._left_out = ExportExclusions(
+            pa.concat_tables([others, pa.Table.from_pylist([*standing.values()], SCHEMA)])
+        )
         yield from standing
 
     def _plan_part(
-        self, part: int, stored: pa.Table | None, changes: Changes, has_clips: Callable[[], bool], *, looks: bool
+        self,
+        part: int,
+        stored: pa.Table | None,
+        changes: ExportUpdatePlan,
+        has_clips: Callable[[], bool],
+        *,
+        looks: bool,
     ) -> None:
         """``stored`` has the part's samples, unless they are settled."""
         fragment = self._read(part)
@@ -210,55 +244,57 @@ class _Planner:
             clip = row["clip_id"]
             state = read_state(row)
             reason = left_out.get(clip)
-            if clip in unchosen or (self._chosen is None and row["message"] == UNCHOSEN):
-                reason = Reason(State.UNWANTED, UNCHOSEN)
-            if clip in gone or (clip in unchosen and state not in WITH_FILES):
-                action: Action | None = Action.FORGET
-            elif state not in WITH_FILES:
+            if clip in unchosen or (self._chosen is None and row["message"] == UNCHOSEN_MESSAGE):
+                reason = ExportExclusionReason(ClipExportState.UNWANTED, UNCHOSEN_MESSAGE)
+            if clip in gone or (clip in unchosen and state not in STATES_WITH_FILES):
+                action: ClipUpdateAction | None = ClipUpdateAction.FORGET
+            elif state not in STATES_WITH_FILES:
                 action = _choose_without_files(row, state, reason, lends=lends)
-            elif clip in bereft and state is not State.BEREFT:
+            elif clip in bereft and state is not ClipExportState.BEREFT:
                 changes.bereft.add(clip)
-                action = Action.SET_ASIDE if reason else Action.MEND
+                action = ClipUpdateAction.SET_ASIDE if reason else ClipUpdateAction.MEND
             elif reason is None:
                 action = self._choose_for_wanted(row, state, borrows=clip in borrowing, looks=looks)
             else:
-                is_due = state in KEPT_ASIDE or self._follows(clip, reason)
-                action = Action.SET_ASIDE if is_due and row["message"] != reason.message else None
+                is_due = state in SET_ASIDE_STATES or self._follows(clip, reason)
+                action = ClipUpdateAction.SET_ASIDE if is_due and row["message"] != reason.message else None
             if action is not None:
                 changes.actions.setdefault(part, {})[clip] = action
-            elif row["error"] not in (None, State.UNFIT) and (
-                state in KEPT_ASIDE or is_refused(row["stage"], row["error"], has_clips())
+            elif row["error"] not in (None, ClipExportState.UNFIT) and (
+                state in SET_ASIDE_STATES or is_retryable_failure(row["stage"], row["error"], has_clips())
             ):
                 changes.refused.setdefault(part, set()).add(clip)
-            if action in (Action.CUT, Action.MEND) or (action is None and is_waiting(row)):
+            if action in (ClipUpdateAction.CUT, ClipUpdateAction.MEND) or (action is None and is_waiting(row)):
                 changes.lacking.add(part)
                 changes.settled -= 1
-                if state in WITH_FILES:
+                if state in STATES_WITH_FILES:
                     changes.mending.add(part)
         changes.erased |= gone
         if wanted - ids and (self._chosen is not None or not (self._record.where or self._record.selection)):
             changes.lacking.add(part)
 
-    def _choose_for_wanted(self, row: _Row, state: State, *, borrows: bool, looks: bool) -> Action | None:
+    def _choose_for_wanted(
+        self, row: _Row, state: ClipExportState, *, borrows: bool, looks: bool
+    ) -> ClipUpdateAction | None:
         """For a clip with files. One that ``borrows`` has a reference which the export may no longer show."""
-        is_exported = state is State.EXPORTED
+        is_exported = state is ClipExportState.EXPORTED
         is_mending = is_waiting(row) or row["error"] is not None
         if is_mending and self._scope in ("takedowns", "review"):  # these do not know all that is left out
             return None
         missing = self._list_missing(row) if looks or not is_exported else []
         if "video" in missing:
-            return Action.CUT
-        if borrows or missing or state is State.BEREFT:
-            return None if is_mending else Action.MEND
-        return None if is_exported else Action.RESTORE
+            return ClipUpdateAction.CUT
+        if borrows or missing or state is ClipExportState.BEREFT:
+            return None if is_mending else ClipUpdateAction.MEND
+        return None if is_exported else ClipUpdateAction.RESTORE
 
-    def _follows(self, clip: str, reason: Reason | None) -> bool:
+    def _follows(self, clip: str, reason: ExportExclusionReason | None) -> bool:
         """Whether the dataset leaves ``clip`` out for a reason within the scope."""
         if reason is None:
             return False
         if self._scope == "takedowns":
             return clip in self._withheld
-        return self._scope != "review" or reason.state is State.DROPPED
+        return self._scope != "review" or reason.state is ClipExportState.DROPPED
 
     def _find_bereft(self, stored: pa.Table | None, fragment: pa.Table, gone: set[str]) -> Iterator[str]:
         """The clips whose reference, voice or other video may be from something that the dataset no longer has."""
@@ -275,7 +311,7 @@ class _Planner:
             corpora = stored["dataset"].unique().to_pylist()
             yield from (clip for clip, path in (drivers or {}).items() if self._taken_down.has_file(path, corpora))
 
-    def _find_borrowers(self, fragment: pa.Table, left_out: Mapping[str, Reason]) -> Iterator[str]:
+    def _find_borrowers(self, fragment: pa.Table, left_out: Mapping[str, ExportExclusionReason]) -> Iterator[str]:
         """The clips whose reference or voice is from a sample that the export may no longer show."""
         for clip, lender in _list_loans(fragment):
             is_unchosen = self._wanted is not None and lender not in self._wanted
@@ -286,11 +322,14 @@ class _Planner:
             ever = set()
             newly = set()
             for row in rows:
-                if (reason := left_out.get(row["clip_id"])) and reason.state is State.DROPPED:
+                if (reason := left_out.get(row["clip_id"])) and reason.state is ClipExportState.DROPPED:
                     ever.add(row["source_key"])
-                    if read_state(row) is not State.DROPPED and row["message"] not in (reason.message, UNCHOSEN):
+                    if read_state(row) is not ClipExportState.DROPPED and row["message"] not in (
+                        reason.message,
+                        UNCHOSEN_MESSAGE,
+                    ):
                         newly.add(row["source_key"])
-            tainted = {State.EXPORTED: newly, State.ASIDE: ever}
+            tainted = {ClipExportState.EXPORTED: newly, ClipExportState.ASIDE: ever}
             yield from (row["clip_id"] for row in rows if row["source_key"] in tainted.get(read_state(row), ()))
 
     def _is_untraced(self, fragment: pa.Table) -> bool:
@@ -322,8 +361,8 @@ class _Planner:
         return {
             row["clip_id"]
             for rows in map(self._read, self._parts)
-            for row in rows.select(_STATE).filter(pc.not_equal(rows["outcome"], "exported")).to_pylist()
-            if read_state(row) in (State.FAILED, State.UNFIT)
+            for row in rows.select(_STATE_COLUMNS).filter(pc.not_equal(rows["outcome"], "exported")).to_pylist()
+            if read_state(row) in (ClipExportState.FAILED, ClipExportState.UNFIT)
         }
 
     @cached_property
@@ -338,7 +377,7 @@ class _Planner:
 
     @cached_property
     def _withheld(self) -> set[str]:
-        return list_withheld(self._dataset)
+        return list_withheld_samples(self._dataset)
 
     @cached_property
     def _set_aside_files(self) -> set[str]:
@@ -350,7 +389,7 @@ class _Planner:
 
     @cached_property
     def _hidden_clip_ids(self) -> set[str]:
-        clips = unwanted(self._sources.left_out).to_pylist()
+        clips = get_always_left_out_ids(self._sources.left_out).to_pylist()
         return {clip for clip in clips if self._follows(clip, self._left_out.get(clip))}
 
     @cached_property
@@ -362,13 +401,19 @@ class _Planner:
         yield from ClipTable(self._dataset, parts).iter_samples(["dataset"], self._taken_down)
 
 
-def _choose_without_files(row: _Row, state: State, reason: Reason | None, *, lends: bool) -> Action | None:
+def _choose_without_files(
+    row: _Row, state: ClipExportState, reason: ExportExclusionReason | None, *, lends: bool
+) -> ClipUpdateAction | None:
     """A clip that ``lends`` its image even if it is unfit must record a drop."""
     if reason is None:
-        return Action.CUT if state in (State.DROPPED, State.UNWANTED, State.TWIN) else None
-    if state is State.UNFIT and not (lends and reason.state is State.DROPPED):
+        return (
+            ClipUpdateAction.CUT
+            if state in (ClipExportState.DROPPED, ClipExportState.UNWANTED, ClipExportState.TWIN)
+            else None
+        )
+    if state is ClipExportState.UNFIT and not (lends and reason.state is ClipExportState.DROPPED):
         return None
-    return None if (state, row["message"]) == reason else Action.LEAVE_OUT
+    return None if (state, row["message"]) == reason else ClipUpdateAction.LEAVE_OUT
 
 
 def _list_loans(fragment: pa.Table) -> Iterator[tuple[str, str]]:

@@ -13,21 +13,27 @@ import pyarrow as pa
 
 from faceloom.exports._mirror import OUTCOMES
 from faceloom.exports._prompts.given_caption import choose_caption
-from faceloom.exports._prompts.spoken import said_in
-from faceloom.exports._prompts.words import Transcript, differs_in_speech, prompt, with_references, with_silence
+from faceloom.exports._prompts.spoken import read_clip_speech
+from faceloom.exports._prompts.words import (
+    Transcript,
+    add_silence_sentence,
+    build_prompt,
+    format_reference_prompt,
+    is_same_except_speech,
+)
 from faceloom.exports._record import ExportRecord
-from faceloom.exports._storage import find_bytes, find_files
+from faceloom.exports._storage import find_files, read_bytes_if_exists
 from faceloom.exports._targets.frames import Lengths
 from faceloom.exports._targets.lists import find_lists
-from faceloom.exports._updating.edits import is_edited, prompt_in
+from faceloom.exports._updating.edits import is_edited, read_prompt_file
 from faceloom.exports.outcomes import SPOKEN, _find_fragment, _open_fragments, _store_fragment, read_fragment
 from faceloom.exports.targets import Target
 from faceloom.managing._music import find_music
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.cuts import find_twins
+from faceloom.shards._decisions.cuts import find_renamed_samples
 from faceloom.shards._decisions.sample_captions import SampleCaptions
-from faceloom.shards._side_tables.trigger import with_trigger
+from faceloom.shards._side_tables.trigger import add_trigger_word
 from faceloom.storage._whole_files import map_parts, remove_files, write_atomic
 
 _JOURNAL = ".rewriting"
@@ -38,12 +44,12 @@ _FEW_PARTS = 16
 _Row = dict[str, Any]
 
 
-def captions_for(
+def resolve_export_captions(
     captions: SampleCaptions, part: int, rows: Sequence[Mapping[str, Any]], default: str
 ) -> dict[str, str]:
     """What the prompts of these ``rows`` of the ledger are made of, by clip id, in an export whose caption is ``default``."""
     known = captions.read(part, rows)
-    texts = {clip: with_trigger(choose_caption(*each, default), captions.trigger) for clip, each in known.items()}
+    texts = {clip: add_trigger_word(choose_caption(*each, default), captions.trigger) for clip, each in known.items()}
     return {row["clip_id"]: default for row in rows} | texts
 
 
@@ -54,10 +60,10 @@ def has_caption(target: Target, row: Mapping[str, Any], caption: str) -> bool:
     if row.get("description") is not None:
         return bool(row["description"] == caption)
     # Released versions stored only the whole prompt.
-    return differs_in_speech(row["caption"], _prompt(target, row, caption, None))
+    return is_same_except_speech(row["caption"], _prompt(target, row, caption, None))
 
 
-def follow_captions(
+def sync_prompts(
     dataset: Path, out: Path, record: ExportRecord, parts: Sequence[int], before_change: Callable[[], None]
 ) -> tuple[int, list[Path]]:
     """Rewrite the outdated prompts of these ``parts``. Returns their number, and the edited files that keep theirs.
@@ -68,7 +74,7 @@ def follow_captions(
     lengths = record.lengths
     in_lists = bool(find_lists(out, target))
     rewrite = partial(_rewrite, dataset.absolute(), out.absolute(), target, lengths, in_lists)
-    outdated = find_outdated(dataset, out, target, record.caption, parts)
+    outdated = find_outdated_prompts(dataset, out, target, record.caption, parts)
     if len(parts) < _FEW_PARTS:
         done = [rewrite(each, before_change) for each in list(outdated)]
     else:
@@ -77,7 +83,7 @@ def follow_captions(
     return sum(changed for changed, _ in done), [out / name for _, edited in done for name in edited]
 
 
-def find_outdated(
+def find_outdated_prompts(
     dataset: Path, out: Path, target: Target, default: str, parts: Sequence[int]
 ) -> Iterator[tuple[int, dict[str, str]]]:
     """Each part whose exported clips need other captions, with these captions by clip id."""
@@ -89,9 +95,9 @@ def find_outdated(
     def read_captions(some: Sequence[int]) -> Iterator[tuple[int, str, str]]:
         for batch in table.iter_batches(columns, "stored", some):
             for part, clip, text, source in zip(*batch.to_pydict().values(), strict=True):
-                yield part, clip, with_trigger(choose_caption(text, source, default), trigger) if text else default
+                yield part, clip, add_trigger_word(choose_caption(text, source, default), trigger) if text else default
 
-    twins = find_twins(dataset, table.sources.replaced)
+    twins = find_renamed_samples(dataset, table.sources.replaced)
     today = {clip: text for _, clip, text in read_captions(sorted({new["part"] for _, new in twins}))}
     of_twins = {old["clip_id"]: today.get(new["clip_id"]) for old, new in twins}
     for part, own in groupby(read_captions(parts), itemgetter(0)):
@@ -141,7 +147,7 @@ def _rewrite(
     return len(texts), [target.file("caption", clip) for clip in edited]
 
 
-def undo_interrupted(out: Path, target: Target) -> None:
+def roll_back_interrupted_prompts(out: Path, target: Target) -> None:
     """Give the text files that a killed run has rewritten the prompts of their rows. The caption may be another by now."""
     list(
         map_tasks(
@@ -151,11 +157,11 @@ def undo_interrupted(out: Path, target: Target) -> None:
 
 
 def _undo(out: Path, target: Target, path: Path) -> None:
-    journal = json.loads(find_bytes(path) or "{}")  # a repeated task may find none
+    journal = json.loads(read_bytes_if_exists(path) or "{}")  # a repeated task may find none
     hashes = set(journal.get("hashes", ()))
     for row in _find_fragment(out, journal["part"]).to_pylist() if hashes else ():
         file = out / target.file("caption", row["clip_id"])
-        if row["outcome"] == "exported" and _hash(row["clip_id"], prompt_in(file)) in hashes:
+        if row["outcome"] == "exported" and _hash(row["clip_id"], read_prompt_file(file)) in hashes:
             _write(file, row["caption"])
     remove_files([path])
 
@@ -167,7 +173,7 @@ def _renewed(
     if target.speech is None or not rows:
         return {row["clip_id"]: row | {"caption": _prompt(target, row, captions[row["clip_id"]], None)} for row in rows}
     frames = {row["clip_id"]: row.get("frames") or target.written(lengths[-1]) for row in rows}
-    words = said_in(dataset, part, target, lengths, frames)
+    words = read_clip_speech(dataset, part, target, lengths, frames)
     new = {}
     music = find_music(dataset, part) if target.speech else set()
     for row in rows:
@@ -179,9 +185,9 @@ def _renewed(
 
 
 def _prompt(target: Target, row: Mapping[str, Any], caption: str, said: Transcript | None, music: bool = False) -> str:
-    caption = with_silence(caption, row.get("silence"))
-    text = prompt(target.speech, caption, said, music=music, loosely=target._revision > 1)
-    return with_references(text, voice=row.get("voice_sample") is not None) if target.names_references else text
+    caption = add_silence_sentence(caption, row.get("silence"))
+    text = build_prompt(target.speech, caption, said, music=music, loosely=target._revision > 1)
+    return format_reference_prompt(text, voice=row.get("voice_sample") is not None) if target.names_references else text
 
 
 def _hash(clip: str, text: str | None) -> str:
@@ -191,6 +197,6 @@ def _hash(clip: str, text: str | None) -> str:
 def _write(file: Path, text: str) -> None:
     """Write the prompt beside a video. What else a JSON file says stays."""
     if file.suffix == ".json":
-        known = json.loads(find_bytes(file) or "{}")
+        known = json.loads(read_bytes_if_exists(file) or "{}")
         text = json.dumps(known | {"caption": text}, ensure_ascii=False)
     write_atomic(file, text.encode())

@@ -15,16 +15,23 @@ import pyarrow as pa
 from PIL import Image, ImageOps
 
 from faceloom.exports._stills import IMAGES, STILLS_LIST, ExportedStill, list_stills
-from faceloom.exports._storage import find_bytes, find_files
+from faceloom.exports._storage import find_files, read_bytes_if_exists
 from faceloom.exports._targets.still_buckets import separate_sizes
 from faceloom.exports._updating.clip_files import move_files, remove_files
-from faceloom.exports._updating.edits import is_edited, remove_copies
+from faceloom.exports._updating.edits import is_edited, remove_edited_backups
 from faceloom.exports.targets import ASIDE, Size, Target
 from faceloom.runtime._tasks import map_tasks
-from faceloom.shards._decisions.stills import STILL_FILE, STILLS_FOLDER, Still, judge_stills, read_picture, read_stills
-from faceloom.shards._decisions.verdicts import tell_doubt
+from faceloom.shards._decisions.stills import (
+    STILL_FILE,
+    STILLS_FOLDER,
+    StillRow,
+    read_still_image,
+    read_stills,
+    resolve_still_decisions,
+)
+from faceloom.shards._decisions.verdicts import get_withheld_reason
 from faceloom.shards._side_tables.prompts import read_prompts
-from faceloom.shards._side_tables.trigger import with_trigger
+from faceloom.shards._side_tables.trigger import add_trigger_word
 from faceloom.storage import _whole_files as storage
 
 _TASK_STILLS = 500
@@ -41,10 +48,10 @@ class StillChanges:
     resized: int = 0
 
 
-def follow_stills(dataset: Path, out: Path, target: Target, begin: Callable[[], None] = lambda: None) -> StillChanges:
+def sync_stills(dataset: Path, out: Path, target: Target, begin: Callable[[], None] = lambda: None) -> StillChanges:
     """Add, remove, resize and recaption. ``begin`` precedes a change. The edited text of a still that goes is set aside."""
-    stills = [row for row in judge_stills(dataset) if not row["left_out"] and row["caption"]]
-    before = {each.still_id: each for each in restore_list(dataset, out)}
+    stills = [row for row in resolve_still_decisions(dataset) if not row["left_out"] and row["caption"]]
+    before = {each.still_id: each for each in restore_stills_list(dataset, out)}
     if not stills and not before:
         return StillChanges()
     trigger = prompts.trigger if (prompts := read_prompts(dataset)) else None
@@ -80,32 +87,32 @@ def follow_stills(dataset: Path, out: Path, target: Target, begin: Callable[[], 
     )
 
 
-def restore_list(dataset: Path, out: Path) -> list[ExportedStill]:
+def restore_stills_list(dataset: Path, out: Path) -> list[ExportedStill]:
     """Return the list. If it was deleted, list the pictures that ``dataset`` knows, or they would pass for the user's own."""
     if not (listed := list_stills(out)) and (there := storage.file_names(out / IMAGES)):
         trigger = prompts.trigger if (prompts := read_prompts(dataset)) else None
-        if listed := [_describe(row, trigger) for row in judge_stills(dataset) if row["file"] in there]:
+        if listed := [_describe(row, trigger) for row in resolve_still_decisions(dataset) if row["file"] in there]:
             _write_list(out, listed)
     return listed
 
 
-def remove_taken_down(dataset: Path, out: Path, target: Target, begin: Callable[[], None]) -> bool:
+def remove_taken_down_stills(dataset: Path, out: Path, target: Target, begin: Callable[[], None]) -> bool:
     """Delete all that ``out`` has of stills which ``dataset`` has lost or withholds. Returns whether its list has changed."""
     staying = set(read_stills(dataset)["still_id"].to_pylist())
     listed = list_stills(out)
     aside = (path for path in find_files(out / ASIDE / IMAGES, "*.txt") if STILL_FILE.fullmatch(path.name))
     storage.remove_files([path for path in aside if path.stem not in staying])
     if listed:
-        staying -= {row["still_id"] for row in judge_stills(dataset) if tell_doubt(row["drops"])}
+        staying -= {row["still_id"] for row in resolve_still_decisions(dataset) if get_withheld_reason(row["drops"])}
     if gone := [each for each in listed if each.still_id not in staying]:
         begin()
         _delete(out, target, gone)
-        remove_copies(out)
+        remove_edited_backups(out)
         _write_list(out, [each for each in listed if each.still_id in staying])
     return bool(gone)
 
 
-def remove_forgotten(dataset: Path, out: Path, target: Target) -> None:
+def remove_orphaned_stills(dataset: Path, out: Path, target: Target) -> None:
     """Delete the unlisted stills whose pictures lie in ``dataset`` without a row, as in a backup that was refreshed.
 
     Only these pictures tell them from the user's own images.
@@ -114,12 +121,12 @@ def remove_forgotten(dataset: Path, out: Path, target: Target) -> None:
         known = {*read_stills(dataset)["still_id"].to_pylist(), *(each.still_id for each in list_stills(out))}
         found = (ExportedStill(Path(name).stem, f"{IMAGES}/{name}", "", 0, 0) for name in names)
         if gone := [each for each in found if each.still_id not in known and (out / each.file).exists()]:
-            remove_copies(out)
+            remove_edited_backups(out)
             _delete(out, target, gone)
 
 
-def _describe(still: Still, trigger: str | None) -> ExportedStill:
-    prompt = with_trigger(still["caption"] or "", trigger)
+def _describe(still: StillRow, trigger: str | None) -> ExportedStill:
+    prompt = add_trigger_word(still["caption"] or "", trigger)
     return ExportedStill(still["still_id"], f"{IMAGES}/{still['file']}", prompt, still["width"], still["height"])
 
 
@@ -129,7 +136,7 @@ def _text(still: ExportedStill) -> str:
 
 def _render(dataset: Path, still: ExportedStill, sha256: str, stored: Size) -> bytes:
     """The dataset's file, which has the size ``stored``; in another size, its middle, as the trainer would take it."""
-    data = read_picture(dataset, {"file": Path(still.file).name, "sha256": sha256})
+    data = read_still_image(dataset, {"file": Path(still.file).name, "sha256": sha256})
     if still.size == stored:
         return data
     with Image.open(io.BytesIO(data)) as image, io.BytesIO() as file:
@@ -138,19 +145,19 @@ def _render(dataset: Path, still: ExportedStill, sha256: str, stored: Size) -> b
 
 
 def _recognise(
-    dataset: Path, out: Path, rows: Mapping[str, Still], versions: Sequence[Sequence[ExportedStill]]
+    dataset: Path, out: Path, rows: Mapping[str, StillRow], versions: Sequence[Sequence[ExportedStill]]
 ) -> list[bool]:
     """For each still, whether its file is missing or one of its ``versions``. The user has retouched any other."""
 
     def is_ours(at: int) -> bool:
         row = rows[versions[at][0].still_id]
-        found = find_bytes(out / versions[at][0].file)
+        found = read_bytes_if_exists(out / versions[at][0].file)
         return found is None or found in (_render(dataset, each, *_name_stored(row)) for each in versions[at])
 
     return list(storage.map_parts(out, is_ours, range(len(versions))))
 
 
-def _name_stored(still: Still) -> tuple[str, Size]:
+def _name_stored(still: StillRow) -> tuple[str, Size]:
     return still["sha256"], (still["width"], still["height"])
 
 
@@ -170,7 +177,7 @@ def _write_list(out: Path, stills: Sequence[ExportedStill]) -> None:
         storage.remove_files([out / STILLS_LIST])
 
 
-def _write_missing(dataset: Path, out: Path, stills: Sequence[Still], listed: Sequence[ExportedStill]) -> int:
+def _write_missing(dataset: Path, out: Path, stills: Sequence[StillRow], listed: Sequence[ExportedStill]) -> int:
     """Returns the number of pictures that were written."""
     storage.make_folder(out / IMAGES)
     storage.remove_temporaries(out / IMAGES)

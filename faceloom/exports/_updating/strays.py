@@ -8,12 +8,12 @@ from faceloom.exports._clip_ids import ClipIds
 from faceloom.exports._packing.tars import unpack_clips
 from faceloom.exports._references.origins import replace_origins
 from faceloom.exports._stills import IMAGES, list_stills
-from faceloom.exports._storage import find_bytes, find_files
-from faceloom.exports._updating.clip_files import follow_rows, list_files, move_files, name_files
+from faceloom.exports._storage import find_files, read_bytes_if_exists
+from faceloom.exports._updating.clip_files import list_files, list_possible_files, move_files, sync_files_with_rows
 from faceloom.exports.targets import ASIDE, Target
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._decisions.stills import STILL_FILE, read_stills
-from faceloom.shards._reading.gaps import Gaps
+from faceloom.shards._reading.gaps import TakedownGaps
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import remove_files, write_atomic
 from faceloom.storage.location import is_remote
@@ -22,11 +22,11 @@ UNKNOWN = f"{ASIDE}/unknown"
 """For the clips that a repair or a restored backup has cost the dataset. Nobody knows whom they show."""
 
 
-def keep_unknown(out: Path, target: Target, clips: Mapping[str, int]) -> None:
+def move_unknown_clips(out: Path, target: Target, clips: Mapping[str, int]) -> None:
     """Move these ``clips``, each with its block, to :data:`UNKNOWN`."""
     if target._packed:
         unpack_clips(out, target, clips, out / UNKNOWN)
-    exported = name_files(out, target, clips) if is_remote(out) else list_files(out, target)
+    exported = list_possible_files(out, target, clips) if is_remote(out) else list_files(out, target)
     for folder, files in (("", exported), (f"{ASIDE}/", list_files(out / ASIDE, target))):
         move_files(out, [(folder + name, f"{UNKNOWN}/{name}") for clip, name in files if clip in clips])
 
@@ -36,7 +36,7 @@ def forget_origins(out: Path, target: Target, clips: Collection[str]) -> None:
     names = [target.file("caption", clip) for clip in clips if target.together]
     for file in (folder / name for name in names for folder in (out, out / ASIDE)):
         try:
-            if details := find_bytes(file):
+            if details := read_bytes_if_exists(file):
                 write_atomic(file, replace_origins(details, {}))
         except (ValueError, AttributeError):  # it is damaged
             remove_files([file])
@@ -52,7 +52,7 @@ def remove_strays(dataset: Path, base: DatasetRecord, out: Path, target: Target)
         each for each in find_files(out / IMAGES, "*") if STILL_FILE.fullmatch(each.name) and each.stem not in listed
     ]
     known = set(read_stills(dataset)["still_id"].to_pylist()) if stills else set()
-    removed = Gaps(base.removals)
+    removed = TakedownGaps(base.removals)
     unexplained = set()
 
     @cache
@@ -64,6 +64,6 @@ def remove_strays(dataset: Path, base: DatasetRecord, out: Path, target: Target)
             unexplained.add(clip)
         return clip not in unexplained
 
-    count = follow_rows(out, target, is_stray)
+    count = sync_files_with_rows(out, target, is_stray)
     remove_files(stills := [each for each in stills if is_stray(each.stem)])
     return count + len(stills), sorted(unexplained)

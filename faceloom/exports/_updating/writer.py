@@ -14,20 +14,32 @@ import pyarrow as pa
 
 from faceloom.exports._choosing.chosen import forget_taken_down
 from faceloom.exports._mirror import OUTCOMES, update_catalogue
-from faceloom.exports._packing.run import Packer
+from faceloom.exports._packing.run import ClipShardPacker
 from faceloom.exports._record import ExportRecord, read_record
 from faceloom.exports._references.origins import FIELDS
-from faceloom.exports._states import LOST, UNCHOSEN, WITH_FILES, Reason, State, read_state
-from faceloom.exports._targets.dataset_toml import is_unrecorded
+from faceloom.exports._states import (
+    LOST,
+    STATES_WITH_FILES,
+    UNCHOSEN_MESSAGE,
+    ClipExportState,
+    ExportExclusionReason,
+    read_state,
+)
+from faceloom.exports._targets.dataset_toml import is_legacy_dataset_toml
 from faceloom.exports._targets.lists import write_all_lists
-from faceloom.exports._updating.clip_files import changing, follow_rows, recover, remove_files
-from faceloom.exports._updating.edits import keep_edited_lists, keep_edited_texts, remove_copies
-from faceloom.exports._updating.planner import Action, Changes
-from faceloom.exports._updating.recaptioning import follow_captions, undo_interrupted
-from faceloom.exports._updating.recut import keep_recut_texts
-from faceloom.exports._updating.report import Followed
-from faceloom.exports._updating.still_files import follow_stills, remove_taken_down
-from faceloom.exports._updating.strays import UNKNOWN, forget_origins, keep_unknown, remove_strays
+from faceloom.exports._updating.clip_files import (
+    mark_files_dirty,
+    recover_dirty_files,
+    remove_files,
+    sync_files_with_rows,
+)
+from faceloom.exports._updating.edits import back_up_edited_lists, back_up_edited_texts, remove_edited_backups
+from faceloom.exports._updating.planner import ClipUpdateAction, ExportUpdatePlan
+from faceloom.exports._updating.recaptioning import roll_back_interrupted_prompts, sync_prompts
+from faceloom.exports._updating.recut import back_up_recut_texts
+from faceloom.exports._updating.report import ExportChanges
+from faceloom.exports._updating.still_files import remove_taken_down_stills, sync_stills
+from faceloom.exports._updating.strays import UNKNOWN, forget_origins, move_unknown_clips, remove_strays
 from faceloom.exports.outcomes import (
     _list_clips,
     _read_fragments,
@@ -39,19 +51,25 @@ from faceloom.exports.outcomes import (
     without_files,
 )
 from faceloom.runtime import logs
-from faceloom.runtime._runner import unwritable
-from faceloom.shards._decisions.replaced import Replaced
+from faceloom.runtime._runner import make_write_error
+from faceloom.shards._decisions.replaced import ReplacedRows
 from faceloom.shards._side_tables.receipts import read_receipts
 from faceloom.storage._whole_files import file_names, remove_folder, remove_temporaries
 from faceloom.storage.location import is_remote
 
-_WAITS = Reason(State.WAITING, "is wanted again, and waits for the export to be run")
+_WAITS = ExportExclusionReason(ClipExportState.WAITING, "is wanted again, and waits for the export to be run")
 _Row = dict[str, Any]
 
 
 def apply_changes(
-    dataset: Path, out: Path, record: ExportRecord, changes: Changes, *, relist: bool = False, looks: bool = False
-) -> Followed:
+    dataset: Path,
+    out: Path,
+    record: ExportRecord,
+    changes: ExportUpdatePlan,
+    *,
+    relist: bool = False,
+    looks: bool = False,
+) -> ExportChanges:
     """Change ``out``, whose lease the caller holds, and give it the ``record``. It is incomplete if a clip must be cut.
 
     With ``relist``, the trainer's lists are written even if nothing has changed. A takedown that ``looks`` compares all
@@ -60,11 +78,11 @@ def apply_changes(
     try:
         return _Writer(dataset, out, record, changes, looks).apply(relist)
     except OSError as error:
-        raise unwritable(out, error) from None
+        raise make_write_error(out, error) from None
 
 
 class _Writer:
-    def __init__(self, dataset: Path, out: Path, record: ExportRecord, changes: Changes, looks: bool) -> None:
+    def __init__(self, dataset: Path, out: Path, record: ExportRecord, changes: ExportUpdatePlan, looks: bool) -> None:
         self._dataset = dataset
         self._out = out
         self._target = record.target
@@ -75,7 +93,7 @@ class _Writer:
         )
         self._record = record.model_copy(update={"complete": record.complete and is_whole})
         self._before = self._stored = read_record(out)
-        self._followed = Followed()
+        self._followed = ExportChanges()
         self._has_changed = False
         self._looks = looks
 
@@ -84,13 +102,13 @@ class _Writer:
         """Whether a takedown may be why the dataset lacks a clip. A repair or a restored backup destroys none."""
         return self._looks or self._before.takedowns != len(read_receipts(self._dataset))
 
-    def apply(self, relist: bool) -> Followed:
+    def apply(self, relist: bool) -> ExportChanges:
         out = self._out
         target = self._target
         scope = self._changes.scope
         if not self._before.complete:
-            recover(out, target)
-            undo_interrupted(out, target)
+            recover_dirty_files(out, target)
+            roll_back_interrupted_prompts(out, target)
         if relist or self._changes.actions or (not self._record.complete and scope in ("takedowns", "review")):
             self._begin_change()
         elif not self._record.complete:
@@ -119,7 +137,7 @@ class _Writer:
         """A caller that can cut leaves the work to its run, which replaces any clip that turns out to be lost."""
         record = self._record
         changes = self._changes
-        packer = Packer(self._dataset, self._out, record, changes.base.manifest.blocks, admit=record.complete)
+        packer = ClipShardPacker(self._dataset, self._out, record, changes.base.manifest.blocks, admit=record.complete)
         if packer.has_work:
             self._mark_incomplete()
             if changes.scope == "all" or packer.pack():
@@ -136,8 +154,8 @@ class _Writer:
         base = self._changes.base
         parts = sorted(self._changes.parts + self._changes.stale)
         if self._before.dataset != base.checksum or len(parts) == base.manifest.blocks:  # else it has lost rows
-            self._followed.copies += keep_edited_lists(self._out, self._target, parts)
-            if is_unrecorded(self._out):
+            self._followed.copies += back_up_edited_lists(self._out, self._target, parts)
+            if is_legacy_dataset_toml(self._out):
                 self._write_lists(unchanged=True)
         self._store(self._stored.model_copy(update={"complete": False}))
 
@@ -154,7 +172,7 @@ class _Writer:
         self._begin_change()
         self._discard(self._changes.stale, lambda _: True)
         if self._changes.scope == "takedowns" and self._erases:
-            remove_copies(self._out)
+            remove_edited_backups(self._out)
         _remove_fragments(self._out, self._changes.stale)
 
     def _discard(self, parts: Sequence[int], goes: Callable[[str], bool]) -> None:
@@ -163,28 +181,28 @@ class _Writer:
         target = self._target
         clips = {row["clip_id"]: part for part, row in self._list_with_files(parts) if goes(row["clip_id"])}
         if clips and not self._erases:
-            keep_unknown(out, target, clips)
+            move_unknown_clips(out, target, clips)
             self._followed.unknown += len(clips)
         remove_files(out, target, self._changes.erased.union(clips) if self._erases else clips.keys())
         self._followed.removed += len(clips)
 
     def _list_with_files(self, parts: Sequence[int]) -> Iterator[tuple[int, _Row]]:
         for part, fragment in _read_fragments(self._out, parts):
-            yield from ((part, row) for row in fragment.to_pylist() if read_state(row) in WITH_FILES)
+            yield from ((part, row) for row in fragment.to_pylist() if read_state(row) in STATES_WITH_FILES)
 
     def _erase_traces(self) -> None:
         """Delete what else may show or name something that was taken down."""
         out = self._out
         before = self._before
-        remove_taken_down(self._dataset, out, self._target, self._begin_change)
+        remove_taken_down_stills(self._dataset, out, self._target, self._begin_change)
         forget_taken_down(self._dataset, out)
         if self._erases:
             remove_folder(out / UNKNOWN)
             if self._changes.erased or self._changes.bereft:
-                remove_copies(out)
+                remove_edited_backups(out)
         is_whole = before.complete and len(self._changes.parts) == self._changes.base.manifest.blocks
         if not is_whole and not (is_remote(out) and 0 < before.takedowns == self._record.takedowns):
-            follow_rows(out, self._target)  # nothing says whose the files without a row are
+            sync_files_with_rows(out, self._target)  # nothing says whose the files without a row are
         if self._has_changed:
             for folder in (out, out / OUTCOMES):
                 remove_temporaries(folder)
@@ -200,7 +218,7 @@ class _Writer:
         )
         if followed.strays:
             self._begin_change()
-            remove_copies(self._out)
+            remove_edited_backups(self._out)
             remove_files(self._out, self._target, set())
 
     def _change_clips(self) -> None:
@@ -209,27 +227,29 @@ class _Writer:
         changes = self._changes
         if not changes.actions:
             if not self._before.complete and not is_remote(out):
-                follow_rows(out, target, changes.is_unwanted)
+                sync_files_with_rows(out, target, changes.is_unwanted)
             return
         if changes.scope != "takedowns":
-            self._followed.copies += keep_recut_texts(
-                Replaced(self._dataset, changes.base), out, target, changes.actions
+            self._followed.copies += back_up_recut_texts(
+                ReplacedRows(self._dataset, changes.base), out, target, changes.actions
             )
         parts = sorted(changes.actions)
         if changes.scope != "takedowns":
             rewritten = {
                 row["clip_id"]: row["caption"]
                 for part, row in self._list_with_files(parts)
-                if changes.actions[part].get(row["clip_id"]) in (Action.CUT, Action.MEND)
+                if changes.actions[part].get(row["clip_id"]) in (ClipUpdateAction.CUT, ClipUpdateAction.MEND)
             }
-            self._followed.copies += keep_edited_texts(out, target, rewritten)
+            self._followed.copies += back_up_edited_texts(out, target, rewritten)
         if changes.erased:
             self._discard(parts, changes.erased.__contains__)
         forget_origins(out, target, changes.bereft)
-        with changing(out, target):
+        with mark_files_dirty(out, target):
             for part, fragment in _read_fragments(out, parts):
                 _store_fragment(out, part, self._change_rows(part, fragment))
-            follow_rows(out, target, changes.is_unwanted, set().union(*changes.actions.values()) - changes.erased)
+            sync_files_with_rows(
+                out, target, changes.is_unwanted, set().union(*changes.actions.values()) - changes.erased
+            )
 
     def _change_rows(self, part: int, fragment: pa.Table) -> pa.Table:
         actions = self._changes.actions[part]
@@ -242,35 +262,44 @@ class _Writer:
         erased = self._changes.bereft
         return with_drivers(changed, {clip: path for clip, path in (drivers or {}).items() if clip not in erased})
 
-    def _change_row(self, row: _Row, action: Action | None, left_out: Mapping[str, Reason]) -> _Row | None:
+    def _change_row(
+        self, row: _Row, action: ClipUpdateAction | None, left_out: Mapping[str, ExportExclusionReason]
+    ) -> _Row | None:
         if action is None:
             return row
-        if action is Action.FORGET:
+        if action is ClipUpdateAction.FORGET:
             return None
-        if action is Action.RESTORE:
+        if action is ClipUpdateAction.RESTORE:
             self._followed.brought_back += 1
             return row | {"outcome": "exported", "stage": None, "error": None, "message": None}
         clip = row["clip_id"]
-        if action in (Action.CUT, Action.LEAVE_OUT):
-            reason = _WAITS if action is Action.CUT else left_out[clip]
+        if action in (ClipUpdateAction.CUT, ClipUpdateAction.LEAVE_OUT):
+            reason = _WAITS if action is ClipUpdateAction.CUT else left_out[clip]
             return without_files(row, reason.message) | {"stage": reason.state}
         if clip in self._changes.bereft:
-            row = row | {each.name: None for each in FIELDS} | {"stage": State.BEREFT}
-        if action is Action.MEND:
+            row = row | {each.name: None for each in FIELDS} | {"stage": ClipExportState.BEREFT}
+        if action is ClipUpdateAction.MEND:
             self._followed.mending += 1
             message = LOST
         else:
             self._followed.set_aside += row["outcome"] == "exported"
-            message = left_out[clip].message if clip in left_out and not self._changes.is_unchosen(clip) else UNCHOSEN
-        return row | {"outcome": "left out", "stage": row["stage"] or State.ASIDE, "error": None, "message": message}
+            message = (
+                left_out[clip].message if clip in left_out and not self._changes.is_unchosen(clip) else UNCHOSEN_MESSAGE
+            )
+        return row | {
+            "outcome": "left out",
+            "stage": row["stage"] or ClipExportState.ASIDE,
+            "error": None,
+            "message": message,
+        }
 
     def _change_prompts(self) -> None:
         record = self._record
         followed = self._followed
         paths = (self._dataset, self._out)
         if parts := sorted(self._changes.recaptioned):
-            followed.prompts, followed.edited = follow_captions(*paths, record, parts, self._begin_change)
+            followed.prompts, followed.edited = sync_prompts(*paths, record, parts, self._begin_change)
         if record._gets_stills and self._changes.scope != "run":
-            followed.stills = follow_stills(*paths, self._target, self._begin_change)
+            followed.stills = sync_stills(*paths, self._target, self._begin_change)
             followed.prompts += followed.stills.prompts
             followed.edited += followed.stills.edited

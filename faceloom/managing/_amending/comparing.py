@@ -19,18 +19,18 @@ from faceloom._arrow.id_index import IdIndex
 from faceloom._arrow.nulls import null_unless
 from faceloom.curation._card.card import ADDRESS_LABEL
 from faceloom.errors import UserError
-from faceloom.shards._decisions.places import fragments
-from faceloom.shards._decisions.replaced import list_replaced
+from faceloom.shards._decisions.places import iter_ledger_fragments
+from faceloom.shards._decisions.replaced import list_replaced_ids
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS
 from faceloom.shards._side_tables.receipts import kept_out
-from faceloom.shards._side_tables.sources import Moves, hash_sources, hash_texts
+from faceloom.shards._side_tables.sources import MovedSources, hash_sources, hash_texts
 from faceloom.shards.dataset import DatasetRecord
 
 Row = dict[str, Any]
-LABELS = ("licence", "person_id", "may_show", "labels")
+LABEL_COLUMNS = ("licence", "person_id", "may_show", "labels")
 CLIPS = pa.schema(
     {
-        **dict.fromkeys(("clip_id", "dataset", "source_key", "path", *LABELS), pa.string()),
+        **dict.fromkeys(("clip_id", "dataset", "source_key", "path", *LABEL_COLUMNS), pa.string()),
         **dict.fromkeys(("t0_s", "t1_s"), pa.float64()),
         "box": pa.list_(pa.float64()),
     }
@@ -53,7 +53,7 @@ class Difference:
     revised: pa.Array
     """The sources of the replaced clips that are still listed, under new ids."""
     labels: dict[int, dict[str, Row]] = field(default_factory=dict)
-    """By part and id, the new :data:`LABELS` of the clips that differ."""
+    """By part and id, the new :data:`LABEL_COLUMNS` of the clips that differ."""
 
 
 def compare_rows(
@@ -67,8 +67,8 @@ def compare_rows(
     # Most absent rows have the ids of the ledger, which is far cheaper than comparing spans.
     known = pa.concat_tables([listed, absent]).cast(_MANY_CLIPS).combine_chunks()
     index = IdIndex(known["clip_id"])
-    replaced = IdIndex(list_replaced(record.revisions))
-    moves = Moves(root) if len(absent) else None
+    replaced = IdIndex(list_replaced_ids(record.revisions))
+    moves = MovedSources(root) if len(absent) else None
     tables = []
     lost = []
     former = []
@@ -139,7 +139,7 @@ def find_restored(root: Path, record: DatasetRecord, keys: Collection[str]) -> t
 
 def _read_rows(root: Path) -> Iterator[pa.Table]:
     yield (empty := _OF_LEDGER.empty_table())
-    stored = fragments(root, _OF_LEDGER.names[:-1])
+    stored = iter_ledger_fragments(root, _OF_LEDGER.names[:-1])
     blocks = (rows.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(rows))) for part, rows in stored)
     while some := list(islice(blocks, VOLUME_BLOCKS)):
         yield pa.concat_tables([empty, *some], promote_options="permissive").combine_chunks()
@@ -153,7 +153,7 @@ def _join_labels(rows: pa.Table) -> pa.ChunkedArray:
 
 def _find_labels(row: Row, clip: Row, *, erases: bool) -> Row | None:
     """None if ``row`` has the labels of ``clip``. Curation moves the name to ``may_show`` if it finds several faces."""
-    old, new = ({name: each[name] for name in LABELS} for each in (row, clip))
+    old, new = ({name: each[name] for name in LABEL_COLUMNS} for each in (row, clip))
     licence = row["licence"] if clip["licence"] == _UNKNOWN else clip["licence"]
     if not erases:
         new = old | {"licence": licence, "labels": row["labels"] or clip["labels"]}
@@ -177,7 +177,7 @@ def _match_spans(root: Path, rows: pa.Table, listed: pa.Table, absent: pa.Table)
     """
     if not len(rows):
         return
-    rows = Moves(root).update_paths(rows)
+    rows = MovedSources(root).update_paths(rows)
     taken_down = kept_out(root)
     clips = pa.concat_tables(
         [with_columns(each, absent=pa.repeat(each is absent, len(each))) for each in (listed, absent)]

@@ -11,16 +11,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import scipy
 
-from faceloom._arrow.codes import codes
-from faceloom.managing._copies.choice import decide_samples
+from faceloom._arrow.codes import factorize
+from faceloom.managing._copies.choice import iter_copy_rows
 from faceloom.managing._copies.copies import Alignment, Ints
 from faceloom.managing._copies.recurrences import leave_out_repeats
-from faceloom.managing._copies.search import MOST_TASKS, Search
-from faceloom.managing._copies.tracks import join_signatures, number_sources, parse_tracks
+from faceloom.managing._copies.search import MAX_TASKS, CopySearch
+from faceloom.managing._copies.tracks import factorize_sources, join_signatures, parse_tracks
 from faceloom.shards._format.inventory import LostFile
-from faceloom.shards._format.leases import writing
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._side_tables.signatures import LOOKS_PER_S
-from faceloom.shards._side_tables.worse_copies import SCHEMA, base_of, read_copies, write_copies
+from faceloom.shards._side_tables.worse_copies import SCHEMA, get_base_checksum, read_copies, write_copies
 from faceloom.shards.dataset import DatasetRecord
 
 _IN_TASK = 2048
@@ -40,22 +40,26 @@ def choose_best_copies(root: Path, command: str) -> pa.Table:
         if record.repacked:
             raise
         copies = SCHEMA.empty_table()
-    if record.config.get("copies", {}).get("keep") != "best" or record.repacked or base_of(copies) == record.checksum:
+    if (
+        record.config.get("copies", {}).get("keep") != "best"
+        or record.repacked
+        or get_base_checksum(copies) == record.checksum
+    ):
         return copies
-    with writing(root, command, command):
+    with lease_for_writing(root, command, command):
         record = DatasetRecord.load_complete(root)
         if any(each.cause in ("rows", "labels") for each in record.history[-1:]):  # old tracks may count again
             copies = SCHEMA.empty_table()
-        copies = _update(Search(root, record), copies)
+        copies = _update(CopySearch(root, record), copies)
         write_copies(root, copies, record.checksum)
     return copies
 
 
-def _update(search: Search, before: pa.Table) -> pa.Table:
+def _update(search: CopySearch, before: pa.Table) -> pa.Table:
     found = search.find()
     if not len(found.alignments):
         return SCHEMA.empty_table()
-    known = found.known if found.base and found.base == base_of(before) else 0
+    known = found.known if found.base and found.base == get_base_checksum(before) else 0
     # Only the sources with an alignment can have families.
     sources = search.tracks["source"]
     numbers = np.flatnonzero(pc.is_in(sources, sources.take(found.alignments[:, :2].ravel())))
@@ -67,7 +71,7 @@ def _update(search: Search, before: pa.Table) -> pa.Table:
     tables = [SCHEMA.empty_table()]
     if changed.any():
         task = np.full(len(family), -1)
-        size = max(_IN_TASK, changed.sum() // MOST_TASKS + 1)
+        size = max(_IN_TASK, changed.sum() // MAX_TASKS + 1)
         task[changed] = np.bincount(family[changed]).cumsum()[family[changed]] // size
         wanted = pa.table({"number": numbers, "replaced": replaced, "task": task})
         of_pairs = task[pairs[:, 0]]
@@ -83,13 +87,13 @@ def _find_families(tracks: pa.Table, pairs: Ints) -> Ints:
     start_s = tracks["start_s"].to_numpy()
     clips = tracks["clip"].to_numpy()
     timed = np.flatnonzero(~np.isnan(start_s))
-    starts = (codes(tracks["source"])[timed] << 32) + np.round(start_s[timed] * LOOKS_PER_S).astype(np.int64)
+    starts = (factorize(tracks["source"])[timed] << 32) + np.round(start_s[timed] * LOOKS_PER_S).astype(np.int64)
     ends = starts + tracks["looks"].to_numpy()[timed]
     order = np.argsort(starts)
     first, stop = starts[order].searchsorted([ends - 1, ends + 2])
     edges = [pairs]
     aligned = np.isin(np.arange(len(tracks)), pairs)
-    sources = codes(tracks["source"])
+    sources = factorize(tracks["source"])
     recurring = np.flatnonzero(np.isin(sources, sources[pairs[pairs[:, 0] == pairs[:, 1], 0]]))
     edges.append(np.column_stack([recurring, np.unique(sources, return_index=True)[1][sources[recurring]]]))
     for step in range((stop - first).max(initial=0)):
@@ -108,9 +112,9 @@ def _decide(tracks: pa.Table, found: Ints) -> pa.Table:
     alignments = [Alignment(a, b, bool(mirrored), offset) for a, b, mirrored, offset in own.tolist() if a != b]
     replaced = set(np.flatnonzero(tracks["replaced"]).tolist())
     parsed = dict(enumerate(parse_tracks(tracks)))
-    rows = list(decide_samples(join_signatures(tracks), alignments, parsed, replaced)) if alignments else []
+    rows = list(iter_copy_rows(join_signatures(tracks), alignments, parsed, replaced)) if alignments else []
     if len(marked := own[own[:, 0] == own[:, 1], 0]):
-        sources = number_sources(tracks)
+        sources = factorize_sources(tracks)
         rows = leave_out_repeats(tracks.filter(np.isin(sources, sources[marked])), rows)
     return pa.Table.from_pylist(rows, SCHEMA)
 
@@ -120,6 +124,6 @@ def _join(tables: list[pa.Table]) -> pa.Table:
     own = np.concatenate([table["footage"].to_numpy() * len(tables) + at for at, table in enumerate(tables)])
     copies = pa.concat_tables(tables)
     order = pc.sort_indices(copies["track"]).to_numpy()
-    own[order] = codes(pa.array(own[order]))
+    own[order] = factorize(pa.array(own[order]))
     copies = copies.set_column(SCHEMA.get_field_index("footage"), SCHEMA.field("footage"), [own])
     return copies.sort_by("clip_id").combine_chunks()

@@ -12,16 +12,19 @@ import numpy as np
 import scipy
 
 from faceloom.managing._copies.copies import Alignment, holds_in
-from faceloom.managing._copies.ranking import best_first
-from faceloom.managing._copies.tracks import Track
+from faceloom.managing._copies.ranking import sort_best_first
+from faceloom.managing._copies.tracks import SignatureTrack
 from faceloom.shards._side_tables.signatures import LOOKS_PER_S, Signatures
 
 _UNSURE = 2
 """So many looks of a sample may seem to be missing in a better copy, because times and offsets are rounded to looks."""
 
 
-def decide_samples(
-    signatures: Signatures, alignments: Sequence[Alignment], tracks: Mapping[int, Track], replaced: Collection[int]
+def iter_copy_rows(
+    signatures: Signatures,
+    alignments: Sequence[Alignment],
+    tracks: Mapping[int, SignatureTrack],
+    replaced: Collection[int],
 ) -> Iterator[dict[str, object]]:
     """The rows of ``copies.parquet``. ``tracks`` has all that are aligned, and the tracks that adjoin these.
 
@@ -33,7 +36,7 @@ def decide_samples(
     # A takedown follows these, so they rest only on what the search has found, not on a moment at a seam.
     footage = {each.track_id: at for at, same in enumerate(_groups(others, alignments, tracks)) for each in same}
     for group in _groups(others, chain.from_iterable(others.values()), tracks):
-        for track in best_first(group):
+        for track in sort_best_first(group):
             number = number_of[track.track_id]
             rivals = [each for each in others[number] if each.a not in replaced and each.b not in replaced]
             for sample, better in choice.decide(number, rivals).items():
@@ -49,7 +52,7 @@ def decide_samples(
 
 
 def list_alignments(
-    signatures: Signatures, alignments: Sequence[Alignment], tracks: Mapping[int, Track]
+    signatures: Signatures, alignments: Sequence[Alignment], tracks: Mapping[int, SignatureTrack]
 ) -> dict[int, list[Alignment]]:
     """For each track that has copies, their alignments, with itself as ``a``.
 
@@ -68,7 +71,7 @@ def list_alignments(
     return others
 
 
-def _seams(tracks: Mapping[int, Track]) -> dict[int, list[tuple[int, int]]]:
+def _seams(tracks: Mapping[int, SignatureTrack]) -> dict[int, list[tuple[int, int]]]:
     """For each track, those of other clips of its source that adjoin it, and how many looks later they begin."""
     starts = {number: round(each.start_s * LOOKS_PER_S) for number, each in tracks.items() if each.start_s is not None}
     beginning = defaultdict(list)
@@ -86,8 +89,8 @@ def _seams(tracks: Mapping[int, Track]) -> dict[int, list[tuple[int, int]]]:
 
 
 def _groups(
-    numbers: Collection[int], alignments: Iterable[Alignment], tracks: Mapping[int, Track]
-) -> list[list[Track]]:
+    numbers: Collection[int], alignments: Iterable[Alignment], tracks: Mapping[int, SignatureTrack]
+) -> list[list[SignatureTrack]]:
     """The tracks ``numbers``, as ``alignments`` connect them, in the order of their ids."""
     a, b = np.array([each[:2] for each in alignments]).T
     edges = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (max(numbers) + 1,) * 2)
@@ -101,7 +104,7 @@ def _groups(
 class _Choice:
     """Is asked about the tracks from the best on. ``source_keys`` has those of the samples that stay."""
 
-    def __init__(self, signatures: Signatures, tracks: Mapping[int, Track]) -> None:
+    def __init__(self, signatures: Signatures, tracks: Mapping[int, SignatureTrack]) -> None:
         self._signatures = signatures
         self._tracks = tracks
         self._decided: dict[int, dict[str, list[str]]] = {}

@@ -12,12 +12,12 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from faceloom.host._counting import counting
+from faceloom.host._counting import iter_with_progress
 from faceloom.shards._side_tables.signatures import LOOKS_PER_S, LOST, MIRRORED, TURNED, Signatures
 
 _MEET = 5
 """Most bits of 64 in which the hashes of two looks may differ if their clips are to be compared."""
-_ALIKE = 12
+_MAX_DIFFERING_BITS = 12
 """Most bits in which hashes of one moment differ in copies, as a rule. Those of two people mostly differ in more."""
 _LEAST = 2 * LOOKS_PER_S
 """Looks that two clips must share: 2 s, because the shortest clips last 2.7 s."""
@@ -31,7 +31,7 @@ _EVERY = 2
 _BATCH = 1 << 12
 _PAIRS = 1 << 7
 """So many pairs are compared at once, which takes 50 MB."""
-_NOISE = np.array([2, 2, 2, 4, 4, 4, 4, 5, 4], np.float32)
+_MOTION_NOISE = np.array([2, 2, 2, 4, 4, 4, 4, 5, 4], np.float32)
 """How much each column of the motion varies on a still face. It counts less if it varies less."""
 _AROUND = 10 * LOOKS_PER_S
 """Of long clips, so many looks before and after the common one are compared."""
@@ -43,7 +43,7 @@ _TOGETHER = 4
 """Meetings of two clips whose offsets differ by less are tried once."""
 _LAGS = np.arange(-3, 4)
 """By so many looks, the true offset may differ from that of a meeting."""
-_HALF = np.uint64(32)
+_HALF_HASH_BITS = np.uint64(32)
 
 Ints = npt.NDArray[np.int64]
 Floats = npt.NDArray[np.float32]
@@ -135,8 +135,8 @@ def _meetings(
     """
     size = max(1, len(signatures.faces)) if pairwise else _PORTION
     portions = -(-len(signatures.faces) // size)
-    for half, portion in counting(product((0, 1), range(portions)), 2 * portions, "portion"):
-        codes, looks = _portion(signatures, half, portion, size)
+    for half, portion in iter_with_progress(product((0, 1), range(portions)), 2 * portions, "portion"):
+        codes, looks = _select_portion(signatures, half, portion, size)
         clips = np.searchsorted(signatures.starts, looks, "right") - 1
         if ours is None:
             order = np.argsort(codes)
@@ -147,10 +147,10 @@ def _meetings(
             own, other = (side[np.argsort(codes[side])] for side in map(np.flatnonzero, (of_ours, ~of_ours)))
             order = np.concatenate([own, other])
             first = np.arange(len(own))
-            second = len(own) + np.searchsorted(codes[other], codes[own] >> _HALF << _HALF)
+            second = len(own) + np.searchsorted(codes[other], codes[own] >> _HALF_HASH_BITS << _HALF_HASH_BITS)
         codes, looks, clips = codes[order], looks[order], clips[order]
         met = [np.empty((0, 5), np.int64)]
-        for near in islice(_walk(codes, first, second), None if pairwise or ours is not None else _CROWD):
+        for near in islice(_iter_near_pairs(codes, first, second), None if pairwise or ours is not None else _CROWD):
             both = near[:, sources[clips[near[0]]] != sources[clips[near[1]]]]
             both = np.where(clips[both[0]] < clips[both[1]], both, both[::-1])
             flipped = _code(signatures.faces[looks[both]], half) != codes[both]
@@ -172,13 +172,13 @@ def _meetings(
         yield together[by_promise[best]]
 
 
-def _walk(
+def _iter_near_pairs(
     codes: npt.NDArray[np.uint64], first: npt.NDArray[np.int64], second: npt.NDArray[np.int64]
 ) -> Iterator[npt.NDArray[np.int64]]:
     """Each look ``first`` meets its ``second``, then the next, for as long as one half agrees. Yields pairs, ``[2, n]``."""
     while len(first):
         apart = codes[first] ^ codes.take(second, mode="clip")
-        agree = (apart >> _HALF == 0) & (second < len(codes))
+        agree = (apart >> _HALF_HASH_BITS == 0) & (second < len(codes))
         near = np.flatnonzero(agree & (np.bitwise_count(apart) <= _MEET))
         yield np.stack([first[near], second[near]])
         first = first[agree]
@@ -226,7 +226,7 @@ def _motion(
 
 
 def _correlation(
-    seen: npt.NDArray[np.bool_], a: Floats, b: Floats, noise: npt.NDArray[np.float32] | float = _NOISE
+    seen: npt.NDArray[np.bool_], a: Floats, b: Floats, noise: npt.NDArray[np.float32] | float = _MOTION_NOISE
 ) -> Floats:
     """How alike ``a`` and ``b``, ``[..., t, c]``, change in the looks ``seen[..., t]``: -1 to 1.
 
@@ -243,7 +243,7 @@ def _correlation(
     return np.asarray((covariance / scale).sum(axis=-1) / np.maximum((most / scale).sum(axis=-1), 1e-9))
 
 
-def _portion(
+def _select_portion(
     signatures: Signatures, half: int, portion: int, size: int
 ) -> tuple[npt.NDArray[np.uint64], npt.NDArray[np.int64]]:
     """The codes of those looks that belong to ``portion``, and their positions in ``signatures.faces``."""
@@ -258,7 +258,7 @@ def _portion(
         new = np.append(True, faces[1:] != faces[:-1])
         begins = starts[np.searchsorted(starts, start) : np.searchsorted(starts, start + len(faces))] - start
         new[begins] = True
-        chosen = np.flatnonzero(new & (faces != 0) & ((code >> _HALF) % np.uint64(portions) == portion))
+        chosen = np.flatnonzero(new & (faces != 0) & ((code >> _HALF_HASH_BITS) % np.uint64(portions) == portion))
         codes.append(code[chosen])
         looks.append(chosen + start)
     return np.concatenate(codes), np.concatenate(looks)
@@ -266,7 +266,7 @@ def _portion(
 
 def _code(faces: npt.NDArray[np.uint64], half: int) -> npt.NDArray[np.uint64]:
     """The hashes with half 0, the lowest frequencies, or half 1 in the high bits."""
-    return faces if half else faces << _HALF | faces >> _HALF
+    return faces if half else faces << _HALF_HASH_BITS | faces >> _HALF_HASH_BITS
 
 
 def _batch(
@@ -304,10 +304,10 @@ def _compare(
     correlation = np.where(enough, _correlation(alike, motion[:, None], moved), -1)
     best = np.argmax(correlation, axis=1)[:, None]
     offset = np.take_along_axis(offsets, best % len(_LAGS), axis=1)
-    bits = _bits(_faces(signatures, b, looks + offset, mirrored))
-    next_bits = _bits(_faces(signatures, b, looks + offset + (best >= len(_LAGS)), mirrored))
+    bits = _unpack_hash_bits(_faces(signatures, b, looks + offset, mirrored))
+    next_bits = _unpack_hash_bits(_faces(signatures, b, looks + offset + (best >= len(_LAGS)), mirrored))
     share = np.take_along_axis(alike, best[..., None], axis=1)[:, 0]
-    change = _correlation(share, _bits(faces), (bits + next_bits) / np.float32(2), noise=1.0)
+    change = _correlation(share, _unpack_hash_bits(faces), (bits + next_bits) / np.float32(2), noise=1.0)
     most = np.take_along_axis(correlation, best, axis=1)[:, 0]
     return (most >= _PROMISING) & (most + change >= _CORRELATION), offset[:, 0]
 
@@ -344,10 +344,10 @@ def _alike(
     result = np.zeros(looks.shape, bool)
     for by in (-1, 0, 1):
         others = _faces(signatures, clips, looks + by, mirrored)
-        result |= (np.bitwise_count(faces ^ others) <= _ALIKE) & (faces != 0) & (others != 0)
+        result |= (np.bitwise_count(faces ^ others) <= _MAX_DIFFERING_BITS) & (faces != 0) & (others != 0)
     return result
 
 
-def _bits(faces: npt.NDArray[np.uint64]) -> Floats:
+def _unpack_hash_bits(faces: npt.NDArray[np.uint64]) -> Floats:
     """The 64 bits of each of ``faces[..., T]``."""
     return np.unpackbits(np.ascontiguousarray(faces)[..., None].view(np.uint8), axis=-1).astype(np.float32)

@@ -39,11 +39,13 @@ class _Stored(NamedTuple):
 
 _Job = TypeVar("_Job")
 Parcel = bytes | _Stored
-Addressed = Iterator[tuple[int, pa.Table]]
+AddressedTables = Iterator[tuple[int, pa.Table]]
 """Tables, each after the number of its receiver."""
 
 
-def send(root: Path, make: Callable[[_Job], Addressed], jobs: Sequence[_Job], unit: str) -> dict[int, list[Parcel]]:
+def send_parcels(
+    root: Path, make: Callable[[_Job], AddressedTables], jobs: Sequence[_Job], unit: str
+) -> dict[int, list[Parcel]]:
     """Run ``make`` in a task for each job. Returns the parcels of each receiver that has any, in the order of ``jobs``."""
     direct = _DIRECT_BYTES / len(jobs) if jobs and may_have_catalogue(root) else inf
     parcels = defaultdict(list)
@@ -52,14 +54,14 @@ def send(root: Path, make: Callable[[_Job], Addressed], jobs: Sequence[_Job], un
     return parcels
 
 
-def receive(root: Path, parcels: Sequence[Parcel]) -> Iterator[pa.Table]:
+def receive_parcels(root: Path, parcels: Sequence[Parcel]) -> Iterator[pa.Table]:
     """The table in each of ``parcels``. Raises :class:`UserError` if one is lost or damaged."""
     for start in range(0, len(parcels), _AT_ONCE):
         for data in map_parts(root, lambda at: _read(root, parcels[at]), range(len(parcels))[start : start + _AT_ONCE]):
             yield pa.ipc.open_stream(data).read_all()
 
 
-def address(rows: pa.Table, receivers: NDArray[np.integer]) -> Addressed:
+def partition_by_receiver(rows: pa.Table, receivers: NDArray[np.integer]) -> AddressedTables:
     """Divide N ``rows`` among their ``receivers[N]``, which are below 65 536. The rows keep their order."""
     order = np.argsort(receivers.astype(np.uint16), kind="stable")
     sizes = np.bincount(receivers)
@@ -74,7 +76,7 @@ def remove_parcels(root: Path) -> None:
     remove_files([folder / name for name in file_names(folder) if name.lstrip(".").startswith(_PREFIX)])
 
 
-def _send(root: Path, make: Callable[[_Job], Addressed], direct: float, job: _Job) -> list[tuple[int, Parcel]]:
+def _send(root: Path, make: Callable[[_Job], AddressedTables], direct: float, job: _Job) -> list[tuple[int, Parcel]]:
     packed = ((receiver, _pack(table)) for receiver, table in make(job))
     sent = list[tuple[int, Parcel]]()
     name = f"{_PREFIX}{secrets.token_hex(8)}.arrow"

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 from statistics import fmean
 
-from faceloom.managing._copies.tracks import Track
+from faceloom.managing._copies.tracks import SignatureTrack
 
 _ENOUGH_FPS = 30
 """No trainer takes more, so a higher rate does not make up for a smaller face."""
@@ -15,9 +15,9 @@ _SIZE_POWER = -0.1
 _Source = tuple[str, str]
 
 
-def best_first(tracks: Sequence[Track]) -> list[Track]:
+def sort_best_first(tracks: Sequence[SignatureTrack]) -> list[SignatureTrack]:
     """``tracks`` of the same footage, source by source. The order in which they are given does not matter."""
-    by_source: dict[_Source, list[Track]] = {}
+    by_source: dict[_Source, list[SignatureTrack]] = {}
     for track in sorted(tracks, key=lambda track: track.track_id):
         by_source.setdefault(track.source, []).append(track)
     measured = all(track.clear_px and track.face_px for track in tracks)
@@ -25,7 +25,7 @@ def best_first(tracks: Sequence[Track]) -> list[Track]:
     return [track for source in _ordered(list(merits), merits) for track in by_source[source]]
 
 
-def _merits(tracks: Sequence[Track], measured: bool) -> tuple[float, ...]:
+def _merits(tracks: Sequence[SignatureTrack], measured: bool) -> tuple[float, ...]:
     """In the order in which they decide. If the picture is ``measured``, that stands for both size and sharpness."""
     rate = fmean(track.pictures_per_s for track in tracks)
     face_px = fmean(track.face_px for track in tracks)

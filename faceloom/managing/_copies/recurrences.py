@@ -13,8 +13,8 @@ import pyarrow.compute as pc
 import scipy
 from numpy.lib.stride_tricks import sliding_window_view
 
-from faceloom.managing._copies.copies import _ALIKE, _NOISE, Floats, Ints, _bits
-from faceloom.managing._copies.tracks import Track, join_signatures, number_sources, parse_tracks
+from faceloom.managing._copies.copies import _MAX_DIFFERING_BITS, _MOTION_NOISE, Floats, Ints, _unpack_hash_bits
+from faceloom.managing._copies.tracks import SignatureTrack, factorize_sources, join_signatures, parse_tracks
 from faceloom.shards._side_tables.signatures import LOOKS_PER_S, LOST, Signatures
 
 _LENGTH, _EVERY = 15, 3
@@ -63,7 +63,7 @@ def leave_out_repeats(tracks: pa.Table, rows: list[dict[str, Any]]) -> list[dict
 
 def _split_sources(tracks: pa.Table) -> Iterator[Ints]:
     """The rows of each source with several samples, in the order of time. Tracks without a time are left out."""
-    sources = number_sources(tracks)
+    sources = factorize_sources(tracks)
     start_s = tracks["start_s"].to_numpy()
     several = np.bincount(sources, tracks["samples"].combine_chunks().value_lengths().to_numpy()) > 1
     order = np.lexsort((start_s, sources))
@@ -82,7 +82,9 @@ def _trace_origins(tracks: pa.Table) -> Ints:
     return origins
 
 
-def _choose_among_repeats(tracks: Sequence[Track], origins: Ints, worse: Collection[str]) -> dict[str, list[str]]:
+def _choose_among_repeats(
+    tracks: Sequence[SignatureTrack], origins: Ints, worse: Collection[str]
+) -> dict[str, list[str]]:
     """The samples of which others have more than half, with these. Those that are ``worse`` copies anyway take no part."""
     users: dict[int, str] = {}
     found = {}
@@ -114,7 +116,7 @@ def _match_passages(signatures: Signatures, track: Ints, times: np.ndarray) -> I
     looks = looks[whole]
     if not len(firsts):
         return
-    motion = _standardise(signatures.motion[looks] / _NOISE)
+    motion = _standardise(signatures.motion[looks] / _MOTION_NOISE)
     # A repeat may show the moments halfway between those of the original.
     following = np.arange(len(firsts)) + (np.diff(firsts, append=0) == 1)
     both = np.linalg.norm(motion + motion[following], axis=1) + 1e-3
@@ -126,7 +128,7 @@ def _match_passages(signatures: Signatures, track: Ints, times: np.ndarray) -> I
             near = np.flatnonzero(row[:at] >= _MOTION)
             near = near[np.abs(times[firsts[at]] - times[firsts[near]]) >= _LENGTH]  # listed spans may overlap
             for other in near[np.argsort(-row[near], kind="stable")[:_TRIED]]:
-                if _look_alike(*_bits(faces[looks[[at, other, following[other]]]])):
+                if _look_alike(*_unpack_hash_bits(faces[looks[[at, other, following[other]]]])):
                     yield firsts[at], firsts[other]
                     break
 
@@ -134,7 +136,7 @@ def _match_passages(signatures: Signatures, track: Ints, times: np.ndarray) -> I
 def _look_alike(bits: Floats, other: Floats, following: Floats) -> bool:
     """Whether the hashes ``bits[T, 64]`` are near the ``other`` ones, and change like them."""
     own, *others = _standardise(np.stack([bits, other, (other + following) / 2]))
-    return bool(np.abs(bits - other).sum(axis=1).mean() <= _ALIKE and (others @ own).max() >= _HASHES)
+    return bool(np.abs(bits - other).sum(axis=1).mean() <= _MAX_DIFFERING_BITS and (others @ own).max() >= _HASHES)
 
 
 def _standardise(passages: Floats) -> Floats:

@@ -15,10 +15,23 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 
-from faceloom.managing._copies.copies import _HALF, Ints, _portion, _walk, find_alignments, to_array
-from faceloom.managing._copies.exchange import Addressed, Parcel, address, receive, send
+from faceloom.managing._copies.copies import (
+    _HALF_HASH_BITS,
+    Ints,
+    _iter_near_pairs,
+    _select_portion,
+    find_alignments,
+    to_array,
+)
+from faceloom.managing._copies.exchange import (
+    AddressedTables,
+    Parcel,
+    partition_by_receiver,
+    receive_parcels,
+    send_parcels,
+)
 from faceloom.managing._copies.recurrences import mark_recurring
-from faceloom.managing._copies.tracks import SOURCE, join_signatures, number_sources, read_tracks
+from faceloom.managing._copies.tracks import SOURCE_COLUMNS, factorize_sources, join_signatures, read_tracks
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format.catalogue import Catalogue
 
@@ -32,7 +45,7 @@ _Job = tuple[int, list[Parcel]]
 
 
 @dataclass(frozen=True)
-class Stripes:
+class StripedSearch:
     """The ``parts`` of S stripes, whose first tracks are ``starts[S]``. The first ``old`` were compared with each other."""
 
     root: Path
@@ -47,25 +60,27 @@ class Stripes:
         stripes = range(len(self.parts))
         guests = {}
         if len(stripes) > max(1, self.old):
-            looks = send(self.root, self._send_looks, stripes, "stripe")
-            wanted = send(self.root, self._find_guests, list(looks.values()), "partition")
-            guests = send(self.root, self._send_guests, sorted(wanted.items()), "stripe")
+            looks = send_parcels(self.root, self._send_looks, stripes, "stripe")
+            wanted = send_parcels(self.root, self._find_guests, list(looks.values()), "partition")
+            guests = send_parcels(self.root, self._send_guests, sorted(wanted.items()), "stripe")
         return map_tasks(self._compare, [(each, guests.get(each, [])) for each in stripes[self.old :]], "comparison")
 
-    def _send_looks(self, stripe: int) -> Addressed:
+    def _send_looks(self, stripe: int) -> AddressedTables:
         signatures = join_signatures(read_tracks(self.catalogue, _SIGNATURE, self.parts[stripe]))
         for half in (0, 1):
-            codes, looks = _portion(signatures, half, 0, max(1, len(signatures.faces)))
+            codes, looks = _select_portion(signatures, half, 0, max(1, len(signatures.faces)))
             tracks = self.starts[stripe] + np.searchsorted(signatures.starts, looks, "right") - 1
-            partitions = ((codes >> _HALF) * _MIXER >> _HALF).astype(np.int64) % (len(self.parts) // 2) * 2 + half
-            yield from address(pa.table({"code": codes, "track": tracks.astype(np.uint32)}), partitions)
+            partitions = ((codes >> _HALF_HASH_BITS) * _MIXER >> _HALF_HASH_BITS).astype(np.int64) % (
+                len(self.parts) // 2
+            ) * 2 + half
+            yield from partition_by_receiver(pa.table({"code": codes, "track": tracks.astype(np.uint32)}), partitions)
 
-    def _find_guests(self, parcels: list[Parcel]) -> Addressed:
-        codes, tracks = map(np.asarray, pa.concat_tables(receive(self.root, parcels)).columns)
+    def _find_guests(self, parcels: list[Parcel]) -> AddressedTables:
+        codes, tracks = map(np.asarray, pa.concat_tables(receive_parcels(self.root, parcels)).columns)
         stripes = self._locate(tracks)
         count = len(self.parts)
         # Among the looks that agree in one half, those of earlier stripes come later.
-        keys = codes >> _HALF << _HALF | (count - stripes).astype(np.uint64)
+        keys = codes >> _HALF_HASH_BITS << _HALF_HASH_BITS | (count - stripes).astype(np.uint64)
         order = np.argsort(keys)
         keys = keys[order]
         codes = codes[order]
@@ -74,33 +89,33 @@ class Stripes:
         first = np.flatnonzero(stripes >= self.old)
         visits = [np.zeros(0, np.int64)]
         waiting = 0
-        for host, guest in _walk(codes, first, keys.searchsorted(keys[first], "right")):
+        for host, guest in _iter_near_pairs(codes, first, keys.searchsorted(keys[first], "right")):
             visits.append(tracks[guest].astype(np.int64) * count + stripes[host])
             if (waiting := waiting + len(guest)) > len(codes):  # a common face meets the same stripe again and again
                 visits = [np.unique(np.concatenate(visits))]
                 waiting = 0
         guests, hosts = np.divmod(np.unique(np.concatenate(visits)), count)
         wanted = pa.table({"track": guests.astype(np.uint32), "host": hosts.astype(np.uint16)})
-        return address(wanted, self._locate(guests))
+        return partition_by_receiver(wanted, self._locate(guests))
 
-    def _send_guests(self, job: _Job) -> Addressed:
+    def _send_guests(self, job: _Job) -> AddressedTables:
         stripe, parcels = job
         tracks = self._read(stripe)
         wanted = np.zeros((len(self.parts), len(tracks)), bool)
-        for each in receive(self.root, parcels):
+        for each in receive_parcels(self.root, parcels):
             wanted[each["host"].to_numpy(), each["track"].to_numpy() - self.starts[stripe]] = True
         return ((host, tracks.filter(own)) for host, own in enumerate(wanted) if own.any())
 
     def _compare(self, job: _Job) -> Ints:
         stripe, parcels = job
         own = self._read(stripe)
-        groups = _gather(receive(self.root, parcels), max(_LEAST_GUESTS, len(own)))
+        groups = _gather(receive_parcels(self.root, parcels), max(_LEAST_GUESTS, len(own)))
         return np.concatenate(
             [_align([], own, self.replays), *(_align(guests, own, self.replays) for guests in groups)]
         )
 
     def _read(self, stripe: int) -> pa.Table:
-        columns = [*SOURCE, *_SIGNATURE, *("start_s", "samples") * self.replays]
+        columns = [*SOURCE_COLUMNS, *_SIGNATURE, *("start_s", "samples") * self.replays]
         tracks = read_tracks(self.catalogue, columns, self.parts[stripe])
         return tracks.append_column("number", [self.starts[stripe] + np.arange(len(tracks))])
 
@@ -123,7 +138,7 @@ def _align(guests: Sequence[pa.Table], own: pa.Table, replays: bool) -> Ints:
     """The alignments between ``guests`` and the later tracks ``own``; without guests, those among ``own``."""
     tracks = pa.concat_tables([*guests, own])
     ours = np.arange(len(tracks)) >= len(tracks) - len(own) if guests else None
-    sources = number_sources(tracks)
+    sources = factorize_sources(tracks)
     found = to_array(find_alignments(join_signatures(tracks), sources, ours, pairwise=True))
     if replays:
         shared = sources if ours is None else np.intersect1d(sources[ours], sources[~ours])

@@ -11,13 +11,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom._arrow.changed_columns import with_columns
-from faceloom._arrow.codes import codes
+from faceloom._arrow.codes import factorize
 from faceloom.managing._copies.choice import list_alignments
 from faceloom.managing._copies.copies import find_alignments, holds_in
-from faceloom.managing._copies.renaming import Renaming
-from faceloom.managing._copies.tracks import EXTRACT, SCHEMA, join_signatures, list_versions, parse_tracks
-from faceloom.shards._decisions.decisions import Decision, Place
-from faceloom.shards._decisions.places import Places, place_of, read_samples
+from faceloom.managing._copies.renaming import SourceRenaming
+from faceloom.managing._copies.tracks import SCHEMA, TRACKS_TABLE, join_signatures, list_versions, parse_tracks
+from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision
+from faceloom.shards._decisions.places import FaceSpanIndex, get_face_span, read_sample_spans
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue
 from faceloom.shards._side_tables.signatures import LOOKS_PER_S
 from faceloom.shards.dataset import DatasetRecord
@@ -29,23 +29,23 @@ _SAME_FRAMING = 0.03
 
 
 class _Copy(NamedTuple):
-    place: Place
+    place: FaceSpan
     is_whole: bool
     is_framed_alike: bool
 
 
-def is_about_footage(decision: Decision) -> bool:
+def is_about_footage(decision: ReviewDecision) -> bool:
     """Other decisions follow a person's face, or a still's id."""
     return decision.of in ("clip", "shot", "stretch")
 
 
-class Tracing:
+class DecisionTracer:
     """Traces the places of ``decisions`` from the old side of ``renaming`` to its new side. Raises ``UserError`` for damage.
 
     A place without a time, or in a file without a checksum, stays as it is.
     """
 
-    def __init__(self, renaming: Renaming, decisions: Sequence[Decision]) -> None:
+    def __init__(self, renaming: SourceRenaming, decisions: Sequence[ReviewDecision]) -> None:
         self._renaming = renaming
         places = [place for each in filter(is_about_footage, decisions) for place in (*each.places, *each.others)]
         is_named = pc.field("source_key").isin(pa.array({place.source for place in places}, pa.string()))
@@ -57,15 +57,15 @@ class Tracing:
         self._is_inherited = renaming.earlier != renaming.dataset
         of_rows = of_old if self._is_inherited else of_old | self._of_new
         self._of_rows = of_rows
-        self._files = dict[Place, str]()
+        self._files = dict[FaceSpan, str]()
         for place in (each for each in places if each.t0_s is not None):
             if file := place.file or of_rows.get(place.sample) or renaming.before.get((place.dataset, place.source)):
                 self._files[place] = file
-        self._copies = defaultdict[Place, list[_Copy]](list)
+        self._copies = defaultdict[FaceSpan, list[_Copy]](list)
         for place, copy in self._search():
             self._copies[place].append(copy)
 
-    def trace_decision(self, decision: Decision) -> Decision:
+    def trace_decision(self, decision: ReviewDecision) -> ReviewDecision:
         """``decision`` at all places that show its footage now. Its places in overwritten videos get their ``file``."""
         if not is_about_footage(decision):
             return decision
@@ -80,7 +80,7 @@ class Tracing:
         )
         return decision.model_copy(update={"places": places, "others": others})
 
-    def _trace(self, place: Place, decision: Decision) -> Iterator[Place]:
+    def _trace(self, place: FaceSpan, decision: ReviewDecision) -> Iterator[FaceSpan]:
         if (file := self._files.get(place)) is None:
             yield place
             return
@@ -104,7 +104,7 @@ class Tracing:
                 times = {"t0_s": round(max(0.0, t0_s - margin_s), 3), "t1_s": round(t1_s + margin_s, 3)}
                 yield copy.place.model_copy(update=times)
 
-    def _pin(self, place: Place, file: str, decision: Decision) -> Iterator[Place]:
+    def _pin(self, place: FaceSpan, file: str, decision: ReviewDecision) -> Iterator[FaceSpan]:
         """It goes on holding for the samples of that file, in case they are restored."""
         samples, index = self._old_samples
         ids = (
@@ -116,11 +116,11 @@ class Tracing:
             yield place.model_copy(update={"sample": sample, "file": file})
 
     @cached_property
-    def _old_samples(self) -> tuple[pa.Table, Places]:
-        samples = read_samples(self._renaming.earlier, self._old["part"].unique().to_pylist())
-        return samples, Places(samples)
+    def _old_samples(self) -> tuple[pa.Table, FaceSpanIndex]:
+        samples = read_sample_spans(self._renaming.earlier, self._old["part"].unique().to_pylist())
+        return samples, FaceSpanIndex(samples)
 
-    def _search(self) -> Iterator[tuple[Place, _Copy]]:
+    def _search(self) -> Iterator[tuple[FaceSpan, _Copy]]:
         """Compare the reviewed tracks with the tracks of files that are new under their names."""
         renaming = self._renaming
         new = self._renaming.new
@@ -131,7 +131,7 @@ class Tracing:
         if not len(new) or not (reviewed := list(_read_tracks(renaming.earlier, self._old))):
             return
         old = pa.concat_tables(reviewed)
-        index = Places(old)
+        index = FaceSpanIndex(old)
         files = old["file"].to_pylist()
         asked = defaultdict(list)
         for place, file in self._files.items():
@@ -151,10 +151,10 @@ def _read_tracks(root: Path, rows: pa.Table) -> Iterator[pa.Table]:
     catalogue = Catalogue(root, record.model_copy(update={"ledger": list_versions(root, record)}))
     for some in (parts[at : at + VOLUME_BLOCKS] for at in range(0, len(parts) * record.complete, VOLUME_BLOCKS)):
         tracks = pa.concat_tables(
-            [SCHEMA.empty_table(), *catalogue.read_blocks(EXTRACT, some)], promote_options="default"
+            [SCHEMA.empty_table(), *catalogue.read_blocks(TRACKS_TABLE, some)], promote_options="default"
         )
         own = rows.filter(pc.field("part").isin(some))
-        samples = read_samples(root, some)
+        samples = read_sample_spans(root, some)
         tracks = with_columns(
             tracks,
             file=own["file"].take(pc.index_in(tracks["clip_id"], own["clip_id"])),
@@ -166,10 +166,10 @@ def _read_tracks(root: Path, rows: pa.Table) -> Iterator[pa.Table]:
         yield tracks.filter(pc.field("file").is_valid() & pc.field("t0_s").is_valid())
 
 
-def _align(tracks: pa.Table, places: Sequence[Sequence[Place]]) -> Iterator[tuple[Place, _Copy]]:
+def _align(tracks: pa.Table, places: Sequence[Sequence[FaceSpan]]) -> Iterator[tuple[FaceSpan, _Copy]]:
     """The first ``tracks`` have these ``places``, and the others are searched for them."""
     signatures = join_signatures(tracks)
-    files = codes(tracks["file"])
+    files = factorize(tracks["file"])
     if not (found := find_alignments(signatures, files, np.arange(len(tracks)) >= len(places), pairwise=True)):
         return
     # Only pieces of one file adjoin.
@@ -185,5 +185,5 @@ def _align(tracks: pa.Table, places: Sequence[Sequence[Place]]) -> Iterator[tupl
             looks = range(*(round((time_s - later_s - old["t0_s"]) * LOOKS_PER_S) for time_s in (t0_s, t1_s)))
             if looks and holds_in(signatures, each, looks):
                 is_whole = t1_s - t0_s >= place.span_s[1] - place.span_s[0] - 1 / LOOKS_PER_S
-                copy = place_of(new | {"t0_s": t0_s, "t1_s": t1_s, "face": place.face and new["face"]})
+                copy = get_face_span(new | {"t0_s": t0_s, "t1_s": t1_s, "face": place.face and new["face"]})
                 yield place, _Copy(copy, is_whole, is_alike)

@@ -13,19 +13,19 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom._arrow.codes import codes
+from faceloom._arrow.codes import factorize
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
 from faceloom.managing._copies.copies import Ints
-from faceloom.shards._format.catalogue import Catalogue, Extract
-from faceloom.shards._format.ledger_reading import read_checked
-from faceloom.shards._format.tracks import Stretches, track_of
+from faceloom.shards._format.catalogue import Catalogue, CatalogueTable
+from faceloom.shards._format.ledger_reading import read_verified_fragment
+from faceloom.shards._format.tracks import Stretches, get_track_ids
 from faceloom.shards._side_tables.signatures import LOOKS_PER_S, MOTIONS, SIGNATURE_FOLDER, Signatures, read_part
 from faceloom.shards.dataset import DatasetRecord, index_path, part_name, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.storage._whole_files import file_sizes, map_parts
 
-SOURCE = ["dataset", "source_key"]
+SOURCE_COLUMNS = ["dataset", "source_key"]
 _COLUMNS = ["clip_id", "of_clip", "track", "dataset", "source_key", "outcome", "stretches"]
 _STATISTICS = ["face_height_px", "source_fps", "sharpness", "picture_clear_px"]
 _SPANS = pa.list_(pa.list_(pa.int32()))
@@ -39,11 +39,11 @@ SCHEMA = pa.schema(
         **dict.fromkeys(("faces", "motion"), pa.large_binary()),
     }
 )
-"""The catalogue's row for a :class:`Track` with a signature. ``spans`` has the start and stop of each of the ``samples``."""
+"""The catalogue's row for a :class:`SignatureTrack` with a signature. ``spans`` has the start and stop of each of the ``samples``."""
 
 
 @dataclass(frozen=True)
-class Track:
+class SignatureTrack:
     """One person in one shot. Times are looks of its signature, which has ``looks``.
 
     ``samples`` has the looks of each by its id, and ``unused`` are those that break no rule, but are in no sample. Where the
@@ -69,7 +69,7 @@ class Track:
 
 
 def list_versions(root: Path, record: DatasetRecord) -> tuple[str, ...]:
-    """The version of each block for :data:`EXTRACT`; empty if it has no signatures."""
+    """The version of each block for :data:`TRACKS_TABLE`; empty if it has no signatures."""
     sizes = file_sizes(root / SIGNATURE_FOLDER)
     names = (f"{part_name(part)}.parquet" for part in itertools.count())
     return tuple(
@@ -80,11 +80,11 @@ def list_versions(root: Path, record: DatasetRecord) -> tuple[str, ...]:
 def _extract(root: Path, part: int, version: str) -> pa.Table:
     if not version or not len(signatures := read_part(root, part)):
         return SCHEMA.empty_table()
-    ledger = read_checked(root, part, version.split()[0], _COLUMNS + _STATISTICS)
+    ledger = read_verified_fragment(root, part, version.split()[0], _COLUMNS + _STATISTICS)
     kept = ledger.drop_columns("stretches").filter(pc.equal(ledger["outcome"], "kept"))
     lanes = _lanes(ledger)
     samples: dict[str, list[dict[str, Any]]] = {}
-    for track, row in zip(track_of(kept).to_pylist(), kept.to_pylist(), strict=True):
+    for track, row in zip(get_track_ids(kept).to_pylist(), kept.to_pylist(), strict=True):
         samples.setdefault(track, []).append(row)
     found = [
         _describe(signature, part, rows, lanes.get(rows[0]["clip_id"], []))
@@ -94,12 +94,12 @@ def _extract(root: Path, part: int, version: str) -> pa.Table:
     return pa.Table.from_pylist(found, SCHEMA)
 
 
-EXTRACT = Extract("tracks", 1, _extract)
+TRACKS_TABLE = CatalogueTable("tracks", 1, _extract)
 
 
 def read_tracks(catalogue: Catalogue, columns: Sequence[str], parts: Sequence[int]) -> pa.Table:
     """The rows of ``parts``, from a ``catalogue`` whose record has :func:`list_versions` as its ledger."""
-    blocks = [SCHEMA.empty_table().select(columns), *catalogue.read_blocks(EXTRACT, parts, columns)]
+    blocks = [SCHEMA.empty_table().select(columns), *catalogue.read_blocks(TRACKS_TABLE, parts, columns)]
     # An older catalogue lacks clear_px.
     return pa.concat_tables(blocks, promote_options="default").combine_chunks()
 
@@ -109,12 +109,12 @@ def name_sources(tracks: pa.Table) -> pa.ChunkedArray:
     return pc.binary_join_element_wise(tracks["dataset"], tracks["source_key"], "/")
 
 
-def number_sources(tracks: pa.Table) -> Ints:
+def factorize_sources(tracks: pa.Table) -> Ints:
     """The same number for ``tracks`` of one source, from 0."""
-    return codes(name_sources(tracks))
+    return factorize(name_sources(tracks))
 
 
-def add_rates(root: Path, tracks: pa.Table) -> pa.Table:
+def add_frame_rates(root: Path, tracks: pa.Table) -> pa.Table:
     """``tracks``, which are in the order of their parts, with ``pictures_per_s``. Only the shards have it.
 
     Raises :class:`UserError` if they are damaged.
@@ -136,11 +136,11 @@ def add_rates(root: Path, tracks: pa.Table) -> pa.Table:
     return tracks.append_column("pictures_per_s", [np.minimum(tracks["source_fps"].to_numpy(), rates)])
 
 
-def parse_tracks(tracks: pa.Table) -> Iterator[Track]:
-    """The rows that :func:`add_rates` gives."""
+def parse_tracks(tracks: pa.Table) -> Iterator[SignatureTrack]:
+    """The rows that :func:`add_frame_rates` gives."""
     same = ("track_id", "clip_id", "part", "start_s", "looks", "face_px", "pictures_per_s", "sharpness", "clear_px")
     for row in tracks.drop_columns(["faces", "motion"]).to_pylist():
-        yield Track(
+        yield SignatureTrack(
             source=(row["dataset"], row["source_key"]),
             samples={sample: range(*span) for sample, span in zip(row["samples"], row["spans"], strict=True)},
             unused=tuple(range(*span) for span in row["unused"]),

@@ -8,22 +8,22 @@ import pyarrow.compute as pc
 
 from faceloom.managing._lineage.originals import UNREADABLE
 from faceloom.managing._people.index import Floats
-from faceloom.managing._people.lanes import read_lanes, share_network
-from faceloom.managing._people.run import limit_of
+from faceloom.managing._people.lanes import have_same_embedder, read_lanes
+from faceloom.managing._people.run import get_max_distance
 from faceloom.shards.dataset import DatasetRecord
 
 _PAIRS = 1 << 24
 """Distances that are in memory at a time."""
 
 
-def find_alike(root: Path, tracks: pa.Table, other: Path, others: pa.Table) -> set[str] | None:
+def find_lookalike_tracks(root: Path, tracks: pa.Table, other: Path, others: pa.Table) -> set[str] | None:
     """Find the ``tracks`` of ``root`` whose person looks like somebody in the tracks ``others`` of the dataset ``other``.
 
     Both tables have ``clip_id`` and ``person``. Returns None unless both datasets have embeddings of one network.
     """
     try:
         configs = [DatasetRecord.load(each).config for each in (root, other)]
-        if not share_network(*configs):
+        if not have_same_embedder(*configs):
             return None
         people, means, squares = _average_people(root, tracks)
         _, other_means, other_squares = _average_people(other, others)
@@ -34,7 +34,7 @@ def find_alike(root: Path, tracks: pa.Table, other: Path, others: pa.Table) -> s
     # As in a build, the distance of two people is the root mean square over all pairs of their lanes.
     batches = np.array_split(means, 1 + len(means) * len(other_means) // _PAIRS)
     nearest = squares + np.concatenate([(other_squares - 2 * batch @ other_means.T).min(axis=1) for batch in batches])
-    alike = people.filter(nearest <= limit_of(configs[0]) ** 2)
+    alike = people.filter(nearest <= get_max_distance(configs[0]) ** 2)
     return set(tracks["clip_id"].filter(pc.is_in(_name_people(tracks), alike)).to_pylist())
 
 

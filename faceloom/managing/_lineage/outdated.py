@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pyarrow.compute as pc
 
-from faceloom.host._plural import counted
-from faceloom.managing._lineage.originals import ID_DIGITS, UNREADABLE, find_originals, list_bases
+from faceloom.host._plural import pluralize
+from faceloom.managing._lineage.originals import ID_DIGITS, UNREADABLE, find_originals, list_original_states
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 
@@ -40,11 +40,11 @@ def _list_changes(repack: SampleTable, original: SampleTable) -> Iterator[str]:
         "taken down or lost": theirs["clip_id"].null_count,
         "dropped, replaced or left out": pc.sum(pc.is_in(ours["clip_id"], unwanted)).as_py(),
         "given another licence": pc.sum(pc.not_equal(ours["licence"], theirs["licence"])).as_py(),
-        "added": _count_added(original.record, list_bases(repack.record.config)),
+        "added": _count_added(original.record, list_original_states(repack.record.config)),
     }
     for change, count in counts.items():
         if count:
-            yield f"{counted(count, 'sample was', 'samples were', grouped=True)} {change}"
+            yield f"{pluralize(count, 'sample was', 'samples were', grouped=True)} {change}"
 
 
 def _count_added(record: DatasetRecord, bases: list[str]) -> int:

@@ -7,8 +7,8 @@ nearest strangers tells within which one there is probably none.
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.managing._people.doubts import WELL_WITHIN
-from faceloom.managing._people.groups import Groups
+from faceloom.managing._people.doubts import SURE_LIMIT_FRACTION
+from faceloom.managing._people.groups import LaneClusters
 from faceloom.managing._people.index import Floats
 
 _STRANGERS, _OF_CROWD = 4, 0.72
@@ -17,10 +17,10 @@ _POWER = 16
 """The narrowest limit falls like this root of the number of people."""
 
 
-def narrow_limits(groups: Groups, good: NDArray[np.bool_], limit: float) -> Floats:
+def compute_narrow_limits(groups: LaneClusters, good: NDArray[np.bool_], limit: float) -> Floats:
     """For each of N lanes, the limit between the sources of its group. Groups without a ``good`` lane are no strangers."""
     own = groups.get_lane_clusters()
-    widest = WELL_WITHIN * limit
+    widest = SURE_LIMIT_FRACTION * limit
     people = np.unique(own[good])
     limits = np.full(len(own), widest, np.float32)
     if len(people) > _STRANGERS:

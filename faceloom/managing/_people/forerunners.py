@@ -4,11 +4,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom._arrow.codes import codes
-from faceloom.managing._copies.renaming import Renaming
+from faceloom._arrow.codes import factorize
+from faceloom.managing._copies.renaming import SourceRenaming
 from faceloom.managing._people.index import Ints
-from faceloom.managing._people.lanes import read_lanes, share_network
-from faceloom.managing._people.overlaps import find_crossing, measure_seconds, pair_lanes
+from faceloom.managing._people.lanes import have_same_embedder, read_lanes
+from faceloom.managing._people.overlaps import compute_lane_durations_s, find_crossing_lanes, pair_lanes
 from faceloom.shards.dataset import DatasetRecord
 
 _COLUMNS = ["lane_id", "clip_id", "part", "source_key", "lane", "t0_s", "t1_s", "face", "person"]
@@ -17,7 +17,7 @@ _OF_LIMIT = 0.5
 _AT_ONCE = 1 << 15
 
 
-def find_forerunners(renaming: Renaming, old: pa.Table, new: pa.Table, limit: float) -> Ints:
+def match_earlier_lanes(renaming: SourceRenaming, old: pa.Table, new: pa.Table, limit: float) -> Ints:
     """For each of the ``new`` lanes its row in ``old``, or -1. Both have a ``person``.
 
     An old lane without a ``lane_id`` is nobody's forerunner. Within a person, embeddings are at most ``limit`` apart.
@@ -40,13 +40,13 @@ def find_forerunners(renaming: Renaming, old: pa.Table, new: pa.Table, limit: fl
 def _match_places(old: pa.Table, new: pa.Table) -> Ints:
     """Each of two lanes must be mostly the other's person, because one analysis may have missed a cut between two people."""
     pairs = pair_lanes(new, old, "file")
-    is_clear = ~find_crossing(old) & np.asarray(old["lane_id"].is_valid(), bool)
-    pairs = pairs.select(is_clear[pairs.second] & ~find_crossing(new)[pairs.first])
+    is_clear = ~find_crossing_lanes(old) & np.asarray(old["lane_id"].is_valid(), bool)
+    pairs = pairs.select(is_clear[pairs.second] & ~find_crossing_lanes(new)[pairs.first])
     own = pairs.first
     other = pairs.second
     pairs = pairs.select(
-        (pairs.sum_seconds(own, codes(old["person"])[other]) > measure_seconds(new)[own] / 2)
-        & (pairs.sum_seconds(other, codes(new["person"])[own]) > measure_seconds(old)[other] / 2)
+        (pairs.sum_seconds(own, factorize(old["person"])[other]) > compute_lane_durations_s(new)[own] / 2)
+        & (pairs.sum_seconds(other, factorize(new["person"])[own]) > compute_lane_durations_s(old)[other] / 2)
     )
     found = np.full(len(new), -1)
     best = _choose_least(pairs.first, pairs.start_ms - pairs.stop_ms)
@@ -54,11 +54,11 @@ def _match_places(old: pa.Table, new: pa.Table) -> Ints:
     return found
 
 
-def _match_faces(renaming: Renaming, old: pa.Table, new: pa.Table, limit: float) -> tuple[Ints, Ints]:
+def _match_faces(renaming: SourceRenaming, old: pa.Table, new: pa.Table, limit: float) -> tuple[Ints, Ints]:
     """Rows of ``new`` and ``old`` with one face at one time. It may have moved, or its file was encoded again."""
     own, other = np.hstack([pair_lanes(new, old, by, anywhere=True)[:2] for by in ("file", "source_key")])
     roots = renaming.dataset, renaming.earlier
-    if not len(own) or not share_network(*(DatasetRecord.load(root).config for root in roots)):
+    if not len(own) or not have_same_embedder(*(DatasetRecord.load(root).config for root in roots)):
         return own[:0], other[:0]
     faces = []
     rows = []

@@ -6,9 +6,9 @@ import numpy as np
 import scipy
 from numpy.typing import NDArray
 
-from faceloom.managing._people.groups import Groups
+from faceloom.managing._people.groups import LaneClusters
 from faceloom.managing._people.index import Ints
-from faceloom.managing._people.linkage import link
+from faceloom.managing._people.linkage import run_average_linkage
 
 _CLEARLY = 0.05
 """A poor lane joins a person only if the next one is further away by this share of the limit."""
@@ -19,7 +19,7 @@ _MERGED_AT_ONCE = 65_536
 
 
 @dataclass(frozen=True)
-class Links:
+class ClusterConstraints:
     """What is known of N lanes besides their faces. ``same`` and ``apart`` are pairs of lanes, ``[P, 2]``.
 
     ``exclusive`` has a number for each lane, or -1. Lanes with the same number are different people, which saves listing
@@ -31,34 +31,36 @@ class Links:
     exclusive: Ints
 
 
-def sort_into_people(embeddings: NDArray[np.floating], good: NDArray[np.bool_], links: Links, limit: float) -> Groups:
+def cluster_by_identity(
+    embeddings: NDArray[np.floating], good: NDArray[np.bool_], links: ClusterConstraints, limit: float
+) -> LaneClusters:
     """The people among N lanes with ``embeddings`` ``[N, D]``. Only ``good`` lanes decide who is one person.
 
     The same input in the same order gives the same result.
     """
-    groups = Groups(embeddings, links.apart, links.exclusive)
+    groups = LaneClusters(embeddings, links.apart, links.exclusive)
     _connect(groups, links.same)
     firm = np.unique(groups.get_lane_clusters()[good])
     poor = np.setdiff1d(groups.get_lane_clusters(), firm)
-    _attach(groups, poor, link(groups, firm, limit), limit)
-    link(groups, groups.filter_remaining(poor), _AMONG_POOR * limit)
+    _attach(groups, poor, run_average_linkage(groups, firm, limit), limit)
+    run_average_linkage(groups, groups.filter_remaining(poor), _AMONG_POOR * limit)
     return groups
 
 
-def add_to_people(
+def cluster_incrementally(
     embeddings: NDArray[np.floating],
     good: NDArray[np.bool_],
-    links: Links,
+    links: ClusterConstraints,
     limit: float,
     known: Ints,
     again: NDArray[np.bool_] | bool = False,
-) -> Groups:
-    """Like :func:`sort_into_people`, if most lanes have the number of a person in ``known``, and new lanes have -1.
+) -> LaneClusters:
+    """Like :func:`cluster_by_identity`, if most lanes have the number of a person in ``known``, and new lanes have -1.
 
     Known lanes of one person stay together. Only the people who are near a new lane are compared, and they may unite.
     So are the people of the lanes ``again``.
     """
-    groups = Groups(embeddings, links.apart, links.exclusive)
+    groups = LaneClusters(embeddings, links.apart, links.exclusive)
     is_new = known < 0
     decides = good | ~np.isin(known, known[good])
     decides[links.same] = True
@@ -79,29 +81,29 @@ def add_to_people(
     firm = list_groups(good)
     new = list_groups(is_new | again)
     poor = np.setdiff1d(list_groups(~good), firm, assume_unique=True)
-    changed = link(groups, add_near(new[np.isin(new, firm)], firm, limit), limit)
+    changed = run_average_linkage(groups, add_near(new[np.isin(new, firm)], firm, limit), limit)
     # A poor face may have waited for a good view of its person.
     waiting = np.intersect1d(poor, np.union1d(new, add_near(changed, poor, limit)))
     _attach(groups, waiting, groups.filter_remaining(firm), limit)
-    link(
+    run_average_linkage(
         groups,
         add_near(groups.filter_remaining(waiting), groups.filter_remaining(poor), _AMONG_POOR * limit),
         _AMONG_POOR * limit,
     )
     own = groups.get_lane_clusters()
     members = np.concatenate([np.unique(own[carried]), carried])
-    merge_all(groups, members, own[members])
+    merge_clusters(groups, members, own[members])
     return groups
 
 
-def _connect(groups: Groups, pairs: Ints) -> None:
+def _connect(groups: LaneClusters, pairs: Ints) -> None:
     """Unite the single lanes that ``pairs`` connect."""
     edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (len(groups.sizes),) * 2)
     linked = np.flatnonzero(np.bincount(pairs.ravel()))
-    merge_all(groups, linked, scipy.sparse.csgraph.connected_components(edges, directed=False)[1][linked])
+    merge_clusters(groups, linked, scipy.sparse.csgraph.connected_components(edges, directed=False)[1][linked])
 
 
-def _attach(groups: Groups, poor: Ints, people: Ints, limit: float) -> None:
+def _attach(groups: LaneClusters, poor: Ints, people: Ints, limit: float) -> None:
     """Let each of the groups ``poor`` join the one of ``people`` that it clearly is."""
     found, distances = groups.find_nearest(poor, people, _CHOICES, (1 + _CLEARLY) * limit)
     apart = groups.build_apart_matrix()
@@ -128,10 +130,10 @@ def _attach(groups: Groups, poor: Ints, people: Ints, limit: float) -> None:
                 named.setdefault(person, []).append(own)
     moved = poor[joined[poor] != poor]
     members = np.concatenate([np.unique(joined[moved]), moved])
-    merge_all(groups, members, joined[members])
+    merge_clusters(groups, members, joined[members])
 
 
-def merge_all(groups: Groups, members: Ints, labels: Ints) -> None:
+def merge_clusters(groups: LaneClusters, members: Ints, labels: Ints) -> None:
     """Like :meth:`Groups.merge`, for any number of groups in little memory. The first of each label stays."""
     order = np.argsort(labels, kind="stable")
     members = members[order]

@@ -11,7 +11,7 @@ import numpy as np
 import scipy
 from numpy.typing import NDArray
 
-from faceloom.managing._people.index import CELL, Floats, Ints, cells
+from faceloom.managing._people.index import CELL, Floats, Ints, iter_kmeans_cells
 from faceloom.runtime._tasks import map_tasks
 
 _TREES = 8
@@ -24,7 +24,7 @@ _SHARED_FROM, _MOST_SHARES = 250_000, 8
 NO_PAIRS = np.zeros((0, 2), np.int64)
 
 
-class Groups:
+class LaneClusters:
     """At first each lane is a group. A group has the number of one of its lanes, which indexes all arrays here.
 
     ``apart`` has pairs of lanes, ``[P, 2]``, that may not share a group. Nor may groups that have the same number in
@@ -85,19 +85,19 @@ class Groups:
         np.bitwise_or.at(self._marks, into[labels], self._marks[groups])
         return np.asarray(into[labels])
 
-    def copy_subset(self, groups: Ints, apart: Ints = NO_PAIRS) -> "Groups":
+    def copy_subset(self, groups: Ints, apart: Ints = NO_PAIRS) -> "LaneClusters":
         """A copy of these ``groups``, numbered by their positions, of which the pairs ``apart[P, 2]`` may not unite."""
-        own = Groups(np.empty((len(groups), 0)), apart, np.full(len(groups), -1))
+        own = LaneClusters(np.empty((len(groups), 0)), apart, np.full(len(groups), -1))
         own.means, own.spreads, own.sizes, own._marks = (each.take(groups, 0) for each in self._list_columns())
         return own
 
-    def list_unions(self) -> "Unions":
+    def list_unions(self) -> "ClusterUnions":
         """What has changed in a copy from :meth:`copy_subset`."""
         own = self.get_lane_clusters()
         grown = np.flatnonzero(np.bincount(own) > 1)
         return own, grown, self.copy_subset(grown)
 
-    def apply_unions(self, groups: Ints, unions: "Unions") -> None:
+    def apply_unions(self, groups: Ints, unions: "ClusterUnions") -> None:
         """Make the ``unions`` that were made in the copy of ``groups``."""
         own, grown, now = unions
         self._parents[groups] = groups[own]
@@ -131,7 +131,7 @@ class Groups:
         return best.found, np.sqrt(best.squares.clip(0))
 
 
-Unions = tuple[Ints, Ints, Groups]
+ClusterUnions = tuple[Ints, Ints, LaneClusters]
 """The group that each is now part of, the groups that have grown, and a copy of these."""
 
 
@@ -151,7 +151,7 @@ class _Nearest:
         asks, answers = np.zeros((2, len(self._means)), bool)
         asks[self._queries] = True
         answers[targets] = True
-        for cell in islice(cells(self._means, np.flatnonzero(asks | answers), seed), share, None, shares):
+        for cell in islice(iter_kmeans_cells(self._means, np.flatnonzero(asks | answers), seed), share, None, shares):
             if asks[cell].any() and answers[cell].any():
                 self.compare(cell[asks[cell]], cell[answers[cell]])
 

@@ -16,7 +16,7 @@ _LETTERS = "23456789bcdfghjkmnqrstvwxz"
 _LENGTH = 6
 
 
-def give_ids(lane_ids: pa.ChunkedArray, person: Ints, earlier: pa.Table) -> tuple[list[str], dict[str, int]]:
+def assign_person_ids(lane_ids: pa.ChunkedArray, person: Ints, earlier: pa.Table) -> tuple[list[str], dict[str, int]]:
     """The id of each person, and for each earlier id the person who has most of its lanes now.
 
     ``person`` numbers the people of the lanes from 0. ``earlier`` has ``lane_id`` and ``person`` of the last grouping. An id
@@ -35,17 +35,17 @@ def give_ids(lane_ids: pa.ChunkedArray, person: Ints, earlier: pa.Table) -> tupl
     taken = set(earlier["person"].unique().to_pylist())
     for number, founder in enumerate(lane_ids.take(np.unique(person, return_index=True)[1]).to_pylist()):
         if number not in ids:
-            ids[number] = new_id(founder, taken)
+            ids[number] = make_person_id(founder, taken)
             taken.add(ids[number])
     return [ids[number] for number in range(len(ids))], heirs
 
 
-def is_id(text: str) -> bool:
+def is_person_id(text: str) -> bool:
     """Whether ``text`` has the form of an id."""
     return re.fullmatch(f"p[{_LETTERS}]{{{_LENGTH}}}", text) is not None
 
 
-def new_id(seed: str, taken: Collection[str]) -> str:
+def make_person_id(seed: str, taken: Collection[str]) -> str:
     """A hash and not a count, so that the people of two datasets differ, and nobody gets the id of one who was taken down."""
     for attempt in itertools.count():
         digest = hashlib.blake2b(f"{seed} {attempt}".encode(), digest_size=_LENGTH).digest()

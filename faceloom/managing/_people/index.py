@@ -13,7 +13,7 @@ Floats = NDArray[np.float32]
 
 CELL = 1024
 """The most points in a cell. Up to this number, a search is exact."""
-_IN_TASK = 65_536
+_POINTS_PER_TASK = 65_536
 """A task gets about so many points."""
 _BRANCHES = 64
 _SAMPLE = 16
@@ -22,7 +22,7 @@ _STEPS = 3
 _CHUNK = 8192
 
 
-def cells(points: Floats, among: Ints, seed: int) -> Iterator[Ints]:
+def iter_kmeans_cells(points: Floats, among: Ints, seed: int) -> Iterator[Ints]:
     """The rows ``among`` of ``points``, in cells of near ones. The rows of a cell may change once it is yielded."""
     random = np.random.default_rng(seed)
     waiting = [among]
@@ -42,13 +42,13 @@ def cells(points: Floats, among: Ints, seed: int) -> Iterator[Ints]:
             waiting += filter(len, np.split(rows[np.argsort(branch, kind="stable")], sizes.cumsum()[:-1]))
 
 
-def bundle(sets: Iterable[Ints]) -> Iterator[list[Ints]]:
+def bundle_for_tasks(sets: Iterable[Ints]) -> Iterator[list[Ints]]:
     """The ``sets`` of several rows, as many at a time as a task should get."""
     some = []
     rows = 0
     for each in (each for each in sets if len(each) > 1):
         some.append(each)
-        if (rows := rows + len(each)) >= _IN_TASK:
+        if (rows := rows + len(each)) >= _POINTS_PER_TASK:
             yield some
             some = []
             rows = 0
@@ -57,8 +57,8 @@ def bundle(sets: Iterable[Ints]) -> Iterator[list[Ints]]:
 
 
 def count_bundles(rows: int) -> int:
-    """The most that :func:`bundle` makes of so many ``rows``."""
-    return -(-rows // _IN_TASK)
+    """The most that :func:`bundle_for_tasks` makes of so many ``rows``."""
+    return -(-rows // _POINTS_PER_TASK)
 
 
 def _centres(points: Floats, rows: Ints, random: np.random.Generator) -> Floats:

@@ -18,13 +18,13 @@ from numpy.typing import NDArray
 from faceloom._arrow.changed_columns import with_columns
 from faceloom._arrow.nulls import null_where
 from faceloom.errors import UserError
-from faceloom.host._counting import counting
-from faceloom.shards._decisions.replaced import Replaced
-from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue, Extract
-from faceloom.shards._format.tracks import TAKEN_DOWN, track_of
+from faceloom.host._counting import iter_with_progress
+from faceloom.shards._decisions.replaced import ReplacedRows
+from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue, CatalogueTable
+from faceloom.shards._format.tracks import TAKEN_DOWN_RULE, get_track_ids
 from faceloom.shards._side_tables.analysis import (
     AnalysisError,
-    analysed_parts,
+    list_analysed_parts,
     list_versions,
     read_columns,
     read_with_fragment,
@@ -35,7 +35,7 @@ from faceloom.storage._whole_files import map_parts
 
 _OF_PEOPLE = ("lane_id", "clip_id", "part", "dataset", "source_key", "lane", "t0_s", "t1_s", "face", "track")
 _OF_ANALYSIS = ("frames", "face_height_px", "turn_deg", "best_s", "best_box")
-LANES = pa.schema(
+LANES_SCHEMA = pa.schema(
     [
         *map(SCHEMA.field, _OF_PEOPLE),
         *((name, EMBEDDING_COLUMNS[name]) for name in _OF_ANALYSIS),
@@ -44,10 +44,10 @@ LANES = pa.schema(
     ]
 )
 """``person_id`` is null unless the user's list names this very face. ``aside`` marks a poster or a mirror image."""
-REPLACED_IN = "replaced_in"
+REPLACED_IN_COLUMN = "replaced_in"
 """A further column, if any clip was decided again: :meth:`Replaced.find_revisions`."""
 
-_STORED = pa.schema([*LANES, ("network", pa.string()), ("embedding", pa.binary()), ("stranger", pa.binary())])
+_STORED = pa.schema([*LANES_SCHEMA, ("network", pa.string()), ("embedding", pa.binary()), ("stranger", pa.binary())])
 """In the catalogue. The last two are the bytes of float16 vectors."""
 _OF_LEDGER = ["clip_id", "of_clip", "track", "dataset", "source_key", "person_id", "outcome", "stretches"]
 _ASIDE_RULES = ("poster", "mirror")
@@ -58,8 +58,8 @@ Row = dict[str, Any]
 
 
 @dataclass(frozen=True)
-class Lanes:
-    """The ``rows`` (:data:`LANES`) of N lanes in the order of ``lane_id``, and their ``embeddings``: float16 ``[N, D]``.
+class LaneEmbeddings:
+    """The ``rows`` (:data:`LANES_SCHEMA`) of N lanes in the order of ``lane_id``, and their ``embeddings``: float16 ``[N, D]``.
 
     The lanes ``mixed`` seem to show somebody else in some frames, whose embeddings are ``strangers``: ``[M, D]``.
     """
@@ -70,12 +70,12 @@ class Lanes:
     strangers: NDArray[np.float16]
 
 
-def share_network(*configs: Mapping[str, Any]) -> bool:
+def have_same_embedder(*configs: Mapping[str, Any]) -> bool:
     """Whether the embeddings of datasets with these recorded settings can be compared."""
     return len({config.get("people", {}).get("model", "dlib") for config in configs}) == 1
 
 
-def lane_id(clip_id: str, lane: int, t0_s: float, face: Sequence[float] | None) -> str:
+def compute_lane_id(clip_id: str, lane: int, t0_s: float, face: Sequence[float] | None) -> str:
     """16 hex digits. They come from the census alone, so another cut has the same unless it repeats that."""
     box = [round(share * 1000) for share in face or ()]
     return hashlib.blake2b(f"{clip_id} {lane} {round(t0_s * 1000)} {box}".encode(), digest_size=8).hexdigest()
@@ -83,23 +83,23 @@ def lane_id(clip_id: str, lane: int, t0_s: float, face: Sequence[float] | None) 
 
 def read_lanes(
     root: Path, parts: Collection[int] | None = None, *, skip_damaged: bool = False, skip_replaced: bool = False
-) -> Lanes:
+) -> LaneEmbeddings:
     """All lanes with an embedding in ``parts``, or in the complete dataset ``root``. Raises :class:`UserError` for damage.
 
     With ``skip_damaged``, a block that is damaged or not committed has no lanes, unless the catalogue still has them.
     """
     record = DatasetRecord.load_complete(root) if parts is None else DatasetRecord.load(root)
     parts = range(record.manifest.blocks) if parts is None else sorted(parts)
-    analysed = cache(lambda: set(analysed_parts(root)))
-    replaced = Replaced(root, record.in_work(root))
+    analysed = cache(lambda: set(list_analysed_parts(root)))
+    replaced = ReplacedRows(root, record.in_work(root))
 
     def read_directly(some: Sequence[int]) -> list[pa.Table]:
         return map_parts(root, partial(_read_block, root, skip_damaged=skip_damaged), sorted(analysed() & set(some)))
 
-    blocks = counting(
-        Catalogue(root, record).read_blocks(LANES_EXTRACT, parts, None, read_directly), len(parts), "block"
+    blocks = iter_with_progress(
+        Catalogue(root, record).read_blocks(LANES_CATALOGUE_TABLE, parts, None, read_directly), len(parts), "block"
     )
-    tables = [_STORED.empty_table().select([*LANES.names, "stranger"])]
+    tables = [_STORED.empty_table().select([*LANES_SCHEMA.names, "stranger"])]
     vectors = []
     networks = set()
     while some := list(islice(blocks, VOLUME_BLOCKS)):
@@ -119,7 +119,7 @@ def read_lanes(
     order = pc.sort_indices(lanes["lane_id"]).to_numpy()
     keys = pc.dictionary_encode(lanes["source_key"]).combine_chunks().take(order)
     keys = pa.chunked_array([each.dictionary_decode() for each in slice_rows(keys)])
-    lanes = lanes.drop_columns("source_key").take(order).append_column(LANES.field("source_key"), keys)
+    lanes = lanes.drop_columns("source_key").take(order).append_column(LANES_SCHEMA.field("source_key"), keys)
     places = np.argsort(order)
     pa.default_memory_pool().release_unused()
     embeddings = np.empty((len(order), vectors[0].shape[1] if vectors else 0), np.float16)
@@ -128,14 +128,14 @@ def read_lanes(
         embeddings[places[start : start + len(each)]] = each
         start += len(each)
     mixed = np.flatnonzero(lanes["stranger"].is_valid())
-    rows = lanes.select(LANES.names)
+    rows = lanes.select(LANES_SCHEMA.names)
     if replaced or replaced.restored:
         # The file may have been replaced because it showed somebody else than the list says.
         rows = with_columns(rows, person_id=null_where(replaced.is_replaced(rows), rows["person_id"]))
         # Restored lanes, too, are of another file than the other lanes of their source.
-        ever = Replaced(root, record.model_copy(update={"restored": ()})) if replaced.restored else replaced
-        rows = rows.append_column(REPLACED_IN, [ever.find_revisions(rows)])
-    return Lanes(rows, embeddings, mixed, _decode(lanes["stranger"].drop_null()))
+        ever = ReplacedRows(root, record.model_copy(update={"restored": ()})) if replaced.restored else replaced
+        rows = rows.append_column(REPLACED_IN_COLUMN, [ever.find_revisions(rows)])
+    return LaneEmbeddings(rows, embeddings, mixed, _decode(lanes["stranger"].drop_null()))
 
 
 def slice_rows(rows: pa.Array | pa.Table) -> list[Any]:
@@ -147,7 +147,7 @@ def _extract(root: Path, part: int, version: str) -> pa.Table:
     return _read_block(root, part) if version else _STORED.empty_table()
 
 
-LANES_EXTRACT = Extract("lanes", 1, _extract, partial(list_versions, EMBEDDINGS_TABLE))
+LANES_CATALOGUE_TABLE = CatalogueTable("lanes", 1, _extract, partial(list_versions, EMBEDDINGS_TABLE))
 
 
 def _read_block(root: Path, part: int, *, skip_damaged: bool = False) -> pa.Table:
@@ -161,7 +161,7 @@ def _read_block(root: Path, part: int, *, skip_damaged: bool = False) -> pa.Tabl
             return _STORED.empty_table()
         raise
     ledger = pq.ParquetFile(pa.BufferReader(fragment)).read(_OF_LEDGER, use_threads=False)
-    ledger = ledger.set_column(ledger.schema.get_field_index("track"), "track", track_of(ledger))
+    ledger = ledger.set_column(ledger.schema.get_field_index("track"), "track", get_track_ids(ledger))
     embedded = embedded.filter(pc.greater(pc.list_value_length(embedded["embedding"]), 0))
     vectors = embedded["embedding"].to_numpy()
     rows = [
@@ -186,12 +186,12 @@ def _decode(vectors: pa.ChunkedArray) -> NDArray[np.float16]:
 
 
 def _joined(embedded: Sequence[Row], fragment: pa.Table, part: int) -> Iterator[tuple[int, Row]]:
-    """Those of ``embedded`` that the ledger knows, each with its position, as rows of :data:`LANES`."""
+    """Those of ``embedded`` that the ledger knows, each with its position, as rows of :data:`LANES_SCHEMA`."""
     ledger = {row["clip_id"]: row for row in fragment.to_pylist()}
     by_clip: dict[str, dict[str, int]] = defaultdict(dict)
     for at, row in enumerate(embedded):
         row["lane"] = row["lane"] or 0
-        by_clip[row["clip_id"]][lane_id(row["clip_id"], row["lane"], row["t0_s"], row["face"])] = at
+        by_clip[row["clip_id"]][compute_lane_id(row["clip_id"], row["lane"], row["t0_s"], row["face"])] = at
     for clip_id, lanes in by_clip.items():
         if (clip := ledger.get(clip_id)) is None:
             continue
@@ -203,7 +203,7 @@ def _joined(embedded: Sequence[Row], fragment: pa.Table, part: int) -> Iterator[
             own = [each for each in by_number[row["lane"]] if _is_within(each, row)]
             if clip["stretches"] is None:  # the clip is one lane
                 samples = [clip]
-            elif own and all(each["rule"] != TAKEN_DOWN for each in own):
+            elif own and all(each["rule"] != TAKEN_DOWN_RULE for each in own):
                 samples = [ledger[each["sample"]] for each in own if each["sample"] in ledger]
             else:
                 continue

@@ -10,9 +10,9 @@ from functools import partial
 import numpy as np
 import scipy
 
-from faceloom.host._counting import counting
-from faceloom.managing._people.groups import Groups, Unions
-from faceloom.managing._people.index import CELL, Ints, bundle, cells, count_bundles
+from faceloom.host._counting import iter_with_progress
+from faceloom.managing._people.groups import ClusterUnions, LaneClusters
+from faceloom.managing._people.index import CELL, Ints, bundle_for_tasks, count_bundles, iter_kmeans_cells
 from faceloom.runtime._tasks import map_tasks
 
 _STEPS = (0.5, 0.6, 0.7, 0.75, 0.8, 0.84, 0.88, 0.91, 0.94, 0.96, 0.98)
@@ -22,12 +22,12 @@ _LAST_TREES = 8
 _LARGEST = 256
 
 
-def link(groups: Groups, among: Ints, limit: float) -> Ints:
+def run_average_linkage(groups: LaneClusters, among: Ints, limit: float) -> Ints:
     """Unite those of the groups ``among`` that are at most ``limit`` apart. Returns the groups that remain."""
     if len(among) < 2:
         return groups.filter_remaining(among)
     shares = (*_STEPS, *[1.0] * _LAST_TREES)
-    for seed, share in enumerate(counting(shares, len(shares), "round") if len(among) > CELL else shares):
+    for seed, share in enumerate(iter_with_progress(shares, len(shares), "round") if len(among) > CELL else shares):
         exact = len(among) <= CELL
         _link_tree(groups, among, seed, (share * limit) ** 2)
         among = groups.filter_remaining(among)
@@ -36,24 +36,24 @@ def link(groups: Groups, among: Ints, limit: float) -> Ints:
     return _gather(groups, among, limit)
 
 
-def _link_tree(groups: Groups, among: Ints, seed: int, most: float) -> None:
+def _link_tree(groups: LaneClusters, among: Ints, seed: int, most: float) -> None:
     """No cell has an effect on another, so tasks give the same result as one process."""
     apart = groups.build_apart_matrix()
-    tree = cells(groups.means, among, seed)
+    tree = iter_kmeans_cells(groups.means, among, seed)
     if (tasks := count_bundles(len(among))) == 1:
         for cell in tree:
             _link_cell(groups, cell, apart, most)
         return
 
-    def make_job(some: list[Ints]) -> tuple[Groups, Ints, list[Ints]]:
+    def make_job(some: list[Ints]) -> tuple[LaneClusters, Ints, list[Ints]]:
         rows = np.sort(np.concatenate(some))  # in a tie, the order of the numbers decides
         return groups.copy_subset(rows, _find_barred(apart, rows).T), rows, some
 
-    for rows, unions in map_tasks(partial(_link_cells, most), map(make_job, bundle(tree)), None, tasks):
+    for rows, unions in map_tasks(partial(_link_cells, most), map(make_job, bundle_for_tasks(tree)), None, tasks):
         groups.apply_unions(rows, unions)
 
 
-def _link_cells(most: float, job: tuple[Groups, Ints, list[Ints]]) -> tuple[Ints, Unions]:
+def _link_cells(most: float, job: tuple[LaneClusters, Ints, list[Ints]]) -> tuple[Ints, ClusterUnions]:
     own, rows, some = deepcopy(job)  # Ray's arrays cannot be changed
     apart = own.build_apart_matrix()
     for cell in some:
@@ -61,7 +61,7 @@ def _link_cells(most: float, job: tuple[Groups, Ints, list[Ints]]) -> tuple[Ints
     return rows, own.list_unions()
 
 
-def _gather(groups: Groups, among: Ints, limit: float) -> Ints:
+def _gather(groups: LaneClusters, among: Ints, limit: float) -> Ints:
     """Let the largest groups meet all that are near them. Their videos may fill many cells, but they are in only one."""
     largest = np.sort(among[np.argsort(-groups.sizes[among], kind="stable")[:_LARGEST]])
     near = np.setdiff1d(among[groups.find_nearest(among, largest, 1, limit)[0][:, 0] >= 0], largest)
@@ -86,7 +86,7 @@ def _find_barred(apart: scipy.sparse.csr_array, rows: Ints) -> Ints:
     return np.array([own, at])[:, rows[at] == other]
 
 
-def _link_cell(groups: Groups, cell: Ints, apart: scipy.sparse.csr_array, most: float) -> None:
+def _link_cell(groups: LaneClusters, cell: Ints, apart: scipy.sparse.csr_array, most: float) -> None:
     """``most`` is the largest squared distance."""
     if len(cell) < 2:
         return

@@ -9,11 +9,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import scipy
 
-from faceloom.managing._people.evidence import evidence
+from faceloom.managing._people.evidence import collect_identity_evidence
 from faceloom.managing._people.index import Floats
 from faceloom.managing._people.lanes import read_lanes
-from faceloom.shards._format.photos import PHOTO_S
-from faceloom.shards._side_tables.reviewed_people import REVIEWED, is_reviewed
+from faceloom.shards._format.photos import PHOTO_DURATION_S
+from faceloom.shards._side_tables.reviewed_people import REVIEWED_COLUMN, is_reviewed
 
 _CLOSE, _SAME, _PERHAPS = 0.09, 0.25, 1.25
 """Shares of the limit: how much further than the best match a close second is, and another group of the same person; and
@@ -22,7 +22,7 @@ _SHOWN = 4
 
 
 @dataclass(frozen=True)
-class Candidate:
+class PersonCandidate:
     """A ``person`` at this ``distance`` from the photos, and the ``lane`` that shows them best, as a row of ``LANES``."""
 
     person: str
@@ -31,17 +31,17 @@ class Candidate:
 
 
 @dataclass(frozen=True)
-class Match:
+class PhotoMatch:
     """The groups that are ``taken`` for the person in the photos, and ``others`` who may be; the nearest first.
 
     If none is taken, ``others`` are those among whom the user must decide. If there are none either, nobody is like them.
     """
 
-    taken: list[Candidate]
-    others: list[Candidate]
+    taken: list[PersonCandidate]
+    others: list[PersonCandidate]
 
 
-class Matcher:
+class PhotoMatcher:
     """Matches photos to the ``people`` of the dataset ``root``, who were grouped with ``limit``."""
 
     def __init__(self, root: Path, people: pa.Table, limit: float) -> None:
@@ -53,30 +53,30 @@ class Matcher:
             np.array(own["person"].to_pylist(), str), return_index=True, return_inverse=True
         )
         self._names = own["person_name"].take(first).to_pylist()
-        self._reviewed = own[REVIEWED].to_numpy()[first] if is_reviewed(own) else np.zeros(len(first), bool)
+        self._reviewed = own[REVIEWED_COLUMN].to_numpy()[first] if is_reviewed(own) else np.zeros(len(first), bool)
         if not len(own):
             return
-        good, links = evidence(lanes, limit)
+        good, links = collect_identity_evidence(lanes, limit)
         self._together = self._person[links.apart]
         self._firm = np.bincount(self._person, good) > 0
-        self._filmed = np.bincount(self._person, lanes.rows["t1_s"].to_numpy() != PHOTO_S) > 0
+        self._filmed = np.bincount(self._person, lanes.rows["t1_s"].to_numpy() != PHOTO_DURATION_S) > 0
         self._weights = lanes.rows["frames"].to_numpy() * (good | ~self._firm[self._person])
         shares = (self._weights / np.bincount(self._person, self._weights)[self._person]).astype(np.float32)
         self._means = scipy.sparse.csr_array((shares, (self._person, np.arange(len(own))))) @ lanes.embeddings.astype(
             np.float32
         )
 
-    def match(self, photos: Floats) -> Match:
+    def match(self, photos: Floats) -> PhotoMatch:
         """Who is in ``photos[N, D]``, which show one person."""
         if not len(self._ids):
-            return Match([], [])
+            return PhotoMatch([], [])
         limit = self._limit
         distances = self._distances(photos)
         near = np.flatnonzero(distances <= _PERHAPS * limit)
         near = near[np.argsort(distances[near], kind="stable")]
         # Faces that are small or turned away decide nothing, unless there are no others.
         if not (firm := near[self._firm[near]].tolist() or near.tolist()):
-            return Match([], [])
+            return PhotoMatch([], [])
         best = firm[0]
         least = distances[firm[0]]
         taken = [best] if least <= limit else []
@@ -91,7 +91,7 @@ class Matcher:
             taken, others = [], [*taken, *close]
         else:
             others = [each for each in rest if not any(self._differ(each, other) for other in taken)]
-        return Match(*([self._candidate(each, distances) for each in some] for some in (taken, others[:_SHOWN])))
+        return PhotoMatch(*([self._candidate(each, distances) for each in some] for some in (taken, others[:_SHOWN])))
 
     def are_different_people(self, one: str, other: str) -> bool:
         """Whether the groups with these ids are known to be two people."""
@@ -111,8 +111,8 @@ class Matcher:
             return True
         return bool(((self._together == one).any(axis=1) & (self._together == other).any(axis=1)).any())
 
-    def _candidate(self, person: int, distances: Floats) -> Candidate:
+    def _candidate(self, person: int, distances: Floats) -> PersonCandidate:
         lanes = self._rows.take(np.flatnonzero((self._person == person) & (self._weights > 0)))
         worth = lanes["face_height_px"].to_numpy() * np.cos(np.radians(lanes["turn_deg"].to_numpy()))
         (best,) = lanes.slice(int(worth.argmax()), 1).to_pylist()
-        return Candidate(str(self._ids[person]), float(distances[person]), best)
+        return PersonCandidate(str(self._ids[person]), float(distances[person]), best)

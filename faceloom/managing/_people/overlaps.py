@@ -10,9 +10,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom._arrow.codes import codes
+from faceloom._arrow.codes import factorize
 from faceloom.managing._people.index import Ints
-from faceloom.shards._decisions.places import SLACK_S
+from faceloom.shards._decisions.places import OVERLAP_TOLERANCE_S
 
 _AT_ONCE = 1 << 15
 _APART_MS = 1 << 32
@@ -20,7 +20,7 @@ _APART_MS = 1 << 32
 _MOST_GROWTH = 2
 
 
-class Pairs(NamedTuple):
+class LaneOverlaps(NamedTuple):
     """Rows of the ``first`` and the ``second`` lanes, and the time that they share: ``[P]`` each."""
 
     first: Ints
@@ -28,9 +28,9 @@ class Pairs(NamedTuple):
     start_ms: Ints
     stop_ms: Ints
 
-    def select(self, chosen: NDArray[np.bool_]) -> "Pairs":
+    def select(self, chosen: NDArray[np.bool_]) -> "LaneOverlaps":
         """Only these pairs."""
-        return Pairs(*(each[chosen] for each in self))
+        return LaneOverlaps(*(each[chosen] for each in self))
 
     def sum_seconds(self, lanes: Ints, people: Ints | int = 0) -> NDArray[np.float64]:
         """For each pair, the time of all pairs that agree with it in ``lanes`` and ``people``. No moment counts twice."""
@@ -41,7 +41,7 @@ class Pairs(NamedTuple):
         return np.asarray(np.bincount(group[order], (stop - start).clip(0))[group] / 1000)
 
 
-def pair_lanes(first: pa.Table, second: pa.Table, by: str, *, anywhere: bool = False) -> Pairs:
+def pair_lanes(first: pa.Table, second: pa.Table, by: str, *, anywhere: bool = False) -> LaneOverlaps:
     """The lanes that agree in the column ``by``, and are seen at once: at one place, or ``anywhere``. Nulls differ."""
     videos = second[by].drop_null().unique()
     (start, stop), (starts, stops) = _lay_out(first, by, videos, -1), _lay_out(second, by, videos, -2)
@@ -57,20 +57,20 @@ def pair_lanes(first: pa.Table, second: pa.Table, by: str, *, anywhere: bool = F
         begin = np.maximum(start[own], starts[other])
         end = np.minimum(stop[own], stops[other])
         shorter = np.minimum(stop[own] - start[own], stops[other] - starts[other])
-        meets = end - begin > np.minimum(1000 * SLACK_S, shorter / 2)
+        meets = end - begin > np.minimum(1000 * OVERLAP_TOLERANCE_S, shorter / 2)
         meets &= anywhere or _are_at_one_place(faces[own], others[other])
-        found.append(Pairs(own, other, begin % _APART_MS, end % _APART_MS).select(meets))
-    return Pairs(*map(np.concatenate, zip(*found, strict=True)))
+        found.append(LaneOverlaps(own, other, begin % _APART_MS, end % _APART_MS).select(meets))
+    return LaneOverlaps(*map(np.concatenate, zip(*found, strict=True)))
 
 
-def find_crossing(lanes: pa.Table) -> NDArray[np.bool_]:
+def find_crossing_lanes(lanes: pa.Table) -> NDArray[np.bool_]:
     """The ``lanes`` that share their place with another ``lane`` of their ``clip_id``, so that it does not say who is who."""
     pairs = pair_lanes(lanes, lanes, "clip_id")
-    numbers = codes(lanes["lane"])
+    numbers = factorize(lanes["lane"])
     return np.bincount(pairs.first[numbers[pairs.first] != numbers[pairs.second]], minlength=len(lanes)) > 0
 
 
-def measure_seconds(lanes: pa.Table) -> NDArray[np.float64]:
+def compute_lane_durations_s(lanes: pa.Table) -> NDArray[np.float64]:
     """How long each lane lasts."""
     return np.asarray(pc.subtract(lanes["t1_s"], lanes["t0_s"]), np.float64)
 

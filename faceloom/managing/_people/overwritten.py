@@ -9,7 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.managing._copies.renaming import Renaming, Source
+from faceloom.managing._copies.renaming import SourceName, SourceRenaming
 from faceloom.managing._people.lanes import read_lanes
 from faceloom.shards._decisions.replaced import read_replaced
 
@@ -17,7 +17,7 @@ _SEEN = ["dataset", "source_key", "person"]
 COLUMNS = ["clip_id", "lane_id", *_SEEN]
 
 
-def find_overwritten(renaming: Renaming, people: pa.Table, limit: float) -> NDArray[np.bool_]:
+def find_overwritten_lanes(renaming: SourceRenaming, people: pa.Table, limit: float) -> NDArray[np.bool_]:
     """Which lanes of ``people``, the :data:`COLUMNS` of the origin, have given way to footage that lacks their person.
 
     Ids come from a file's name. So the new build gives the ids of these lanes and their tracks to the file's new
@@ -26,7 +26,7 @@ def find_overwritten(renaming: Renaming, people: pa.Table, limit: float) -> NDAr
     return _find_replaced(renaming.earlier, people) | _find_unnoticed(renaming, people, limit)
 
 
-def _find_unnoticed(renaming: Renaming, people: pa.Table, limit: float) -> NDArray[np.bool_]:
+def _find_unnoticed(renaming: SourceRenaming, people: pa.Table, limit: float) -> NDArray[np.bool_]:
     """The same where the origin has not seen the new file, so that only the faces can tell."""
     if not (changed := set(filter(renaming.is_other_video, renaming.before))):
         return np.zeros(len(people), bool)
@@ -50,7 +50,7 @@ def _find_unnoticed(renaming: Renaming, people: pa.Table, limit: float) -> NDArr
     return np.array([source in changed and lane not in staying for lane, source in lanes], bool)
 
 
-def _list_sources(rows: pa.Table) -> Iterator[Source]:
+def _list_sources(rows: pa.Table) -> Iterator[SourceName]:
     return zip(rows["dataset"].to_pylist(), rows["source_key"].to_pylist(), strict=True)
 
 

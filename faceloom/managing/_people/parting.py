@@ -9,13 +9,13 @@ from itertools import pairwise
 import numpy as np
 import scipy
 
-from faceloom.managing._people.doubts import WELL_WITHIN, Doubts, measure_from_own
-from faceloom.managing._people.evidence import number_files
-from faceloom.managing._people.grouping import merge_all
-from faceloom.managing._people.groups import NO_PAIRS, Groups
-from faceloom.managing._people.index import CELL, Floats, Ints, bundle, count_bundles
-from faceloom.managing._people.lanes import Lanes
-from faceloom.managing._people.linkage import link
+from faceloom.managing._people.doubts import SURE_LIMIT_FRACTION, IdentityDoubts, measure_own_cluster_distances
+from faceloom.managing._people.evidence import factorize_files
+from faceloom.managing._people.grouping import merge_clusters
+from faceloom.managing._people.groups import NO_PAIRS, LaneClusters
+from faceloom.managing._people.index import CELL, Floats, Ints, bundle_for_tasks, count_bundles
+from faceloom.managing._people.lanes import LaneEmbeddings
+from faceloom.managing._people.linkage import run_average_linkage
 from faceloom.runtime._tasks import map_tasks
 
 _SMALL_PX, _OF_SMALL = 76, 0.85
@@ -24,9 +24,9 @@ _NAMED = 8
 """Of the parts of a group, a doubt names so many of the largest. Naming all would grow with the square of their number."""
 
 
-def part_groups(
-    lanes: Lanes, group: Ints, limits: Floats, doubts: Doubts, same: Ints, known: Ints, limit: float
-) -> tuple[Ints, Doubts]:
+def split_clusters_strictly(
+    lanes: LaneEmbeddings, group: Ints, limits: Floats, doubts: IdentityDoubts, same: Ints, known: Ints, limit: float
+) -> tuple[Ints, IdentityDoubts]:
     """The person of each of N ``lanes``, as the number of one of their lanes, and the new doubts.
 
     Each lane has its ``group`` with the wide ``limit``, and that group's narrow one in ``limits``. ``same[P, 2]`` are lanes
@@ -34,12 +34,12 @@ def part_groups(
     """
     count = len(group)
     clear = np.flatnonzero(doubts.clear)
-    pairs = np.concatenate([same, _pair_up(group, number_files(lanes.rows)), _pair_up(group, known)])
+    pairs = np.concatenate([same, _pair_up(group, factorize_files(lanes.rows)), _pair_up(group, known)])
     edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (count, count))
     piece = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
     # The other lanes of a piece come along, but have no say.
-    parts = Groups(lanes.embeddings, NO_PAIRS, np.full(count, -1))
-    merge_all(parts, clear, piece[clear])
+    parts = LaneClusters(lanes.embeddings, NO_PAIRS, np.full(count, -1))
+    merge_clusters(parts, clear, piece[clear])
     pieces = parts.filter_remaining(clear)
     pieces = pieces[np.argsort(group[pieces], kind="stable")]
     is_small = ~np.isin(piece[pieces], piece[doubts.clear & (lanes.rows["face_height_px"].to_numpy() >= _SMALL_PX)])
@@ -48,16 +48,16 @@ def part_groups(
     parts.spreads[pieces] += handicap  # which adds to each squared distance
     joined = np.arange(count)
     starts = np.flatnonzero(np.diff(group[pieces], prepend=-1, append=-1))
-    bundles = map(np.concatenate, bundle(pieces[start:stop] for start, stop in pairwise(starts.tolist())))
+    bundles = map(np.concatenate, bundle_for_tasks(pieces[start:stop] for start, stop in pairwise(starts.tolist())))
     jobs = ((parts.copy_subset(some), group[some], limits[some], piece[some]) for some in bundles)
     for own, into in map_tasks(_join_groups, jobs, None, count_bundles(len(pieces))):
         joined[own] = into
     parts.spreads = spreads
     members = parts.filter_remaining(np.arange(count))
-    merge_all(parts, members, joined[piece[members]])
+    merge_clusters(parts, members, joined[piece[members]])
     person = parts.get_lane_clusters()
-    sure = doubts.clear & (measure_from_own(lanes.embeddings, parts) <= WELL_WITHIN * limit)
-    return person, Doubts(sure, _name_parts(person, group, doubts.may_be), doubts.clear)
+    sure = doubts.clear & (measure_own_cluster_distances(lanes.embeddings, parts) <= SURE_LIMIT_FRACTION * limit)
+    return person, IdentityDoubts(sure, _name_parts(person, group, doubts.may_be), doubts.clear)
 
 
 def _pair_up(group: Ints, label: Ints) -> Ints:
@@ -67,19 +67,19 @@ def _pair_up(group: Ints, label: Ints) -> Ints:
     return np.column_stack([lanes[first[at]], lanes])
 
 
-def _join_groups(job: tuple[Groups, Ints, Floats, Ints]) -> tuple[Ints, Ints]:
+def _join_groups(job: tuple[LaneClusters, Ints, Floats, Ints]) -> tuple[Ints, Ints]:
     """Gets N parts, with the ascending group, the limit and the piece of each. Returns the pieces, and whom they join."""
     parts, group, limits, piece = job
     sets = np.split(np.arange(len(group)), np.flatnonzero(np.diff(group)) + 1)
     return piece, piece[np.concatenate([some[_join(parts, some, float(limits[some[0]]))] for some in sets])]
 
 
-def _join(parts: Groups, some: Ints, limit: float) -> Ints:
+def _join(parts: LaneClusters, some: Ints, limit: float) -> Ints:
     """Average linkage of ``some`` parts. For each, the position of the one that stands for its person."""
     if len(some) > CELL:
-        own = Groups(parts.means[some], NO_PAIRS, np.full(len(some), -1))
+        own = LaneClusters(parts.means[some], NO_PAIRS, np.full(len(some), -1))
         own.spreads[:] = parts.spreads[some]
-        link(own, np.arange(len(some)), limit)
+        run_average_linkage(own, np.arange(len(some)), limit)
         return own.get_lane_clusters()
     squares = scipy.spatial.distance.squareform(parts.compute_squared_distances(some, some).clip(0), checks=False)
     if squares.max() <= limit**2:

@@ -9,7 +9,7 @@ from pathlib import Path
 import cv2
 import numpy as np
 
-from faceloom.curation._analyse.embeddings import turns_deg
+from faceloom.curation._analyse.embeddings import measure_head_turns_deg
 from faceloom.curation.character._character import face_height_px
 from faceloom.curation.character._dlib_resnet import DLIB_FILE
 from faceloom.curation.character._faces import FULL_RANGE_FILE, CensusConfig, FaceFinder
@@ -18,7 +18,7 @@ from faceloom.curation.footage.given_files import Picture, read_image
 from faceloom.errors import UserError
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Face
-from faceloom.shards._format.photos import SUFFIXES as OF_PHOTOS
+from faceloom.shards._format.photos import PHOTO_SUFFIXES as OF_PHOTOS
 from faceloom.weights.models import model_path, to_fetch
 from faceloom.weights.node_models import bring_to_node
 
@@ -31,7 +31,7 @@ _NAMED = 10
 
 
 @dataclass(frozen=True, eq=False)
-class Photo:
+class EmbeddedPhoto:
     """The file ``path``, and the ``embedding`` of its face: float32 ``[D]``."""
 
     path: Path
@@ -41,7 +41,7 @@ class Photo:
     """How far the face is turned from the camera."""
 
 
-def photo_files(given: Path) -> list[Path]:
+def list_photo_files(given: Path) -> list[Path]:
     """The file ``given``, or the pictures in that folder. Raises :class:`UserError` if it has none."""
     if not given.is_dir():
         return [given]
@@ -61,7 +61,7 @@ def needs_download(model: str) -> bool:
     return bool(to_fetch(_weights(model)))
 
 
-def read_photos(paths: Sequence[Path], model: str) -> tuple[list[Photo], float]:
+def read_photos(paths: Sequence[Path], model: str) -> tuple[list[EmbeddedPhoto], float]:
     """The photos at ``paths`` by the network ``model``, and the distance beyond which two photos show two people.
 
     Raises :class:`UserError` that names the photos that cannot be read, or that do not show exactly one face.
@@ -82,8 +82,10 @@ def read_photos(paths: Sequence[Path], model: str) -> tuple[list[Photo], float]:
                 embedding = embedder.embed(picture, face)
                 if not np.isfinite(embedding).all():
                     raise UserError(f"{path}: too little of the face is in the picture; give another photo")
-                (turn_deg,) = turns_deg(face.points[None], (picture.shape[1], picture.shape[0]), canonical).tolist()
-                photos.append(Photo(path, hashlib.sha256(path.read_bytes()).hexdigest(), embedding, turn_deg))
+                (turn_deg,) = measure_head_turns_deg(
+                    face.points[None], (picture.shape[1], picture.shape[0]), canonical
+                ).tolist()
+                photos.append(EmbeddedPhoto(path, hashlib.sha256(path.read_bytes()).hexdigest(), embedding, turn_deg))
             except UserError as error:
                 faults.append(f"{_OPTION}: {error}")
     if faults:

@@ -9,26 +9,35 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom._arrow.changed_columns import with_columns
-from faceloom.managing._people.sorting import Sorting
-from faceloom.shards._decisions.decisions import Decision, in_force
-from faceloom.shards._decisions.places import Rows
+from faceloom.managing._people.sorting import PeopleEditor
+from faceloom.shards._decisions.decisions import ReviewDecision, list_active_decisions
+from faceloom.shards._decisions.places import RowIndices
 from faceloom.shards._side_tables.people import SCHEMA
-from faceloom.shards._side_tables.reviewed_people import APPLIED, FOLLOWED, FOUND, REVIEWED, SPLIT_OFF, as_found
+from faceloom.shards._side_tables.reviewed_people import (
+    APPLIED_DECISIONS_KEY,
+    DECISION_TARGETS_KEY,
+    PRE_REVIEW_COLUMNS,
+    REVIEWED_COLUMN,
+    SPLIT_OFF_COLUMN,
+    revert_review,
+)
 
 _SORTING = ("name", "merge", "split")
 
 
-def shows(people: pa.Table, decisions: Sequence[Decision]) -> bool:
+def reflects_decisions(people: pa.Table, decisions: Sequence[ReviewDecision]) -> bool:
     """Whether the table ``people`` is as all ``decisions`` of its dataset have it."""
-    return not len(people) or (people.schema.metadata or {}).get(APPLIED, b"") == _digest(_concerning(decisions))
+    return not len(people) or (people.schema.metadata or {}).get(APPLIED_DECISIONS_KEY, b"") == _digest(
+        _concerning(decisions)
+    )
 
 
-def reviewed(people: pa.Table, decisions: Sequence[Decision]) -> pa.Table:
+def apply_people_decisions(people: pa.Table, decisions: Sequence[ReviewDecision]) -> pa.Table:
     """The whole table ``people`` after all ``decisions`` of its dataset, whichever it showed before."""
-    found = as_found(people)
+    found = revert_review(people)
     if not len(found) or not (steps := _concerning(decisions)):
         return found
-    sorting = Sorting(found)
+    sorting = PeopleEditor(found)
     marks = {}
     for step in steps:
         if step.action in _SORTING:
@@ -40,25 +49,27 @@ def reviewed(people: pa.Table, decisions: Sequence[Decision]) -> pa.Table:
         found,
         person=ids.take(sorting.person),
         person_name=pa.array(sorting.list_names(), pa.string()).take(sorting.person),
-        may_be=relinked(found["may_be"].combine_chunks(), ids, _heirs(sorting), sorting.person, sorting.parted),
+        may_be=remap_may_be(found["may_be"].combine_chunks(), ids, _heirs(sorting), sorting.person, sorting.parted),
         chosen=pa.array(sorting.list_chosen_flags()).take(sorting.person),
     )
-    for name, kept_as in FOUND.items():
+    for name, kept_as in PRE_REVIEW_COLUMNS.items():
         people = people.append_column(SCHEMA.field(name).with_name(kept_as), found[name])
-    people = people.append_column(REVIEWED, [sorting.reviewed]).append_column(SPLIT_OFF, [sorting.split_off])
+    people = people.append_column(REVIEWED_COLUMN, [sorting.reviewed]).append_column(
+        SPLIT_OFF_COLUMN, [sorting.split_off]
+    )
     followed = json.dumps({name: sorting.ids[mark.person] for name, mark in marks.items()})
     return people.replace_schema_metadata(
-        {**(found.schema.metadata or {}), APPLIED: _digest(steps), FOLLOWED: followed}
+        {**(found.schema.metadata or {}), APPLIED_DECISIONS_KEY: _digest(steps), DECISION_TARGETS_KEY: followed}
     )
 
 
-def sorting_in_force(decisions: Sequence[Decision]) -> set[str]:
+def list_active_people_edits(decisions: Sequence[ReviewDecision]) -> set[str]:
     """The ids of the names, merges and splits that are not undone."""
-    return {each.id for each in in_force(decisions) if each.action in _SORTING}
+    return {each.id for each in list_active_decisions(decisions) if each.action in _SORTING}
 
 
-def relinked(
-    may_be: pa.ListArray, ids: pa.Array, heirs: Rows, own: Rows, parted: Collection[tuple[int, int]] = ()
+def remap_may_be(
+    may_be: pa.ListArray, ids: pa.Array, heirs: RowIndices, own: RowIndices, parted: Collection[tuple[int, int]] = ()
 ) -> pa.ListArray:
     """The column ``may_be`` with the heir of each of the ``ids`` in its place. People are positions in ``ids``.
 
@@ -74,12 +85,12 @@ def relinked(
     return pa.ListArray.from_arrays(starts, ids.take(now[stay]))
 
 
-def _concerning(decisions: Sequence[Decision]) -> list[Decision]:
+def _concerning(decisions: Sequence[ReviewDecision]) -> list[ReviewDecision]:
     """The decisions that sort people, and the drops and keeps of people that a split follows, in their order.
 
     Those count even if they are undone, so that only a decision about who is who ever outdates the table.
     """
-    sorting = sorting_in_force(decisions)
+    sorting = list_active_people_edits(decisions)
     splits = (at for at, each in enumerate(decisions) if each.action == "split" and each.id in sorting)
     last = max(splits, default=0)
     return [
@@ -89,12 +100,12 @@ def _concerning(decisions: Sequence[Decision]) -> list[Decision]:
     ]
 
 
-def _digest(steps: Sequence[Decision]) -> bytes:
+def _digest(steps: Sequence[ReviewDecision]) -> bytes:
     text = "".join(step.model_dump_json() for step in steps)
     return hashlib.sha256(text.encode()).hexdigest().encode() if steps else b""
 
 
-def _heirs(sorting: Sorting) -> Rows:
+def _heirs(sorting: PeopleEditor) -> RowIndices:
     """For each person, themselves. For one who has no lanes any more, the person who has most of them."""
     count = len(sorting.ids)
     heirs = np.arange(count)

@@ -12,49 +12,49 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom._arrow.changed_columns import with_columns
-from faceloom._arrow.codes import codes
+from faceloom._arrow.codes import factorize
 from faceloom._arrow.nulls import null_where
 from faceloom.curation._card.card import update_card
-from faceloom.managing._copies.renaming import Renaming
-from faceloom.managing._people.crowding import narrow_limits
+from faceloom.managing._copies.renaming import SourceRenaming
+from faceloom.managing._people.crowding import compute_narrow_limits
 from faceloom.managing._people.doubts import find_doubts
-from faceloom.managing._people.evidence import evidence, names_of
-from faceloom.managing._people.forerunners import find_forerunners
-from faceloom.managing._people.grouping import add_to_people, sort_into_people
-from faceloom.managing._people.ids import give_ids
+from faceloom.managing._people.evidence import collect_identity_evidence, get_listed_names
+from faceloom.managing._people.forerunners import match_earlier_lanes
+from faceloom.managing._people.grouping import cluster_by_identity, cluster_incrementally
+from faceloom.managing._people.ids import assign_person_ids
 from faceloom.managing._people.index import Ints
-from faceloom.managing._people.lanes import LANES_EXTRACT, Lanes, read_lanes, slice_rows
-from faceloom.managing._people.overwritten import find_overwritten
-from faceloom.managing._people.parting import part_groups
-from faceloom.managing._people.reviewing import relinked, reviewed, shows
-from faceloom.managing._people.writing import changing_people
+from faceloom.managing._people.lanes import LANES_CATALOGUE_TABLE, LaneEmbeddings, read_lanes, slice_rows
+from faceloom.managing._people.overwritten import find_overwritten_lanes
+from faceloom.managing._people.parting import split_clusters_strictly
+from faceloom.managing._people.reviewing import apply_people_decisions, reflects_decisions, remap_may_be
+from faceloom.managing._people.writing import lease_people_table
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._decisions.decisions import read_decisions
-from faceloom.shards._decisions.places import fragments
-from faceloom.shards._decisions.replaced import list_replaced
-from faceloom.shards._format.aside import run_aside
+from faceloom.shards._decisions.places import iter_ledger_fragments
+from faceloom.shards._decisions.replaced import list_replaced_ids
+from faceloom.shards._format.aside import offload_if_large
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.inventory import LostFile, read_inventory
 from faceloom.shards._side_tables.people import (
     PEOPLE_NAME,
     SCHEMA,
     encode_people,
-    has_choice,
-    is_strict,
+    has_person_choice,
+    has_strict_people,
+    mark_chosen_people,
     read_people,
-    store_people,
-    with_choice,
+    write_encoded_people,
     write_people,
 )
-from faceloom.shards._side_tables.reviewed_people import REVIEWED, SPLIT_OFF, as_found, is_reviewed
-from faceloom.shards._side_tables.worse_copies import base_of
+from faceloom.shards._side_tables.reviewed_people import REVIEWED_COLUMN, SPLIT_OFF_COLUMN, is_reviewed, revert_review
+from faceloom.shards._side_tables.worse_copies import get_base_checksum
 from faceloom.shards.dataset import DatasetRecord
 
 logger = getLogger("faceloom.shards.people")
 
-LIMITS = {"dlib": 0.45, "sface": 1.0, "arcface": 1.0}
+MAX_DISTANCE_BY_MODEL = {"dlib": 0.45, "sface": 1.0, "arcface": 1.0}
 """Only dlib's is measured. For embeddings of length 1, a distance of 1 is a cosine of 0.5."""
-_FLAGS = (REVIEWED, SPLIT_OFF)
+_FLAGS = (REVIEWED_COLUMN, SPLIT_OFF_COLUMN)
 _LEAST_KNOWN, _MOST_NEW = 20_000, 0.25
 """All lanes are sorted anew, unless so many have a person already, and the new ones are at most this share of these."""
 _BYTES_PER_SAMPLE = 2000
@@ -70,10 +70,10 @@ class _Update(NamedTuple):
     changes_card: bool
 
 
-def limit_of(config: Mapping[str, Any]) -> float:
+def get_max_distance(config: Mapping[str, Any]) -> float:
     """The largest distance within a person, for a dataset's ``config``. It applies to the root mean square over lanes."""
     people = config.get("people", {})
-    return float(people.get("max_distance") or LIMITS[people.get("model", "dlib")])
+    return float(people.get("max_distance") or MAX_DISTANCE_BY_MODEL[people.get("model", "dlib")])
 
 
 def find_people(
@@ -87,13 +87,13 @@ def find_people(
     """
     record = DatasetRecord.load_complete(root)
     people = _read_or_start_over(root, record, command, columns)
-    if not _is_outdated(people, record) and shows(people, read_decisions(root)):
+    if not _is_outdated(people, record) and reflects_decisions(people, read_decisions(root)):
         return people
     del people
-    with changing_people(root, command) as lease:
+    with lease_people_table(root, command) as lease:
         record = DatasetRecord.load_complete(root)
         work = partial(_make_update, record, command, [each.absolute() for each in reused], columns)
-        encoded, people, is_first, changes_card = run_aside(work, root, record, _BYTES_PER_SAMPLE)
+        encoded, people, is_first, changes_card = offload_if_large(work, root, record, _BYTES_PER_SAMPLE)
         lease.check()
         if is_first and PEOPLE_NAME in (inventory := read_inventory(root)).files:
             write_people(root, pq.read_table(pa.BufferReader(encoded)))  # the card reads it
@@ -102,7 +102,7 @@ def find_people(
                 logger.warning("%s was lost, so %s is chosen now; give `build` any --person again", PEOPLE_NAME, who)
         if changes_card:  # first, because no run comes back to a table that is up to date
             update_card(root, record, people.select(["track", "person"]))
-        store_people(root, encoded, chosen=has_choice(people))
+        write_encoded_people(root, encoded, chosen=has_person_choice(people))
     return people
 
 
@@ -111,34 +111,36 @@ def _make_update(
 ) -> _Update:
     before = _read_or_start_over(root, record, command)
     people = before
-    base = base_of(before) or ""
+    base = get_base_checksum(before) or ""
     if is_outdated := _is_outdated(before, record):
-        Catalogue(root, record).update([LANES_EXTRACT], map_tasks)
+        Catalogue(root, record).update([LANES_CATALOGUE_TABLE], map_tasks)
         lanes = read_lanes(root)
         rows = lanes.rows
-        found = grouped(lanes, limit_of(record.config), before, strict=is_strict(record.config))
+        found = cluster_lanes(lanes, get_max_distance(record.config), before, strict=has_strict_people(record.config))
         del lanes
         new = rows.append_column("person", [found[0]])
-        inherited = (_read_inherited(each, root, new, limit_of(record.config)) for each in reused)
+        inherited = (_read_inherited(each, root, new, get_max_distance(record.config)) for each in reused)
         earlier = pa.concat_tables([_earlier(before), *inherited])  # its own count first
-        people = _table(rows, *found, earlier, as_found(before))
+        people = _table(rows, *found, earlier, revert_review(before))
         base = record.checksum
         people = _without_lost(root, record, people)
-    people = reviewed(people, read_decisions(root))
+    people = apply_people_decisions(people, read_decisions(root))
     narrow = people if columns is None else people.select(sorted({*columns, "track", "person", "chosen"}))
     changes_card = is_outdated or not people["person"].equals(before["person"])
-    return _Update(encode_people(people, base), narrow, base_of(before) is None, changes_card)
+    return _Update(encode_people(people, base), narrow, get_base_checksum(before) is None, changes_card)
 
 
-def people_in(root: Path, parts: Collection[int], before: pa.Table) -> pa.Table:
+def cluster_people_in_parts(root: Path, parts: Collection[int], before: pa.Table) -> pa.Table:
     """The table that follows ``before`` for these ``parts`` of a dataset, complete or not. Nothing is written.
 
     Blocks that are damaged or not committed are skipped.
     """
     lanes = read_lanes(root, parts, skip_damaged=True)
     config = DatasetRecord.load(root).config
-    found = grouped(lanes, limit_of(config), before, strict=is_strict(config))
-    return reviewed(_table(lanes.rows, *found, _earlier(before), as_found(before)), read_decisions(root))
+    found = cluster_lanes(lanes, get_max_distance(config), before, strict=has_strict_people(config))
+    return apply_people_decisions(
+        _table(lanes.rows, *found, _earlier(before), revert_review(before)), read_decisions(root)
+    )
 
 
 def _read_or_start_over(root: Path, record: DatasetRecord, command: str, columns: list[str] | None = None) -> pa.Table:
@@ -151,29 +153,31 @@ def _read_or_start_over(root: Path, record: DatasetRecord, command: str, columns
         empty = SCHEMA.empty_table()
         if not _is_outdated(empty, record):  # there are no embeddings to sort
             raise LostFile.of(root, PEOPLE_NAME) from None
-        return with_choice(empty, pa.array([], pa.string())) if read_inventory(root).chosen else empty
+        return mark_chosen_people(empty, pa.array([], pa.string())) if read_inventory(root).chosen else empty
 
 
 def _without_lost(root: Path, record: DatasetRecord, people: pa.Table) -> pa.Table:
     """The lanes of an emptied block pass their ids and the choice on to the clips that return. The others go."""
     if not any(each.cause == "repair" for each in record.history):
         return people
-    ids = (rows["clip_id"].combine_chunks() for _, rows in fragments(root, ["clip_id"]))
-    return people.filter(pc.is_in(people["clip_id"], pa.chunked_array([list_replaced(record.revisions), *ids])))
+    ids = (rows["clip_id"].combine_chunks() for _, rows in iter_ledger_fragments(root, ["clip_id"]))
+    return people.filter(pc.is_in(people["clip_id"], pa.chunked_array([list_replaced_ids(record.revisions), *ids])))
 
 
 def _is_outdated(people: pa.Table, record: DatasetRecord) -> bool:
     finds = record.config.get("people", {}).get("find") and not record.repacked
-    return bool(finds) and base_of(people) != record.checksum
+    return bool(finds) and get_base_checksum(people) != record.checksum
 
 
 def _read_inherited(reused: Path, root: Path, lanes: pa.Table, limit: float) -> pa.Table:
     """What the new ``lanes`` inherit. An overwritten lane passes its person's id to nobody, but the id stays taken."""
     people = read_people(reused)
-    renaming = Renaming(reused, root)
-    people = with_columns(people, lane_id=null_where(find_overwritten(renaming, people, limit), people["lane_id"]))
+    renaming = SourceRenaming(reused, root)
+    people = with_columns(
+        people, lane_id=null_where(find_overwritten_lanes(renaming, people, limit), people["lane_id"])
+    )
     earlier = _earlier(people)
-    was = find_forerunners(renaming, people, lanes, limit)
+    was = match_earlier_lanes(renaming, people, lanes, limit)
     passed = with_columns(earlier.take(was[was >= 0]), lane_id=lanes["lane_id"].filter(was >= 0))
     return pa.concat_tables([passed, earlier.filter(np.bincount(was[was >= 0], minlength=len(earlier)) == 0)])
 
@@ -181,37 +185,37 @@ def _read_inherited(reused: Path, root: Path, lanes: pa.Table, limit: float) -> 
 def _earlier(people: pa.Table) -> pa.Table:
     """What the next grouping inherits from the whole table ``people``."""
     flags = {name: people[name] if is_reviewed(people) else pa.repeat(False, len(people)) for name in _FLAGS}
-    return pa.table({"lane_id": people["lane_id"], "person": as_found(people)["person"], **flags})
+    return pa.table({"lane_id": people["lane_id"], "person": revert_review(people)["person"], **flags})
 
 
-def grouped(
-    lanes: Lanes, limit: float, before: pa.Table | None = None, *, strict: bool = False
+def cluster_lanes(
+    lanes: LaneEmbeddings, limit: float, before: pa.Table | None = None, *, strict: bool = False
 ) -> tuple[Ints, pa.Array, pa.ListArray]:
     """For each lane the number of its person, whether that is sure, and the numbers of those whom it may show.
 
     A large dataset that has grown a little goes on from its table ``before``. All doubts are found anew in any case.
     If it is ``strict``, only sure matches join two sources.
     """
-    good, links = evidence(lanes, limit)
+    good, links = collect_identity_evidence(lanes, limit)
     known = np.full(len(good), -1)
     doubted = np.zeros(len(good), bool)
     if before is not None and len(before):
-        found = as_found(before)
+        found = revert_review(before)
         was = pc.index_in(lanes.rows["lane_id"], before["lane_id"])
-        known = codes(found["person"].take(was))
+        known = factorize(found["person"].take(was))
         doubted = pc.list_value_length(found["may_be"]).take(was).fill_null(0).to_numpy() > 0
     pa.default_memory_pool().release_unused()  # NumPy cannot use what Arrow has freed
     if (count := np.count_nonzero(known >= 0)) >= _LEAST_KNOWN and len(known) - count <= _MOST_NEW * count:
         # The parts of a group must find each other again, or they would count as a crowd.
-        groups = add_to_people(lanes.embeddings, good, links, limit, known, doubted & strict)
+        groups = cluster_incrementally(lanes.embeddings, good, links, limit, known, doubted & strict)
     else:
-        groups = sort_into_people(lanes.embeddings, good, links, limit)
+        groups = cluster_by_identity(lanes.embeddings, good, links, limit)
     own = groups.get_lane_clusters()
     doubts = find_doubts(lanes, good, groups, limit)
     if strict and len(own):
-        limits = narrow_limits(groups, good, limit)
+        limits = compute_narrow_limits(groups, good, limit)
         del groups  # as large as all embeddings
-        own, doubts = part_groups(lanes, own, limits, doubts, links.same, known, limit)
+        own, doubts = split_clusters_strictly(lanes, own, limits, doubts, links.same, known, limit)
     (people, person) = np.unique(own, return_inverse=True)
     (sure, may_be, _) = doubts
     starts = np.searchsorted(may_be[:, 0], np.arange(len(person) + 1)).astype(np.int32)
@@ -223,18 +227,18 @@ def _table(
 ) -> pa.Table:
     """``before`` is the dataset's table until now, without the decisions. ``earlier`` has the ids to inherit."""
     # A lane that was split off is not the person of its id, and so must not draw that id to its side.
-    voting = null_where(earlier[SPLIT_OFF], earlier["lane_id"])
-    given, heirs = give_ids(rows["lane_id"], person, with_columns(earlier, lane_id=voting))
+    voting = null_where(earlier[SPLIT_OFF_COLUMN], earlier["lane_id"])
+    given, heirs = assign_person_ids(rows["lane_id"], person, with_columns(earlier, lane_id=voting))
     ids = pa.array(given, pa.string())
     was = pc.index_in(rows["lane_id"], before["lane_id"].combine_chunks())
     found = {
         "person": ids.take(person),
-        "person_name": names_of(rows),
+        "person_name": get_listed_names(rows),
         "sure": sure,
         "may_be": pa.chunked_array([_name_doubts(each, ids) for each in slice_rows(may_be)]),
         "chosen": before["chosen"].take(was),
     }
-    held = set(earlier["person"].filter(earlier[REVIEWED]).unique().to_pylist())
+    held = set(earlier["person"].filter(earlier[REVIEWED_COLUMN]).unique().to_pylist())
     if held:
         found |= _holding(rows["lane_id"], found["person"], _whole(found["may_be"]), earlier)
     left = before.filter(np.bincount(was.drop_null().to_numpy(), minlength=len(before)) == 0)
@@ -245,7 +249,7 @@ def _table(
     columns = dict(zip(SCHEMA.names, both.columns, strict=True))
     columns["person_name"] = _commonest(columns["person"], columns["person_name"])
     # Where somebody was chosen, a new face is not. Elsewhere everybody is.
-    everybody = not has_choice(before)
+    everybody = not has_person_choice(before)
     columns["chosen"] = _commonest(columns["person"], columns["chosen"]).fill_null(everybody)
     return pa.table(columns, SCHEMA).replace_schema_metadata(before.schema.metadata)
 
@@ -262,13 +266,13 @@ def _holding(
     So the decisions mean what they meant, and new footage neither joins nor parts those people.
     """
     was = earlier.take(pc.index_in(lane_ids, earlier["lane_id"].combine_chunks()))
-    kept = _whole(pc.if_else(was[REVIEWED].fill_null(False), was["person"], person))
+    kept = _whole(pc.if_else(was[REVIEWED_COLUMN].fill_null(False), was["person"], person))
     coded = pc.dictionary_encode(pa.concat_arrays([person, kept]))
     group, own = np.asarray(coded.indices, np.intp).reshape(2, -1)
     heirs = np.arange(len(coded.dictionary))
     emptied = ~np.isin(group, own)
     heirs[group[emptied]] = own[emptied]
-    return {"person": kept, "may_be": relinked(may_be, coded.dictionary, heirs, own)}
+    return {"person": kept, "may_be": remap_may_be(may_be, coded.dictionary, heirs, own)}
 
 
 def _whole(column: pa.Array | pa.ChunkedArray) -> pa.Array:

@@ -8,32 +8,32 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.managing._people.ids import new_id
-from faceloom.managing._people.names import tidy_name
-from faceloom.shards._decisions.decisions import Decision, Place
-from faceloom.shards._decisions.places import Places, Rows
-from faceloom.shards._side_tables.people import chosen_splits, has_choice
+from faceloom.managing._people.ids import make_person_id
+from faceloom.managing._people.names import normalise_person_name
+from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision
+from faceloom.shards._decisions.places import FaceSpanIndex, RowIndices
+from faceloom.shards._side_tables.people import get_chosen_split_ids, has_person_choice
 
-_NO_LANES: Rows = np.zeros(0, np.intp)
+_NO_LANES: RowIndices = np.zeros(0, np.intp)
 
 
 @dataclass
-class Mark:
+class PersonMark:
     """Something that was said of some ``lanes``, and the ``person`` whom it is about now.
 
     After a split, that is the one who keeps the id, unless all those lanes have left.
     """
 
     person: int
-    lanes: Rows
+    lanes: RowIndices
 
 
-class Sorting:
+class PeopleEditor:
     """Begins with the table ``found``. A person is a number, which indexes ``ids``; ``person`` has that of each lane."""
 
     def __init__(self, found: pa.Table) -> None:
         self._found = found
-        self._places = Places(found)
+        self._places = FaceSpanIndex(found)
         coded = pc.dictionary_encode(found["person"].combine_chunks())
         self.ids: list[str] = coded.dictionary.to_pylist()
         self.found_person = np.asarray(coded.indices, np.intp)
@@ -46,11 +46,11 @@ class Sorting:
         """The two people of each split."""
         self._given: dict[int, str] = {}
         self._chosen: list[bool] = firsts["chosen"].to_pylist()
-        self._has_choice = has_choice(found)
-        self._chosen_splits = chosen_splits(found)
-        self._merged_choices: list[Mark] = []
-        self._marks: defaultdict[int, list[Mark]] = defaultdict(list)
-        self._lanes: dict[int, Rows] = {}
+        self._has_choice = has_person_choice(found)
+        self._chosen_splits = get_chosen_split_ids(found)
+        self._merged_choices: list[PersonMark] = []
+        self._marks: defaultdict[int, list[PersonMark]] = defaultdict(list)
+        self._lanes: dict[int, RowIndices] = {}
         self._taken = set(self.ids)
 
     def list_names(self) -> list[str | None]:
@@ -62,7 +62,7 @@ class Sorting:
         merged = {mark.person for mark in self._merged_choices}
         return [chosen or person in merged for person, chosen in enumerate(self._chosen)]
 
-    def get_person_lanes(self, person: int | None) -> Rows:
+    def get_person_lanes(self, person: int | None) -> RowIndices:
         """Those that ``person`` has now."""
         if person is None:
             return _NO_LANES
@@ -70,21 +70,21 @@ class Sorting:
             self._lanes[person] = np.flatnonzero(self.person == person)
         return self._lanes[person]
 
-    def find_lanes_at(self, place: Place) -> Rows:
+    def find_lanes_at(self, place: FaceSpan) -> RowIndices:
         """See :meth:`Places.match_lanes`."""
         return self._places.match_lanes(place)
 
-    def find_person_at(self, anchors: Iterable[Place]) -> int | None:
+    def find_person_at(self, anchors: Iterable[FaceSpan]) -> int | None:
         """Who has most of the ``anchors``; in a tie, the first of them. None if this dataset has none."""
         votes = Counter(each for place in anchors for each in np.unique(self.person[self._showing(place)]).tolist())
         return max(votes, key=votes.__getitem__, default=None)
 
-    def mark(self, person: int) -> Mark:
+    def mark(self, person: int) -> PersonMark:
         """Follow ``person`` through the decisions to come."""
-        self._marks[person].append(mark := Mark(person, self.get_person_lanes(person)))
+        self._marks[person].append(mark := PersonMark(person, self.get_person_lanes(person)))
         return mark
 
-    def apply(self, decision: Decision) -> None:
+    def apply(self, decision: ReviewDecision) -> None:
         """Carry out a name, merge or split, as far as this dataset has its lanes."""
         if decision.action == "split":
             self._split(self.find_all_lanes_at(decision.places), decision.id)
@@ -93,16 +93,16 @@ class Sorting:
         elif decision.action == "name":
             self.reviewed[self.get_person_lanes(person)] = True
             self._given.pop(person, None)
-            if name := tidy_name(decision.text or ""):
+            if name := normalise_person_name(decision.text or ""):
                 self._given[person] = name
         elif (other := self.find_person_at(decision.others)) is not None:
             self._merge(person, other)
 
-    def find_all_lanes_at(self, places: Sequence[Place]) -> Rows:
+    def find_all_lanes_at(self, places: Sequence[FaceSpan]) -> RowIndices:
         """The lanes at all ``places``."""
         return np.unique(np.concatenate([_NO_LANES, *map(self.find_lanes_at, places)]))
 
-    def _showing(self, anchor: Place) -> Rows:
+    def _showing(self, anchor: FaceSpan) -> RowIndices:
         """The lanes at ``anchor``, or the longer one that another analysis has made of it and its neighbours."""
         if len(rows := self.find_lanes_at(anchor)) or anchor.t0_s is None or anchor.t1_s is None:
             return rows
@@ -126,12 +126,12 @@ class Sorting:
             mark.person = person
             self._marks[person].append(mark)
 
-    def _split(self, lanes: Rows, decision: str) -> None:
+    def _split(self, lanes: RowIndices, decision: str) -> None:
         if not len(lanes):
             return
         new = len(self.ids)
         left = np.unique(self.person[lanes]).tolist()
-        self.ids.append(new_id(decision, self._taken))
+        self.ids.append(make_person_id(decision, self._taken))
         self._taken.add(self.ids[new])
         self._chosen.append(not self._has_choice or self.ids[new] in self._chosen_splits)
         self.person[lanes] = new
@@ -152,5 +152,5 @@ class Sorting:
                 self._marks[mark.person].append(mark)
         self.listed.append(min(names, default=None))
 
-    def _listed_names(self, lanes: Rows) -> set[str]:
+    def _listed_names(self, lanes: RowIndices) -> set[str]:
         return set(self._found["person_name"].take(lanes).unique().drop_null().to_pylist())

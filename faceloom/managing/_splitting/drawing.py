@@ -6,27 +6,27 @@ from numpy.typing import NDArray
 
 from faceloom.managing._people.index import Ints
 
-NEITHER, TRAINING, HELD = range(3)
+NO_SIDE, TRAINING_SIDE, HELD_OUT_SIDE = range(3)
 _MOST_LOST = 0.5
 """Of the samples that are meant for training, at most this share is given up as lookalikes."""
 
 
 def draw_sides(sizes: Ints, doubts: Ints, order: Ints, share: float, earlier: Ints | None = None) -> Ints:
-    """The side of each of G groups, of which at least two have a size. About ``share`` of the ``sizes`` are :data:`HELD`.
+    """The side of each of G groups, of which at least two have a size. About ``share`` of the ``sizes`` are :data:`HELD_OUT_SIDE`.
 
     ``doubts[M, 2]`` are pairs of lookalikes, and ``order`` lists the groups as they are drawn. Those that have an
     ``earlier`` side never get the other one, even if that leaves a side empty.
     """
     a, b = np.concatenate([doubts, doubts[:, ::-1]]).T
     alike = scipy.sparse.csr_array((np.ones(len(a), np.int64), (a, b)), (len(sizes),) * 2)
-    was = np.full(len(sizes), NEITHER) if earlier is None else earlier
+    was = np.full(len(sizes), NO_SIDE) if earlier is None else earlier
 
     def widen(groups: NDArray[np.bool_]) -> NDArray[np.bool_]:
         return np.asarray(groups | (alike @ groups > 0))
 
     # A new lookalike of somebody who was trained on may be that person.
-    held = was == HELD
-    free = (was == NEITHER) & (sizes > 0) & ~widen(was == TRAINING)
+    held = was == HELD_OUT_SIDE
+    free = (was == NO_SIDE) & (sizes > 0) & ~widen(was == TRAINING_SIDE)
     barred = widen(held)
     wanted = share * sizes.sum()
     left = wanted - sizes[held].sum()
@@ -44,4 +44,4 @@ def draw_sides(sizes: Ints, doubts: Ints, order: Ints, share: float, earlier: In
     if not sizes[held].any() and free.any():
         held[np.lexsort((sizes, sizes + alike @ sizes, ~free))[0]] = True  # the one that costs training least
     barred = widen(held)
-    return np.where(held, HELD, np.where(barred & sizes[~barred].any(), NEITHER, TRAINING))
+    return np.where(held, HELD_OUT_SIDE, np.where(barred & sizes[~barred].any(), NO_SIDE, TRAINING_SIDE))

@@ -9,25 +9,25 @@ from numpy.typing import NDArray
 
 from faceloom.errors import UserError
 from faceloom.managing._people.index import Ints
-from faceloom.managing._splitting.drawing import HELD, NEITHER, TRAINING
-from faceloom.managing._splitting.ties import Footage
+from faceloom.managing._splitting.drawing import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE
+from faceloom.managing._splitting.ties import FootageGroups
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.places import read_samples
+from faceloom.shards._decisions.places import read_sample_spans
 
 _WIDE_GAP_S = 10
 _LEAST_GAP_S = 2
 """Between the sides. The wide gap is taken unless it costs more than half of the training samples."""
 
 
-def draw_stretch(
-    root: Path, rows: pa.Table, footage: Footage, chosen: NDArray[np.bool_], was: Ints, share: float
+def hold_out_stretch(
+    root: Path, rows: pa.Table, footage: FootageGroups, chosen: NDArray[np.bool_], was: Ints, share: float
 ) -> tuple[Ints, int]:
     """Give each of these ``rows`` of the ledger a side. Also returns the least number of seconds between the sides.
 
     What ``was`` held out stays so. Raises :class:`UserError` if nothing would be left for training.
     """
     t0_s, t1_s = _read_times(root, rows)
-    held = chosen & (was == HELD)
+    held = chosen & (was == HELD_OUT_SIDE)
     if not held.any() and chosen.any():
         longest = np.flatnonzero(chosen & (footage.source == np.bincount(footage.source, chosen).argmax()))
         held[longest[np.argsort(t0_s[longest], kind="stable")][-max(1, int(share * chosen.sum())) :]] = True
@@ -42,7 +42,7 @@ def draw_stretch(
             "held-out end; add another video, or leave out --hold-out-people"
         )
     gap_s = _WIDE_GAP_S if 2 * wide >= narrow else _LEAST_GAP_S
-    return np.select([held, apart_s >= gap_s], [HELD, TRAINING], NEITHER), gap_s
+    return np.select([held, apart_s >= gap_s], [HELD_OUT_SIDE, TRAINING_SIDE], NO_SIDE), gap_s
 
 
 def _read_times(root: Path, rows: pa.Table) -> list[NDArray[np.float64]]:
@@ -50,6 +50,6 @@ def _read_times(root: Path, rows: pa.Table) -> list[NDArray[np.float64]]:
     widest = {"t0_s": 0.0, "t1_s": np.inf}
     samples, clips = (
         table.take(pc.index_in(rows["clip_id"], table["clip_id"].combine_chunks()))
-        for table in (read_samples(root), SampleTable(root).read(["clip_id", *widest], "stored"))
+        for table in (read_sample_spans(root), SampleTable(root).read(["clip_id", *widest], "stored"))
     )
     return [pc.coalesce(samples[name], clips[name], limit).to_numpy() for name, limit in widest.items()]

@@ -17,7 +17,7 @@ import scipy
 from faceloom._arrow.nulls import null_unless, null_where
 from faceloom.managing._copies.copies import find_links
 from faceloom.managing.relations import codes_of, find_relations
-from faceloom.shards._format.tracks import track_of
+from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards._side_tables.people import read_people
 from faceloom.shards._side_tables.relations import related
 from faceloom.shards._side_tables.signatures import gathered
@@ -26,7 +26,7 @@ _Numbers = npt.NDArray[np.int64]
 
 
 @dataclass(frozen=True)
-class Ties:
+class IdentityGroups:
     """For each of N samples, its ``group``, its ``person`` or null, and whether its lane is ``chosen``.
 
     Groups are numbered from 0. ``doubts[M, 2]`` are pairs of them that may be one person.
@@ -39,7 +39,7 @@ class Ties:
 
 
 @dataclass(frozen=True)
-class Footage:
+class FootageGroups:
     """Numbers from 0 for each of N samples: equal within a ``source``, among ``copies``, and in the ``group`` of both."""
 
     source: _Numbers
@@ -52,25 +52,31 @@ def name_sources(rows: pa.Table) -> pa.ChunkedArray:
     return _within_dataset(rows, "duplicate_of", "source_key")
 
 
-def find_footage(root: Path, rows: pa.Table) -> Footage:
+def find_footage_groups(root: Path, rows: pa.Table) -> FootageGroups:
     """Find which of these ``rows`` of the ledger of ``root`` share footage, whomever they show."""
-    _, first, track = np.unique(codes_of(pa.chunked_array([track_of(rows)])), return_index=True, return_inverse=True)
+    _, first, track = np.unique(
+        codes_of(pa.chunked_array([get_track_ids(rows)])), return_index=True, return_inverse=True
+    )
     links = _link_copies(root, rows.take(first))
     source = codes_of(name_sources(rows))
-    return Footage(source, _connect(links, len(first))[track], _connect(source[first[links]], source.max() + 1)[source])
+    return FootageGroups(
+        source, _connect(links, len(first))[track], _connect(source[first[links]], source.max() + 1)[source]
+    )
 
 
-def find_ties(root: Path, rows: pa.Table) -> Ties:
+def find_identity_groups(root: Path, rows: pa.Table) -> IdentityGroups:
     """The groups of these ``rows`` of the ledger of ``root``."""
-    _, first, track = np.unique(codes_of(pa.chunked_array([track_of(rows)])), return_index=True, return_inverse=True)
+    _, first, track = np.unique(
+        codes_of(pa.chunked_array([get_track_ids(rows)])), return_index=True, return_inverse=True
+    )
     tracks = rows.take(first)
     people = read_people(root, ["track", "person", "person_name", "may_be", "chosen"])
     everybody = pc.all(people["chosen"], min_count=0)  # after a choice, a sample without a person is left out
-    people = people.take(pc.index_in(track_of(tracks), people["track"].combine_chunks()))
+    people = people.take(pc.index_in(get_track_ids(tracks), people["track"].combine_chunks()))
     source = name_sources(tracks)
     tied = _tied(root, tracks, people, source)
     chosen = np.asarray(people["chosen"].fill_null(everybody).to_numpy(), bool)[track]
-    return Ties(
+    return IdentityGroups(
         tied[track], people["person"].combine_chunks().take(track), chosen, _doubts(tied, people, codes_of(source))
     )
 
@@ -91,7 +97,7 @@ def _tied(root: Path, tracks: pa.Table, people: pa.Table, source: pa.ChunkedArra
         return null_unless(people["person"].is_null(), values)
 
     count = len(tracks)
-    ids = track_of(tracks)
+    ids = get_track_ids(tracks)
     names = _within_dataset(tracks, "person_id"), people["person_name"]
     kinds = [
         [people["person"]],
@@ -110,7 +116,7 @@ def _tied(root: Path, tracks: pa.Table, people: pa.Table, source: pa.ChunkedArra
 
 def _link_copies(root: Path, tracks: pa.Table) -> _Numbers:
     """Pairs ``[M, 2]`` of ``tracks`` that show the same footage."""
-    with gathered([root], [track_of(tracks)]) as (signatures, order):
+    with gathered([root], [get_track_ids(tracks)]) as (signatures, order):
         links = find_links(signatures, codes_of(_within_dataset(tracks, "source_key"))[order])
     return order[np.array([(link.a, link.b) for link in links], np.int64).reshape(-1, 2)]
 

@@ -5,10 +5,10 @@ from typing import Any
 
 import numpy as np
 
-from faceloom.curation._frames.regions import cut_out, is_inside, move_back, move_into
+from faceloom.curation._frames.regions import crop_to_region, is_inside, to_frame_coordinates, to_region_coordinates
 from faceloom.curation._overlays.laid_text import bound_line
 from faceloom.curation._overlays.overlay_search import OverlaySearch
-from faceloom.curation._overlays.overlays import Overlays
+from faceloom.curation._overlays.overlays import ShotOverlays
 from faceloom.curation._overlays.views import scale_box
 from faceloom.curation._quality.quality import face_sharpness
 from faceloom.curation.config import CurationConfig
@@ -19,8 +19,8 @@ from faceloom.curation.model_files import _overlay_weights
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.landmarker import Box
-from faceloom.managing._stills.cropping import choose_crop, clear_room, grow_face
-from faceloom.managing._stills.frames import Frame
+from faceloom.managing._stills.cropping import choose_clear_region, choose_crop, expand_face_box
+from faceloom.managing._stills.frames import StillCandidate
 from faceloom.shards.schema import HEIGHT
 from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
@@ -43,38 +43,40 @@ class Unfit(Exception):
     """The arguments are the rule and its reason."""
 
 
-def check_face(frame: Frame, config: CurationConfig) -> Box:
+def check_face(frame: StillCandidate, config: CurationConfig) -> Box:
     """The part of ``frame`` that is free of other people. This needs no pixels. Raises :class:`Unfit`."""
     _check_limits({name: frame.statistics.get(name, np.nan) for name in ("face_height_px", "inset")}, config)
     (x, y, w, h), face, is_photo = frame.content, frame.face.box, frame.time_s is None
     looks_down = not is_photo and frame.statistics["pitch_deg"] > _MOST_DOWN_DEG
     if looks_down or frame.statistics["blink"] > (_MOST_BLINK_IN_PHOTOS if is_photo else _MOST_BLINK):
         raise Unfit("eyes_closed", "the eyes are closed or lowered")
-    head = grow_face(face, 0, 0 if is_photo else _LEAST_HAIR, 0)
+    head = expand_face_box(face, 0, 0 if is_photo else _LEAST_HAIR, 0)
     if head.x0 < x or head.y0 < y or head.x1 > x + w or head.y1 > y + h:
         raise Unfit("head_cut_off", "part of the head is outside the picture")
     least_px = HEIGHT / config.crop.max_upscale
     whole = Box(x, y, x + w, y + h)
-    if clear_room(whole, face, (), least_px) is None:
+    if choose_clear_region(whole, face, (), least_px) is None:
         raise Unfit("too_small", f"the picture has less than {least_px:.0f} px around the face")
-    if (room := clear_room(whole, face, _bound_others(frame), least_px)) is None:
+    if (room := choose_clear_region(whole, face, _bound_others(frame), least_px)) is None:
         raise Unfit("other_face", "no crop leaves out the other people")
     return room
 
 
-def crop_anyway(photo: Frame) -> list[int]:
+def crop_unfit_photo(photo: StillCandidate) -> list[int]:
     """The crop of an unfit photo: without the other people if that can be, or else without their faces."""
     (x, y, w, h), face = photo.content, photo.face.box
-    whole, middle = Box(x, y, x + w, y + h), grow_face(face, -0.2, -0.2, -0.2)  # heads may touch
-    room = clear_room(whole, face, _bound_others(photo), 1) or clear_room(whole, middle, photo.others, 1)
+    whole, middle = Box(x, y, x + w, y + h), expand_face_box(face, -0.2, -0.2, -0.2)  # heads may touch
+    room = choose_clear_region(whole, face, _bound_others(photo), 1) or choose_clear_region(
+        whole, middle, photo.others, 1
+    )
     return choose_crop(room or whole, face, None)
 
 
-def _bound_others(frame: Frame) -> list[Box]:
-    return [*frame.bodies, *(grow_face(other, *part) for other in frame.others for part in (_HEAD, _BODY))]
+def _bound_others(frame: StillCandidate) -> list[Box]:
+    return [*frame.bodies, *(expand_face_box(other, *part) for other in frame.others for part in (_HEAD, _BODY))]
 
 
-class Checker:
+class StillChecker:
     """Keeps the networks of the build's measures loaded."""
 
     def __init__(self, config: CurationConfig) -> None:
@@ -92,7 +94,7 @@ class Checker:
 
     def find_clear_region(
         self,
-        frame: Frame,
+        frame: StillCandidate,
         pictures: Sequence[np.ndarray],
         statistics: dict[str, float],
         find_stickers: Callable[[], Sequence[Box]] = tuple,
@@ -122,7 +124,9 @@ class Checker:
         overlays = frame.overlays or self._find_overlays(frame, pictures)
         return self._avoid(room, frame, picture, overlays, find_stickers() if self._search else ())
 
-    def crop(self, frame: Frame, picture: np.ndarray, room: Box, turn: int, statistics: dict[str, float]) -> list[int]:
+    def crop(
+        self, frame: StillCandidate, picture: np.ndarray, room: Box, turn: int, statistics: dict[str, float]
+    ) -> list[int]:
         """The crop in ``room`` for this ``turn``. It adds to ``statistics``, too. Raises :class:`Unfit`."""
         x0, y0, x1, y1 = crop = choose_crop(room, frame.face.box, None if frame.time_s is None else turn)
         # A draped flag looks like a back. That may cost a frame, but not a photo of one face.
@@ -131,15 +135,21 @@ class Checker:
             _check_limits(statistics, self._config)
         return crop
 
-    def _find_overlays(self, frame: Frame, pictures: Sequence[np.ndarray]) -> Overlays:
+    def _find_overlays(self, frame: StillCandidate, pictures: Sequence[np.ndarray]) -> ShotOverlays:
         if self._search is None:
-            return Overlays([], [])
-        views = [cut_out(each, frame.panel) for each in pictures] * (1 if pictures[1:] else 2)  # it compares views
-        faces = move_into([frame.face.box, *frame.others], frame.panel)
+            return ShotOverlays([], [])
+        views = [crop_to_region(each, frame.panel) for each in pictures] * (
+            1 if pictures[1:] else 2
+        )  # it compares views
+        faces = to_region_coordinates([frame.face.box, *frame.others], frame.panel)
         sure, doubtful = self._search.find(views, np.arange(len(views)), [faces] * len(views))
-        return Overlays(move_back(sure, frame.panel), move_back(doubtful if pictures[1:] else [], frame.panel))
+        return ShotOverlays(
+            to_frame_coordinates(sure, frame.panel), to_frame_coordinates(doubtful if pictures[1:] else [], frame.panel)
+        )
 
-    def _avoid(self, room: Box, frame: Frame, picture: np.ndarray, overlays: Overlays, stickers: Sequence[Box]) -> Box:
+    def _avoid(
+        self, room: Box, frame: StillCandidate, picture: np.ndarray, overlays: ShotOverlays, stickers: Sequence[Box]
+    ) -> Box:
         """What may be an overlay is left out, too, if it has text or if that costs little."""
         face = frame.face.box
         least_px = HEIGHT / self._config.crop.max_upscale
@@ -148,10 +158,12 @@ class Checker:
             ((_, scale, views),) = self._search.iter_frame_batches([picture] * 2, [[face, *frame.others]] * 2)
             lines = (scale_box(bound_line(line), scale) for line in self._search.find_lines(views)[1])
             sure += [line for line in lines if any(each.box.holds(line.centre) for each in overlays.doubtful)]
-        if (free := clear_room(room, face, sure, least_px)) is None or free.area < _LEFT_BY_OVERLAYS * room.area:
+        if (
+            free := choose_clear_region(room, face, sure, least_px)
+        ) is None or free.area < _LEFT_BY_OVERLAYS * room.area:
             raise Unfit("overlay", "no crop leaves out the captions, logos, stickers or watermarks")
         for sign in [each.box for each in overlays.doubtful if each.box.iou(free)][:_MOST_SIGNS]:
-            if (less := clear_room(free, face, [sign], least_px)) and less.area >= _LEFT_BY_SIGN * free.area:
+            if (less := choose_clear_region(free, face, [sign], least_px)) and less.area >= _LEFT_BY_SIGN * free.area:
                 free = less
         return free
 

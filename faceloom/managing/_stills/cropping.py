@@ -16,16 +16,16 @@ _WIDEST_PHOTO = 14.0  # in faces: a whole body
 _KEPT = 8
 
 
-def grow_face(face: Box, beside: float, above: float, below: float) -> Box:
+def expand_face_box(face: Box, beside: float, above: float, below: float) -> Box:
     """``face`` with these margins, in shares of its size."""
     wide = face.width
     high = face.height
     return Box(face.x0 - beside * wide, face.y0 - above * high, face.x1 + beside * wide, face.y1 + below * high)
 
 
-def clear_room(room: Box, face: Box, boxes: Sequence[Box], least_px: float) -> Box | None:
+def choose_clear_region(room: Box, face: Box, boxes: Sequence[Box], least_px: float) -> Box | None:
     """The best part of ``room`` with the head of ``face``, none of ``boxes`` and sides of ``least_px``, if there is any."""
-    head = grow_face(face, 0.25, 0.4, 0.2)
+    head = expand_face_box(face, 0.25, 0.4, 0.2)
     rooms = [room]
     for box in boxes:
         parts = dict.fromkeys(part for each in rooms for part in _cut_away(each, box, head))

@@ -10,58 +10,69 @@ from typing import Any
 
 import numpy as np
 
-from faceloom.curation._analyse.embeddings import in_shares
-from faceloom.curation._analyse.footage import Footage
-from faceloom.curation._analyse.looks import Looks
-from faceloom.curation._analyse.parts import Part
-from faceloom.curation._analyse.people import people_of
-from faceloom.curation._analyse.store import NotAnalysed, Store, results_in
+from faceloom.curation._analyse.embeddings import normalise_box
+from faceloom.curation._analyse.footage import SegmentReader
+from faceloom.curation._analyse.looks import CensusFrames
+from faceloom.curation._analyse.parts import SourceSegment
+from faceloom.curation._analyse.people import find_people_to_track
+from faceloom.curation._analyse.store import AnalysisStore, NotAnalysed, iter_stored_results
 from faceloom.curation._analyse.tables import (
-    CENSUS,
-    CHANGES,
-    EMBEDDINGS,
-    EMBLEMS,
-    MISHAPS,
-    OVERLAYS,
-    PANELS,
+    CENSUS_TABLE,
+    CHANGES_TABLE,
+    EMBLEMS_TABLE,
+    LANE_EMBEDDINGS_TABLE,
+    MISHAPS_TABLE,
+    OVERLAYS_TABLE,
+    PANELS_TABLE,
     PARTS,
-    SILHOUETTES,
-    WATERMARKS,
+    SILHOUETTES_TABLE,
+    WATERMARKS_TABLE,
 )
 from faceloom.curation._clock import StepClock
 from faceloom.curation._frames.regions import is_inside
-from faceloom.curation._overlays.overlays import Overlays
+from faceloom.curation._overlays.overlays import ShotOverlays
 from faceloom.curation.character._character import face_height_px
 from faceloom.curation.config import CurationConfig
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
 from faceloom.landmarks.landmarker import Box, Face, Region
-from faceloom.managing._stills.stored_rows import read_clips
+from faceloom.managing._stills.stored_rows import read_clip_analyses
 from faceloom.shards._format.inventory import has_file
-from faceloom.shards._format.photos import PHOTO_S
-from faceloom.shards._side_tables.analysis import Tables, read_record, record_path
+from faceloom.shards._format.photos import PHOTO_DURATION_S
+from faceloom.shards._side_tables.analysis import ClipTables, read_record, record_path
 
-Lane = Mapping[str, Any]
+PeopleTableRow = Mapping[str, Any]
 """A row of ``people.parquet``."""
 _BLINKS, _SMILES = [9, 10], [44, 45]  # among the blendshapes
 _LIPS = 13, 14
 _MOST_OF_LANE = 40
 _TABLES = {
     each.name
-    for each in (PARTS, CENSUS, EMBEDDINGS, PANELS, CHANGES, OVERLAYS, EMBLEMS, WATERMARKS, MISHAPS, SILHOUETTES)
+    for each in (
+        PARTS,
+        CENSUS_TABLE,
+        LANE_EMBEDDINGS_TABLE,
+        PANELS_TABLE,
+        CHANGES_TABLE,
+        OVERLAYS_TABLE,
+        EMBLEMS_TABLE,
+        WATERMARKS_TABLE,
+        MISHAPS_TABLE,
+        SILHOUETTES_TABLE,
+    )
 }
 """All that is asked of the store here."""
 
 
 @dataclass(frozen=True, eq=False)
-class Frame:
+class StillCandidate:
     """The ``face`` of a ``lane`` at ``time_s``, which is None in a photo. Boxes are in px of the source's ``size``.
 
     ``others`` are faces, and ``bodies`` silhouettes. ``overlays`` are those of this moment; None if nobody has looked.
     ``near_s`` are the times of this census frame and its neighbours. Nothing outside a ``panel`` counts.
     """
 
-    lane: Lane
+    lane: PeopleTableRow
     time_s: float | None
     face: Face
     size: tuple[int, int]
@@ -69,14 +80,14 @@ class Frame:
     others: Sequence[Box]
     bodies: Sequence[Box]
     statistics: Mapping[str, float]
-    overlays: Overlays | None = None
+    overlays: ShotOverlays | None = None
     near_s: Sequence[float] = (0.0,)
     is_combed: bool = False
     panel: Region | None = None
 
 
 @dataclass(frozen=True)
-class FrameFinder:
+class StillCandidateFinder:
     """Reads the analysis of the dataset ``root``. The sha256 of a block's fragment in ``ledgers`` spares reading it."""
 
     root: Path
@@ -84,45 +95,51 @@ class FrameFinder:
     canonical: CanonicalFace
     ledgers: Mapping[int, str] = field(default_factory=dict)
 
-    def find(self, lanes: Sequence[Lane]) -> Iterator[Frame]:
+    def find(self, lanes: Sequence[PeopleTableRow]) -> Iterator[StillCandidate]:
         """A lane whose analysis a takedown has removed has none. Raises :class:`UserError` if that is damaged."""
         for part, of_part in groupby(sorted(lanes, key=itemgetter("part", "clip_id", "lane_id")), itemgetter("part")):
             if has_file(self.root, record_path(Path(), part).as_posix()):
                 clips = {clip: list(own) for clip, own in groupby(of_part, itemgetter("clip_id"))}
                 record = read_record(self.root, part, self.ledgers.get(part))
-                for clip, tables in read_clips(self.root, part, record, _TABLES, clips).items():
+                for clip, tables in read_clip_analyses(self.root, part, record, _TABLES, clips).items():
                     yield from self._in_clip(clip, tables, clips[clip])
 
-    def _in_clip(self, clip: str, tables: Tables, lanes: Sequence[Lane]) -> Iterator[Frame]:
-        shots = list(results_in(tables, CENSUS))
+    def _in_clip(self, clip: str, tables: ClipTables, lanes: Sequence[PeopleTableRow]) -> Iterator[StillCandidate]:
+        shots = list(iter_stored_results(tables, CENSUS_TABLE))
         # After a missed cut, some frames of a lane show somebody else.
-        mixed = [(each.t0_s, [*each.face]) for each in results_in(tables, EMBEDDINGS) if each.stranger is not None]
+        mixed = [
+            (each.t0_s, [*each.face])
+            for each in iter_stored_results(tables, LANE_EMBEDDINGS_TABLE)
+            if each.stranger is not None
+        ]
         lanes = [lane for lane in lanes if (lane["t0_s"], lane["face"]) not in mixed]
-        for source, part in results_in(tables, PARTS):
-            store = Store(clip, source, tables, footage=False)
+        for source, part in iter_stored_results(tables, PARTS):
+            store = AnalysisStore(clip, source, tables, footage=False)
             zero_s = float(part.probed.pts_s[0])
             for looks in (each for each in shots if each.times_s[0] in part.sampling.times_s):
                 times_s = (looks.times_s - zero_s).round(6)
                 for lane in (each for each in lanes if each["t0_s"] <= times_s[-1] and times_s[0] < each["t1_s"]):
-                    if lane["t1_s"] == PHOTO_S:
+                    if lane["t1_s"] == PHOTO_DURATION_S:
                         face = next(each for each in looks.faces[0] if _is_at(lane, each.box, looks))
                         yield self._describe(lane, looks, 0, face)
                     else:
                         with suppress(NotAnalysed):  # another version has stored it
                             yield from self._in_shot(lane, part, store, looks)
 
-    def _in_shot(self, lane: Lane, part: Part, store: Store, looks: Looks) -> Iterator[Frame]:
-        footage = Footage(part, store, None, self.config, StepClock())
+    def _in_shot(
+        self, lane: PeopleTableRow, part: SourceSegment, store: AnalysisStore, looks: CensusFrames
+    ) -> Iterator[StillCandidate]:
+        footage = SegmentReader(part, store, None, self.config, StepClock())
         whole = part.sampling
         within = (looks.times_s[0] <= whole.times_s) & (whole.times_s <= looks.times_s[-1])
         shot = replace(whole, indices=whole.indices[within], times_s=whole.times_s[within])
         looks, borders = footage.run_census(shot, of_everybody=True)
         try:
-            people = people_of(looks, borders, self.canonical, self.config, None)
+            people = find_people_to_track(looks, borders, self.canonical, self.config, None)
         except NotAnalysed:  # the list of clips has a box for this person
             people = []
         people = [each for each in people if _is_at(lane, each.face, looks)]
-        people = people or people_of(looks, borders, self.canonical, self.config, lane["face"])
+        people = people or find_people_to_track(looks, borders, self.canonical, self.config, lane["face"])
         if (
             not people
             or people[0].aside
@@ -150,12 +167,12 @@ class FrameFinder:
                 bodies=[box for box in in_panel.get(at, frame.bodies) if is_inside(box, census._panel)],
                 panel=census._panel,
                 statistics={**frame.statistics, "inset": census.inset},
-                overlays=None if overlays is None else Overlays(*now),
+                overlays=None if overlays is None else ShotOverlays(*now),
                 near_s=times_s[near],
                 is_combed=bool(part.statistics.get("combed_share")),
             )
 
-    def _describe(self, lane: Lane, looks: Looks, at: int, face: Face) -> Frame:
+    def _describe(self, lane: PeopleTableRow, looks: CensusFrames, at: int, face: Face) -> StillCandidate:
         pose = metric_landmarks(face.points[None], *looks.size, self.canonical, only=[0]).pose
         height_px = float(face_height_px(face.points, *looks.size))
         lips = face.points[_LIPS, :2] * looks.size
@@ -168,8 +185,8 @@ class FrameFinder:
         }
         others = [each.box for each in looks.faces[at] if each is not face]
         bodies = (looks.beside or {}).get(id(face), ())
-        return Frame(lane, None, face, looks.size, looks.content, others, bodies, statistics)
+        return StillCandidate(lane, None, face, looks.size, looks.content, others, bodies, statistics)
 
 
-def _is_at(lane: Lane, face: Box, looks: Looks) -> bool:
-    return bool(np.allclose(in_shares(face, looks.size), lane["face"], atol=0.002))
+def _is_at(lane: PeopleTableRow, face: Box, looks: CensusFrames) -> bool:
+    return bool(np.allclose(normalise_box(face, looks.size), lane["face"], atol=0.002))

@@ -10,46 +10,53 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.fingerprint import fingerprint
-from faceloom.shards._decisions.decisions import in_force, read_decisions
+from faceloom.shards._decisions.decisions import list_active_decisions, read_decisions
 from faceloom.shards._decisions.replaced import read_replaced
-from faceloom.shards._decisions.stills import OF_LANES, UNUSED, Still, judge_lanes, judge_stills, list_approved
+from faceloom.shards._decisions.stills import (
+    STILL_LANE_COLUMNS,
+    UNUSED_OUTCOME,
+    StillRow,
+    list_approved_stills,
+    resolve_lane_decisions,
+    resolve_still_decisions,
+)
 from faceloom.shards._format.photos import are_photos
 from faceloom.shards._side_tables.people import read_people
 
-MOST_STILLS = 100_000
+MAX_STILLS = 100_000
 """Of a dataset, because the driver holds their rows."""
 _LANES_PER_STILL, _FEWEST_LANES = 10, 100
 """A person may be in every block, so only some of their shots are searched."""
 
 
 @dataclass(frozen=True)
-class Need:
+class StillsShortfall:
     """A ``person`` with the rows of their ``lanes``. ``stamp`` changes with all that could give them other stills."""
 
     person: str
     lanes: pa.Table
-    kept: Sequence[Still]
+    kept: Sequence[StillRow]
     stamp: str
 
 
-class Cast:
+class StillsPlanner:
     """The people of ``dataset`` who should have ``wanted`` stills each. Raises :class:`UserError` for damaged files."""
 
     def __init__(self, dataset: Path, wanted: int) -> None:
         self._dataset = dataset
         self._wanted = wanted
-        self.people = read_people(dataset, [*OF_LANES, "part"])
-        self.decisions = in_force(read_decisions(dataset))
-        self.approved = list_approved(self.decisions)
+        self.people = read_people(dataset, [*STILL_LANE_COLUMNS, "part"])
+        self.decisions = list_active_decisions(read_decisions(dataset))
+        self.approved = list_approved_stills(self.decisions)
         # There may be tens of millions of lanes, so only those of the people who are served are copied and sorted.
         lanes = read_replaced(dataset).drop_replaced(self.people)
         lanes = lanes if pc.all(lanes["chosen"]).as_py() else lanes.filter(lanes["chosen"])
-        if dropped := judge_lanes(lanes, self.people, self.decisions).drops:
+        if dropped := resolve_lane_decisions(lanes, self.people, self.decisions).drops:
             lanes = lanes.filter(~np.isin(np.arange(len(lanes)), list(dropped)))
         self.lane_ids = lanes["lane_id"]
         counts = pc.value_counts(lanes["person"])
         order = pc.sort_indices(pa.Table.from_struct_array(counts), [("counts", "descending"), ("values", "ascending")])
-        served = counts.field("values").take(order[: MOST_STILLS // wanted if wanted else 0])
+        served = counts.field("values").take(order[: MAX_STILLS // wanted if wanted else 0])
         self.served = len(served)
         self.unserved = len(counts) - len(served)
         # Ids are hashes, so the first lanes of a person are from all over the footage.
@@ -58,16 +65,16 @@ class Cast:
         groups = numbered.group_by("person", use_threads=False).aggregate([("row", "list")])
         self._groups = groups.take(pc.index_in(served, groups["person"]))
 
-    def judge(self, stills: pa.Table) -> list[Still]:
-        """See :func:`judge_stills`."""
-        return judge_stills(self._dataset, self.decisions, self.people, stills)
+    def judge(self, stills: pa.Table) -> list[StillRow]:
+        """See :func:`resolve_still_decisions`."""
+        return resolve_still_decisions(self._dataset, self.decisions, self.people, stills)
 
-    def find_shortfalls(self, stills: pa.Table) -> Iterator[Need]:
+    def find_shortfalls(self, stills: pa.Table) -> Iterator[StillsShortfall]:
         """Those who have too few of these ``stills``, or a new or approved photo that would come before one."""
-        tried = set(stills.filter(pc.field("outcome") != UNUSED)["lane_id"].to_pylist())
+        tried = set(stills.filter(pc.field("outcome") != UNUSED_OUTCOME)["lane_id"].to_pylist())
         rejected = stills.filter((pc.field("outcome") == "rejected") & pc.field("still_id").isin([*self.approved, ""]))
         overruled = set(rejected["lane_id"].to_pylist())
-        kept = defaultdict[str, list[Still]](list)
+        kept = defaultdict[str, list[StillRow]](list)
         for row in self.judge(stills):
             kept[row["person"]].append(row)
         is_photo = np.asarray(are_photos(self.lanes["source_key"]))
@@ -83,4 +90,4 @@ class Cast:
             if due or len(chosen) < self._wanted or (has_new_photo and chosen[-1]["time_s"] is not None):
                 lanes = self.lanes.take(np.append(photos, shots))
                 ids = lanes["lane_id"].to_pylist(), [row["still_id"] for row in chosen], due
-                yield Need(person, lanes, kept[person], fingerprint(ids=ids, wanted=self._wanted)[:16])
+                yield StillsShortfall(person, lanes, kept[person], fingerprint(ids=ids, wanted=self._wanted)[:16])

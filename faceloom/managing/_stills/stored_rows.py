@@ -9,8 +9,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.shards._side_tables.analysis import AnalysisRecord, Tables, read_table, table_path
-from faceloom.storage._remote_files import _split
+from faceloom.shards._side_tables.analysis import AnalysisRecord, ClipTables, read_table, table_path
+from faceloom.storage._remote_files import _split_remote_path
 from faceloom.storage._whole_files import map_parts, read_range
 from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import current
@@ -20,9 +20,9 @@ _MOST_SHARE = 1 / 8
 """If this share of a table's clips is wanted, all of it is read. Only then can its sha256 be checked."""
 
 
-def read_clips(
+def read_clip_analyses(
     root: Path, part: int, record: AnalysisRecord, names: Collection[str], clips: Collection[str]
-) -> dict[str, Tables]:
+) -> dict[str, ClipTables]:
     """For each of ``clips``, its rows in the tables ``names`` that have some. Raises :class:`AnalysisError`."""
     listed = [name for name in record.tables if name in names]
 
@@ -61,7 +61,7 @@ def _read_ranges(path: Path, clips: Collection[str]) -> dict[str, pa.Table] | No
 def _ask_size(path: Path) -> int:
     if not is_remote(path):
         return path.stat().st_size
-    system, key = _split(path)
+    system, key = _split_remote_path(path)
     return int(current().run(f"reading {path}", partial(system.size, key)) or 0)
 
 

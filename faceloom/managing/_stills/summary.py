@@ -7,26 +7,26 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.host._commands import format_command, guard_name
-from faceloom.host._plural import counted
-from faceloom.shards._decisions.stills import Still, count_wanted
+from faceloom.host._commands import escape_positional, format_command
+from faceloom.host._plural import pluralize
+from faceloom.shards._decisions.stills import StillRow, get_stills_per_person
 from faceloom.shards.dataset import DatasetRecord
 
 _REASONS = 4
 
 
-def describe_stills(dataset: Path, table: pa.Table, chosen: Sequence[Still], people: int) -> Iterator[str]:
+def describe_stills(dataset: Path, table: pa.Table, chosen: Sequence[StillRow], people: int) -> Iterator[str]:
     """``chosen`` are the rows of ``table`` that exports get. So many ``people`` should have some."""
-    wanted = count_wanted(table)
+    wanted = get_stills_per_person(table)
     of_each = Counter(row["person"] for row in chosen)
     photos = sum(row["time_s"] is None for row in chosen)
     line = "stills: none"
     if chosen:
         kinds = {"photo": photos, "video frame": len(chosen) - photos}
-        told = " and ".join(counted(number, noun, grouped=True) for noun, number in kinds.items() if number)
-        line = f"stills: {told} of {counted(len(of_each), 'person', 'people', grouped=True)}"
+        told = " and ".join(pluralize(number, noun, grouped=True) for noun, number in kinds.items() if number)
+        line = f"stills: {told} of {pluralize(len(of_each), 'person', 'people', grouped=True)}"
     if short := people - sum(number >= wanted for number in of_each.values()):
-        line += f"; {counted(short, 'person has', 'people have', grouped=True)} fewer than {wanted}"
+        line += f"; {pluralize(short, 'person has', 'people have', grouped=True)} fewer than {wanted}"
     yield line
     if short and not DatasetRecord.load(dataset).config["people"].get("short_shots"):
         yield "  this build was begun without --stills; a new one with --reuse also searches shots too short for a clip"
@@ -46,8 +46,8 @@ def describe_stills(dataset: Path, table: pa.Table, chosen: Sequence[Still], peo
                 [f"{rule} {number:,}" for rule, number in rules[:_REASONS]] + ["…"] * (len(rules) > _REASONS)
             )
             first = next(name for name, rule in by_name.items() if rule == rules[0][0])
-            command = format_command("explain", dataset, *guard_name(first))
-            yield f"  {counted(len(by_name), noun, grouped=True)} rejected ({told}); for one of them: {command}"
+            command = format_command("explain", dataset, *escape_positional(first))
+            yield f"  {pluralize(len(by_name), noun, grouped=True)} rejected ({told}); for one of them: {command}"
     if len(failed := table.filter(pc.field("outcome") == "failed")):
-        sources = counted(len(failed["source_key"].unique()), "source", grouped=True)
+        sources = pluralize(len(failed["source_key"].unique()), "source", grouped=True)
         yield f"  {sources} could not be read ({failed['reason'][0]}); to try again, add --retry-failed"

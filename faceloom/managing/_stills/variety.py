@@ -6,8 +6,8 @@ import cv2
 import numpy as np
 
 from faceloom.landmarks.landmarker import Box
-from faceloom.managing._stills.frames import Frame
-from faceloom.shards._decisions.stills import Still
+from faceloom.managing._stills.frames import StillCandidate
+from faceloom.shards._decisions.stills import StillRow
 
 _STEPS = {"yaw_deg": 23.0, "pitch_deg": 21.0, "roll_deg": 26.0, "smile": 0.8, "lip_gap": 0.17}
 """Each of these changes alone makes another picture. Distances are in such steps."""
@@ -23,10 +23,10 @@ _AROUND = 2.5
 _ALIKE = 14.0
 
 
-class Queue:
+class StillCandidateQueue:
     """``frames``, with the one first that adds most to the stills so far."""
 
-    def __init__(self, frames: Sequence[Frame]) -> None:
+    def __init__(self, frames: Sequence[StillCandidate]) -> None:
         self._frames = frames
         self._poses = np.reshape([_pose(each.statistics) for each in frames], (-1, len(_STEPS)))
         self._lanes, self._sources = (
@@ -36,7 +36,7 @@ class Queue:
         self._gain = np.full(len(frames), _FAR + _OTHER_SHOT + _OTHER_SOURCE)
         self._misses = np.zeros(len(frames))
 
-    def record_attempt(self, tried: Still) -> None:
+    def record_attempt(self, tried: StillRow) -> None:
         """Put off the frames that are like a kept still, or in the lane of one that was not kept."""
         same_lane = self._lanes == tried["lane_id"]
         if tried["outcome"] != "kept":
@@ -47,7 +47,7 @@ class Queue:
         self._gain = np.minimum(self._gain, apart)
         self._misses[same_lane] = 0
 
-    def pop(self) -> Frame | None:
+    def pop(self) -> StillCandidate | None:
         """None if no frame is left that could give another picture."""
         scores = self._worth * self._gain * (self._gain >= 1) * (self._misses < _MOST_MISSES) / (1 + self._misses)
         if not scores.any():
@@ -56,13 +56,13 @@ class Queue:
         return self._frames[best]
 
 
-def take_look(picture: np.ndarray, face: Box) -> bytes:
+def make_scene_thumbnail(picture: np.ndarray, face: Box) -> bytes:
     """The colours of hair, clothes and background around ``face``. They do not depend on the crop."""
     x, y, w, h = face.square(_AROUND, picture.shape[1], picture.shape[0])
     return bytes(cv2.resize(picture[y : y + h, x : x + w], (_LOOK_PX, _LOOK_PX), interpolation=cv2.INTER_AREA).data)
 
 
-def are_alike(one: Still, other: Still) -> bool:
+def are_near_duplicates(one: StillRow, other: StillRow) -> bool:
     """Whether they have the same pose in the same scene, as in a burst of photos or a copy of a video.
 
     Frames that have a crop must differ more if they have the same framing.
@@ -77,7 +77,7 @@ def are_alike(one: Still, other: Still) -> bool:
     return bool(apart < least and np.abs(looks[0] - looks[1]).mean() < _ALIKE * (1 + same_source))
 
 
-def _measure_framing(still: Still) -> float:
+def _measure_framing(still: StillRow) -> float:
     return float(np.sqrt(still["width"] * still["height"]) / dict(still["statistics"])["face_height_px"])
 
 

@@ -7,7 +7,7 @@ from rich.text import Text
 
 from faceloom.curation.display import flow_words
 from faceloom.curation.preflight import idle_gpus
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.managing.adding.plan import AddPlan
 from faceloom.shards.schema import FLOW_LAYER
 
@@ -26,11 +26,11 @@ def plan_table(plan: AddPlan, resources: Mapping[str, float], workers: int) -> T
     """The plan, as ``--plan`` prints it. ``resources`` are those of the cluster."""
     table = Table(title="plan", show_header=False, title_justify="left")
     for name, value in {
-        "dataset": f"{plan.dataset} ({counted(plan.samples, 'sample')} in {counted(len(plan.parts), 'part')})",
+        "dataset": f"{plan.dataset} ({pluralize(plan.samples, 'sample')} in {pluralize(len(plan.parts), 'part')})",
         "layer": plan.record.layer,
-        "done": f"{counted(len(plan.done), 'part')}, {counted(plan.samples_done, 'sample')}",
-        "to do": f"{counted(len(plan.parts) - len(plan.done), 'part')}, "
-        f"{counted(plan.samples - plan.samples_done, 'sample')}",
+        "done": f"{pluralize(len(plan.done), 'part')}, {pluralize(plan.samples_done, 'sample')}",
+        "to do": f"{pluralize(len(plan.parts) - len(plan.done), 'part')}, "
+        f"{pluralize(plan.samples - plan.samples_done, 'sample')}",
         "model": model_words(plan),
         "cluster": f"{resources.get('CPU', 0):g} CPU, {resources.get('GPU', 0):g} GPU",
         "workers": f"{workers} on {'GPUs' if plan.config.run.flow.gpus else 'CPUs'}",

@@ -7,7 +7,7 @@ from typing import Any
 
 from faceloom import revisions
 from faceloom.config import load
-from faceloom.curation._worker_memory import subtract_shared, worker_gib
+from faceloom.curation._worker_memory import estimate_worker_gib, subtract_shared_memory
 from faceloom.curation.config import ClipPoolConfig, CurationConfig, other_than_default, recorded_config
 from faceloom.curation.preflight import flow_fingerprint, tokens_fingerprint
 from faceloom.errors import UserError
@@ -106,11 +106,13 @@ def pool_size(config: CurationConfig, resources: Mapping[str, float]) -> int:
 
     Raises :class:`UserError` that names the missing resource if none fits.
     """
-    _, gib = worker_gib(config, bool(config.run.flow.gpus))
-    return _fitting(config.run.flow, "run.flow", subtract_shared(config, resources), config.flow.threads, gib)
+    _, gib = estimate_worker_gib(config, bool(config.run.flow.gpus))
+    return _compute_pool_size(
+        config.run.flow, "run.flow", subtract_shared_memory(config, resources), config.flow.threads, gib
+    )
 
 
-def _fitting(pool: ClipPoolConfig, key: str, resources: Mapping[str, float], threads: int, gib: float) -> int:
+def _compute_pool_size(pool: ClipPoolConfig, key: str, resources: Mapping[str, float], threads: int, gib: float) -> int:
     """The size of curation's ``pool`` when it has the cluster to itself. A worker has ``threads``, and needs ``gib``."""
     if pool.workers:
         return pool.workers

@@ -4,7 +4,7 @@ from typing import Any
 
 from faceloom.curation._cut.finish import FlowTools, as_stored, sample_face, sample_flow
 from faceloom.curation.config import CurationConfig
-from faceloom.runtime._gpus import gpu_actor
+from faceloom.runtime._gpus import make_gpu_actor
 from faceloom.runtime.memory_limit import resident_mib
 from faceloom.shards._deriving.layer_work import BaseSample, Encoded, failed, read_source, whole_video
 from faceloom.shards.schema import encode_field
@@ -48,5 +48,5 @@ class AddWork:
         return Encoded(sample.clip_id, worn=resident_mib() > self._config.run.flow.recycle_mib), fields
 
 
-AddWorker: Any = gpu_actor(AddWork)
+AddWorker: Any = make_gpu_actor(AddWork)
 """The same as a Ray actor. Call ``add`` with ``num_returns=2``, so that the fields are a separate object."""

@@ -1,13 +1,13 @@
 """The values of ``caption_from`` for captions that a build made, and that it may therefore make again."""
 
-BY_BUILD = "build:"
+BUILD_SOURCE_PREFIX = "build:"
 """Followed by the name of the captioner, or as below."""
-MEASURED = f"{BY_BUILD}measured"
-GIVEN = f"{BY_BUILD}--caption"
-UNANSWERED = " (the captioner failed)"
+MEASURED = f"{BUILD_SOURCE_PREFIX}measured"
+CAPTION_OPTION_SOURCE = f"{BUILD_SOURCE_PREFIX}--caption"
+CAPTIONER_FAILED_SUFFIX = " (the captioner failed)"
 """May follow these two."""
 
 
-def is_stand_in(source: str) -> bool:
+def is_placeholder_source(source: str) -> bool:
     """Whether a caption from ``source`` only stands in until a person or a model describes the sample."""
-    return source.removesuffix(UNANSWERED) in (MEASURED, GIVEN)
+    return source.removesuffix(CAPTIONER_FAILED_SUFFIX) in (MEASURED, CAPTION_OPTION_SOURCE)

@@ -10,16 +10,16 @@ from typing import Any, Protocol
 
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.managing.captions._by_build import BY_BUILD, is_stand_in
-from faceloom.managing.captions._replaced import Replaced
-from faceloom.managing.captions._replies import REFUSES, clean_stored
+from faceloom.managing.captions._by_build import BUILD_SOURCE_PREFIX, is_placeholder_source
+from faceloom.managing.captions._replaced import ReplacementProgress
+from faceloom.managing.captions._replies import REFUSAL_MESSAGE_PREFIX, clean_stored_caption
 from faceloom.managing.captions.sources import CaptionSource, Sample
 from faceloom.managing.captions.store import FROM_FILE, Caption, label_caption, read_captions, write_captions
 from faceloom.runtime.failures import Failure
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._contents.presence import forget_lost
-from faceloom.shards._decisions.sample_captions import FROM_LABEL
-from faceloom.shards._format.inventory import expect_files
+from faceloom.shards._contents.presence import forget_lost_files
+from faceloom.shards._decisions.sample_captions import CAPTION_FROM_LABEL
+from faceloom.shards._format.inventory import add_to_inventory
 from faceloom.shards._side_tables.captions import CAPTIONS_FOLDER, captions_file
 from faceloom.shards._side_tables.receipts import KeptOut, kept_out
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
@@ -36,7 +36,7 @@ _MOST_REFUSALS = 20
 
 
 @dataclass(frozen=True)
-class Answer:
+class CaptionAnswer:
     """The caption of a sample; None if the source does not know one, or has failed."""
 
     clip_id: str
@@ -44,26 +44,26 @@ class Answer:
     failure: Failure | None = None
 
 
-def answer_of(source: CaptionSource, sample: Sample) -> Answer:
+def request_caption(source: CaptionSource, sample: Sample) -> CaptionAnswer:
     """What ``source`` says about ``sample``."""
     try:
-        return Answer(sample.clip_id, source.caption(sample))
+        return CaptionAnswer(sample.clip_id, source.caption(sample))
     except UserError as error:
-        return Answer(sample.clip_id, failure=Failure.of(error, "caption", of_item=True))
+        return CaptionAnswer(sample.clip_id, failure=Failure.of(error, "caption", of_item=True))
 
 
-class Failures:
+class CaptionFailureCounter:
     """Tells when a source has failed so often that its run should end."""
 
     has_answered = False
     _in_a_row = _refusals = 0
 
-    def count(self, answer: Answer) -> str | None:
+    def count(self, answer: CaptionAnswer) -> str | None:
         """Returns what is wrong with the source, if this ``answer`` is one too many."""
         if answer.failure is None:
             self.has_answered = True
             self._in_a_row = 0
-        elif not answer.failure.message.startswith(REFUSES):
+        elif not answer.failure.message.startswith(REFUSAL_MESSAGE_PREFIX):
             self._in_a_row += 1
             if self._in_a_row == _MOST_IN_A_ROW:
                 return f"has given no caption {_MOST_IN_A_ROW} times in a row"
@@ -74,7 +74,7 @@ class Failures:
         return None
 
 
-class Work(Protocol):
+class CaptionWorkload(Protocol):
     """What a source is asked about, part by part, and where its answers go."""
 
     blocks: int
@@ -86,7 +86,7 @@ class Work(Protocol):
     def parts(self) -> Iterator[tuple[int, list[Sample]]]:
         """Each part with the samples to ask for."""
 
-    def take(self, answer: Answer) -> None:
+    def take(self, answer: CaptionAnswer) -> None:
         """Keep an answer until its part is saved."""
 
     def save(self, number: int) -> None:
@@ -102,18 +102,18 @@ class _Part:
     asked: list[str]
 
 
-class Captioning:
+class DatasetCaptioning:
     """One run of the source ``name`` over the dataset ``root``. The caller holds the lease."""
 
     def __init__(self, root: Path, name: str, question: str, *, replace: bool) -> None:
         self._root = root
         self._name = name
-        self._replaced = Replaced(root, name, question) if replace else None
+        self._replaced = ReplacementProgress(root, name, question) if replace else None
         self.blocks = DatasetRecord.load_complete(root).manifest.blocks
         self.open: dict[int, _Part] = {}
         self._texts: dict[str, str] = {}
         self._found: dict[int, Counter[str]] = {}
-        self._failures = Failures()
+        self._failures = CaptionFailureCounter()
 
     def parts(self) -> Iterator[tuple[int, list[Sample]]]:
         """Each part with the samples to ask for."""
@@ -128,9 +128,9 @@ class Captioning:
             self._failures.has_answered |= any(
                 each.source == self._name and (not self._replaced or clip in done) for clip, each in stored.items()
             )
-            for sample, labels in kept_samples(self._root, part, taken_down):
+            for sample, labels in iter_kept_samples(self._root, part, taken_down):
                 label = label_caption(labels)
-                if caption := stored.get(sample.clip_id) or (Caption(label, FROM_LABEL) if label else None):
+                if caption := stored.get(sample.clip_id) or (Caption(label, CAPTION_FROM_LABEL) if label else None):
                     known[sample.clip_id] = caption
                 if not caption or self._outranks(caption.source) or (self._replaced and sample.clip_id not in done):
                     samples.append(sample)
@@ -141,10 +141,12 @@ class Captioning:
         """Whether this source replaces a caption from ``source`` without ``replace``."""
         if self._name == "table":
             # Only the answers of a model that the user has asked cannot be had again.
-            return source in ("table", "measured", FROM_LABEL, FROM_FILE) or source.startswith(BY_BUILD)
-        return self._name != "measured" and is_stand_in(source)
+            return source in ("table", "measured", CAPTION_FROM_LABEL, FROM_FILE) or source.startswith(
+                BUILD_SOURCE_PREFIX
+            )
+        return self._name != "measured" and is_placeholder_source(source)
 
-    def take(self, answer: Answer) -> None:
+    def take(self, answer: CaptionAnswer) -> None:
         """Keep an answer until its part is saved. Raises :class:`UserError` if the source fails again and again."""
         if answer.text:
             self._texts[answer.clip_id] = answer.text
@@ -171,8 +173,10 @@ class Captioning:
         if self._replaced:
             self._replaced.finish()
         # This command is the repair for lost captions, even where its source has none to give.
-        forget_lost(self._root, CAPTIONS_FOLDER)
-        expect_files(self._root, [captions_file(part) for part, found in self._found.items() if found.keys() - {""}])
+        forget_lost_files(self._root, CAPTIONS_FOLDER)
+        add_to_inventory(
+            self._root, [captions_file(part) for part, found in self._found.items() if found.keys() - {""}]
+        )
         found = Counter({"": 0})
         for part in sorted(self._found):
             found.update(self._found[part])
@@ -181,10 +185,10 @@ class Captioning:
 
 def clean_captions(stored: Mapping[str, Caption]) -> dict[str, Caption]:
     """``stored`` without the refusals and the markup that earlier versions took for captions."""
-    return {clip: Caption(text, each.source) for clip, each in stored.items() if (text := clean_stored(*each))}
+    return {clip: Caption(text, each.source) for clip, each in stored.items() if (text := clean_stored_caption(*each))}
 
 
-def kept_samples(root: Path, part: int, taken_down: KeptOut) -> Iterator[tuple[Sample, str | None]]:
+def iter_kept_samples(root: Path, part: int, taken_down: KeptOut) -> Iterator[tuple[Sample, str | None]]:
     """The kept clips of a part, each with its labels as JSON. They are small enough to be sent to a worker."""
     rows = next(ClipTable(root, [part]).iter_samples(["source_key", "labels"], taken_down)).to_pylist()
     entries: dict[str, dict[str, Entry]] = {}

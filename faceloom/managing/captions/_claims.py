@@ -8,7 +8,7 @@ from faceloom.landmarks.angles import Floats
 
 _MOVE_DEG = 18.0
 """Talking alone moves a head by nearly as much."""
-SMILING = 0.5
+MIN_SMILE_SCORE = 0.5
 _BROAD, _LASTING = 0.78, 0.65
 """A smile reaches the first, and stays above the second for half a second. Vowels widen the mouth, too, but briefly."""
 _SHUT = 0.6
@@ -19,14 +19,14 @@ _SHOULDERS, _CHEST, _BELLY = 0.5, 1.6, 1.9
 """Heights of the face below the chin."""
 
 
-class Move(NamedTuple):
+class HeadMove(NamedTuple):
     """An angle grows (``sign`` 1) or shrinks (-1), and perhaps ``returns``."""
 
     sign: int
     returns: bool
 
 
-def name_shot(face_share: float, below_chin: float | None = None) -> str | None:
+def classify_framing(face_share: float, below_chin: float | None = None) -> str | None:
     """The framing, if it is clear. The picture goes on for ``below_chin`` heights of the face, if that is known."""
     if face_share >= _NEAR:
         is_close = face_share >= _CLOSE or (below_chin is not None and below_chin < _SHOULDERS)
@@ -38,12 +38,12 @@ def name_shot(face_share: float, below_chin: float | None = None) -> str | None:
     return "medium shot" if face_share >= _FAR and below_chin >= _BELLY else None
 
 
-def hold(values: Floats, fps: float) -> Floats:
+def smooth_by_median(values: Floats, fps: float) -> Floats:
     """The median of each half second of ``values[T]``, so that a twitch or one bad frame says nothing."""
     return np.asarray(np.median(_half_seconds(values, fps), axis=1))
 
 
-def find_move(angle_deg: Floats) -> Move | None:
+def find_head_move(angle_deg: Floats) -> HeadMove | None:
     """The one clear move of a held angle ``[T]``, if it has one.
 
     It must lead far away both from the start and from facing the camera: who looks down a little less has not
@@ -54,13 +54,13 @@ def find_move(angle_deg: Floats) -> Move | None:
     moved = sign * moved
     if min(moved.max(), (sign * angle_deg).max()) < _MOVE_DEG or moved.min() < -moved.max() / 2:
         return None
-    return Move(sign, bool(moved[-1] <= moved.max() / 2))
+    return HeadMove(sign, bool(moved[-1] <= moved.max() / 2))
 
 
 def is_smile(smile: Floats, blink: Floats, fps: float) -> bool:
     """Whether these blendshapes ``[T]`` show a clear smile at some time."""
-    clear = (hold(smile, fps) >= _BROAD) & (_half_seconds(smile, fps).min(axis=1) >= _LASTING)
-    return bool(clear.any() and np.median(blink[smile >= SMILING]) < _SHUT)
+    clear = (smooth_by_median(smile, fps) >= _BROAD) & (_half_seconds(smile, fps).min(axis=1) >= _LASTING)
+    return bool(clear.any() and np.median(blink[smile >= MIN_SMILE_SCORE]) < _SHUT)
 
 
 def _half_seconds(values: Floats, fps: float) -> Floats:

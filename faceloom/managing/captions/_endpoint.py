@@ -13,7 +13,7 @@ from urllib3.exceptions import InvalidHeader
 from urllib3.util import Retry
 
 from faceloom.errors import UserError
-from faceloom.managing.captions._replies import REFUSES
+from faceloom.managing.captions._replies import REFUSAL_MESSAGE_PREFIX
 from faceloom.storage.storage_errors import is_transient, scrubbed
 
 logger = getLogger("faceloom.curation.captions.run")
@@ -62,7 +62,7 @@ class _RateLimit:
             return True
 
 
-class Endpoint:
+class ChatEndpoint:
     """One model at ``url``, which ends before ``/chat/completions``. Several threads may ask at the same time.
 
     An answer that is cut off is asked for again with the next of the ascending ``limits`` on tokens.
@@ -88,7 +88,7 @@ class Endpoint:
             try:
                 answer, cut_off = self._ask(content, limit)
             except UserError as error:
-                if cut_at is None or str(error).startswith(REFUSES):
+                if cut_at is None or str(error).startswith(REFUSAL_MESSAGE_PREFIX):
                     raise
                 raise UserError(f"the answer was cut off at {cut_at} tokens, and with {limit}: {error}") from None
             if not cut_off:
@@ -138,7 +138,7 @@ class Endpoint:
         return response.json()
 
 
-def served_models(url: str, key: str | None) -> list[str]:
+def list_served_models(url: str, key: str | None) -> list[str]:
     """The names of the models at ``url``. Raises :class:`UserError` with the reason if it does not list them."""
     try:
         response = requests.get(
@@ -192,9 +192,9 @@ def _answer_in(completion: Any) -> tuple[str, bool]:
     message = choice.get("message") or {}
     reason = choice.get("finish_reason")
     if refusal := message.get("refusal"):
-        raise UserError(f"{REFUSES}: {refusal[:200]!r}")
+        raise UserError(f"{REFUSAL_MESSAGE_PREFIX}: {refusal[:200]!r}")
     if str(reason).startswith("content_filter"):
-        raise UserError(f"{REFUSES}: the endpoint ended the answer early ({reason})")
+        raise UserError(f"{REFUSAL_MESSAGE_PREFIX}: the endpoint ended the answer early ({reason})")
     if reason in _UNFINISHED:
         raise UserError(f"the endpoint ended the answer early ({reason})")
     # A server that sets thoughts apart sends no content until they are over.

@@ -8,17 +8,17 @@ from typing import Any
 
 import ray
 
-from faceloom.host._cpu_time import LARGE, warn_of_cpus
-from faceloom.managing.captions._captioning import Answer, Captioning, Work, answer_of
+from faceloom.host._cpu_time import LARGE_MODEL_PARAMETERS, warn_about_cpu_time
+from faceloom.managing.captions._captioning import CaptionAnswer, CaptionWorkload, DatasetCaptioning, request_caption
 from faceloom.managing.captions.sources import Sample, _find_model
-from faceloom.runtime._gpus import gpu_actor
-from faceloom.runtime._nodes.needs import Need
-from faceloom.runtime._nodes.placing import place
-from faceloom.runtime._runner import Runner
+from faceloom.runtime._gpus import make_gpu_actor
+from faceloom.runtime._nodes.needs import NodeRequirement
+from faceloom.runtime._nodes.placing import apply_placement
+from faceloom.runtime._runner import SinglePoolRunner
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.workers import WorkersConfig, pool_size
-from faceloom.shards._format.leases import writing
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards.dataset import DatasetRecord
 
 _REMEDIES = {"": "use a smaller model, or fix the machine, and run the same command again"}
@@ -33,14 +33,14 @@ class _Captioner:
 
         self._source = of_local_model(model, prompt, max_tokens)
 
-    def caption(self, sample: Sample) -> tuple[Answer, None]:
-        return answer_of(self._source, sample), None
+    def caption(self, sample: Sample) -> tuple[CaptionAnswer, None]:
+        return request_caption(self._source, sample), None
 
 
-_CaptionWorker: Any = gpu_actor(_Captioner)
+_CaptionWorker: Any = make_gpu_actor(_Captioner)
 
 
-class ModelRunner(Runner[Sample, Answer]):
+class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
     """Asks ``model``, a folder that all nodes have or an id on the Hugging Face hub, about the samples of ``root``.
 
     Raises :class:`UserError` if there is no such model, or no finished dataset.
@@ -48,42 +48,42 @@ class ModelRunner(Runner[Sample, Answer]):
 
     _label = "captioned"
     _remedies = _REMEDIES
-    _work: Work
+    _work: CaptionWorkload
 
     def __init__(
         self, root: Path, model: str, prompt: str, max_tokens: int | None, report: Callable[[Progress], None]
     ) -> None:
         self._samples = {file.part: file.samples for file in DatasetRecord.load_complete(root).shards}
-        lease = writing(root, "captions", "captions")
+        lease = lease_for_writing(root, "captions", "captions")
         super().__init__("captions", lease, root, report, Progress(sum(self._samples.values())))
         self._name, self._folder = _find_model(model)
-        self._watch._needs = [Need.from_path("folder", root)]  # only the driver writes
+        self._watch._needs = [NodeRequirement.from_path("folder", root)]  # only the driver writes
         self._prompt = prompt
         self._arguments = str(Path(model).absolute()) if Path(model).is_dir() else model, prompt, max_tokens
 
     def run(self, *, replace: bool) -> Counter[str]:
         """Like :func:`faceloom.managing.captions.run.give_captions`, on the cluster that this process is connected to."""
         with self._watch:
-            work = Captioning(self._output, self._name, self._prompt, replace=replace)
+            work = DatasetCaptioning(self._output, self._name, self._prompt, replace=replace)
             self._ask(work)
             return work.finish()
 
-    def run_workload(self, work: Work, sizes: dict[int, int] | None = None) -> None:
+    def run_workload(self, work: CaptionWorkload, sizes: dict[int, int] | None = None) -> None:
         """Ask about the samples of ``work`` instead. Its parts have these ``sizes``, if they are not the dataset's."""
         if sizes is not None:
             self._samples, self.progress.clips = sizes, sum(sizes.values())
         with self._watch:
             self._ask(work)
 
-    def _ask(self, work: Work) -> None:
+    def _ask(self, work: CaptionWorkload) -> None:
         pool = _pool()
         self._work = work
         parameters = sum(file.stat().st_size for file in Path(self._folder).glob("*.safetensors")) / 2  # at 16 bits
-        if not pool.gpus and parameters >= LARGE:
-            warn_of_cpus(f"each caption by {self._name}", 2 * parameters * _PROMPT_TOKENS, pool.cpus)
+        if not pool.gpus and parameters >= LARGE_MODEL_PARAMETERS:
+            warn_about_cpu_time(f"each caption by {self._name}", 2 * parameters * _PROMPT_TOKENS, pool.cpus)
 
         def start() -> Any:
-            return place(_CaptionWorker, num_cpus=pool.cpus, num_gpus=pool.gpus).remote(*self._arguments)
+            return apply_placement(_CaptionWorker, num_cpus=pool.cpus, num_gpus=pool.gpus).remote(*self._arguments)
 
         size = partial(pool_size, pool, worker="a caption worker", section="run")
         try:
@@ -99,14 +99,14 @@ class ModelRunner(Runner[Sample, Answer]):
         """The sample's clip id."""
         return sample.clip_id
 
-    def decided(self, _sample: Sample, answer: Answer) -> None:
+    def decided(self, _sample: Sample, answer: CaptionAnswer) -> None:
         """Keep the answer."""
         self._work.take(answer)
 
-    def _make_failed_result(self, sample: Sample, failure: Failure) -> Answer:
-        return Answer(sample.clip_id, failure=failure)
+    def _make_failed_result(self, sample: Sample, failure: Failure) -> CaptionAnswer:
+        return CaptionAnswer(sample.clip_id, failure=failure)
 
-    def _commit(self, part: int, _answers: list[Answer], _payloads: list[ray.ObjectRef]) -> None:
+    def _commit(self, part: int, _answers: list[CaptionAnswer], _payloads: list[ray.ObjectRef]) -> None:
         self._work.save(part)
 
     def _blocks(self) -> Iterator[tuple[int, list[Sample]]]:

@@ -6,18 +6,18 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.fingerprint import fingerprint
-from faceloom.managing.captions.sources import _FIRST_WORDING
+from faceloom.managing.captions.sources import _ORIGINAL_PROMPTS
 from faceloom.shards._side_tables.captions import PROGRESS_FOLDER
 from faceloom.shards.dataset import part_name
 from faceloom.storage._whole_files import parquet_source, remove_folder, write_table
 
 
-class Replaced:
+class ReplacementProgress:
     """The progress of the source ``name`` in the dataset ``root``: a table of clip ids for each part."""
 
     def __init__(self, root: Path, name: str, question: str) -> None:
         self._folder = root / PROGRESS_FOLDER
-        self._by = {b"by": fingerprint(name=name, question=_FIRST_WORDING.get(question, question)).encode()}
+        self._by = {b"by": fingerprint(name=name, question=_ORIGINAL_PROMPTS.get(question, question)).encode()}
 
     def read(self, part: int) -> set[str]:
         """The clips that are done; none if the table is missing, damaged, or of another source."""

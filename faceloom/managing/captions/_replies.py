@@ -2,11 +2,11 @@
 
 import re
 
-from faceloom.managing.captions._by_build import BY_BUILD, is_stand_in
+from faceloom.managing.captions._by_build import BUILD_SOURCE_PREFIX, is_placeholder_source
 
-REFUSES = "the model refuses"
+REFUSAL_MESSAGE_PREFIX = "the model refuses"
 """Begins the message of such a failure."""
-MAY_REFUSE = r"\bi\b|sorry|apolog|as an ai|unable|cannot|can.t|please|抱歉|对不起|我"
+REFUSAL_PREFILTER_PATTERN = r"\bi\b|sorry|apolog|as an ai|unable|cannot|can.t|please|抱歉|对不起|我"
 """Every refusal has one of these, so Arrow can skip nearly all stored captions."""
 
 _NOT_MODELS = ("label", "file", "table", "review", "measured")
@@ -41,7 +41,7 @@ _REFUSAL = re.compile(
 )
 
 
-def unwrap(reply: str) -> str:
+def unwrap_reply(reply: str) -> str:
     """``reply`` on one line, without thoughts, markup, title and greetings."""
     text = " ".join(reply.split())
     before = None
@@ -57,11 +57,11 @@ def is_refusal(text: str) -> bool:
     return _REFUSAL.search(_QUOTED.sub("…", text).replace("’", "'")) is not None
 
 
-def clean_stored(text: str, source: str) -> str:
+def clean_stored_caption(text: str, source: str) -> str:
     """A stored caption from ``source`` as it would be stored today; empty for a refusal. Users' own texts stay."""
-    if source in _NOT_MODELS or is_stand_in(source):
+    if source in _NOT_MODELS or is_placeholder_source(source):
         return text
-    if not source.startswith(BY_BUILD):  # a model's name, or the name of a user's own CaptionSource
-        return "" if _REFUSAL.match(unwrap(text).replace("’", "'")) else text
-    text = unwrap(text)
+    if not source.startswith(BUILD_SOURCE_PREFIX):  # a model's name, or the name of a user's own CaptionSource
+        return "" if _REFUSAL.match(unwrap_reply(text).replace("’", "'")) else text
+    text = unwrap_reply(text)
     return "" if is_refusal(text) else text

@@ -77,7 +77,7 @@ def of_local_model(model: str, prompt: str, max_tokens: int | None = None) -> Ca
     return CaptionSource(name, asked, question=prompt)
 
 
-def _refuse_unusable(folder: Path, named: str) -> None:
+def _refuse_unusable_model(folder: Path, named: str) -> None:
     """Raise :class:`UserError` if the model in ``folder`` would not load, as far as that shows without its weights."""
     try:
         config = AutoConfig.from_pretrained(folder, local_files_only=True, trust_remote_code=False)

@@ -8,11 +8,11 @@ from functools import partial
 from logging import getLogger
 from threading import Event
 
-from faceloom.managing.captions._captioning import Captioning, Work, answer_of
-from faceloom.managing.captions.sources import CaptionSource, _of_texts
+from faceloom.managing.captions._captioning import CaptionWorkload, DatasetCaptioning, request_caption
+from faceloom.managing.captions.sources import CaptionSource, _make_table_source
 from faceloom.runtime.lease import Lease
 from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.leases import writing
+from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import AnyPath
 
@@ -31,24 +31,26 @@ def give_captions(
     root = find_dataset(root)
     DatasetRecord.load_complete(root)  # no lease is written into a folder that is not a dataset
     if matched := source._match and source._match(root):
-        source = _of_texts(matched.texts)
-    with writing(root, "captions", "captions") as lease:
-        work = Captioning(root, source.name, source.question, replace=replace)
-        _ask(source, work, lease, report)
+        source = _make_table_source(matched.texts)
+    with lease_for_writing(root, "captions", "captions") as lease:
+        work = DatasetCaptioning(root, source.name, source.question, replace=replace)
+        _request_captions(source, work, lease, report)
         found = work.finish()
     for note in matched.summarise_effect()[1] if matched else ():
         logger.warning("%s", note)
     return found
 
 
-def _ask(source: CaptionSource, work: Work, lease: Lease, report: Callable[[int, int], None]) -> None:
+def _request_captions(
+    source: CaptionSource, work: CaptionWorkload, lease: Lease, report: Callable[[int, int], None]
+) -> None:
     stopping = source._stopping or Event()
     for part, samples in work.parts():
         # Threads, not Ray: these sources take milliseconds, or only wait for a server.
         with ExitStack() as stack, ThreadPoolExecutor(source.at_once) as pool:
             stack.callback(stopping.clear)
             try:
-                for answer in pool.map(partial(answer_of, source), samples):
+                for answer in pool.map(partial(request_caption, source), samples):
                     work.take(answer)
             finally:
                 stopping.set()

@@ -18,10 +18,10 @@ from PIL import Image
 
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.managing._matching import spell_exactly
-from faceloom.managing.captions._endpoint import Endpoint
-from faceloom.managing.captions._replies import REFUSES, is_refusal, unwrap
-from faceloom.managing.captions._table import Matched, match_table, read_table
+from faceloom.managing._matching import get_exact_name
+from faceloom.managing.captions._endpoint import ChatEndpoint
+from faceloom.managing.captions._replies import REFUSAL_MESSAGE_PREFIX, is_refusal, unwrap_reply
+from faceloom.managing.captions._table import CaptionTableMatch, match_caption_table, read_caption_table
 from faceloom.managing.captions.measured import describe
 from faceloom.shards.video import decode_video
 from faceloom.storage.location import AnyPath, location
@@ -32,7 +32,7 @@ _QUESTION = (
     "video model with: {}, what the person does, the clothes, the light and the surroundings. Answer with the caption only."
 )
 PROMPT = _QUESTION.format("the framing, what the person looks like (give no name)")
-_FIRST_WORDING = {PROMPT: _QUESTION.format("who is seen and how")}
+_ORIGINAL_PROMPTS = {PROMPT: _QUESTION.format("who is seen and how")}
 """Fingerprints keep it, so that nobody pays for the same answers again."""
 _PICTURES = 4
 MOST_TOKENS = 1024  # of an answer, with the thoughts before it
@@ -41,7 +41,7 @@ _TOKEN_LIMITS = (MOST_TOKENS, 4096, 16384)
 _THOUGHT = re.compile(r"<(?:think|thinking|thought|reasoning)>|◁think▷|\[THINK\]")
 
 
-class _Shown(NamedTuple):
+class _CaptionImages(NamedTuple):
     """A model sees these ``pictures`` instead of the sample's video, and is ``told`` something besides."""
 
     pictures: Callable[[], list[Image.Image]]
@@ -55,7 +55,7 @@ class Sample:
     clip_id: str
     source_key: str
     field: Callable[[str], Any]
-    _shown: _Shown | None = None
+    _shown: _CaptionImages | None = None
 
     def _question(self, prompt: str) -> str:
         return prompt if self._shown is None else f"{self._shown.told} {prompt}".lstrip()
@@ -72,7 +72,7 @@ class CaptionSource:
     """What decides the captions besides ``name``, such as the prompt. A replacement resumes only with the same one."""
     _stopping: threading.Event | None = None
     """Ends the calls of ``caption`` that are waiting."""
-    _match: Callable[[Path], Matched] | None = None
+    _match: Callable[[Path], CaptionTableMatch] | None = None
     """Finds the samples of a dataset that a table means."""
 
 
@@ -86,13 +86,13 @@ def of_table(path: AnyPath) -> CaptionSource:
     ``give_captions`` matches the names as ``faceloom captions --table`` does, and logs the rows without effect. Raises
     :class:`UserError` that names a row without a name, or with another caption than an earlier one.
     """
-    read = read_table(path := location(path))
+    read = read_caption_table(path := location(path))
     # Whoever asks the source itself has no dataset, so only the very id or key counts.
-    texts = {spell_exactly(entry): str(entry.value) for entry in read[0]}
-    return replace(_of_texts(texts), _match=partial(match_table, path, read=read))
+    texts = {get_exact_name(entry): str(entry.value) for entry in read[0]}
+    return replace(_make_table_source(texts), _match=partial(match_caption_table, path, read=read))
 
 
-def _of_texts(found: dict[str, str]) -> CaptionSource:
+def _make_table_source(found: dict[str, str]) -> CaptionSource:
     return CaptionSource(
         "table",
         lambda sample: found.get(sample.clip_id) or found.get(sample.source_key),
@@ -108,7 +108,7 @@ def of_model(
     ``url`` ends before ``/chat/completions``. ``key`` is sent only there. Without ``max_tokens``, an answer that is cut off
     is asked for again with more.
     """
-    endpoint = Endpoint(url, model, key, (max_tokens,) if max_tokens else _TOKEN_LIMITS)
+    endpoint = ChatEndpoint(url, model, key, (max_tokens,) if max_tokens else _TOKEN_LIMITS)
 
     def asked(sample: Sample) -> str:
         answer, cut_at = endpoint.ask(_message(pictures_of(sample), sample._question(prompt)))
@@ -119,11 +119,11 @@ def of_model(
 
 def _try_model(source: CaptionSource) -> None:
     """Raise :class:`UserError` unless ``source`` finishes an answer to its question about grey pictures."""
-    grey = _Shown(lambda: [Image.new("RGB", (224, 224), "grey")] * _PICTURES)
+    grey = _CaptionImages(lambda: [Image.new("RGB", (224, 224), "grey")] * _PICTURES)
     try:
         source.caption(Sample("", "", lambda _: None, grey))
     except UserError as error:
-        if not str(error).startswith(REFUSES):  # "I cannot see a person" is right
+        if not str(error).startswith(REFUSAL_MESSAGE_PREFIX):  # "I cannot see a person" is right
             raise
 
 
@@ -136,10 +136,10 @@ def pictures_of(sample: Sample) -> list[Image.Image]:
     """What a model sees of a sample: four frames, from the first to the last."""
     if sample._shown is not None:
         return sample._shown.pictures()
-    return [Image.fromarray(frame) for frame in _spread(decode_video(sample.field("video.mp4")))]
+    return [Image.fromarray(frame) for frame in _sample_frames_evenly(decode_video(sample.field("video.mp4")))]
 
 
-def _spread(frames: np.ndarray) -> np.ndarray:
+def _sample_frames_evenly(frames: np.ndarray) -> np.ndarray:
     return np.asarray(frames[np.linspace(0, len(frames) - 1, _PICTURES).round().astype(int)])
 
 
@@ -152,13 +152,13 @@ def caption_in(answer: str, *, cut_at: int | None = None) -> str:
     remedy = "raise --max-tokens, or use a model that does not reason"
     if cut_at is not None:
         raise UserError(f"the answer was cut off at the limit of {cut_at} tokens; {remedy}")
-    caption = unwrap(answer)
+    caption = unwrap_reply(answer)
     if _THOUGHT.search(caption):
         raise UserError(f"the answer ends in the middle of the model's thoughts; {remedy}")
     if not caption:
         raise UserError("the answer is empty")
     if is_refusal(caption):
-        raise UserError(f"{REFUSES}: {caption[:200]!r}")
+        raise UserError(f"{REFUSAL_MESSAGE_PREFIX}: {caption[:200]!r}")
     return caption
 
 

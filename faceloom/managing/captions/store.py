@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from faceloom.shards._decisions.sample_captions import SampleCaptions, parse_label
+from faceloom.shards._decisions.sample_captions import SampleCaptions, parse_label_caption
 from faceloom.shards._side_tables.captions import (
     CAPTIONS_FOLDER,
     COLUMNS,
@@ -13,7 +13,7 @@ from faceloom.shards._side_tables.captions import (
     write_captions,
 )
 from faceloom.shards._side_tables.prompts import read_prompts
-from faceloom.shards._side_tables.trigger import with_trigger
+from faceloom.shards._side_tables.trigger import add_trigger_word
 from faceloom.storage.location import AnyPath, location
 
 __all__ = [
@@ -41,7 +41,7 @@ def trigger_of(root: AnyPath) -> str | None:
 
 def label_caption(labels: str | None) -> str | None:
     """The label ``caption`` of a clip, if there is one that says anything."""
-    return parse_label(labels)
+    return parse_label_caption(labels)
 
 
 def caption_texts(
@@ -52,4 +52,4 @@ def caption_texts(
     If ``reviewed``, the captions that reviewers wrote come before both.
     """
     captions = SampleCaptions(location(root), reviewed=reviewed)
-    return {clip: with_trigger(each.text, captions.trigger) for clip, each in captions.read(part, rows).items()}
+    return {clip: add_trigger_word(each.text, captions.trigger) for clip, each in captions.read(part, rows).items()}

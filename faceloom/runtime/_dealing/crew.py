@@ -18,21 +18,21 @@ from typing import Any, Protocol, TypeVar
 import ray
 
 from faceloom.errors import UserError
-from faceloom.host._waiting import list_waiting
-from faceloom.runtime._dealing.shares import Share
-from faceloom.runtime._nodes.placing import Resources, preferring
-from faceloom.runtime._nodes.room import Lack, Ruling
+from faceloom.host._waiting import list_wait_reasons
+from faceloom.runtime._dealing.shares import WorkerSlots
+from faceloom.runtime._nodes.placing import Resources, prefer_node
+from faceloom.runtime._nodes.room import FullDiskEvent, FullDiskRuling
 from faceloom.runtime.engine import Engine, Procedure
 from faceloom.runtime.pool import Pool, PoolSpec, Worker
 from faceloom.runtime.progress import Pace, Progress
 from faceloom.runtime.supervision import Watch
 from faceloom.storage.transfers import Attempts, StorageConfig
 
-TURN_S = 10.0
+MAX_TURN_S = 10.0
 """The longest turn. A lease that has passed its check lasts at least three times as long."""
 
 
-class Delegable(Procedure[Any, Any], Protocol):
+class DelegableProcedure(Procedure[Any, Any], Protocol):
     """A procedure of which each crew gets a copy, its deputy. Only ``committed`` is then called in the driver."""
 
     progress: Progress
@@ -42,10 +42,10 @@ class Delegable(Procedure[Any, Any], Protocol):
         """Take note that another crew may have written files of this block."""
 
 
-_DelegableT = TypeVar("_DelegableT", bound=Delegable)
+_DelegableT = TypeVar("_DelegableT", bound=DelegableProcedure)
 
 
-def make_deputy(procedure: _DelegableT) -> _DelegableT:
+def copy_procedure_for_node(procedure: _DelegableT) -> _DelegableT:
     """A copy with its own progress, and without the lease. Its paths must be absolute before it is sent."""
     deputy = copy.copy(procedure)
     deputy.progress, deputy._watch = Progress(0), _NodeWatch(procedure._watch)
@@ -63,10 +63,10 @@ class _NodeWatch(Watch):
 
 
 @dataclass(frozen=True)
-class Brief:
+class NodeEngineSpec:
     """What all crews of a run get. The names are the same as for an :class:`Engine`."""
 
-    procedure: Delegable
+    procedure: DelegableProcedure
     pools: Sequence[PoolSpec[Any, Any]]
     item_mib: int
     where: str
@@ -74,21 +74,21 @@ class Brief:
 
 
 @dataclass(frozen=True)
-class Orders:
+class TurnOrders:
     """What a turn begins with."""
 
-    share: Share
+    share: WorkerSlots
     held_mib: float
     block: tuple[int, list[Any]] | None
     is_redone: bool
     has_more: bool
     """Whether it is worth asking for another block."""
-    rulings: Sequence[Ruling] = ()
+    rulings: Sequence[FullDiskRuling] = ()
     """On the ``lacks`` of the last report."""
 
 
 @dataclass(frozen=True)
-class Report:
+class TurnReport:
     """What a turn ends with. ``progress`` counts from the crew's start; ``committed`` and ``log`` are new."""
 
     progress: Progress
@@ -102,13 +102,13 @@ class Report:
     error: UserError | None
     doubts: Sequence[tuple[str, str, Sequence[str], Resources]] = ()
     """The node, error, files and needs of each failed item that the driver must look at before its block is written."""
-    lacks: Sequence[Lack] = ()
+    lacks: Sequence[FullDiskEvent] = ()
 
 
-class Crew(Engine[Any, Any]):
+class NodeEngine(Engine[Any, Any]):
     """The engine of the node ``home``."""
 
-    def __init__(self, brief: Brief, home: str) -> None:
+    def __init__(self, brief: NodeEngineSpec, home: str) -> None:
         self._deputy = brief.procedure
         self._home = home
         self._attempts = Attempts(brief.storage)
@@ -130,26 +130,26 @@ class Crew(Engine[Any, Any]):
         self._has_more = False
         self._until = 0.0
 
-    def take_turn(self, orders: Orders) -> Report:
+    def take_turn(self, orders: TurnOrders) -> TurnReport:
         """Work until a block is committed, another is wanted, or the turn is over."""
-        self._until = time.monotonic() + TURN_S
+        self._until = time.monotonic() + MAX_TURN_S
         self._new = []
         self._doubts = []
         error = None
-        with self._attempts.in_use(), preferring(self._home):
+        with self._attempts.in_use(), prefer_node(self._home):
             try:
                 self._obey(orders)
                 self._loop()
             except UserError as raised:
                 error = raised
         cases = [case for block in (*self._open.values(), *self._writing.values()) for case in block.cases]
-        return Report(
+        return TurnReport(
             replace(self._progress, pace=Pace(), _footage_pace=Pace()),
             sum(case.decided for case in cases),
             Counter(self._label(case) for case in cases if 0 in case.results),
             self._new,
             self._wants_block(),
-            list_waiting(),
+            list_wait_reasons(),
             [self._log.get() for _ in range(self._log.qsize())],
             error,
             self._doubts,
@@ -161,7 +161,7 @@ class Crew(Engine[Any, Any]):
         self._stop()
         self._attempts.close()
 
-    def _obey(self, orders: Orders) -> None:
+    def _obey(self, orders: TurnOrders) -> None:
         self._has_more, self._held_mib, self._nodes = orders.has_more, orders.held_mib, len(orders.share[0])
         for pool, seats in reversed(list(zip(self._pools, orders.share, strict=True))):
             if seats != pool._seats:

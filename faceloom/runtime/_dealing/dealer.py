@@ -21,28 +21,35 @@ from ray.exceptions import RayError, RayTaskError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
-from faceloom.host._waiting import set_waiting
-from faceloom.runtime._dealing.crew import TURN_S, Brief, Crew, Delegable, Orders, Report
-from faceloom.runtime._dealing.deck import Dealt, Deck
-from faceloom.runtime._dealing.shares import Share, divide_seats, find_seats
-from faceloom.runtime._dealing.totals import add_counts, drop_open, sum_states
-from faceloom.runtime._nodes.bars import LONGEST_S
-from faceloom.runtime._nodes.placing import Demand, Resources, list_checked_nodes, list_nodes
-from faceloom.runtime._nodes.room import Ruling
-from faceloom.runtime._nodes.roster import bar_node, blame_node, is_able, list_barred, note_work
+from faceloom.host._plural import pluralize
+from faceloom.host._waiting import set_wait_reason
+from faceloom.runtime._dealing.crew import (
+    MAX_TURN_S,
+    DelegableProcedure,
+    NodeEngine,
+    NodeEngineSpec,
+    TurnOrders,
+    TurnReport,
+)
+from faceloom.runtime._dealing.deck import BlockQueue, NumberedBlock
+from faceloom.runtime._dealing.shares import WorkerSlots, allocate_worker_slots, divide_worker_slots
+from faceloom.runtime._dealing.totals import add_report_counts, subtract_uncommitted, update_live_progress
+from faceloom.runtime._nodes.bars import MAX_BAR_S
+from faceloom.runtime._nodes.placing import AutoscalerDemand, Resources, list_checked_nodes, list_nodes
+from faceloom.runtime._nodes.room import FullDiskRuling
+from faceloom.runtime._nodes.roster import bar_node, blame_node, can_host_worker, list_barred_nodes, record_work_started
 from faceloom.runtime.blocks import ItemT, ResultT
 from faceloom.runtime.engine import (
-    _LOADING,
-    _LOADING_S,
-    _RESIZE_S,
+    _FINAL_WRITE_TIMEOUT_S,
+    _LOADING_MESSAGE,
+    _LOADING_TIMEOUT_S,
+    _RESIZE_INTERVAL_S,
     _SLOW_START_S,
     _TICK_S,
-    _WRITTEN_S,
     Engine,
     _wait_for_any,
 )
-from faceloom.runtime.lease import _check_held
+from faceloom.runtime.lease import _check_held_leases
 from faceloom.runtime.pool import _CannotStaff
 from faceloom.runtime.ray_errors import reason
 from faceloom.storage.transfers import current
@@ -54,7 +61,7 @@ _PATIENCE_S = 600.0
 """For a crew to answer, and for any crew to have its workers. The driver then works alone for as long."""
 _STRIKES = 3
 """A node is barred after so many of its crews in a row were lost."""
-_CREW: Any = ray.remote(Crew)
+_CREW: Any = ray.remote(NodeEngine)
 
 
 @dataclass(eq=False)
@@ -66,10 +73,10 @@ class _Hand:
     called_at: float = 0.0
     stuck_s: float = 0.0
     """Counted in turns, so that the time in which the driver stood still does not count."""
-    share: Share = ()
+    share: WorkerSlots = ()
     blocks: dict[int, list[Any]] = field(default_factory=dict)
-    last: Report | None = None
-    rulings: Sequence[Ruling] = ()
+    last: TurnReport | None = None
+    rulings: Sequence[FullDiskRuling] = ()
 
     @property
     def is_staffed(self) -> bool:
@@ -84,17 +91,19 @@ class _Hand:
         return self.is_staffed and not self.is_waiting
 
 
-class Dealer(Engine[ItemT, ResultT]):
+class BlockScheduler(Engine[ItemT, ResultT]):
     """An engine that leaves its blocks to crews where it can. They get the procedure that ``deputy`` makes."""
 
-    def __init__(self, procedure: Delegable, *arguments: Any, deputy: Callable[[], Delegable], **options: Any) -> None:
+    def __init__(
+        self, procedure: DelegableProcedure, *arguments: Any, deputy: Callable[[], DelegableProcedure], **options: Any
+    ) -> None:
         super().__init__(procedure, *arguments, **options)
-        self._deputy, self._deck, self._demand = deputy, Deck(self._blocks), Demand()
+        self._deputy, self._deck, self._demand = deputy, BlockQueue(self._blocks), AutoscalerDemand()
         self._hands: dict[str, _Hand] = {}
         self._turns: dict[ray.ObjectRef, _Hand] = {}
         self._leaving: dict[ray.ObjectRef, _Hand] = {}
         self._cluster: dict[str, Resources] = {}
-        self._seats: Share = ()
+        self._seats: WorkerSlots = ()
         self._strikes: Counter[str] = Counter()
         self._is_spent = False
         """Whether a node has failed that could not be barred."""
@@ -121,7 +130,7 @@ class Dealer(Engine[ItemT, ResultT]):
         self._survey_cluster()
         return len(self._cluster) > 1 and all(self._seats) and self._deck.count(_FEW_BLOCKS) == _FEW_BLOCKS
 
-    def _draw_own(self) -> Iterator[Dealt]:
+    def _draw_own(self) -> Iterator[NumberedBlock]:
         """The blocks for the driver's own engine. They end when crews can take over."""
         while self._deck.suspects:
             yield self._deck.suspects.pop()
@@ -140,11 +149,11 @@ class Dealer(Engine[ItemT, ResultT]):
                 self._specs = [replace(spec, workers=size) for spec, size in zip(self._specs, sizes, strict=True)]
         needs = [spec.needs for spec in self._specs]
         sizes = [spec.workers for spec in self._specs]
-        self._seats = find_seats(self._cluster, needs, sizes)
+        self._seats = allocate_worker_slots(self._cluster, needs, sizes)
 
     def _schedule_blocks(self) -> None:
         """Deal until no block is left, or no crew gets its workers."""
-        brief = ray.put(Brief(self._deputy(), self._specs, self._item_mib, self._where, current().config))
+        brief = ray.put(NodeEngineSpec(self._deputy(), self._specs, self._item_mib, self._where, current().config))
         now = time.monotonic()
         unstaffed_s = 0.0
         self._resized = -math.inf
@@ -153,7 +162,7 @@ class Dealer(Engine[ItemT, ResultT]):
             while self._deck.count(1) or any(hand.blocks for hand in self._hands.values()):
                 if any(hand.is_staffed for hand in self._hands.values()):
                     unstaffed_s = 0.0
-                if now - self._resized >= _RESIZE_S or not self._hands:
+                if now - self._resized >= _RESIZE_INTERVAL_S or not self._hands:
                     self._resized = now
                     self._drop_silent(now)
                     self._regroup(brief)
@@ -164,7 +173,7 @@ class Dealer(Engine[ItemT, ResultT]):
                     self._ticked = now
                     self._show_crews(unstaffed_s)
                 ended, others = _wait_for_any([*self._turns, *self._leaving])
-                unstaffed_s += min(time.monotonic() - now, TURN_S)
+                unstaffed_s += min(time.monotonic() - now, MAX_TURN_S)
                 now = time.monotonic()
                 for call in ended + ray.wait(others, num_returns=len(others), timeout=0)[0] if others else ended:
                     self._handle_turn_result(call)
@@ -176,7 +185,7 @@ class Dealer(Engine[ItemT, ResultT]):
         """Start the crews that can have blocks and workers, and divide the seats among all."""
         self._survey_cluster()
         self._ask_for_lacking()
-        for home in self._hands.keys() & list_barred():
+        for home in self._hands.keys() & list_barred_nodes():
             self._give_back(self._hands[home])
         usable, *later = self._seats
         blocks = self._deck.count(len(usable)) + sum(bool(hand.blocks) for hand in self._hands.values())
@@ -186,7 +195,7 @@ class Dealer(Engine[ItemT, ResultT]):
             there = NodeAffinitySchedulingStrategy(node, soft=False)
             self._hands[node] = _Hand(node, _CREW.options(num_cpus=0, scheduling_strategy=there).remote(brief, node))
         if shares := {home: hand.share for home, hand in self._hands.items()}:
-            for home, share in divide_seats([usable, *later], shares).items():
+            for home, share in divide_worker_slots([usable, *later], shares).items():
                 self._hands[home].share = share
 
     def _ask_for_lacking(self) -> None:
@@ -195,11 +204,11 @@ class Dealer(Engine[ItemT, ResultT]):
         self._demand.request_nodes(
             [(spec.needs, count) for spec, count in lacking if self._deck.count(1)], self._cluster
         )
-        told = " and ".join(f"{count} of {counted(spec.workers, f'{spec.name} worker')}" for spec, count in lacking)
+        told = " and ".join(f"{count} of {pluralize(spec.workers, f'{spec.name} worker')}" for spec, count in lacking)
         shortage = f"asking for nodes: the cluster has no room for {told}" if lacking else None
         if shortage and shortage != self._shortage:
             logger.info(shortage)
-        set_waiting(self, shortage)
+        set_wait_reason(self, shortage)
         self._shortage = shortage
 
     def _drop_silent(self, now: float) -> None:
@@ -217,8 +226,8 @@ class Dealer(Engine[ItemT, ResultT]):
                 continue
             held_mib = self._held_mib * sum(hand.share[0].values()) / max(1, sum(self._seats[0].values()))
             is_redone = block is not None and block[0] in self._deck.losses
-            orders = Orders(hand.share, held_mib, block, is_redone, has_more, hand.rulings)
-            _check_held()
+            orders = TurnOrders(hand.share, held_mib, block, is_redone, has_more, hand.rulings)
+            _check_held_leases()
             hand.called_at = time.monotonic()
             self._turns[hand.actor.take_turn.remote(orders)] = hand
 
@@ -228,22 +237,22 @@ class Dealer(Engine[ItemT, ResultT]):
             return
         hand = self._turns.pop(call)
         try:
-            report: Report = ray.get(call)
+            report: TurnReport = ray.get(call)
         except RayTaskError:
             raise
         except RayError as error:
             self._lose(hand, reason(error))
             return
         hand.rulings = self._judge.make_rulings(report.lacks)
-        is_unfit = any(lack.node in list_barred() for lack in report.lacks)
+        is_unfit = any(lack.node in list_barred_nodes() for lack in report.lacks)
         is_unfit = is_unfit or any(blame_node(*doubt) for doubt in report.doubts)
         for line in () if is_unfit else report.log:  # it would blame the items
             if (own := getLogger(line.name)).isEnabledFor(line.levelno):
                 own.handle(line)
-        add_counts(self._progress, hand.last, report)
+        add_report_counts(self._progress, hand.last, report)
         hand.last = report
         for block, told in report.committed:
-            note_work()
+            record_work_started()
             del hand.blocks[block], self._strikes[hand.home]
             self._procedure.committed(block, told)
         if is_unfit:
@@ -256,19 +265,19 @@ class Dealer(Engine[ItemT, ResultT]):
         else:
             self._relieve_if_stuck(hand, report)
 
-    def _relieve_if_stuck(self, hand: _Hand, report: Report) -> None:
+    def _relieve_if_stuck(self, hand: _Hand, report: TurnReport) -> None:
         """Take the blocks from a crew that lacks workers or its storage, if other nodes may do better."""
         is_last = len(self._hands) == 1 and len(self._seats[0]) > 1 and hand.is_waiting
         is_stuck = hand.blocks and not hand.is_well and (is_last or any(each.is_well for each in self._hands.values()))
-        hand.stuck_s = hand.stuck_s + TURN_S if is_stuck and not report.committed else 0.0
+        hand.stuck_s = hand.stuck_s + MAX_TURN_S if is_stuck and not report.committed else 0.0
         if hand.is_waiting and hand.stuck_s >= _PATIENCE_S:
             self._lose(hand, f"is still {report.waiting[0]}", broken=hand.home)
-        elif not hand.is_waiting and hand.stuck_s >= _LOADING_S:
-            self._lose(hand, f"one of its pools has had no worker for {_LOADING_S:g} s")
+        elif not hand.is_waiting and hand.stuck_s >= _LOADING_TIMEOUT_S:
+            self._lose(hand, f"one of its pools has had no worker for {_LOADING_TIMEOUT_S:g} s")
 
     def _lose(self, hand: _Hand, told: str, broken: str | None = None) -> None:
         """End a crew that has failed. With a ``broken`` node, ``told`` follows the name of that."""
-        again = counted(len(hand.blocks), "block")
+        again = pluralize(len(hand.blocks), "block")
         self._give_back(hand)
         self._strikes[hand.home] += 1
         if broken:
@@ -281,9 +290,9 @@ class Dealer(Engine[ItemT, ResultT]):
     def _bar(self, node: str, told: str) -> None:
         """The check may not find this trouble, so the bar is long. On the last node, the driver's own engine tries."""
         others = [has for other, has in list_checked_nodes().items() if other != node]
-        is_spare = all(any(is_able(has, spec.needs) for has in others) for spec in self._specs)
+        is_spare = all(any(can_host_worker(has, spec.needs) for has in others) for spec in self._specs)
         self._resized = -math.inf
-        if not (is_spare and bar_node(node, told, pause_s=LONGEST_S)):
+        if not (is_spare and bar_node(node, told, pause_s=MAX_BAR_S)):
             logger.warning("the work of a node was lost: it %s", told, extra={"node": node})
             self._is_spent = node in list_nodes() or self._is_spent
 
@@ -300,15 +309,15 @@ class Dealer(Engine[ItemT, ResultT]):
         self._turns = {call: other for call, other in self._turns.items() if other is not hand}
         self._deck.requeue(hand.blocks.items())
         for block in hand.blocks:
-            cast(Delegable, self._procedure)._reopen(block)
+            cast(DelegableProcedure, self._procedure)._reopen(block)
         if hand.last is not None:
-            drop_open(self._progress, hand.last)
+            subtract_uncommitted(self._progress, hand.last)
         return self._hands.pop(hand.home)
 
     def _disband(self) -> None:
         self._demand.withdraw()
-        set_waiting(self, None)
-        set_waiting(self._deck, None)
+        set_wait_reason(self, None)
+        set_wait_reason(self._deck, None)
         for hand in list(self._hands.values()):
             if hand.blocks or hand not in self._turns.values():
                 self._leaving[hand.actor.leave.remote()] = hand
@@ -317,7 +326,9 @@ class Dealer(Engine[ItemT, ResultT]):
             self._remove(hand)
         try:
             if self._leaving:
-                ray.wait(list(self._leaving), num_returns=len(self._leaving), timeout=TURN_S + _WRITTEN_S)
+                ray.wait(
+                    list(self._leaving), num_returns=len(self._leaving), timeout=MAX_TURN_S + _FINAL_WRITE_TIMEOUT_S
+                )
         finally:
             while self._leaving:
                 ray.kill(self._leaving.popitem()[1].actor)
@@ -325,13 +336,13 @@ class Dealer(Engine[ItemT, ResultT]):
     def _show_crews(self, unstaffed_s: float) -> None:
         progress = self._progress
         reports = [hand.last for hand in self._hands.values() if hand.last]
-        sum_states(progress, [spec.name for spec in self._specs], reports)
+        update_live_progress(progress, [spec.name for spec in self._specs], reports)
         progress.blocks_open = sum(len(hand.blocks) for hand in self._hands.values())
         before = progress.waiting
         progress.waiting = {}
         for spec, seats in zip(self._specs, self._seats, strict=True):
             fewest = min((each.progress.workers[spec.name] for each in reports), default=0)
             if not seats or (unstaffed_s >= _SLOW_START_S and not fewest):
-                self._report_waiting(spec.name, _LOADING if seats else "no node has room for it", before)
-        set_waiting(self._deck, next((line for report in reports for line in report.waiting), None))
+                self._report_waiting(spec.name, _LOADING_MESSAGE if seats else "no node has room for it", before)
+        set_wait_reason(self._deck, next((line for report in reports for line in report.waiting), None))
         self._report(progress)

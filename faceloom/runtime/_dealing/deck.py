@@ -5,19 +5,19 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any
 
-Dealt = tuple[int, list[Any]]
+NumberedBlock = tuple[int, list[Any]]
 
 _LOSSES = 3
 
 
-class Deck:
+class BlockQueue:
     """Reads ``blocks`` no further than is asked for. ``losses`` counts the crews that were lost with each block."""
 
-    def __init__(self, blocks: Iterator[Dealt]) -> None:
+    def __init__(self, blocks: Iterator[NumberedBlock]) -> None:
         self._blocks = blocks
-        self._next: deque[Dealt] = deque()
+        self._next: deque[NumberedBlock] = deque()
         self.losses: Counter[int] = Counter()
-        self.suspects: list[Dealt] = []
+        self.suspects: list[NumberedBlock] = []
         """One of their items may bring nodes down. Only an engine that outlives its workers' nodes can tell which."""
 
     def count(self, most: int) -> int:
@@ -25,11 +25,11 @@ class Deck:
         self._next.extend(islice(self._blocks, max(0, most - len(self._next))))
         return min(most, len(self._next))
 
-    def pop_block(self) -> Dealt | None:
+    def pop_block(self) -> NumberedBlock | None:
         """The next block, if there is one."""
         return self._next.popleft() if self.count(1) else None
 
-    def requeue(self, blocks: Iterable[Dealt]) -> None:
+    def requeue(self, blocks: Iterable[NumberedBlock]) -> None:
         """Put the blocks of a lost crew on top."""
         for block in blocks:
             self.losses[block[0]] += 1

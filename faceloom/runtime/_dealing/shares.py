@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence
 from faceloom.runtime._nodes.placing import Resources
 from faceloom.runtime.workers import fits
 
-Share = Sequence[Mapping[str, int]]
+WorkerSlots = Sequence[Mapping[str, int]]
 """For each pool, the number of seats by node."""
 
 
-def find_seats(
+def allocate_worker_slots(
     nodes: Mapping[str, Resources], needs: Sequence[Resources], sizes: Sequence[int]
 ) -> list[dict[str, int]]:
     """Spread pools of these ``sizes`` evenly over ``nodes``, as far as they fit."""
@@ -27,7 +27,7 @@ def find_seats(
     return seats
 
 
-def divide_seats(seats: Share, crews: Mapping[str, Share]) -> dict[str, Share]:
+def divide_worker_slots(seats: WorkerSlots, crews: Mapping[str, WorkerSlots]) -> dict[str, WorkerSlots]:
     """The new share of each crew, by its node. ``crews`` has their present shares, which are empty for new crews.
 
     Each gets at least one seat of each pool, even if there are too few.

@@ -4,11 +4,11 @@ import time
 from collections import Counter
 from collections.abc import Sequence
 
-from faceloom.runtime._dealing.crew import Report
+from faceloom.runtime._dealing.crew import TurnReport
 from faceloom.runtime.progress import Progress
 
 
-def add_counts(total: Progress, before: Report | None, report: Report) -> None:
+def add_report_counts(total: Progress, before: TurnReport | None, report: TurnReport) -> None:
     """Add what a crew has counted between two reports."""
     old = before.progress if before else Progress(0)
     new = report.progress
@@ -21,13 +21,13 @@ def add_counts(total: Progress, before: Report | None, report: Report) -> None:
         setattr(total, name, counts)
 
 
-def drop_open(total: Progress, last: Report) -> None:
+def subtract_uncommitted(total: Progress, last: TurnReport) -> None:
     """Take back what a lost crew had decided but not committed."""
     total.decided -= last.open_decided
     total.outcomes.subtract(last.open_outcomes)
 
 
-def sum_states(total: Progress, pools: Sequence[str], reports: Sequence[Report]) -> None:
+def update_live_progress(total: Progress, pools: Sequence[str], reports: Sequence[TurnReport]) -> None:
     """Set what is going on now, from the last report of each crew."""
     crews = [report.progress for report in reports]
     now = time.monotonic()

@@ -6,12 +6,12 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from logging import getLogger
 
-from faceloom.runtime._nodes.check import Sight
+from faceloom.runtime._nodes.check import PathSnapshot
 from faceloom.storage import _board
 
 logger = getLogger("faceloom.engine")
 
-LONGEST_S = 1800.0
+MAX_BAR_S = 1800.0
 _FIRST_S = 10.0
 _AGAIN_S = 60.0
 _NAMED = 3
@@ -23,31 +23,31 @@ class Bar:
 
     host: str
     told: str
-    sights: Sequence[Sight]
+    sights: Sequence[PathSnapshot]
     since: float
     pause_s: float
     checked_at: float
     is_told: bool = False
 
 
-class Bars(dict[str, Bar]):
+class BarredNodes(dict[str, Bar]):
     """By node. Crews and tasks read them on the board."""
 
     def __init__(self) -> None:
         super().__init__()
         self.newest_at = -math.inf
         self._lifted: dict[str, Bar] = {}
-        _board.post("barred", [])
+        _board.put_shared_value("barred", [])
 
-    def add(self, node: str, host: str, told: str, sights: Sequence[Sight] = (), pause_s: float = 0.0) -> None:
+    def add(self, node: str, host: str, told: str, sights: Sequence[PathSnapshot] = (), pause_s: float = 0.0) -> None:
         """Bar ``node`` for at least ``pause_s``. If it is barred already, only the reason changes."""
         if node in self:
             self[node].told = told
             return
         now = self.newest_at = time.monotonic()
         # A node that passes its check but fails its work would else spoil a block every few seconds.
-        if (last := self._lifted.pop(node, None)) and now - last.checked_at < LONGEST_S:
-            pause_s = max(pause_s, min(2 * last.pause_s, LONGEST_S))
+        if (last := self._lifted.pop(node, None)) and now - last.checked_at < MAX_BAR_S:
+            pause_s = max(pause_s, min(2 * last.pause_s, MAX_BAR_S))
         self[node] = Bar(host, told, sights, now, max(pause_s, _FIRST_S), now)
         self._post(node)
 
@@ -79,5 +79,5 @@ class Bars(dict[str, Bar]):
                 logger.warning("a node gets no work: %s", self.describe([node]), extra={"node": node})
 
     def _post(self, node: str) -> None:
-        _board.post("barred", list(self))
-        _board.post(f"passed/{node}", node not in self)
+        _board.put_shared_value("barred", list(self))
+        _board.put_shared_value(f"passed/{node}", node not in self)

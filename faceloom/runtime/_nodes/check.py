@@ -1,6 +1,6 @@
 """The check of a node or a rank: does it have the driver's code, and does it see what the driver sees? Imports no Ray.
 
-The driver takes a :class:`Sight` of each :class:`Need`, and the node compares. In an output, the driver leaves a marker with
+The driver takes a :class:`PathSnapshot` of each :class:`NodeRequirement`, and the node compares. In an output, the driver leaves a marker with
 a random text, so that another folder of the same name cannot pass.
 """
 
@@ -21,30 +21,30 @@ from typing import NamedTuple
 import faceloom
 from faceloom import revisions
 from faceloom.errors import UserError
-from faceloom.runtime._nodes.needs import Need
-from faceloom.storage._archives.names import split_member
-from faceloom.storage._guard import unguarded
-from faceloom.storage._whole_files import _SUFFIX, read_range, remove_files, write_atomic
+from faceloom.runtime._nodes.needs import NodeRequirement
+from faceloom.storage._archives.names import split_member_path
+from faceloom.storage._guard import suspend_guard
+from faceloom.storage._whole_files import _TEMPORARY_SUFFIX, read_range, remove_files, write_atomic
 from faceloom.storage.location import is_remote, location
 from faceloom.storage.scratch import Scratch
 from faceloom.storage.storage_errors import _is_throttled, is_refused, reason, scrubbed
 from faceloom.storage.transfers import plain
 
-CACHE_S = 65.0
+NFS_CACHE_S = 65.0
 """An NFS client may deny a new file for a minute (``acdirmax``)."""
 _HANGS_S = 300.0
 _DISKS = frozenset({"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "overlay"})
 _HEAD_BYTES = 1 << 16
-LEAST_ROOM = 1 << 20
+MIN_SCRATCH_BYTES = 1 << 20
 _SHARE = "use a shared folder or a bucket"
 _ADDRESS = "the storage's address (for S3, AWS_ENDPOINT_URL)"
 _KEYS = "the driver's variables do not reach it; set the credentials there before it starts, or in the job's env_vars"
 
 
-class Sight(NamedTuple):
+class PathSnapshot(NamedTuple):
     """What the driver sees of a ``need``."""
 
-    need: Need
+    need: NodeRequirement
     file: str | None = None
     digest: str | None = None
     """Of the start of ``file``."""
@@ -56,14 +56,14 @@ class Sight(NamedTuple):
     """The bytes that it takes in the scratch folder."""
 
 
-class Fault(NamedTuple):
+class NodeFault(NamedTuple):
     """``told`` follows the host's name. If there is a ``sight``, the fault counts only while the driver still has it."""
 
     told: str
-    sight: Sight | None = None
+    sight: PathSnapshot | None = None
 
 
-class Room(NamedTuple):
+class ScratchSpace(NamedTuple):
     """The bytes on the disk of a scratch folder. ``most`` is what would be free without the copies of workers."""
 
     folder: str
@@ -79,20 +79,20 @@ class Room(NamedTuple):
         return self.fault or f"{has}{purpose}; free some space, or set storage.scratch"
 
 
-def describe_code() -> dict[str, str]:
+def get_code_versions() -> dict[str, str]:
     """The version and the revisions of this installation."""
     own = {f"{name.lower()} revision": value for name, value in vars(revisions).items() if name.isupper()}
     return {"Faceloom": faceloom.__version__, **own}
 
 
-def take_sight(need: Need) -> Sight:
+def take_path_snapshot(need: NodeRequirement) -> PathSnapshot:
     """Look at ``need`` in the driver, which must call :func:`remove_marker` later. What it lacks is asked of no node."""
-    sight = Sight(need)
+    sight = PathSnapshot(need)
     with suppress(OSError, ValueError, UserError):
         if is_remote(path := location(need.path)) and need.kind != "folder":
-            sight = Sight(need, room=LEAST_ROOM)
+            sight = PathSnapshot(need, room=MIN_SCRATCH_BYTES)
         if need.kind == "source":
-            file = location(inside[0]) if (inside := split_member(need.path)) else path
+            file = location(inside[0]) if (inside := split_member_path(need.path)) else path
             return _add_file(sight, file) if is_remote(file) or file.is_file() else sight
         if not is_remote(path):
             folder = _find_nearest(path)
@@ -100,7 +100,7 @@ def take_sight(need: Need) -> Sight:
         if need.kind == "output":
             token = secrets.token_hex(8)
             # No cache knows a new name. In a bucket, the next run replaces the marker of a driver that was killed.
-            marker = path / f".check{'' if is_remote(path) else token}{_SUFFIX}"
+            marker = path / f".check{'' if is_remote(path) else token}{_TEMPORARY_SUFFIX}"
             write_atomic(marker, token.encode())
             return sight._replace(file=str(marker), digest=_digest(token.encode()), is_marked=True)
         sight = sight._replace(file=str(path / "dataset.json"))
@@ -108,44 +108,46 @@ def take_sight(need: Need) -> Sight:
     return sight
 
 
-def remove_marker(sight: Sight) -> None:
+def remove_marker(sight: PathSnapshot) -> None:
     """A key may be allowed to write, but not to delete."""
     if sight.is_marked and sight.file:
         with suppress(Exception):  # every fsspec backend has its own exceptions
             remove_files([location(sight.file)])
 
 
-def find_fault(
-    code: Mapping[str, str], sights: Iterable[Sight], scratch: str | None = None, cache_s: float = CACHE_S
-) -> Fault | None:
+def find_node_fault(
+    code: Mapping[str, str], sights: Iterable[PathSnapshot], scratch: str | None = None, cache_s: float = NFS_CACHE_S
+) -> NodeFault | None:
     """Compare this node with the driver's ``code`` and ``sights``. A network folder gets ``cache_s`` to show a file."""
-    own = describe_code()
+    own = get_code_versions()
     until = time.monotonic() + cache_s
     for name, value in code.items():
         if own.get(name) != value:
-            return Fault(f"has {name} {own.get(name)}, the driver {value}; install the driver's version there")
+            return NodeFault(f"has {name} {own.get(name)}, the driver {value}; install the driver's version there")
     for sight in sights:
-        if told := compare_sight(sight, until):
-            return Fault(scrubbed(told), sight)
-        if sight.room and (room := measure_room(scratch)).most < sight.room:
-            return Fault(room.describe())
+        if told := compare_path_snapshot(sight, until):
+            return NodeFault(scrubbed(told), sight)
+        if sight.room and (room := measure_scratch_space(scratch)).most < sight.room:
+            return NodeFault(room.describe())
     return None
 
 
-def find_fault_in_time(code: Mapping[str, str], sights: Sequence[Sight], scratch: str | None) -> Fault | None:
-    """As :func:`find_fault`, but a mount that hangs is a fault too."""
+def find_fault_with_timeout(
+    code: Mapping[str, str], sights: Sequence[PathSnapshot], scratch: str | None
+) -> NodeFault | None:
+    """As :func:`find_node_fault`, but a mount that hangs is a fault too."""
     pool = ThreadPoolExecutor(1)
     try:
-        return pool.submit(find_fault, code, sights, scratch).result(_HANGS_S)
+        return pool.submit(find_node_fault, code, sights, scratch).result(_HANGS_S)
     except TimeoutError:
-        return Fault(
+        return NodeFault(
             f"gets no answer from {' or '.join(each.need.path for each in sights)}; check its mounts and network"
         )
     finally:
         pool.shutdown(wait=False)
 
 
-def compare_sight(sight: Sight, until: float = 0.0) -> str | None:
+def compare_path_snapshot(sight: PathSnapshot, until: float = 0.0) -> str | None:
     """Say how this node differs, and what to do. Waits for caches ``until`` that time of the monotonic clock."""
     try:
         file = location(sight.file) if sight.file else None
@@ -157,14 +159,16 @@ def compare_sight(sight: Sight, until: float = 0.0) -> str | None:
         time.sleep(1)
     if sight.is_marked and not told:
         try:
-            with tempfile.NamedTemporaryFile(buffering=0, dir=sight.folder, prefix=".", suffix=_SUFFIX) as own:
+            with tempfile.NamedTemporaryFile(
+                buffering=0, dir=sight.folder, prefix=".", suffix=_TEMPORARY_SUFFIX
+            ) as own:
                 own.write(b"check")
         except OSError as error:
             return _explain_error("write to", sight, error)
     return told
 
 
-def _compare_local(sight: Sight) -> str | None:
+def _compare_local(sight: PathSnapshot) -> str | None:
     path = sight.need.path
     is_source = sight.need.kind == "source"
     fix = "mount it at the same path there, or use a bucket" if is_source else _SHARE
@@ -183,14 +187,14 @@ def _compare_local(sight: Sight) -> str | None:
     return None
 
 
-def _compare_remote(sight: Sight, file: Path) -> str | None:
+def _compare_remote(sight: PathSnapshot, file: Path) -> str | None:
     """Each request is made once: only the driver can tell an outage from a node's trouble."""
     system, key = file.fs, file.path  # type: ignore[attr-defined]
     path = sight.need.path
     verb = "read"
     head = b""
     try:
-        with unguarded():
+        with suspend_guard():
             with suppress(FileNotFoundError):
                 head = system.cat_file(key, start=0, end=_HEAD_BYTES, **plain(system))[:_HEAD_BYTES]
             if sight.digest and _digest(head) != sight.digest:
@@ -206,7 +210,7 @@ def _compare_remote(sight: Sight, file: Path) -> str | None:
     return None
 
 
-def measure_room(root: str | None) -> Room:
+def measure_scratch_space(root: str | None) -> ScratchSpace:
     """The room in this node's scratch folder below ``root``. What killed workers have left there is removed first."""
     try:
         with Scratch(root) as scratch:
@@ -217,20 +221,22 @@ def measure_room(root: str | None) -> Room:
                     for copy in folder.iterdir():
                         status = copy.stat()
                         copies[status.st_ino] = status.st_size
-        return Room(root or tempfile.gettempdir(), disk.free, disk.free + sum(copies.values()), disk.total)
+        return ScratchSpace(root or tempfile.gettempdir(), disk.free, disk.free + sum(copies.values()), disk.total)
     except UserError as error:
-        return Room("", fault=str(error))
+        return ScratchSpace("", fault=str(error))
     except OSError as error:  # Python has found no folder for temporary files
-        return Room("", fault=f"has no scratch folder: {error.strerror}; free some space, or set storage.scratch")
+        return ScratchSpace(
+            "", fault=f"has no scratch folder: {error.strerror}; free some space, or set storage.scratch"
+        )
 
 
-def _explain_error(verb: str, sight: Sight, error: OSError) -> str:
+def _explain_error(verb: str, sight: PathSnapshot, error: OSError) -> str:
     if error.errno in (errno.EACCES, errno.EPERM):
         return f"may not {verb} {sight.need.path} with uid {os.getuid()}; run it as the driver's user, or fix the permissions"
     return f"cannot {verb} {sight.need.path}: {error.strerror}; check its mount"
 
 
-def _add_file(sight: Sight, file: Path) -> Sight:
+def _add_file(sight: PathSnapshot, file: Path) -> PathSnapshot:
     digest = _digest(read_range(file, 0, _HEAD_BYTES))
     size = "" if is_remote(file) or sight.is_marked else f":{file.stat().st_size}"  # a copy may be unfinished
     return sight._replace(file=str(file), digest=digest + size)
@@ -240,7 +246,7 @@ def _digest(head: bytes) -> str:
     return hashlib.sha256(head).hexdigest()
 
 
-def _may_lag(sight: Sight) -> bool:
+def _may_lag(sight: PathSnapshot) -> bool:
     with suppress(OSError):
         return _identify_disk(_find_nearest(Path(sight.need.path))) is None
     return True

@@ -19,7 +19,7 @@ _ANSWER_S = 60
 _ASKED_NODES = 3
 
 
-def own_address() -> str:
+def find_own_address() -> str:
     """The address that leads to another node of the job step, or else Ray's choice. Sends nothing to those nodes.
 
     Raises :class:`UserError` if no other node is found, and none could reach Ray's choice.

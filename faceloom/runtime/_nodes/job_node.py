@@ -17,10 +17,10 @@ from ray.exceptions import RpcError
 
 from faceloom.errors import UserError
 from faceloom.host import machine
-from faceloom.host._files import LONGEST_SOCKET
-from faceloom.runtime._nodes.node_size import memory_shares
-from faceloom.runtime._nodes.slow_start import patient
-from faceloom.runtime.cluster import _SOCKET
+from faceloom.host._files import MAX_SOCKET_PATH_BYTES
+from faceloom.runtime._nodes.node_size import divide_node_memory
+from faceloom.runtime._nodes.slow_start import extend_startup_timeouts
+from faceloom.runtime.cluster import _SOCKET_PATH_SUFFIX
 
 _ANSWER_S = 10
 _NO_GPU = ("", "-1", "NoDevFiles")  # the last is from old versions of Slurm
@@ -80,7 +80,7 @@ class JobNode:
 
     def _start(self, spilled: str) -> Node:
         head = None if self._head is None else services.canonicalize_bootstrap_address(self._head)
-        memory, store = memory_shares()
+        memory, store = divide_node_memory()
         gpus = [gpu for gpu in os.environ.get("CUDA_VISIBLE_DEVICES", "").split(",") if gpu not in _NO_GPU]
         parameters = RayParams(
             gcs_address=head,
@@ -97,7 +97,7 @@ class JobNode:
             object_store_memory=store,
         )
         # With spawn_reaper, the node's processes die with this one. shutdown_at_exit would take over SIGTERM.
-        with patient():
+        with extend_startup_timeouts():
             return _Node(parameters, head=head is None, shutdown_at_exit=False, spawn_reaper=True)
 
     def _remove_folder(self) -> None:
@@ -107,7 +107,7 @@ class JobNode:
             shutil.rmtree(self._folder, ignore_errors=True)
 
 
-def refuses(address: tuple[str, int]) -> bool | None:
+def is_connection_refused(address: tuple[str, int]) -> bool | None:
     """Whether the machine at ``address`` says that nothing listens there. None if it cannot be reached."""
     try:
         # One address only: of a host with several, another one's error could hide the refusal.
@@ -133,5 +133,5 @@ def _kill_descendants() -> None:
 def _short_folder() -> str:
     """The folder for temporary files, unless the paths of Ray's sockets would be too long there."""
     folder = tempfile.gettempdir()
-    fits = len(os.fsencode(f"{folder}/ray-12345678{_SOCKET}")) <= LONGEST_SOCKET
+    fits = len(os.fsencode(f"{folder}/ray-12345678{_SOCKET_PATH_SUFFIX}")) <= MAX_SOCKET_PATH_BYTES
     return folder if fits else "/tmp"  # noqa: S108 - the node makes a folder of its own there

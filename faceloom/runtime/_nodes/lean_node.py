@@ -18,7 +18,7 @@ from ray._private.node import Node
 
 from faceloom.runtime._nodes import idle_agent
 
-_WITHOUT_AGENT = ("2.60.", "2.61.")
+_AGENTLESS_RAY_VERSIONS = ("2.60.", "2.61.")
 """The versions of Ray that are known to do without the agent that exports metrics. 2.52 prints an error after 30 s."""
 _UNUSED = ("start_api_server", "start_monitor", "start_log_monitor")
 """The dashboard's server, the autoscaler, and what sends the output of workers to drivers."""
@@ -35,14 +35,14 @@ _SETTINGS = {
 
 
 @contextmanager
-def lean(variables: Mapping[str, str], folder: Path) -> Iterator[None]:
+def use_lean_startup(variables: Mapping[str, str], folder: Path) -> Iterator[None]:
     """A node that starts within this block is lean, and its workers start in ``folder`` with the environment ``variables``.
 
     A ``runtime_env`` could set these, too, but each worker would then start Python and import Ray twice. The user's settings
     of Ray win: with ``RAY_enable_metrics_collection=1``, the node exports metrics, on a port that it does not announce.
     """
     start = services.start_ray_process
-    without_agent = ray.__version__.startswith(_WITHOUT_AGENT) and _METRICS not in os.environ
+    without_agent = ray.__version__.startswith(_AGENTLESS_RAY_VERSIONS) and _METRICS not in os.environ
     settings = _SETTINGS | ({_METRICS: "0"} if without_agent else {})
 
     def start_process(command: list[str], process_type: str, **named: Any) -> Any:
@@ -53,12 +53,12 @@ def lean(variables: Mapping[str, str], folder: Path) -> Iterator[None]:
         return start(command, process_type, **named)
 
     with ExitStack() as undo:
-        _replace(undo, services, "start_ray_process", start_process)
+        _patch_attribute(undo, services, "start_ray_process", start_process)
         for method in _UNUSED:
             if hasattr(Node, method):
-                _replace(undo, Node, method, lambda *_arguments, **_named: None)
+                _patch_attribute(undo, Node, method, lambda *_arguments, **_named: None)
         if without_agent:  # this process would import all that the agent needs, to see if it is installed
-            _replace(undo, utils, "get_dashboard_dependency_error", ImportError)
+            _patch_attribute(undo, utils, "get_dashboard_dependency_error", ImportError)
         for name in settings.keys() - os.environ.keys():
             undo.callback(os.environ.pop, name, None)
             os.environ[name] = settings[name]
@@ -74,6 +74,6 @@ def _with_idle_agent(raylet: list[str]) -> list[str]:
     return [option + subprocess.list2cmdline(idle) if word.startswith(option) else word for word in raylet]
 
 
-def _replace(undo: ExitStack, owner: object, name: str, value: object) -> None:
+def _patch_attribute(undo: ExitStack, owner: object, name: str, value: object) -> None:
     undo.callback(setattr, owner, name, getattr(owner, name))
     setattr(owner, name, value)

@@ -12,7 +12,7 @@ from faceloom.host import machine
 from faceloom.host._system import MACOS
 
 
-def memory_shares() -> tuple[int, int]:
+def divide_node_memory() -> tuple[int, int]:
     """Bytes for workers and for the object store: what this process may use, divided as Ray divides a machine's memory."""
     total = machine.memory_bytes()
     room: float = ray_constants.MAC_DEGRADED_PERF_MMAP_SIZE_LIMIT
@@ -22,11 +22,11 @@ def memory_shares() -> tuple[int, int]:
     return total - store, store
 
 
-def unseen_limits() -> dict[str, int]:
+def find_limits_ray_misses() -> dict[str, int]:
     """The arguments of ``ray.init`` for those limits of this process that Ray does not see."""
     limits = {}
     if machine.cores() < get_num_cpus(override_docker_cpu_warning=True):
         limits["num_cpus"] = machine.cores()
     if machine.memory_bytes() < get_system_memory():
-        limits["_memory"], limits["object_store_memory"] = memory_shares()
+        limits["_memory"], limits["object_store_memory"] = divide_node_memory()
     return limits

@@ -17,7 +17,7 @@ _ANSWER_S = 3
 _NO_NODE = ("No node info found", "node_ip_address.json")
 
 
-def refuse_outside(address: str | None) -> None:
+def refuse_external_driver(address: str | None) -> None:
     """Raise :class:`UserError` if this process cannot drive the cluster at ``address``, or at ``RAY_ADDRESS``.
 
     It joins nothing, so call it before slow preparations. An address without a cluster is left to ``connect``.
@@ -31,7 +31,7 @@ def refuse_outside(address: str | None) -> None:
         raise _advise(address)
 
 
-def explain_outside(address: str, error: Exception) -> UserError | None:
+def explain_external_driver(address: str, error: Exception) -> UserError | None:
     """Translate Ray's ``error`` if it means that the nodes on this machine belong to other clusters."""
     return _advise(address) if any(words in f"{error} {error.__cause__}" for words in _NO_NODE) else None
 

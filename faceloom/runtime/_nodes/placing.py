@@ -10,11 +10,11 @@ from ray._private.worker import global_worker
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from faceloom.runtime._nodes.roster import Resources as Resources
-from faceloom.runtime._nodes.roster import check_nodes, list_barred
+from faceloom.runtime._nodes.roster import check_nodes, list_barred_nodes
 
 _MOST_ASKED = 1024
 """At a time. The request is made anew whenever a node joins."""
-_preferred: ContextVar[tuple[str | None, bool]] = ContextVar("preferred node", default=(None, False))
+_preferred_node: ContextVar[tuple[str | None, bool]] = ContextVar("preferred node", default=(None, False))
 
 
 def list_nodes() -> dict[str, Resources]:
@@ -41,23 +41,23 @@ def can_grow() -> bool:
 
 
 @contextmanager
-def preferring(node: str | None, *, insist: bool = False) -> Iterator[None]:
-    """Let :func:`place` prefer ``node`` during the block. With ``insist``, it waits for room there."""
-    token = _preferred.set((node, insist))
+def prefer_node(node: str | None, *, insist: bool = False) -> Iterator[None]:
+    """Let :func:`apply_placement` prefer ``node`` during the block. With ``insist``, it waits for room there."""
+    token = _preferred_node.set((node, insist))
     try:
         yield
     finally:
-        _preferred.reset(token)
+        _preferred_node.reset(token)
 
 
-def place(remote: Any, **options: Any) -> Any:
+def apply_placement(remote: Any, **options: Any) -> Any:
     """``remote.options(**options)`` for the preferred node, if there is one. If that is gone or full, Ray takes another.
 
     It never takes a barred node.
     """
-    if barred := list_barred():
-        options["label_selector"] = avoid_nodes(barred)
-    node, insist = _preferred.get()
+    if barred := list_barred_nodes():
+        options["label_selector"] = make_exclusion_selector(barred)
+    node, insist = _preferred_node.get()
     if node is not None:
         # Ray Serve places its replicas with the same private argument.
         options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(
@@ -66,12 +66,12 @@ def place(remote: Any, **options: Any) -> Any:
     return remote.options(**options) if options else remote
 
 
-def avoid_nodes(nodes: Iterable[str]) -> dict[str, str]:
+def make_exclusion_selector(nodes: Iterable[str]) -> dict[str, str]:
     """Ray's label selector for all other nodes."""
     return {"ray.io/node-id": f"!in({','.join(sorted(nodes))})"}
 
 
-class Demand:
+class AutoscalerDemand:
     """Asks the autoscaler for more nodes, with empty tasks that none of the present nodes may run.
 
     They end with this process. A call of ``request_resources`` would replace the requests of other jobs, and would keep
@@ -87,7 +87,7 @@ class Demand:
         if (asked := (lacking, sorted(nodes))) == self._asked or not can_grow():
             return
         self.withdraw()
-        self._asked, elsewhere = asked, avoid_nodes({*nodes, *list_barred()})
+        self._asked, elsewhere = asked, make_exclusion_selector({*nodes, *list_barred_nodes()})
         for needs, count in lacking:
             others = dict(needs)
             amounts = {"num_cpus": others.pop("CPU", 0), "num_gpus": others.pop("GPU", 0), "resources": others}

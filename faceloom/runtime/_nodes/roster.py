@@ -23,14 +23,14 @@ from ray.exceptions import RayError, RayTaskError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from faceloom.errors import UserError
-from faceloom.host._waiting import set_waiting
+from faceloom.host._waiting import set_wait_reason
 from faceloom.runtime._nodes import check
-from faceloom.runtime._nodes.bars import Bars
-from faceloom.runtime._nodes.check import Fault, Sight
-from faceloom.runtime._nodes.needs import Need, Scope, find_scope
+from faceloom.runtime._nodes.bars import BarredNodes
+from faceloom.runtime._nodes.check import NodeFault, PathSnapshot
+from faceloom.runtime._nodes.needs import NodeRequirement, RequirementScope, find_scope
 from faceloom.runtime.ray_errors import reason
 from faceloom.storage import _board
-from faceloom.storage._guard import unguarded
+from faceloom.storage._guard import suspend_guard
 from faceloom.storage.transfers import current
 
 logger = getLogger("faceloom.engine")
@@ -67,13 +67,13 @@ def check_nodes(*pools: Resources, wait: bool = False, wait_s: float | None = No
         return roster.update(pools, wait, wait_s) if (roster := _find_roster()) else set()
 
 
-def note_work() -> None:
+def record_work_started() -> None:
     """Work has begun, so the set-up is no longer refused."""
     if roster := _find_roster():
         roster.has_begun = True
 
 
-def bar_node(node: str, told: str, *, sights: Sequence[Sight] = (), pause_s: float = 0.0) -> bool:
+def bar_node(node: str, told: str, *, sights: Sequence[PathSnapshot] = (), pause_s: float = 0.0) -> bool:
     """Give ``node`` no work for ``pause_s``, and until it passes its check and sees ``sights``. ``told`` follows its name.
 
     Returns whether it is barred. It is not if it is gone, or if this process checks no nodes.
@@ -86,39 +86,39 @@ def bar_node(node: str, told: str, *, sights: Sequence[Sight] = (), pause_s: flo
         return node in roster.bars
 
 
-def list_barred() -> list[str]:
+def list_barred_nodes() -> list[str]:
     """The ids of the nodes that get no work."""
     if roster := _find_roster():
         return list(roster.bars)
-    return (_board.is_worker() and _board.read("barred")) or []
+    return (_board.is_ray_worker() and _board.get_shared_value("barred")) or []
 
 
-def describe_barred(needs: Resources) -> str | None:
+def describe_barred_nodes(needs: Resources) -> str | None:
     """Say why no node works that has what a worker ``needs``. None if one does, or if there is none."""
     with _lock:
         return (roster.bars.describe(roster.list_missed(needs)) or None) if (roster := _find_roster()) else None
 
 
-def is_able(has: Resources, needs: Resources) -> bool:
+def can_host_worker(has: Resources, needs: Resources) -> bool:
     """Whether a node that ``has`` these resources could hold a worker."""
     return all(has.get(kind, 0) >= amount for kind, amount in needs.items())
 
 
-def is_checking() -> bool:
+def is_checking_nodes() -> bool:
     """Whether this process, or its driver, checks nodes."""
-    return _find_roster() is not None or (_board.is_worker() and _board.read("barred") is not None)
+    return _find_roster() is not None or (_board.is_ray_worker() and _board.get_shared_value("barred") is not None)
 
 
-def may_work(node: str) -> bool:
+def has_passed_check(node: str) -> bool:
     """Whether ``node`` has passed. The driver waits for the verdict."""
-    if not is_checking() or _board.read(f"passed/{node}"):
+    if not is_checking_nodes() or _board.get_shared_value(f"passed/{node}"):
         return True
-    return not _board.is_worker() and node not in check_nodes(wait=True)
+    return not _board.is_ray_worker() and node not in check_nodes(wait=True)
 
 
-def refuse_unchecked() -> None:
+def refuse_unchecked_node() -> None:
     """In a task: raise :class:`UncheckedNodeError` unless its node may work."""
-    if _board.is_worker() and not may_work(ray.get_runtime_context().get_node_id()):
+    if _board.is_ray_worker() and not has_passed_check(ray.get_runtime_context().get_node_id()):
         time.sleep(_LOOK_S)  # a crew tries again at once
         raise UncheckedNodeError
 
@@ -139,34 +139,34 @@ def blame_node(node: str, error: str, files: Sequence[str], needs: Resources) ->
         return (roster := _find_roster()) is not None and roster.blame(node, error, files, needs)
 
 
-def _find_roster() -> "_Roster | None":
+def _find_roster() -> "_NodeRoster | None":
     scope = find_scope()
     node = global_worker.node
-    if scope is None or node is None or node.head or _board.is_worker() or not (job := _board.find_job()):
+    if scope is None or node is None or node.head or _board.is_ray_worker() or not (job := _board.get_ray_job_id()):
         return None
     with _lock:
         if scope.roster is None or scope.roster.job != job:
-            scope.roster = _Roster(scope, job)
+            scope.roster = _NodeRoster(scope, job)
             scope.at_end.callback(scope.roster.close)
-        roster: _Roster = scope.roster
+        roster: _NodeRoster = scope.roster
     return roster
 
 
-class _Roster:
-    def __init__(self, scope: Scope, job: str) -> None:
+class _NodeRoster:
+    def __init__(self, scope: RequirementScope, job: str) -> None:
         self._scope = scope
         self.job = job
-        self.bars = Bars()
+        self.bars = BarredNodes()
         self.has_begun = False
         self._nodes: dict[str, Any] = {}
         self._resources: dict[str, Resources] = {}
         """Also of the nodes that have left."""
         self._missed: set[str] = set()
         self._unseen: set[tuple[str, ...]] = set()
-        self._needs: list[Need] | None = None
-        self._sights: dict[Need, Sight] = {}
-        self._passed: dict[str, set[Need]] = {}
-        self._asked: dict[str, tuple[ray.ObjectRef, list[Need]]] = {}
+        self._needs: list[NodeRequirement] | None = None
+        self._sights: dict[NodeRequirement, PathSnapshot] = {}
+        self._passed: dict[str, set[NodeRequirement]] = {}
+        self._asked: dict[str, tuple[ray.ObjectRef, list[NodeRequirement]]] = {}
         self._silent_since: dict[str, float] = {}
         self._met: set[object] = set()
 
@@ -178,11 +178,11 @@ class _Roster:
                 told = f"no node is left for the work: {self.bars.describe(missed)}"
                 if time.monotonic() >= until:
                     raise UserError(told)
-                set_waiting(self, told)
+                set_wait_reason(self, told)
                 time.sleep(_LOOK_S)
                 self._check(pools, wait=True)
         finally:
-            set_waiting(self, None)
+            set_wait_reason(self, None)
         return {node for node in self._nodes if node in self.bars or node not in self._passed}
 
     def list_missed(self, needs: Resources) -> list[str]:
@@ -190,7 +190,7 @@ class _Roster:
         able = self._list_able(needs) if self.bars else []
         return able if all(node in self.bars for node in able) else []
 
-    def bar(self, node: str, told: str, sights: Sequence[Sight] = (), pause_s: float = 0.0) -> None:
+    def bar(self, node: str, told: str, sights: Sequence[PathSnapshot] = (), pause_s: float = 0.0) -> None:
         if node in self._nodes:
             self._asked.pop(node, None)  # that answer would be older than the trouble
             self.bars.add(node, self._nodes[node]["NodeManagerHostname"], told, sights, pause_s)
@@ -200,14 +200,16 @@ class _Roster:
             return True
         if tuple(files) in self._unseen:
             return False
-        with unguarded():  # the worker has spent the tries
-            sources = [check.take_sight(Need.from_path("source", file)) for file in files]
+        with suspend_guard():  # the worker has spent the tries
+            sources = [check.take_path_snapshot(NodeRequirement.from_path("source", file)) for file in files]
         if not all(sight.digest for sight in sources):
             return False
         folders = {need.path for need in self._needs or () if need.kind != "source" and "://" not in need.path}
-        sights = [*(check.take_sight(Need("folder", path)) for path in sorted(folders)), *sources]
+        sights = [*(check.take_path_snapshot(NodeRequirement("folder", path)) for path in sorted(folders)), *sources]
         try:
-            while (fault := ray.get(_ask(node, sights), timeout=_ANSWER_S)) and _holds(fault := Fault(*fault)):
+            while (fault := ray.get(_start_node_check(node, sights), timeout=_ANSWER_S)) and _holds(
+                fault := NodeFault(*fault)
+            ):
                 if not self._is_sure(node, fault):
                     continue
                 if fault.sight in sources and self._is_unseen(node, sources, needs):
@@ -225,30 +227,30 @@ class _Roster:
         return error in _MISSING and not self._recurs(tuple(files))  # the node's cache has lagged
 
     def close(self) -> None:
-        with suppress(Exception), unguarded():  # cluster or storage may be gone
+        with suppress(Exception), suspend_guard():  # cluster or storage may be gone
             self._remove_markers()
-            if _board.find_job() == self.job:
-                _board.post("barred", None)
+            if _board.get_ray_job_id() == self.job:
+                _board.put_shared_value("barred", None)
                 for node in {*self._passed, *self.bars}:
-                    _board.post(f"passed/{node}", None)
+                    _board.put_shared_value(f"passed/{node}", None)
 
     def _list_able(self, needs: Resources) -> list[str]:
-        return [node for node in self._nodes if is_able(self._resources[node], needs)]
+        return [node for node in self._nodes if can_host_worker(self._resources[node], needs)]
 
-    def _is_unseen(self, node: str, sources: Sequence[Sight], needs: Resources) -> bool:
+    def _is_unseen(self, node: str, sources: Sequence[PathSnapshot], needs: Resources) -> bool:
         """Whether ``node`` still reads other files, and no other node reads ``sources``."""
         known = [need for need in self._needs or () if need.kind == "source"]
-        known += [Need("source", file) for sight in sources for file in _find_neighbour(sight.need.path)]
-        with unguarded():
-            sights = [check.take_sight(need) for need in known if all(need != each.need for each in sources)]
+        known += [NodeRequirement("source", file) for sight in sources for file in _find_neighbour(sight.need.path)]
+        with suspend_guard():
+            sights = [check.take_path_snapshot(need) for need in known if all(need != each.need for each in sources)]
         if len(self._unseen) >= _UNSEEN or not any(sight.digest for sight in sights):
             return False
-        if ray.get(_ask(node, sights), timeout=_ANSWER_S):
+        if ray.get(_start_node_check(node, sights), timeout=_ANSWER_S):
             return False
         sights = [each._replace(room=0) for each in sources]
-        calls = [_ask(other, sights) for other in self._list_able(needs) if other != node]
+        calls = [_start_node_check(other, sights) for other in self._list_able(needs) if other != node]
         while calls:
-            ended, calls = ray.wait(calls, timeout=2 * check.CACHE_S)
+            ended, calls = ray.wait(calls, timeout=2 * check.NFS_CACHE_S)
             with suppress(RayError):
                 if not ended or ray.get(ended[0]) is None:
                     return not ended
@@ -277,7 +279,7 @@ class _Roster:
             self._remove_markers()
         self._report(pools)
 
-    def _ask_new(self, needs: Sequence[Need]) -> bool:
+    def _ask_new(self, needs: Sequence[NodeRequirement]) -> bool:
         """Returns whether any answer is awaited."""
         self._nodes = {node["NodeID"]: node for node in ray.nodes() if node["Alive"]}
         self._resources |= {node: each["Resources"] for node, each in self._nodes.items()}
@@ -286,8 +288,8 @@ class _Roster:
                 continue
             new = [need for need in needs if bar or need not in self._passed.get(node, ())]
             if new or bar or node not in self._passed:
-                with unguarded() if bar else nullcontext():  # the work waits out an outage, and names it
-                    fresh = {need: check.take_sight(need) for need in new if need not in self._sights}
+                with suspend_guard() if bar else nullcontext():  # the work waits out an outage, and names it
+                    fresh = {need: check.take_path_snapshot(need) for need in new if need not in self._sights}
                 sights = [(self._sights | fresh)[need] for need in new]
                 if bar:
                     bar.checked_at = time.monotonic()
@@ -296,10 +298,10 @@ class _Roster:
                             check.remove_marker(sight)
                         continue
                 self._sights |= fresh
-                self._asked[node] = _ask(node, [*sights, *(bar.sights if bar else ())]), new
+                self._asked[node] = _start_node_check(node, [*sights, *(bar.sights if bar else ())]), new
         return bool(self._asked)
 
-    def _handle_check_result(self, node: str, call: ray.ObjectRef, asked: Sequence[Need]) -> None:
+    def _handle_check_result(self, node: str, call: ray.ObjectRef, asked: Sequence[NodeRequirement]) -> None:
         """A node that has neither passed nor is barred afterwards is asked again."""
         try:
             answer = ray.get(call)
@@ -313,33 +315,33 @@ class _Roster:
             if answer is None:
                 self._pass(node, asked)
             elif node in self.bars:
-                self._keep_barred(node, Fault(*answer))
-            elif _holds(fault := Fault(*answer)):
+                self._keep_barred(node, NodeFault(*answer))
+            elif _holds(fault := NodeFault(*answer)):
                 if self._is_sure(node, fault):
                     self.bar(node, fault.told)
             elif fault.sight and self._sights.get(need := fault.sight.need) == fault.sight:
                 check.remove_marker(self._sights.pop(need))
                 if self._recurs((node, need)):  # the driver has the same trouble, and its work will name that
-                    self._sights[need] = Sight(need)
+                    self._sights[need] = PathSnapshot(need)
 
-    def _pass(self, node: str, asked: Sequence[Need]) -> None:
+    def _pass(self, node: str, asked: Sequence[NodeRequirement]) -> None:
         self._passed.setdefault(node, set()).update(asked)
         self._met.discard(node)
         if node not in self.bars:
-            _board.post(f"passed/{node}", True)
+            _board.put_shared_value(f"passed/{node}", True)
         elif set(asked) >= set(self._needs or ()):
             self.bars.lift(node)
 
-    def _keep_barred(self, node: str, fault: Fault) -> None:
+    def _keep_barred(self, node: str, fault: NodeFault) -> None:
         bar = self.bars[node]
-        with unguarded():
+        with suspend_guard():
             holds = _holds(fault)
         if holds:
             bar.told = fault.told
         else:  # the file has changed since
             bar.sights = [sight for sight in bar.sights if sight != fault.sight]
 
-    def _is_sure(self, node: str, fault: Fault) -> bool:
+    def _is_sure(self, node: str, fault: NodeFault) -> bool:
         """A bucket must fail twice, because an outage may have ended between the node's request and the driver's."""
         return not (fault.sight and "://" in (fault.sight.file or "")) or self._recurs(node)
 
@@ -369,7 +371,7 @@ class _Roster:
     def _has_worked(self, needs: Resources) -> bool:
         """Whether the set-up is known to be right: work has begun, or a node with these ``needs`` has passed for all."""
         return self.has_begun or any(
-            passed >= set(self._needs or ()) and is_able(self._resources[node], needs)
+            passed >= set(self._needs or ()) and can_host_worker(self._resources[node], needs)
             for node, passed in self._passed.items()
         )
 
@@ -378,14 +380,14 @@ class _Roster:
             check.remove_marker(self._sights.popitem()[1])
 
 
-def _reduce_need(need: Need) -> Need:
+def _reduce_need(need: NodeRequirement) -> NodeRequirement:
     """Nothing is written until the command has made its output."""
     is_unmade = need.kind == "output" and "://" not in need.path and not os.path.isdir(need.path)  # noqa: PTH112 - never raises
-    return Need("folder", need.path) if is_unmade else need
+    return NodeRequirement("folder", need.path) if is_unmade else need
 
 
-def _holds(fault: Fault) -> bool:
-    return fault.sight is None or check.compare_sight(fault.sight) is None
+def _holds(fault: NodeFault) -> bool:
+    return fault.sight is None or check.compare_path_snapshot(fault.sight) is None
 
 
 def _find_neighbour(file: str) -> list[str]:
@@ -395,9 +397,9 @@ def _find_neighbour(file: str) -> list[str]:
     return []
 
 
-def _ask(node: str, sights: Sequence[Sight]) -> ray.ObjectRef:
-    code = check.describe_code()
-    question = partial(check.find_fault_in_time, code, sights, current().config.scratch)
+def _start_node_check(node: str, sights: Sequence[PathSnapshot]) -> ray.ObjectRef:
+    code = check.get_code_versions()
+    question = partial(check.find_fault_with_timeout, code, sights, current().config.scratch)
     task = _CHECK.options(scheduling_strategy=NodeAffinitySchedulingStrategy(node, soft=False))
     # Inside a list, Ray leaves the question unread until the versions have been compared.
     call: ray.ObjectRef = task.remote(code["Faceloom"], [ray.put(question)])

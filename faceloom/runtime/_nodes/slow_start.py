@@ -32,7 +32,7 @@ _PORTS = range(20_000, 32_768)
 
 
 @contextmanager
-def patient() -> Iterator[None]:
+def extend_startup_timeouts() -> Iterator[None]:
     """A node that starts within this block waits five minutes for its processes, unless the user's settings say otherwise."""
     unset = {name: value for name, value in _TIMEOUTS.items() if name not in os.environ}
     start = services.start_raylet
@@ -50,14 +50,14 @@ def patient() -> Iterator[None]:
 
 def _start_with_ports(start: Any, *arguments: Any, **named: Any) -> Any:
     given = signature(start).bind(*arguments, **named).arguments
-    ports = dict(zip(_AGENTS, _free_ports(len(_AGENTS)), strict=False))
+    ports = dict(zip(_AGENTS, _find_free_ports(len(_AGENTS)), strict=False))
     if _LISTEN in ports:
         # The node reads this one from the agent's file even if it was given.
         _raylet.persist_port(given["session_dir"], given["node_id"], _LISTEN, ports[_LISTEN])  # type: ignore[attr-defined,unused-ignore]
     return start(**given | ports)
 
 
-def _free_ports(count: int) -> set[int]:
+def _find_free_ports(count: int) -> set[int]:
     """``count`` ports that nothing uses; fewer if they are hard to find."""
     free: set[int] = set()
     for _ in range(100):

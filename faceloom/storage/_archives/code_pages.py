@@ -11,9 +11,9 @@ from contextlib import suppress
 from functools import cache
 from itertools import pairwise
 
-STANDARD = "cp437"
+DEFAULT_CODE_PAGE = "cp437"
 _LATIN = {
-    STANDARD: "üäöß éèàêçôîâëïùû óáíéñúü àèùòìé äöåé",
+    DEFAULT_CODE_PAGE: "üäöß éèàêçôîâëïùû óáíéñúü àèùòìé äöåé",
     "cp850": "ãçáéíóêõúâôà åøæé óáíéñúüàèòç éèàêçôîâëïùû üäöß ðíáóæöúþýé äõüö",
     "cp852": "łęążóśćńź íáéěýřčžšůúľťňôďä áéóöőíüúű ăţşîâ čšžćđ",
     "cp857": "ıüşçğöİâ",
@@ -54,7 +54,7 @@ _WIDE = {
     ),
 }
 """Common characters, and the codes of those that the standard counts as usual."""
-_COMMON_PAGES = (STANDARD, "cp866", "cp874", *_WIDE)
+_COMMON_PAGES = (DEFAULT_CODE_PAGE, "cp866", "cp874", *_WIDE)
 _SIGNS = "№°ºª«»–—‘’“”…·\u3000、。・「」『』【】《》（）！？，：～＿－０１２３４５６７８９"
 _RUN = re.compile(r"[^\0-\x7f]+")
 _MIXED = re.compile(r"(?<=[A-Za-z])[^\0-\x7f]|(?<=[^\0-\x7f])[A-Za-z]")
@@ -68,17 +68,17 @@ def guess_code_page(names: Iterable[bytes]) -> str:
     others = (name for name in names if name.decode(errors="ignore").encode() != name)
     parts = dict.fromkeys(part for name in others for part in re.split(rb"[ -?]+", name) if not part.isascii())
     sample = b" ".join([*parts][:_MOST_PARTS])
-    return min(_list_languages(), key=lambda each: _count_bits(sample, *each))[0] if sample else STANDARD
+    return min(_list_languages(), key=lambda each: _count_bits(sample, *each))[0] if sample else DEFAULT_CODE_PAGE
 
 
-def decode_in(raw: bytes, page: str) -> str:
+def decode_zip_name(raw: bytes, page: str) -> str:
     """A name of a zip whose code page is ``page``. Another program may have added it in UTF-8, or it is that by chance."""
     raw, usual = raw.partition(b"\0")[0], dict(_list_languages())[page]
     fits = page not in _LATIN and all(each.isascii() or each in usual for each in raw.decode(page, "replace"))
     for encoding in (page, "utf-8") if fits else ("utf-8", page):
         with suppress(UnicodeDecodeError):
             return raw.decode(encoding)
-    return raw.decode(STANDARD)
+    return raw.decode(DEFAULT_CODE_PAGE)
 
 
 def _count_bits(sample: bytes, page: str, costs: dict[str, float]) -> float:

@@ -3,17 +3,15 @@
 from typing import NamedTuple
 
 CHUNK_BYTES = 1 << 20
-MOST_MEMBERS = 5_000_000
-MOST_EXPANSION = 200
+MAX_MEMBERS = 5_000_000
+MAX_EXPANSION_RATIO = 200
 """Footage hardly shrinks in an archive; zeros shrink to a thousandth."""
-FREE_BYTES = 256 << 20
+EXPANSION_ALLOWANCE_BYTES = 256 << 20
 """So much of an archive may expand further, as silence and blank frames do."""
 
-DAMAGED = "is damaged; download the archive again"
-EXPANDS = (
-    f"expands to more than {MOST_EXPANSION} times its size, which footage does not; unpack it yourself if you trust it"
-)
-LINK = "is a link, not a file; pack the file itself"
+DAMAGED_MESSAGE = "is damaged; download the archive again"
+EXPANSION_MESSAGE = f"expands to more than {MAX_EXPANSION_RATIO} times its size, which footage does not; unpack it yourself if you trust it"
+LINK_MESSAGE = "is a link, not a file; pack the file itself"
 
 
 class ArchiveError(OSError):
@@ -33,7 +31,7 @@ class FormatError(Exception):
     """Raised by code that knows no path. The text is the ``problem`` of an :class:`ArchiveError`."""
 
 
-class Entry(NamedTuple):
+class ArchiveEntry(NamedTuple):
     """A row of an index. Sizes and positions are in bytes."""
 
     name: str

@@ -12,8 +12,15 @@ from ctypes import c_char_p, c_int, c_uint, c_ulong, c_void_p
 from functools import cache
 from typing import NamedTuple
 
-from faceloom.storage._archives.entries import CHUNK_BYTES, DAMAGED, EXPANDS, FREE_BYTES, MOST_EXPANSION, FormatError
-from faceloom.storage._archives.parts import Cursor, Parts
+from faceloom.storage._archives.entries import (
+    CHUNK_BYTES,
+    DAMAGED_MESSAGE,
+    EXPANSION_ALLOWANCE_BYTES,
+    EXPANSION_MESSAGE,
+    MAX_EXPANSION_RATIO,
+    FormatError,
+)
+from faceloom.storage._archives.parts import ArchiveCursor, ArchiveFiles
 
 _STEP_BYTES = 32 << 10
 _RAW = -zlib.MAX_WBITS
@@ -29,7 +36,7 @@ _IN_LAST_BLOCK = 64
 _BETWEEN_BLOCKS = 128
 
 
-class Point(NamedTuple):
+class GzipAccessPoint(NamedTuple):
     """A block begins ``bits`` before byte ``packed`` of the file. It unpacks to ``position``, which ``history`` precedes."""
 
     position: int
@@ -54,14 +61,14 @@ class Inflater:
     The attribute ``point`` is the last one that it passed. Its methods raise :class:`FormatError`.
     """
 
-    def __init__(self, parts: Parts, point: Point | None = None, stop: int | None = None) -> None:
-        self.point = point or Point(0, 0, 0, b"")
+    def __init__(self, parts: ArchiveFiles, point: GzipAccessPoint | None = None, stop: int | None = None) -> None:
+        self.point = point or GzipAccessPoint(0, 0, 0, b"")
         self.position, packed, bits, history = self.point
         self._parts = parts
         self._is_raw = packed > 0
         self._has_ended = False
-        self._free = FREE_BYTES
-        self._cursor = Cursor(parts, packed - bool(bits), stop, 2 * _STEP_BYTES)
+        self._free = EXPANSION_ALLOWANCE_BYTES
+        self._cursor = ArchiveCursor(parts, packed - bool(bits), stop, 2 * _STEP_BYTES)
         self._zlib = _load_zlib()
         self._stream = _Stream()
         self._handle = ctypes.byref(self._stream)
@@ -104,14 +111,14 @@ class Inflater:
         if status == _NO_PROGRESS and not given:
             raise self._parts.make_truncation_error()
         if status not in (_OK, _STREAM_END, _NO_PROGRESS):  # the end of a block may need no new byte
-            raise FormatError(DAMAGED)
+            raise FormatError(DAMAGED_MESSAGE)
         data = ctypes.string_at(self._out, count - stream.avail_out)
         used = len(given) - stream.avail_in
         self._input = given[used:]
         self.position += len(data)
-        self._free = min(FREE_BYTES, self._free + MOST_EXPANSION * used - len(data))
+        self._free = min(EXPANSION_ALLOWANCE_BYTES, self._free + MAX_EXPANSION_RATIO * used - len(data))
         if self._free < 0:
-            raise FormatError(EXPANDS)
+            raise FormatError(EXPANSION_MESSAGE)
         if status == _STREAM_END:
             self.checked = self.position
             self._begin_next()
@@ -119,7 +126,9 @@ class Inflater:
             self._free -= _BLOCK_COST_BYTES
             self._zlib.inflateGetDictionary(self._handle, self._out, ctypes.byref(length := c_uint()))
             history = ctypes.string_at(self._out, length.value)
-            self.point = Point(self.position, self.compressed_position, stream.data_type & _UNUSED_BITS, history)
+            self.point = GzipAccessPoint(
+                self.position, self.compressed_position, stream.data_type & _UNUSED_BITS, history
+            )
         return data
 
     def _begin_next(self) -> None:

@@ -16,22 +16,22 @@ from typing import Any, NamedTuple
 
 from faceloom.host import _locks
 from faceloom.host.user_folders import temporary_folder
-from faceloom.storage._archives.entries import ArchiveError, Entry
-from faceloom.storage._archives.gzips import Point
-from faceloom.storage._archives.names import split_member
-from faceloom.storage._archives.parts import Parts
-from faceloom.storage._archives.scanning import FORMAT, NESTED, write_index
-from faceloom.storage._archives.scouting import Spread, map_threads
+from faceloom.storage._archives.entries import ArchiveEntry, ArchiveError
+from faceloom.storage._archives.gzips import GzipAccessPoint
+from faceloom.storage._archives.names import split_member_path
+from faceloom.storage._archives.parts import ArchiveFiles
+from faceloom.storage._archives.scanning import INDEX_FORMAT_VERSION, NESTED_ARCHIVE_MESSAGE, write_index
+from faceloom.storage._archives.scouting import ParallelMap, map_threads
 from faceloom.storage._archives.sharing import announce_index, copy_index
 
 _TRUSTED_S = 5.0
 """For each of its parts, a remote archive counts as unchanged for so long, unless it is listed or a read fails."""
 _UNUSED_S = 3 * 24 * 3600
 _REMEMBERED = 4096
-_recent: dict[str, tuple[float, "Index"]] = {}
+_recent_indexes: dict[str, tuple[float, "ArchiveIndex"]] = {}
 
 
-class Member(NamedTuple):
+class ArchiveMember(NamedTuple):
     """A file in an archive. ``size`` is in bytes, unpacked."""
 
     name: str
@@ -42,63 +42,63 @@ class Member(NamedTuple):
     """Why it cannot be read, as the rest of a sentence that begins with its path."""
 
 
-class Index:
+class ArchiveIndex:
     """One version of an archive. ``kind`` is zip, tar, tgz or parquet; ``problem`` says why members are not listed."""
 
-    def __init__(self, archive: str, parts: Parts, spread: Spread = map_threads) -> None:
+    def __init__(self, archive: str, parts: ArchiveFiles, spread: ParallelMap = map_threads) -> None:
         self.archive = archive
         self.parts = parts
-        self.key = _digest([FORMAT, *((str(path), *rest) for path, *rest in parts.files)])
-        self._file = find_folder() / self.key
+        self.key = _digest([INDEX_FORMAT_VERSION, *((str(path), *rest) for path, *rest in parts.files)])
+        self._file = ensure_index_folder() / self.key
         self.kind: str | None
         self.problem: str | None
         self.kind, self.problem = next(self._query("SELECT * FROM archive", spread=spread))
 
-    def list_members(self, folder: str = "") -> Iterator[Member]:
+    def list_members(self, folder: str = "") -> Iterator[ArchiveMember]:
         """The files at any depth below ``folder``, in the order of their names."""
         # "0" follows "/", and SQLite sorts bytes after all text.
         bounds = (f"{folder}/", f"{folder}0") if folder else ("", b"")
         rows = self._query("SELECT * FROM entries WHERE name >= ? AND name < ? ORDER BY name", *bounds)
-        return (self.describe(Entry(*row)) for row in rows)
+        return (self.describe(ArchiveEntry(*row)) for row in rows)
 
-    def describe(self, entry: Entry) -> Member:
+    def describe(self, entry: ArchiveEntry) -> ArchiveMember:
         """What a listing says of ``entry``."""
         version = f"{self._version}+{entry.start}" if self.kind == "tar" else f"{entry.crc:08x}"
-        return Member(entry.name, entry.size, version, entry.problem)
+        return ArchiveMember(entry.name, entry.size, version, entry.problem)
 
-    def find(self, name: str) -> Entry | None:
+    def find(self, name: str) -> ArchiveEntry | None:
         """The entry of the file ``name``, if there is one. Its former name will do."""
         query = (
             "SELECT * FROM entries WHERE name IN (?, (SELECT name FROM formers WHERE former = ?)) ORDER BY name != ?"
         )
-        return next((Entry(*row) for row in self._query(query, name, name, name)), None)
+        return next((ArchiveEntry(*row) for row in self._query(query, name, name, name)), None)
 
     def read_former_names(self) -> dict[str, str]:
         """Name → the garbled one that released versions gave a zip's member, and begun builds have; "" if they missed it."""
         return dict(self._query("SELECT name, coalesce(former, '') FROM formers ORDER BY name"))
 
-    def require(self, name: str) -> Entry:
+    def require(self, name: str) -> ArchiveEntry:
         """The entry of a file that can be read. Raises :class:`ArchiveError` or ``FileNotFoundError``."""
         if entry := self.find(name):
             if entry.problem:
                 raise ArchiveError(f"{self.archive}!/{name}", entry.problem)
             return entry
-        if inner := split_member(name):
-            raise ArchiveError(f"{self.archive}!/{inner[0]}", NESTED)
+        if inner := split_member_path(name):
+            raise ArchiveError(f"{self.archive}!/{inner[0]}", NESTED_ARCHIVE_MESSAGE)
         if self.problem:
             raise ArchiveError(self.archive, self.problem)
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), f"{self.archive}!/{name}")
 
-    def find_access_point(self, position: int) -> Point | None:
+    def find_access_point(self, position: int) -> GzipAccessPoint | None:
         """In a .tgz, the last point up to ``position``."""
         rows = self._query("SELECT * FROM points WHERE position <= ? ORDER BY position DESC LIMIT 1", position)
-        return next((Point(*row) for row in rows), None)
+        return next((GzipAccessPoint(*row) for row in rows), None)
 
     @cached_property
     def _version(self) -> str:
         return _digest([(file.size, file.version) for file in self.parts.files])
 
-    def _query(self, query: str, *values: object, spread: Spread = map_threads) -> Iterator[Any]:
+    def _query(self, query: str, *values: object, spread: ParallelMap = map_threads) -> Iterator[Any]:
         try:
             try:
                 os.utime(self._file)
@@ -117,39 +117,39 @@ class Index:
         """A connection for each question is quick, and safe with threads and forks."""
         return sqlite3.connect(f"{self._file.as_uri()}?mode=ro&immutable=1", uri=True, check_same_thread=False)
 
-    def _write(self, spread: Spread) -> None:
-        self._file = find_folder() / self.key
+    def _write(self, spread: ParallelMap) -> None:
+        self._file = ensure_index_folder() / self.key
         _remove_unused(self._file.parent)
         lock = self._file.with_suffix(".lock")
         with lock.open("w") as held:
-            draft = _locks.claim_draft(held.fileno(), self._file)
+            draft = _locks.claim_temporary_path(held.fileno(), self._file)
             if not self._file.exists():
                 draft.unlink(missing_ok=True)  # of a process that failed
-                if not copy_index(find_folder, self.key, draft):
+                if not copy_index(ensure_index_folder, self.key, draft):
                     write_index(self.parts, draft, spread)
                 draft.replace(self._file)
                 announce_index(self.key)
             lock.unlink(missing_ok=True)
 
 
-def read_index(archive: str, *, fresh: bool = True, spread: Spread = map_threads) -> Index:
+def read_index(archive: str, *, fresh: bool = True, spread: ParallelMap = map_threads) -> ArchiveIndex:
     """The index of ``archive``, which is a path or a URL; for an archive in parts, of the first part.
 
     Without ``fresh``, remote storage is asked for the version only every few seconds. Raises ``OSError`` if the storage does
     not deliver the archive. A fault of the archive itself is the index's ``problem``. ``spread`` runs the scouts of a tar.
     """
-    until_s, index = _recent.get(archive, (0.0, None))
+    until_s, index = _recent_indexes.get(archive, (0.0, None))
     if index is None or fresh or time.monotonic() >= until_s:
-        parts = Parts.find(archive)
+        parts = ArchiveFiles.find(archive)
         if index is None or index.parts != parts:
-            index = Index(archive, parts, spread)
-        if len(_recent) >= _REMEMBERED:
-            _recent.clear()
-        _recent[archive] = time.monotonic() + _TRUSTED_S * len(parts.files) * parts.are_remote, index
+            index = ArchiveIndex(archive, parts, spread)
+        if len(_recent_indexes) >= _REMEMBERED:
+            _recent_indexes.clear()
+        _recent_indexes[archive] = time.monotonic() + _TRUSTED_S * len(parts.files) * parts.are_remote, index
     return index
 
 
-def find_folder() -> Path:
+def ensure_index_folder() -> Path:
     """The folder of this node's indexes. It ignores ``storage.scratch``, which not every command knows."""
     folder = temporary_folder() / "archives"
     folder.mkdir(exist_ok=True)
@@ -158,7 +158,7 @@ def find_folder() -> Path:
 
 def remove_indexes() -> None:
     """Delete this node's indexes, except those that are being written. Raises ``OSError``."""
-    for file in find_folder().iterdir():
+    for file in ensure_index_folder().iterdir():
         if not file.suffix:
             file.unlink(missing_ok=True)
         elif file.suffix == ".draft":

@@ -36,23 +36,23 @@ def is_later_part(name: str, siblings: Container[str]) -> bool:
         return f"{name[:-2]}ip" in siblings
     if name.endswith("9000") and f"{name[:-4]}89" in siblings:
         return True
-    return (before := name_part(name, -1)) is not None and before in siblings
+    return (before := get_part_name(name, -1)) is not None and before in siblings
 
 
-def follow_parts(first: str, describe: Callable[[str], T | None]) -> Iterator[T]:
+def iter_later_parts(first: str, describe: Callable[[str], T | None]) -> Iterator[T]:
     """``describe`` of each part after the ``first``, until it gives None."""
     for step in range(1, _MOST_PARTS):
-        if (name := name_part(first, step)) is None:
+        if (name := get_part_name(first, step)) is None:
             return
         if (found := describe(name)) is None:
             if name.endswith("90") and (found := describe(f"{name}00")):  # `split -d` counts 89, 9000, 9001, …
                 yield found
-                yield from follow_parts(f"{name}00", describe)
+                yield from iter_later_parts(f"{name}00", describe)
             return
         yield found
 
 
-def name_part(name: str, step: int) -> str | None:
+def get_part_name(name: str, step: int) -> str | None:
     """The name of the part that comes ``step`` after this one; None if there can be none."""
     if (found := _PART.search(name[-32:])) is None:
         return None
@@ -68,12 +68,12 @@ def name_part(name: str, step: int) -> str | None:
     return stem + "".join(letters[number // unit % len(letters)] for unit in units)
 
 
-def name_stem(name: str) -> str:
+def get_archive_stem(name: str) -> str:
     """The name of an archive without its suffix and its part."""
     return name[:-8] if is_parquet(name) else _WHOLE.sub("", _PART.sub("", name))
 
 
-def split_member(path: str) -> tuple[str, str] | None:
+def split_member_path(path: str) -> tuple[str, str] | None:
     """The archive and the name in it, which is empty for ``ARCHIVE!``. None for any other path."""
     for mark in _MARK.finditer(path) if "!" in path else ():
         archive = path[: mark.start()]

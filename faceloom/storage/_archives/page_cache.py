@@ -7,25 +7,27 @@ from contextlib import suppress
 from pathlib import Path
 
 from faceloom.host import _locks
-from faceloom.storage._archives.entries import CHUNK_BYTES, Entry
-from faceloom.storage._archives.index import Index, find_folder
-from faceloom.storage._archives.pages import BLOCK_BYTES, SNAPPY, ArrowFile, Page
-from faceloom.storage._archives.parts import Cursor
+from faceloom.storage._archives.entries import CHUNK_BYTES, ArchiveEntry
+from faceloom.storage._archives.index import ArchiveIndex, ensure_index_folder
+from faceloom.storage._archives.pages import SNAPPY_BLOCK_BYTES, SNAPPY_METHOD, ArrowFile, ParquetPageReader
+from faceloom.storage._archives.parts import ArchiveCursor
 
 _KEPT_BYTES = _PAGE_BYTES = 2 << 30
 
 
-def read_video(index: Index, entry: Entry, first: int) -> Iterator[bytes]:
+def read_parquet_video(index: ArchiveIndex, entry: ArchiveEntry, first: int) -> Iterator[bytes]:
     """The content, unchecked. The first request asks for ``first`` bytes. Raises :class:`FormatError` and ``OSError``."""
     stop = entry.start + entry.packed
-    page = Page(ArrowFile(index.parts, Cursor(index.parts, entry.start, stop, first), stop), entry.method)
-    if entry.method <= SNAPPY or max(entry.skip, entry.packed - entry.size) < BLOCK_BYTES:
+    page = ParquetPageReader(
+        ArrowFile(index.parts, ArchiveCursor(index.parts, entry.start, stop, first), stop), entry.method
+    )
+    if entry.method <= SNAPPY_METHOD or max(entry.skip, entry.packed - entry.size) < SNAPPY_BLOCK_BYTES:
         deque(page.read_chunks(entry.skip), 0)
         yield from page.read_chunks(entry.size)
         return
-    kept = find_folder() / f"{index.key}-{entry.start}"  # a takedown removes it with the indexes
+    kept = ensure_index_folder() / f"{index.key}-{entry.start}"  # a takedown removes it with the indexes
     with kept.with_suffix(".lock").open("w") as lock:
-        draft = _locks.claim_draft(lock.fileno(), kept)
+        draft = _locks.claim_temporary_path(lock.fileno(), kept)
         try:
             os.utime(kept)
             file = kept.open("rb")

@@ -10,10 +10,10 @@ from typing import Any, NamedTuple
 
 from faceloom.storage import transfers
 from faceloom.storage._archives.entries import CHUNK_BYTES, ArchiveError, FormatError
-from faceloom.storage._archives.names import follow_parts, name_part
+from faceloom.storage._archives.names import get_part_name, iter_later_parts
 from faceloom.storage._urls import is_remote, parse_path
 
-NEAR_BYTES = 8 << 10
+MAX_READ_THROUGH_BYTES = 8 << 10
 """Reading over so many bytes is cheaper than another request."""
 _FIRST_BYTES = 4 << 10
 _REQUEST_BYTES = 16 << 20
@@ -30,13 +30,13 @@ class _Part(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Parts:
+class ArchiveFiles:
     """The files of an archive as they were at one moment."""
 
     files: tuple[_Part, ...]
 
     @classmethod
-    def find(cls, archive: str) -> "Parts":
+    def find(cls, archive: str) -> "ArchiveFiles":
         """Ask the storage for ``archive`` and the parts that follow it. Raises the errors of the storage."""
 
         def describe_later(name: str) -> _Part | None:
@@ -45,7 +45,7 @@ class Parts:
             except FileNotFoundError:
                 return None
 
-        return cls((_describe(archive), *follow_parts(archive, describe_later)))
+        return cls((_describe(archive), *iter_later_parts(archive, describe_later)))
 
     @property
     def size(self) -> int:
@@ -60,7 +60,7 @@ class Parts:
     def make_truncation_error(self) -> FormatError:
         """The error for an archive that ends too early."""
         last = self.files[-1].path.name
-        if following := name_part(last, 1):
+        if following := get_part_name(last, 1):
             return FormatError(f"is cut off: its part {following} is missing, or {last} is incomplete; download that")
         return FormatError("is cut off; download it again")
 
@@ -92,10 +92,12 @@ class Parts:
         return b"".join(_read_range(*each) for each in self.locate(start, stop))
 
 
-class Cursor:
+class ArchiveCursor:
     """Reads forward from ``position``. Its requests begin with ``first`` bytes, and grow while little is skipped."""
 
-    def __init__(self, parts: Parts, position: int = 0, stop: int | None = None, first: int = _FIRST_BYTES) -> None:
+    def __init__(
+        self, parts: ArchiveFiles, position: int = 0, stop: int | None = None, first: int = _FIRST_BYTES
+    ) -> None:
         self.position = position
         self._parts = parts
         self._ahead = first
@@ -120,7 +122,7 @@ class Cursor:
         """Pass over ``count`` bytes."""
         self.position += count
         self._buffer = self._buffer[count:]
-        if count > NEAR_BYTES:
+        if count > MAX_READ_THROUGH_BYTES:
             self._ahead = _FIRST_BYTES
 
 

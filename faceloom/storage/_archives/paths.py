@@ -10,11 +10,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path, PurePosixPath
 from typing import IO, Any, TypeVar
 
-from faceloom.storage._archives.entries import ArchiveError, Entry
-from faceloom.storage._archives.index import Index, read_index
+from faceloom.storage._archives.entries import ArchiveEntry, ArchiveError
+from faceloom.storage._archives.index import ArchiveIndex, read_index
 from faceloom.storage._archives.names import clean_name
 from faceloom.storage._archives.reading import MemberFile, is_too_large, read_chunks
-from faceloom.storage._archives.shelf import take_from_shelf
+from faceloom.storage._archives.shelf import move_from_member_cache
 from faceloom.storage._urls import _is_url, parse_path
 from faceloom.storage.transfers import TooLarge
 
@@ -120,7 +120,7 @@ class MemberPath:
     def read_bytes(self, start: int | None = None, stop: int | None = None) -> bytes:
         """The content, or a slice of it. Raises :class:`ArchiveError`, also for more than 256 MiB."""
 
-        def read(index: Index, entry: Entry) -> bytes:
+        def read(index: ArchiveIndex, entry: ArchiveEntry) -> bytes:
             wanted = range(entry.size)[start:stop]
             if len(wanted) > _IN_MEMORY_BYTES:
                 raise ArchiveError(str(self), "is too large to be read into memory; unpack it first")
@@ -135,10 +135,10 @@ class MemberPath:
     def download(self, local: Path, max_bytes: int | None) -> None:
         """As :func:`faceloom.storage.transfers.download`. Raises :class:`ArchiveError` for a bad member."""
 
-        def copy(index: Index, entry: Entry) -> None:
+        def copy(index: ArchiveIndex, entry: ArchiveEntry) -> None:
             if max_bytes is not None and is_too_large(index, entry, max_bytes):
                 raise TooLarge
-            if not take_from_shelf(index, entry, local):
+            if not move_from_member_cache(index, entry, local):
                 with local.open("wb") as file:
                     file.writelines(read_chunks(index, entry))
 
@@ -171,13 +171,13 @@ class MemberPath:
             found[name] = {"name": above + name, "size": 0, "type": "directory"} if below else file
         return list(found.values())
 
-    def _holds(self, test: Callable[[Index], bool]) -> bool:
+    def _holds(self, test: Callable[[ArchiveIndex], bool]) -> bool:
         try:
             return test(read_index(self.archive, fresh=False))
         except (FileNotFoundError, NotADirectoryError):
             return False
 
-    def _use(self, read: Callable[[Index, Entry], T]) -> T:
+    def _use(self, read: Callable[[ArchiveIndex, ArchiveEntry], T]) -> T:
         """Call ``read``; once more if it failed because the archive was replaced."""
         index = read_index(self.archive, fresh=False)
         try:

@@ -7,19 +7,19 @@ from contextlib import closing, suppress
 from pathlib import Path
 from tarfile import BLOCKSIZE
 
-from faceloom.storage._archives.code_pages import decode_in, guess_code_page
-from faceloom.storage._archives.entries import EXPANDS, MOST_MEMBERS, Entry, FormatError
-from faceloom.storage._archives.gzips import Inflater, Point
-from faceloom.storage._archives.names import clean_name, is_archive, is_parquet, name_part
-from faceloom.storage._archives.parts import Cursor, Parts
-from faceloom.storage._archives.scouting import ScoutedCursor, Spread
+from faceloom.storage._archives.code_pages import decode_zip_name, guess_code_page
+from faceloom.storage._archives.entries import EXPANSION_MESSAGE, MAX_MEMBERS, ArchiveEntry, FormatError
+from faceloom.storage._archives.gzips import GzipAccessPoint, Inflater
+from faceloom.storage._archives.names import clean_name, get_part_name, is_archive, is_parquet
+from faceloom.storage._archives.parts import ArchiveCursor, ArchiveFiles
+from faceloom.storage._archives.scouting import ParallelMap, PrefetchingCursor
 from faceloom.storage._archives.tars import parse_header, scan_tar
-from faceloom.storage._archives.zips import HEADER, SPANNED, Unnamed, scan_zip
-from faceloom.storage._file_kinds import explain_stand_in
+from faceloom.storage._archives.zips import SPANNED_ZIP_MESSAGE, ZIP_LOCAL_HEADER, UndecodedZipEntry, scan_zip
+from faceloom.storage._file_kinds import explain_placeholder_file
 
-FORMAT = 4
+INDEX_FORMAT_VERSION = 4
 """Raise it whenever an archive would get another index."""
-NESTED = "is an archive inside an archive; unpack the outer one first"
+NESTED_ARCHIVE_MESSAGE = "is an archive inside an archive; unpack the outer one first"
 _UNCHECKED = "is damaged, and gzip cannot tell in which member; download it again, or unpack it and check the files"
 _NAME_LENGTH = 4096
 _TEXT_BYTES = 512 << 20
@@ -27,12 +27,12 @@ _SCHEMA = f"""
     PRAGMA journal_mode = OFF;
     PRAGMA synchronous = OFF;
     CREATE TABLE archive (kind, problem);
-    CREATE TABLE entries ({", ".join(Entry._fields)}, PRIMARY KEY (name));
+    CREATE TABLE entries ({", ".join(ArchiveEntry._fields)}, PRIMARY KEY (name));
     CREATE TABLE formers (name PRIMARY KEY, former UNIQUE);
-    CREATE TEMP TABLE unnamed (raw, {", ".join(Entry._fields)});
+    CREATE TEMP TABLE unnamed (raw, {", ".join(ArchiveEntry._fields)});
     CREATE TABLE points (position INTEGER PRIMARY KEY, packed, bits, history);
 """
-_VALUES = ", ".join("?" * len(Entry._fields))
+_VALUES = ", ".join("?" * len(ArchiveEntry._fields))
 _OVERLAP = """
     SELECT 1 FROM (
         SELECT start + packed + ? AS stop, lead(start) OVER (ORDER BY start) AS next FROM entries WHERE problem IS NULL
@@ -50,7 +50,7 @@ _REFUSED = {
 }
 
 
-def write_index(parts: Parts, file: Path, spread: Spread) -> None:
+def write_index(parts: ArchiveFiles, file: Path, spread: ParallelMap) -> None:
     """Write a new index. It records the faults of the archive; errors of the storage are raised."""
     parts.require_range_requests()
     with closing(sqlite3.connect(file)) as index, index:
@@ -62,13 +62,13 @@ def write_index(parts: Parts, file: Path, spread: Spread) -> None:
         except FormatError as error:
             problem = str(error)
         _name_members(index)
-        if kind == "zip" and index.execute(_OVERLAP, [HEADER.size]).fetchone():
+        if kind == "zip" and index.execute(_OVERLAP, [ZIP_LOCAL_HEADER.size]).fetchone():
             index.execute("DELETE FROM entries")
             problem = "has members that overlap, so it is damaged or made to expand without end; download it again"
         index.execute("INSERT INTO archive VALUES (?, ?)", (kind, problem))
 
 
-def _find_kind(parts: Parts) -> str:
+def _find_kind(parts: ArchiveFiles) -> str:
     """By content, since parts have no suffix and many a .tar.gz was unpacked by a browser."""
     head = parts.read(0, BLOCKSIZE)
     name = parts.files[0].path.name
@@ -77,11 +77,11 @@ def _find_kind(parts: Parts) -> str:
     if head.startswith(b"\x1f\x8b\x08"):
         return "tgz"
     if name[-4:-2].lower() == ".z" and name[-2:].isdigit():
-        raise FormatError(SPANNED)
+        raise FormatError(SPANNED_ZIP_MESSAGE)
     for magic, problem in _REFUSED.items():
         if head.startswith(magic):
             raise FormatError(problem)
-    if told := explain_stand_in(head):
+    if told := explain_placeholder_file(head):
         raise FormatError(told)
     if is_parquet(name):
         return "parquet"
@@ -90,15 +90,15 @@ def _find_kind(parts: Parts) -> str:
     end = parts.read(parts.size - 22, parts.size)
     if name[-4:].lower() == ".zip" and end.startswith(b"PK\5\6"):  # the last file of a spanned zip begins anywhere
         return "zip"
-    if (before := name_part(name, -1)) and not name.endswith(".001"):
+    if (before := get_part_name(name, -1)) and not name.endswith(".001"):
         raise FormatError(f"is not the beginning of an archive; its part {before} is missing, or must be named instead")
     raise FormatError(f"is {'no zip or tar archive' if any(head) else 'empty or begins with zeros'}; download it again")
 
 
-def _scan(parts: Parts, kind: str, index: sqlite3.Connection, spread: Spread) -> None:
-    def find(name: str) -> Entry | None:
+def _scan(parts: ArchiveFiles, kind: str, index: sqlite3.Connection, spread: ParallelMap) -> None:
+    def find(name: str) -> ArchiveEntry | None:
         row = index.execute("SELECT * FROM entries WHERE name = ?", [name]).fetchone()
-        return Entry(*row) if row else None
+        return ArchiveEntry(*row) if row else None
 
     if kind == "parquet":
         from faceloom.storage._archives.parquets import scan_parquet  # loads PyArrow
@@ -106,14 +106,14 @@ def _scan(parts: Parts, kind: str, index: sqlite3.Connection, spread: Spread) ->
         _insert(index, scan_parquet(parts))
         return
     if kind != "tgz":
-        cursor = ScoutedCursor(parts, spread) if parts.are_remote else Cursor(parts)
+        cursor = PrefetchingCursor(parts, spread) if parts.are_remote else ArchiveCursor(parts)
         _insert(index, scan_zip(parts) if kind == "zip" else scan_tar(parts, cursor, find))
         return
     stream = Inflater(parts)
     try:
         _insert(index, scan_tar(parts, stream, find))
     except FormatError as error:
-        if str(error) not in (EXPANDS, str(parts.make_truncation_error())):
+        if str(error) not in (EXPANSION_MESSAGE, str(parts.make_truncation_error())):
             # Damage may show long after the bytes that it spoils, so only a checksum clears a member.
             with suppress(FormatError):
                 stream.skip(sys.maxsize)
@@ -122,17 +122,17 @@ def _scan(parts: Parts, kind: str, index: sqlite3.Connection, spread: Spread) ->
         raise
 
 
-def _insert(index: sqlite3.Connection, found: Iterator[Entry | Point | Unnamed]) -> None:
+def _insert(index: sqlite3.Connection, found: Iterator[ArchiveEntry | GzipAccessPoint | UndecodedZipEntry]) -> None:
     members = length = 0
     for each in found:
-        if isinstance(each, Point):
+        if isinstance(each, GzipAccessPoint):
             index.execute("REPLACE INTO points VALUES (?, ?, ?, ?)", each)
             continue
         members += 1
-        length += len(each.raw) if isinstance(each, Unnamed) else len(each.name) + len(each.content or b"")
-        if members > MOST_MEMBERS or length > _TEXT_BYTES:
+        length += len(each.raw) if isinstance(each, UndecodedZipEntry) else len(each.name) + len(each.content or b"")
+        if members > MAX_MEMBERS or length > _TEXT_BYTES:
             raise FormatError("has too many members for one index; pack them into several archives")
-        if isinstance(each, Unnamed):
+        if isinstance(each, UndecodedZipEntry):
             index.execute(f"INSERT INTO unnamed VALUES (?, {_VALUES})", (each.raw, *each.entry))  # noqa: S608
         elif each.name:  # of two members with one name the later counts, as it does after unpacking
             index.execute(f"REPLACE INTO entries VALUES ({_VALUES})", _judge_name(each))  # noqa: S608
@@ -141,16 +141,18 @@ def _insert(index: sqlite3.Connection, found: Iterator[Entry | Point | Unnamed])
 def _name_members(index: sqlite3.Connection) -> None:
     page = guess_code_page(raw for (raw,) in index.execute("SELECT raw FROM unnamed LIMIT 10000"))
     for raw, former, *rest in index.execute("SELECT * FROM unnamed"):
-        if not (text := decode_in(raw, page)).endswith(("/", "\\")):
-            _insert(index, iter([Entry(name := clean_name(text), *rest)]))
+        if not (text := decode_zip_name(raw, page)).endswith(("/", "\\")):
+            _insert(index, iter([ArchiveEntry(name := clean_name(text), *rest)]))
             if name != former:
                 index.execute("UPDATE formers SET former = NULL WHERE former = ?", [former])
                 index.execute("REPLACE INTO formers VALUES (?, ?)", (name, former or None))
 
 
-def _judge_name(entry: Entry) -> Entry:
+def _judge_name(entry: ArchiveEntry) -> ArchiveEntry:
     if len(entry.name) > _NAME_LENGTH:
-        return Entry(f"{entry.name[:100]}…", problem=f"has a name of more than {_NAME_LENGTH} characters; rename it")
+        return ArchiveEntry(
+            f"{entry.name[:100]}…", problem=f"has a name of more than {_NAME_LENGTH} characters; rename it"
+        )
     if "/../" in f"/{entry.name}/":
-        return Entry(entry.name, problem="has a name that leads out of its folder; pack it without '..'")
-    return entry._replace(problem=NESTED) if is_archive(entry.name) else entry
+        return ArchiveEntry(entry.name, problem="has a name that leads out of its folder; pack it without '..'")
+    return entry._replace(problem=NESTED_ARCHIVE_MESSAGE) if is_archive(entry.name) else entry

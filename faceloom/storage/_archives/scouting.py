@@ -12,12 +12,12 @@ from functools import partial
 from tarfile import BLOCKSIZE
 
 from faceloom.storage._archives.entries import FormatError
-from faceloom.storage._archives.parts import NEAR_BYTES, Cursor, Parts
+from faceloom.storage._archives.parts import MAX_READ_THROUGH_BYTES, ArchiveCursor, ArchiveFiles
 from faceloom.storage._archives.tars import parse_header, scan_tar
 
-Reads = dict[int, bytes]
+PrefetchedBytes = dict[int, bytes]
 """By their position in the tar."""
-Spread = Callable[[Callable[[int], Reads], Sequence[int]], Iterator[Reads]]
+ParallelMap = Callable[[Callable[[int], PrefetchedBytes], Sequence[int]], Iterator[PrefetchedBytes]]
 """As ``map``, but side by side."""
 _MEMBERS = 128
 """So many large members come before the first scout, and are expected in a stretch. Its search fetches half of one."""
@@ -29,8 +29,8 @@ _REPORT_BYTES = 4 << 20
 _CHECKSUM_AT = 148
 
 
-def map_threads(scout: Callable[[int], Reads], starts: Sequence[int]) -> Iterator[Reads]:
-    """The :data:`Spread` of one process."""
+def map_threads(scout: Callable[[int], PrefetchedBytes], starts: Sequence[int]) -> Iterator[PrefetchedBytes]:
+    """The :data:`ParallelMap` of one process."""
     context = copy_context()  # it has the settings of the storage
     for at in range(0, len(starts), _THREADS):
         threads = ThreadPoolExecutor(_THREADS)
@@ -39,14 +39,14 @@ def map_threads(scout: Callable[[int], Reads], starts: Sequence[int]) -> Iterato
         yield from reports
 
 
-class ScoutedCursor(Cursor):
+class PrefetchingCursor(ArchiveCursor):
     """Sends scouts ahead in waves. The members of one wave say how long the stretches of the next are."""
 
-    def __init__(self, parts: Parts, spread: Spread) -> None:
+    def __init__(self, parts: ArchiveFiles, spread: ParallelMap) -> None:
         super().__init__(parts)
         self._spread = spread
-        self._reads: Reads = {}
-        self._reports: Iterator[Reads] = iter(())
+        self._reads: PrefetchedBytes = {}
+        self._reports: Iterator[PrefetchedBytes] = iter(())
         self._starts = range(0)
         self._began = self._ends = self._members = 0
 
@@ -64,7 +64,7 @@ class ScoutedCursor(Cursor):
 
     def skip(self, count: int) -> None:
         """Pass over ``count`` bytes."""
-        self._members += count > NEAR_BYTES
+        self._members += count > MAX_READ_THROUGH_BYTES
         super().skip(count)
 
     def _send_wave(self) -> None:
@@ -76,10 +76,10 @@ class ScoutedCursor(Cursor):
         self._reports = self._spread(partial(_scout, self._parts, step), self._starts)
 
 
-class _RecordingCursor(Cursor):
-    def __init__(self, parts: Parts, position: int) -> None:
+class _RecordingCursor(ArchiveCursor):
+    def __init__(self, parts: ArchiveFiles, position: int) -> None:
         super().__init__(parts, position)
-        self.reads: Reads = {}
+        self.reads: PrefetchedBytes = {}
         self.room = _REPORT_BYTES
 
     def read(self, count: int) -> bytes:
@@ -88,9 +88,9 @@ class _RecordingCursor(Cursor):
         return self.reads[at]
 
 
-def _scout(parts: Parts, length: int, start: int) -> Reads:
+def _scout(parts: ArchiveFiles, length: int, start: int) -> PrefetchedBytes:
     """What a scan reads of the members that begin in this stretch. If it fails, the scan will meet the same fault."""
-    reads: Reads = {}
+    reads: PrefetchedBytes = {}
     with suppress(FormatError, OSError):
         if (header := _find_header(parts, start, length)) is not None:
             reads = (cursor := _RecordingCursor(parts, header)).reads
@@ -100,9 +100,9 @@ def _scout(parts: Parts, length: int, start: int) -> Reads:
     return reads
 
 
-def _find_header(parts: Parts, start: int, length: int) -> int | None:
+def _find_header(parts: ArchiveFiles, start: int, length: int) -> int | None:
     stop = min(start + int(length * _SEARCHED_SHARE), parts.size)
-    cursor = Cursor(parts, start, stop, length // _MEMBERS // 2)
+    cursor = ArchiveCursor(parts, start, stop, length // _MEMBERS // 2)
     for at in range(start, stop - BLOCKSIZE, BLOCKSIZE):
         block = cursor.read(BLOCKSIZE)
         if block.startswith((b"0", b" "), _CHECKSUM_AT) and parse_header(block):

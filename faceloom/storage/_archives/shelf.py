@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from faceloom.host.user_folders import temporary_folder
-from faceloom.storage._archives.entries import Entry
-from faceloom.storage._archives.index import Index
+from faceloom.storage._archives.entries import ArchiveEntry
+from faceloom.storage._archives.index import ArchiveIndex
 from faceloom.storage._archives.reading import MemberFile
 from faceloom.storage.scratch import Scratch
 from faceloom.storage.transfers import current
@@ -22,7 +22,7 @@ _WORTH_KEEPING = 0.2
 """The share of a member from which on it pays to fetch the rest."""
 
 
-class Shelf(NamedTuple):
+class MemberCache(NamedTuple):
     """A scratch folder that takes members while its disk has more than ``free_bytes``."""
 
     folder: Path
@@ -44,15 +44,15 @@ class Shelf(NamedTuple):
 
 
 @cache
-def make_shelf(root: str | None, most_mib: int) -> Shelf:
+def get_member_cache(root: str | None, most_mib: int) -> MemberCache:
     """The shelf of this process, which ends with it. ``root`` and the errors are as for :class:`Scratch`."""
     scratch = Scratch(root)
     atexit.register(scratch.close)
     free = shutil.disk_usage(scratch.folder).free
-    return Shelf(scratch.folder, free - min(most_mib << 20, _DISK_SHARE * free))
+    return MemberCache(scratch.folder, free - min(most_mib << 20, _DISK_SHARE * free))
 
 
-def take_from_shelf(index: Index, entry: Entry, local: Path) -> bool:
+def move_from_member_cache(index: ArchiveIndex, entry: ArchiveEntry, local: Path) -> bool:
     """Write the member into ``local``, in place, and free its room. False if no shelf of this node has it."""
     if index.parts.are_remote and (entry.method or index.kind == "tgz"):
         with suppress(FileNotFoundError):  # another worker was quicker
@@ -63,5 +63,5 @@ def take_from_shelf(index: Index, entry: Entry, local: Path) -> bool:
     return False
 
 
-def _name(index: Index, entry: Entry) -> str:
+def _name(index: ArchiveIndex, entry: ArchiveEntry) -> str:
     return f"{index.key}-{entry.start}-{entry.skip}"

@@ -9,10 +9,10 @@ import zlib
 from collections.abc import Callable, Iterator
 from tarfile import BLOCKSIZE
 
-from faceloom.storage._archives.entries import CHUNK_BYTES, DAMAGED, LINK, Entry, FormatError
-from faceloom.storage._archives.gzips import Inflater, Point
+from faceloom.storage._archives.entries import CHUNK_BYTES, DAMAGED_MESSAGE, LINK_MESSAGE, ArchiveEntry, FormatError
+from faceloom.storage._archives.gzips import GzipAccessPoint, Inflater
 from faceloom.storage._archives.names import decode_name
-from faceloom.storage._archives.parts import NEAR_BYTES, Cursor, Parts
+from faceloom.storage._archives.parts import MAX_READ_THROUGH_BYTES, ArchiveCursor, ArchiveFiles
 
 _HEADER_BYTES = 1 << 20
 _PADDING_BYTES = 4 << 20
@@ -35,23 +35,25 @@ def parse_header(block: bytes) -> tarfile.TarInfo | None:
         return None
 
 
-def scan_tar(parts: Parts, stream: Cursor | Inflater, find: Callable[[str], Entry | None]) -> Iterator[Entry | Point]:
+def scan_tar(
+    parts: ArchiveFiles, stream: ArchiveCursor | Inflater, find: Callable[[str], ArchiveEntry | None]
+) -> Iterator[ArchiveEntry | GzipAccessPoint]:
     """The members, and the points from which to unpack them. ``find`` gives an earlier member, for hard links.
 
     Raises :class:`FormatError` after the last member that can be found.
     """
     room = _CONTENT_BYTES if parts.are_remote or isinstance(stream, Inflater) else 0
     nearest = max(_NEAREST_BYTES, parts.size // _MOST_POINTS)
-    marked = Point(0, 0, 0, b"")
+    marked = GzipAccessPoint(0, 0, 0, b"")
     while header := _read_header(parts, stream):
         info, crc = header
         if info.islnk() or info.issym():
             target = find(info.linkname) if info.islnk() else None
-            yield target._replace(name=info.name) if target else Entry(info.name, problem=LINK)
+            yield target._replace(name=info.name) if target else ArchiveEntry(info.name, problem=LINK_MESSAGE)
             continue
         size = 0 if info.isdir() or info.isdev() else info.size
-        entry = Entry(info.name if info.isreg() else "", size, stream.position - BLOCKSIZE, size, crc=crc)
-        is_held = size <= min(NEAR_BYTES, room)
+        entry = ArchiveEntry(info.name if info.isreg() else "", size, stream.position - BLOCKSIZE, size, crc=crc)
+        is_held = size <= min(MAX_READ_THROUGH_BYTES, room)
         room -= size * is_held
         # A point takes 32 KiB, so a member gets one only if the way from the last point is long for its size.
         far = max(nearest, min(size, _FARTHEST_BYTES))
@@ -60,13 +62,15 @@ def scan_tar(parts: Parts, stream: Cursor | Inflater, find: Callable[[str], Entr
         try:
             entry = _pass_content(parts, stream, entry, is_held=is_held)
         except FormatError as error:
-            yield Entry(entry.name, problem=f"lies where its archive {error}")
+            yield ArchiveEntry(entry.name, problem=f"lies where its archive {error}")
             raise
-        yield Entry(entry.name, problem=_SPARSE) if info.type == tarfile.GNUTYPE_SPARSE else entry
+        yield ArchiveEntry(entry.name, problem=_SPARSE) if info.type == tarfile.GNUTYPE_SPARSE else entry
         stream.skip(-size % BLOCKSIZE)
 
 
-def _pass_content(parts: Parts, stream: Cursor | Inflater, entry: Entry, *, is_held: bool) -> Entry:
+def _pass_content(
+    parts: ArchiveFiles, stream: ArchiveCursor | Inflater, entry: ArchiveEntry, *, is_held: bool
+) -> ArchiveEntry:
     start = stream.position
     stop = stream.position + entry.size
     content = stream.read(entry.size) if is_held else None
@@ -86,7 +90,7 @@ def _pass_content(parts: Parts, stream: Cursor | Inflater, entry: Entry, *, is_h
     return entry._replace(content=content)
 
 
-def _read_header(parts: Parts, stream: Cursor | Inflater) -> tuple[tarfile.TarInfo, int] | None:
+def _read_header(parts: ArchiveFiles, stream: ArchiveCursor | Inflater) -> tuple[tarfile.TarInfo, int] | None:
     """The next header with its extensions applied, and the CRC-32 of its last block; None at the archive's end."""
     began = stream.position
     while (block := stream.read(BLOCKSIZE)) == _ZEROS:  # another tar may follow
@@ -110,7 +114,9 @@ def _read_header(parts: Parts, stream: Cursor | Inflater) -> tuple[tarfile.TarIn
     if len(block) < BLOCKSIZE:
         raise parts.make_truncation_error()
     if info is None or not re.fullmatch(rb"\d{1,18}", size := fields.get(b"size", b"%d" % info.size)):
-        raise FormatError(DAMAGED if began else "holds no tar, or is damaged; unpack it first, or download it again")
+        raise FormatError(
+            DAMAGED_MESSAGE if began else "holds no tar, or is damaged; unpack it first, or download it again"
+        )
     if block.startswith(tarfile.GNU_MAGIC, 257):  # `tarfile` takes the times of an incremental backup for a folder
         info.name = block[:100].decode("latin-1")
     name = fields.get(b"GNU.sparse.name") or fields.get(b"path") or info.name.encode("latin-1")
@@ -129,5 +135,5 @@ def _parse_pax(data: bytes) -> Iterator[tuple[bytes, bytes]]:
     while at < len(data) and data[at]:
         record = _PAX_RECORD.match(data, at)
         if record is None or not record.end() < (at := at + int(record[1])) <= len(data):
-            raise FormatError(DAMAGED)
+            raise FormatError(DAMAGED_MESSAGE)
         yield record[2], data[record.end() : at - 1]

@@ -12,22 +12,24 @@ import zlib
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from faceloom.storage._archives.code_pages import STANDARD
+from faceloom.storage._archives.code_pages import DEFAULT_CODE_PAGE
 from faceloom.storage._archives.entries import (
     CHUNK_BYTES,
-    DAMAGED,
-    EXPANDS,
-    FREE_BYTES,
-    LINK,
-    MOST_EXPANSION,
-    Entry,
+    DAMAGED_MESSAGE,
+    EXPANSION_ALLOWANCE_BYTES,
+    EXPANSION_MESSAGE,
+    LINK_MESSAGE,
+    MAX_EXPANSION_RATIO,
+    ArchiveEntry,
     FormatError,
 )
 from faceloom.storage._archives.names import decode_name
-from faceloom.storage._archives.parts import Cursor, Parts
+from faceloom.storage._archives.parts import ArchiveCursor, ArchiveFiles
 
-SPANNED = "is a zip that spans several files (.z01, .z02, …); join them with: zip -s 0 NAME.zip --out whole.zip"
-HEADER = struct.Struct("<4s22xHH")
+SPANNED_ZIP_MESSAGE = (
+    "is a zip that spans several files (.z01, .z02, …); join them with: zip -s 0 NAME.zip --out whole.zip"
+)
+ZIP_LOCAL_HEADER = struct.Struct("<4s22xHH")
 _END = struct.Struct("<4xH6xLL2x")
 _END_64 = struct.Struct("<16xL20xQQ20x")
 _RECORD = struct.Struct("<4s4xHH4xLLLHHH4xLL")
@@ -42,45 +44,45 @@ _LZMA_WINDOW_BYTES = 256 << 20
 _STEP_BYTES = 8 << 10
 
 
-class Unnamed(NamedTuple):
+class UndecodedZipEntry(NamedTuple):
     """A member whose ``raw`` name is in an unknown code page. ``entry`` has the name that the specification gives it."""
 
     raw: bytes
-    entry: Entry
+    entry: ArchiveEntry
 
 
-def scan_zip(parts: Parts) -> Iterator[Entry | Unnamed]:
+def scan_zip(parts: ArchiveFiles) -> Iterator[ArchiveEntry | UndecodedZipEntry]:
     """The files in the directory at the archive's end. Raises :class:`FormatError`."""
     first, stop, wraps = _find_directory(parts)
-    cursor = Cursor(parts, first, stop, CHUNK_BYTES)
-    free = FREE_BYTES
+    cursor = ArchiveCursor(parts, first, stop, CHUNK_BYTES)
+    free = EXPANSION_ALLOWANCE_BYTES
     before = 0
     while cursor.position < stop:
         try:
             raw, entry = _read_record(cursor)
         except struct.error:
-            raise FormatError(DAMAGED) from None
+            raise FormatError(DAMAGED_MESSAGE) from None
         if wraps:
             before += (entry.start - before) % _WRAP
             entry = entry._replace(start=before)
         if entry.start + entry.packed > first:
-            entry = Entry(entry.name, problem=DAMAGED)
-        elif entry.size > MOST_EXPANSION * entry.packed:
+            entry = ArchiveEntry(entry.name, problem=DAMAGED_MESSAGE)
+        elif entry.size > MAX_EXPANSION_RATIO * entry.packed:
             if entry.size > min(free, _FREE_MEMBER_BYTES):
-                entry = Entry(entry.name, problem=EXPANDS)
+                entry = ArchiveEntry(entry.name, problem=EXPANSION_MESSAGE)
             free -= entry.size
-        yield entry if raw.isascii() else Unnamed(raw, entry)
+        yield entry if raw.isascii() else UndecodedZipEntry(raw, entry)
 
 
-def skip_header(cursor: Cursor) -> None:
+def skip_header(cursor: ArchiveCursor) -> None:
     """Go from a member's header to its data. Raises :class:`FormatError`."""
-    magic, *lengths = HEADER.unpack(cursor.read(HEADER.size).ljust(HEADER.size))
+    magic, *lengths = ZIP_LOCAL_HEADER.unpack(cursor.read(ZIP_LOCAL_HEADER.size).ljust(ZIP_LOCAL_HEADER.size))
     if magic != b"PK\3\4":
-        raise FormatError(DAMAGED)
+        raise FormatError(DAMAGED_MESSAGE)
     cursor.skip(sum(lengths))
 
 
-def unpack(cursor: Cursor, entry: Entry) -> Iterator[bytes]:
+def decompress_member(cursor: ArchiveCursor, entry: ArchiveEntry) -> Iterator[bytes]:
     """The content of the compressed member whose data is at ``cursor``, in chunks. Raises :class:`FormatError`."""
     stop = cursor.position + entry.packed
     decoder = _make_decoder(cursor, entry)
@@ -90,10 +92,10 @@ def unpack(cursor: Cursor, entry: Entry) -> Iterator[bytes]:
                 yield chunk
                 data = getattr(decoder, "unconsumed_tail", b"")  # only zlib hands its input back
         except (zlib.error, lzma.LZMAError, OSError):
-            raise FormatError(DAMAGED) from None
+            raise FormatError(DAMAGED_MESSAGE) from None
 
 
-def _make_decoder(cursor: Cursor, entry: Entry) -> Any:
+def _make_decoder(cursor: ArchiveCursor, entry: ArchiveEntry) -> Any:
     if entry.method == zipfile.ZIP_DEFLATED:
         return zlib.decompressobj(-zlib.MAX_WBITS)
     if entry.method == zipfile.ZIP_BZIP2:
@@ -105,10 +107,10 @@ def _make_decoder(cursor: Cursor, entry: Entry) -> Any:
         options = {"id": lzma.FILTER_LZMA1, "dict_size": window, "lc": bits % 9, "lp": bits // 9 % 5, "pb": bits // 45}
         return lzma.LZMADecompressor(lzma.FORMAT_RAW, filters=[options])
     except (struct.error, lzma.LZMAError):
-        raise FormatError(DAMAGED) from None
+        raise FormatError(DAMAGED_MESSAGE) from None
 
 
-def _find_directory(parts: Parts) -> tuple[int, int, bool]:
+def _find_directory(parts: ArchiveFiles) -> tuple[int, int, bool]:
     """Its range, and whether positions wrap at 4 GiB, as they do where macOS wrote no zip64."""
     for length in (256, 66_000):  # a comment of up to 64 KiB may follow
         tail = parts.read(parts.size - length, parts.size)
@@ -122,7 +124,7 @@ def _find_directory(parts: Parts) -> tuple[int, int, bool]:
         at -= _END_64.size
         disk, size, stated = _END_64.unpack_from(tail, at)
     if disk:
-        raise FormatError(SPANNED)
+        raise FormatError(SPANNED_ZIP_MESSAGE)
     stop = parts.size - len(tail) + at
     if stated == _WRAP - 1:  # `zip -fz` into a pipe omits the record that has the position
         stated = max(0, stop - size)
@@ -131,11 +133,11 @@ def _find_directory(parts: Parts) -> tuple[int, int, bool]:
     return stop - size, stop, shift > 0
 
 
-def _read_record(cursor: Cursor) -> tuple[bytes, Entry]:
+def _read_record(cursor: ArchiveCursor) -> tuple[bytes, ArchiveEntry]:
     """The next record of the directory, after its name unless that is marked as UTF-8. A folder gets no name."""
     magic, flags, method, crc, packed, size, *lengths, mode, start = _RECORD.unpack(cursor.read(_RECORD.size))
     if magic != b"PK\1\2":
-        raise FormatError(DAMAGED)
+        raise FormatError(DAMAGED_MESSAGE)
     name, extra, _ = map(cursor.read, lengths)
     at = 0
     while at + 4 <= len(extra):
@@ -155,8 +157,8 @@ def _read_record(cursor: Cursor) -> tuple[bytes, Entry]:
         told = _OTHER_METHODS.get(method, f"method {method}")
         problem = f"is compressed with {told}, which is not supported; unpack the archive first, such as with 7-Zip"
     elif stat.S_ISLNK(mode >> 16):
-        problem = LINK
+        problem = LINK_MESSAGE
     elif method == zipfile.ZIP_STORED and size != packed:
-        problem = DAMAGED
-    text = "" if name.endswith((b"/", b"\\")) else decode_name(name, STANDARD)
-    return b"" if flags & _UTF8_FLAG else name, Entry(text, size, start, packed, method, crc, problem)
+        problem = DAMAGED_MESSAGE
+    text = "" if name.endswith((b"/", b"\\")) else decode_name(name, DEFAULT_CODE_PAGE)
+    return b"" if flags & _UTF8_FLAG else name, ArchiveEntry(text, size, start, packed, method, crc, problem)

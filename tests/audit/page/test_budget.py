@@ -9,10 +9,10 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.audit.page._budget import Wish
-from faceloom.audit.page._stills import Wishes, _read
+from faceloom.audit.page._budget import FrameRequest
+from faceloom.audit.page._stills import FrameRequestBatch, _read_source_thumbnails
 from faceloom.audit.page.page import write_page
-from faceloom.curation._pipeline.judged import Judged
+from faceloom.curation._pipeline.judged import CuratedSource
 from faceloom.curation.manifest.clips import Clip
 from tests import videos
 from tests.audit.page.test_opening import TOLD, brightness, written
@@ -29,13 +29,20 @@ def film(path):
 
 @pytest.mark.parametrize(("name", "salvage"), [("a.mp4", True), ("a.ts", True), ("a.mkv", False)])
 def test_key_frames_are_taken_but_not_at_the_edge_and_a_dear_stretch_only_if_it_is_important(tmp_path, name, salvage):
-    source = Judged(film(tmp_path / name), salvage=salvage)
-    wishes = [Wish(9, 17), Wish(8, 12), Wish(17, 20.05), Wish(24.1, 28.1, important=True), Wish(29, 40), Wish(50, 60)]
-    stills = _read((source, Wishes(wishes, 10), 60.0))
+    source = CuratedSource(film(tmp_path / name), salvage=salvage)
+    wishes = [
+        FrameRequest(9, 17),
+        FrameRequest(8, 12),
+        FrameRequest(17, 20.05),
+        FrameRequest(24.1, 28.1, important=True),
+        FrameRequest(29, 40),
+        FrameRequest(50, 60),
+    ]
+    stills = _read_source_thumbnails((source, FrameRequestBatch(wishes, 10), 60.0))
     assert stills.times_s == pytest.approx([10, 10, None, 25, 30, None])
     for time_s, jpeg in stills.pictures.items():
         assert cv2.imdecode(np.frombuffer(jpeg, np.uint8), 0).mean() == pytest.approx(20 + 5 * time_s, abs=3)
-    assert 17.5 < _read((source, Wishes(wishes, 1000), 60.0)).times_s[2] < 19.5
+    assert 17.5 < _read_source_thumbnails((source, FrameRequestBatch(wishes, 1000), 60.0)).times_s[2] < 19.5
 
 
 def test_kept_stretches_show_their_samples_and_the_opening_has_all_its_frames(tmp_path, visit):

@@ -8,13 +8,13 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from faceloom.audit.page._gallery import Gallery
+from faceloom.audit.page._gallery import SampleGallery
 from faceloom.audit.page.page import write_page
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.preflight import _declared
+from faceloom.curation.preflight import _dump_declarations
 from faceloom.curation.rules.outcome import Kept
 from faceloom.curation.rules.table import RULES
-from faceloom.shards._contents.clips import PART, ROW
+from faceloom.shards._contents.clips import PART_COLUMN, ROW_COLUMN
 from tests import videos
 from tests.audit.page.test_page import HOSTILE, YAW, settle
 from tests.browser import visiting
@@ -149,7 +149,7 @@ def test_without_the_source_there_are_still_pictures_of_what_was_kept(visit, tmp
 
 def test_with_nothing_kept_the_reasons_remain_and_a_rule_of_ones_own_is_among_them(visit, tmp_path):
     own = added(Level())
-    config = {"measures": own.model_dump(mode="json")["measures"], **_declared(own)}
+    config = {"measures": own.model_dump(mode="json")["measures"], **_dump_declarations(own)}
     told = [(0, 0, 2, "yaw"), (0, 2, 9, "level_high")]
     visit.open(written(tmp_path, Clip("set", "a.mp4", "/nowhere/a.mp4"), told, **config))
     found = visit.page.locator
@@ -171,8 +171,14 @@ def test_with_nothing_rejected_or_a_damaged_shard_it_says_so(visit, tmp_path):
 
 def test_the_gallery_shows_every_source_and_person_before_any_twice():
     sources, lanes = ["long"] * 140 + list("abcdefgh") + ["rejected"], [0] * 139 + [1] + [0] * 9
-    columns = {"source_key": sources, "dataset": ["set"] * 149, "lane": lanes, ROW: range(149), PART: [0] * 149}
-    gallery = Gallery(np.arange(149) < 148)
+    columns = {
+        "source_key": sources,
+        "dataset": ["set"] * 149,
+        "lane": lanes,
+        ROW_COLUMN: range(149),
+        PART_COLUMN: [0] * 149,
+    }
+    gallery = SampleGallery(np.arange(149) < 148)
     for start in (0, 100):
         gallery.collect_candidates(pa.table(columns).slice(start, 100))
     assert [(row["source_key"], row["lane"]) for row in gallery.choose_rows()] == [

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 from scipy.spatial.transform import Rotation
 
-from faceloom.audit.page._rules.tried import write_tried
+from faceloom.audit.page._rules.tried import write_tried_changes
 from faceloom.audit.page.page import write_page
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.table import RULES
@@ -119,7 +119,7 @@ def test_no_picture_shows_a_dropped_sample_or_the_source_of_somebody_who_was_tak
 def test_what_the_build_tried_stays_until_its_ledger_changes_and_clips_can_still_be_marked(write, visit, tmp_path):
     page, dataset = write(), (tmp_path / "set").rename(tmp_path / "dataset")
     result = ',"tried":}</script> gives about 2.0 s more'
-    write_tried(page, [{"rules": ["yaw"], "options": "--set motion.max_yaw_deg=56", "result": result}])
+    write_tried_changes(page, [{"rules": ["yaw"], "options": "--set motion.max_yaw_deg=56", "result": result}])
     write_page(dataset, page, review=3)
     visit.open(page)
     assert visit.page.locator(".advice strong").inner_text() == f"try: {result}"

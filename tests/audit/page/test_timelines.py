@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 
 from faceloom.audit.page import _datasets, _timelines
-from faceloom.audit.page._lines import lines_of
-from faceloom.audit.page._stills import fair_parts, moments
+from faceloom.audit.page._lines import assign_timeline_lines
+from faceloom.audit.page._stills import allocate_fairly, choose_frame_times
 from faceloom.audit.page.page import write_page
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
@@ -189,9 +189,9 @@ def test_sources_and_datasets_that_lose_most_come_first_also_if_the_page_has_few
 def test_few_frames_go_to_each_cause_before_any_gets_a_second_and_lanes_share_them():
     told = [(0, 10, "yaw"), (10, 30, "yaw"), (30, 31, "frozen"), (12, 24, None), (40, 40, "Empty")]
     stretches = [{"t0_s": start, "t1_s": end, "outcome": "", "rule": rule} for start, end, rule in told]
-    assert moments(stretches, 2) == [None, 20, 30.5, 20, None]
-    assert moments(stretches, 9) == [5, 20, 30.5, 20, None]
-    assert fair_parts([100, 2, 30], 40) == [19, 2, 19]
+    assert choose_frame_times(stretches, 2) == [None, 20, 30.5, 20, None]
+    assert choose_frame_times(stretches, 9) == [5, 20, 30.5, 20, None]
+    assert allocate_fairly([100, 2, 30], 40) == [19, 2, 19]
 
 
 def test_a_timeline_has_only_as_many_lines_as_people_are_seen_at_once():
@@ -200,5 +200,5 @@ def test_a_timeline_has_only_as_many_lines_as_people_are_seen_at_once():
     told += [(lane, 16 + half, 17 + half, (20 + lane,)) for lane in (1, 0) for half in (0, 1)]
     told.sort(key=lambda each: each[1])
     rows = [dict(zip(("lane", "t0_s", "t1_s", "face"), each, strict=True), clip_id="clip") for each in told]
-    lines = {(face, line) for (*_, (face,)), line in zip(told, lines_of(rows), strict=True)}
+    lines = {(face, line) for (*_, (face,)), line in zip(told, assign_timeline_lines(rows), strict=True)}
     assert lines == {*((lane, lane % 3) for lane in range(14)), (20, 0), (21, 1)}

@@ -9,13 +9,13 @@ import ray
 
 from faceloom.building import _setup
 from faceloom.building._footage import list_footage
-from faceloom.building._forecast.footage import footage_left
-from faceloom.building._forecast.pixel_rate import pixel_rate
-from faceloom.building._recipe import Recipe
+from faceloom.building._forecast.footage import estimate_remaining_footage
+from faceloom.building._forecast.pixel_rate import read_pixel_rate
+from faceloom.building._recipe import BuildRecipe
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.curation.preflight import _prepare, prepare
+from faceloom.curation.preflight import _prepare_plan, prepare
 from faceloom.errors import UserError
 from faceloom.host import installation, machine
 from faceloom.storage.location import location
@@ -37,7 +37,7 @@ def footage(tmp_path_factory):
 
 @pytest.fixture
 def plan(run, footage, tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.building._forecast.display.COSTS", COSTS)
+    monkeypatch.setattr("faceloom.building._forecast.display.MEASURED_COSTS", COSTS)
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
     monkeypatch.setattr(ray, "init", lambda **_: pytest.fail("Ray was started"))
 
@@ -54,9 +54,9 @@ def row(told, name):
 
 
 def test_a_described_machine_gets_the_plan_that_it_would_make_itself(plan, monkeypatch):
-    monkeypatch.setattr(installation, "_cuda_of_torch", lambda: None)
+    monkeypatch.setattr(installation, "_read_torch_cuda_version", lambda: None)
     from_afar = plan("--machine", NODE, "--hours", 1000)
-    monkeypatch.setattr(installation, "_cuda_of_torch", lambda: "12.8")
+    monkeypatch.setattr(installation, "_read_torch_cuda_version", lambda: "12.8")
     monkeypatch.setattr(_setup.foreseen, "nodes", lambda _: [{"CPU": 128.0, "GPU": 8.0, "memory": 700.0 * 2**30}])
     monkeypatch.setattr(machine, "gpus", lambda: [machine.Gpu("NVIDIA A800-SXM4-80GB", 81920, 81000, "580.1")] * 8)
     assert plan("--hours", 1000) == from_afar
@@ -104,10 +104,10 @@ def test_a_begun_build_is_planned_without_its_weights_but_not_with_other_setting
     config = load(CurationConfig, None, [smirk])
     with mock.patch("faceloom.curation.preflight.load_smirk", return_value=mock.Mock(fingerprint="a")):
         (record := prepare(config, manifest, tmp_path / "out").record).save(tmp_path / "out")
-    shown = _prepare(config, manifest, tmp_path / "out", is_shown=True)
+    shown = _prepare_plan(config, manifest, tmp_path / "out", is_shown=True)
     assert (shown.record, len(shown._lacking)) == (record, 1)
     with pytest.raises(UserError, match=r"window\.most"):
-        _prepare(load(CurationConfig, None, [smirk, "window.most=1"]), manifest, tmp_path / "out", is_shown=True)
+        _prepare_plan(load(CurationConfig, None, [smirk, "window.most=1"]), manifest, tmp_path / "out", is_shown=True)
 
 
 def test_the_users_settings_count(plan):
@@ -132,18 +132,18 @@ def test_clips_that_were_not_read_count_like_the_others(plan, monkeypatch):
 def test_footage_that_cannot_be_read_has_no_forecast(plan, tmp_path):
     (broken := tmp_path / "broken.mp4").write_bytes(b"no video")
     assert "no forecast: no clip that is left has a known length" in plan(of=broken)
-    assert pixel_rate(str(broken)) is None
+    assert read_pixel_rate(str(broken)) is None
 
 
 @pytest.mark.parametrize("piece_s", [60, 0])
 def test_videos_count_by_their_length_until_they_are_decided(footage, tmp_path, piece_s):
     list_footage(footage, tmp_path / "m.parquet")
-    config = Recipe(overrides=[f"video.piece_s={piece_s}", "run.block_clips=1"]).make_config()
+    config = BuildRecipe(overrides=[f"video.piece_s={piece_s}", "run.block_clips=1"]).make_config()
     whole = prepare(config, tmp_path / "m.parquet", tmp_path / "out")
     for done, expected in (((), (8, 6, (3 * SMALL + LARGE) / 4)), ((0,), (2, 2, LARGE))):
-        left = footage_left(replace(whole, done=frozenset(done)))
+        left = estimate_remaining_footage(replace(whole, done=frozenset(done)))
         assert (left.seconds, left.longest_s, left.pixels_per_s) == pytest.approx(expected)
-    assert footage_left(replace(whole, done=frozenset({0, 1}))) is None
+    assert estimate_remaining_footage(replace(whole, done=frozenset({0, 1}))) is None
 
 
 def test_remote_storage_counts_and_a_plan_stores_nothing(plan, footage, s3, monkeypatch):
@@ -158,7 +158,7 @@ def test_remote_storage_counts_and_a_plan_stores_nothing(plan, footage, s3, monk
 
 def test_the_size_of_a_remote_video(footage, s3):
     location("s3://footage/a.mp4").write_bytes((footage / "a.mp4").read_bytes())
-    assert (pixel_rate("s3://footage/a.mp4"), pixel_rate("s3://footage/gone.mp4")) == (SMALL, None)
+    assert (read_pixel_rate("s3://footage/a.mp4"), read_pixel_rate("s3://footage/gone.mp4")) == (SMALL, None)
 
 
 @pytest.mark.parametrize(

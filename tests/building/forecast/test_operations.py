@@ -44,13 +44,13 @@ def test_raft_as_a_flow_worker_runs_it(settings, width, frames, monkeypatch):
     monkeypatch.setattr(flow, "load_raft", lambda *_: network.requires_grad_(False))
     monkeypatch.setattr(flow, "torch_device", lambda *_: torch.device("meta"))
     monkeypatch.setattr(flow, "repeatable_inference", lambda **_: torch.no_grad())  # inference mode hides kernels
-    monkeypatch.setattr(flow, "pair_flows", lambda own, frames, *_, **__: [own] * (len(frames) - 1))
+    monkeypatch.setattr(flow, "iter_pair_flows", lambda own, frames, *_, **__: [own] * (len(frames) - 1))
     monkeypatch.setattr(torch.Tensor, "cpu", lambda tensor: torch.empty(tensor.shape))
     monkeypatch.setattr(flow, "_to_full_size", lambda *_: None)
     estimator = FlowEstimator(config, None)
     with FlopCounterMode(display=False) as counter, Traffic() as traffic:
         list(estimator.pairs(np.zeros((frames, 480, width, 3), np.uint8)))
-    ours = operations.raft(config, width, frames)
+    ours = operations.count_raft_operations(config, width, frames)
     assert ours.convolutions == counter.get_flop_counts()["Global"][aten.convolution]
     assert ours.flop == counter.get_total_flops()
     # With `every`, the batch norms are folded away.
@@ -70,7 +70,7 @@ def test_siglip():
     with torch.device("meta"):
         model = SiglipVisionModel(SiglipVisionConfig(**so400m, image_size=384, patch_size=14)).requires_grad_(False)
         flop = counted(lambda: model.eval()(pixel_values=torch.empty(1, 3, 384, 384)))
-    assert operations.siglip().flop == pytest.approx(flop, rel=0.01)
+    assert operations.count_siglip_operations().flop == pytest.approx(flop, rel=0.01)
 
 
 @pytest.mark.parametrize(("name", "parameters"), [("small", 242e6), ("large-v3-turbo", 809e6)])
@@ -78,7 +78,7 @@ def test_whisper(name, parameters):
     from transformers import WhisperConfig, WhisperForConditionalGeneration
 
     name, tokens = f"openai/whisper-{name}", 100
-    width, *layers = operations.WHISPERS[name]
+    width, *layers = operations.WHISPER_DIMENSIONS[name]
     shape = {"d_model": width}
     for part, count in zip(("encoder", "decoder"), layers, strict=True):
         shape |= {f"{part}_layers": count, f"{part}_ffn_dim": 4 * width, f"{part}_attention_heads": width // 64}
@@ -87,4 +87,4 @@ def test_whisper(name, parameters):
         text, mask = torch.zeros(1, tokens, dtype=torch.long), torch.zeros(1, 1, tokens, tokens)
         flop = counted(lambda: model(torch.empty(1, 80, 3000), decoder_input_ids=text, decoder_attention_mask=mask))
     assert model.num_parameters() == pytest.approx(parameters, rel=0.005)
-    assert operations.whisper(name, tokens).flop == pytest.approx(flop, rel=0.02)
+    assert operations.count_whisper_operations(name, tokens).flop == pytest.approx(flop, rel=0.02)

@@ -6,27 +6,27 @@ import numpy as np
 import pytest
 
 from faceloom.building._forecast import overhead
-from faceloom.building._forecast.costs import BuildCosts, Costs
-from faceloom.building._forecast.footage import Footage
+from faceloom.building._forecast.costs import BuildCosts, MeasuredCosts
+from faceloom.building._forecast.footage import FootageSize
 from faceloom.building._forecast.gpus import A800
-from faceloom.building._forecast.machines import described, gpu_of
-from faceloom.building._forecast.measured import COSTS as MEASURED
-from faceloom.building._forecast.overhead import Overhead
-from faceloom.building._forecast.pace import pace_of
-from faceloom.building._forecast.work import Work, curation_work, with_export
-from faceloom.building._hardware import Hardware
-from faceloom.building._recipe import Recipe
+from faceloom.building._forecast.machines import find_slowest_gpu, parse_machine_spec
+from faceloom.building._forecast.measured import MEASURED_COSTS as MEASURED
+from faceloom.building._forecast.overhead import BuildOverhead
+from faceloom.building._forecast.pace import estimate_wall_time
+from faceloom.building._forecast.work import WorkEstimate, add_export_work, estimate_curation_work
+from faceloom.building._hardware import ClusterHardware
+from faceloom.building._recipe import BuildRecipe
 from faceloom.building._request import ExportOptions
 from faceloom.curation.config import RunConfig
 from faceloom.curation.preflight import PoolSizes, pool_sizes
 from faceloom.exports.targets import target_of
 from faceloom.host.machine import Gpu
-from faceloom.shards._selecting.selection import selection_of
+from faceloom.shards._selecting.selection import parse_sample_quota
 
 # An hour gives 767 samples of 3.4 MB, for 0.65 core hours of face work and 0.7 CPU s each in the flow pool.
 FREE = BuildCosts(*[0] * 10)
 KIND = replace(FREE, kept=767 * 49 / 12 / 3600, analysis_s=0.65, sample_bytes=1.58e6)
-COSTS = Costs(
+COSTS = MeasuredCosts(
     "",
     KIND,
     KIND,
@@ -41,12 +41,14 @@ COSTS = Costs(
     export_bytes=5e7,
     coarse_s=0.7,
 )
-FOOTAGE = Footage(1000 * 3600, 60_000, 60, None)
+FOOTAGE = FootageSize(1000 * 3600, 60_000, 60, None)
 NODE, WORKSTATION = "cores=128,gpus=8,gpu=A800", "cores=16,gib=64,gpu=RTX 4090"
 
 
 def work_of(*settings, machine="cores=8", target=None, footage=FOOTAGE, costs=COSTS):
-    return curation_work(footage, Recipe(target, overrides=settings).make_config(described(machine)), A800, costs)
+    return estimate_curation_work(
+        footage, BuildRecipe(target, overrides=settings).make_config(parse_machine_spec(machine)), A800, costs
+    )
 
 
 @pytest.mark.parametrize(
@@ -61,11 +63,11 @@ def work_of(*settings, machine="cores=8", target=None, footage=FOOTAGE, costs=CO
     ],
 )
 def test_the_model_of_a_node(machine, workers, dtype, scale, hours_per_hour, gpus_busy, bottleneck):
-    hardware = described(machine)
+    hardware = parse_machine_spec(machine)
     settings = f"flow.dtype={dtype}", f"flow.scale={scale}", f"run.flow.gpus={hardware.total('GPU') / workers[1]}"
-    config = Recipe(overrides=settings).make_config(hardware)
-    work = curation_work(FOOTAGE, config, gpu_of(hardware), COSTS)
-    pace = pace_of(work, FOOTAGE, hardware, config.run, PoolSizes(*workers), Overhead({}, {}))
+    config = BuildRecipe(overrides=settings).make_config(hardware)
+    work = estimate_curation_work(FOOTAGE, config, find_slowest_gpu(hardware), COSTS)
+    pace = estimate_wall_time(work, FOOTAGE, hardware, config.run, PoolSizes(*workers), BuildOverhead({}, {}))
     # In that model, even the bottleneck is idle for up to a tenth of the time.
     assert FOOTAGE.seconds / pace.seconds == pytest.approx(hours_per_hour, rel=0.1)
     assert pace.busy_s["GPUs"] / pace.seconds == pytest.approx(gpus_busy, abs=0.11)
@@ -74,18 +76,20 @@ def test_the_model_of_a_node(machine, workers, dtype, scale, hours_per_hour, gpu
 
 
 def test_pools_share_the_cores_and_the_phases_follow_each_other():
-    work = Work(100, face_s=600, flow_s=180, ray_s=20, export_s=80, fixed_s=7)
-    rest = described("cores=8"), RunConfig(), PoolSizes(8, 8), Overhead({"lengths": 3}, {"writers": 50})
-    pace = pace_of(work, Footage(600, 10, 60, None), *rest)
+    work = WorkEstimate(100, face_s=600, flow_s=180, ray_s=20, export_s=80, fixed_s=7)
+    rest = parse_machine_spec("cores=8"), RunConfig(), PoolSizes(8, 8), BuildOverhead({"lengths": 3}, {"writers": 50})
+    pace = estimate_wall_time(work, FootageSize(600, 10, 60, None), *rest)
     assert (pace.bottleneck, pace.seconds) == ("cores", 100 + 10 + 10)
-    pace = pace_of(work, Footage(600, 2, 400, None), *rest)
+    pace = estimate_wall_time(work, FootageSize(600, 2, 400, None), *rest)
     assert (pace.bottleneck, pace.seconds) == ("the longest piece", 400 + 10 + 10)
 
 
 def test_the_overhead_of_ten_thousand_hours(monkeypatch):
     for name, value in {"WRITER_S_PER_GB": 6, "WRITER_REQUESTS_PER_BLOCK": 50}.items():
         monkeypatch.setattr(overhead, name, value)
-    load = overhead.Load(1e6, 1e6, 1e6, 3e6, overhead.count_blocks(10_000), 1e13, fetched_bytes=1e13, remote_out=True)
+    load = overhead.RunSize(
+        1e6, 1e6, 1e6, 3e6, overhead.estimate_num_blocks(10_000), 1e13, fetched_bytes=1e13, remote_out=True
+    )
     one, many = (overhead.estimate_overhead(load, nodes, 128 * nodes) for nodes in (1, 16))
     # A block of 1 GB takes 6 s to write, 10 s to upload and 1 s of requests.
     assert many.busy_s["writers"] == pytest.approx(10_000 * 17 / 32)
@@ -101,13 +105,13 @@ def test_the_overhead_of_ten_thousand_hours(monkeypatch):
     ("is_precut", "remote_out", "moved_gb"), [(True, False, 10), (True, True, 11), (False, True, 21)]
 )
 def test_an_export_moves_its_clips_once_and_perhaps_its_sources_twice(is_precut, remote_out, moved_gb):
-    load = overhead.Load(1, 1, 1, 1, 1, 0, 1e9, 10e9, remote_out, clips=1, is_precut=is_precut)
+    load = overhead.RunSize(1, 1, 1, 1, 1, 0, 1e9, 10e9, remote_out, clips=1, is_precut=is_precut)
     seconds = overhead.estimate_overhead(load, 1, 1).added_s["transfers"]
     assert seconds * overhead.STREAM_BYTES_PER_S == pytest.approx(moved_gb * 1e9, rel=1e-3)
 
 
 def test_stills_and_the_files_of_an_export_count_and_no_cluster_removes_the_drivers_part():
-    plain = overhead.Load(1e6, 0, 1e6, 5e6, 1e4, 1e13)
+    plain = overhead.RunSize(1e6, 0, 1e6, 5e6, 1e4, 1e13)
     full = replace(plain, clips=5e6, is_precut=True).with_stills(20)
     assert (full.stills, plain.with_stills(20, chosen=2).stills) == (100_000, 40)
     least_s = {"stills": 100_000 * overhead.DRIVER_S_PER_STILL, "the export's files": 5e6 * overhead.LISTS_S_PER_CLIP}
@@ -128,7 +132,9 @@ def test_limits_on_windows_bound_the_samples():
 
 def clips_of(*lengths_s):
     """A thousand of each length."""
-    return Footage(1000 * sum(lengths_s), 1000 * len(lengths_s), max(lengths_s), None, lengths_s=np.array(lengths_s))
+    return FootageSize(
+        1000 * sum(lengths_s), 1000 * len(lengths_s), max(lengths_s), None, lengths_s=np.array(lengths_s)
+    )
 
 
 @pytest.mark.parametrize(
@@ -159,18 +165,18 @@ def test_clips_that_are_too_short_give_nothing():
 
 @pytest.mark.parametrize("machine", ["cores=16,gib=48", "cores=64,gib=192", "cores=16,gib=48,nodes=4"])
 def test_short_clips_keep_the_cores_busy_with_3_gib_for_each(machine):
-    hardware = described(machine)
+    hardware = parse_machine_spec(machine)
     footage = clips_of(3, 4, 5, 6)
-    config = Recipe().make_config(hardware)
+    config = BuildRecipe().make_config(hardware)
     sizes = pool_sizes(config.run, {kind: hardware.total(kind) for kind in ("CPU", "memory")}, config)
-    work = curation_work(footage, config, A800, MEASURED)
-    pace = pace_of(work, footage, hardware, config.run, sizes, Overhead({}, {}))
+    work = estimate_curation_work(footage, config, A800, MEASURED)
+    pace = estimate_wall_time(work, footage, hardware, config.run, sizes, BuildOverhead({}, {}))
     assert pace.busy_s["cores"] >= 0.8 * pace.curation_s
 
 
 def test_decoding_grows_with_the_pixels():
     costs = replace(COSTS, dataset=replace(FREE, decoding_s=4))
-    assert work_of(footage=Footage(100, 2, 60, 5e7), costs=costs).face_s == pytest.approx(20)
+    assert work_of(footage=FootageSize(100, 2, 60, 5e7), costs=costs).face_s == pytest.approx(20)
 
 
 def test_gpus_take_whisper_from_the_face_workers():
@@ -182,18 +188,18 @@ def test_gpus_take_whisper_from_the_face_workers():
 
 @pytest.mark.parametrize(("take", "clips"), [(None, 1000), ("200samples", 200), ("81s", 16)])
 def test_an_export_counts_by_its_pixels(take, clips):
-    options = ExportOptions((81,), "720p", "auto", selection_of(take=take))
-    work = with_export(Work(1000, 0, 0), target_of("musubi", None), options, COSTS)
+    options = ExportOptions((81,), "720p", "auto", parse_sample_quota(take=take))
+    work = add_export_work(WorkEstimate(1000, 0, 0), target_of("musubi", None), options, COSTS)
     gigapixels = clips * 81 * 1280 * 720 / 1e9
     assert (work.export_s, work.export_bytes) == pytest.approx((40 * gigapixels, 5e7 * gigapixels))
     controlled = replace(options, control=("landmarks",)).make_target("musubi")
-    more = with_export(Work(1000, 0, 0), controlled, options, COSTS)
+    more = add_export_work(WorkEstimate(1000, 0, 0), controlled, options, COSTS)
     assert (more.export_s > work.export_s, more.export_bytes > work.export_bytes) == (True, True)
 
 
 def test_gpus_are_known_by_the_names_of_their_driver_and_of_ray():
     def named(*names):
-        kind = gpu_of(Hardware([], [Gpu(name, None, None, None) for name in names]))
+        kind = find_slowest_gpu(ClusterHardware([], [Gpu(name, None, None, None) for name in names]))
         return kind and kind.name
 
     assert named("NVIDIA A100-SXM4-80GB") == "A100"
@@ -202,4 +208,4 @@ def test_gpus_are_known_by_the_names_of_their_driver_and_of_ray():
     for name in ("H100 PCIe", "H100 NVL", "A10G", "RTX 5090", "RTX A6000", "L40", "L40S", "H20", "H200", "B200"):
         assert named(f"NVIDIA {name}") == name
     assert (named("NVIDIA H100 80GB HBM3"), named("NVIDIA A100 80GB PCIe")) == ("H100", "A100")
-    assert gpu_of(Hardware([{"CPU": 8}, {"GPU": 1, "accelerator_type:L4": 1}])).name == "L4"
+    assert find_slowest_gpu(ClusterHardware([{"CPU": 8}, {"GPU": 1, "accelerator_type:L4": 1}])).name == "L4"

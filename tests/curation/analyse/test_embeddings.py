@@ -7,9 +7,9 @@ import numpy as np
 import pytest
 
 from faceloom import config
-from faceloom.curation._analyse.footage import Footage
-from faceloom.curation._analyse.store import Store, results_in
-from faceloom.curation._analyse.tables import EMBEDDINGS, PARTS
+from faceloom.curation._analyse.footage import SegmentReader
+from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
+from faceloom.curation._analyse.tables import LANE_EMBEDDINGS_TABLE, PARTS
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.clip import ClipPipeline
@@ -19,7 +19,7 @@ from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.preflight import _check_people
 from faceloom.errors import UserError
-from faceloom.managing._stills.frames import FrameFinder
+from faceloom.managing._stills.frames import StillCandidateFinder
 from faceloom.shards._side_tables.analysis import write_analysis
 from tests import fetched, videos
 from tests.curation.analyse.test_stored_analysis import stored, told
@@ -51,13 +51,13 @@ def tools(task_file):
 
 
 def decide(clip, tools, now, earlier=None):
-    pipeline = ClipPipeline(clip, tools, now, StepClock(), Store(clip.clip_id, "one", earlier))
+    pipeline = ClipPipeline(clip, tools, now, StepClock(), AnalysisStore(clip.clip_id, "one", earlier))
     pipeline.select_windows(probe(clip.path))
     return pipeline
 
 
 def rows_of(pipeline):
-    return list(results_in(pipeline.get_analysis_tables(), EMBEDDINGS))
+    return list(iter_stored_results(pipeline.get_analysis_tables(), LANE_EMBEDDINGS_TABLE))
 
 
 def apart(one, other):
@@ -107,7 +107,7 @@ def test_a_hopeless_shot_keeps_its_people_for_a_takedown_and_its_frames_for_stil
     tables = decide(clip, tools, now).analysis()
     assert "tracks" not in tables
     assert tables["embeddings"] == first.analysis()["embeddings"]
-    finder, lanes = FrameFinder(None, now, tools.canonical), tables["embeddings"].to_pylist()
+    finder, lanes = StillCandidateFinder(None, now, tools.canonical), tables["embeddings"].to_pylist()
     skipped, followed = (
         [(frame.time_s, frame.statistics) for frame in finder._in_clip(clip.clip_id, each, lanes)]
         for each in (tables, first.analysis())
@@ -148,8 +148,8 @@ def test_stored_rows_are_used_again(clip, tools, first, tmp_path, monkeypatch):
 @pytest.mark.parametrize("model", ["dlib", "sface"])
 def test_selecting_from_an_analysis_without_the_table_leaves_nothing_open(clip, tools, first, without, model):
     tables = without.analysis()
-    store, now = Store(clip.clip_id, "one", tables, footage=False), settings(f"people.model={model}")
-    parts = [part for _, part in results_in(tables, PARTS)]
+    store, now = AnalysisStore(clip.clip_id, "one", tables, footage=False), settings(f"people.model={model}")
+    parts = [part for _, part in iter_stored_results(tables, PARTS)]
     selection = ClipPipeline(clip, tools.canonical, now, StepClock(), store).select_from_segments(parts)
     assert selection.stretches == first.selection.stretches
 
@@ -165,7 +165,7 @@ def test_after_a_missed_cut_a_lane_has_the_embeddings_of_both_men_and_not_their_
 
 
 def test_transparent_footage_keeps_its_embeddings_for_a_takedown(clip, tools, first, monkeypatch):
-    monkeypatch.setattr(Footage, "has_transparency", True)
+    monkeypatch.setattr(SegmentReader, "has_transparency", True)
     assert first.analysis().keys() == {"embeddings"}
 
 
@@ -182,7 +182,7 @@ def test_stills_read_all_the_tables_that_they_need(clip, tools, task_file, tmp_p
     now = settings("overlays.find=true")
     tables = decide(clip, FaceTools.load(task_file, now), now).analysis()
     write_analysis(tmp_path, 0, [tables], b"")
-    finder = FrameFinder(tmp_path, now, tools.canonical, {0: hashlib.sha256(b"").hexdigest()})
+    finder = StillCandidateFinder(tmp_path, now, tools.canonical, {0: hashlib.sha256(b"").hexdigest()})
     lanes = [lane | {"part": 0, "lane_id": at} for at, lane in enumerate(tables["embeddings"].to_pylist())]
     read, whole = (
         [(frame.time_s, frame.statistics, frame.content, list(frame.overlays)) for frame in frames]

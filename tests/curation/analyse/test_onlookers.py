@@ -5,7 +5,7 @@ import numpy as np
 import pytest
 
 from faceloom.config import load
-from faceloom.curation._audio.roles import OVERLAPS, other_voice
+from faceloom.curation._audio.roles import OVERLAP_REASON, describe_other_voice
 from faceloom.curation._audio.speech import SpeechFinder
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.manifest.clips import Clip
@@ -61,9 +61,9 @@ NO_CHARACTER = "character.second_face_area=0.5", "character.second_face_frame_sh
 )
 def test_the_sample_is_kept_and_marked(decide, settings, fields):
     decision, _ = decide(*settings, **fields)
-    assert other_voice(decision.statistics) == OVERLAPS
+    assert describe_other_voice(decision.statistics) == OVERLAP_REASON
 
 
 def test_the_longer_span_is_marked_too(decide):
     _, draft = decide("character.each=true", "window.longer_s=4.5")
-    assert draft.meta["longer"]["other_voice"] == OVERLAPS
+    assert draft.meta["longer"]["other_voice"] == OVERLAP_REASON

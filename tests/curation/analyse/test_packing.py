@@ -9,11 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.extra.numpy import array_shapes, arrays
 
-from faceloom.curation._analyse.packing import PACKED, pack, round_to, unpack
+from faceloom.curation._analyse.packing import PACKED_ARRAY_TYPE, pack_array, round_to, unpack_array
 
 
 def restore(values, axes):
-    return unpack(pa.array([pack(values, axes)], PACKED)[0].as_py())
+    return unpack_array(pa.array([pack_array(values, axes)], PACKED_ARRAY_TYPE)[0].as_py())
 
 
 @given(
@@ -33,10 +33,10 @@ def test_a_rounded_mesh_is_small_also_where_the_face_was_lost(lost):
     rounded = round_to(points, 2**-12)
     np.testing.assert_allclose(rounded, points, atol=2**-13)
     assert restore(rounded, (0, 1)).tobytes() == rounded.tobytes()
-    assert sum(map(len, pack(rounded, (0, 1))["planes"])) < points.nbytes / 8
+    assert sum(map(len, pack_array(rounded, (0, 1))["planes"])) < points.nbytes / 8
 
 
 def test_the_order_of_a_stored_mesh_stays():
     numbers = np.arange(478 * 3).astype(np.uint8)
     cell = {"dtype": "uint8", "shape": [1, 478, 3], "axes": [1], "step": None, "planes": [pa.compress(numbers, "zstd")]}
-    assert hashlib.sha256(unpack(cell).tobytes()).hexdigest()[:16] == "c1fa390bf01d05e7"
+    assert hashlib.sha256(unpack_array(cell).tobytes()).hexdigest()[:16] == "c1fa390bf01d05e7"

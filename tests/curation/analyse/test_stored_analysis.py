@@ -7,15 +7,15 @@ import numpy as np
 import pytest
 
 from faceloom import config
-from faceloom.curation._analyse.store import Store, results_in
+from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
 from faceloom.curation._analyse.tables import PARTS
 from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._audio.said import Word
-from faceloom.curation._audio.transcribing import Tools
-from faceloom.curation._audio.whisper import Heard
+from faceloom.curation._audio.said import TimedWord
+from faceloom.curation._audio.transcribing import TranscriptionTools
+from faceloom.curation._audio.whisper import WhisperResult
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation._select.hopeless import foresee_faults
+from faceloom.curation._select.hopeless import predict_rule_failures
 from faceloom.curation.character._faces import FaceFinder
 from faceloom.curation.character._silhouettes import SilhouetteFinder
 from faceloom.curation.config import CurationConfig, with_measures
@@ -23,7 +23,7 @@ from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure._company import Company
-from faceloom.curation.measure._loading.own import Ready
+from faceloom.curation.measure._loading.own import LoadedMeasure
 from faceloom.curation.measure._transcript import Transcription
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.rules.table import first_failure
@@ -73,9 +73,9 @@ def tools(task_file):
 
 def decide(clip, tools, now, earlier=None, source="one"):
     """The pipeline after its selection, and its store."""
-    width = Ready(Width(**now.measures["width"]), "width_")
+    width = LoadedMeasure(Width(**now.measures["width"]), "width_")
     tools = replace(tools, own=(*(each for each in tools.own if each.name != "width"), width))
-    store = Store(clip.clip_id, source, earlier)
+    store = AnalysisStore(clip.clip_id, source, earlier)
     pipeline = ClipPipeline(clip, tools, now, StepClock(), store)
     pipeline.select_windows(probe(clip.path))
     return pipeline, store
@@ -115,8 +115,8 @@ def told(selection):
 
 
 def from_store_alone(clip, tools, now, earlier, cuts=()):
-    parts = [part for _, part in results_in(earlier, PARTS)]
-    store = Store(clip.clip_id, "one", earlier, footage=False)
+    parts = [part for _, part in iter_stored_results(earlier, PARTS)]
+    store = AnalysisStore(clip.clip_id, "one", earlier, footage=False)
     return ClipPipeline(clip, tools.canonical, now, StepClock(), store, cuts=cuts).select_from_segments(parts)
 
 
@@ -228,9 +228,9 @@ def test_a_hopeless_shot_keeps_its_reason_is_open_under_a_looser_limit_and_is_th
 def test_a_face_in_a_hopeless_shot_is_not_lost_for_one_miss_of_the_census(clip, tools, earlier, monkeypatch, missed):
     def foresee(lane, person, *more):
         person.census.cast.main[3 : 3 + missed] = [None] * missed
-        return foresee_faults(lane, person, *more)
+        return predict_rule_failures(lane, person, *more)
 
-    monkeypatch.setattr("faceloom.curation._pipeline.clip.foresee_faults", foresee)
+    monkeypatch.setattr("faceloom.curation._pipeline.clip.predict_rule_failures", foresee)
     stretches = from_store_alone(clip, tools, settings(SKIP, *ENLARGED), earlier).stretches
     assert any(each.rule == "face_lost" for each in stretches) == (missed > 1)
 
@@ -239,7 +239,7 @@ def test_a_face_in_a_hopeless_shot_is_not_lost_for_one_miss_of_the_census(clip, 
 def test_a_hopeless_shot_is_searched_for_overlays_only_for_stills(clip, tools, earlier, monkeypatch, stills):
     searched = []
     monkeypatch.setattr(
-        "faceloom.curation._analyse.footage.Footage.detect_overlays", lambda *given: searched.append(given)
+        "faceloom.curation._analyse.footage.SegmentReader.detect_overlays", lambda *given: searched.append(given)
     )
     from_store_alone(clip, tools, settings(SKIP, *ENLARGED, f"people.short_shots={stills}"), earlier)
     assert len(searched) == stills
@@ -265,7 +265,9 @@ def test_a_reviewers_cut_in_a_hopeless_shot_is_measured_as_without_skipping(clip
 @pytest.mark.parametrize(("more", "calls"), [([], 1), (ENLARGED, 0)])
 def test_onlookers_are_followed_once_and_only_for_a_measure(clip, tools, earlier, monkeypatch, more, calls):
     made = []
-    monkeypatch.setattr("faceloom.curation._analyse.lanes.onlookers", lambda *given: made.append(given) or [])
+    monkeypatch.setattr(
+        "faceloom.curation._analyse.lanes.create_onlooker_tracks", lambda *given: made.append(given) or []
+    )
     from_store_alone(clip, tools, settings(*more), earlier)
     assert len(made) == calls
 
@@ -275,15 +277,15 @@ def test_a_hopeless_neighbour_is_followed_only_for_a_window_that_passes(
     clip, tools, earlier, monkeypatch, share, tracks
 ):
     def foresee(lane, person, canonical, now):
-        return foresee_faults(lane, person, canonical, settings(*ENLARGED) if lane.number else now)
+        return predict_rule_failures(lane, person, canonical, settings(*ENLARGED) if lane.number else now)
 
-    monkeypatch.setattr("faceloom.curation._pipeline.clip.foresee_faults", foresee)
+    monkeypatch.setattr("faceloom.curation._pipeline.clip.predict_rule_failures", foresee)
     (speaker,) = (each for each in tools.own if each.name == "speaker")
-    tools = replace(tools, sound=None, own=(Ready(Company().using(lambda frame: share), "company_"), speaker))
+    tools = replace(tools, sound=None, own=(LoadedMeasure(Company().using(lambda frame: share), "company_"), speaker))
 
     def run(defer):
         now = settings(SKIP, "measures.company.max_share=0.5", f"analysis.defer_others={defer}")
-        pipeline = ClipPipeline(clip, tools, now, StepClock(), Store(clip.clip_id, "one", earlier))
+        pipeline = ClipPipeline(clip, tools, now, StepClock(), AnalysisStore(clip.clip_id, "one", earlier))
         pipeline.select_windows(probe(clip.path))
         return pipeline
 
@@ -333,10 +335,10 @@ def test_whisper_hears_a_shot_once_for_windows_of_any_length(clip, tools, earlie
 
     def whisper(audio, language):
         heard.append(len(audio))
-        words = tuple(Word(f" w{at}", at / 2, at / 2 + 0.4) for at in range(len(audio) // 8000))
-        return Heard("en", words, (0.9,) * len(words))
+        words = tuple(TimedWord(f" w{at}", at / 2, at / 2 + 0.4) for at in range(len(audio) // 8000))
+        return WhisperResult("en", words, (0.9,) * len(words))
 
-    listening = Ready(Transcription().using(Tools(tools.sound.speech, whisper)), "transcript_")
+    listening = LoadedMeasure(Transcription().using(TranscriptionTools(tools.sound.speech, whisper)), "transcript_")
     tools = replace(tools, own=(listening,))
     words = "measures.transcript.language=null"
     before = stored(decide(clip, tools, settings(words), earlier)[0], clip, tmp_path)

@@ -8,10 +8,10 @@ import numpy as np
 import pytest
 
 from faceloom import config as configs
-from faceloom.building._recipe import Recipe
-from faceloom.curation._select.sizing import crop_of
+from faceloom.building._recipe import BuildRecipe
+from faceloom.curation._select.sizing import choose_subject_crop
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop._export_crop import face_in
+from faceloom.curation.crop._export_crop import measure_face_in_crop
 from faceloom.curation.crop._surroundings import ASIDE, Surroundings
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.table import first_failure
@@ -113,7 +113,7 @@ def test_a_person_who_stalls_is_frozen_although_a_ticker_runs(man, tmp_path):
 
 
 def build_settings(target, *overrides):
-    config = Recipe(target, overrides=overrides).make_config()
+    config = BuildRecipe(target, overrides=overrides).make_config()
     return CurationConfig.model_validate(configs.values(config) | {"measures": {}})
 
 
@@ -136,9 +136,9 @@ def test_no_crop_of_a_build_that_passes_breaks_a_rule_on_size(target, overrides)
         )
         around = Surroundings({kind: [] for kind in ASIDE}, [head] * (number % 4 == 1), bodies=[body] * (number % 2))
         subject = around.make_subject(boxes, tall, (0, 0, *size.tolist()))
-        crop = crop_of(str(number), subject, around, config.export, config)
+        crop = choose_subject_crop(str(number), subject, around, config.export, config)
         assert tall / crop.h >= 0.15
-        statistics = face_in(crop, subject) | around.statistics(crop, subject)
+        statistics = measure_face_in_crop(crop, subject) | around.statistics(crop, subject)
         broken = first_failure(statistics, config)
         rules[broken and broken.rule] += 1
         if broken:

@@ -17,10 +17,10 @@ from tokenizers import Tokenizer, decoders, models, pre_tokenizers
 from transformers import WhisperConfig, WhisperFeatureExtractor, WhisperForConditionalGeneration
 
 from bench.audio import transcripts as bench
-from faceloom.building._changes import recipe_of
-from faceloom.building._recipe import Recipe
-from faceloom.curation._audio.transcribing import Recording
-from faceloom.curation._audio.whisper import Whisper, _Decoding, align, looping
+from faceloom.building._changes import recover_recipe
+from faceloom.building._recipe import BuildRecipe
+from faceloom.curation._audio.transcribing import LazyTranscriber
+from faceloom.curation._audio.whisper import Whisper, _WhisperDecoder, align_tokens, count_looping_tokens
 from faceloom.curation.measure._transcript import Transcription
 from faceloom.errors import UserError
 from faceloom.weights import hub
@@ -68,7 +68,7 @@ def random_whisper(folder):
 def test_tokens_and_attention_are_those_of_transformers(folder):
     whisper, features, given = Whisper(folder, "cpu"), torch.randn(1, 80, 3000), [258, 260, 263]
     with torch.inference_mode(), ExitStack() as hooks:
-        decoding = _Decoding(whisper._model, features, HEADS, hooks)
+        decoding = _WhisperDecoder(whisper._model, features, HEADS, hooks)
         decoding.next([257])
         tokens, scores = whisper._search(decoding, given, 0.0)
         attention = decoding.attention(len(scores), 1500)
@@ -194,23 +194,23 @@ def test_tokens_become_words_with_their_punctuation(folder, language, words):
 
 
 def test_only_a_new_build_keeps_signs_with_the_word_before(folder):
-    recipe = Recipe(overrides=[f"measures.transcript.model={folder}"])
+    recipe = BuildRecipe(overrides=[f"measures.transcript.model={folder}"])
     stored = {"transcript": {"model": str(folder), "language": None}}
     begun = recipe.make_config(begun={"measures": stored})
     assert begun.measures == stored
     for config, last in (
         (recipe.make_config(), " vous ?"),
         (begun, " vous"),
-        (recipe_of(folder, begun).make_config(), " vous"),
+        (recover_recipe(folder, begun).make_config(), " vous"),
     ):
         whisper = Transcription(**config.measures["transcript"]).load("cpu").whisper
         assert whisper._words(whisper._tokenizer.encode(" Et vous ?").ids, "fr")[-1][0] == last
 
 
 def test_a_loop_is_cut_to_one_round_but_people_may_repeat_themselves():
-    assert looping([9, *[1, 2, 3] * 8]) == 21
-    assert looping([9, *list(range(10)) * 3]) == 20
-    assert looping([9, *[1, 2] * 6]) == looping(list(range(20)) * 2) == 0
+    assert count_looping_tokens([9, *[1, 2, 3] * 8]) == 21
+    assert count_looping_tokens([9, *list(range(10)) * 3]) == 20
+    assert count_looping_tokens([9, *[1, 2] * 6]) == count_looping_tokens(list(range(20)) * 2) == 0
 
 
 def test_the_alignment_is_the_best_of_all_paths():
@@ -231,7 +231,7 @@ def test_the_alignment_is_the_best_of_all_paths():
             )
 
         best = max(map(total, combinations_with_replacement(range(14), 3)))
-        assert total(align(attention)[1:]) == pytest.approx(best)
+        assert total(align_tokens(attention)[1:]) == pytest.approx(best)
 
 
 @pytest.mark.slow
@@ -241,13 +241,13 @@ def test_the_real_model_is_as_good_as_plain_whisper_and_invents_nothing(monkeypa
     real = hub.cached("openai/whisper-tiny")
     assert real, "get the weights with: faceloom models fetch whisper-tiny"
     tools, spoken = Transcription(model=str(real)).load("cpu"), bench.recordings()
-    found = [Recording.from_audio(each.audio, 0.0, tools).transcribe(0, 60) for each in spoken]
+    found = [LazyTranscriber.from_audio(each.audio, 0.0, tools).transcribe(0, 60) for each in spoken]
     pairs, plain = list(zip(spoken, found, strict=True)), bench.plain_whisper(real)
     more = sum(bench.errors(s.said.text, f.text) - bench.errors(s.said.text, plain(s.audio)) for s, f in pairs)
     assert more / sum(len(each.said.words) for each in spoken) <= 0.02
     assert {said.language for said in found} == {"en"}
     assert np.percentile(np.abs([s for a, b in pairs for s in bench.start_errors_s(a.said.words, b.words)]), 90) < 0.25
     assert not any(w.start_s < at < w.end_s for true, said in pairs for at in true.pauses_s for w in said.words)
-    assert Recording.from_audio(spoken[2].audio, 0.0, tools).transcribe(0, 60) == found[2]
+    assert LazyTranscriber.from_audio(spoken[2].audio, 0.0, tools).transcribe(0, 60) == found[2]
     for audio in (np.zeros(160_000, np.float32), bench.noise(160_000), bench.music(160_000)):
-        assert Recording.from_audio(audio, 0.0, tools).transcribe(0, 10).words == ()
+        assert LazyTranscriber.from_audio(audio, 0.0, tools).transcribe(0, 10).words == ()

@@ -5,9 +5,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from faceloom.building._recipe import Recipe
-from faceloom.curation._analyse.looks import Looks
-from faceloom.curation._analyse.people import people_of
+from faceloom.building._recipe import BuildRecipe
+from faceloom.curation._analyse.looks import CensusFrames
+from faceloom.curation._analyse.people import find_people_to_track
 from faceloom.curation._select.framing import find_people_around
 from faceloom.curation._select.sizing import frame_subject
 from faceloom.curation.character._bystanders import (
@@ -21,7 +21,7 @@ from faceloom.curation.character._bystanders import (
 from faceloom.curation.character._character import Cast, find_cast
 from faceloom.curation.character._faces import FaceFinder
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop._neighbours import corners
+from faceloom.curation.crop._neighbours import boxes_to_array
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Box, Face, landmark_box
@@ -78,9 +78,9 @@ def kinds(census: Cast, canonical: CanonicalFace) -> list[str]:
 @pytest.mark.parametrize(("scale", "allowed", "posters"), [(0.3, False, 1), (0.3, True, 0), (1, True, 1)])
 def test_a_small_picture_may_be_avoided_like_a_small_face(heads, main_faces, canonical, scale, allowed, posters):
     faces = [[main, face(scale * heads[1, 0], 1000, 200, 0)] for main in main_faces]
-    looks = Looks(np.arange(LOOKS) / 2, faces, SIZE, (0, 0, *SIZE), None)
+    looks = CensusFrames(np.arange(LOOKS) / 2, faces, SIZE, (0, 0, *SIZE), None)
     config = CurationConfig(bystanders={"allow_small": allowed})
-    (person,) = people_of(looks, lambda *_: (looks.content, 0), canonical, config, None)
+    (person,) = find_people_to_track(looks, lambda *_: (looks.content, 0), canonical, config, None)
     assert len(person.census.aside) == posters
     assert [each.large for each in person.neighbours] == [False] * (1 - posters)
 
@@ -185,12 +185,14 @@ def test_real_faces_a_man_is_like_his_flipped_picture_and_less_like_himself_late
 @pytest.mark.parametrize("allowed", [False, True])
 def test_a_large_picture_that_no_crop_leaves_out_may_reject_nothing(heads, main_faces, canonical, allowed):
     faces = [[main, face(heads[1, 0], 560, 330, 0)] for main in main_faces]
-    looks = Looks(np.arange(LOOKS) / 2, faces, SIZE, (0, 0, *SIZE), None)
-    config = Recipe("musubi", size="1280x720", overrides=[f"bystanders.allow_large={allowed}"]).make_config()
+    looks = CensusFrames(np.arange(LOOKS) / 2, faces, SIZE, (0, 0, *SIZE), None)
+    config = BuildRecipe("musubi", size="1280x720", overrides=[f"bystanders.allow_large={allowed}"]).make_config()
     (person,) = (
-        each for each in people_of(looks, lambda *_: (looks.content, 0), canonical, config, None) if not each.aside
+        each
+        for each in find_people_to_track(looks, lambda *_: (looks.content, 0), canonical, config, None)
+        if not each.aside
     )
     around = find_people_around(person.census, person.neighbours, None, (0, 3), config)
-    subject = around.make_subject(corners([each.box for each in main_faces]), person.face.height, looks.content)
+    subject = around.make_subject(boxes_to_array([each.box for each in main_faces]), person.face.height, looks.content)
     broken = first_failure(frame_subject("", subject, around, config.export, config).statistics, config)
     assert (broken and broken.rule, len(around.small) > 0) == (None if allowed else "poster", allowed)

@@ -13,7 +13,7 @@ import pytest
 from PIL import Image
 
 from faceloom.curation.character._dlib_resnet import DLIB_FILE, DlibResnet
-from faceloom.curation.character._face_chip import CHIP_POINTS, face_chip
+from faceloom.curation.character._face_chip import CHIP_POINTS, extract_face_chip
 from faceloom.curation.character._faces import CensusConfig, FaceFinder
 from faceloom.curation.character._recognition import Embedder
 from tests import fetched
@@ -67,7 +67,7 @@ def test_the_network_gives_what_dlib_gives(network, of_dlib):
 @pytest.mark.parametrize("case", CASES)
 def test_a_face_is_aligned_as_dlib_aligns_it(network, of_dlib, case):
     picture, points = made(case)
-    chip = face_chip(picture, mesh(points))
+    chip = extract_face_chip(picture, mesh(points))
     # dlib rounds down at each step, and OpenCV to the nearest.
     np.testing.assert_allclose(chip[PROBES].ravel().astype(int), of_dlib[case]["pixels"], atol=4)
     assert np.linalg.norm(network(chip) - of_dlib[case]["embedding"]) < 0.02
@@ -75,7 +75,7 @@ def test_a_face_is_aligned_as_dlib_aligns_it(network, of_dlib, case):
 
 @pytest.mark.parametrize("points", [POINTS * 0, POINTS + 5000, POINTS - 5000, POINTS * np.nan])
 def test_points_that_are_no_face_in_the_picture_give_no_chip(points):
-    assert face_chip(astronaut(), mesh(points)) is None
+    assert extract_face_chip(astronaut(), mesh(points)) is None
 
 
 def test_mediapipes_points_give_dlibs_embedding_and_tell_two_people_apart(network, of_dlib, task_file, man):

@@ -9,7 +9,7 @@ import pytest
 from pydantic import ValidationError
 
 from faceloom.config import load
-from faceloom.curation._analyse.looks import look_at
+from faceloom.curation._analyse.looks import scan_census_frames
 from faceloom.curation.character._character import CharacterConfig, contested, face_height_px, find_cast, tolerated
 from faceloom.curation.character._faces import CensusConfig, FaceFinder
 from faceloom.curation.config import CurationConfig
@@ -156,7 +156,9 @@ def test_skimming_finds_the_same_faces_with_less_work(counts, searches, mirrors,
     for name in ("_in_squares", "_same_in_mirror_image"):
         monkeypatch.setattr(finder, name, Mock(wraps=getattr(finder, name)))
 
-    looks = look_at(map(shown.get, counts), np.arange(len(counts)), finder, None, CharacterConfig(), skim=True)
+    looks = scan_census_frames(
+        map(shown.get, counts), np.arange(len(counts)), finder, None, CharacterConfig(), skim=True
+    )
 
     assert [[face.box for face in faces] for faces in looks.faces] == [expected[count] for count in counts]
     assert (finder._detect_in_squares.call_count, finder._same_in_mirror_image.call_count) == (searches, mirrors)
@@ -167,7 +169,7 @@ def test_skimming_goes_back_for_a_silhouette(finder, man):
     shown = {id(frame): [back] for frame in frames[3:5]}
     silhouettes = Mock(beside=Mock(wraps=lambda frame, faces: {id(faces[0]): shown.get(id(frame), [])}))
 
-    looks = look_at(frames, np.arange(7), finder, silhouettes, CharacterConfig(), skim=True)
+    looks = scan_census_frames(frames, np.arange(7), finder, silhouettes, CharacterConfig(), skim=True)
 
     assert [len(looks.beside[id(face)]) for (face,) in looks.faces] == [0, 0, 0, 1, 1, 0, 0]
     assert silhouettes.find_other_people.call_count == 6

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from faceloom.curation.character._rejoining import rejoined
+from faceloom.curation.character._rejoining import group_faces_by_person
 from faceloom.landmarks.landmarker import Box
 
 SCENES = {
@@ -39,5 +39,5 @@ def test_each_person_has_one_track(scene):
         ]
         for look in zip(*scene.values(), strict=True)
     ]
-    found = sorted(sorted({face.name for face in person.values()}) for person in rejoined(faces))
+    found = sorted(sorted({face.name for face in person.values()}) for person in group_faces_by_person(faces))
     assert found == [[name] for name in scene]

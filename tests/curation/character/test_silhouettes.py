@@ -4,7 +4,11 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.character._silhouettes import between, lasting, others_in
+from faceloom.curation.character._silhouettes import (
+    find_others_in_mask,
+    keep_lasting_silhouettes,
+    merge_silhouettes_between,
+)
 from faceloom.landmarks.landmarker import Box
 
 REGION = (100, 50, 1280, 720)
@@ -22,7 +26,7 @@ def drawn(*people):
 
 
 def others(mask):
-    found = others_in(cv2.resize(mask, (256, 256), interpolation=cv2.INTER_AREA), REGION, FACE)
+    found = find_others_in_mask(cv2.resize(mask, (256, 256), interpolation=cv2.INTER_AREA), REGION, FACE)
     return np.array([(box.x0 - 100, box.y0 - 50, box.x1 - 100, box.y1 - 50) for box in found])
 
 
@@ -58,7 +62,7 @@ def test_only_those_count_who_stay_and_are_in_the_panel():
     walker, flicker, beyond = Box(0, 0, 100, 300), Box(300, 0, 400, 100), Box(700, 0, 800, 300)
     moved = Box(30, 0, 130, 300)
     seen = {0: [walker, beyond], 1: [moved, flicker, beyond], 2: [], 3: [], 4: []}
-    found, looks_s = lasting(seen, (0, 0, 640, 360)), np.arange(5.0)
-    assert between(found, looks_s, 0.1, 0.4) == [Box(0, 0, 130, 300)]
-    assert between(found, looks_s, 2, 4) == [moved]
-    assert between(found, looks_s, 3, 4) == []
+    found, looks_s = keep_lasting_silhouettes(seen, (0, 0, 640, 360)), np.arange(5.0)
+    assert merge_silhouettes_between(found, looks_s, 0.1, 0.4) == [Box(0, 0, 130, 300)]
+    assert merge_silhouettes_between(found, looks_s, 2, 4) == [moved]
+    assert merge_silhouettes_between(found, looks_s, 3, 4) == []

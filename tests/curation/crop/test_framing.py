@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from faceloom.curation.crop._export_crop import ExportConfig, Subject, as_sample, choose_frame
+from faceloom.curation.crop._export_crop import CropSubject, ExportConfig, choose_export_crop, to_sample_crop
 from faceloom.landmarks.landmarker import Box
 
 SIZES = LANDSCAPE, UPRIGHT, SQUARE = (832, 480), (480, 832), (624, 624)
@@ -15,8 +15,8 @@ def face(x, y, height):
 
 
 def framed(size, x, y, height, avoid=(), sizes=SIZES, framing="wide"):
-    subject = Subject(face(x, y, height), height, (0, 0, *size), avoid)
-    return choose_frame(subject, ExportConfig(sizes=sizes, framing=framing), UPSCALE, SHARE)
+    subject = CropSubject(face(x, y, height), height, (0, 0, *size), avoid)
+    return choose_export_crop(subject, ExportConfig(sizes=sizes, framing=framing), UPSCALE, SHARE)
 
 
 @pytest.mark.parametrize(
@@ -64,6 +64,6 @@ def test_no_crop_has_bars_distortion_or_too_small_a_face_and_none_is_enlarged_ne
             max(h / UPSCALE, tall, 0.8 * tall * h / w) + 1 <= min(height, width * h / w, tall / SHARE) for w, h in SIZES
         )
         assert crop.upscale <= UPSCALE or not possible
-        sample = as_sample(crop, x)
+        sample = to_sample_crop(crop, x)
         assert crop.x <= sample.shown[0] < x < sample.shown[1] <= crop.x + crop.w
         assert (sample.y, sample.h, sample.size) == (crop.y, crop.h, (720, 480))

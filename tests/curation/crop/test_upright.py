@@ -3,9 +3,9 @@
 import numpy as np
 import pytest
 
-from faceloom.curation._select.sizing import crop_of
+from faceloom.curation._select.sizing import choose_subject_crop
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop._export_crop import Subject
+from faceloom.curation.crop._export_crop import CropSubject
 from faceloom.curation.crop._surroundings import Surroundings
 
 NOBODY = Surroundings({"poster": [], "mirror": []}, large=[])
@@ -16,12 +16,12 @@ def film_face(size, face_px, moves_px):
     x = size[0] / 2
     ys = 0.55 * size[1] + moves_px / 2 * np.sin(np.linspace(0, 2 * np.pi, 49))
     boxes = np.array([[x - 0.4 * face_px, y - face_px / 2, x + 0.4 * face_px, y + face_px / 2] for y in ys])
-    return Subject(boxes, face_px, (0, 0, *size))
+    return CropSubject(boxes, face_px, (0, 0, *size))
 
 
 def crop(subject, fixes):
     config = CurationConfig.model_validate({"history": {"fixes": fixes}})
-    return crop_of("clip", subject, NOBODY, config.export, config)
+    return choose_subject_crop("clip", subject, NOBODY, config.export, config)
 
 
 @pytest.mark.parametrize("size", [(2200, 3208), (2150, 3208), (550, 802), (1080, 1920), (1080, 2340), (406, 720)])

@@ -21,7 +21,7 @@ from transformers import (
     SiglipVisionModel,
 )
 
-from faceloom.curation._worker_memory import shared_gib, worker_gib
+from faceloom.curation._worker_memory import estimate_shared_gib, estimate_worker_gib
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.face_tokens import _face_tokens as identity
 from faceloom.curation.face_tokens import _siglip_weights as siglip_weights
@@ -184,7 +184,7 @@ def test_a_checksum_knows_the_papers_weights_to_the_bit(tiny_siglip, tmp_path, m
     monkeypatch.setattr(
         identity, "_PAPERS_CHECKSUM", siglip_weights.digest(siglip_weights.vision_tensors(tiny_siglip), quick=True)
     )
-    papers = fingerprint(encoder="siglip", version=1, size=84, weights=identity._PAPERS_WEIGHTS)
+    papers = fingerprint(encoder="siglip", version=1, size=84, weights=identity._PAPER_WEIGHTS_DIGEST)
     assert SiglipTokens(str(tiny_siglip), "cpu").fingerprint == papers
     file = shutil.copytree(tiny_siglip, tmp_path / "changed") / "model.safetensors"
     data = bytearray(file.read_bytes())
@@ -311,9 +311,14 @@ def test_only_weights_in_float32_count_once_per_node(tiny_siglip, tmp_path):
         CurationConfig(face=FaceConfig(encoder="siglip", siglip_model=str(folder)))
         for folder in (tiny_siglip, half, tmp_path / "absent")
     )
-    assert shared_gib(mapped, on_gpus=False) >= 1.6
-    assert shared_gib(mapped, on_gpus=True) == shared_gib(copied, on_gpus=False) == shared_gib(absent, False) == 0
-    assert worker_gib(copied, on_gpus=False)[1] >= worker_gib(mapped, on_gpus=False)[1] + 1.6
+    assert estimate_shared_gib(mapped, on_gpus=False) >= 1.6
+    assert (
+        estimate_shared_gib(mapped, on_gpus=True)
+        == estimate_shared_gib(copied, on_gpus=False)
+        == estimate_shared_gib(absent, False)
+        == 0
+    )
+    assert estimate_worker_gib(copied, on_gpus=False)[1] >= estimate_worker_gib(mapped, on_gpus=False)[1] + 1.6
 
 
 def test_a_cut_checkpoint_is_refused_before_a_run(tiny_siglip, tmp_path):

@@ -5,18 +5,18 @@ from collections import Counter
 import numpy as np
 import pytest
 
-from faceloom.building._recipe import Recipe
-from faceloom.curation.face_tokens._face_tokens import _choose_open_frame, choose_frame
-from faceloom.landmarks._eyes import measure_opening
+from faceloom.building._recipe import BuildRecipe
+from faceloom.curation.face_tokens._face_tokens import _choose_open_eyes_frame, choose_frame
+from faceloom.landmarks._eyes import measure_eye_opening
 from tests.landmarks.eyes import make_eyes
 
 CLIPS, SIZE = [*map(str, range(300))], (1080, 1920)
 
 
 def draw(right, left=None, yaw=0.0, found=True):
-    opening = measure_opening(make_eyes(right, left or right, SIZE), SIZE)
+    opening = measure_eye_opening(make_eyes(right, left or right, SIZE), SIZE)
     found, yaw = np.full(len(right), found), np.full(len(right), yaw)
-    return [_choose_open_frame(clip, "face", found, yaw, opening) for clip in CLIPS]
+    return [_choose_open_eyes_frame(clip, "face", found, yaw, opening) for clip in CLIPS]
 
 
 @pytest.mark.parametrize(
@@ -48,5 +48,5 @@ def test_only_a_draw_with_shut_eyes_changes_and_all_open_frames_are_as_likely():
 
 @pytest.mark.parametrize("target", [None, "musubi"])
 def test_only_new_builds_ask_for_open_eyes(target):
-    assert Recipe(target).make_config().face.open_eyes
-    assert "open_eyes" not in Recipe(target).make_config(begun={"face": {"encoder": "none"}}).face.model_dump()
+    assert BuildRecipe(target).make_config().face.open_eyes
+    assert "open_eyes" not in BuildRecipe(target).make_config(begun={"face": {"encoder": "none"}}).face.model_dump()

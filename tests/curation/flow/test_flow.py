@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 from torch.utils.flop_counter import FlopCounterMode
 
 from faceloom.curation.flow import _flow as flow
-from faceloom.curation.flow._camera import find_camera
+from faceloom.curation.flow._camera import estimate_camera_flow
 from faceloom.curation.flow._flow import FlowConfig, FlowEstimator
-from faceloom.curation.flow._pair_flow import pair_flows
+from faceloom.curation.flow._pair_flow import iter_pair_flows
 from faceloom.curation.flow._winograd import Winograd
 from faceloom.errors import UserError
 from tests import fetched
@@ -139,7 +139,7 @@ def test_raft_sees_every_second_frame_and_no_step_spans_two_latent_frames(monkey
 def test_the_refinement_goes_towards_fine_motion_that_raft_has_missed():
     image = cv2.cvtColor(texture(128, 160), cv2.COLOR_RGB2GRAY)
     greys = [cv2.warpAffine(image, np.array([[1, 0, 0.25 * at], [0, 1, 0]]), (160, 128)) for at in range(3)]
-    for field in pair_flows(np.zeros((128, 160, 2), np.float32), greys):
+    for field in iter_pair_flows(np.zeros((128, 160, 2), np.float32), greys):
         assert 0.05 < np.median(field[16:-16, 16:-16, 0]) < 0.3
 
 
@@ -263,13 +263,15 @@ def test_nothing_is_subtracted_unless_the_background_shows_motion(scene):
 
 def test_coarse_flow_drops_motion_that_the_frames_do_not_show():
     wall, imagined = np.full((128, 160), 90, np.uint8), np.ones((128, 160, 2), np.float32)
-    assert not np.any(list(pair_flows(imagined, [wall] * 3, coarse=True)))
+    assert not np.any(list(iter_pair_flows(imagined, [wall] * 3, coarse=True)))
 
 
 def test_the_camera_may_roll_and_zoom():
     before = texture(240, 360)[..., 0].copy()
     motion = cv2.getRotationMatrix2D((100, 80), 1.0, 1.02)
-    found = find_camera(before, cv2.warpAffine(before, motion, (360, 240), borderMode=cv2.BORDER_REFLECT), None)
+    found = estimate_camera_flow(
+        before, cv2.warpAffine(before, motion, (360, 240), borderMode=cv2.BORDER_REFLECT), None
+    )
     for x, y in ((0, 0), (180, 120), (359, 239)):
         assert found[y, x] == pytest.approx(motion @ (x, y, 1) - (x, y), abs=0.25)
 
@@ -277,7 +279,7 @@ def test_the_camera_may_roll_and_zoom():
 def test_a_hand_before_a_plain_wall_is_not_the_camera():
     before = np.full((144, 216), 128, np.uint8)
     before[20:56, 4:40] = texture(36, 36)[..., 0]
-    assert find_camera(before, np.roll(before, 2, axis=0), None) is None
+    assert estimate_camera_flow(before, np.roll(before, 2, axis=0), None) is None
 
 
 def test_clip_flow_has_the_shapes_and_types_of_a_sample():

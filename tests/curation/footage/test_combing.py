@@ -8,10 +8,10 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation._analyse.combs import decombed
-from faceloom.curation.footage._combing.finding import find_letters
+from faceloom.curation._analyse.combs import detect_interlacing_around
+from faceloom.curation.footage._combing.finding import find_decomb_letters
 from faceloom.curation.footage.video import FrameReader, probe
-from faceloom.exports._cutting.timeline import as_curated, shown_frames
+from faceloom.exports._cutting.timeline import match_curated_format, shown_frames
 from tests import videos
 from tests.combs import find_parts, pair_fields, weave
 from tests.curation.footage.test_ways import orient, top_first
@@ -55,7 +55,7 @@ def test_frames_show_their_earlier_moment_however_they_are_reached(tmp_path, man
     assert set(probed._combing.letters) <= set(".krbB" if bottom_first else ".krtT")
     for index in 0, 12, 13, 24, len(frames) - 1:
         meta = probed._combing.to_meta(probed.pts_s, *probed.pts_s[[index, index]]) | {"source_wh": [176, 144]}
-        again = as_curated(probe(probed.path), json.loads(json.dumps(meta)))
+        again = match_curated_format(probe(probed.path), json.loads(json.dumps(meta)))
         np.testing.assert_array_equal(read(again, [index])[0], frames[index])
 
 
@@ -75,7 +75,7 @@ def test_telecine_is_sampled_evenly_from_any_frame_on(tmp_path, man):
         times_s = part.probed.pts_s[[first, first + 60]]
         meta = {"pts_s": times_s, "n_valid": 2, "source_wh": [176, 144]}
         meta |= part.probed._combing.to_meta(part.probed.pts_s, *times_s)
-        shown = shown_frames(as_curated(part.probed, meta), meta, 24, 49)
+        shown = shown_frames(match_curated_format(part.probed, meta), meta, 24, 49)
         assert set(np.diff(pairs[shown, 0])) == {1}
         assert (shown[0], shown[-1] <= first + 60) == (first, True)
 
@@ -137,13 +137,13 @@ def test_stripes_are_no_combs(man, period, speed):
 
     for video in zip(*map(pictures, range(50)), strict=True):
         frames = (av.VideoFrame.from_ndarray(each.astype(np.uint8), "gray") for each in video)
-        assert find_letters(enumerate(frames), range(50)) == "." * 50
+        assert find_decomb_letters(enumerate(frames), range(50)) == "." * 50
 
 
 @pytest.mark.parametrize("shape", [(1, 48, 64), (2, 48, 64), (9, 2, 2), (30, 143, 175)])
 def test_any_size_and_length_is_read(tmp_path, man, shape):
     frames = np.stack(weave(man, pair_fields("telecine", 40)))[tuple(map(slice, shape))]
-    assert read(decombed(probe(str(write(tmp_path, frames))), [0])).shape == frames.shape
+    assert read(detect_interlacing_around(probe(str(write(tmp_path, frames))), [0])).shape == frames.shape
 
 
 def test_combs_before_damage_are_found(tmp_path, man):

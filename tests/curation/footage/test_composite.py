@@ -12,13 +12,18 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from faceloom.building._forecast.pixel_rate import pixel_rate
+from faceloom.building._forecast.pixel_rate import read_pixel_rate
 from faceloom.curation.footage._composite.assembled import read_gaps, read_identity
-from faceloom.curation.footage._composite.finding import Refused, find_frames, find_playlists, has_frames
-from faceloom.curation.footage._composite.sources import assemble, measure_length_s
-from faceloom.curation.footage._damage.decoding import Inspection
-from faceloom.curation.footage._length import local_length_s
-from faceloom.curation.footage._soundtrack.hearing import heard, plain_hearings
+from faceloom.curation.footage._composite.finding import (
+    RefusedComposite,
+    find_frame_sequences,
+    find_playlists,
+    has_numbered_frames,
+)
+from faceloom.curation.footage._composite.sources import assemble_composite, measure_length_s
+from faceloom.curation.footage._damage.decoding import DamageInspection
+from faceloom.curation.footage._length import read_local_duration_s
+from faceloom.curation.footage._soundtrack.hearing import list_voice_sources, read_voice_audio
 from faceloom.curation.footage.containers import open_footage
 from faceloom.curation.footage.video import FrameReader, UnreadableVideoError, probe
 from faceloom.storage.transfers import TooLarge
@@ -62,7 +67,7 @@ def find_all(folder):
 def join(tmp_path_factory):
     def join(path, max_bytes=1 << 30):
         target = tmp_path_factory.mktemp("scratch") / "copy"
-        assemble(str(path), target, max_bytes)
+        assemble_composite(str(path), target, max_bytes)
         assert list(target.parent.iterdir()) == [target]
         return probe(str(target))
 
@@ -76,14 +81,14 @@ def check_frames(probed, numbers, gaps=(), rate=10):
         assert list(map(videos.number_of, frames)) == [number % 40 for number in numbers[first:]]
     with open_footage(probed.path) as container:
         assert [tuple(round((at - probed.pts_s[0]) * rate) for at in gap) for gap in read_gaps(container)] == [*gaps]
-    spans = Inspection(probe(probed.path, salvage=True), 3, len(numbers) - 1).finish()
+    spans = DamageInspection(probe(probed.path, salvage=True), 3, len(numbers) - 1).finish()
     damaged = (np.reshape(spans, (-1, 2)) - probed.pts_s[0]) * rate
     assert all(any(start < before + 1.5 < stop for start, stop in damaged) for before, _ in gaps)
     assert gaps or not len(damaged)
 
 
 def check_click(probed, at_s=3.5, within_s=0.003):
-    sound = heard(probed, plain_hearings(probed)[0], probed.pts_s[0] + at_s - 0.4, 0.8, 48_000)
+    sound = read_voice_audio(probed, list_voice_sources(probed)[0], probed.pts_s[0] + at_s - 0.4, 0.8, 48_000)
     assert videos.first_click_s(sound) == pytest.approx(0.4, abs=within_s)
 
 
@@ -99,7 +104,7 @@ def test_a_playlist_is_one_source(tmp_path, join, muxing, how):
     path = write_hls(tmp_path, muxing, **how)
     (found,) = find_all(tmp_path)
     assert (found.key, set(found.files)) == ("talk.m3u8", {each.name for each in tmp_path.iterdir()})
-    assert (local_length_s(str(path), 90), pixel_rate(str(path))) == pytest.approx((4, 48 * 64 * 10))
+    assert (read_local_duration_s(str(path), 90), read_pixel_rate(str(path))) == pytest.approx((4, 48 * 64 * 10))
     check_frames(probed := join(path), ALL)
     check_click(probed)
 
@@ -247,7 +252,7 @@ def test_the_place_of_the_files_changes_nothing(tmp_path, join, request, place):
     for name in ("talk.m3u8", "{n}.png@25fps"):
         here, there = str(folder / name), f"{root}/{name}"
         assert filecmp.cmp(join(here).path, join(there).path, shallow=False)
-        assert (measure_length_s(here), pixel_rate(here)) == (measure_length_s(there), pixel_rate(there))
+        assert (measure_length_s(here), read_pixel_rate(here)) == (measure_length_s(there), read_pixel_rate(there))
         with pytest.raises(TooLarge):
             join(there, 1000)
         with pytest.raises(FileNotFoundError):
@@ -266,10 +271,14 @@ def test_the_place_of_the_files_changes_nothing(tmp_path, join, request, place):
 )
 def test_numbered_pictures_are_one_source(tmp_path, join, name, numbers):
     write_frames(tmp_path / "clip", numbers, name)
-    (found,) = find_frames([f"clip/{each.name}" for each in tmp_path.glob("clip/*")] + ["clip/cover1.png"], 29.97)
+    (found,) = find_frame_sequences(
+        [f"clip/{each.name}" for each in tmp_path.glob("clip/*")] + ["clip/cover1.png"], 29.97
+    )
     assert (found.key, found.note) == ("clip", "")
     check_frames(probed := join(path := str(tmp_path / found.name)), ALL[:20], rate=30_000 / 1001)
-    assert (local_length_s(path, 90), pixel_rate(path)) == pytest.approx((20 * 1001 / 30_000, 47 * 63 * 29.97))
+    assert (read_local_duration_s(path, 90), read_pixel_rate(path)) == pytest.approx(
+        (20 * 1001 / 30_000, 47 * 63 * 29.97)
+    )
     assert (probed.width, probed.height) == (63, 47)
 
 
@@ -308,9 +317,9 @@ def test_the_identity_of_frames_is_their_bytes_and_rate(tmp_path, join):
 
 def test_photos_are_no_frames(tmp_path, join):
     photos = [f"IMG_{number:04d}.JPG" for number in range(50)]
-    assert not has_frames([*photos, "1.png", "2.png"])
+    assert not has_numbered_frames([*photos, "1.png", "2.png"])
     for names in (photos, [f"{number**2}.jpg" for number in range(50)]):
-        assert [type(each) for each in find_frames(names, 25)] == [Refused]
+        assert [type(each) for each in find_frame_sequences(names, 25)] == [RefusedComposite]
     for number in range(20):
         Image.new("RGB", (20 + number % 3, 20)).save(tmp_path / f"{number}.jpg")
     with pytest.raises(UnreadableVideoError, match="different sizes"):

@@ -6,8 +6,8 @@ import av
 import numpy as np
 import pytest
 
-from faceloom.curation.footage._length import length_s
-from faceloom.curation.footage._soundtrack.hearing import Hearing, heard
+from faceloom.curation.footage._length import read_video_duration_s
+from faceloom.curation.footage._soundtrack.hearing import VoiceSource, read_voice_audio
 from faceloom.curation.footage.video import TruncatedVideoError, probe
 from tests.damage import CLICKS_S, FPS, FRAMES, GROUP, RATE, damage_at_random, list_packets, play, salvage, write_film
 
@@ -43,7 +43,7 @@ def zero(whole, *places):
 
 
 def find_clicks(probed):
-    sound = heard(probed, Hearing(), probed.pts_s[0], 4, RATE)[0]
+    sound = read_voice_audio(probed, VoiceSource(), probed.pts_s[0], 4, RATE)[0]
     return [sound[round((time_s - 0.2) * RATE) :][: RATE // 2].argmax() / RATE for time_s in CLICKS_S[2:]]
 
 
@@ -194,7 +194,7 @@ def test_a_scrambled_time_moves_neither_the_end_nor_the_audio(film, kind, number
     path = save(whole, data)
     check(whole, path, FRAMES - 2 * GROUP, pieces=2)
     probed = probe(str(path), salvage=True)
-    assert [probed.duration_s, length_s(str(path))] == pytest.approx([4, 4], abs=0.25)
+    assert [probed.duration_s, read_video_duration_s(str(path))] == pytest.approx([4, 4], abs=0.25)
     assert find_clicks(probed) == pytest.approx(find_clicks(probe(str(whole))), abs=0.002)
 
 

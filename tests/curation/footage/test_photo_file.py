@@ -11,9 +11,9 @@ from faceloom.curation.footage import _photo_file
 from faceloom.curation.footage._photo_file import (
     OversizedPhotoError,
     UnreadablePhotoError,
+    check_jpeg_damage,
     probe_photo,
     read_photo,
-    refuse_concealed,
 )
 from faceloom.curation.footage.video import FrameReader
 from tests.curation.footage.test_given_files import PICTURE, differs, write, write_heic
@@ -24,7 +24,7 @@ ORANGE, ORANGE_IN_P3 = (255, 128, 0), (239, 135, 51)  # by the matrices of CSS C
 
 def read(path):
     probed = probe_photo(str(path))
-    refuse_concealed(str(path))
+    check_jpeg_damage(str(path))
     return next(FrameReader(probed).frames([0]))
 
 

@@ -59,8 +59,8 @@ def test_a_transport_stream_is_decoded_from_the_nearest_key_frame_at_the_first_t
     frames = [numbered(at % 40) for at in range(460)]
     probed = probe(str(write(tmp_path / "a.ts", frames, gop=75, options={"sc_threshold": "0"})))
     expected = list(FrameReader(probed).frames(range(460)))[first : first + 4]
-    decoded, packets_for = [], frame_skipping._packets_for
-    monkeypatch.setattr(frame_skipping, "_packets_for", lambda *a: (decoded.append(p) or p for p in packets_for(*a)))
+    decoded, packets_for = [], frame_skipping._seek_packets
+    monkeypatch.setattr(frame_skipping, "_seek_packets", lambda *a: (decoded.append(p) or p for p in packets_for(*a)))
     monkeypatch.delattr(FrameReader, "_decode_sequentially")
     np.testing.assert_array_equal(list(FrameReader(probed).frames(range(first, first + 4))), expected)
     assert len(decoded) < first % 75 + 10

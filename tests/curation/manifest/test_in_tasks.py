@@ -17,7 +17,7 @@ from bench.faults.fuzz_parsers import pack_tar
 from faceloom.curation._planning import lengths as _lengths
 from faceloom.curation.manifest import _survey
 from faceloom.curation.manifest._finding import answers, key_ranges
-from faceloom.curation.manifest._survey import Survey
+from faceloom.curation.manifest._survey import ListingCache
 from faceloom.curation.manifest.clips import Clip
 from faceloom.storage._archives import parts, scouting
 from faceloom.storage._archives.index import read_index
@@ -75,14 +75,14 @@ def walk(survey):
 @pytest.mark.parametrize("kind", NAMES)
 def test_a_large_folder_is_listed_in_a_few_rounds(kind, keys, cluster):
     keys += sorted(["im/a.mp4", "in0/a.mp4", *(f"in/{name}" for name in NAMES[kind])])
-    assert walk(survey := Survey(join=cluster.join)) == keys[1:-1]
+    assert walk(survey := ListingCache(join=cluster.join)) == keys[1:-1]
     assert all(survey.stamp(f"s3://b/{key}")[0] == len(key) for key in keys[1:-1])
     assert len(cluster.rounds) <= 4 < 20 < sum(cluster.rounds)
 
 
 def test_a_large_folder_is_listed_without_what_lies_deeper(keys, cluster):
     keys += sorted(f"in/{name}" for name in NAMES["titles"])
-    folder = Survey(join=cluster.join).list_folder("s3://b/in")
+    folder = ListingCache(join=cluster.join).list_folder("s3://b/in")
     assert folder.names == sorted(name for name in NAMES["titles"] if "/" not in name)
     assert folder.folders == sorted(name[:4] for name in NAMES["titles"] if "/" in name)
     assert cluster.rounds
@@ -90,7 +90,7 @@ def test_a_large_folder_is_listed_without_what_lies_deeper(keys, cluster):
 
 def test_a_small_folder_needs_no_cluster(keys, cluster):
     keys += [f"in/{name}" for name in NAMES["numbers"][:30]]
-    assert (walk(Survey(join=cluster.join)), cluster.joins) == (keys, [])
+    assert (walk(ListingCache(join=cluster.join)), cluster.joins) == (keys, [])
 
 
 @pytest.mark.parametrize("fault", ["no start", "another order", "a deleted bound"])
@@ -104,7 +104,7 @@ def test_an_unusual_storage_loses_no_file(fault, keys, cluster, monkeypatch):
     if fault == "another order":
         keys.insert(55, "in/00999.mp4")
     monkeypatch.setattr(s3_keys, "list_page", list_page)
-    assert walk(Survey(join=cluster.join)) == sorted(keys)
+    assert walk(ListingCache(join=cluster.join)) == sorted(keys)
     assert cluster.rounds
 
 
@@ -121,13 +121,13 @@ def test_many_archives_are_opened_in_tasks_and_a_failure_by_the_driver(cluster, 
     archives, by_driver = [f"{number}.tar" for number in range(64)], []
     for name in archives:
         (tmp_path / name).write_bytes(pack_tar({f"{name}.mp4": b"video"}))
-    (survey := Survey(tmp_path / "out", cluster.join)).open_archives(archives)
+    (survey := ListingCache(tmp_path / "out", cluster.join)).open_archives(archives)
     assert [survey.list_folder(f"{name}!").names for name in archives] == [[f"{name}.mp4"] for name in archives]
     assert by_driver == ["7.tar"]
     (tmp_path / "out/catalogue").mkdir(parents=True)
     survey.answers.store()
-    Survey(tmp_path / "out", cluster.join).open_archives(archives)
-    Survey(None, cluster.join).open_archives(archives[:3])
+    ListingCache(tmp_path / "out", cluster.join).open_archives(archives)
+    ListingCache(None, cluster.join).open_archives(archives[:3])
     assert (len(cluster.joins), cluster.rounds) == (1, [64])
 
 
@@ -154,7 +154,7 @@ def test_the_headers_of_a_long_tar_are_fetched_side_by_side(kind, cluster, tmp_p
     monkeypatch.setattr(scouting, "_MEMBERS", 24)
     monkeypatch.setattr(_survey, "_CLUSTER_BYTES", 1)
     monkeypatch.setattr(_survey, "_CLUSTER_SCOUTS", 2 if kind == "plain" else 1000)
-    (survey := Survey(join=cluster.join)).open_archives([url])
+    (survey := ListingCache(join=cluster.join)).open_archives([url])
     index = read_index(url)
     location(url).unlink()
     assert survey.list_folder(f"{url}!").names == sorted(each.name for each in members)
@@ -170,5 +170,5 @@ def test_a_cluster_without_cpus_reads_very_many_lengths_and_the_driver_only_what
     of_task = Mock(lengths=lambda _: [2.0, math.nan, math.nan])
     reader = Mock(lengths=lambda failed: [7.0] * len(failed), make_single=lambda: of_task)
     clips = (Clip("", "", path) for path in ("s3://a/good", "s3://a/broken", "s3://b/good"))
-    table = _lengths.read_lengths(clips, np.arange(3), reader, _lengths.Reading(join=lambda: 0))
+    table = _lengths.read_lengths(clips, np.arange(3), reader, _lengths.LengthReadOptions(join=lambda: 0))
     np.testing.assert_equal(table["seconds"], [2.0, math.nan, 7.0])

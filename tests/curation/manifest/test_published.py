@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 from PIL import Image
 
-from faceloom.curation._pipeline.fetch import _Sources
+from faceloom.curation._pipeline.fetch import _LastSourceCache
 from faceloom.curation.footage.video import LfsPointerError, NotFootageError
 from faceloom.curation.manifest._listing import ListingConfig
 from faceloom.curation.manifest._stamps import read_stamps
@@ -143,7 +143,7 @@ def test_parquet_is_read_like_an_archive_and_no_page_again_for_each_video(tmp_pa
     assert sum(sizes) < 1.6 * len(data)
     assert location(found.rows["9.mov"]["path"]).read_bytes(70_000, 90_000) == videos[9][70_000:90_000]
     index.remove_indexes()
-    assert not any(file.stat().st_size for file in index.find_folder().iterdir())
+    assert not any(file.stat().st_size for file in index.ensure_index_folder().iterdir())
 
 
 def test_a_folder_of_parquet_files_tells_videos_from_lists_and_faults(root, tmp_path):
@@ -200,7 +200,7 @@ def test_damage_in_parquet_is_a_fault_of_the_archive(tmp_path, compression):
 )
 def test_what_a_download_left_is_named(tmp_path, name, text, told):
     with pytest.raises(LfsPointerError if text == POINTER else NotFootageError, match=told):
-        _Sources(StorageConfig()).probe(str(write(tmp_path, {name: text}) / name))
+        _LastSourceCache(StorageConfig()).probe(str(write(tmp_path, {name: text}) / name))
 
 
 @pytest.mark.parametrize("suffix", ["webp", "png", "avif"])

@@ -12,11 +12,11 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.building._footage import list_footage
-from faceloom.building._neighbours.run import Neighbours
+from faceloom.building._neighbours.run import SidecarFiles
 from faceloom.curation.manifest._beside import BesideConfig
-from faceloom.curation.manifest._listing import PLAIN, ListingConfig
-from faceloom.curation.manifest._stamps import MISSING, UNKNOWN, read_stamps
-from faceloom.curation.manifest._survey import surveying
+from faceloom.curation.manifest._listing import PLAIN_LISTING, ListingConfig
+from faceloom.curation.manifest._stamps import MISSING_SIZE, UNKNOWN, read_stamps
+from faceloom.curation.manifest._survey import use_listing_cache
 from faceloom.curation.manifest.adapters.table import FOLDER, LIST, RAVDESS
 from faceloom.curation.manifest.ingest import ingest
 from faceloom.errors import UserError
@@ -87,9 +87,9 @@ class Listed:
 
     def __init__(self, footage, tmp_path, listing=ALL, dataset=None, photos=False):
         manifest, beside = tmp_path / "listed.parquet", BesideConfig(captions=True, downloads=True)
-        with surveying(dataset) as survey:
+        with use_listing_cache(dataset) as survey:
             lines = list_footage(footage, manifest, (), listing, photos=photos)
-            neighbours = Neighbours(footage, manifest, beside, is_manifest=False, listing=listing)
+            neighbours = SidecarFiles(footage, manifest, beside, is_manifest=False, listing=listing)
             self.rows = {row["source_key"]: row for row in pq.read_table(manifest).to_pylist()}
             self.stamps = dict(zip(self.rows, read_stamps(self.column("path").values()).tolist(), strict=True))
             survey.answers.store()
@@ -172,9 +172,9 @@ def test_video2dataset_gives_licences_and_addresses(listed):
 
 def test_a_begun_build_lists_as_before_and_says_how_to_get_more(listed):
     with pytest.raises(UserError, match=r"--set listing\.frames_fps=25"):
-        listed(FRAMES, listing=PLAIN)
+        listed(FRAMES, listing=PLAIN_LISTING)
     files = {"p.zip": {"a.mp4": ""}, "bare": MP4, "t.m3u8": PLAYLIST, "0.ts": "0", "captions/0.txt": "a man"}
-    found = listed(files, listing=PLAIN)
+    found = listed(files, listing=PLAIN_LISTING)
     assert ([*found.rows], found.captions) == (["0.ts"], {})
     assert "1 archive, 1 playlist, 1 video without a suffix; add --set listing.all_shapes=true" in found.told
 
@@ -246,7 +246,7 @@ def test_a_stamp_changes_with_any_file_of_its_source(listed, tmp_path):
     after = listed({"h/1.ts": "new", "take/0003.png": "other", "p.zip": {"m.mp4": "m", "n.mp4": "o"}})
     assert [key for key in before.stamps if before.stamps[key] != after.stamps[key]] == ["h/t.m3u8", "p/n.mp4", "take"]
     shutil.rmtree(tmp_path / "in")
-    assert set(read_stamps(before.column("path").values())["size"]) == {MISSING}
+    assert set(read_stamps(before.column("path").values())["size"]) == {MISSING_SIZE}
 
 
 def test_remote_footage_is_listed_once_and_not_opened_again(s3, tmp_path):
@@ -261,7 +261,7 @@ def test_remote_footage_is_listed_once_and_not_opened_again(s3, tmp_path):
     assert read_stamps(first.column("path").values()).tolist() == [*first.stamps.values()]
     assert Listed(root / "l.csv", tmp_path).read() == {"a.mp4": "a", "b.mp4": "bb"}
     asked = s3.count("")
-    assert set(read_stamps(f"{root}/{number}/a.mp4" for number in range(500))["size"]) == {MISSING}
+    assert set(read_stamps(f"{root}/{number}/a.mp4" for number in range(500))["size"]) == {MISSING_SIZE}
     assert s3.count("") - asked < 60
     with s3.fault("", error("403 Forbidden", "AccessDenied")):
         assert set(read_stamps(first.column("path").values())["size"]) == {UNKNOWN}

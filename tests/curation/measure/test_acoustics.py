@@ -6,10 +6,10 @@ import numpy as np
 import pytest
 from scipy import signal
 
-from faceloom.building._recipe import Recipe
+from faceloom.building._recipe import BuildRecipe
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.measure._acoustics import Acoustics
-from faceloom.managing._music import LEAST_MUSIC, MOST_IN_VOICE
+from faceloom.managing._music import MAX_REFERENCE_MUSIC_SCORE, MIN_MUSIC_SCORE
 from tests import fetched
 
 RATE = 16_000
@@ -36,10 +36,10 @@ def mix(voice, other, below_db):
 
 @pytest.mark.parametrize("below_db", [0, 10])
 def test_chords_are_music_and_hum_hiss_and_echoes_are_not(voice, below_db):
-    assert measure(mix(voice, CHORDS, below_db))["music"] > LEAST_MUSIC
+    assert measure(mix(voice, CHORDS, below_db))["music"] > MIN_MUSIC_SCORE
     echoes = signal.fftconvolve(voice, HISS * np.exp(-10 * TIME))[: len(voice)]
     for other in (voice, HUM, HISS, echoes):
-        assert measure(mix(voice, other, below_db))["music"] < MOST_IN_VOICE
+        assert measure(mix(voice, other, below_db))["music"] < MAX_REFERENCE_MUSIC_SCORE
 
 
 @pytest.mark.parametrize("below_db", [0, 5, 10])
@@ -72,5 +72,5 @@ def test_a_second_of_anything_gives_numbers(audio):
 
 def test_only_new_builds_for_models_with_audio_measure_it():
     targets = None, "musubi", "ltx2", "diffsynth:s2v"
-    assert ["acoustics" in Recipe(each).make_config().measures for each in targets] == [False, False, True, True]
-    assert "acoustics" not in Recipe("ltx2").make_config(begun={"measures": {"speaker": {}}}).measures
+    assert ["acoustics" in BuildRecipe(each).make_config().measures for each in targets] == [False, False, True, True]
+    assert "acoustics" not in BuildRecipe("ltx2").make_config(begun={"measures": {"speaker": {}}}).measures

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from faceloom.building._recipe import Recipe
+from faceloom.building._recipe import BuildRecipe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.workers import FaceWork
 from tests import videos
@@ -14,7 +14,7 @@ from tests.e2e.command import SMALL_FACES
 def test_only_the_light_inside_the_face_counts(man, tmp_path, gain, rule):
     frames = np.uint8(man[:72] * np.interp(np.arange(176), [125, 140], [gain, 1])[:, None])
     others = "measures.company=false", "measures.cover=false", "overlays.find=false", "quality.min_sharpness=0"
-    config = Recipe(overrides=[*SMALL_FACES, *others]).make_config()
+    config = BuildRecipe(overrides=[*SMALL_FACES, *others]).make_config()
     ((decision, _),) = FaceWork(config).decide(Clip("set", "a", str(videos.write(tmp_path / "a.mp4", frames, rate=24))))
     assert decision.statistics["picture_light"] > 200
     assert getattr(decision.outcome, "rule", None) == rule

@@ -9,7 +9,7 @@ import torch
 from safetensors.torch import load_file
 
 from bench.fitting.covers import fit
-from faceloom.building._recipe import Recipe
+from faceloom.building._recipe import BuildRecipe
 from faceloom.curation._networks.dino import Dino
 from faceloom.curation._quality.covers import DINO_FILE, CoverFinder
 from faceloom.curation.manifest.clips import Clip
@@ -82,7 +82,9 @@ def test_a_build_leaves_out_a_real_hand_that_stays_for_half_a_second(woman, tmp_
     frames = [*woman[150:110:-1], *woman[111:162]]  # covered from 37 to 42
     path = videos.write(tmp_path / "hand.mp4", frames, rate=12)
     cheap = "edits.find=false", "overlays.find=false", "people.find=false", "sample_video.preset=ultrafast"
-    config = Recipe("musubi", "auto", overrides=[*cheap, "crop.max_upscale=2", "edits.replays=false"]).make_config()
+    config = BuildRecipe(
+        "musubi", "auto", overrides=[*cheap, "crop.max_upscale=2", "edits.replays=false"]
+    ).make_config()
     decided = FaceWork(config).decide(Clip("set", "hand", str(path)))
     stretches = [each for decision, _ in decided for each in decision.stretches or ()]
     before, after = (each for each in stretches if each.outcome == "kept")
@@ -140,5 +142,5 @@ def test_a_stored_sample_is_measured_too():
 
 
 def test_a_build_searches_for_hands_only_if_they_have_a_limit():
-    assert not Recipe().make_config().occlusion.hands
-    assert Recipe(overrides=["occlusion.max_hand_share=0"]).make_config().occlusion.hands
+    assert not BuildRecipe().make_config().occlusion.hands
+    assert BuildRecipe(overrides=["occlusion.max_hand_share=0"]).make_config().occlusion.hands

@@ -12,7 +12,7 @@ import pytest
 
 from faceloom import Limit, Measure
 from faceloom.config import load, values
-from faceloom.curation._worker_memory import face_pool, worker_gib
+from faceloom.curation._worker_memory import estimate_worker_gib, size_face_pool
 from faceloom.curation.config import (
     CurationConfig,
     declarations,
@@ -24,7 +24,7 @@ from faceloom.curation.config import (
 )
 from faceloom.curation.ledger import write_fragment
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.curation.measure._loading.own import MeasureError, Ready
+from faceloom.curation.measure._loading.own import LoadedMeasure, MeasureError
 from faceloom.curation.preflight import PoolSizes, measures_on_cpus, pool_sizes, prepare
 from faceloom.curation.rules.effects import changes
 from faceloom.curation.rules.outcome import Failed, Kept
@@ -111,7 +111,7 @@ def returning(result):
         def __call__(self, window):
             return result
 
-    return Ready(Returns())(None)
+    return LoadedMeasure(Returns())(None)
 
 
 @pytest.mark.parametrize(
@@ -209,7 +209,7 @@ SCRIPT = """
 import numpy as np
 from functools import partial
 from faceloom import Measure
-from faceloom.curation.measure._loading.code import script_hash
+from faceloom.curation.measure._loading.code import hash_script_measure
 SCALE, unrelated = 2, 0
 TABLE, POOL, PART = np.array([1.0]), np.mean, partial(max, 5)
 def helper(x): return x * SCALE + 7
@@ -218,7 +218,7 @@ inner = closed(11)
 class Mine(Measure):
     _k = 13
     def __call__(self, window): return [helper(1) in {"a", "b", "c"}, POOL(TABLE, axis=0), PART(inner())]
-print(script_hash(Mine()))
+print(hash_script_measure(Mine()))
 """
 CHANGES = {
     "2, 0": "3, 0",
@@ -303,8 +303,8 @@ class Heavy(Level):
 
 def test_pools_allow_for_the_memory_and_the_gpus_of_a_measure():
     config = added(Heavy, settings=["run.face.memory_mib=100"])
-    assert worker_gib(config, False)[0] == worker_gib(added(), False)[0] + 4
-    assert (face_pool(config).recycle_mib, face_pool(config).memory_mib) == (3072 + 4096, 100)
+    assert estimate_worker_gib(config, False)[0] == estimate_worker_gib(added(), False)[0] + 4
+    assert (size_face_pool(config).recycle_mib, size_face_pool(config).memory_mib) == (3072 + 4096, 100)
     assert "run.measure.gpus" in measures_on_cpus(config, {"GPU": 1})
     shared = added(Heavy, settings=["run.face.gpus=0.25", "run.flow.gpus=1"])
     assert measures_on_cpus(shared, {"GPU": 1}) is None

@@ -12,18 +12,18 @@ import torch
 from bench.fitting.picture.examples import compress, make_examples
 from bench.fitting.picture.fitting import fit, make_network
 from faceloom import Window
-from faceloom.building._recipe import Recipe
+from faceloom.building._recipe import BuildRecipe
 from faceloom.curation._quality.enlargement import find_enlargement
-from faceloom.curation._quality.picture_network import normalise, run_network
-from faceloom.curation.measure._loading.own import Ready
-from faceloom.curation.measure._picture import Picture, measure_stretch
+from faceloom.curation._quality.picture_network import normalise_patch, run_quality_model
+from faceloom.curation.measure._loading.own import LoadedMeasure
+from faceloom.curation.measure._picture import Picture, measure_aspect_distortion
 from faceloom.curation.measure.view import SourceWindow
 from faceloom.curation.rules.table import first_failure, rules_under
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Landmarker
 from tests import fetched, videos
 
-PICTURE = Ready(Picture().using(Picture().load("cpu")), "picture_")
+PICTURE = LoadedMeasure(Picture().using(Picture().load("cpu")), "picture_")
 
 
 class Still(Window):
@@ -52,7 +52,7 @@ def scale(frame, by):
 
 
 def judge(frame, points):
-    broken = first_failure(PICTURE(Still(frame, points)), Recipe().make_config())
+    broken = first_failure(PICTURE(Still(frame, points)), BuildRecipe().make_config())
     return broken and broken.rule
 
 
@@ -126,11 +126,11 @@ def test_an_enlarged_video_is_judged_as_its_original(frames, measure_source, lin
     # At crf 20 the mirror's lead is as small as the threshold, so the encoder's noise would decide.
     found = measure_source(enlarge(frames, lines, method), crf=12)
     assert (found["picture_enlargement"], found["picture_upscale"]) == pytest.approx((720 / lines, 480 / lines), 0.01)
-    broken = first_failure(found, Recipe().make_config())
+    broken = first_failure(found, BuildRecipe().make_config())
     assert (broken and broken.rule) == ("picture_enlarged" if lines < 320 else None)
     for allowed in ("crop.max_upscale=3", "measures.picture.max_upscale=null"):
         assert not first_failure(
-            {"picture_upscale": found["picture_upscale"]}, Recipe(overrides=[allowed]).make_config()
+            {"picture_upscale": found["picture_upscale"]}, BuildRecipe(overrides=[allowed]).make_config()
         )
 
 
@@ -156,7 +156,7 @@ def test_the_same_damage_counts_less_on_a_darker_face(frames, points):
 
 
 def test_blocks_are_named_before_what_other_measures_see_in_them():
-    config = Recipe().make_config()
+    config = BuildRecipe().make_config()
     others = {rule.value.name: 99.0 for rule in rules_under(config) if rule.name.startswith(("company_", "cover_"))}
     assert first_failure(others, config)
     assert first_failure(others | {"picture_compression": 0.9}, config).rule == "picture_blocky"
@@ -165,14 +165,14 @@ def test_blocks_are_named_before_what_other_measures_see_in_them():
 def test_a_turned_head_is_not_squeezed(task_file):
     canonical = read_geometry(task_file)
     turned = (canonical.vertices @ cv2.Rodrigues(np.array([0.2, 0.7, 0.3]))[0])[None, :, :2] + 50
-    assert [measure_stretch(turned * (by, 1), canonical) for by in (1, 0.56)] == pytest.approx([1, 0.56])
+    assert [measure_aspect_distortion(turned * (by, 1), canonical) for by in (1, 0.56)] == pytest.approx([1, 0.56])
 
 
 def test_a_new_fit_runs_as_it_does_in_torch(frames, points):
     grey = cv2.cvtColor(frames[-1], cv2.COLOR_RGB2GRAY)
     patches, targets = zip(*make_examples(grey, points * grey.shape[::-1], np.random.default_rng(0)), strict=True)
-    seen, network = np.array([*map(normalise, patches)]), make_network()
+    seen, network = np.array([*map(normalise_patch, patches)]), make_network()
     weights = fit(seen, np.float32(targets), steps=2)
     network.load_state_dict({name: torch.tensor(values) for name, values in weights.items()})
     expected = network(torch.tensor(seen[:1, None]))[0].tolist()
-    assert run_network(weights, patches[0]) == pytest.approx(expected, abs=1e-4)
+    assert run_quality_model(weights, patches[0]) == pytest.approx(expected, abs=1e-4)

@@ -7,24 +7,24 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.building._request import Request
+from faceloom.building._request import BuildRequest
 from faceloom.config import load
-from faceloom.curation._audio.roles import LISTENS, OVERLAPS, REVISION
-from faceloom.curation._time.words import label
+from faceloom.curation._audio.roles import LISTENING_REASON, OVERLAP_REASON, TURNS_REVISION
+from faceloom.curation._time.words import label_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import probe
-from faceloom.curation.measure._loading.own import Own, Ready
+from faceloom.curation.measure._loading.own import DeclaredMeasure, LoadedMeasure
 from faceloom.curation.measure._speaker import Speaker
 from faceloom.curation.measure._transcript import Transcription
 from faceloom.curation.measure.view import SOUND_RATE, Shot, SourceWindow
-from faceloom.curation.preflight import _fingerprints
+from faceloom.curation.preflight import _compute_fingerprints
 from faceloom.curation.rules.table import first_failure
 from faceloom.errors import UserError
-from faceloom.exports._prompts.words import Transcript, Word, prompt
+from faceloom.exports._prompts.words import TimedWord, Transcript, build_prompt
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.plan import prepare
 from faceloom.landmarks.record import LandmarkRecord
-from faceloom.managing._other_voices import samples_with_other_voice
+from faceloom.managing._other_voices import describe_other_voices
 from faceloom.shards.dataset import ledger_path
 from faceloom.storage.transfers import StorageConfig
 from tests.curation.ledgers import decided, write_whole_dataset
@@ -32,7 +32,7 @@ from tests.curation.pipeline.test_sound import HEIGHT, POSE, TOOLS, WIDTH, face,
 from tests.curation.talkers import FPS, Talker, talker
 from tests.landmarks.synthetic import CANONICAL
 
-SPEAKER = Ready(Speaker().using(TOOLS.speech), "speaker_")
+SPEAKER = LoadedMeasure(Speaker().using(TOOLS.speech), "speaker_")
 REST = np.array([0.1, 5, 11])
 
 
@@ -75,11 +75,11 @@ def role(window):
 def broken(tmp_path_factory):
     """The rule of ``build --for ltx2`` that a window breaks."""
     folder = tmp_path_factory.mktemp("build")
-    request = Request(folder, folder, "ltx2")
+    request = BuildRequest(folder, folder, "ltx2")
     config = request.recipe.make_config()
 
     def broken(window):
-        found = first_failure(Ready(config.sound.using(TOOLS))(window) | SPEAKER(window), config)
+        found = first_failure(LoadedMeasure(config.sound.using(TOOLS))(window) | SPEAKER(window), config)
         return found and found.rule
 
     return broken
@@ -134,10 +134,10 @@ def test_a_voice_off_screen_and_silence(tmp_path, broken):
 
 
 def test_a_silent_share_lets_silence_and_listening_pass_but_no_mixture_and_no_dubbing(tmp_path):
-    config = Request(tmp_path, tmp_path, "ltx2", silent_share=0.2).recipe.make_config()
+    config = BuildRequest(tmp_path, tmp_path, "ltx2", silent_share=0.2).recipe.make_config()
 
     def broken(window):
-        found = first_failure(Ready(config.sound.using(TOOLS))(window) | SPEAKER(window), config)
+        found = first_failure(LoadedMeasure(config.sound.using(TOOLS))(window) | SPEAKER(window), config)
         return found and found.rule
 
     muted = person(0)
@@ -152,8 +152,8 @@ def test_a_silent_share_lets_silence_and_listening_pass_but_no_mixture_and_no_du
 def test_audio_that_is_out_of_sync_is_measured_and_kept_and_makes_no_listener(tmp_path, broken):
     window = scene(tmp_path, [person(0, (0, 10), delay_ms=400), person(1, (10, 20), delay_ms=400)])
     assert (role(window(0, 3)), broken(window(0, 3))) == ("speaking", None)
-    sound = Request(tmp_path, tmp_path, "ltx2").recipe.make_config().sound
-    assert Ready(sound.using(TOOLS))(window(0, 3))["sync_offset_ms"] == pytest.approx(400, abs=40)
+    sound = BuildRequest(tmp_path, tmp_path, "ltx2").recipe.make_config().sound
+    assert LoadedMeasure(sound.using(TOOLS))(window(0, 3))["sync_offset_ms"] == pytest.approx(400, abs=40)
 
 
 def test_dubbing_is_measured_and_kept_and_makes_no_listener(tmp_path, broken):
@@ -199,9 +199,9 @@ def test_only_a_target_that_trains_on_audio_leaves_other_voices_out(tmp_path):
         return plan, kept
 
     plan, kept = clips("ltx2", "own")
-    assert [clip.unfit for clip in kept] == [None, LISTENS, OVERLAPS, None]
+    assert [clip.unfit for clip in kept] == [None, LISTENING_REASON, OVERLAP_REASON, None]
     cutter = ClipCutter(str(dataset), str(plan.out), plan.target, plan.record.frames, StorageConfig())
-    assert cutter.cut(kept[1])[0].unfit == LISTENS
+    assert cutter.cut(kept[1])[0].unfit == LISTENING_REASON
     for _, kept in (clips("musubi", "pictures"), clips("ltx2", "all", other_voices=True)):
         assert [clip.unfit for clip in kept] == [None] * 4
     with pytest.raises(UserError, match=r"holds another export: .* without --other-voices"):
@@ -210,19 +210,22 @@ def test_only_a_target_that_trains_on_audio_leaves_other_voices_out(tmp_path):
 
 def test_the_user_is_told_how_many_samples_have_another_voice(tmp_path):
     write_whole_dataset(tmp_path, [[decided(number) for number in range(4)]])
-    assert samples_with_other_voice(tmp_path) is None
+    assert describe_other_voices(tmp_path) is None
     ledger = pq.read_table(ledger_path(tmp_path, 0)).append_column("speaker_listening_s", [[0.4, 3.0, 0.0, 1.0]])
     ledger = ledger.append_column("speaker_overlap_s", [[0.0, 0.0, 2.0, 2.0]])
     pq.write_table(ledger, ledger_path(tmp_path, 0))
-    assert samples_with_other_voice(tmp_path) == f"3 samples with another voice (2 × {OVERLAPS}, 1 × {LISTENS})"
-    request = Request(tmp_path, tmp_path, "ltx2")
-    assert label("rejected", "speaker_overlap", request.recipe.make_config()) == OVERLAPS
+    assert (
+        describe_other_voices(tmp_path)
+        == f"3 samples with another voice (2 × {OVERLAP_REASON}, 1 × {LISTENING_REASON})"
+    )
+    request = BuildRequest(tmp_path, tmp_path, "ltx2")
+    assert label_outcome("rejected", "speaker_overlap", request.recipe.make_config()) == OVERLAP_REASON
 
 
 def test_even_with_other_voices_no_prompt_quotes_them(tmp_path):
     dataset = tmp_path / "dataset"
     write_whole_dataset(dataset, [[decided(number) for number in range(2)]])
-    words = Transcript("en", (Word(" Hello", 0.5, 1.0),), (0.0, 4.0)).to_json()
+    words = Transcript("en", (TimedWord(" Hello", 0.5, 1.0),), (0.0, 4.0)).to_json()
     ledger = pq.read_table(ledger_path(dataset, 0))
     for name, cells in {
         "speaker_listening_s": [0.0] * 2,
@@ -232,20 +235,26 @@ def test_even_with_other_voices_no_prompt_quotes_them(tmp_path):
         ledger = ledger.append_column(name, [cells])
     pq.write_table(ledger, ledger_path(dataset, 0))
     ((_, kept),) = prepare(dataset, tmp_path / "out", "ltx2", None, "A face.", other_voices=True).blocks_left()
-    assert [prompt("ltx2", clip.caption, clip.said) for clip in kept] == ['A face. The person says: "Hello"', "A face."]
+    assert [build_prompt("ltx2", clip.caption, clip.said) for clip in kept] == [
+        'A face. The person says: "Hello"',
+        "A face.",
+    ]
 
 
 def test_a_run_that_began_with_other_turns_does_not_go_on(monkeypatch):
     configs = [load(CurationConfig, None, [f"sound.own_turns={on}", "sound.measure=true"]) for on in ("true", "false")]
-    before = [_fingerprints(config)["video"] for config in configs]
-    monkeypatch.setattr("faceloom.curation.measure.sound.REVISION", REVISION + 1)
-    assert [_fingerprints(config)["video"] == was for config, was in zip(configs, before, strict=True)] == [False, True]
-    assert Own.from_measure(Speaker()).declaration.revision == str(REVISION)
+    before = [_compute_fingerprints(config)["video"] for config in configs]
+    monkeypatch.setattr("faceloom.curation.measure.sound.TURNS_REVISION", TURNS_REVISION + 1)
+    assert [_compute_fingerprints(config)["video"] == was for config, was in zip(configs, before, strict=True)] == [
+        False,
+        True,
+    ]
+    assert DeclaredMeasure.from_measure(Speaker()).declaration.revision == str(TURNS_REVISION)
 
 
 def test_a_build_always_says_who_speaks_but_has_limits_only_where_its_export_would_leave_clips_out(tmp_path):
     def limit(target, **options):
-        request = Request(tmp_path, tmp_path, target, **options)
+        request = BuildRequest(tmp_path, tmp_path, target, **options)
         return request.recipe.make_config().measures["speaker"]["max_overlap_s"]
 
     assert [limit(None), limit("musubi"), limit("ltx2"), limit("ltx2", other_voices=True)] == [None, None, 0.7, None]

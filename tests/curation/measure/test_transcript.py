@@ -7,18 +7,18 @@ import numpy as np
 import pytest
 
 from faceloom.config import load
-from faceloom.curation._audio.said import Transcript, Word
+from faceloom.curation._audio.said import TimedWord, Transcript
 from faceloom.curation._audio.speech import SpeechFinder
-from faceloom.curation._audio.transcribing import Recording, Tools
-from faceloom.curation._audio.whisper import Heard
+from faceloom.curation._audio.transcribing import LazyTranscriber, TranscriptionTools
+from faceloom.curation._audio.whisper import WhisperResult
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure import sound
 from faceloom.curation.measure._transcript import Transcription
 from faceloom.curation.workers import FaceWork
 from faceloom.errors import UserError
-from faceloom.exports._prompts.words import prompt
-from faceloom.managing.adding._columns.stored_window import StoredWindow, stored_samples
+from faceloom.exports._prompts.words import build_prompt
+from faceloom.managing.adding._columns.stored_window import StoredWindow, iter_stored_samples
 from faceloom.shards._format.writer import write_layer
 from faceloom.shards.schema import encode_field
 from tests import fetched, videos
@@ -60,8 +60,8 @@ class Listener:
         ends = {n: (at + 1) / 40 for at, n in enumerate(numbers) if n >= 0 and np.sum(numbers == n) > 5}
         lost = self._deaf | (self._skips if ends.keys() - self._skips else set())
         spans = zip(ends, pairwise([0.0, *ends.values()]), strict=True)
-        words = tuple(Word(f" w{n}", *span) for n, span in spans if n not in lost)
-        return Heard(language or "de", words, (0.9,) * len(words))
+        words = tuple(TimedWord(f" w{n}", *span) for n, span in spans if n not in lost)
+        return WhisperResult(language or "de", words, (0.9,) * len(words))
 
 
 def sentences(count):
@@ -75,7 +75,9 @@ def text(numbers):
 
 def test_long_speech_is_cut_in_pauses_and_words_leave_these_free():
     spans, listener = sentences(40), Listener()
-    said = Recording.from_audio(talk(spans, 74), 100.0, Tools(Loudness(), listener)).transcribe(100, 174)
+    said = LazyTranscriber.from_audio(talk(spans, 74), 100.0, TranscriptionTools(Loudness(), listener)).transcribe(
+        100, 174
+    )
     assert (said.text, said.language, said.missed) == (text(range(120)), "de", ())
     np.testing.assert_allclose([word[1:] for word in said.words], np.array(spans) + 100, atol=0.04)
     assert len(listener.calls) <= 5
@@ -84,8 +86,8 @@ def test_long_speech_is_cut_in_pauses_and_words_leave_these_free():
 
 def test_speech_without_any_pause_is_cut_too():
     listener = Listener()
-    Recording.from_audio(
-        talk([(n / 2, n / 2 + 0.5) for n in range(130)], 65), 0.0, Tools(Loudness(), listener)
+    LazyTranscriber.from_audio(
+        talk([(n / 2, n / 2 + 0.5) for n in range(130)], 65), 0.0, TranscriptionTools(Loudness(), listener)
     ).transcribe(0, 65)
     assert max(listener.calls) < 30
     assert sum(listener.calls) == pytest.approx(65, abs=0.01)
@@ -93,7 +95,9 @@ def test_speech_without_any_pause_is_cut_too():
 
 def test_only_what_is_asked_for_is_transcribed_and_only_once():
     audio, listener = talk(sentences(40), 74), Listener()
-    lazy, whole = (Recording.from_audio(audio, 0.0, Tools(Loudness(), each)) for each in (listener, Listener()))
+    lazy, whole = (
+        LazyTranscriber.from_audio(audio, 0.0, TranscriptionTools(Loudness(), each)) for each in (listener, Listener())
+    )
     assert (len(lazy.speech_runs), listener.calls) == (40, [])
     whole.transcribe(0, 74)
     assert lazy.transcribe(68, 72) == lazy.transcribe(68, 72) == whole.transcribe(68, 72)
@@ -101,8 +105,8 @@ def test_only_what_is_asked_for_is_transcribed_and_only_once():
 
 
 def test_a_skipped_sentence_is_heard_again_and_a_lost_one_is_marked():
-    tools = Tools(Loudness(), Listener(skips=(3, 4, 5), deaf=(9, 10, 11)))
-    said = Recording.from_audio(talk(sentences(5), 10), 0.0, tools).transcribe(0, 10)
+    tools = TranscriptionTools(Loudness(), Listener(skips=(3, 4, 5), deaf=(9, 10, 11)))
+    said = LazyTranscriber.from_audio(talk(sentences(5), 10), 0.0, tools).transcribe(0, 10)
     assert said.text == text([*range(9), 12, 13, 14])
     np.testing.assert_allclose(said.missed, [(5.9, 7.1)], atol=0.03)
     stored = Transcript.from_json("de", said.to_json())
@@ -112,23 +116,23 @@ def test_a_skipped_sentence_is_heard_again_and_a_lost_one_is_marked():
 @pytest.mark.parametrize(
     ("heard", "spans", "ending"),
     [
-        (Heard("hi", no_speech=True), sentences(5), ""),
-        (Heard("hi", (Word(" a", 0.5, 9.0),), (0.99,)), [(0.5, 9.0)], ""),
-        (Heard("hi", (Word(" a", 1.0, 1.5),), (0.49,)), [(1.0, 1.5)], ""),
-        (Heard("hi", (Word(" a", 6.0, 6.5),), (0.99,)), [(3.0, 3.6), (6.0, 6.5)], ""),
-        (Heard("hi", (Word(" a", 6.0, 6.5),), (0.99,)), [(6.0, 6.5)], ". No one speaks."),
-        (Heard("hi", (Word(" a", 1.0, 1.5),), (0.99,)), [(1.0, 1.5)], '. The person says in Hindi: "a"'),
+        (WhisperResult("hi", no_speech=True), sentences(5), ""),
+        (WhisperResult("hi", (TimedWord(" a", 0.5, 9.0),), (0.99,)), [(0.5, 9.0)], ""),
+        (WhisperResult("hi", (TimedWord(" a", 1.0, 1.5),), (0.49,)), [(1.0, 1.5)], ""),
+        (WhisperResult("hi", (TimedWord(" a", 6.0, 6.5),), (0.99,)), [(3.0, 3.6), (6.0, 6.5)], ""),
+        (WhisperResult("hi", (TimedWord(" a", 6.0, 6.5),), (0.99,)), [(6.0, 6.5)], ". No one speaks."),
+        (WhisperResult("hi", (TimedWord(" a", 1.0, 1.5),), (0.99,)), [(1.0, 1.5)], '. The person says in Hindi: "a"'),
     ],
     ids=["taken for noise", "one word for all", "a guess", "a word is left out", "silent", "understood"],
 )
 def test_speech_that_is_heard_but_not_understood_is_neither_quoted_nor_denied(heard, spans, ending):
     def whisper(audio, language):
         zero_s = spans[0][0] - 0.3  # where the piece begins
-        return replace(heard, words=tuple(Word(text, a - zero_s, b - zero_s) for text, a, b in heard.words))
+        return replace(heard, words=tuple(TimedWord(text, a - zero_s, b - zero_s) for text, a, b in heard.words))
 
-    said = Recording.from_audio(talk(spans, 10), 0.0, Tools(Loudness(), whisper)).transcribe(0, 10)
+    said = LazyTranscriber.from_audio(talk(spans, 10), 0.0, TranscriptionTools(Loudness(), whisper)).transcribe(0, 10)
     stored = Transcript.from_json(said.language, said.to_json())
-    assert prompt("ltx2", "A man", stored.between(0, 5)) == f"A man{ending}"
+    assert build_prompt("ltx2", "A man", stored.between(0, 5)) == f"A man{ending}"
 
 
 def test_speech_that_is_heard_again_keeps_the_chosen_script():
@@ -139,7 +143,7 @@ def test_speech_that_is_heard_again_keeps_the_chosen_script():
         return listener(audio, "zh")
 
     assert (
-        Recording.from_audio(talk(sentences(3), 6), 0.0, Tools(Loudness(), whisper, "zh-Hans"))
+        LazyTranscriber.from_audio(talk(sentences(3), 6), 0.0, TranscriptionTools(Loudness(), whisper, "zh-Hans"))
         .transcribe(0, 6)
         .language
         == "zh"
@@ -151,7 +155,9 @@ def test_speech_that_is_heard_again_keeps_the_chosen_script():
 def test_whisper_is_not_asked_where_silero_hears_no_speech(level):
     listener = Listener()
     audio = np.random.default_rng(0).normal(0, level, 5 * RATE).astype(np.float32)
-    said = Recording.from_audio(audio, 0.0, Tools(SpeechFinder(fetched.model("silero_vad")), listener)).transcribe(0, 5)
+    said = LazyTranscriber.from_audio(
+        audio, 0.0, TranscriptionTools(SpeechFinder(fetched.model("silero_vad")), listener)
+    ).transcribe(0, 5)
     assert (said, listener.calls) == (Transcript(span_s=(0, 5)), [])
 
 
@@ -160,7 +166,7 @@ class ByPitch(Transcription):
         pass
 
     def load(self, device):
-        return Tools(Loudness(), Listener())
+        return TranscriptionTools(Loudness(), Listener())
 
 
 SPANS = sentences(4)
@@ -193,7 +199,7 @@ def test_words_are_on_the_clock_of_the_source_in_curation_and_later(man, tmp_pat
     blank["meta.json"] |= draft.meta
     fields = {name: encode_field(name, value) for name, value in blank.items()} | draft.fields
     shard = write_layer(tmp_path, 0, "base", [(clip.clip_id, fields)])
-    ((_, (sample,)),) = stored_samples(tmp_path, record_of(1, 1, shards=(shard,)), [0])
+    ((_, (sample,)),) = iter_stored_samples(tmp_path, record_of(1, 1, shards=(shard,)), [0])
     later = ByPitch().using(ByPitch().load("cpu"))(StoredWindow(tmp_path, sample))
     for said in (stored, Transcript.from_json("de", later["words"])):
         inner = said.words[1:-1]  # the edge of a sample may cut the others

@@ -6,10 +6,10 @@ import pytest
 
 from bench.fitting.overlay_weights import print_fit
 from faceloom.curation._frames.changes import ChangeFinder
-from faceloom.curation._overlays.laid_text import Cues
-from faceloom.curation._overlays.lettering import _place, follow_lettering
+from faceloom.curation._overlays.laid_text import TextOverlayFeatures
+from faceloom.curation._overlays.lettering import _box_to_slices, track_text_lines
 from faceloom.curation._overlays.overlay_search import OverlaySearch
-from faceloom.curation._overlays.overlays import overlays_of
+from faceloom.curation._overlays.overlays import classify_overlays
 from faceloom.curation._overlays.patches import PatchProbe
 from faceloom.curation._overlays.text_networks import LineFinder
 from faceloom.landmarks.landmarker import Box
@@ -113,7 +113,7 @@ def test_a_thin_strip_at_the_edge_is_doubtful(search, part, box):
 
 
 def test_the_fit_finds_the_cue_that_decides(capsys):
-    blank = Cues(*[0.0] * len(Cues._fields))
+    blank = TextOverlayFeatures(*[0.0] * len(TextOverlayFeatures._fields))
     print_fit([(maker, laid, blank._replace(moved=1 - laid)) for maker in "abc" for laid in (True, False) * 20])
     assert capsys.readouterr().out.count("1.00 of the overlays, 0.00 of the other lines") == 2
 
@@ -123,8 +123,8 @@ def test_the_plain_search_still_finds_a_logo(task_file):
     for at, frame in enumerate(frames):
         logo = write(frame, "CHANNEL", 360, 30)
         watcher.add(at, cv2.resize(frame[..., 0], watcher.shape))
-    lines = follow_lettering(frames, [[FACE]] * 2, LineFinder(finder, "a test"))
-    assert find_times(overlays_of(lines, np.arange(2), watcher.changes(), [[FACE]] * 2).sure, logo) == (0, 1)
+    lines = track_text_lines(frames, [[FACE]] * 2, LineFinder(finder, "a test"))
+    assert find_times(classify_overlays(lines, np.arange(2), watcher.changes(), [[FACE]] * 2).sure, logo) == (0, 1)
 
 
 @pytest.mark.parametrize(
@@ -136,7 +136,7 @@ def test_the_plain_search_still_finds_a_logo(task_file):
     ],
 )
 def test_a_box_has_at_least_one_px_inside_the_picture(box, place):
-    assert _place(box, 0.5, (20, 30), margin=1) == place
+    assert _box_to_slices(box, 0.5, (20, 30), margin=1) == place
 
 
 @pytest.mark.parametrize("shape", [(16, 16), (21, 641), (641, 21)])

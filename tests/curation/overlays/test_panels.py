@@ -7,7 +7,7 @@ import pytest
 from faceloom.curation._frames.timed_boxes import TimedBox
 from faceloom.curation._overlays.cut_captions import find_cut_captions
 from faceloom.curation._overlays.insets import InsetFinder
-from faceloom.curation._overlays.panels import panel_of
+from faceloom.curation._overlays.panels import find_panel
 from faceloom.landmarks.landmarker import Box
 
 WHOLE = (0, 0, 1280, 720)
@@ -26,7 +26,7 @@ def panel(picture, own, *others):
     edges = InsetFinder()
     for _ in range(5):
         edges.add(picture)
-    x, y, w, h = panel_of(edges, own, others, WHOLE)
+    x, y, w, h = find_panel(edges, own, others, WHOLE)
     return np.array([x, y, x + w, y + h])
 
 

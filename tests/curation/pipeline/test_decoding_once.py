@@ -7,8 +7,8 @@ import pytest
 
 from faceloom import config as configs
 from faceloom.curation._analyse import combs
-from faceloom.curation._analyse.damage import decide_salvaged
-from faceloom.curation._analyse.store import Store
+from faceloom.curation._analyse.damage import process_with_salvage
+from faceloom.curation._analyse.store import AnalysisStore
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.clip import ClipPipeline
@@ -28,13 +28,13 @@ SETTINGS = [
 @pytest.fixture
 def decoded(monkeypatch):
     """Gets an item for each packet that is decoded, except in H.264."""
-    packets, decode = [], containers._Decoding.__call__
+    packets, decode = [], containers._ResizeSafeDecoder.__call__
 
     def count(self, packet):
         packets.extend([packet.pts] * bool(packet.size))
         return decode(self, packet)
 
-    monkeypatch.setattr(containers._Decoding, "__call__", count)
+    monkeypatch.setattr(containers._ResizeSafeDecoder, "__call__", count)
     return packets
 
 
@@ -62,7 +62,7 @@ def test_less_memory_costs_few_passes_and_changes_nothing(man, task_file, tmp_pa
     )
     for mib, passes in (16, 1), (7, 2), (5, 3):  # for all frames, the analysed ones, and those of a window
         config = configure(mib)
-        pipeline = ClipPipeline(clip, tools, config, StepClock(), Store(clip.clip_id, "bytes"), export=export)
+        pipeline = ClipPipeline(clip, tools, config, StepClock(), AnalysisStore(clip.clip_id, "bytes"), export=export)
         decoded.clear()
         drafts = [pipeline.cut(chosen, StepClock()) for chosen in pipeline.select_windows(probed).chosen]
         assert 375 * (passes - 1) < len(decoded) <= 375 * passes
@@ -76,12 +76,14 @@ def test_a_worker_with_spare_memory_decodes_nothing_again_for_a_late_suspicion_o
     man, task_file, tmp_path, decoded, monkeypatch
 ):
     monkeypatch.setattr(combs, "_RECENT_BYTES", 1)
-    monkeypatch.setattr(combs._Lookout, "_suspects", lambda _self, index, _columns: index == 90)
+    monkeypatch.setattr(combs._InterlacingWatcher, "_suspects", lambda _self, index, _columns: index == 90)
     clip, counts = write(tmp_path, man[:100]), []
     probed, tools = probe(clip.path, salvage=True), FaceTools.load(task_file, configure(0))
     for mib in 8, 64:  # both hold all frames
         decoded.clear()
-        ClipPipeline(clip, tools, configure(mib), StepClock(), Store(clip.clip_id, "bytes")).select_windows(probed)
+        ClipPipeline(clip, tools, configure(mib), StepClock(), AnalysisStore(clip.clip_id, "bytes")).select_windows(
+            probed
+        )
         counts.append(len(decoded))
     assert counts[0] > counts[1] == 100
 
@@ -95,9 +97,11 @@ def watch(clip):
         return parts[0]
 
     def decomb(parts, _):
-        return combs.decide_decombed(parts, Store("talk"), analyse, decomb=True, watched=True)
+        return combs.process_with_decombing(parts, AnalysisStore("talk"), analyse, decomb=True, watched=True)
 
-    return decide_salvaged(clip, probe(clip.path, salvage=True), VideoConfig(), Store("talk"), StepClock(), decomb)
+    return process_with_salvage(
+        clip, probe(clip.path, salvage=True), VideoConfig(), AnalysisStore("talk"), StepClock(), decomb
+    )
 
 
 @pytest.mark.parametrize("frames", [98, 100])

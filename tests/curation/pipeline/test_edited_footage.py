@@ -8,14 +8,14 @@ import pytest
 from PIL import Image, ImageDraw, ImageFont
 
 from faceloom import config
-from faceloom.curation._analyse.store import Store, results_in
+from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
 from faceloom.curation._analyse.tables import PARTS
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
-from faceloom.curation._frames.changes import Changes
-from faceloom.curation._frames.regions import cut_out
+from faceloom.curation._frames.changes import FrameChanges
+from faceloom.curation._frames.regions import crop_to_region
 from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation._shots.repeats import measure_holds
+from faceloom.curation._shots.repeats import measure_freezes_s
 from faceloom.curation.character._silhouettes import SilhouetteFinder
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.footage._shared_reader import SharedReader
@@ -64,10 +64,10 @@ def select(tools, tmp_path):
     def select(frames, *more):
         """The selection, which the stored analysis alone must give again."""
         clip, now = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", list(frames), rate=FPS))), settings(*more)
-        store = Store(clip.clip_id, "source")
+        store = AnalysisStore(clip.clip_id, "source")
         selection = ClipPipeline(clip, tools, now, StepClock(), store).select_windows(probe(clip.path))
-        parts = [part for _, part in results_in(store.to_tables(), PARTS)]
-        stored = Store(clip.clip_id, "source", store.to_tables(), footage=False)
+        parts = [part for _, part in iter_stored_results(store.to_tables(), PARTS)]
+        stored = AnalysisStore(clip.clip_id, "source", store.to_tables(), footage=False)
         again = ClipPipeline(clip, tools.canonical, now, StepClock(), stored).select_from_segments(parts)
         assert (again.stretches, crops(again)) == (selection.stretches, crops(selection))
         return selection
@@ -186,11 +186,11 @@ def test_an_earlier_analysis_needs_only_the_search_for_watermarks(tools, talk, t
     frames = talk[:75].copy()
     write_faintly(frames, "Sample", 272, 205)
     clip = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", list(frames), rate=FPS)))
-    earlier = Store(clip.clip_id, "source")
+    earlier = AnalysisStore(clip.clip_id, "source")
     ClipPipeline(clip, tools, settings("overlays.watermarks=false"), StepClock(), earlier).select_windows(
         probe(clip.path)
     )
-    store = Store(clip.clip_id, "source", earlier.to_tables())
+    store = AnalysisStore(clip.clip_id, "source", earlier.to_tables())
     selection = ClipPipeline(clip, tools, settings(), StepClock(), store).select_windows(probe(clip.path))
     assert (selection.rejected.rule, store.computed) == ("overlay", 1)
 
@@ -198,8 +198,8 @@ def test_an_earlier_analysis_needs_only_the_search_for_watermarks(tools, talk, t
 @pytest.mark.parametrize("was_found", [False, True])
 def test_of_a_former_analysis_only_the_finds_of_watermarks_are_searched_again(tools, talk, tmp_path, was_found):
     clip = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", list(talk[:60]), rate=FPS)))
-    former, earlier = settings("history.fixes=0"), Store(clip.clip_id, "source")
-    fresh = Store(clip.clip_id, "source")
+    former, earlier = settings("history.fixes=0"), AnalysisStore(clip.clip_id, "source")
+    fresh = AnalysisStore(clip.clip_id, "source")
     with patch("faceloom.curation._overlays.watermarks._keep_strokes") as second_search:
         second_search.return_value = np.full((224, 256, 3), 128, np.uint8)
         write(second_search.return_value, "GLASSES" * was_found, 75, 95)
@@ -207,7 +207,7 @@ def test_of_a_former_analysis_only_the_finds_of_watermarks_are_searched_again(to
         ClipPipeline(clip, tools, settings(), StepClock(), fresh).select_windows(probe(clip.path))
     assert bool(before.chosen) != was_found
 
-    store = Store(clip.clip_id, "source", fresh.to_tables() | earlier.to_tables())
+    store = AnalysisStore(clip.clip_id, "source", fresh.to_tables() | earlier.to_tables())
     assert ClipPipeline(clip, tools, settings(), StepClock(), store).select_windows(probe(clip.path)).chosen
     assert store.computed == was_found
     assert store.to_tables()["watermarks"] == fresh.to_tables()["watermarks"]
@@ -366,7 +366,7 @@ def test_a_body_in_another_panel_does_not_merge_with_the_speakers(select, tools,
     people = np.zeros((2 * HEIGHT, WIDTH), np.float32)
     people[HEIGHT:, 262:372] = people[HEIGHT + 260 :, 120:520] = 1  # the head and shoulders of the man below
     people[150:HEIGHT, :270] = people[150:HEIGHT, 365:] = people[HEIGHT - 20 : HEIGHT] = 1  # two people above him
-    monkeypatch.setattr(SilhouetteFinder, "_mask", lambda _, frame, region: cut_out(people, region))
+    monkeypatch.setattr(SilhouetteFinder, "_mask", lambda _, frame, region: crop_to_region(people, region))
     monkeypatch.setitem(vars(tools), "_silhouettes", SilhouetteFinder(settings().character))
 
     def list_rules(*more):
@@ -444,6 +444,8 @@ def test_a_freeze_is_found_although_the_encoder_stirs_its_last_frames():
     def held_s(*then):
         change = np.uint8(4 * np.array([0.25] * 30 + [1.25, 0.75, 1.75, *then]))[:, None, None]
         times_s = np.arange(len(change)) / 30
-        return measure_holds(Changes(times_s, (8, 8), change, change), times_s, np.full((len(change), 4), np.nan)).max()
+        return measure_freezes_s(
+            FrameChanges(times_s, (8, 8), change, change), times_s, np.full((len(change), 4), np.nan)
+        ).max()
 
     assert (held_s(26, 18), held_s(3, 4)) == (pytest.approx(1, abs=0.1), 0)

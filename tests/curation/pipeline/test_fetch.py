@@ -10,8 +10,8 @@ import pytest
 from s3fs import S3FileSystem
 
 from faceloom.curation import workers
-from faceloom.curation._blame import BAD_FILES
-from faceloom.curation._select.selection import Selection
+from faceloom.curation._blame import BAD_FILE_ERRORS
+from faceloom.curation._select.selection import WindowSelection
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
@@ -65,13 +65,13 @@ def rejecting(monkeypatch: pytest.MonkeyPatch, look: Callable[[Any], object] = l
     """The pipeline only shows its probe to ``look``, and rejects the clip."""
 
     class Pipeline:
-        selection, decoder = Selection(), None
+        selection, decoder = WindowSelection(), None
 
         def __init__(self, *_: object) -> None: ...
 
-        def decide(self, probed: Any, *_: object) -> Selection:
+        def decide(self, probed: Any, *_: object) -> WindowSelection:
             look(probed)
-            return Selection(rejected=Rejected("motion", 0.0, 1.0))
+            return WindowSelection(rejected=Rejected("motion", 0.0, 1.0))
 
     monkeypatch.setattr(workers, "ClipPipeline", Pipeline)
 
@@ -134,7 +134,7 @@ def test_a_source_larger_than_the_scratch_names_the_limit(s3: Endpoint, stage: C
     outcome = failure(stage(source_mib=1).decide(REMOTE))
     assert (outcome.stage, outcome.error) == ("fetch", "TooLargeError")
     assert "storage.source_mib, 1" in outcome.message
-    assert outcome.error in BAD_FILES, "it is the file's own fault"
+    assert outcome.error in BAD_FILE_ERRORS, "it is the file's own fault"
 
 
 def test_throttling_that_passes_is_counted_and_decides_nothing(
@@ -161,7 +161,7 @@ def test_spent_tries_are_a_failure_of_the_fetch_that_is_not_the_file_s_and_not_t
     assert isinstance(outcome, Failed)
     assert (outcome.stage, outcome.error) == ("fetch", "FetchError")
     assert "SlowDown" in outcome.message
-    assert outcome.error not in BAD_FILES, "twenty in a row end the run"
+    assert outcome.error not in BAD_FILE_ERRORS, "twenty in a row end the run"
     assert fetched(s3) == 3
     assert decision.retries == 2
 

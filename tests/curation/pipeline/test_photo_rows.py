@@ -10,21 +10,21 @@ import pytest
 from PIL import Image
 
 from faceloom._arrow.changed_columns import with_columns
-from faceloom.curation._analyse.store import Store, results_in
-from faceloom.curation._analyse.tables import CENSUS
+from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
+from faceloom.curation._analyse.tables import CENSUS_TABLE
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation._pipeline.fetch import SourceChangedError
-from faceloom.curation._pipeline.judged import Judged, Opener
-from faceloom.curation._pipeline.pictures import read_pictures
-from faceloom.curation._time.account import account_of
-from faceloom.curation._time.reading import stretch_batches
+from faceloom.curation._pipeline.judged import CuratedSource, SourceOpener
+from faceloom.curation._pipeline.pictures import read_source_frames
+from faceloom.curation._time.account import compute_time_breakdown
+from faceloom.curation._time.reading import iter_stretch_batches
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage._photo_file import probe_photo
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.workers import FaceWork
 from faceloom.managing._people import matching
-from faceloom.managing._people.evidence import evidence
+from faceloom.managing._people.evidence import collect_identity_evidence
 from faceloom.managing._people.lanes import read_lanes
 from faceloom.shards._side_tables.analysis import write_analysis
 from faceloom.shards.dataset import ledger_path
@@ -75,13 +75,13 @@ def test_each_photo_is_one_row_with_a_reason_and_no_time(decided):
         "cut": "UnreadablePhotoError",
         "huge": "OversizedPhotoError",
     }
-    account = account_of(stretch_batches(root))
+    account = compute_time_breakdown(iter_stretch_batches(root))
     assert (account.photos, account.sources, account.unmeasured, account.costs) == (6, 0, 0, ())
 
 
 @pytest.mark.parametrize(("name", "centres"), [("two", [LARGE, SMALL]), ("close", [(200, 220)])])
 def test_small_and_close_faces_are_stored_in_px_of_the_upright_photo(decided, name, centres):
-    (looks,) = results_in(decided[2][name], CENSUS)
+    (looks,) = iter_stored_results(decided[2][name], CENSUS_TABLE)
     for face, centre in zip(looks.faces[0], centres, strict=True):
         assert face.box.centre == pytest.approx(centre, abs=0.2 * face.box.height)
         assert (face.points[:, :2] * looks.size).min(axis=0) == pytest.approx((face.box.x0, face.box.y0), abs=3)
@@ -89,7 +89,7 @@ def test_small_and_close_faces_are_stored_in_px_of_the_upright_photo(decided, na
 
 def test_one_photo_is_evidence_and_two_faces_in_it_are_two_people(decided):
     lanes = read_lanes(decided[0])
-    keys, (good, links) = np.array(lanes.rows["source_key"]), evidence(lanes, 0.45)
+    keys, (good, links) = np.array(lanes.rows["source_key"]), collect_identity_evidence(lanes, 0.45)
     assert good[keys == "one.png"].tolist() == [True]
     assert keys[links.apart].tolist() == [["two.JPG"] * 2]
 
@@ -101,13 +101,13 @@ def test_a_given_photo_that_is_in_the_footage_still_finds_the_videos(decided, mo
     both = replace(lanes, rows=rows, embeddings=np.array([[0], [0.4]], np.float16))
     monkeypatch.setattr(matching, "read_lanes", lambda *_, **__: both)
     people = pa.table({"lane_id": rows["lane_id"], "person": rows["lane_id"], "person_name": rows["person_id"]})
-    found = matching.Matcher(decided[0], people, 0.45).match(np.zeros((1, 1)))
+    found = matching.PhotoMatcher(decided[0], people, 0.45).match(np.zeros((1, 1)))
     assert [each.person for each in found.taken] == ["photo", "video"]
 
 
 def test_a_stored_analysis_serves_again_and_a_box_chooses_its_face(decided, work):
     row, tables = decided[1]["two"], decided[2]["two"]
-    store, probed = Store(row.clip.clip_id, row._file_checksum, tables), probe_photo(row.clip.path)
+    store, probed = AnalysisStore(row.clip.clip_id, row._file_checksum, tables), probe_photo(row.clip.path)
     again = ClipPipeline(row.clip, work._tools, CONFIG, StepClock(), store).select_windows(probed)
     assert (again.stretches, store.computed) == (row.stretches, 0)
     boxed = ClipPipeline(replace(row.clip, box=(0.6, 0, 1, 1)), work._tools, CONFIG, StepClock(), store).select_windows(
@@ -121,18 +121,18 @@ def test_a_photo_on_remote_storage_gives_the_same_row_and_picture(decided, work,
     (remote := location(f"s3://{BUCKET}/my photo.PNG")).write_bytes(location(local.clip.path).read_bytes())
     ((row, _),) = work.decide(replace(local.clip, path=str(remote)))
     assert (row.outcome, row.stretches) == (local.outcome, local.stretches)
-    with closing(Opener(CONFIG.storage, 1)) as opener:
-        (picture,) = read_pictures(opener, Judged(row.clip, row._file_checksum), [0.0])
+    with closing(SourceOpener(CONFIG.storage, 1)) as opener:
+        (picture,) = read_source_frames(opener, CuratedSource(row.clip, row._file_checksum), [0.0])
     assert np.array_equal(picture, Image.open(local.clip.path))
 
 
 def test_pictures_come_from_the_photo_or_video_that_was_judged(decided, tmp_path):
     row = decided[1]["one"]
     video = videos.write(tmp_path / "a.mp4", [np.full((64, 64, 3), 20 * at, np.uint8) for at in range(10)], rate=10)
-    with closing(Opener(CONFIG.storage, 1)) as opener:
-        (picture,) = read_pictures(opener, Judged(row.clip, row._file_checksum), [0.0])
+    with closing(SourceOpener(CONFIG.storage, 1)) as opener:
+        (picture,) = read_source_frames(opener, CuratedSource(row.clip, row._file_checksum), [0.0])
         assert np.array_equal(picture, Image.open(row.clip.path))
         with pytest.raises(SourceChangedError):
-            next(read_pictures(opener, Judged(row.clip, "1:00"), [0.0]))
-        frames = read_pictures(opener, Judged(Clip("set", "a", str(video))), [0.3, 0.7])
+            next(read_source_frames(opener, CuratedSource(row.clip, "1:00"), [0.0]))
+        frames = read_source_frames(opener, CuratedSource(Clip("set", "a", str(video))), [0.3, 0.7])
         assert [frame.mean() for frame in frames] == pytest.approx([60, 140], abs=4)

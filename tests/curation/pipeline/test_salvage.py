@@ -6,8 +6,8 @@ from itertools import pairwise
 import pytest
 
 from faceloom import config as configs
-from faceloom.audit._reselect.block import _selected
-from faceloom.curation._analyse.store import Store
+from faceloom.audit._reselect.block import _reselect_clip
+from faceloom.curation._analyse.store import AnalysisStore
 from faceloom.curation._analyse.tables import PARTS
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
@@ -31,7 +31,7 @@ def decide():
     tools = FaceTools.load(model_path("face_landmarker", "census"), CONFIG, None)
 
     def decide(clip, config=CONFIG, earlier=None):
-        pipeline = ClipPipeline(clip, tools, config, StepClock(), Store(clip.clip_id, "bytes", earlier))
+        pipeline = ClipPipeline(clip, tools, config, StepClock(), AnalysisStore(clip.clip_id, "bytes", earlier))
         return pipeline.select_windows(
             video.probe(clip.path, salvage=config.video.salvage)
         ), pipeline.get_analysis_tables()
@@ -56,9 +56,11 @@ def list_damaged(stretches):
 
 
 def test_a_whole_file_is_decoded_once_and_judged_as_before(decide, whole, monkeypatch):
-    clip, sizes, decode = Clip("set", "whole", str(whole)), [], containers._Decoding.__call__
+    clip, sizes, decode = Clip("set", "whole", str(whole)), [], containers._ResizeSafeDecoder.__call__
     before, _ = decide(clip, RELEASED)
-    monkeypatch.setattr(containers._Decoding, "__call__", lambda *given: sizes.append(given[1].size) or decode(*given))
+    monkeypatch.setattr(
+        containers._ResizeSafeDecoder, "__call__", lambda *given: sizes.append(given[1].size) or decode(*given)
+    )
     monkeypatch.delattr(video, "_decode_chosen")
     selection, analysis = decide(clip)
     assert selection.stretches == before.stretches == decide(clip, earlier=analysis)[0].stretches
@@ -78,8 +80,8 @@ def test_concealed_frames_are_a_stretch_also_with_a_stored_analysis(decide, whol
         again, stored = decide(clip, earlier=earlier)
         assert (again.stretches, stored) == (fresh.stretches, analysis)
     assert decide(clip, RELEASED, analysis)[0].stretches == released.stretches
-    assert _selected(clip, analysis, CONFIG).stretches == fresh.stretches
-    assert _selected(clip, older, CONFIG) is None
+    assert _reselect_clip(clip, analysis, CONFIG).stretches == fresh.stretches
+    assert _reselect_clip(clip, older, CONFIG) is None
     best_only = CONFIG.model_copy(update={"window": CurationConfig().window})
     assert decide(clip, best_only)[0].rejected.rule == "damaged"
 
@@ -106,6 +108,6 @@ def test_combs_are_found_on_both_sides_of_damage(decide, man, tmp_path):
     clip, config = save(whole, data), CONFIG.model_copy(update={"video": video.VideoConfig(salvage=True, decomb=True)})
     fresh, analysis = decide(clip, config)
     assert len(list_damaged(fresh.stretches)) == 1
-    parts = Store(clip.clip_id, "bytes", analysis).list_earlier_results(PARTS)
+    parts = AnalysisStore(clip.clip_id, "bytes", analysis).list_earlier_results(PARTS)
     assert [part.statistics["combed_share"] > 0.3 for _, part in parts if not part.statistics["damaged"]] == [True] * 2
     assert decide(clip, config, analysis)[1] == analysis

@@ -15,9 +15,9 @@ import pytest
 from faceloom import config as configs
 from faceloom.curation import run, workers
 from faceloom.curation._cut import drafts, finish
-from faceloom.curation._cut.shared_tokens import with_tokens
-from faceloom.curation._pipeline.judged import Finder
-from faceloom.curation._pipeline.reuse import Earlier
+from faceloom.curation._cut.shared_tokens import iter_samples_with_tokens
+from faceloom.curation._pipeline.judged import SourceFinder
+from faceloom.curation._pipeline.reuse import ReusableAnalysis
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.face_tokens._face_tokens import PatchTokens
 from faceloom.curation.footage.video import FrameReader, VideoError
@@ -27,11 +27,11 @@ from faceloom.curation.preflight import flow_fingerprint, tokens_fingerprint
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
 from faceloom.landmarks.record import quantise
-from faceloom.managing.adding._columns.stored_window import StoredWindow, stored_samples
+from faceloom.managing.adding._columns.stored_window import StoredWindow, iter_stored_samples
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_index, read_layer_file
 from faceloom.shards.schema import encode_field
-from faceloom.storage._whole_files import _table_bytes, make_folder
+from faceloom.storage._whole_files import _serialise_table, make_folder
 from tests import combs, videos
 from tests.curation.datasets import record_of
 from tests.landmarks.eyes import make_eyes
@@ -95,7 +95,7 @@ class Cut:
 
     @property
     def content(self):
-        tables = {name: _table_bytes(rows) for name, rows in self.analysis.items()}
+        tables = {name: _serialise_table(rows) for name, rows in self.analysis.items()}
         return [(each.clip, each.statistics) for each in self.decisions], self.samples, tables
 
 
@@ -103,7 +103,7 @@ def cut(clip, *settings, reuse=None):
     config = configs.load(CurationConfig, None, [*SETTINGS, *settings])
     fingerprints = {"face": "one", **flow_fingerprint(config.flow), **tokens_fingerprint(config.face)}
     CALLS.clear()
-    face = workers.FaceWork(config, earlier=reuse and Earlier.from_datasets(reuse).for_build(fingerprints))
+    face = workers.FaceWork(config, earlier=reuse and ReusableAnalysis.from_datasets(reuse).for_build(fingerprints))
     flow, decided = workers.FlowWork(config, reusing=reuse is not None), face.decide(clip)
     assert all(decision.outcome == Kept() for decision, _ in decided), decided[0][0].outcome
     decisions, samples = zip(*(flow.finish(*each) for each in decided), strict=True)
@@ -139,7 +139,7 @@ def commit(made, root, share=None):
 def sharing(first, tmp_path_factory):
     """The first build again, with one face per shot."""
     made, root = cut(first.clip, "face.per=shot"), tmp_path_factory.mktemp("sharing") / "dataset"
-    commit(made, root, partial(with_tokens, config=CurationConfig(), planned=None))
+    commit(made, root, partial(iter_samples_with_tokens, config=CurationConfig(), planned=None))
     return SimpleNamespace(cut=made, root=root, keys=[each.clip.clip_id for each in made.decisions])
 
 
@@ -150,7 +150,7 @@ def test_a_source_that_was_decided_again_lends_its_analysis_but_not_to_other_byt
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(DatasetRecord, "load", lambda _: record.model_copy(update={"revisions": (None,)}))
         anew = cut(first.clip, reuse=root)
-        tables, told = Earlier.from_datasets(root).find(first.clip, "1:00000000")
+        tables, told = ReusableAnalysis.from_datasets(root).find(first.clip, "1:00000000")
     assert anew.content == first.cut.content
     assert again.calls["encoded"] == anew.calls["encoded"] == 0
     assert (tables, told.changed) == ({}, True)
@@ -158,7 +158,7 @@ def test_a_source_that_was_decided_again_lends_its_analysis_but_not_to_other_byt
 
 def test_without_a_checksum_in_the_ledger_the_analysis_tells_another_file(first, tmp_path):
     row, file = read_ledger(first.root).to_pylist()[1], tmp_path / "talk.mp4"
-    (source,) = Finder(first.root).find([row | {"file_checksum": None, "path": str(file)}], [0])
+    (source,) = SourceFinder(first.root).find([row | {"file_checksum": None, "path": str(file)}], [0])
     file.write_bytes(Path(first.clip.path).read_bytes())
     with source.open() as probed:
         assert len(probed.pts_s) == 72
@@ -179,7 +179,9 @@ def test_the_samples_of_a_shot_store_the_tokens_of_the_first(first, sharing):
 
 
 def test_the_next_sample_lends_its_tokens_if_the_first_has_failed(first, sharing):
-    found = dict(with_tokens(["second", "third"], lambda _: sharing.cut.samples[1], CurationConfig(), None))
+    found = dict(
+        iter_samples_with_tokens(["second", "third"], lambda _: sharing.cut.samples[1], CurationConfig(), None)
+    )
     assert found["second"] == first.cut.samples[1]
     assert found["third"]["face_tokens.npy"] == found["second"]["face_tokens.npy"]
     assert json.loads(found["third"]["meta.json"])["face_tokens_from"] == "second"
@@ -188,7 +190,7 @@ def test_the_next_sample_lends_its_tokens_if_the_first_has_failed(first, sharing
 @pytest.mark.parametrize(("openings", "borrows"), [((0.05, 0.3), False), ((0.3, 0.05), True), ((0.05, 0.05), True)])
 def test_open_eyes_never_borrow_the_tokens_of_shut_ones(first, monkeypatch, openings, borrows):
     measured = iter(openings)
-    monkeypatch.setattr(drafts, "measure_opening", lambda *_: np.full(49, next(measured)))
+    monkeypatch.setattr(drafts, "measure_eye_opening", lambda *_: np.full(49, next(measured)))
     made = cut(first.clip, "face.per=shot", "face.open_eyes=true", reuse=first.root)
     metas = [json.loads(each["meta.json"]) for each in made.samples]
     assert ["face_tokens_from" in meta for meta in metas] == [False, borrows]
@@ -197,13 +199,15 @@ def test_open_eyes_never_borrow_the_tokens_of_shut_ones(first, monkeypatch, open
         key: sample | {"meta.json": json.dumps(meta | {"face_tokens_from": "failed"}).encode()}
         for key, sample, meta in zip("ab", made.samples, metas, strict=True)
     }
-    found = dict(with_tokens("ab", orphans.get, CurationConfig(), None))
+    found = dict(iter_samples_with_tokens("ab", orphans.get, CurationConfig(), None))
     assert (found["a"]["face_tokens.npy"] == found["b"]["face_tokens.npy"]) == borrows
 
 
 def test_face_and_reference_are_from_the_only_open_frame_also_after_a_build_that_ignored_the_eyes(first):
     config = configs.load(CurationConfig, None, [*SETTINGS, "face.open_eyes=true"])
-    face = workers.FaceWork(config, earlier=Earlier.from_datasets(first.root).for_build(first.cut.fingerprints))
+    face = workers.FaceWork(
+        config, earlier=ReusableAnalysis.from_datasets(first.root).for_build(first.cut.fingerprints)
+    )
     decision, draft = face.decide(first.clip)[0]
     was = json.loads(first.cut.samples[0]["meta.json"])
     frame = min({0, 1, 2} - {was["face_frame"], was["reference_frame"]})
@@ -222,7 +226,7 @@ def test_face_and_reference_are_from_the_only_open_frame_also_after_a_build_that
 def test_borrowed_tokens_are_never_taken_for_the_samples_own(first, sharing):
     again = cut(first.clip, reuse=sharing.root)
     assert (again.samples, again.calls) == (first.cut.samples, {"tokens": 1})
-    ((_, samples),) = stored_samples(sharing.root, DatasetRecord.load(sharing.root), [0])
+    ((_, samples),) = iter_stored_samples(sharing.root, DatasetRecord.load(sharing.root), [0])
     for_measures = [StoredWindow(sharing.root, each).face_tokens(PatchTokens.fingerprint) for each in samples]
     assert [each is None for each in for_measures] == [False, True]
 
@@ -307,7 +311,7 @@ def test_a_damaged_field_is_made_again(first, tmp_path, field, calls):
 def test_a_lost_shard_gives_no_fields(first, tmp_path, lose):
     root = shutil.copytree(first.root, tmp_path / "dataset")
     clip_id, storage = first.clip.clip_id, CurationConfig().storage
-    assert Earlier.from_datasets(root).read_reusable_fields(clip_id, storage, clip_id).keys() == {
+    assert ReusableAnalysis.from_datasets(root).read_reusable_fields(clip_id, storage, clip_id).keys() == {
         "video.mp4",
         "meta.json",
         "landmarks.u16.npy",
@@ -315,12 +319,14 @@ def test_a_lost_shard_gives_no_fields(first, tmp_path, lose):
 
     lose(root)
 
-    assert Earlier.from_datasets(root).read_reusable_fields(clip_id, storage, clip_id) == {}
+    assert ReusableAnalysis.from_datasets(root).read_reusable_fields(clip_id, storage, clip_id) == {}
 
 
 def test_a_window_that_gets_another_id_keeps_its_flow_but_has_the_frames_of_that_id(first):
     config = configs.load(CurationConfig, None, SETTINGS)
-    face = workers.FaceWork(config, earlier=Earlier.from_datasets(first.root).for_build(first.cut.fingerprints))
+    face = workers.FaceWork(
+        config, earlier=ReusableAnalysis.from_datasets(first.root).for_build(first.cut.fingerprints)
+    )
     decision, draft = face.decide(first.clip)[1]
     draft = replace(draft, meta=draft.meta | {"clip_id": "0" * 16})
     flow = workers.FlowWork(config, reusing=True)

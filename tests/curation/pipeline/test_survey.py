@@ -206,7 +206,9 @@ def test_a_box_without_a_face_and_a_second_person_who_is_not_wanted_have_their_r
 
 
 def test_the_ledger_says_so_if_no_crop_leaves_the_neighbour_out(decide, split_screen, monkeypatch):
-    monkeypatch.setattr("faceloom.curation._analyse.footage.panel_of", lambda _edges, _face, _others, content: content)
+    monkeypatch.setattr(
+        "faceloom.curation._analyse.footage.find_panel", lambda _edges, _face, _others, content: content
+    )
     ((decision, _),) = decide(split_screen, "crop.max_upscale=3.4", "crop.max_pad_share=0")
     assert {each.rule for each in decision.stretches} <= {"other_face", "padding"}
     assert "other_face" in {each.rule for each in decision.stretches}

@@ -9,14 +9,14 @@ import numpy as np
 import pytest
 
 from faceloom import config
-from faceloom.audit._reselect.block import _selected
-from faceloom.building._reporting.audio_notes import audio_lines
-from faceloom.curation._audio.finding import VoiceConfig, find_voice, speech_finder
+from faceloom.audit._reselect.block import _reselect_clip
+from faceloom.building._reporting.audio_notes import describe_audio_issues
+from faceloom.curation._audio.finding import VoiceConfig, find_voice, load_speech_finder
 from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.fetch import _Sources
+from faceloom.curation._pipeline.fetch import _LastSourceCache
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage._soundtrack.audio_file import UnpairedError, with_audio_file
-from faceloom.curation.footage._soundtrack.hearing import Hearing, heard
+from faceloom.curation.footage._soundtrack.hearing import VoiceSource, read_voice_audio
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.footage.video import probe
 from faceloom.curation.ledger import write_fragment
@@ -70,8 +70,8 @@ def write(path, *tracks, frames=GREY, codec="flac", rate=RATE, clock_s=0):
 def found(probed, **settings):
     """The hearing, and what is heard with it."""
     span = float(probed.pts_s[0]), SECONDS
-    hearing = find_voice(probed, *span, VoiceConfig(find=True, **settings), speech_finder("this test"))
-    return hearing, heard(probed, hearing, *span)
+    hearing = find_voice(probed, *span, VoiceConfig(find=True, **settings), load_speech_finder("this test"))
+    return hearing, read_voice_audio(probed, hearing, *span)
 
 
 def db(sound):
@@ -87,18 +87,18 @@ def likeness(sound, voice):
 @pytest.mark.parametrize(
     ("tracks", "expected"),
     [
-        (lambda v: [[v]], Hearing()),
-        (lambda v: [[v, 0.5 * v]], Hearing()),
-        (lambda v: [[v, -v]], Hearing()),
-        (lambda v: [[v, NOTHING]], Hearing(channel="left")),
-        (lambda v: [[0.08 * v, v]], Hearing(channel="right")),
-        (lambda v: [[2 * MUSIC, v]], Hearing(channel="right")),
-        (lambda v: [[NOTHING, NOTHING, v, *[NOTHING] * 3]], Hearing()),
-        (lambda v: [[v, *[NOTHING] * 5]], Hearing(channel="left")),
-        (lambda v: [[MUSIC, MUSIC], [v]], Hearing(track=1)),
-        (lambda v: [[0.1 * v], [MUSIC], [v]], Hearing(track=2)),
-        (lambda v: [[v, v], [2 * v[::-1]]], Hearing(track=0)),
-        (lambda v: [[MUSIC, MUSIC], [NOTHING, v]], Hearing(track=1, channel="right")),
+        (lambda v: [[v]], VoiceSource()),
+        (lambda v: [[v, 0.5 * v]], VoiceSource()),
+        (lambda v: [[v, -v]], VoiceSource()),
+        (lambda v: [[v, NOTHING]], VoiceSource(channel="left")),
+        (lambda v: [[0.08 * v, v]], VoiceSource(channel="right")),
+        (lambda v: [[2 * MUSIC, v]], VoiceSource(channel="right")),
+        (lambda v: [[NOTHING, NOTHING, v, *[NOTHING] * 3]], VoiceSource()),
+        (lambda v: [[v, *[NOTHING] * 5]], VoiceSource(channel="left")),
+        (lambda v: [[MUSIC, MUSIC], [v]], VoiceSource(track=1)),
+        (lambda v: [[0.1 * v], [MUSIC], [v]], VoiceSource(track=2)),
+        (lambda v: [[v, v], [2 * v[::-1]]], VoiceSource(track=0)),
+        (lambda v: [[MUSIC, MUSIC], [NOTHING, v]], VoiceSource(track=1, channel="right")),
     ],
 )
 def test_the_voice_is_heard_on_every_channel_wherever_it_was(tmp_path, voice, tracks, expected):
@@ -120,7 +120,7 @@ def test_quiet_speech_gets_one_gain_that_does_not_clip(tmp_path, voice):
     hearing, sound = found(quiet)
     assert db(sound) == pytest.approx(-23, abs=2)
     np.testing.assert_allclose(sound[0], 0.03 * voice * 10 ** (hearing.gain_db / 20), atol=2e-3)
-    assert found(quiet, quiet_db=None)[0] == Hearing()
+    assert found(quiet, quiet_db=None)[0] == VoiceSource()
     click = 0.2 * (np.arange(len(voice)) == 1000)
     hearing, sound = found(probe(write(tmp_path / "b.mkv", [0.03 * voice + click])))
     assert (hearing.gain_db, np.abs(sound).max()) == pytest.approx((12, 0.79), abs=0.11)
@@ -129,7 +129,7 @@ def test_quiet_speech_gets_one_gain_that_does_not_clip(tmp_path, voice):
 def test_what_is_no_speech_stays_as_it_is(tmp_path, voice):
     hiss = np.random.default_rng(0).normal(0, 0.002, len(TIME))
     for sound in ([hiss], [0.02 * MUSIC, NOTHING]):
-        assert found(probe(write(tmp_path / "a.mkv", sound)))[0] == Hearing()
+        assert found(probe(write(tmp_path / "a.mkv", sound)))[0] == VoiceSource()
 
 
 @pytest.mark.parametrize(
@@ -138,7 +138,7 @@ def test_what_is_no_speech_stays_as_it_is(tmp_path, voice):
 def test_an_audio_file_begins_with_the_first_frame(tmp_path, voice, name, codec):
     video = probe(write(tmp_path / "a.mkv", clock_s=3))
     hearing, sound = found(with_audio_file(video, write(tmp_path / name, [voice], frames=None, codec=codec)))
-    assert hearing == Hearing(from_file=True)
+    assert hearing == VoiceSource(from_file=True)
     lag = np.correlate(sound[0, RATE - 2400 : 2 * RATE + 2400], voice[RATE : 2 * RATE]).argmax() - 2400
     assert abs(lag) < 0.008 * RATE
 
@@ -172,7 +172,7 @@ def test_remote_audio_is_fetched_and_is_part_of_the_sources_identity(tmp_path, v
     video, url, identities = write(tmp_path / "a.mkv"), f"memory://{tmp_path.name}/a.flac", set()
     for sound in (voice, -voice):
         fsspec.filesystem("memory").put_file(write(tmp_path / "a.flac", [sound], frames=None), url)
-        sources = _Sources(StorageConfig())
+        sources = _LastSourceCache(StorageConfig())
         probed = sources.with_audio(Clip("set", "a", video, audio_path=url), sources.probe(video), StepClock())
         assert likeness(found(probed)[1], sound) > 0.999
         identities |= {sources.get_combined_checksum(probed), sources.get_combined_checksum(sources.probe(video))}
@@ -189,11 +189,11 @@ def test_a_worker_measures_and_keeps_the_voice_and_names_what_it_cannot_use(tmp_
 
     ((kept, draft),) = work.decide(clip)
     assert kept.outcome == Kept()
-    hearing = Hearing.from_meta(json.loads(json.dumps(draft.meta)))
-    assert hearing == Hearing(True, 1, "left", kept.statistics["audio_gain_db"])
+    hearing = VoiceSource.from_meta(json.loads(json.dumps(draft.meta)))
+    assert hearing == VoiceSource(True, 1, "left", kept.statistics["audio_gain_db"])
     (tmp_path / "sample.mp4").write_bytes(draft.fields["video.mp4"])
     assert db(read_sound(str(tmp_path / "sample.mp4"), 0, 4)) == pytest.approx(-23, abs=3)
-    (again,) = _selected(clip, work._analysis, settings).chosen  # without the footage
+    (again,) = _reselect_clip(clip, work._analysis, settings).chosen  # without the footage
     assert (again.window._hearing, again.unseen) == (hearing, frozenset())
 
     short = write(tmp_path / "short.flac", [voice[:RATE]], frames=None)
@@ -203,7 +203,7 @@ def test_a_worker_measures_and_keeps_the_voice_and_names_what_it_cannot_use(tmp_
     assert alone.outcome == Rejected("audio_only", 1, 0)
     (tmp_path / "ledger").mkdir()
     write_fragment(tmp_path, 0, [kept, mute, alone], "run")
-    unused, raised = audio_lines(tmp_path)
+    unused, raised = describe_audio_issues(tmp_path)
     assert f"b was read without its audio file: {short} lasts 1.0 s, and the video 4.5 s" in unused
     assert f"most in a ({hearing.gain_db:.0f} dB)" in raised
 
@@ -212,7 +212,7 @@ def test_an_export_hears_what_the_sample_records(tmp_path, voice):
     quiet = np.pad(0.1 * voice, (0, RATE // 2))
     audio = tmp_path / "a.mka"
     write(audio, [0 * quiet], [0 * quiet, quiet], frames=None)
-    meta = {"audio": "kept", "audio_file_bytes": audio.stat().st_size, **Hearing(True, 1, "right", 20.0).to_meta()}
+    meta = {"audio": "kept", "audio_file_bytes": audio.stat().st_size, **VoiceSource(True, 1, "right", 20.0).to_meta()}
     meta["framed"] = {"crop_xywh": [0, 0, 96, 64], "size": [96, 64]}
     clip = Clip("set", "talk", str(tmp_path / "source.mp4"), audio_path=str(audio))
     dataset = dataset_of(tmp_path, clips=[clip], more=meta)

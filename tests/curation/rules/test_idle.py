@@ -3,11 +3,11 @@
 import cv2
 import pytest
 
-from faceloom.building._recipe import Recipe
+from faceloom.building._recipe import BuildRecipe
 from faceloom.config import Section, leaves, load, values
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.rules._idle import _list_causes, tell_idle
+from faceloom.curation.rules._idle import _list_causes, describe_ineffective_settings
 from faceloom.curation.workers import FaceWork
 from tests import fetched
 from tests.videos import write
@@ -15,9 +15,9 @@ from tests.videos import write
 SMALL = ["character.min_face_px=36", "crop.max_upscale=6", "motion.max_roll_deg=40"]
 BUILD = [*SMALL, "measures.picture=false"]
 ROUTES = {
-    "build": lambda: Recipe(overrides=BUILD).make_config(),
-    "trainer": lambda: Recipe("musubi", frames=49, overrides=BUILD).make_config(),
-    "best": lambda: Recipe(overrides=[*BUILD, "character.each=false", "window.tile=false"]).make_config(),
+    "build": lambda: BuildRecipe(overrides=BUILD).make_config(),
+    "trainer": lambda: BuildRecipe("musubi", frames=49, overrides=BUILD).make_config(),
+    "best": lambda: BuildRecipe(overrides=[*BUILD, "character.each=false", "window.tile=false"]).make_config(),
     "curate": lambda: load(CurationConfig, None, SMALL),
 }
 ELSEWHERE = (
@@ -82,7 +82,7 @@ def test_a_setting_is_either_read_or_has_a_note(route, video):
 )
 def test_a_build_notes_a_setting_once_and_only_where_it_is_idle(setting, idle, used):
     def tell(target, overrides):
-        return [*tell_idle(Recipe(target, overrides=[setting, *overrides]).make_config())]
+        return [*describe_ineffective_settings(BuildRecipe(target, overrides=[setting, *overrides]).make_config())]
 
     (note,) = tell(*idle)
     assert note.startswith(f"note: {setting.partition('=')[0]} has no effect")
@@ -92,4 +92,4 @@ def test_a_build_notes_a_setting_once_and_only_where_it_is_idle(setting, idle, u
 def test_a_config_that_extends_the_recipe_gets_no_note(tmp_path):
     (tmp_path / "own.yaml").write_text("extends: build\n")
     for name in (None, "skyreels_a1", str(tmp_path / "own.yaml")):
-        assert [*tell_idle(Recipe(config=name).make_config())] == []
+        assert [*describe_ineffective_settings(BuildRecipe(config=name).make_config())] == []

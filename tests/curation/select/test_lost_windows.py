@@ -24,5 +24,5 @@ def test_only_the_packaged_cover_skips_a_dark_window(monkeypatch, given, light, 
     cover, picture = MagicMock(return_value={"cover_time_s": 0}), MagicMock(return_value={"picture_light": light})
     cover.name, picture.name = "cover", "picture"
     config = with_measures(CurationConfig(), [given, "picture"])
-    judge = judging.Judge(None, None, None, {}, [cover, picture], config, StepClock())
+    judge = judging.WindowJudge(None, None, None, {}, [cover, picture], config, StepClock())
     assert ("cover_time_s" in judge.run_measures(MagicMock())) == seen

@@ -7,14 +7,14 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.audit._reselect.block import _selected
-from faceloom.curation._analyse.store import Store
+from faceloom.audit._reselect.block import _reselect_clip
+from faceloom.curation._analyse.store import AnalysisStore
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._overlays import overlay_search
-from faceloom.curation._overlays.overlays import Overlays
+from faceloom.curation._overlays.overlays import ShotOverlays
 from faceloom.curation._overlays.patches import PatchProbe
-from faceloom.curation._overlays.views import SURE, Mark
+from faceloom.curation._overlays.views import SURE_PROBABILITY, OverlayDetection
 from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation.config import CurationConfig, reconfigured, with_measures
 from faceloom.curation.footage.video import probe
@@ -55,7 +55,10 @@ def test_the_surround_of_a_round_inset_is_found_and_a_clean_window_costs_one_loo
 
 def test_a_sure_shape_is_dropped_if_it_is_part_of_the_scene(man, monkeypatch):
     picture = cv2.drawMarker(man[0].copy(), (500, 100), (255, 220, 0), cv2.MARKER_STAR, 50, 6)
-    star, chest = Mark(Box(470, 70, 530, 130), 0, 0, SURE), Mark(Box(280, 280, 340, 330), 0, 0, SURE)
+    star, chest = (
+        OverlayDetection(Box(470, 70, 530, 130), 0, 0, SURE_PROBABILITY),
+        OverlayDetection(Box(280, 280, 340, 330), 0, 0, SURE_PROBABILITY),
+    )
     monkeypatch.setattr(overlay_search, "find_graphics", lambda _: [star, chest])
     assert [*overlay_search._confirm_graphics(Mock(pictures=[picture]), [], PatchProbe(WeightsConfig()))] == [star]
 
@@ -67,8 +70,8 @@ def test_a_tag_moves_the_crop_or_else_rejects_and_the_store_knows_it(man, task_f
         cv2.putText(frame, "LIVE 24", (tag.x0 + 8, tag.y1 - 12), cv2.FONT_HERSHEY_DUPLEX, 1, (255, 255, 255), 2)
     clip = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", list(frames), rate=12)))
     config = with_measures(CurationConfig.model_validate(SETTINGS))
-    tools = replace(FaceTools.load(task_file, config), _overlays=Mock(find=lambda *_: Overlays([], [])))
-    store = Store(clip.clip_id, "source")
+    tools = replace(FaceTools.load(task_file, config), _overlays=Mock(find=lambda *_: ShotOverlays([], [])))
+    store = AnalysisStore(clip.clip_id, "source")
 
     def decide(*changes):
         return ClipPipeline(clip, tools, reconfigured(config, None, changes), StepClock(), store).select_windows(
@@ -79,9 +82,9 @@ def test_a_tag_moves_the_crop_or_else_rejects_and_the_store_knows_it(man, task_f
     assert plain.part_inside(tag) > 0.5
     moved = decide().chosen[0].window.crop
     assert not moved.part_inside(tag)
-    again = _selected(clip, store.to_tables(), config)
+    again = _reselect_clip(clip, store.to_tables(), config)
     assert (again.chosen[0].window.crop, again.unseen) == (moved, [])
     unprobed = {name: rows for name, rows in store.to_tables().items() if name != "patches"}
-    assert "patches" in _selected(clip, unprobed, config).chosen[0].unseen
+    assert "patches" in _reselect_clip(clip, unprobed, config).chosen[0].unseen
     stuck = decide("export.sizes=[[640,384]]", f"crop.max_upscale={2.02 * plain.upscale}")
     assert {each.rule for each in stuck.stretches} == {"upscale"}  # only that limit keeps the tag in the crop

@@ -3,12 +3,12 @@
 import pytest
 
 from faceloom._takedown.takedown import Request
-from faceloom.curation._select.snapping import find_room, fit_crop, snap
+from faceloom.curation._select.snapping import find_cut_bounds, fit_crop, snap_cut
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.shards._decisions.cuts import read_cuts
-from faceloom.shards._decisions.decisions import Decision, read_decisions
-from faceloom.shards._decisions.places import place_of, read_samples
+from faceloom.shards._decisions.decisions import ReviewDecision, read_decisions
+from faceloom.shards._decisions.places import get_face_span, read_sample_spans
 from tests.shards.casts import Role, cast, scene
 from tests.shards.decided import saved
 from tests.takedown.test_takedown import take
@@ -25,23 +25,25 @@ def with_lengths(*frames):
 def samples(tmp_path):
     """Anna is seen for 12 s, and Bo beside her for 4 s."""
     cast(tmp_path, scene("a", Role("anna", 0, samples=3), Role("bo", 0, lane=1)))
-    return read_samples(tmp_path).to_pylist()
+    return read_sample_spans(tmp_path).to_pylist()
 
 
 def cut(row, t0_s, t1_s, **more):
-    return Decision(action="cut", of="stretch", places=(place_of(row | {"t0_s": t0_s, "t1_s": t1_s}),), **more)
+    return ReviewDecision(
+        action="cut", of="stretch", places=(get_face_span(row | {"t0_s": t0_s, "t1_s": t1_s}),), **more
+    )
 
 
 @pytest.mark.parametrize(("given", "snapped"), [((1, 5), (1, 4)), ((1, 11), (1, 6)), ((11, 12), (9, 12))])
 def test_a_cut_gets_a_length_of_the_trainer_within_its_lane(tmp_path, samples, given, snapped):
     wish = cut(samples[0], *given)
-    assert snap(wish, find_room(tmp_path, wish.places[0], with_lengths(48, 80))).places[0].span_s == snapped
+    assert snap_cut(wish, find_cut_bounds(tmp_path, wish.places[0], with_lengths(48, 80))).places[0].span_s == snapped
 
 
 @pytest.mark.parametrize(("span", "reason"), [((0, 4), "too short for a clip of 80"), ((6, 11), "not found")])
 def test_what_cannot_be_cut_is_refused(tmp_path, samples, span, reason):
     with pytest.raises(UserError, match=reason):
-        find_room(tmp_path, cut(samples[-1], *span).places[0], with_lengths(80))
+        find_cut_bounds(tmp_path, cut(samples[-1], *span).places[0], with_lengths(80))
 
 
 def test_a_takedown_erases_cuts_and_bars_the_video(tmp_path, samples):

@@ -8,14 +8,14 @@ import numpy as np
 import pytest
 from scipy.spatial.transform import Rotation
 
-from faceloom.building._recipe import Recipe
+from faceloom.building._recipe import BuildRecipe
 from faceloom.config import load
 from faceloom.curation._analyse.census import Census
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.track import Track
 from faceloom.curation._select import tiles, trial
 from faceloom.curation._select.candidates import Candidate, FollowedClip, candidates
-from faceloom.curation._select.tiles import Loss, tile
+from faceloom.curation._select.tiles import FrameRejection, tile_lane
 from faceloom.curation.character._character import Cast
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop._crop import CropWindow
@@ -68,7 +68,7 @@ def judge(clip, **statistics):
 
 @pytest.mark.parametrize("neighbours", [None, []])
 def test_a_brief_tiling_has_the_windows_and_rules_of_the_full_one(clip, neighbours):
-    full, brief = (tile(judge(replace(clip, neighbours=neighbours)), brief) for brief in (False, True))
+    full, brief = (tile_lane(judge(replace(clip, neighbours=neighbours)), brief) for brief in (False, True))
     assert len(full.windows) >= 3
     assert [(w.start, w.stop, w.crop, w.statistics) for w in brief.windows] == [
         (w.start, w.stop, w.crop, w.statistics) for w in full.windows
@@ -78,18 +78,18 @@ def test_a_brief_tiling_has_the_windows_and_rules_of_the_full_one(clip, neighbou
 
 
 def test_a_window_is_judged_by_its_own_size_and_not_by_that_in_the_clip(clip):
-    assert tile(judge(clip, face_height_px=1.0), brief=True).windows
+    assert tile_lane(judge(clip, face_height_px=1.0), brief=True).windows
 
 
 def test_a_brief_tiling_computes_nothing_that_only_later_rules_need(clip, monkeypatch):
     blurred = replace(clip, track=replace(clip.track, sharpness=np.zeros(COUNT)))
     monkeypatch.delattr(trial, "statistics_of_motion")
     monkeypatch.delattr(trial, "occluded")
-    assert "blurred" in {loss.rule.rule for loss in tile(judge(blurred), brief=True).losses}
+    assert "blurred" in {loss.rule.rule for loss in tile_lane(judge(blurred), brief=True).losses}
 
 
 def test_a_window_has_every_statistic_that_is_computed_of_it(clip):
-    tried = trial.Trial(clip, (0, COUNT), (0, 30), CONFIG)
+    tried = trial.WindowTrial(clip, (0, COUNT), (0, 30), CONFIG)
     groups = (tried._framing, tried._quality, tried._identity, tried._motion, tried._occlusion)
     assert tried.statistics() == {name: value for group in groups for name, value in group.items()}
     assert candidates(clip, CONFIG)[0].statistics == tried.statistics()
@@ -110,8 +110,8 @@ def test_a_new_build_judges_motion_by_the_noise_and_not_by_the_skin(clip):
     def head_deg(level, noise_cm=0.0, settings=()):
         noise = np.random.default_rng(0).normal(0, noise_cm, clip.track.rigid.shape)
         track = replace(clip.track, skin=np.full_like(clip.track.skin, level), rigid=clip.track.rigid + noise)
-        tried = trial.Trial(
-            replace(clip, track=track), (0, COUNT), (150, 200), Recipe(overrides=settings).make_config()
+        tried = trial.WindowTrial(
+            replace(clip, track=track), (0, COUNT), (150, 200), BuildRecipe(overrides=settings).make_config()
         )
         return tried.statistics()["head_range_deg"]
 
@@ -126,7 +126,7 @@ def test_a_window_begins_as_soon_as_a_cover_ends(clip, covered):
     cheap, cover = judging.find_failed_rule, Rejected("cover_on_face", covered / 12, 0.1)
     judging.measure_and_reframe = lambda window: replace(window, texts={"measured": ""})
     judging.find_failed_rule = lambda window: cover if window.texts and window.start < covered else cheap(window)
-    assert tile(judging).windows[0].start == covered
+    assert tile_lane(judging).windows[0].start == covered
 
 
 # Wan-Animate's longest clips are hardly longer than the shortest that can be judged.
@@ -139,7 +139,7 @@ def filled(monkeypatch):
 
     def cheaply(judge, shot, span, brief):
         if judge.faulty.intersection(range(*span)):
-            return Loss(Rejected("yaw", 60, 45), {})
+            return FrameRejection(Rejected("yaw", 60, 45), {})
         return Candidate(*span, None, None, {})
 
     def fill(config, frames, faulty=(), measured=()):
@@ -159,7 +159,7 @@ def filled(monkeypatch):
             Rejected("hand", 1, 0) if set(measured) & {*range(each.start, each.stop)} else None
         )
         made.accept_if_passing = lambda each: None if made.find_failed_rule(each) else each
-        fill.tiling = tile(made)
+        fill.tiling = tile_lane(made)
         return [(window.start, window.stop) for window in fill.tiling.windows]
 
     monkeypatch.setattr(tiles, "_check_cheap_rules", cheaply)
@@ -174,7 +174,7 @@ def exported_frames(windows, config):
 
 @pytest.mark.parametrize("trainer", BUCKETS)
 def test_auto_exports_four_fifths_of_clean_shots_of_three_seconds_or_more(filled, trainer):
-    config = Recipe(trainer, "auto").make_config()
+    config = BuildRecipe(trainer, "auto").make_config()
     shots = range(63 if trainer == "musubi:h3" else 36, 200)  # that trainer takes nothing under 5.2 s
     seconds = np.array([sum(exported_frames(filled(config, frames), config)) / config.export.fps for frames in shots])
     shares = seconds / (np.array(shots) / 12)
@@ -184,7 +184,7 @@ def test_auto_exports_four_fifths_of_clean_shots_of_three_seconds_or_more(filled
 
 @pytest.mark.parametrize("trainer", ["diffsynth:animate1", "diffsynth:animate2"])
 def test_auto_gives_wan_animate_no_less_than_one_length_and_leaves_no_room_for_a_clip(filled, trainer):
-    auto, one = Recipe(trainer, "auto").make_config(), Recipe(trainer).make_config()
+    auto, one = BuildRecipe(trainer, "auto").make_config(), BuildRecipe(trainer).make_config()
     for frames in range(36, 200):
         windows = filled(auto, frames)
         assert sum(exported_frames(windows, auto)) >= sum(exported_frames(filled(one, frames), one))
@@ -207,7 +207,7 @@ def test_auto_gives_wan_animate_no_less_than_one_length_and_leaves_no_room_for_a
     ],
 )
 def test_a_shot_is_filled_with_the_longest_clips(filled, frames, shot, expected):
-    config = Recipe("musubi", frames).make_config()
+    config = BuildRecipe("musubi", frames).make_config()
     windows = filled(config, shot)
     assert exported_frames(windows, config) == expected
     assert all(one[1] <= other[0] for one, other in pairwise(windows))
@@ -215,21 +215,21 @@ def test_a_shot_is_filled_with_the_longest_clips(filled, frames, shot, expected)
 
 @pytest.mark.parametrize("kind", ["faulty", "measured"])
 def test_clips_are_as_long_as_a_fault_allows(filled, kind):
-    config = Recipe("musubi", "auto").make_config()
+    config = BuildRecipe("musubi", "auto").make_config()
     assert filled(config, 200, **{kind: range(51, 144)}) == [(0, 50), (147, 200)]
 
 
 def test_the_time_before_a_fault_is_shared_like_that_before_a_cut(filled):
-    config = Recipe("musubi", "auto").make_config()
+    config = BuildRecipe("musubi", "auto").make_config()
     assert filled(config, 200, faulty=range(91, 200)) == filled(config, 91) == [(0, 56), (56, 91)]
 
 
-BEGUN = Recipe(overrides=["history.fixes=0"]).make_config()
+BEGUN = BuildRecipe(overrides=["history.fixes=0"]).make_config()
 
 
 @pytest.mark.parametrize("frames", [46, 66])
 def test_a_sample_ends_before_the_fault_that_a_measure_finds(filled, frames):
-    assert filled(Recipe().make_config(), frames, measured=range(43, 46)) == [(0, 42)]
+    assert filled(BuildRecipe().make_config(), frames, measured=range(43, 46)) == [(0, 42)]
     assert {loss.rule.rule for loss in filled.tiling.losses[42:46]} == {"hand"}
     assert filled(BEGUN, frames, measured=range(43, 46)) == []
 
@@ -248,14 +248,16 @@ def test_a_sample_ends_before_the_fault_that_a_measure_finds(filled, frames):
     ],
 )
 def test_spare_frames_go_between_a_fault_and_the_next_sample(filled, kind, clean, expected):
-    assert filled(Recipe().make_config(), 24 + clean, **{kind: range(24)}) == expected
+    assert filled(BuildRecipe().make_config(), 24 + clean, **{kind: range(24)}) == expected
     assert filled(BEGUN, 24 + clean, **{kind: range(24)})[0][0] == 24
 
 
 @pytest.mark.parametrize("frames", [None, 81, "auto"])
 def test_moving_past_a_fault_costs_no_window_and_a_trainer_no_frame(filled, frames):
     random = np.random.default_rng(0)
-    now, begun = (Recipe(frames and "musubi", frames, overrides=[f"history.fixes={n}"]).make_config() for n in (1, 0))
+    now, begun = (
+        BuildRecipe(frames and "musubi", frames, overrides=[f"history.fixes={n}"]).make_config() for n in (1, 0)
+    )
     moved = 0
     for _ in range(300):
         faulty = [frame for start in random.integers(0, 400, 3) for frame in range(start, start + 8)]

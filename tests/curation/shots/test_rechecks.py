@@ -6,14 +6,14 @@ import pytest
 
 from bench.fitting import jump_cuts
 from bench.verdicts.labelling import Video
-from faceloom.curation._analyse.store import Store, results_in
+from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
 from faceloom.curation._analyse.tables import STEPS
 from faceloom.curation._frames.changes import ChangeFinder
 from faceloom.curation._shots import rechecks, steps
 from faceloom.curation._shots.edits import EditConfig, find_edits
-from faceloom.curation._shots.jumps import weigh
-from faceloom.curation._shots.rechecks import Recheck
-from faceloom.curation._shots.repeats import Pace
+from faceloom.curation._shots.jumps import run_jump_model
+from faceloom.curation._shots.rechecks import EditVerifier
+from faceloom.curation._shots.repeats import FrameRepeats
 from faceloom.weights._own import WeightsConfig
 
 SIZE, FACE, AT = (256, 144), [98.0, 42, 153, 105], 25
@@ -30,11 +30,11 @@ def talk(man):
 
 def watch(frames, fps=30, paced=False):
     watcher = ChangeFinder(SIZE)
-    finder = steps.StepFinder(watcher)
+    finder = steps.FrameStepFinder(watcher)
     for at, frame in enumerate(frames):
         watcher.add(at / fps, frame)
         finder.add(frame)
-    return Recheck(watcher.changes(), finder.steps(), (0, 0, *SIZE), WeightsConfig(), paced)
+    return EditVerifier(watcher.changes(), finder.steps(), (0, 0, *SIZE), WeightsConfig(), paced)
 
 
 def edits(frames):
@@ -72,7 +72,7 @@ def test_lost_frames_are_no_cut_but_a_second_is(talk):
 
 @pytest.mark.parametrize(("odds", "left_out", "cuts"), [(0.5, 0, []), (0.5, 30, [AT]), (3.0, 0, [AT])])
 def test_an_unsure_model_needs_the_first_opinion(talk, monkeypatch, odds, left_out, cuts):
-    monkeypatch.setattr(rechecks, "rate_jumps", lambda *_: np.where(np.arange(50) == AT, odds, -np.inf))
+    monkeypatch.setattr(rechecks, "predict_jump_log_odds", lambda *_: np.where(np.arange(50) == AT, odds, -np.inf))
     assert edits([*talk[:AT], *talk[AT + left_out : 50 + left_out]])[1] == cuts
 
 
@@ -118,7 +118,7 @@ def test_edits_are_found_between_repeated_frames(talk, kind, own_fps, fps):
 def test_a_flash_in_quick_or_still_footage_is_no_raised_rate(talk, still):
     frames = talk[[0] * 60] if still else talk[:60].copy()
     frames[AT : AT + 4] = cv2.add(frames[AT], 90)
-    pace = Pace.measure(watch(frames, 60).changes, (0, 0, *SIZE))
+    pace = FrameRepeats.measure(watch(frames, 60).changes, (0, 0, *SIZE))
     assert pace.is_new.all()
     assert (pace.new_share == 1).all()
 
@@ -164,14 +164,14 @@ def test_the_model_can_be_fitted_again(talk):
     video = Video(path="a.mp4", sha256="0" * 64, spans=[[0, 4, "usable"]])
     examples = [each for each in jump_cuts.make_examples(take, video) if each.features is not None]
     weights = jump_cuts.fit(examples)
-    assert np.mean([(weigh(each.features, weights) > 0) == each.is_cut for each in examples]) > 0.9
+    assert np.mean([(run_jump_model(each.features, weights) > 0) == each.is_cut for each in examples]) > 0.9
 
 
 @pytest.mark.parametrize("jolt_px", [0, 4])
 def test_stored_steps_are_the_fresh_ones_also_of_a_frozen_picture(talk, jolt_px):
-    store, fresh = Store("a", "source"), watch([talk[0]] * 8 + [move(talk[0], jolt_px)] * 8).steps
+    store, fresh = AnalysisStore("a", "source"), watch([talk[0]] * 8 + [move(talk[0], jolt_px)] * 8).steps
     store.record_result(STEPS, [], fresh)
-    (stored,) = results_in(store.to_tables(), STEPS)
+    (stored,) = iter_stored_results(store.to_tables(), STEPS)
     assert len(fresh.suspects) == bool(jolt_px)
     for name, values in vars(fresh).items():
         np.testing.assert_array_equal(getattr(stored, name), values, strict=True)

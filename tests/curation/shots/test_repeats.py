@@ -5,9 +5,9 @@ import re
 import numpy as np
 import pytest
 
-from faceloom.building._recipe import Recipe
+from faceloom.building._recipe import BuildRecipe
 from faceloom.curation._frames.changes import ChangeFinder
-from faceloom.curation._shots.repeats import picture_rate, repeated_share
+from faceloom.curation._shots.repeats import estimate_unique_fps, repeated_frame_fraction
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.exports.targets import TARGETS
 from faceloom.landmarks.landmarker import Box
@@ -31,34 +31,36 @@ def changes_of(path):
 def test_the_share_is_that_of_the_frames_without_a_new_picture(man, tmp_path, pictures, frames):
     changes = changes_of(recorded(man, tmp_path / "a.mp4", pictures, frames))
     for fps in (16, 24, 30):
-        assert repeated_share(picture_rate(changes), fps) == pytest.approx(max(0, 1 - pictures / fps), abs=0.05)
+        assert repeated_frame_fraction(estimate_unique_fps(changes), fps) == pytest.approx(
+            max(0, 1 - pictures / fps), abs=0.05
+        )
 
 
 def test_24_pictures_in_30_frames_suit_a_trainer_with_30(man, tmp_path):
-    assert picture_rate(changes_of(recorded(man, tmp_path / "a.mp4", 24, 30))) > 22.5
+    assert estimate_unique_fps(changes_of(recorded(man, tmp_path / "a.mp4", 24, 30))) > 22.5
 
 
 def test_a_still_and_a_pause_are_no_slow_source(man, tmp_path):
     for shown in (np.zeros(90, int), np.r_[0:30, [30] * 45, 30:60]):
-        assert picture_rate(changes_of(videos.write(tmp_path / "a.mp4", man[shown], rate=30))) >= 24
+        assert estimate_unique_fps(changes_of(videos.write(tmp_path / "a.mp4", man[shown], rate=30))) >= 24
 
 
 def test_a_slow_webcam_is_found_beside_a_smooth_picture(man, tmp_path):
     both = np.concatenate([man[np.arange(90) // 2 * 2], man[:90]], axis=2)
     changes, width = changes_of(videos.write(tmp_path / "a.mp4", both, rate=30)), man.shape[2]
-    slow, smooth = (picture_rate(changes, Box(x + 40, 20, x + 140, 120)) for x in (0, width))
+    slow, smooth = (estimate_unique_fps(changes, Box(x + 40, 20, x + 140, 120)) for x in (0, width))
     assert (slow, smooth) == pytest.approx((15, 30), abs=1.5)
 
 
 def test_only_the_frames_of_a_span_count(man, tmp_path):
     changes = changes_of(videos.write(tmp_path / "a.mp4", man[np.r_[0:60, np.arange(60, 120) // 2 * 2]], rate=30))
-    rates = [picture_rate(changes, span_s=span_s) for span_s in ((0, 1.9), (2, 4))]
+    rates = [estimate_unique_fps(changes, span_s=span_s) for span_s in ((0, 1.9), (2, 4))]
     assert rates == pytest.approx([30, 15], abs=1.5)
 
 
 def test_a_build_judges_at_its_trainers_rate_and_takes_24_per_second_for_each():
     for name, target in TARGETS.items():
-        config = Recipe(name).make_config()
+        config = BuildRecipe(name).make_config()
         assert config.quality.repeat_fps == target.fps
         assert 1 - 23.976 / target.fps < config.video.max_repeated_share
 

@@ -3,7 +3,7 @@ import numpy as np
 import pytest
 from scenedetect import AdaptiveDetector, FrameTimecode
 
-from faceloom.curation._analyse.pictures import Pictures
+from faceloom.curation._analyse.pictures import FrameThumbnails
 from faceloom.curation._analyse.shots import find_shots
 from faceloom.curation._quality.quality import thumbnail
 from faceloom.curation._shots.shots import CutFinder, DissolveFinder, ShotConfig
@@ -163,7 +163,7 @@ def test_the_cuts_are_those_of_pyscenedetect(content, ratio, man, traffic):
 
 
 def test_a_track_takes_from_the_search_for_shots_what_it_would_measure_itself(man):
-    whole, own, sampled = Pictures(), Pictures(), np.arange(0, 20, 2)
+    whole, own, sampled = FrameThumbnails(), FrameThumbnails(), np.arange(0, 20, 2)
     assert whole.select_frames(sampled, sampled) is None
     find_shots(man[sampled], 12.0, ShotConfig(), whole)
     find_shots(man[sampled[3:7]], 12.0, ShotConfig(), own)

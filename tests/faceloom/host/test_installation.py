@@ -57,7 +57,7 @@ def test_a_module_that_cannot_be_loaded_is_told_with_the_remedy_and_no_folder(in
 def test_the_cuda_of_torch_is_the_one_it_was_built_with():
     import torch
 
-    assert installation._cuda_of_torch() == torch.version.cuda
+    assert installation._read_torch_cuda_version() == torch.version.cuda
 
 
 @pytest.mark.parametrize(
@@ -71,6 +71,6 @@ def test_the_cuda_of_torch_is_the_one_it_was_built_with():
     ],
 )
 def test_a_driver_that_is_too_old_and_a_torch_without_cuda_are_told(monkeypatch, cuda, driver, told):
-    monkeypatch.setattr(installation, "_cuda_of_torch", lambda: cuda)
+    monkeypatch.setattr(installation, "_read_torch_cuda_version", lambda: cuda)
     fault = installation.cuda_fault(driver)
     assert fault is None if told is None else told in fault

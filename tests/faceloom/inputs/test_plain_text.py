@@ -2,7 +2,7 @@
 
 import pytest
 
-from faceloom.inputs._plain_text import decoded
+from faceloom.inputs._plain_text import decode_text
 
 TEXTS = {
     "cp1252": [
@@ -30,12 +30,12 @@ TEXTS = {
 @pytest.mark.parametrize(("encoding", "text"), [(each, text) for each, texts in TEXTS.items() for text in texts])
 def test_a_code_page_is_told_by_the_words_and_unicode_by_itself(encoding, text):
     for each in (encoding, "utf-8", "utf-8-sig", "utf-16", "utf-32"):
-        assert decoded(text.encode(each)) == text
+        assert decode_text(text.encode(each)) == text
 
 
 @pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
 def test_utf16_needs_no_mark_if_it_is_mostly_ascii(encoding):
-    assert decoded("a man says 你好\r\n".encode(encoding)) == "a man says 你好\r\n"
+    assert decode_text("a man says 你好\r\n".encode(encoding)) == "a man says 你好\r\n"
 
 
 @pytest.mark.parametrize(
@@ -56,4 +56,4 @@ def test_utf16_needs_no_mark_if_it_is_mostly_ascii(encoding):
 )
 def test_what_cannot_be_told_is_not_guessed(data):
     with pytest.raises(ValueError, match="save it as UTF-8"):
-        decoded(data)
+        decode_text(data)

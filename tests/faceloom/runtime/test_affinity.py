@@ -25,7 +25,7 @@ class Simulation:
         for module in (engine, pool):
             monkeypatch.setattr(module, "ray", self)
             monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: self.now))
-        monkeypatch.setattr(pool, "find_kept", lambda: kept or {})
+        monkeypatch.setattr(pool, "find_cached_sources", lambda: kept or {})
         self.get, self.cluster_resources, self.name, self.identity = self.values.pop, dict, str, str
         self.kill = self.decided = self.committed = lambda *_: None
         self.nodes = lambda: [{"Alive": True}] * nodes

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from faceloom.errors import UserError
 from faceloom.runtime._dealing import dealer
-from faceloom.runtime._dealing.shares import divide_seats, find_seats
+from faceloom.runtime._dealing.shares import allocate_worker_slots, divide_worker_slots
 from faceloom.storage.transfers import StorageConfig, attempts
 from tests.faceloom.schedules import LAYOUTS, Run, play
 
@@ -120,7 +120,7 @@ def test_crews_write_nothing_while_the_driver_cannot_check_its_lease_and_no_dead
                 run.ray.sleep(seconds)
                 stored.append(len(run.stored))
 
-    monkeypatch.setattr(dealer, "_check_held", check)
+    monkeypatch.setattr(dealer, "_check_held_leases", check)
     assert not run.go().progress.losses
     assert stored[0] == stored[1] < len(run.blocks)
 
@@ -163,11 +163,11 @@ def test_workers_that_start_nowhere_end_the_run():
 )
 def test_seats_fit_their_nodes_and_each_goes_to_one_crew(kinds, size, data):
     nodes = {str(at): {"CPU": cpus, "GPU": gpus} for at, (cpus, gpus) in enumerate([(9, 1), *kinds])}
-    face, flow = seats = find_seats(nodes, [{"CPU": 1}, {"CPU": 0.5, "GPU": 0.25}], [size, size])
+    face, flow = seats = allocate_worker_slots(nodes, [{"CPU": 1}, {"CPU": 0.5, "GPU": 0.25}], [size, size])
     for node, has in nodes.items():
         assert face.get(node, 0) + flow.get(node, 0) / 2 <= has["CPU"]
         assert flow.get(node, 0) <= 4 * has["GPU"]
     homes = data.draw(st.lists(st.sampled_from(list(face)), min_size=1, max_size=sum(flow.values()), unique=True))
-    shares = divide_seats(seats, dict.fromkeys(homes, ()))
+    shares = divide_worker_slots(seats, dict.fromkeys(homes, ()))
     assert [sum(map(Counter, pool), Counter()) for pool in zip(*shares.values(), strict=True)] == seats
-    assert divide_seats(seats, shares) == shares
+    assert divide_worker_slots(seats, shares) == shares

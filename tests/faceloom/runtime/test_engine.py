@@ -19,7 +19,7 @@ from faceloom.curation._pipeline import fetch
 from faceloom.curation._planning import lengths
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.runtime._keepers import find_kept, keeping_sources
+from faceloom.runtime._keepers import cache_sources_on_nodes, find_cached_sources
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.failures import machine_is_at_fault
 from faceloom.runtime.pool import Pool, PoolSpec
@@ -423,20 +423,24 @@ def test_a_stream_may_have_more_parts_than_expected_and_break_off(chain: Chain) 
 
 
 def test_a_kept_source_is_fetched_once_and_removed_at_the_end(tmp_path: Path, monkeypatch) -> None:
-    class OnRoomyDisk(_kept_copies.KeptCopies):
+    class OnRoomyDisk(_kept_copies.DownloadCache):
         def __init__(self, config):
-            _kept_copies._is_in_memory, _kept_copies._FREE_SHARE, _kept_copies._FREE_BYTES = lambda _: False, 0, 0
+            _kept_copies._is_in_memory, _kept_copies._MIN_FREE_FRACTION, _kept_copies._MIN_FREE_BYTES = (
+                lambda _: False,
+                0,
+                0,
+            )
             super().__init__(config)
 
-    monkeypatch.setattr("faceloom.runtime._keepers.KeptCopies", OnRoomyDisk)  # it runs in a process of its own
+    monkeypatch.setattr("faceloom.runtime._keepers.DownloadCache", OnRoomyDisk)  # it runs in a process of its own
     config, clip = StorageConfig(scratch=str(tmp_path)), Clip("test", "a", "memory://a.mp4")
     monkeypatch.setattr(fetch, "download", fetched := Mock(side_effect=lambda _, copy, __: copy.write_text("a")))
-    with keeping_sources(config):
+    with cache_sources_on_nodes(config):
         for _step in ("curation", "export"):
             source = fetch.LocalSource(clip, config)
             assert Path(source.path(StepClock())).read_text() == "a"
             source.close()
-        assert find_kept() == {fetch.remote_source(clip): ray.get_runtime_context().get_node_id()}
+        assert find_cached_sources() == {fetch.remote_source(clip): ray.get_runtime_context().get_node_id()}
     assert fetched.call_count == 1
     assert not list(tmp_path.rglob("*.mp4"))
 
@@ -448,7 +452,7 @@ def test_many_lengths_are_read_on_the_cluster_and_only_failures_by_the_driver(tm
     clips = [Clip("test", "a", "a.mp4"), Clip("test", "b", "only the driver has it"), Clip("test", "a", "a.mp4", 0.5)]
     reader = lengths.LengthReader(StorageConfig(), 90, 300)
     monkeypatch.setattr(reader, "lengths", lambda failed: [7.0] * len(failed))
-    table = lengths.read_lengths(iter(clips), np.arange(3), reader, lengths.Reading(join=lambda: 64))
+    table = lengths.read_lengths(iter(clips), np.arange(3), reader, lengths.LengthReadOptions(join=lambda: 64))
     assert table.tolist() == [(0, 2.0), (1, 7.0), (2, 1.5)]
 
 
@@ -514,7 +518,7 @@ def test_an_outage_is_no_verdict_and_costs_no_worker(chain, streams):
 
 def test_tasks_wait_out_an_outage_and_the_lease_is_checked_before_each(tmp_path, monkeypatch):
     checks = []
-    monkeypatch.setattr("faceloom.runtime._task_queue._check_held", lambda: checks.append(1))
+    monkeypatch.setattr("faceloom.runtime._task_queue._check_held_leases", lambda: checks.append(1))
 
     def work(number):
         if number % 2 and not (tried := tmp_path / str(number)).exists():

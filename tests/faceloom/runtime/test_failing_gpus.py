@@ -9,7 +9,7 @@ import ray
 from ray.cluster_utils import Cluster
 
 from faceloom.errors import UserError
-from faceloom.runtime._gpus import gpu_actor
+from faceloom.runtime._gpus import make_gpu_actor
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.pool import PoolSpec
 from faceloom.runtime.progress import Progress
@@ -48,7 +48,7 @@ def run(chain, faults, workers):
     spec = PoolSpec(
         "work",
         workers,
-        lambda: gpu_actor(OnGpu).options(num_cpus=0, num_gpus=1).remote(faults),
+        lambda: make_gpu_actor(OnGpu).options(num_cpus=0, num_gpus=1).remote(faults),
         lambda actor, item, *_: actor.do.options(num_returns=2).remote(item),
         needs={"GPU": 1},
     )

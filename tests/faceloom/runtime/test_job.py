@@ -8,16 +8,16 @@ import pytest
 
 from faceloom.errors import CheckFailed, UserError
 from faceloom.runtime import lease
-from faceloom.runtime._job import Job, find_jobs, job_path
+from faceloom.runtime._job import JobLease, find_unfinished_jobs, job_path
 from faceloom.runtime.lease_file import Holder, lease_path, read_holder, write
 
 
 def changing(folder):
-    return Job(job_path(folder, "build"), "build", itertools.count().__next__)
+    return JobLease(job_path(folder, "build"), "build", itertools.count().__next__)
 
 
 def states(folder):
-    return [(job.state, job.error) for job in find_jobs(folder)]
+    return [(job.state, job.error) for job in find_unfinished_jobs(folder)]
 
 
 def refuse(*_):

@@ -76,7 +76,7 @@ def test_a_plan_foresees_the_resources_without_starting_a_process(told):
 
 
 def test_the_idle_agent_does_not_outlive_a_driver_that_dies(told):
-    if not ray.__version__.startswith(lean_node._WITHOUT_AGENT):
+    if not ray.__version__.startswith(lean_node._AGENTLESS_RAY_VERSIONS):
         pytest.skip("this Ray keeps its own agent")
     (agent,) = (int(pid) for pid, command in told["processes"].items() if "idle_agent.py" in command)
     wait_for(lambda: not any(each.pid == agent and lives(each) for each in psutil.process_iter()), 120)
@@ -86,7 +86,7 @@ def started(monkeypatch, *ports, version="2.60.0"):
     """The agent of a node with these options."""
     monkeypatch.setattr(ray, "__version__", version)
     monkeypatch.setattr(services, "start_ray_process", lambda command, _kind, **_named: command)
-    with lean_node.lean({}, os.curdir):
+    with lean_node.use_lean_startup({}, os.curdir):
         command = services.start_ray_process(["raylet", *ports, "--dashboard_agent_command=agent"], "raylet")
         return command[-1].partition("=")[2]
 
@@ -108,6 +108,6 @@ def test_nothing_stays_changed(tmp_path):
         return dict(os.environ), services.start_ray_process, Node.start_api_server, utils.get_dashboard_dependency_error
 
     before = state()
-    with pytest.raises(KeyboardInterrupt), lean_node.lean({"A": "1"}, tmp_path):
+    with pytest.raises(KeyboardInterrupt), lean_node.use_lean_startup({"A": "1"}, tmp_path):
         raise KeyboardInterrupt
     assert state() == before

@@ -11,7 +11,7 @@ from ray.autoscaler.v2.sdk import get_cluster_status
 from ray.cluster_utils import Cluster
 
 from bench.faults.fuzz_parsers import pack_tar
-from faceloom.host._waiting import list_waiting
+from faceloom.host._waiting import list_wait_reasons
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.engine import _WRITER_OPTIONS
 from faceloom.runtime.progress import Progress
@@ -179,7 +179,7 @@ def test_a_task_that_is_too_large_for_the_head_waits_for_a_node(cluster, monkeyp
     monkeypatch.setattr("faceloom.runtime._task_queue._LOOK_S", 0.2)
 
     def scale_up():
-        wait_for(lambda: list_waiting() == ("waiting for a node: a task needs 1024 GiB",), 60)
+        wait_for(lambda: list_wait_reasons() == ("waiting for a node: a task needs 1024 GiB",), 60)
         add_node(cluster, 1, memory=2**40)
 
     tasks = map_tasks(lambda _: ray.get_runtime_context().get_node_id(), range(2), None, memory_bytes=2**40)

@@ -12,7 +12,7 @@ import ray
 from ray.dashboard.modules.job.cli import submit
 
 from faceloom.errors import UserError
-from faceloom.runtime._nodes.outside import refuse_outside
+from faceloom.runtime._nodes.outside import refuse_external_driver
 from faceloom.runtime.cluster import connect
 from tests.waiting import reserved_port
 
@@ -52,10 +52,10 @@ def test_an_address_in_the_environment_is_kept_from_the_submission(head, monkeyp
 
 def test_other_addresses_and_drivers_on_a_node_pass(head, monkeypatch):
     for address in (None, "local", "auto", "[:x", f"127.0.0.1:{reserved_port()}"):
-        refuse_outside(address)
+        refuse_external_driver(address)
     for name in ("raylet", "gcs_server"):
         pretend_running(monkeypatch, name)
-        refuse_outside(head)
+        refuse_external_driver(head)
 
 
 def test_a_node_of_another_cluster_is_not_told_to_start_a_head(head, monkeypatch):

@@ -17,9 +17,9 @@ from ray.cluster_utils import Cluster
 from faceloom.errors import UserError
 from faceloom.runtime import engine
 from faceloom.runtime._nodes import bars, foreseen, room, roster
-from faceloom.runtime._nodes.check import Room
-from faceloom.runtime._nodes.needs import Need, needing
-from faceloom.runtime._nodes.placing import place, preferring
+from faceloom.runtime._nodes.check import ScratchSpace
+from faceloom.runtime._nodes.needs import NodeRequirement, requirement_scope
+from faceloom.runtime._nodes.placing import apply_placement, prefer_node
 from faceloom.runtime._tasks import map_tasks
 from tests.clusters import add_node
 from tests.faceloom.chain import Chain, Item, count_free, run
@@ -64,10 +64,10 @@ def test_only_the_node_that_shares_the_output_works_and_each_is_asked_once(hosts
     out = hosts.mount(tmp_path, "w1")
     (twin := hosts.root / "w2" / tmp_path.name).mkdir()
     monkeypatch.setattr(bars, "_FIRST_S", 600)
-    monkeypatch.setattr(roster, "_ask", asked := Mock(wraps=roster._ask))
-    with needing(Need.from_path("output", out)):
+    monkeypatch.setattr(roster, "_start_node_check", asked := Mock(wraps=roster._start_node_check))
+    with requirement_scope(NodeRequirement.from_path("output", out)):
         assert list_working() == {"w1"}
-        assert (foreseen.resources(None)["CPU"], len(foreseen.list_resting())) == (1, 1)
+        assert (foreseen.predict_total_resources(None)["CPU"], len(foreseen.list_barred_resources())) == (1, 1)
         assert not [*tmp_path.iterdir(), *twin.iterdir()]
         progress = run(Chain(out), *([Item(name)] for name in "abcdef"), workers=2)
     assert (progress.outcomes, asked.call_count) == ({"made": 6}, 3)
@@ -88,9 +88,9 @@ def test_a_file_that_only_a_node_lacks_is_no_failed_item(hosts, tmp_path, deals)
         [Item(str(at), {"work": str(file)}), Item(f"late {at}", {"work": "late"})] for at, file in enumerate(files)
     ]
     options = {"workers": 2, "needs": {"work": {"CPU": 1}}, "_files": lambda item: [item.orders["work"]]}
-    with needing():
+    with requirement_scope():
         progress = run(Chain(tmp_path), *blocks, deals=deals, **options)
-        assert roster.list_barred() == [hosts.ids["w2"]]
+        assert roster.list_barred_nodes() == [hosts.ids["w2"]]
     assert +progress.outcomes == {"made": 15, "failed: NotAFileError": 1}
     assert [file.name for file in tmp_path.glob("block *") if "Error" in file.read_text()] == ["block 1"]
 
@@ -107,9 +107,9 @@ def test_a_file_that_no_node_reads_is_one_failed_item(hosts, tmp_path, caplog):
         (tmp_path / name).write_text("footage")
     (own := hosts.root / "head/own").symlink_to(tmp_path / "own")
     files = [tmp_path / "clip", HERE / own.name, *[tmp_path / "clip"] * 2]
-    with needing():
+    with requirement_scope():
         assert read_items(Chain(tmp_path), files) == {"made": 3, "failed: NotAFileError": 1}
-        assert not roster.list_barred()
+        assert not roster.list_barred_nodes()
     assert f"a file fails on every node: {socket.gethostname()} does not see {HERE / own.name}" in caplog.text
 
 
@@ -127,17 +127,17 @@ def test_a_run_waits_for_a_mount_that_comes_back_and_ends_if_it_does_not(hosts, 
         if "does not see" in progress.waiting.get("work", "") and not (hosts.root / "w2" / tmp_path.name).exists():
             (hosts.root / "w2" / tmp_path.name).symlink_to(tmp_path)
 
-    with needing():
+    with requirement_scope():
         told = f"no work worker could start within 120 s: .* does not see {files[1]}"
         with monkeypatch.context() as late, pytest.raises(UserError, match=told):
             read_items(Chain(tmp_path), files, report=pass_time)
         assert read_items(Chain(tmp_path), files, report=mount) == {"made": 2}
-        assert roster.list_barred() == [hosts.ids["w1"]]
+        assert roster.list_barred_nodes() == [hosts.ids["w1"]]
 
 
 def test_a_node_whose_mount_comes_late_works_then(hosts, tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(bars, "_FIRST_S", 0.2)
-    with needing(Need.from_path("output", hosts.mount(tmp_path, "w1"))):
+    with requirement_scope(NodeRequirement.from_path("output", hosts.mount(tmp_path, "w1"))):
         until = time.monotonic() + 1
         while time.monotonic() < until:
             assert roster.check_nodes() == {hosts.ids["w2"]}
@@ -153,7 +153,7 @@ def disks(hosts, tmp_path, monkeypatch):
     """Sets the free MiB of w1 and w2, and returns members of an archive with so many MiB."""
 
     def measure(_):
-        return Room("/scratch", count_free(), count_free(), 20 << 20)
+        return ScratchSpace("/scratch", count_free(), count_free(), 20 << 20)
 
     def fill(w1, w2, *sizes):
         for name, free in (("w1", w1), ("w2", w2)):
@@ -173,9 +173,9 @@ def disks(hosts, tmp_path, monkeypatch):
 @pytest.mark.parametrize("deals", [False, True])
 def test_a_file_that_fits_nowhere_fails_alone_with_its_size(disks, tmp_path, deals):
     files = disks(20, 20, 2, 30, 2, 2, 2)
-    with needing():
+    with requirement_scope():
         outcomes = read_items(Chain(tmp_path), files, "copy {}", deals=deals)
-        assert not roster.list_barred()
+        assert not roster.list_barred_nodes()
     told = f"no node has room for {files[1]} (30.0 MiB) in its scratch folder (storage.scratch); free it"
     assert outcomes == {"made": 4, f"failed: {told}": 1}
 
@@ -186,7 +186,7 @@ def test_a_node_that_is_too_small_fails_no_item_and_is_named_once(disks, tmp_pat
     blocks = [
         [Item(f"{at}", {"work": f"copy {file}"}), Item(f"late {at}", {"work": "late"})] for at, file in enumerate(files)
     ]
-    with needing():
+    with requirement_scope():
         progress = run(
             Chain(tmp_path), *blocks, workers=2, deals=True, needs={"work": {"CPU": 1}}, _files=lambda _: files[:1]
         )
@@ -198,15 +198,15 @@ def test_a_node_that_is_too_small_fails_no_item_and_is_named_once(disks, tmp_pat
 @pytest.mark.parametrize("free", [0, 3])
 def test_disks_that_are_full_for_a_moment_fail_no_item(disks, tmp_path, monkeypatch, free):
     monkeypatch.setattr(bars, "_FIRST_S", 0.5)
-    files, rule = disks(free, free, 5, 5), room.RoomJudge.make_rulings
+    files, rule = disks(free, free, 5, 5), room.FullDiskJudge.make_rulings
 
     def rule_and_free(judge, lacks):
         if rulings := rule(judge, lacks):
             disks(20, 20)
         return rulings
 
-    monkeypatch.setattr(room.RoomJudge, "make_rulings", rule_and_free)
-    with needing():
+    monkeypatch.setattr(room.FullDiskJudge, "make_rulings", rule_and_free)
+    with requirement_scope():
         assert read_items(Chain(tmp_path), files, "copy {}") == {"made": 2}
         wait_for(lambda: not roster.check_nodes())
 
@@ -214,7 +214,10 @@ def test_disks_that_are_full_for_a_moment_fail_no_item(disks, tmp_path, monkeypa
 def test_disks_that_stay_too_small_for_all_items_end_the_run(disks, tmp_path, monkeypatch):
     monkeypatch.setattr(room, "_MOMENT_S", 0)
     files = disks(3, 3, *[5] * 60)
-    with needing(), pytest.raises(UserError, match=r"last 20 items all failed .*5\.mp4 \(5\.0 MiB\).*storage\.scratch"):
+    with (
+        requirement_scope(),
+        pytest.raises(UserError, match=r"last 20 items all failed .*5\.mp4 \(5\.0 MiB\).*storage\.scratch"),
+    ):
         read_items(Chain(tmp_path), files, "copy {}")
     assert len([*tmp_path.glob("block *")]) < 20
 
@@ -222,7 +225,7 @@ def test_disks_that_stay_too_small_for_all_items_end_the_run(disks, tmp_path, mo
 def test_with_footage_only_on_the_head_nothing_begins(hosts, tmp_path):
     (tmp_path / "clip").write_text("footage")
     clip = str(hosts.mount(tmp_path) / "clip")
-    with needing(), pytest.raises(UserError, match=f"no node is left.* does not see {clip}; mount it"):
+    with requirement_scope(), pytest.raises(UserError, match=f"no node is left.* does not see {clip}; mount it"):
         run(Chain(tmp_path), [Item("a")], _files=lambda _: [clip])
     assert not (tmp_path / "hosts").exists()
 
@@ -232,7 +235,7 @@ def test_with_footage_only_on_the_head_nothing_begins(hosts, tmp_path):
 )
 def test_other_code_is_refused(hosts, monkeypatch, name, told):
     monkeypatch.setattr(name, "99")
-    with needing(), pytest.raises(UserError, match=rf"has {told} [\d.]+, the driver 99; install"):
+    with requirement_scope(), pytest.raises(UserError, match=rf"has {told} [\d.]+, the driver 99; install"):
         list_working()
 
 
@@ -251,15 +254,15 @@ def test_commands_refuse_a_folder_that_is_not_shared(hosts, tmp_path, request):
 
 
 def test_a_late_node_works_only_after_its_check(hosts, tmp_path):
-    out, task = hosts.mount(tmp_path, "w1", "w2"), ray.remote(num_cpus=0)(roster.refuse_unchecked)
-    with needing(Need.from_path("output", out)):
+    out, task = hosts.mount(tmp_path, "w1", "w2"), ray.remote(num_cpus=0)(roster.refuse_unchecked_node)
+    with requirement_scope(NodeRequirement.from_path("output", out)):
         assert not roster.check_nodes()
         good, bad = hosts.add("good"), hosts.add("bad")
         (hosts.root / "good" / tmp_path.name).symlink_to(tmp_path)
         try:
-            with preferring(bad.node_id, insist=True), pytest.raises(roster.UncheckedNodeError):
-                ray.get(place(task).remote())
-            assert [roster.may_work(node.node_id) for node in (good, bad)] == [True, False]
+            with prefer_node(bad.node_id, insist=True), pytest.raises(roster.UncheckedNodeError):
+                ray.get(apply_placement(task).remote())
+            assert [roster.has_passed_check(node.node_id) for node in (good, bad)] == [True, False]
             assert list_working() == {"w1", "w2", "good"}
         finally:
             for node in (good, bad):

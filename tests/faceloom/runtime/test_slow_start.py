@@ -43,7 +43,7 @@ def test_the_settings_of_the_user_win_and_nothing_stays_changed(monkeypatch):
     name = "RAY_worker_register_timeout_seconds"
     monkeypatch.setenv(name, "7")
     before = dict(os.environ), ray._private.services.start_raylet
-    with slow_start.patient():
+    with slow_start.extend_startup_timeouts():
         assert os.environ[name] == "7"
     assert (dict(os.environ), ray._private.services.start_raylet) == before
 
@@ -53,4 +53,4 @@ def test_no_agent_gets_a_port_that_is_taken(monkeypatch):
         taken.bind(("", 0))
         taken.listen()
         monkeypatch.setattr(slow_start, "_PORTS", [taken.getsockname()[1]])
-        assert slow_start._free_ports(4) == set()
+        assert slow_start._find_free_ports(4) == set()

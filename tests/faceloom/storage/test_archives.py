@@ -21,13 +21,13 @@ import pytest
 
 from bench.faults.fuzz_parsers import fuzz_parsers, pack_tar, pack_zip
 from faceloom.curation._planning.lengths import LengthReader
-from faceloom.curation.footage._remote_length import remote_length_s
+from faceloom.curation.footage._remote_length import read_remote_duration_s
 from faceloom.curation.manifest.clips import Clip
 from faceloom.storage._archives import index, parts
 from faceloom.storage._archives.entries import ArchiveError
 from faceloom.storage._archives.names import is_archive, is_later_part
 from faceloom.storage.location import is_remote, location
-from faceloom.storage.transfers import StorageConfig, TooLarge, _walk, attempts, download, read_bytes
+from faceloom.storage.transfers import StorageConfig, TooLarge, _walk_remote_files, attempts, download, read_bytes
 from tests.s3 import BUCKET, Endpoint
 from tests.videos import add_video
 
@@ -83,7 +83,7 @@ def _in_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def unpack(archive: str) -> dict[str, bytes]:
-    found = _walk(location(f"{archive}!"))
+    found = _walk_remote_files(location(f"{archive}!"))
     return {key.partition("!/")[2]: read_bytes(location(key)) for key, entry in found if not entry["problem"]}
 
 
@@ -260,7 +260,7 @@ def test_a_tgz_is_read_in_a_few_passes_in_any_order_by_any_process(monkeypatch: 
 
     monkeypatch.setattr(parts, "_read_range", count)
     for name in random.Random(0).sample(list(files), len(files)):
-        index._recent.clear()
+        index._recent_indexes.clear()
         assert read_bytes(location(f"x.tgz!/{name}")) == files[name]
     assert sum(sizes) < 3 * size
 
@@ -305,7 +305,7 @@ def test_listing_lengths_and_copies_fetch_little_more_than_of_loose_files(frames
     with s3.fault(rf"GET /{BUCKET}/\w", count), attempts(config), closing(LengthReader(config, 60, 300)) as reader:
         for folder in ("loose", *(f"{name}!" for name in names)):
             root = location(f"s3://{BUCKET}/{folder}")
-            assert len(list(_walk(root))) == len(files)
+            assert len(list(_walk_remote_files(root))) == len(files)
             clips = [Clip("d", key, str(root / key)) for key in files if key.endswith("mp4")]
             assert reader.lengths(clips) == pytest.approx([frames / 25] * 3)
             for key, data in files.items():
@@ -316,7 +316,7 @@ def test_listing_lengths_and_copies_fetch_little_more_than_of_loose_files(frames
 
 def test_a_damaged_member_has_no_length_and_prints_nothing(capfd: pytest.CaptureFixture[str]) -> None:
     Path("x.zip").write_bytes(edit_record(16, b"bad", PACKERS["deflated.zip"]({"a.mp4": make_video(15)})))
-    assert remote_length_s(("x.zip!/a.mp4", None), StorageConfig(), 0) is None
+    assert read_remote_duration_s(("x.zip!/a.mp4", None), StorageConfig(), 0) is None
     assert not capfd.readouterr().err
 
 

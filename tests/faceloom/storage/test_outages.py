@@ -15,15 +15,15 @@ import s3fs.core
 from s3fs import S3FileSystem
 
 from faceloom.curation._planning.lengths import LengthReader
-from faceloom.curation.footage._length import local_length_s
+from faceloom.curation.footage._length import read_local_duration_s
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.host._waiting import list_waiting, set_waiting
-from faceloom.runtime.lease import Lease, _check_held
+from faceloom.host._waiting import list_wait_reasons, set_wait_reason
+from faceloom.runtime.lease import Lease, _check_held_leases
 from faceloom.runtime.lease_file import read_holder
 from faceloom.storage import _board, _guard, _outage, _runs, transfers
-from faceloom.storage._outage import Outage, OutageError
-from faceloom.storage._runs import driving
+from faceloom.storage._outage import OutageError, OutageTimer
+from faceloom.storage._runs import run_as_driver
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts, download, read_bytes, write_bytes
 from tests import s3 as faults
@@ -46,7 +46,7 @@ def root(s3, monkeypatch):
     monkeypatch.setattr(_guard, "_RELOAD_EVERY_S", 0)
     monkeypatch.setattr(_guard, "_last_downloads", {})
     monkeypatch.setattr("faceloom.runtime.lease._SETTLE_S", 0)
-    monkeypatch.setattr("faceloom.runtime.lease._held", [])
+    monkeypatch.setattr("faceloom.runtime.lease._held_leases", [])
     monkeypatch.setattr(S3FileSystem, "retries", 1)
     folder = location(f"s3://{BUCKET}/set")
     monkeypatch.setattr(s3fs.core, "CUSTOM_ERROR_HANDLER", lambda _: False)
@@ -59,7 +59,7 @@ def root(s3, monkeypatch):
 
 @contextmanager
 def running(root, wait_s=60):
-    with driving(wait_s) as driver:
+    with run_as_driver(wait_s) as driver:
         read_bytes(root / "b")
         yield driver
 
@@ -67,22 +67,22 @@ def running(root, wait_s=60):
 @contextmanager
 def outage(s3, fault, then=lambda: None):
     """All requests fail until the run has said twice what it waits for. ``then`` is called before it tries again."""
-    said, note = [], Outage.record_failure
+    said, note = [], OutageTimer.record_failure
 
     def noting(self, error):
         pause_s = note(self, error)
-        said.extend(list_waiting())
+        said.extend(list_wait_reasons())
         if len(said) == 2:
             away.close()
             then()
         return pause_s
 
     with ExitStack() as away, pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Outage, "record_failure", noting)
+        patch.setattr(OutageTimer, "record_failure", noting)
         away.enter_context(s3.fault("", fault))
         yield said
     assert said
-    assert not list_waiting()
+    assert not list_wait_reasons()
 
 
 @pytest.mark.parametrize("fault", [AWAY, EXPIRED])
@@ -96,7 +96,7 @@ def test_every_way_to_ask_waits_and_gets_the_true_answer(s3, root, fault):
             ((root / "c").exists, False),
             (root.is_dir, True),
             (lambda: sorted(path.name for path in root.glob("*")), ["a", "b"]),
-            (lambda: len(list(transfers._walk(root))), 2),
+            (lambda: len(list(transfers._walk_remote_files(root))), 2),
             (lambda: write_bytes(root / "c", b"c"), None),
         ]:
             with outage(s3, fault) as said:
@@ -119,14 +119,14 @@ def test_the_end_of_the_wait_passes_every_handler(s3, root):
         suppress(Exception),
     ):
         read_bytes(root / "a")
-    assert not list_waiting()
+    assert not list_wait_reasons()
 
 
 def test_ctrl_c_also_ends_the_wait_of_other_threads(s3, root):
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     with suppress(KeyboardInterrupt), running(root), s3.fault("", AWAY), ThreadPoolExecutor(1) as thread:
         read = thread.submit(read_bytes, root / "a")
-        wait_for(list_waiting)
+        wait_for(list_wait_reasons)
         os.kill(os.getpid(), signal.SIGINT)
         read.result()
     assert signal.signal(signal.SIGINT, before) is signal.default_int_handler
@@ -170,7 +170,7 @@ def test_nobody_waits_at_the_start_of_a_run_or_outside_one(s3, root, fault, advi
         s3.lines.clear()
         with (
             pytest.raises(UserError, match=f"cannot write.*{advice}"),
-            driving(5),
+            run_as_driver(5),
             Lease(root / "driver.json", "curate"),
         ):
             pass
@@ -198,7 +198,7 @@ def test_an_outage_leaves_no_length_unknown(s3, root, tmp_path):
     video = videos.write(tmp_path / "a.mp4", [videos.numbered(number) for number in range(10)])
     write_bytes(root / "a.mp4", video.read_bytes())
     with running(root), closing(LengthReader(StorageConfig(tries=1), 60, 300)) as reader, outage(s3, EXPIRED):
-        assert reader.lengths([Clip("", "", str(root / "a.mp4"))]) == [local_length_s(str(video), 60)]
+        assert reader.lengths([Clip("", "", str(root / "a.mp4"))]) == [read_local_duration_s(str(video), 60)]
 
 
 def test_a_reader_of_lengths_that_has_timed_out_in_an_outage_is_asked_again(s3, root):
@@ -226,7 +226,7 @@ def test_a_lease_is_taken_checked_and_released_across_outages(s3, root):
             lease = held.enter_context(Lease(root / "driver.json", "curate", renew_s=3600))
         lease._renewed -= 300
         with outage(s3, EXPIRED):
-            _check_held()
+            _check_held_leases()
         assert read_holder(lease.path).renewals == 1
         with outage(s3, AWAY):
             held.close()
@@ -270,8 +270,8 @@ def test_a_lease_is_renewed_without_conditional_writes_and_says_what_is_waited_f
         return faults.error("501 Not Implemented", "NotImplemented")(request, start)
 
     with s3.fault("^PUT", refuse), Lease(root / "driver.json", "curate", renew_s=0.1) as lease, ExitStack() as stack:
-        set_waiting("test", "waiting for 3 nodes")
-        stack.callback(set_waiting, "test", None)
+        set_wait_reason("test", "waiting for 3 nodes")
+        stack.callback(set_wait_reason, "test", None)
         wait_for(lambda: "waiting for 3 nodes" in read_holder(lease.path).waiting)
 
 
@@ -279,8 +279,8 @@ def test_a_lease_is_renewed_without_conditional_writes_and_says_what_is_waited_f
 def new_worker(monkeypatch):
     """In the block, this process is a new worker of the run that it drives. A dictionary stands in for Ray's store."""
     posts = {}
-    monkeypatch.setattr(_board, "post", lambda name, value: posts.update({name: json.dumps(value)}))
-    monkeypatch.setattr(_board, "read", lambda name: json.loads(posts.get(name, "null")))
+    monkeypatch.setattr(_board, "put_shared_value", lambda name, value: posts.update({name: json.dumps(value)}))
+    monkeypatch.setattr(_board, "get_shared_value", lambda name: json.loads(posts.get(name, "null")))
 
     @contextmanager
     def work():
@@ -288,8 +288,8 @@ def new_worker(monkeypatch):
             driver.publish_state()
         with monkeypatch.context() as patch:
             patch.setattr(_runs, "_drivers", [])
-            patch.setattr(_runs, "_WORKER", _runs.Worker())
-            patch.setattr(_board, "is_worker", lambda: True)
+            patch.setattr(_runs, "_WORKER", _runs.WorkerRun())
+            patch.setattr(_board, "is_ray_worker", lambda: True)
             yield
 
     return work
@@ -312,21 +312,21 @@ def test_a_key_that_has_never_worked_for_a_worker_ends_the_run(s3, root, new_wor
 
     with running(root):
         with pytest.raises(UserError, match=r"no worker.*AWS_PROFILE"):
-            Outage().record_failure(meet_unknown_key())
+            OutageTimer().record_failure(meet_unknown_key())
         with new_worker():
             read_bytes(root / "a")
-        waited = Outage()
+        waited = OutageTimer()
         assert waited.record_failure(meet_unknown_key()) > 0
         waited.end()
 
 
 def test_refused_credentials_are_told_at_once_within_another_outage(caplog):
-    outage = Outage(600)
+    outage = OutageTimer(600)
     for text in (
         "a: SlowDown",
         "b: SlowDown",
-        f"a: expired{_outage.RENEW}",
-        f"b: expired{_outage.RENEW}",
+        f"a: expired{_outage.RENEW_CREDENTIALS_SUFFIX}",
+        f"b: expired{_outage.RENEW_CREDENTIALS_SUFFIX}",
         "c: SlowDown",
     ):
         outage.record_failure(OutageError(text))

@@ -7,10 +7,10 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 
-from faceloom.curation._networks.litert_graph import Graph
-from faceloom.landmarks._packed import load_packed
+from faceloom.curation._networks.litert_graph import LiteRtGraph
+from faceloom.landmarks._packed import load_generated_model
 from faceloom.weights import _cache, models
-from faceloom.weights._cache import prepare_once
+from faceloom.weights._cache import cache_on_disk
 
 
 @pytest.fixture(autouse=True)
@@ -24,22 +24,22 @@ def folder(tmp_path, monkeypatch):
 )
 def test_a_damaged_entry_is_made_again_once(folder, damage):
     make = Mock(return_value=b"network")
-    prepare_once("key", make)
+    cache_on_disk("key", make)
     (entry,) = folder.iterdir()
     entry.write_bytes(damage(entry.read_bytes()))
-    assert [prepare_once("key", make) for _ in range(2)] == [b"network"] * 2
+    assert [cache_on_disk("key", make) for _ in range(2)] == [b"network"] * 2
     assert make.call_count == 2
 
 
 def test_a_cache_that_cannot_be_written_costs_only_time(folder):
     folder.parent.write_text("a file")
-    assert prepare_once("key", lambda: b"network") == b"network"
+    assert cache_on_disk("key", lambda: b"network") == b"network"
 
 
 def test_the_oldest_entries_make_room(folder, monkeypatch):
     monkeypatch.setattr(_cache, "_MOST_BYTES", 250)
     for number in range(4):
-        prepare_once(number, Mock(return_value=bytes([number]) * 100))
+        cache_on_disk(number, Mock(return_value=bytes([number]) * 100))
         for entry in folder.iterdir():
             os.utime(entry, (0, entry.read_bytes()[-1]))
     assert sorted(entry.read_bytes()[-1] for entry in folder.iterdir()) == [2, 3]
@@ -50,7 +50,7 @@ def test_a_later_process_hashes_weights_only_if_they_changed_even_with_the_same_
     monkeypatch.setattr(models, "_sha256", hashing := Mock(wraps=models._sha256))
     for last, hashes in (b"a", 1), (b"a", 1), (b"b", 2):
         weights.write_bytes(content := bytes(size - 1) + last)
-        assert models._sha256_once.__wrapped__(weights, size, (0, 0)) == hashlib.sha256(content).hexdigest()
+        assert models._cached_sha256.__wrapped__(weights, size, (0, 0)) == hashlib.sha256(content).hexdigest()
         assert hashing.call_count == hashes
 
 
@@ -60,10 +60,10 @@ def test_a_packed_model_follows_its_weights_and_options(tmp_path):
     def add(length):
         def pack():
             packed.append(length)
-            graph = Graph((1, length))
+            graph = LiteRtGraph((1, length))
             return graph.pack(graph.apply("ADD", [graph.input, [float(weights.read_text())]], (1, length)))
 
-        return load_packed(pack, [weights], length)(np.ones(length, np.float32))[0][0].tolist()
+        return load_generated_model(pack, [weights], length)(np.ones(length, np.float32))[0][0].tolist()
 
     weights.write_text("1")
     assert [add(1), add(1), add(2)] == [[2], [2], [2, 2]]

@@ -127,8 +127,8 @@ def publish_port(server, tmp_path, monkeypatch):
         torch.save(tensors, saved := io.BytesIO())
         server.files["/port.pth"] = saved.getvalue()
         row, prefix = models.files()[name], hashlib.sha256(saved.getvalue()).hexdigest()[:8]
-        port = replace(models._ports()[row.port], url=f"{server.url}/port.pth", sha256=prefix)
-        monkeypatch.setitem(models._ports(), row.port, port)
+        port = replace(models._load_ported_files()[row.port], url=f"{server.url}/port.pth", sha256=prefix)
+        monkeypatch.setitem(models._load_ported_files(), row.port, port)
         monkeypatch.setitem(models.files(), name, replace(row, url=f"{server.url}/models.zip"))
         monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
         monkeypatch.delenv("FACELOOM_MODELS", raising=False)
@@ -170,7 +170,7 @@ def test_a_damaged_port_is_not_kept(publish_port, server):
     ("name", "weights"), [("raft-small", Raft_Small_Weights.C_T_V1), ("raft-large", Raft_Large_Weights.C_T_SKHT_V1)]
 )
 def test_the_ports_are_those_that_torchvision_lists(name, weights):
-    port = models._ports()[models.files()[name].port]
+    port = models._load_ported_files()[models.files()[name].port]
     assert (port.url, port.sha256) == (weights.url, torch.hub.HASH_REGEX.search(weights.url)[1])
     assert weights.meta["recipe"] == "https://github.com/princeton-vl/RAFT"
 

@@ -21,15 +21,15 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
 from faceloom.curation.status import status_of
 from faceloom.errors import UserError
-from faceloom.exports._prompts.words import transcripts
+from faceloom.exports._prompts.words import read_transcripts
 from faceloom.landmarks.record import quantise
-from faceloom.managing.adding._columns.plan import prepare
-from faceloom.managing.adding._columns.stored_window import StoredWindow, stored_samples
+from faceloom.managing.adding._columns.plan import prepare_measure_plans
+from faceloom.managing.adding._columns.stored_window import StoredWindow, iter_stored_samples
 from faceloom.managing.repack import rewrite
 from faceloom.shards._deriving import layer_ledger
 from faceloom.shards._deriving.layer_work import Encoded
 from faceloom.shards._format.writer import write_layer
-from faceloom.shards._side_tables.measures import begin, write_parts
+from faceloom.shards._side_tables.measures import begin_measure, write_parts
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import FRAMES, encode_field
@@ -146,7 +146,7 @@ def test_a_stored_window_shows_the_own_frames_with_their_landmarks_audio_and_tok
     layer_ledger.write_fragment(root, "face-tokens", 0, [Encoded(IDS[1])], "run")
     config = {"encoder_fingerprint": "of layer"}
     LayerRecord(layer="face-tokens", complete=False, config=config, fingerprint="", base=base.checksum).save(root)
-    ((_, samples),) = stored_samples(root, base, [0])
+    ((_, samples),) = iter_stored_samples(root, base, [0])
     silent, window = (StoredWindow(root, sample) for sample in samples)
     assert window.frames(None).shape == (25, 480, 720, 3)
     assert window.frames().mean() == pytest.approx(120, abs=2)
@@ -200,7 +200,7 @@ def test_a_changed_measure_is_refused_unless_it_replaces(dataset, code, tmp_path
         faceloom.measure(dataset, [str(changed)])
     with pytest.raises(UserError, match=r"measures.brightness.per_s: 1(\.0)? → 2"):
         faceloom.measure(dataset, [str(code)], settings={"measures.brightness.per_s": 2})
-    assert prepare(dataset, [str(changed)], replace=True)[0].left == (0, 1)
+    assert prepare_measure_plans(dataset, [str(changed)], replace=True)[0].left == (0, 1)
     assert tree(dataset) == before
 
 
@@ -239,9 +239,9 @@ def test_a_killed_run_resumes_to_the_same_bytes_and_later_takes_added_samples(me
 @pytest.mark.usefixtures("without_ray")
 def test_samples_that_apply_has_dropped_are_not_counted(fields, code, tmp_path):
     root, out = write(tmp_path / "set", fields, 1), tmp_path / "applied"
-    (plan,) = prepare(root, [str(code)])
+    (plan,) = prepare_measure_plans(root, [str(code)])
     values = pa.table([IDS[:2], [30.0, 120.0], [None, None]], schema=plan.record.arrow_schema)
-    begin(root, plan.record, keep=False)
+    begin_measure(root, plan.record, keep=False)
     write_parts(root, plan.base, plan.record, values, [pa.array(IDS[:2])])
     ledger = pq.read_table(ledger_path(root, 0))
     at = ledger.schema.get_field_index("outcome")
@@ -255,12 +255,12 @@ def test_samples_that_apply_has_dropped_are_not_counted(fields, code, tmp_path):
 def test_a_plan_sizes_the_pool_by_gpus_and_refuses_what_cannot_work(fields, code, tmp_path):
     root = write(tmp_path / "set", fields, 1)
     sizes = [
-        prepare(root, [str(code)], None, [f"run.face.gpus={gpus}"])[0].pool_size({"CPU": 8, "GPU": 2})
+        prepare_measure_plans(root, [str(code)], None, [f"run.face.gpus={gpus}"])[0].pool_size({"CPU": 8, "GPU": 2})
         for gpus in (0, 0.5)
     ]
     assert sizes == [8, 4]
     with pytest.raises(UserError, match=r"--set motion\.max_yaw_deg=3 has no effect"):
-        prepare(root, [str(code)], None, ["motion.max_yaw_deg=3"])
+        prepare_measure_plans(root, [str(code)], None, ["motion.max_yaw_deg=3"])
 
     class Face(faceloom.Measure):
         statistics = {"height_px": ("px", "height")}
@@ -269,24 +269,26 @@ def test_a_plan_sizes_the_pool_by_gpus_and_refuses_what_cannot_work(fields, code
             return {"height_px": 1}
 
     with pytest.raises(UserError, match="would add face_height_px, which the ledger has already"):
-        prepare(root, [Face])
+        prepare_measure_plans(root, [Face])
 
 
 def test_the_order_in_which_statistics_are_declared_does_not_change_the_stored_columns(fields, tmp_path):
     root = write(tmp_path / "set", fields, 1)
     hat, cap = (f"measures.words.phrases.{name}=a {name}" for name in ("hat", "cap"))
-    first, second = (prepare(root, ["words"], None, phrases)[0].record for phrases in ([hat, cap], [cap, hat]))
+    first, second = (
+        prepare_measure_plans(root, ["words"], None, phrases)[0].record for phrases in ([hat, cap], [cap, hat])
+    )
     assert (first.fingerprint, first.columns) == (second.fingerprint, second.columns)
 
 
 def test_text_becomes_columns_that_exports_read(dataset, tmp_path):
     (tmp_path / "talk.py").write_text(TALK)
     address = shared_cluster()["RAY_ADDRESS"]
-    assert transcripts(dataset, 0, IDS) == {}
+    assert read_transcripts(dataset, 0, IDS) == {}
     (found,) = faceloom.measure(
         dataset, [str(tmp_path / "talk.py")], settings={"run.face.workers": 1}, address=address, quiet=True
     ).values()
     assert "  transcript_language: text in 1 sample" in found.lines(dataset)
     assert "returned a int as language, not a string" in found.failed[IDS[2]]
     assert ask(dataset, "SELECT clip_id FROM ledger WHERE transcript_language = 'pt'").rows[0][0] == IDS[1]
-    assert {clip: said.text for clip, said in transcripts(dataset, 0, IDS).items()} == {IDS[1]: "Olá"}
+    assert {clip: said.text for clip, said in read_transcripts(dataset, 0, IDS).items()} == {IDS[1]: "Olá"}

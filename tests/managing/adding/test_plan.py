@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from faceloom.building._hardware import Hardware
-from faceloom.building._recipe import Recipe
+from faceloom.building._hardware import ClusterHardware
+from faceloom.building._recipe import BuildRecipe
 from faceloom.config import load, values
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.preflight import stand_in_note, tokens_fingerprint
@@ -52,17 +52,17 @@ def test_another_flow_than_that_of_a_build_drops_its_savings_but_still_subtracts
 @pytest.fixture
 def planned(dataset, run, monkeypatch):
     """Returns the settings of ``add --plan`` for a build without flow, and the hardware of that many GPUs."""
-    built = Recipe(overrides=["flow.model=none", "face.encoder=none"]).make_config()
+    built = BuildRecipe(overrides=["flow.model=none", "face.encoder=none"]).make_config()
     DatasetRecord.load(dataset).model_copy(update={"config": built.model_dump(mode="json")}).save(dataset)
     plans, show = [], adding.plan_table
     monkeypatch.setattr(adding, "plan_table", lambda plan, *rest: plans.append(plan) or show(plan, *rest))
 
     def plan(gpus, *arguments):
         nodes = [{"CPU": 128.0, "GPU": float(gpus), "memory": 700.0 * 2**30}]
-        monkeypatch.setattr(foreseen, "nodes", lambda _: nodes)
+        monkeypatch.setattr(foreseen, "predict_node_resources", lambda _: nodes)
         code, told, error = run("add", dataset, *arguments, "--plan")
         assert (code, "note:" in told) == (0, False), error
-        return plans[-1], Hardware(nodes), told
+        return plans[-1], ClusterHardware(nodes), told
 
     return plan
 
@@ -81,7 +81,7 @@ def planned(dataset, run, monkeypatch):
 def test_a_new_flow_is_that_of_a_build_on_the_same_hardware(planned, gpus, source, overrides):
     options = [*(["--config", source] if source else []), *(f"--set={each}" for each in overrides)]
     plan, hardware, _ = planned(gpus, "flow", *options)
-    built = Recipe(config=source, overrides=overrides).make_config(hardware)
+    built = BuildRecipe(config=source, overrides=overrides).make_config(hardware)
     assert (values(plan.config.flow), plan.config.run.flow.gpus) == (values(built.flow), built.run.flow.gpus)
 
 

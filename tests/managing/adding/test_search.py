@@ -11,12 +11,12 @@ from rich.console import Console
 from tokenizers import Tokenizer
 
 import faceloom
-from faceloom.building._finishing.searching import extend_vectors
+from faceloom.building._finishing.searching import embed_new_samples
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure._siglip import TextTower
 from faceloom.errors import UserError
 from faceloom.managing.adding._search.run import add_search
-from faceloom.shards._side_tables.measures import find_vectors, remove_rows
+from faceloom.shards._side_tables.measures import find_vectors_record, remove_measure_rows
 from faceloom.shards.video import encode_video
 from faceloom.storage.location import location
 from tests.curation.measure.test_words import WORDS, siglip  # noqa: F401
@@ -70,7 +70,7 @@ def test_samples_come_best_first_and_a_kept_phrase_follows_growth(root, samples,
     write(root, samples, 3)
     with pytest.raises(UserError, match=r"lacks the samples .* `faceloom add DATASET search`"):
         talks.search("a hat")
-    assert extend_vectors(root, [], CurationConfig(), QUIET, None) == []
+    assert embed_new_samples(root, [], CurationConfig(), QUIET, None) == []
     expected = expect_scores(siglip[1], "a hat")
     best = sorted(IDS, key=expected.get, reverse=True)
     found = talks.search(" A  Hat", columns=["clip_id", "search_hat"]).to_pydict()
@@ -89,7 +89,7 @@ def test_a_phrase_stays_text_and_needs_no_shard(root, add):
         tar.write_bytes(b"")
     talks = add(root, "hat=", "odd=';-- {0}=")
     assert [name for name in talks.samples().column_names if "search" in name] == ["search_odd", "search_failure"]
-    assert find_vectors(root).phrases["search_odd"].text == "';-- {0}="
+    assert find_vectors_record(root).phrases["search_odd"].text == "';-- {0}="
     assert talks.sql("select count(search_odd) from ledger")[0].to_pylist() == [4]
 
 
@@ -116,7 +116,7 @@ def test_a_bad_sample_fails_only_itself(tmp_path, samples, add):
 
 def test_a_sample_that_a_repair_has_added_gets_its_vector(root, add):
     add(root)
-    remove_rows(root, prepared := root.with_name("next"), pa.array([IDS[2]]))
+    remove_measure_rows(root, prepared := root.with_name("next"), pa.array([IDS[2]]))
     shutil.copytree(prepared, root, dirs_exist_ok=True)
     assert sorted(add(root).search("a hat")["clip_id"].to_pylist()) == sorted(IDS[:4])
 
@@ -125,7 +125,7 @@ def test_extending_and_searching_ask_for_no_old_block(root, samples, add, s3):
     talks = add(remote := location(s3.put_folder(root, "set")), "hat=a hat")
     s3.put_folder(write(root, samples, 3), "set")
     before = s3.count("part-00001")  # the ledger's first block gives the names of its columns
-    assert extend_vectors(remote, [], CurationConfig(), QUIET, None) == []
+    assert embed_new_samples(remote, [], CurationConfig(), QUIET, None) == []
     assert talks.search(like=IDS[5], limit=1)["clip_id"].to_pylist() == [IDS[5]]
     assert s3.count("part-00001") == before, [line for line in s3.lines if "part-00001" in line][before:]
 
@@ -156,7 +156,7 @@ def test_what_cannot_work_is_refused(root, add, siglip, tmp_path):  # noqa: F811
             talks.search(**arguments)
     with pytest.raises(UserError, match="--forget measures/search"):
         add(root)
-    record = find_vectors(root)
+    record = find_vectors_record(root)
     foreign = record.declaration | {"settings": {"model": "somebody/anything"}}
     record.model_copy(update={"declaration": foreign}).save(root)
     with pytest.raises(UserError, match="not on this machine"):

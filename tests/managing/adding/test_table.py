@@ -20,7 +20,7 @@ from faceloom.exports.cutting import Cut
 from faceloom.exports.outcomes import write_fragment
 from faceloom.exports.plan import prepare
 from faceloom.managing.adding._columns.table import join_table
-from faceloom.shards._format.leases import taking_down
+from faceloom.shards._format.leases import lease_for_takedown
 from faceloom.shards.verify import verify
 from faceloom.storage.location import location
 from tests.curation.ledgers import write_whole_dataset
@@ -214,7 +214,7 @@ def test_an_interrupted_join_is_not_used_until_it_is_repeated(scored, scores, tm
 
 
 def test_no_table_is_joined_during_a_takedown(dataset, scores):
-    with taking_down(dataset), pytest.raises(UserError, match="is in use"):
+    with lease_for_takedown(dataset), pytest.raises(UserError, match="is in use"):
         join_table(dataset, scores)
 
 

@@ -17,11 +17,11 @@ from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
 from faceloom.managing._copies import search
 from faceloom.managing._copies.best_copies import choose_best_copies
-from faceloom.managing._copies.tracks import EXTRACT
+from faceloom.managing._copies.tracks import TRACKS_TABLE
 from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
 from faceloom.shards._side_tables.signatures import Signature, write_signatures
-from faceloom.shards._side_tables.worse_copies import base_of, left_out, read_copies
+from faceloom.shards._side_tables.worse_copies import get_base_checksum, read_copies, select_worse_copies
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.reader import ShardedDataset
 from faceloom.storage.location import location
@@ -73,7 +73,9 @@ def built(root, *videos, keep="best", replays=True):
 
 
 def worse(root):
-    return sorted((row["source_key"], row["better_source"]) for row in left_out(read_copies(root)).to_pylist())
+    return sorted(
+        (row["source_key"], row["better_source"]) for row in select_worse_copies(read_copies(root)).to_pylist()
+    )
 
 
 def ids(*videos):
@@ -113,9 +115,9 @@ def test_size_and_frame_rate_decide_in_any_order(tmp_path, better, other):
 
 
 def test_a_catalogue_from_before_the_measure_picture_still_serves(tmp_path, monkeypatch):
-    older = replace(EXTRACT, make=lambda *block: EXTRACT.make(*block).drop_columns("clear_px"))
-    monkeypatch.setattr("faceloom.managing._copies.search.EXTRACT", older)
-    monkeypatch.setattr("faceloom.shards._format.catalogue.LEAST_BLOCKS", 1)
+    older = replace(TRACKS_TABLE, make=lambda *block: TRACKS_TABLE.make(*block).drop_columns("clear_px"))
+    monkeypatch.setattr("faceloom.managing._copies.search.TRACKS_TABLE", older)
+    monkeypatch.setattr("faceloom.shards._format.catalogue.MIN_CATALOGUE_BLOCKS", 1)
     monkeypatch.setattr("faceloom.managing._copies.search.map_tasks", lambda work, jobs, _: map(work, jobs))
     assert worse(built(tmp_path / "set", CAMERA, PROXY)) == [("a_proxy.mp4", "camera.mp4")]
 
@@ -220,7 +222,7 @@ def test_a_takedown_reaches_every_copy(tmp_path, named):
     longer = video("longer.mp4", (9, 19), (13,), px=90)  # none of its samples is left out
     root = built(tmp_path / "set", PROXY, CAMERA, longer, OTHER)
     take([root], Request(sources=(named,)))
-    assert base_of(read_copies(root)) == DatasetRecord.load(root).checksum
+    assert get_base_checksum(read_copies(root)) == DatasetRecord.load(root).checksum
     assert trained_on(root) == ids(OTHER)
     assert not [word for word in ("camera", "proxy", "longer", *ids(PROXY, CAMERA, longer)) if word in texts(root)]
 
@@ -244,7 +246,7 @@ def test_a_damaged_table_is_not_taken_for_an_empty_one(tmp_path, run):
 
 
 def repeats(root):
-    return {row["clip_id"]: row["better_samples"] for row in left_out(read_copies(root)).to_pylist()}
+    return {row["clip_id"]: row["better_samples"] for row in select_worse_copies(read_copies(root)).to_pylist()}
 
 
 @pytest.mark.parametrize("stripe", [20_000, 1])

@@ -3,8 +3,8 @@
 import numpy as np
 import scipy
 
-from faceloom.managing._people.grouping import Links, sort_into_people
-from faceloom.managing._people.groups import Groups
+from faceloom.managing._people.grouping import ClusterConstraints, cluster_by_identity
+from faceloom.managing._people.groups import LaneClusters
 from faceloom.managing._people.index import CELL
 
 LIMIT = 0.45
@@ -17,9 +17,9 @@ def scattered(random, count, apart):
 
 def grouped(embeddings, same=(), apart=(), good=None):
     pairs = (np.array(each, np.int64).reshape(-1, 2) for each in (same, apart))
-    links = Links(*pairs, np.full(len(embeddings), -1))
+    links = ClusterConstraints(*pairs, np.full(len(embeddings), -1))
     good = np.ones(len(embeddings), bool) if good is None else good
-    return sort_into_people(embeddings, good, links, LIMIT).get_lane_clusters()
+    return cluster_by_identity(embeddings, good, links, LIMIT).get_lane_clusters()
 
 
 def pairs_in(*labels):
@@ -63,7 +63,7 @@ def test_links_hold_across_cells_and_for_poor_lanes():
 
 def test_the_distance_of_groups_is_that_over_all_pairs_of_their_lanes():
     embeddings = scattered(np.random.default_rng(3), 10, 0.5)
-    groups = Groups(embeddings, np.zeros((0, 2), np.int64), np.full(10, -1))
+    groups = LaneClusters(embeddings, np.zeros((0, 2), np.int64), np.full(10, -1))
     groups.merge(np.arange(10), np.array([0, 0, 0, 1, 2, 2, 2, 2, 3, 3]))
     groups.merge(np.array([0, 3, 4, 8]), np.array([0, 0, 1, 1]))
     expected = scipy.spatial.distance.cdist(embeddings[:4], embeddings[4:], "sqeuclidean").mean()
@@ -74,7 +74,7 @@ def test_the_index_finds_the_nearest_groups():
     random = np.random.default_rng(4)
     embeddings = np.tile(scattered(random, 1500, 0.8), (2, 1)) + scattered(random, 3000, 0.3)
     everybody = np.arange(3000)
-    found, _ = Groups(embeddings, np.zeros((0, 2), np.int64), np.full(3000, -1)).find_nearest(
+    found, _ = LaneClusters(embeddings, np.zeros((0, 2), np.int64), np.full(3000, -1)).find_nearest(
         everybody, everybody, 2, LIMIT
     )
     assert (found[:, 0] == (everybody + 1500) % 3000).mean() > 0.99

@@ -12,9 +12,9 @@ from faceloom.curation.ledger import read_ledger
 from faceloom.errors import UserError
 from faceloom.managing._people.lanes import read_lanes
 from faceloom.managing._people.run import find_people
-from faceloom.shards._format.leases import taking_down
+from faceloom.shards._format.leases import lease_for_takedown
 from faceloom.shards._side_tables.analysis import remove_analysis, table_path
-from faceloom.shards._side_tables.people import PEOPLE_NAME, read_people, with_people, write_people
+from faceloom.shards._side_tables.people import PEOPLE_NAME, join_people_columns, read_people, write_people
 from faceloom.shards.verify import verify
 from tests.curation import ledgers
 from tests.shards.embedded import Seen, embedded_dataset, face, video
@@ -46,7 +46,7 @@ def test_lanes_become_people_across_shots_and_videos(tmp_path):
     assert all(row["sure"] and row["chosen"] and not row["may_be"] for row in rows.values())
     assert rows["vlog 6 0"]["track"] is None
     anna, ben = rows["talk 0 0"]["person"], rows["talk 0 1"]["person"]
-    ledger = with_people(read_ledger(tmp_path), read_people(tmp_path))
+    ledger = join_people_columns(read_ledger(tmp_path), read_people(tmp_path))
     assert ledger["person"].to_pylist() == [anna, ben, anna, ben, None]
 
 
@@ -206,7 +206,7 @@ def test_nothing_is_read_again_until_the_dataset_changes(tmp_path):
 
 def test_a_takedown_keeps_the_grouping_away(tmp_path):
     embedded_dataset(tmp_path, TALK)
-    with taking_down(tmp_path), pytest.raises(UserError, match="takedown"):
+    with lease_for_takedown(tmp_path), pytest.raises(UserError, match="takedown"):
         find_people(tmp_path)
     assert not (tmp_path / PEOPLE_NAME).exists()
 

@@ -10,12 +10,12 @@ from faceloom.audit.sql import ask
 from faceloom.curation.ledger import read_ledger
 from faceloom.errors import UserError
 from faceloom.managing._people import writing
-from faceloom.managing._people.names import check_name
+from faceloom.managing._people.names import validate_person_name
 from faceloom.managing._people.run import find_people
 from faceloom.managing.repack import repack
-from faceloom.shards._decisions.decisions import DECISIONS_NAME, deciding
+from faceloom.shards._decisions.decisions import DECISIONS_NAME, lease_for_decisions
 from faceloom.shards._selecting.running_composition import RunningComposition
-from faceloom.shards._selecting.scratch_sql import scratch_database
+from faceloom.shards._selecting.scratch_sql import open_scratch_database
 from faceloom.shards._side_tables.analysis import table_path
 from faceloom.shards._side_tables.people import PEOPLE_NAME, read_people
 from faceloom.shards.dataset import DatasetRecord
@@ -58,7 +58,7 @@ def test_each_decision_changes_only_its_people_and_undo_restores_them(review):
         made.append(action(*arguments))
         return who(review)
 
-    with deciding(review.root, "review"):
+    with lease_for_decisions(review.root, "review"):
         merged = decide(review.merge, BEN, ANNA)
     assert merged == dict.fromkeys([ANNA, BEN, *IN_SHOW], before[BEN]) | {CLEO: before[CLEO]}
     assert "tells 2 people apart" in (review.root / "README.md").read_text()
@@ -178,7 +178,7 @@ def test_a_name_stays_text_and_counts_in_place_of_that_of_the_list(review, run, 
     assert name in run("people", review.root)[1]
     assert ask(review.root, "SELECT count(*) FROM ledger WHERE person_name LIKE '=%田中%'").rows == ((9,),)
     record = DatasetRecord.load(review.root)
-    with scratch_database() as scratch:  # as the audit page counts
+    with open_scratch_database() as scratch:  # as the audit page counts
         (running := RunningComposition(review.root, record, scratch)).add(read_ledger(review.root), {})
         most = running.finish(8)["categories"]["person"]["values"][0]
     assert (most["name"], most["samples"]) == (name, 9)
@@ -194,20 +194,20 @@ def test_a_name_stays_text_and_counts_in_place_of_that_of_the_list(review, run, 
     [(" Zoe\u0308\u00a0 B\n", "Zoë B"), ("\u202eAnna\u200b", "Anna"), ("علی\u200cرضا", "علی\u200cرضا"), (" ", "")],
 )
 def test_names_that_look_the_same_are_the_same(typed, stored):
-    assert check_name(typed) == stored
+    assert validate_person_name(typed) == stored
 
 
 @pytest.mark.parametrize("typed", ["all", "P7KQ2MX", "a\x1b[2J", "\ud800", "x" * 201])
 def test_what_cannot_be_a_name_is_refused(typed):
     with pytest.raises(UserError):
-        check_name(typed)
+        validate_person_name(typed)
 
 
 def test_a_build_waits_while_a_review_changes_the_people(review, monkeypatch):
     holding, waited = threading.Event(), threading.Event()
 
     def hold():
-        with writing.changing_people(review.root, "review"):
+        with writing.lease_people_table(review.root, "review"):
             holding.set()
             waited.wait(60)
 

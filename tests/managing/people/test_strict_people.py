@@ -7,7 +7,7 @@ from bench.filtering.lookalikes import find_shared, make_people
 from bench.filtering.people import make_lanes, scores
 from faceloom._takedown.takedown import Request, find
 from faceloom.managing._people import parting, run
-from faceloom.managing._people.run import grouped
+from faceloom.managing._people.run import cluster_lanes
 from tests.managing.people.test_people import at, found, people, singles
 from tests.shards.embedded import Seen, video
 
@@ -42,13 +42,13 @@ def test_a_name_joins_but_a_face_between_twins_joins_neither(tmp_path):
 @pytest.mark.parametrize(("lookalikes", "others", "is_joined"), [(0, 60, True), (4, 0, True), (4, 56, False)])
 def test_the_limit_falls_with_a_crowd_among_many_people(lookalikes, others, is_joined):
     faces = np.vstack([at(-0.195), at(0.195), 0.47 * AXES[1 : 1 + lookalikes], AXES[9 : 9 + others]])
-    person = grouped(make_lanes(faces), 0.45, strict=True)[0]
+    person = cluster_lanes(make_lanes(faces), 0.45, strict=True)[0]
     assert (person[0] == person[1]) == is_joined
 
 
 def test_of_many_people_hardly_any_share_an_id():
     truth, lanes = np.arange(500).repeat(2), make_lanes(make_people(500, 2e-4)[0])
-    wide, strict = (grouped(lanes, 0.45, strict=strict)[0] for strict in (False, True))
+    wide, strict = (cluster_lanes(lanes, 0.45, strict=strict)[0] for strict in (False, True))
     assert find_shared(truth, wide).mean() > 0.005 > find_shared(truth, strict).mean()
     assert scores(truth, strict)[1] > 0.95
 

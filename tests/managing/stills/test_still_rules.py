@@ -9,14 +9,14 @@ import numpy as np
 import pytest
 
 from faceloom.config import load
-from faceloom.curation._overlays.loops import choose_times, find_loops
+from faceloom.curation._overlays.loops import choose_loop_times, find_loops
 from faceloom.curation.character._faces import CensusConfig, FaceFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.landmarks.landmarker import Box
-from faceloom.managing._stills.checks import Checker, Unfit, check_face
-from faceloom.managing._stills.cropping import choose_crop, clear_room
-from faceloom.managing._stills.frames import Frame
-from faceloom.managing._stills.variety import Queue, are_alike, take_look
+from faceloom.managing._stills.checks import StillChecker, Unfit, check_face
+from faceloom.managing._stills.cropping import choose_clear_region, choose_crop
+from faceloom.managing._stills.frames import StillCandidate
+from faceloom.managing._stills.variety import StillCandidateQueue, are_near_duplicates, make_scene_thumbnail
 from tests import fetched
 
 FACE = Box(900, 300, 1060, 500)
@@ -25,7 +25,7 @@ FACE = Box(900, 300, 1060, 500)
 def frame(lane="a", **statistics):
     usual = dict.fromkeys(("yaw_deg", "pitch_deg", "roll_deg", "smile", "lip_gap", "blink"), 0.0)
     picture = SimpleNamespace(box=FACE), (1920, 1080), (0, 0, 1920, 1080)
-    return Frame(
+    return StillCandidate(
         {"lane_id": lane, "source_key": "x"}, 1.0, *picture, (), (), usual | {"face_height_px": 200} | statistics
     )
 
@@ -34,7 +34,7 @@ def test_a_crop_has_the_whole_face_and_none_of_the_boxes():
     found = 0
     for corners in np.random.default_rng(0).integers(0, (1920, 1080), (100, 4, 2)).tolist():
         boxes = [Box(x, y, x + 200, y + 80) for x, y in corners]
-        room = clear_room(Box(0, 0, 1920, 1080), FACE, boxes, 320)
+        room = choose_clear_region(Box(0, 0, 1920, 1080), FACE, boxes, 320)
         for turn in (None, 0, 1, 2) if room else ():
             x0, y0, x1, y1 = choose_crop(room, FACE, turn)
             assert (0 <= x0 < 900, 1060 < x1 <= 1920, 0 <= y0 < 300, 500 < y1 <= 1080) == (True,) * 4
@@ -59,7 +59,7 @@ def test_an_unfit_frame_has_its_rule(rule, unfit):
 
 def test_the_most_different_frame_is_next_and_the_same_pose_never():
     first, _, turned, elsewhere = frames = frame(), frame(yaw_deg=3), frame(yaw_deg=30), frame("b", yaw_deg=-30)
-    queue, order = Queue(frames), []
+    queue, order = StillCandidateQueue(frames), []
     while each := queue.pop():
         order.append(each)
         queue.record_attempt({**each.lane, "outcome": "kept", "statistics": each.statistics})
@@ -73,16 +73,16 @@ def test_the_shoulder_of_a_neighbour_is_left_out():
 
 def test_only_one_pose_in_one_scene_is_nearly_the_same():
     def still(grey, time_s=1.0, **pose):
-        look = take_look(np.full((1080, 1920, 3), grey, np.uint8), FACE)
+        look = make_scene_thumbnail(np.full((1080, 1920, 3), grey, np.uint8), FACE)
         return {"look": look, "source_key": str(grey), "time_s": time_s, "statistics": frame(**pose).statistics}
 
-    assert are_alike(still(100), still(103, yaw_deg=18))
-    assert not are_alike(still(100), still(103, yaw_deg=30))
-    assert not are_alike(still(100), still(160))
+    assert are_near_duplicates(still(100), still(103, yaw_deg=18))
+    assert not are_near_duplicates(still(100), still(103, yaw_deg=30))
+    assert not are_near_duplicates(still(100), still(160))
     close, wide = {"width": 512, "height": 512}, {"width": 1280, "height": 720}
-    assert are_alike(still(100) | close, still(103, yaw_deg=30) | close)
-    assert not are_alike(still(100) | close, still(103, yaw_deg=30) | wide)
-    assert not are_alike(still(100, None), still(103, None, yaw_deg=18))
+    assert are_near_duplicates(still(100) | close, still(103, yaw_deg=30) | close)
+    assert not are_near_duplicates(still(100) | close, still(103, yaw_deg=30) | wide)
+    assert not are_near_duplicates(still(100, None), still(103, None, yaw_deg=18))
 
 
 def test_a_caption_is_cropped_out_and_a_soft_or_covered_face_is_rejected(task_file):
@@ -93,7 +93,7 @@ def test_a_caption_is_cropped_out_and_a_soft_or_covered_face_is_rejected(task_fi
         (smile,) = finder.census(smiling := fetched.frames("demo/woman.mp4")[408])
     height, width = picture.shape[:2]
     photo = replace(frame(), time_s=None, face=face, size=(width, height), content=(0, 0, width, height))
-    checker = Checker(load(CurationConfig, "build"))
+    checker = StillChecker(load(CurationConfig, "build"))
 
     def crop(shown, *stickers):
         return checker.crop(photo, shown, checker.find_clear_region(photo, [shown], {}, *stickers), 0, {})
@@ -132,5 +132,5 @@ def test_a_sticker_is_known_by_its_loop_unless_the_whole_video_loops(period):
 
 @pytest.mark.parametrize(("time_s", "t1_s", "start_s"), [(10.5, 11, 10), (15, 30, 14), (19, 20, 16)])
 def test_loops_are_looked_for_within_the_shot(time_s, t1_s, start_s):
-    times_s = choose_times(time_s, 10, t1_s)
+    times_s = choose_loop_times(time_s, 10, t1_s)
     assert start_s == times_s[0] < time_s < times_s[-1] < t1_s

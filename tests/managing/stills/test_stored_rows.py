@@ -19,7 +19,9 @@ FIRST, *_, LAST = CLIPS
 
 
 def read(root, *clips):
-    return stored_rows.read_clips(root, 0, read_record(root, 0, hashlib.sha256().hexdigest()), ["census"], clips)
+    return stored_rows.read_clip_analyses(
+        root, 0, read_record(root, 0, hashlib.sha256().hexdigest()), ["census"], clips
+    )
 
 
 @pytest.mark.parametrize("remote", [False, True])

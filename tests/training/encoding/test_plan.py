@@ -14,7 +14,7 @@ from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_record_
 from faceloom.training.config import EncodeConfig, EncodeRunConfig
 from faceloom.training.encoding.encoder import Encoded
 from faceloom.training.encoding.ledger import read_outcomes, write_fragment
-from faceloom.training.encoding.plan import EncodePlan, _prepare, pool_size, prepare
+from faceloom.training.encoding.plan import EncodePlan, _prepare_encode_plan, pool_size, prepare
 from tests.training.datasets import clip, write_base
 from tests.training.tiny import save_vae
 
@@ -181,7 +181,7 @@ def test_a_cluster_without_room_for_one_encoder_is_refused() -> None:
 def test_the_plan_gives_hours_and_bytes_and_says_what_would_never_be_read(base, run, tmp_path, monkeypatch):
     monkeypatch.setattr(EncodePlan, "samples", 6_700_000)
     cluster = {"CPU": 256, "GPU": 32, "memory": 2**42, "accelerator_type:H100": 4}
-    monkeypatch.setattr("faceloom.runtime._nodes.foreseen.resources", lambda _: cluster)
+    monkeypatch.setattr("faceloom.runtime._nodes.foreseen.predict_total_resources", lambda _: cluster)
     model = f"codec.vae_model={save_vae(tmp_path / 'vae')}"
     command = ("encode", base, "--plan", "--layer", "latents-large", "--config", "skyreels_a1", "--set", model)
     told = run(*command)[1]
@@ -202,7 +202,7 @@ def test_the_papers_recipe_is_forecast_without_weights_and_refused_only_by_the_r
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.setenv("FACELOOM_MODELS", str(tmp_path / "models"))
     monkeypatch.setattr(EncodePlan, "samples", 840_000)
-    monkeypatch.setattr("faceloom.runtime._nodes.foreseen.resources", lambda _: {"CPU": 256, "GPU": 32})
+    monkeypatch.setattr("faceloom.runtime._nodes.foreseen.predict_total_resources", lambda _: {"CPU": 256, "GPU": 32})
     code, told, errors = run("encode", base, "--plan", "--config", "skyreels_a1")
     assert code == 0, errors
     forecast, vae, flame = told.split("\nmissing: ")
@@ -219,7 +219,7 @@ def test_a_begun_layer_is_planned_without_its_vae_but_not_with_other_settings(ba
     begin(plan(base, *vae(tiny_vae), layer="latents-away"))
 
     def show(*more):
-        return _prepare(
+        return _prepare_encode_plan(
             config.load(EncodeConfig, None, vae(tmp_path / "no", *more)), base, "latents-away", is_shown=True
         )
 

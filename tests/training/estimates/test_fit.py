@@ -16,9 +16,9 @@ from faceloom.errors import UserError
 from faceloom.training import ray_launch
 from faceloom.training import run as running
 from faceloom.training._hosts import nodes
-from faceloom.training._hosts.gpus import Card
+from faceloom.training._hosts.gpus import GpuSpec
 from faceloom.training.config import TrainConfig
-from faceloom.training.estimates._fit import check_fit
+from faceloom.training.estimates._fit import check_stages_fit
 from faceloom.training.estimates.plan import plan
 from faceloom.training.job import Job
 from faceloom.training.networks.model import build_model
@@ -81,21 +81,21 @@ def test_only_what_is_certain_is_refused_and_only_for_the_stages_to_come(dataset
     model = build_model(config.model, config.codec, config.data.grid, guider=False)
     state = 4 * 4 * sum(each.numel() for each in model.parameters())  # a weight, its gradient and two moments
     wanted = Job(config, [dataset], tmp_path / "run")
-    monkeypatch.setattr(running, "_read_card", lambda _: Card("X", state - 1, is_old=False))
+    monkeypatch.setattr(running, "_read_gpu_spec", lambda _: GpuSpec("X", state - 1, is_old=False))
     with pytest.raises(UserError, match="stage joint cannot fit"):
         train(wanted)
     assert not wanted.out.exists()
-    monkeypatch.setattr(running, "_read_card", lambda _: Card("X", state, is_old=False))
+    monkeypatch.setattr(running, "_read_gpu_spec", lambda _: GpuSpec("X", state, is_old=False))
     assert train(wanted)
     assert "stage joint may run out of memory" in caplog.text
-    monkeypatch.setattr(running, "_read_card", lambda _: Card("X", 1, is_old=False))
+    monkeypatch.setattr(running, "_read_gpu_spec", lambda _: GpuSpec("X", 1, is_old=False))
     assert train(replace(wanted, resume=True, config=tiny(batch={"size": 2}, parallel={"replicas": 4})))
 
 
 def advice(caplog, config, ranks, memory):
     caplog.clear()
     try:
-        check_fit(Job(config, (), "run"), config, ranks, Card("X", memory, is_old=False))
+        check_stages_fit(Job(config, (), "run"), config, ranks, GpuSpec("X", memory, is_old=False))
     except UserError as error:
         return str(error)
     return caplog.text
@@ -136,10 +136,13 @@ def test_the_tightest_rank_is_read_from_torch(monkeypatch):
     properties = type("Properties", (), {"name": "Tesla T4", "total_memory": 15 << 30})
     monkeypatch.setattr(torch.cuda, "get_device_properties", lambda _: properties)
     monkeypatch.setattr(torch.cuda, "get_device_capability", lambda _: (7, 5))
-    cards = [running._read_card(torch.device(kind)) for kind in ("cpu", "cuda")]
-    assert cards == [None, Card("Tesla T4", 15 << 30, is_old=True)]
-    small, large = Card("L4", 22 << 30, is_old=False), Card("A800", 80 << 30, is_old=False)
-    assert (running.find_tightest([large, None, small]), running.find_tightest([small, *cards])) == (small, cards[1])
+    cards = [running._read_gpu_spec(torch.device(kind)) for kind in ("cpu", "cuda")]
+    assert cards == [None, GpuSpec("Tesla T4", 15 << 30, is_old=True)]
+    small, large = GpuSpec("L4", 22 << 30, is_old=False), GpuSpec("A800", 80 << 30, is_old=False)
+    assert (running.find_limiting_gpu([large, None, small]), running.find_limiting_gpu([small, *cards])) == (
+        small,
+        cards[1],
+    )
 
 
 def test_the_papers_run_on_one_of_eight_gpus_is_told_all_before_anything_is_there(run, smi):
@@ -217,7 +220,7 @@ def test_without_one_of_four_nodes_the_advised_workers_can_share_the_batch(monke
     four = [{"NodeID": n, "NodeManagerHostname": n, "Alive": True, "Resources": {"GPU": 8}} for n in "abcd"]
     monkeypatch.setattr(ray, "nodes", lambda: four)
     monkeypatch.setattr(ScalingConfig, "label_selector", None, raising=False)
-    monkeypatch.setattr(nodes, "list_barred", lambda: ["d"])
+    monkeypatch.setattr(nodes, "list_barred_nodes", lambda: ["d"])
     monkeypatch.setattr(nodes, "check_nodes", lambda *_, **__: None)
     with pytest.raises(UserError, match=r"has 24 GPUs for 32 ranks; .* set --workers 16$"):
         nodes.select_nodes(load(TrainConfig, "skyreels_a1"), "GPU", 32)

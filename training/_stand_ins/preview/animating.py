@@ -9,7 +9,7 @@ from faceloom.errors import UserError
 from faceloom.host.device import repeatable_inference
 from faceloom.training._stand_ins.preview.model import PreviewModel
 from faceloom.training._stand_ins.preview.moving import move_portrait
-from faceloom.training._stand_ins.preview.views import find_face
+from faceloom.training._stand_ins.preview.views import find_drawn_face
 from faceloom.training.encoding.pixels import QUARTER
 
 _AT_A_TIME = 16
@@ -30,7 +30,7 @@ def animate_portrait(
     ``own_drawing`` shows the face of ``canvas``; without it, the first drawing does. Where a drawing lacks an eye or the
     nose, or is turned away, the face holds still. Raises :class:`UserError` if that is so in the portrait.
     """
-    own = last = find_face(np.asarray(drawings[:1])[0] if own_drawing is None else own_drawing)
+    own = last = find_drawn_face(np.asarray(drawings[:1])[0] if own_drawing is None else own_drawing)
     if own is None or last is None:
         raise UserError(
             "the preview needs both eyes and the nose of the portrait; give a picture that shows them from the front"
@@ -38,7 +38,7 @@ def animate_portrait(
     portrait = _fill_bars(canvas)
     quarters = cv2.resize(portrait, None, fx=1 / QUARTER, fy=1 / QUARTER, interpolation=cv2.INTER_AREA)
     for start in range(0, len(drawings), _AT_A_TIME):
-        found = map(find_face, drawings[start : start + _AT_A_TIME])
+        found = map(find_drawn_face, drawings[start : start + _AT_A_TIME])
         # Beyond the profile, the eyes change places, as if the head stood upside down.
         faces = [
             last := face if face and abs(np.angle(face.scale / own.scale)) < _MOST_TILT else last for face in found

@@ -13,14 +13,20 @@ from diffusers.models.embeddings import get_3d_rotary_pos_embed
 from torch import Tensor, nn
 from torch.nn import functional
 
-from faceloom.training._stand_ins.preview.moving import PAINTS, move_portrait
-from faceloom.training._stand_ins.preview.views import SIZE, Face, find_face, view_drawing, view_picture
+from faceloom.training._stand_ins.preview.moving import MOUTH_COLOURS, move_portrait
+from faceloom.training._stand_ins.preview.views import (
+    VIEW_SIZE,
+    DrawnFace,
+    crop_face_view,
+    draw_face_view,
+    find_drawn_face,
+)
 from faceloom.training.encoding.latents import CHANNELS
-from faceloom.training.encoding.pixels import QUARTER, _decode_quarters, _latents
+from faceloom.training.encoding.pixels import QUARTER, _decode_quarters, _encode_frames
 
-VIEWS = 4
+VIEWS_PER_SAMPLE = 4
 """The frames of a sample that a step takes. The first is the portrait."""
-SHAPE = (VIEWS, CHANNELS, SIZE[0] // 2, SIZE[1] // 2)
+SHAPE = (VIEWS_PER_SAMPLE, CHANNELS, VIEW_SIZE[0] // 2, VIEW_SIZE[1] // 2)
 """Their views as latents: a cell holds 2×2 px of red, green, blue and a channel of zeros."""
 _STIFFNESS = 0.15
 """With twice as much, the mouth opens less than half as far."""
@@ -28,8 +34,8 @@ _STIFFNESS = 0.15
 
 def _fade(top: int, bottom: int, left: int, right: int) -> Tensor:
     """A mask of a view that rises from 0 at these edges to 1 within 6 px."""
-    y = torch.arange(SIZE[0])[:, None]
-    x = torch.arange(SIZE[1])
+    y = torch.arange(VIEW_SIZE[0])[:, None]
+    x = torch.arange(VIEW_SIZE[1])
     return ((y - top).minimum(bottom - y) / 6).clamp(0, 1) * ((x - left).minimum(right - x) / 6).clamp(0, 1)
 
 
@@ -51,7 +57,7 @@ class PreviewModel(nn.Module):
     """
 
     latent_shape = SHAPE
-    _drawing_shape = (VIEWS, *SIZE)
+    _drawing_shape = (VIEWS_PER_SAMPLE, *VIEW_SIZE)
 
     def __init__(self, transformer: Any, face: nn.Module, guider: nn.Module) -> None:
         super().__init__()
@@ -76,8 +82,10 @@ class PreviewModel(nn.Module):
                 return -torch.cat([*map(self._animate_sample, reference, renders)]).to(noisy)
             landmarks = self.landmark_latents(renders)
         changes = self._predict(landmarks, reference[:, 0]).flatten(0, 1)
-        portraits = functional.pixel_shuffle(reference[:, 0].float(), 2)[:, :3].repeat_interleave(VIEWS, dim=0)
-        views = torch.cat([_change_views(portraits, changes), _measure_roughness(changes[:, :2])], dim=1)
+        portraits = functional.pixel_shuffle(reference[:, 0].float(), 2)[:, :3].repeat_interleave(
+            VIEWS_PER_SAMPLE, dim=0
+        )
+        views = torch.cat([_apply_view_changes(portraits, changes), _measure_roughness(changes[:, :2])], dim=1)
         return -functional.pixel_unshuffle(views, 2).view_as(noisy)
 
     def landmark_latents(self, renders: Tensor) -> Tensor:
@@ -85,14 +93,16 @@ class PreviewModel(nn.Module):
         latents: Tensor = self.guider(renders.permute(0, 4, 1, 2, 3) / 255)
         return latents.transpose(1, 2)
 
-    def change_face(self, quarters: np.ndarray, own: Face, faces: Sequence[Face]) -> np.ndarray:
+    def change_face(self, quarters: np.ndarray, own: DrawnFace, faces: Sequence[DrawnFace]) -> np.ndarray:
         """Predict the changes float32 [T, *SIZE, 4] that give a portrait the expressions of T drawn ``faces``.
 
         ``quarters`` uint8 [120, 180, 3] is the portrait at the codec's resolution, and ``own`` its drawn face.
         """
-        drawings = torch.from_numpy(np.array([view_drawing(face) for face in (own, *faces)]))
+        drawings = torch.from_numpy(np.array([draw_face_view(face) for face in (own, *faces)]))
         landmarks = self.landmark_latents(drawings[None].to(self.transformer.device))
-        portrait = torch.from_numpy(view_picture(quarters / np.float32(128) - 1, own.shrink(QUARTER))).permute(2, 0, 1)
+        portrait = torch.from_numpy(crop_face_view(quarters / np.float32(128) - 1, own.shrink(QUARTER))).permute(
+            2, 0, 1
+        )
         changes = self._predict(landmarks, pack_views(portrait)[None].to(landmarks))[0, 1:]
         # A regression hedges with a faint, wide cover, through which closed lips would show.
         covered = changes[:, 2:].sum(dim=1, keepdim=True)
@@ -123,22 +133,22 @@ class PreviewModel(nn.Module):
         """Latents [F, 16, h, w] that begin with the portrait, and drawings [4F−3, H, W, 3] → latents [1, F, 16, h, w]."""
         (quarters,) = _decode_quarters(reference[:1].transpose(0, 1).float().cpu().numpy())
         portrait = np.rint(128 * quarters + 128).clip(0, 255).astype(np.uint8)
-        own, *others = map(find_face, renders.cpu().numpy())
+        own, *others = map(find_drawn_face, renders.cpu().numpy())
         frames = [portrait] * len(renders)
         if own is not None:
             faces = [own, *(face or own for face in others)]
             moves = zip(faces, self.change_face(portrait, own, faces), strict=True)
             frames = [move_portrait(portrait, own.shrink(QUARTER), face.shrink(QUARTER), each) for face, each in moves]
-        return torch.from_numpy(_latents(np.array(frames), 1)).transpose(0, 1)[None]
+        return torch.from_numpy(_encode_frames(np.array(frames), 1)).transpose(0, 1)[None]
 
 
-def _change_views(portraits: Tensor, changes: Tensor) -> Tensor:
+def _apply_view_changes(portraits: Tensor, changes: Tensor) -> Tensor:
     """Views [N, 3, *SIZE] with ``changes`` [N, 4, *SIZE], as :func:`move_portrait` applies them, but with gradients."""
-    still = functional.affine_grid(torch.eye(2, 3).to(changes)[None], [1, 1, *SIZE], align_corners=False)
-    grid = still + changes[:, :2].permute(0, 2, 3, 1) * changes.new_tensor([2 / SIZE[1], 2 / SIZE[0]])
+    still = functional.affine_grid(torch.eye(2, 3).to(changes)[None], [1, 1, *VIEW_SIZE], align_corners=False)
+    grid = still + changes[:, :2].permute(0, 2, 3, 1) * changes.new_tensor([2 / VIEW_SIZE[1], 2 / VIEW_SIZE[0]])
     moved = functional.grid_sample(portraits, grid, "bilinear", "border", align_corners=False)
     cover = changes[:, 2:]
-    painted = torch.einsum("nphw,pc->nchw", cover, cover.new_tensor(PAINTS / 128 - 1))
+    painted = torch.einsum("nphw,pc->nchw", cover, cover.new_tensor(MOUTH_COLOURS / 128 - 1))
     return moved * (1 - cover.sum(dim=1, keepdim=True)) + painted
 
 

@@ -3,9 +3,9 @@
 import cv2
 import numpy as np
 
-from faceloom.training._stand_ins.preview.views import Face
+from faceloom.training._stand_ins.preview.views import DrawnFace
 
-PAINTS = np.array([[45, 12, 14], [215, 185, 168]], np.float32)
+MOUTH_COLOURS = np.array([[45, 12, 14], [215, 185, 168]], np.float32)
 """The dark of the mouth, and teeth. The skin always comes from the portrait, so its colour need not be in the data."""
 
 _MIDDLE, _HEAD_PX, _BLEND_PX = 23.5 + 20j, 46, 36
@@ -14,7 +14,7 @@ _COARSE = 6
 """The head's motion is smooth, so it is computed for squares of so many px."""
 
 
-def move_portrait(portrait: np.ndarray, own: Face, face: Face, change: np.ndarray) -> np.ndarray:
+def move_portrait(portrait: np.ndarray, own: DrawnFace, face: DrawnFace, change: np.ndarray) -> np.ndarray:
     """Move the head of ``portrait`` uint8 [H, W, 3] from ``own`` to ``face``, with the ``change`` [*SIZE, 4] of its view."""
     height, width = portrait.shape[:2]
     flow = own.scale * (change[..., 0] + 1j * change[..., 1])
@@ -26,11 +26,11 @@ def move_portrait(portrait: np.ndarray, own: Face, face: Face, change: np.ndarra
     cover = cv2.warpAffine(change[..., 2:].copy(), face.matrix, (width, height))
     left, top, across, down = cv2.boundingRect((cover[..., 0] + cover[..., 1] > 0).view(np.uint8))
     mouth, cover = (each[top : top + down, left : left + across] for each in (frame, cover))
-    mouth[:] = np.rint(mouth * (1 - cover[..., :1] - cover[..., 1:]) + cover @ PAINTS).clip(0, 255)
+    mouth[:] = np.rint(mouth * (1 - cover[..., :1] - cover[..., 1:]) + cover @ MOUTH_COLOURS).clip(0, 255)
     return np.asarray(frame)
 
 
-def _move_head(own: Face, face: Face, height: int, width: int) -> np.ndarray:
+def _move_head(own: DrawnFace, face: DrawnFace, height: int, width: int) -> np.ndarray:
     """How far away each coarse square's source in the portrait lies, as x and y in px: float32 [h, w, 2]."""
     y, x = np.ogrid[:height:_COARSE, :width:_COARSE]
     squares = x + 1j * y + (_COARSE - 1) * (0.5 + 0.5j)

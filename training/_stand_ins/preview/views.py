@@ -10,7 +10,7 @@ import numpy as np
 
 from faceloom.landmarks import drawing
 
-SIZE = (64, 48)
+VIEW_SIZE = (64, 48)
 """Height and width of a view in px. One px is about 3 mm of a face."""
 _SPAN_PX, _ANCHOR = 30, 23.5 + 20j
 """In a view: the distance of the eyes' outer corners, and a point between the eyes and the tip of the nose."""
@@ -24,13 +24,13 @@ _RIGHT_EYE = 1
 _LEFT_EYE = 2
 _NOSE = 3
 _PARTS = {
-    drawing._RIGHT_EYE: (1, _RIGHT_EYE),
-    drawing._LEFT_EYE: (1, _LEFT_EYE),
+    drawing._RIGHT_EYE_COLOUR: (1, _RIGHT_EYE),
+    drawing._LEFT_EYE_COLOUR: (1, _LEFT_EYE),
     **dict.fromkeys((drawing._WHITE, drawing._GREY), (2, _NOSE)),
-    **dict.fromkeys((drawing._RIGHT_BROW, drawing._LEFT_BROW, *dict(drawing._INNER_UPPER_LIP)), (0, 0)),
+    **dict.fromkeys((drawing._RIGHT_BROW_COLOUR, drawing._LEFT_BROW_COLOUR, *dict(drawing._INNER_UPPER_LIP)), (0, 0)),
     **dict.fromkeys(dict(drawing._INNER_LOWER_LIP), (1, 0)),
     **dict.fromkeys(dict(drawing._OUTER_LOWER_LIP + drawing._OUTER_UPPER_LIP), (2, 0)),
-    **dict.fromkeys((drawing._RIGHT_PUPIL, drawing._LEFT_PUPIL), (2, 0)),
+    **dict.fromkeys((drawing._RIGHT_PUPIL_COLOUR, drawing._LEFT_PUPIL_COLOUR), (2, 0)),
 }
 """For each colour of a drawing: its channel in a view, which is the same on both sides, and what it helps to locate."""
 _PACK = np.array([1 << 16, 1 << 8, 1])
@@ -38,7 +38,7 @@ _COLOURS = np.array(sorted(_PARTS)) @ _PACK
 _MEANINGS = np.array([_PARTS[colour] for colour in sorted(_PARTS)])
 
 
-class Face(NamedTuple):
+class DrawnFace(NamedTuple):
     """A drawn face. The point u of its view lies at ``scale`` · u + ``origin`` in the drawing."""
 
     scale: complex
@@ -48,7 +48,7 @@ class Face(NamedTuple):
     channels: np.ndarray
     """Their channels in a view, int [N]."""
 
-    def shrink(self, factor: int) -> "Face":
+    def shrink(self, factor: int) -> "DrawnFace":
         """The same view in a picture that is ``factor`` times smaller."""
         return self._replace(scale=self.scale / factor, origin=(self.origin - (factor - 1) * (0.5 + 0.5j)) / factor)
 
@@ -59,7 +59,7 @@ class Face(NamedTuple):
         return np.array([columns.real, columns.imag])
 
 
-def find_face(drawn: np.ndarray) -> Face | None:
+def find_drawn_face(drawn: np.ndarray) -> DrawnFace | None:
     """Find the face in a drawing uint8 [H, W, 3] of SkyReels-A1's styles. None in profile, or without eyes and nose.
 
     Only the corners of the eyes and the tip of the nose place it, so that neither lips nor lids move the head.
@@ -82,12 +82,12 @@ def find_face(drawn: np.ndarray) -> Face | None:
     if abs(last - first) < _PROFILE * span:
         return None
     scale = complex(along * span / _SPAN_PX)
-    return Face(scale, complex((2 * middle + nose.mean()) / 3 - scale * _ANCHOR), points, channels)
+    return DrawnFace(scale, complex((2 * middle + nose.mean()) / 3 - scale * _ANCHOR), points, channels)
 
 
-def view_drawing(face: Face) -> np.ndarray:
+def draw_face_view(face: DrawnFace) -> np.ndarray:
     """Draw ``face`` into its view, uint8 [*SIZE, 3]. Lines are equally bright for faces of any size."""
-    fine = np.zeros((_FINER * SIZE[0], _FINER * SIZE[1], 3), np.float32)
+    fine = np.zeros((_FINER * VIEW_SIZE[0], _FINER * VIEW_SIZE[1], 3), np.float32)
     at = np.rint(_FINER * (face.points - face.origin) / face.scale)
     y = at.imag.astype(int)
     x = at.real.astype(int)
@@ -96,10 +96,12 @@ def view_drawing(face: Face) -> np.ndarray:
     return np.asarray(cv2.pyrDown(cv2.pyrDown(fine)).clip(max=255), np.uint8)
 
 
-def view_picture(picture: np.ndarray, face: Face) -> np.ndarray:
+def crop_face_view(picture: np.ndarray, face: DrawnFace) -> np.ndarray:
     """Cut the view [*SIZE, 3] of ``face`` from ``picture`` float32 [H, W, 3]."""
     flags = cv2.INTER_CUBIC | cv2.WARP_INVERSE_MAP
-    return np.asarray(cv2.warpAffine(picture, face.matrix, SIZE[::-1], flags=flags, borderMode=cv2.BORDER_REPLICATE))
+    return np.asarray(
+        cv2.warpAffine(picture, face.matrix, VIEW_SIZE[::-1], flags=flags, borderMode=cv2.BORDER_REPLICATE)
+    )
 
 
 def _find_end(line: np.ndarray, direction: complex) -> complex:

@@ -5,10 +5,10 @@ from collections.abc import Mapping
 
 import torch
 
-from faceloom.host._plural import counted
+from faceloom.host._plural import pluralize
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.training.config import CodecConfig, EncodeConfig
-from faceloom.training.encoding.vae import _describe_absent, read_config
+from faceloom.training.encoding.vae import _describe_missing_vae, read_config
 from faceloom.training.estimates.flops import forward_flops, peak_flops
 from faceloom.training.networks import cogvideox_5b
 from faceloom.training.networks.guider import LandmarkGuider
@@ -21,7 +21,7 @@ _USUAL_GPU = "A800"
 _RAY_GPU = "accelerator_type:"
 
 
-def describe_hours(config: EncodeConfig, samples: int, resources: Mapping[str, float], workers: int) -> str:
+def describe_encoding_time(config: EncodeConfig, samples: int, resources: Mapping[str, float], workers: int) -> str:
     """Say how long ``workers`` encoders need for ``samples``, on a cluster with Ray's ``resources``."""
     cpu_s = samples * _CPU_S / workers
     if config.codec.codec == "pixels":
@@ -36,7 +36,7 @@ def describe_hours(config: EncodeConfig, samples: int, resources: Mapping[str, f
         return f"not known for CPUs; one GPU would need about {_format_time(gpu_s)} ({basis})"
     gpus = math.ceil(workers * min(1.0, config.run.gpus))
     how = "about" if config.codec.dtype == "bf16" and not config.codec.tiling else "more than"
-    return f"{how} {_format_time(gpu_s / gpus + cpu_s)} on {counted(gpus, 'GPU')} ({basis})"
+    return f"{how} {_format_time(gpu_s / gpus + cpu_s)} on {pluralize(gpus, 'GPU')} ({basis})"
 
 
 def count_sample_flops(codec: CodecConfig) -> int:
@@ -46,7 +46,7 @@ def count_sample_flops(codec: CodecConfig) -> int:
     """
     from diffusers import AutoencoderKLCogVideoX
 
-    sizes = cogvideox_5b.VAE if _describe_absent(codec) else read_config(codec.vae_model)
+    sizes = cogvideox_5b.VAE if _describe_missing_vae(codec) else read_config(codec.vae_model)
     with torch.device("meta"):
         encoder = LandmarkGuider(AutoencoderKLCogVideoX.from_config(dict(sizes)).encoder, 1.0)
         video, picture = (forward_flops(encoder, torch.empty(1, 3, frames, HEIGHT, WIDTH)) for frames in (FRAMES, 1))
@@ -54,4 +54,4 @@ def count_sample_flops(codec: CodecConfig) -> int:
 
 
 def _format_time(seconds: float) -> str:
-    return f"{seconds / 3600:,.1f} hours" if seconds >= 3600 else counted(math.ceil(seconds / 60), "minute")
+    return f"{seconds / 3600:,.1f} hours" if seconds >= 3600 else pluralize(math.ceil(seconds / 60), "minute")

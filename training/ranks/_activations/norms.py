@@ -23,7 +23,7 @@ class _GroupNorm(nn.GroupNorm):
 _EXEMPT: dict[type[nn.Module], type[nn.Module]] = {nn.LayerNorm: _LayerNorm, nn.GroupNorm: _GroupNorm}
 
 
-def exempt_norms(model: nn.Module, dtype: torch.dtype) -> None:
+def exempt_norms_from_autocast(model: nn.Module, dtype: torch.dtype) -> None:
     """Make each norm whose parameters are in ``dtype`` take and return that type, even under autocast."""
     for module in model.modules():
         if type(module) in _EXEMPT and {each.dtype for each in module.parameters()} == {dtype}:

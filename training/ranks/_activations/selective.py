@@ -19,21 +19,21 @@ _ATTENTION = [
 ]
 
 
-class Kept(NamedTuple):
+class KeptActivations(NamedTuple):
     """How many blocks keep the output of their attention, and how many of those keep all their activations."""
 
     attention: int = 0
     everything: int = 0
 
     @classmethod
-    def from_setting(cls, checkpointing: bool | str, blocks: int) -> "Kept":
+    def from_setting(cls, checkpointing: bool | str, blocks: int) -> "KeptActivations":
         """Translate ``parallel.activation_checkpointing``. Without a known memory, ``auto`` keeps nothing."""
         if checkpointing == "selective":
             return cls(blocks, 0)
         return cls() if checkpointing else cls(blocks, blocks)
 
 
-def checkpoint_blocks(blocks: Sequence[CogVideoXBlock], kept: Kept) -> None:
+def apply_activation_checkpointing(blocks: Sequence[CogVideoXBlock], kept: KeptActivations) -> None:
     """Make ``blocks`` recompute what is not ``kept``. Their parameters keep their names.
 
     The last blocks keep most, because their memory is free again before any block is recomputed.

@@ -7,12 +7,12 @@ from pathlib import Path
 
 from faceloom.audit._watermarks import WITHOUT_WATERMARKS, find_watermarked
 from faceloom.audit.limits import rounded
-from faceloom.audit.page._rules.tally import Tally, is_about_length
+from faceloom.audit.page._rules.tally import RuleTimeTally, is_length_rule
 from faceloom.curation.config import CurationConfig, reconfigured
 from faceloom.curation.rules.expressions import evaluate, read_setting, settings_in
 from faceloom.curation.rules.table import Rule
 from faceloom.errors import UserError
-from faceloom.shards._contents.clips import PART
+from faceloom.shards._contents.clips import PART_COLUMN
 
 _STEP, _STRICTEST = 1.25, 3.0
 """The usual factor of a suggested limit, and the largest of a stricter one."""
@@ -20,7 +20,7 @@ _SHORTEST_S = 1.0
 """Shorter samples are no use."""
 
 
-def choose_settings(rule: Rule, tally: Tally, config: CurationConfig, dataset: Path) -> list[str]:
+def suggest_settings(rule: Rule, tally: RuleTimeTally, config: CurationConfig, dataset: Path) -> list[str]:
     """Each ``KEY=VALUE`` of a limit that admits the nearest lost stretch. If nothing was lost, it rejects the nearest sample.
 
     Empty if no setting does so, or if no sample is near the limit.
@@ -30,9 +30,13 @@ def choose_settings(rule: Rule, tally: Tally, config: CurationConfig, dataset: P
     if not nearest or (value := nearest[0].stretch["value"]) is None or tally.bins is None:
         return []
     _, stretch, row = nearest[0]
-    if is_looser and config.overlays.watermarks and find_watermarked(dataset, row[PART], stretch["clip_id"], [stretch]):
+    if (
+        is_looser
+        and config.overlays.watermarks
+        and find_watermarked(dataset, row[PART_COLUMN], stretch["clip_id"], [stretch])
+    ):
         return [WITHOUT_WATERMARKS]
-    if is_about_length(rule) and (config.export.frames or value < _SHORTEST_S):
+    if is_length_rule(rule) and (config.export.frames or value < _SHORTEST_S):
         return []
     if not is_looser and not tally.limit / _STRICTEST <= value <= tally.limit * _STRICTEST:
         return []
@@ -43,7 +47,7 @@ def choose_settings(rule: Rule, tally: Tally, config: CurationConfig, dataset: P
     limits = {tally.limit * step, past}
     bins = tally.bins
     edge = bins.low + bins.step * (math.ceil if rises else math.floor)((past - bins.low) / bins.step)
-    if edge > 0 and not is_about_length(rule):  # the far side of that value's bar
+    if edge > 0 and not is_length_rule(rule):  # the far side of that value's bar
         limits.add(edge)
     for limit in sorted(limits, reverse=rises):
         if limit < past if rises else limit > past:
@@ -62,7 +66,7 @@ def _list_settings(rule: Rule, limit: float, now: float, config: CurationConfig,
     if rule.name == "motion":  # any kind of motion may be the one that decides
         paths = sorted(path for path in settings_in(rule.value) if path.startswith("motion.min_"))
         yield [f"{path}={rounded((read_setting(config, path) or 0) * limit, outwards):g}" for path in paths]
-    elif is_about_length(rule):
+    elif is_length_rule(rule):
         frames = int(limit * config.video.fps + 1e-6) + 1
         if rule.name == "too_short" and not config.export.seconds:
             yield [f"window.min_take_frames={frames}"]

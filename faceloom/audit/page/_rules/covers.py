@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import numpy as np
 
-from faceloom.audit.page._rules.moments import Look, Moment, Placed, bound_points
-from faceloom.audit.page._sources import Readers, read_apart
-from faceloom.curation._pipeline.judged import Judged
+from faceloom.audit.page._rules.moments import EvidenceMoment, LocatedMoment, OcclusionCheckFrame, compute_bounding_box
+from faceloom.audit.page._sources import ReaderProcessPool, read_in_subprocesses
+from faceloom.curation._pipeline.judged import CuratedSource
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader
 from faceloom.curation.measure._cover import Cover
@@ -14,18 +14,20 @@ from faceloom.curation.measure._cover import Cover
 _DEADLINE_S = 90.0
 
 
-def find_covered(placed: Placed, source: Judged, config: CurationConfig, readers: Readers | None) -> Placed:
+def find_occluded_frame(
+    placed: LocatedMoment, source: CuratedSource, config: CurationConfig, readers: ReaderProcessPool | None
+) -> LocatedMoment:
     """The first of the ``looks`` of ``placed`` that the network finds covered. Without one, ``placed`` as it is."""
     if placed.looks:
-        (at,) = read_apart(_search, [(source, config, placed.looks)], _DEADLINE_S, readers=readers)
+        (at,) = read_in_subprocesses(_search, [(source, config, placed.looks)], _DEADLINE_S, readers=readers)
         if isinstance(at, int) and at >= 0:
             look = placed.looks[at]
-            face = bound_points(look.points)
-            return replace(placed, moment=Moment("value", ()), times_s=(look.time_s,), faces=(face,))
+            face = compute_bounding_box(look.points)
+            return replace(placed, moment=EvidenceMoment("value", ()), times_s=(look.time_s,), faces=(face,))
     return placed
 
 
-def _search(asked: tuple[Judged, CurationConfig, tuple[Look, ...]]) -> int:
+def _search(asked: tuple[CuratedSource, CurationConfig, tuple[OcclusionCheckFrame, ...]]) -> int:
     source, config, looks = asked
     try:
         cover = Cover(**config.measures[Cover.name])._with_versions(config.weights)

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, NotRequired, TypedDict
 
 from faceloom.fingerprint import fingerprint
-from faceloom.page.html import _script_json
+from faceloom.page.html import _to_script_json
 from faceloom.shards._format.build_folder import AUDIT_NAME, DATASET_FOLDER
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import read_bytes, write_atomic
@@ -17,7 +17,7 @@ _START = b',"tried":'
 _END = b"}</script>"
 
 
-class Tried(TypedDict):
+class TriedChange(TypedDict):
     """The ``options`` of ``what-if`` that reduce the losses to some ``rules``, and their ``result`` in words."""
 
     rules: list[str]
@@ -27,7 +27,7 @@ class Tried(TypedDict):
     """Whether the stored analysis shows a gain. Otherwise only a build can tell."""
 
 
-def read_tried(dataset: Path, record: DatasetRecord) -> dict[str, Any]:
+def read_tried_changes(dataset: Path, record: DatasetRecord) -> dict[str, Any]:
     """What the page of the build has, if its ledger is still that of ``record``; else no ``changes``."""
     ledger = fingerprint(ledger=record.ledger, settings=record.config_fingerprint, revisions=len(record.revisions))
     if dataset.name == DATASET_FOLDER:
@@ -38,11 +38,11 @@ def read_tried(dataset: Path, record: DatasetRecord) -> dict[str, Any]:
     return {"ledger": ledger, "changes": []}
 
 
-def write_tried(page: Path, changes: Sequence[Tried]) -> None:
+def write_tried_changes(page: Path, changes: Sequence[TriedChange]) -> None:
     """Put ``changes`` into a current ``page``. Raises ``OSError``, or ``ValueError`` if it has no place for them."""
     before, tried, after = _split(read_bytes(page))
     if tried["changes"] != list(changes):
-        write_atomic(page.absolute(), before + _script_json(tried | {"changes": changes}).encode() + after)
+        write_atomic(page.absolute(), before + _to_script_json(tried | {"changes": changes}).encode() + after)
 
 
 def _split(page: bytes) -> tuple[bytes, dict[str, Any], bytes]:

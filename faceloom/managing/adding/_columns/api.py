@@ -9,15 +9,15 @@ from rich.console import Console
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.preflight import measures_on_cpus
 from faceloom.errors import UserError
-from faceloom.managing._other_voices import samples_with_other_voice
-from faceloom.managing.adding._columns.plan import MeasurePlan, prepare
-from faceloom.managing.adding._columns.result import Measured, repack_line
+from faceloom.managing._other_voices import describe_other_voices
+from faceloom.managing.adding._columns.plan import MeasurePlan, prepare_measure_plans
+from faceloom.managing.adding._columns.result import Measured, format_repack_command
 from faceloom.managing.adding._columns.run import MeasureRunner
 from faceloom.runtime import logs
-from faceloom.runtime._calls import calling, expanded, overrides_of
+from faceloom.runtime._calls import api_call_context, expand_path, format_overrides
 from faceloom.runtime._nodes import foreseen
-from faceloom.runtime._nodes.needs import require
-from faceloom.runtime._nodes.outside import refuse_outside
+from faceloom.runtime._nodes.needs import require_on_nodes
+from faceloom.runtime._nodes.outside import refuse_external_driver
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.progress import progress_display
 from faceloom.shards._format.finding import find_dataset
@@ -43,16 +43,18 @@ def measure(
     given = [measures] if isinstance(measures, str | Measure | type) else list(measures)
     if not given:
         raise UserError("measures is empty; give at least one")
-    source = None if config is None else str(expanded(config))
-    with calling(quiet) as console:
-        return carry_out(
-            prepare(find_dataset(expanded(dataset)), given, source, overrides_of(settings), replace=replace),
+    source = None if config is None else str(expand_path(config))
+    with api_call_context(quiet) as console:
+        return run_measure_plans(
+            prepare_measure_plans(
+                find_dataset(expand_path(dataset)), given, source, format_overrides(settings), replace=replace
+            ),
             console,
             address,
         )
 
 
-def carry_out(
+def run_measure_plans(
     plans: Sequence[MeasurePlan],
     console: Console,
     address: str | None,
@@ -64,18 +66,18 @@ def carry_out(
     say = partial(console.print, highlight=False, soft_wrap=True)
     results = {}
     root = plans[0].dataset
-    require("folder", root)
+    require_on_nodes("folder", root)
     # Before Ray, so that a model that cannot be downloaded is reported at once.
     for plan in plans:
         if plan.left and not plan_only:
-            refuse_outside(address)
+            refuse_external_driver(address)
             bring_to_node(dict.fromkeys(plan.own.models, f"measures.{plan.record.name}"))
             plan.own.fetch()
     for plan in plans:
         name = plan.record.name
         workers = 0
         if plan.left:
-            resources = foreseen.resources(address) if plan_only else connect(address)
+            resources = foreseen.predict_total_resources(address) if plan_only else connect(address)
             workers = plan.pool_size(resources)
             if plan.own.uses_gpu and (note := measures_on_cpus(plan.config, resources)):
                 say(f"note: {note}")
@@ -92,8 +94,8 @@ def carry_out(
             record = MeasureRunner(plan, report).run()
         results[name] = Measured.of(root, record)
         say("\n".join(results[name].lines(root)))
-        if plan.skips_other_voices and (skipped := samples_with_other_voice(root)):
+        if plan.skips_other_voices and (skipped := describe_other_voices(root)):
             say(f"  not transcribed: {skipped}")
-    if line := repack_line(root, list(results.values())):
+    if line := format_repack_command(root, list(results.values())):
         say(f"to drop the samples that failed or break a limit: {line}")
     return results

@@ -11,7 +11,7 @@ from faceloom.inputs.cell_values import number, ungroup, unguarded
 from faceloom.inputs.tables import Row, Table
 from faceloom.shards._side_tables.measures import Kind
 
-MANGLED = (
+MANGLED_ID_MESSAGE = (
     "is not a clip id of 16 hex digits: a spreadsheet has turned it into a number; restore the ids from "
     "`faceloom audit sql --csv`, and import that column as text"
 )
@@ -24,14 +24,14 @@ _CODE = re.compile(r"0\d+|\d{19,}")
 _TRUTHS = {"true": True, "false": False, "yes": True, "no": False, "wahr": True, "falsch": False}
 
 
-def is_mangled(name: str, *, is_id: bool) -> bool:
+def is_mangled_id(name: str, *, is_id: bool) -> bool:
     """Whether a spreadsheet has made a number of an id. Digits alone may be a video's name, unless the cell ``is_id``."""
     return bool(_LIKE_NUMBER.fullmatch(name)) and (
         "e+" in name.lower() or (is_id and len(name) not in (*range(11), 16))
     )
 
 
-def text_of(row: Row, heading: str) -> str:
+def read_cell_text(row: Row, heading: str) -> str:
     """A cell on one line; "" if it has no value."""
     cell = row.cells.get(heading)
     if isinstance(cell, list | dict | bytes):
@@ -42,7 +42,7 @@ def text_of(row: Row, heading: str) -> str:
     return unicodedata.normalize("NFC", unguarded(row.text(heading)))
 
 
-def typed(
+def parse_column(
     table: Table, heading: str, texts: Sequence[str], lines: Sequence[int], *, as_text: bool
 ) -> tuple[Kind, list[Any]]:
     """The kind of a column, and its values, with None for empty ``texts``.

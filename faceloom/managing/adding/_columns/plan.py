@@ -7,32 +7,32 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.config import differences, leaves, load
-from faceloom.curation._audio.said import TRANSCRIPT
-from faceloom.curation._worker_memory import face_pool, worker_gib
+from faceloom.curation._audio.said import TRANSCRIPT_MEASURE
+from faceloom.curation._worker_memory import estimate_worker_gib, size_face_pool
 from faceloom.curation.config import (
     CurationConfig,
     MeasurePoolConfig,
-    _keep_weights,
-    _read_weights,
+    _keep_weight_versions,
+    _read_weight_versions,
     own_measures,
     with_measures,
 )
-from faceloom.curation.measure._loading.own import Own
+from faceloom.curation.measure._loading.own import DeclaredMeasure
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.host._counting import counting
-from faceloom.managing.adding._columns.names import taken_names
-from faceloom.managing.adding.plan import _fitting
+from faceloom.host._counting import iter_with_progress
+from faceloom.managing.adding._columns.names import find_taken_columns
+from faceloom.managing.adding.plan import _compute_pool_size
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS
 from faceloom.shards._side_tables.measures import (
     MEASURES_FOLDER,
-    Bound,
-    Column,
+    MeasureBound,
+    MeasureColumn,
     MeasureRecord,
-    Phrase,
-    _start_over,
+    SearchPhrase,
+    _format_restart_advice,
     find_measure,
     read_blocks,
 )
@@ -52,13 +52,13 @@ class MeasurePlan:
     dataset: Path
     base: DatasetRecord
     config: CurationConfig
-    own: Own
+    own: DeclaredMeasure
     replace: bool
     record: MeasureRecord
     left: tuple[int, ...]
-    changed_phrases: Mapping[str, Phrase | None] = field(default_factory=dict)
+    changed_phrases: Mapping[str, SearchPhrase | None] = field(default_factory=dict)
 
-    def with_phrases(self, changes: Mapping[str, Phrase | None]) -> "MeasurePlan":
+    def with_phrases(self, changes: Mapping[str, SearchPhrase | None]) -> "MeasurePlan":
         """The plan that also changes these columns; see :meth:`MeasureRecord.with_phrases`."""
         return with_fields(self, record=self.record.with_phrases(changes), changed_phrases=changes)
 
@@ -76,14 +76,16 @@ class MeasurePlan:
     @property
     def skips_other_voices(self) -> bool:
         """Whether samples with another voice get no values: their words would be taken for the person's."""
-        return self.record.name == TRANSCRIPT
+        return self.record.name == TRANSCRIPT_MEASURE
 
     def pool_size(self, resources: Mapping[str, float]) -> int:
         """How many workers fit into a cluster with ``resources``. Raises :class:`UserError` if none does."""
-        return _fitting(face_pool(self.config), "run.face", resources, 1, worker_gib(self.config, False)[0])
+        return _compute_pool_size(
+            size_face_pool(self.config), "run.face", resources, 1, estimate_worker_gib(self.config, False)[0]
+        )
 
 
-def prepare(
+def prepare_measure_plans(
     dataset: Path,
     measures: Sequence[str | Measure | type[Measure]],
     source: str | None = None,
@@ -96,13 +98,13 @@ def prepare(
     if before and before.declaration and before.declaration["settings"].get("keep_signs"):  # a build has chosen it
         overrides = ["measures.transcript.keep_signs=true", *overrides]
     config = load_settings(dataset, source, overrides, "measure")
-    return plan_measures(dataset, measuring_config(config, measures), replace=replace)
+    return plan_measures(dataset, make_measuring_config(config, measures), replace=replace)
 
 
 def load_settings(dataset: Path, source: str | None, overrides: Sequence[str], command: str) -> CurationConfig:
     """Read ``--config`` and ``--set``. Raises :class:`UserError` for a setting that measuring would ignore."""
-    begun = _read_weights(DatasetRecord.load_complete(dataset).config)
-    config = _keep_weights(load(CurationConfig, source, overrides), begun)
+    begun = _read_weight_versions(DatasetRecord.load_complete(dataset).config)
+    config = _keep_weight_versions(load(CurationConfig, source, overrides), begun)
     for override in overrides:
         if not any(f"{override.partition('=')[0].strip()}.".startswith(f"{setting}.") for setting in _SETTINGS):
             raise UserError(
@@ -111,7 +113,9 @@ def load_settings(dataset: Path, source: str | None, overrides: Sequence[str], c
     return config
 
 
-def measuring_config(config: CurationConfig, measures: Sequence[str | Measure | type[Measure]] = ()) -> CurationConfig:
+def make_measuring_config(
+    config: CurationConfig, measures: Sequence[str | Measure | type[Measure]] = ()
+) -> CurationConfig:
     """The settings of ``config`` that apply, with its measures and these. Raises :class:`UserError` if one is not valid."""
     # Here, the face pool does nothing but measure, so it takes the place of the measure pool.
     face = config.run.face.model_copy(update={"gpus": config.run.face.gpus or config.run.measure.gpus})
@@ -122,11 +126,11 @@ def measuring_config(config: CurationConfig, measures: Sequence[str | Measure | 
 
 
 def plan_measures(dataset: Path, config: CurationConfig, *, replace: bool = False) -> list[MeasurePlan]:
-    """A plan for each measure of a :func:`measuring_config`. Raises like :func:`plan_measure`."""
+    """A plan for each measure of a :func:`make_measuring_config`. Raises like :func:`plan_measure`."""
     return [plan_measure(dataset, config, own, replace=replace) for own in own_measures(config)]
 
 
-def plan_measure(dataset: Path, config: CurationConfig, own: Own, *, replace: bool) -> MeasurePlan:
+def plan_measure(dataset: Path, config: CurationConfig, own: DeclaredMeasure, *, replace: bool) -> MeasurePlan:
     """Plan one measure. With ``replace``, earlier values are dropped, unless they are of an unfinished run of the same.
 
     Raises :class:`UserError` if the dataset is unfinished, if a column's name is taken, or if the stored values were made
@@ -137,7 +141,7 @@ def plan_measure(dataset: Path, config: CurationConfig, own: Own, *, replace: bo
         table = SampleTable(dataset, base)
         refuse_put_back(dataset, table.read([name for name in COLUMNS if name in table.schema.names], None))
     record = _record(own, config.measures[own.declaration.name], base)
-    taken = taken_names(dataset, base, record.name)
+    taken = find_taken_columns(dataset, base, record.name)
     for column in record.columns:
         if column.name in taken:
             raise UserError(
@@ -157,7 +161,7 @@ def plan_measure(dataset: Path, config: CurationConfig, own: Own, *, replace: bo
         if replace and (change or before.complete):
             done = set()
         elif change:
-            how = _start_over(record.path(dataset, 0).parent) if record.has_vectors else "add --replace"
+            how = _format_restart_advice(record.path(dataset, 0).parent) if record.has_vectors else "add --replace"
             raise UserError(f"{dataset} has {change}; to measure all samples again, {how}")
         done = _find_whole_parts(dataset, base, before, sorted(done))
     return MeasurePlan(dataset, base, config, own, replace, record, tuple(part for part in parts if part not in done))
@@ -167,29 +171,30 @@ def _find_whole_parts(dataset: Path, base: DatasetRecord, record: MeasureRecord,
     """Those of ``parts`` to which no repair has added samples. Raises :class:`UserError` unless all can be read."""
     starts = range(0, len(parts), VOLUME_BLOCKS)
     whole = set[int]()
-    for start in counting(starts, len(starts), "volume"):
+    for start in iter_with_progress(starts, len(starts), "volume"):
         some = parts[start : start + VOLUME_BLOCKS]
         tables = zip(some, read_blocks(dataset, record, some), strict=True)
         whole.update(part for part, rows in tables if len(rows) >= base.shards[part].samples)
     return whole
 
 
-def _record(own: Own, settings: Mapping[str, Any], base: DatasetRecord) -> MeasureRecord:
+def _record(own: DeclaredMeasure, settings: Mapping[str, Any], base: DatasetRecord) -> MeasureRecord:
     declared = own.declaration
     values = leaves(settings)
     declaration = declared.model_dump(mode="json") | {"settings": settings}
     columns = [
-        Column(name=declared.column_name(name), kind="number", unit=unit, meaning=meaning)
+        MeasureColumn(name=declared.column_name(name), kind="number", unit=unit, meaning=meaning)
         for name, (unit, meaning) in sorted(declared.statistics.items())  # the fingerprint has no order either
     ]
     columns += [
-        Column(name=name, kind="text", meaning=meaning) for name, meaning in declared.text_column_meanings.items()
+        MeasureColumn(name=name, kind="text", meaning=meaning)
+        for name, meaning in declared.text_column_meanings.items()
     ]
     columns.append(
-        Column(name=declared.column_name("failure"), kind="text", meaning="why the sample could not be measured")
+        MeasureColumn(name=declared.column_name("failure"), kind="text", meaning="why the sample could not be measured")
     )
     limits = [
-        Bound(
+        MeasureBound(
             rule=declared.column_name(limit.rule),
             column=declared.column_name(limit.statistic),
             at_most=limit.at_most is not None,

@@ -9,9 +9,9 @@ import numpy as np
 import pyarrow as pa
 
 from faceloom.host._commands import format_command
-from faceloom.host._plural import counted
-from faceloom.shards._selecting.where import identifier
-from faceloom.shards._side_tables.measures import MEASURES_FOLDER, Bound, MeasureRecord, read_values
+from faceloom.host._plural import pluralize
+from faceloom.shards._selecting.where import quote_identifier
+from faceloom.shards._side_tables.measures import MEASURES_FOLDER, MeasureBound, MeasureRecord, read_measure_values
 
 _LISTED = 20
 
@@ -33,7 +33,7 @@ class Measured:
     @classmethod
     def of(cls, root: Path, record: MeasureRecord) -> "Measured":
         """From the stored values."""
-        values = read_values(root, record)
+        values = read_measure_values(root, record)
         errors = values.select(["clip_id", record.failure_column]).drop_null()
         failed = dict(zip(*(column.to_pylist() for column in errors.columns), strict=True))
         breaking = {}
@@ -44,7 +44,9 @@ class Measured:
             breaking[condition] = int(np.sum(numbers > limit.value if limit.at_most else numbers < limit.value))
             if breaking[condition]:
                 unjudged = column.null_count > len(failed)
-                conditions.append(f"({condition} OR {identifier(limit.column)} IS NULL)" if unjudged else condition)
+                conditions.append(
+                    f"({condition} OR {quote_identifier(limit.column)} IS NULL)" if unjudged else condition
+                )
         return cls(record.name, values, failed, breaking, " AND ".join(conditions) or None)
 
     def lines(self, root: Path) -> Iterator[str]:
@@ -53,7 +55,7 @@ class Measured:
         for name in self.values.column_names[1:-1]:
             if pa.types.is_string(self.values[name].type):
                 filled = sum(map(bool, self.values[name].to_pylist()))
-                yield f"  {name}: text in {counted(filled, 'sample', 'samples', grouped=True)}"
+                yield f"  {name}: text in {pluralize(filled, 'sample', 'samples', grouped=True)}"
                 continue
             numbers = self.values[name].drop_null().to_numpy()
             spread = (
@@ -63,7 +65,7 @@ class Measured:
             )
             yield f"  {name}: {spread or 'no values'}"
         for condition, samples in self.breaking.items():
-            yield f"  {counted(samples, 'sample breaks', 'samples break', grouped=True)} the limit {condition}"
+            yield f"  {pluralize(samples, 'sample breaks', 'samples break', grouped=True)} the limit {condition}"
         for clip, error in islice(self.failed.items(), _LISTED):
             yield f"failed in {self.name}: {clip}: {error}"
         if len(self.failed) > _LISTED:
@@ -73,12 +75,12 @@ class Measured:
             yield f"to try these samples again, delete their parts in {folder} and run the same command again"
 
 
-def repack_line(root: Path, results: Sequence[Measured]) -> str | None:
+def format_repack_command(root: Path, results: Sequence[Measured]) -> str | None:
     """The command that drops the samples that failed or break a limit; None if there are none."""
     where = " AND ".join(result.where for result in results if result.where)
     return format_command("shards", "repack", root, "--out", "NEW", "--where", where) if where else None
 
 
-def _condition(limit: Bound) -> str:
-    column = f"abs({identifier(limit.column)})" if limit.absolute else identifier(limit.column)
+def _condition(limit: MeasureBound) -> str:
+    column = f"abs({quote_identifier(limit.column)})" if limit.absolute else quote_identifier(limit.column)
     return f"{column} {'<=' if limit.at_most else '>='} {repr(limit.value).removesuffix('.0')}"

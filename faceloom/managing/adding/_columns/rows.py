@@ -8,27 +8,27 @@ from pathlib import Path
 from faceloom.inputs._caption_tables import NAME_HEADINGS
 from faceloom.inputs.delimited import is_text, read_lines
 from faceloom.inputs.tables import NoHeader, Table
-from faceloom.managing._matching import Entry
+from faceloom.managing._matching import UserTableRow
 
 BARE = "name"
 """Stands for the heading that a bare list lacks."""
 
 
-def open_table(path: Path) -> Table | list[Entry]:
+def open_table(path: Path) -> Table | list[UserTableRow]:
     """A table with a column of names, or the entries of a bare list. Raises :class:`UserError`."""
     with suppress(OSError):  # the table says what is wrong
         if path.is_file() and (names := _read_array(path)):
-            return [Entry(line, {BARE: name.strip()}, ()) for line, name in enumerate(names, 1)]
+            return [UserTableRow(line, {BARE: name.strip()}, ()) for line, name in enumerate(names, 1)]
     try:
         return Table(path, {"clip_id": NAME_HEADINGS}, ["clip_id"], "--table", by_heading=True)
     except NoHeader:
         entries = list(_read_list(path)) if path.is_file() else []
         if not entries or not all(is_text(name := each.names[BARE]) and "\0" not in name for each in entries):
-            raise lacks_header(path) from None
+            raise make_no_header_error(path) from None
         return entries
 
 
-def lacks_header(path: Path) -> NoHeader:
+def make_no_header_error(path: Path) -> NoHeader:
     """The error for a table in which no names were found."""
     return NoHeader(
         f"{path} has no column clip_id or video, and none of its lines is the name of a video of this dataset; if it "
@@ -49,8 +49,8 @@ def _read_array(path: Path) -> list[str]:
     return []
 
 
-def _read_list(path: Path) -> Iterator[Entry]:
+def _read_list(path: Path) -> Iterator[UserTableRow]:
     for line, text in enumerate(read_lines(path), 1):
         # A spreadsheet adds separators for its empty columns.
         if (name := text.strip().strip(",;").strip()) and not name.startswith("# "):
-            yield Entry(line, {BARE: name}, ())
+            yield UserTableRow(line, {BARE: name}, ())

@@ -10,15 +10,20 @@ import cv2
 import pyarrow as pa
 import ray
 
-from faceloom.curation._worker_memory import face_pool
-from faceloom.curation.measure._loading.own import Own, worker_device
+from faceloom.curation._worker_memory import size_face_pool
+from faceloom.curation.measure._loading.own import DeclaredMeasure, worker_device
 from faceloom.curation.workers import start_worker
 from faceloom.errors import UserError
 from faceloom.managing.adding._columns.plan import MeasurePlan, plan_measure
-from faceloom.managing.adding._columns.stored_window import StoredSample, StoredWindow, stored_samples, with_speakers
-from faceloom.runtime._gpus import gpu_actor
-from faceloom.runtime._nodes.needs import Need
-from faceloom.runtime._runner import Runner, unwritable
+from faceloom.managing.adding._columns.stored_window import (
+    StoredSample,
+    StoredWindow,
+    add_speaker_statistics,
+    iter_stored_samples,
+)
+from faceloom.runtime._gpus import make_gpu_actor
+from faceloom.runtime._nodes.needs import NodeRequirement
+from faceloom.runtime._runner import SinglePoolRunner, make_write_error
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure, message_of
@@ -26,7 +31,7 @@ from faceloom.runtime.memory_limit import resident_mib
 from faceloom.runtime.progress import Progress
 from faceloom.shards._side_tables.measures import (
     MeasureRecord,
-    begin,
+    begin_measure,
     catalogue_measures,
     find_measure,
     measure_lease,
@@ -55,7 +60,7 @@ class _Values:
 
 
 class _Measurer:
-    def __init__(self, root: str, own: Own, storage: StorageConfig, recycle_mib: int) -> None:
+    def __init__(self, root: str, own: DeclaredMeasure, storage: StorageConfig, recycle_mib: int) -> None:
         cv2.setNumThreads(1)  # the workers already run in parallel
         bring_to_node(dict.fromkeys(own.models, f"measures.{own.declaration.name}"))
         self._measure = own.open(worker_device())
@@ -81,10 +86,10 @@ class _Measurer:
         return _Values(sample.clip_id, {**statistics, **texts}, worn=resident_mib() > self._recycle_mib), None
 
 
-_MeasureWorker: Any = gpu_actor(_Measurer)
+_MeasureWorker: Any = make_gpu_actor(_Measurer)
 
 
-class MeasureRunner(Runner[StoredSample, _Values]):
+class MeasureRunner(SinglePoolRunner[StoredSample, _Values]):
     """Carries out a :class:`MeasurePlan`. If any part is left, this process must be connected to a Ray cluster."""
 
     _label = "measured"
@@ -97,7 +102,7 @@ class MeasureRunner(Runner[StoredSample, _Values]):
         )
         self._plan = plan
         if not plan.record.has_vectors:  # only the driver writes
-            self._watch._needs = [Need.from_path("folder", plan.dataset)]
+            self._watch._needs = [NodeRequirement.from_path("folder", plan.dataset)]
 
     def run(self) -> MeasureRecord:
         """Measure what is left, and return the sealed record.
@@ -117,9 +122,9 @@ class MeasureRunner(Runner[StoredSample, _Values]):
             known = {part: sha256 for part, sha256 in enumerate(before.parts if before else ()) if part not in left}
             if plan.left:
                 try:
-                    begin(root, plan.record, keep=len(plan.left) < plan.base.manifest.blocks)
+                    begin_measure(root, plan.record, keep=len(plan.left) < plan.base.manifest.blocks)
                 except OSError as error:
-                    raise unwritable(root, error) from None
+                    raise make_write_error(root, error) from None
                 self._engine().run()
             self._watch.check()
             record = plan.record.seal(root, plan.base, known)
@@ -143,11 +148,11 @@ class MeasureRunner(Runner[StoredSample, _Values]):
 
     def _engine(self) -> Engine[StoredSample, _Values]:
         plan = self._plan
-        pool = face_pool(self._plan.config)
+        pool = size_face_pool(self._plan.config)
         arguments = str(plan.dataset.absolute()), ray.put(plan.own), plan.config.storage, pool.recycle_mib
-        parts = stored_samples(plan.dataset, plan.base, plan.left)
+        parts = iter_stored_samples(plan.dataset, plan.base, plan.left)
         if plan.skips_other_voices:
-            parts = ((part, with_speakers(plan.dataset, part, samples)) for part, samples in parts)
+            parts = ((part, add_speaker_statistics(plan.dataset, part, samples)) for part, samples in parts)
         return self._make_single_pool_engine(
             plan.record.name,
             parts,

@@ -8,21 +8,21 @@ from typing import Any
 
 import numpy as np
 
-from faceloom.curation._audio.roles import LISTENING_COLUMN, MEASURE, OVERLAP_COLUMN
-from faceloom.curation.footage._soundtrack.mixing import SILENCE, peak
+from faceloom.curation._audio.roles import LISTENING_COLUMN, OVERLAP_COLUMN, SPEAKER_MEASURE
+from faceloom.curation.footage._soundtrack.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.measure.view import SOUND_RATE, Window
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
 from faceloom.landmarks.record import dequantise, to_crop
-from faceloom.managing._measured import measured_rows
-from faceloom.shards._deriving.layer_plan import _base_files, _samples, begun
+from faceloom.managing._measured import read_measure_rows
+from faceloom.shards._deriving.layer_plan import _get_base_files, _read_base_samples, begun
 from faceloom.shards._deriving.layer_work import whole_video
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, Entry, read_field, read_index
 from faceloom.shards.layers import layer_ledger_path
-from faceloom.shards.schema import _TOKENS_FROM, BASE_LAYER, HEIGHT, TOKENS_LAYER, WIDTH, decode_field
-from faceloom.shards.video import _decode_some
+from faceloom.shards.schema import _TOKENS_FROM_KEY, BASE_LAYER, HEIGHT, TOKENS_LAYER, WIDTH, decode_field
+from faceloom.shards.video import _decode_selected_frames
 from faceloom.storage import transfers
 
 _TOKENS = "face_tokens.npy"
@@ -41,9 +41,11 @@ class StoredSample:
     """What is known about who speaks, by ledger column."""
 
 
-def stored_samples(root: Path, base: DatasetRecord, parts: Collection[int]) -> Iterator[tuple[int, list[StoredSample]]]:
+def iter_stored_samples(
+    root: Path, base: DatasetRecord, parts: Collection[int]
+) -> Iterator[tuple[int, list[StoredSample]]]:
     """The samples of each of these parts. Raises :class:`UserError` if an index is damaged."""
-    files = _base_files(base)
+    files = _get_base_files(base)
     layer = begun(root, TOKENS_LAYER, base)
     for part in parts:
         added: dict[str, Entry] = {}
@@ -55,7 +57,7 @@ def stored_samples(root: Path, base: DatasetRecord, parts: Collection[int]) -> I
                     f"{error}; to see what else is damaged, run: faceloom verify {quote_path(root)}"
                 ) from None
         samples = []
-        for sample in _samples(root, files[part], _FIELDS):
+        for sample in _read_base_samples(root, files[part], _FIELDS):
             entries = {entry.field: entry for entry in sample.entries}
             tokens = {}
             if _TOKENS in entries and "face_tokens" in base.fingerprints:
@@ -66,9 +68,9 @@ def stored_samples(root: Path, base: DatasetRecord, parts: Collection[int]) -> I
         yield part, samples
 
 
-def with_speakers(root: Path, part: int, samples: Sequence[StoredSample]) -> list[StoredSample]:
+def add_speaker_statistics(root: Path, part: int, samples: Sequence[StoredSample]) -> list[StoredSample]:
     """The samples of ``part`` with their ``statistics``. A sample alone does not show that a neighbour speaks, too."""
-    found = measured_rows(root, part, MEASURE, [LISTENING_COLUMN, OVERLAP_COLUMN])
+    found = read_measure_rows(root, part, SPEAKER_MEASURE, [LISTENING_COLUMN, OVERLAP_COLUMN])
     rows = {row["clip_id"]: {k: v for k, v in row.items() if k != "clip_id" and v} for row in found}
     return [replace(sample, statistics=rows.get(sample.clip_id, {})) for sample in samples]
 
@@ -97,14 +99,14 @@ class StoredWindow(Window):
             sound = read_sound(str(file), 0.0, self.length / self.fps, False, SOUND_RATE, 1)
         finally:
             file.unlink(missing_ok=True)
-        return None if sound is None or peak(sound) <= SILENCE else np.asarray(sound[0], np.float32)
+        return None if sound is None or peak_amplitude(sound) <= SILENCE_AMPLITUDE else np.asarray(sound[0], np.float32)
 
     def face_tokens(self, fingerprint: str) -> np.ndarray | None:
         """See :meth:`Window.face_tokens`."""
         if fingerprint not in self._sample.tokens:
             return None
         layer, entry = self._sample.tokens[fingerprint]
-        if layer == BASE_LAYER and _TOKENS_FROM in self._meta and not self._borrows:
+        if layer == BASE_LAYER and _TOKENS_FROM_KEY in self._meta and not self._borrows:
             return None
         return np.array(self._read(entry, layer))
 
@@ -112,7 +114,7 @@ class StoredWindow(Window):
         """The middle frame without the black sides: uint8 RGB ``[480, W, 3]``."""
         at = self.length // 2
         (left, right) = self._meta["valid_x0x1"]
-        return _decode_some(self._video, [at])[at][:, left:right]
+        return _decode_selected_frames(self._video, [at])[at][:, left:right]
 
     def _audio_start_s(self) -> float:
         return float(self._meta["pts_s"][0] - self._meta.get("audio_moved_ms", 0) / 1000)

@@ -12,7 +12,7 @@ from faceloom.curation.measure.view import Window
 from faceloom.errors import UserError
 from faceloom.managing.adding._columns.stored_window import StoredWindow
 from faceloom.shards._side_tables.measures import MeasureRecord
-from faceloom.shards._side_tables.vectors import VECTOR, pack_vector
+from faceloom.shards._side_tables.vectors import VECTOR_FIELD, pack_vector
 from faceloom.weights import hub
 
 _KEY = "measures.search.model"
@@ -47,10 +47,12 @@ class Search(Measure):
     def __call__(self, window: Window) -> dict[str, bytes]:
         """The packed vector."""
         assert isinstance(window, StoredWindow)
-        return {VECTOR.name: pack_vector(self.loaded.pool_tokens(self.loaded.encode_image(window.decode_middle())))}
+        return {
+            VECTOR_FIELD.name: pack_vector(self.loaded.pool_tokens(self.loaded.encode_image(window.decode_middle())))
+        }
 
 
-def recall_model(record: MeasureRecord) -> str:
+def get_recorded_model(record: MeasureRecord) -> str:
     """Name the model that made these vectors. A dataset from elsewhere must not choose what is downloaded."""
     model = str((record.declaration or {}).get("settings", {}).get("model"))
     if not (hub.recorded(model) or Path(model).is_dir() or hub.cached(model)):
@@ -68,7 +70,7 @@ def embed_phrase(record: MeasureRecord, phrase: str) -> np.ndarray:
     """
     if not (words := " ".join(phrase.encode(errors="replace").decode().lower().split())):
         raise UserError("the phrase is empty; say what to look for, such as: a microphone")
-    embed = _load_text_tower(recall_model(record), tuple((record.declaration or {}).get("weights", ())))
+    embed = _load_text_tower(get_recorded_model(record), tuple((record.declaration or {}).get("weights", ())))
     pairs = zip(_CAPTIONS, _NEUTRAL, strict=True)
     return np.asarray(np.mean([embed(caption.format(words)) - embed(neutral) for caption, neutral in pairs], axis=0))
 

@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.curation.manifest._lists.notation import timecode_s
+from faceloom.curation.manifest._lists.notation import parse_timecode_s
 from faceloom.curation.manifest.adapters.clip_list import entries
 from faceloom.curation.manifest.adapters.entries import LeftOut, Notice
 from faceloom.curation.manifest.clips import Clip
@@ -241,7 +241,7 @@ def test_timecodes_agree_with_counting_every_frame(nominal, dropped, fps):
         for frame in range(dropped if second == 0 and minute not in (0, 10) else 0, nominal)
     ]
     for index in range(0, len(labels), 97):
-        assert timecode_s(labels[index], fps) == pytest.approx(index * 1.001 / nominal)
+        assert parse_timecode_s(labels[index], fps) == pytest.approx(index * 1.001 / nominal)
 
 
 def test_timecodes_count_from_that_of_the_first_frame(table):

@@ -9,7 +9,7 @@ from openpyxl import Workbook
 
 from faceloom._text.captions import list_captions
 from faceloom.curation.manifest._listing import ListingConfig
-from faceloom.curation.manifest._survey import surveying
+from faceloom.curation.manifest._survey import use_listing_cache
 from faceloom.curation.manifest.adapters.clip_list import entries
 from faceloom.curation.manifest.adapters.entries import LeftOut, Notice
 from faceloom.curation.manifest.clips import Clip
@@ -41,7 +41,7 @@ def read(path, rows=None, columns=()):
         getattr(pd.DataFrame(rows), f"to_{path.suffix[1:]}")(path)
     elif rows is not None:
         path.write_text(json.dumps(rows) if path.suffix == ".json" else "\n".join(map(json.dumps, rows)))
-    with surveying() as survey:
+    with use_listing_cache() as survey:
         survey.listing = ListingConfig(all_shapes=True)
         found = list(entries(path, columns))
     clips = [each for each in found if isinstance(each, Clip)]

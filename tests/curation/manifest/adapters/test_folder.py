@@ -13,7 +13,7 @@ from faceloom.curation.manifest._finding import key_ranges
 from faceloom.curation.manifest.adapters.table import FOLDER
 from faceloom.curation.manifest.adapters.tree import VIDEO_SUFFIXES
 from faceloom.errors import UserError
-from faceloom.host._counting import showing_counts
+from faceloom.host._counting import use_progress_display
 from faceloom.storage.location import location
 from tests.curation.manifest.adapters.trees import Listed, listed
 from tests.s3 import BUCKET, Endpoint
@@ -246,7 +246,7 @@ def test_a_url_is_listed_once_and_counted_page_by_page(s3: Endpoint, monkeypatch
     names, client, requests = [f"{number} +%41.mp4" for number in range(5)], s3.client(), []
     for name in names:
         client.put_object(Bucket=BUCKET, Key=f"talks/{name}", Body=b"")
-    with showing_counts(lambda *_: requests.append(s3.count(""))):
+    with use_progress_display(lambda *_: requests.append(s3.count(""))):
         assert [clip.source_key for clip in list_folder(location("s3://footage/talks")).clips] == names
     assert [count - requests[0] for count in requests[:5]] == [0, 0, 1, 1, 2]
     assert s3.count("") == requests[4]
