@@ -30,7 +30,7 @@ _METHODS = {
     SilhouetteFinder: "_mask",
     LineFinder: "__call__",
     DlibResnet: "__call__",
-    Dino: "describe",
+    Dino: "extract_patch_features",
 }
 """Each depends only on its arguments and its constructor's."""
 enabled = True
