@@ -1,44 +1,73 @@
-"""How the lengths of exported clips, at the rate of their model, translate into windows of analysed frames."""
+"""Convert between the lengths of exported clips and the lengths of windows.
+
+An exported clip is a video for another trainer. It has one of the lengths ``export.frames``, at the frame rate
+``export.fps`` of that trainer's model. It is cut from a *window*, which is a range of frames at the analysis rate
+``video.fps``.
+"""
 
 import math
 
 from faceloom.curation.config import CurationConfig
 
 WINDOW_SLACK_S = 0.04
-"""By how much a window is longer than its clip: the source's frames at both ends may be a little closer together."""
+"""How much longer a window is than its clip, because the source frames at its two ends may be a little closer together
+than the analysis rate suggests.
+"""
 _TIMESTAMP_ERROR_S = 0.002
-"""The error of the time between two frames, in files whose times are whole milliseconds."""
+"""The possible error of the time between two frames, in files whose timestamps are rounded to milliseconds."""
 
 
 def count_window_frames(frames: int, fps: int, analysed_fps: float) -> int:
-    """The analysed frames of a window that holds a clip of so many ``frames`` at ``fps``, wherever it begins."""
+    """Return how many analysed frames a window needs to hold an exported clip, wherever in the source it starts.
+
+    Args:
+        frames: The length of the exported clip.
+        fps: The frame rate of the exported clip.
+        analysed_fps: The frame rate of the analysis.
+    """
     return math.ceil(((frames - 1) / fps + WINDOW_SLACK_S) * analysed_fps) + 1
 
 
 def count_analysed_frames(frames: int, fps: int, analysed_fps: float) -> int:
-    """How many frames are analysed of a video that is such a clip."""
+    """Return how many frames are analysed in a source video that is exactly as long as an exported clip.
+
+    Args:
+        frames: The length of the exported clip.
+        fps: The frame rate of the exported clip.
+        analysed_fps: The frame rate of the analysis.
+    """
     return int((frames - 1) / fps * analysed_fps + 1e-6) + 1
 
 
 def map_window_frames_to_seconds(config: CurationConfig) -> dict[int, float]:
-    """The seconds of the clip that a window gives, by its number of frames. Empty without ``export.frames``."""
+    """Map each window length, in analysed frames, to the duration in seconds of the clip that is exported from it.
+
+    The result is empty if ``export.frames`` is not set.
+    """
     export = config.export
     window = config.window
-    windows = {}
+    clip_frames_by_length = {}
     for frames in export.frames:
-        needed = max(count_window_frames(frames, export.fps, config.video.fps), window.min_frames)
-        windows[window.frames if frames == export.frames[-1] else min(needed, window.frames)] = frames
-    return {size: round(frames / export.fps, 4) for size, frames in windows.items()}
+        min_length = max(count_window_frames(frames, export.fps, config.video.fps), window.min_frames)
+        clip_frames_by_length[window.frames if frames == export.frames[-1] else min(min_length, window.frames)] = frames
+    return {length: round(frames / export.fps, 4) for length, frames in clip_frames_by_length.items()}
 
 
 def compute_export_duration_s(frames: int, span_s: float, config: CurationConfig) -> float:
-    """The seconds of the longest clip in a window of so many ``frames``; 0 if it holds none.
+    """Return the duration of the longest export clip that fits into a window, or 0 if none fits.
 
-    ``span_s`` is the time from its first to its last frame in the source. That may suffice although the frames are too few.
+    Args:
+        frames: The length of the window, in analysed frames.
+        span_s: The time in the source from the window's first frame to its last. This may be enough for a clip even if
+            the number of frames is not.
     """
     export = config.export
-    by_frames = [seconds for size, seconds in map_window_frames_to_seconds(config).items() if size <= frames]
-    by_time = [
-        round(each / export.fps, 4) for each in export.frames if (each - 1) / export.fps <= span_s + _TIMESTAMP_ERROR_S
+    durations_by_frames = [
+        seconds for length, seconds in map_window_frames_to_seconds(config).items() if length <= frames
     ]
-    return max(by_frames + by_time, default=0.0)
+    durations_by_time = [
+        round(clip_frames / export.fps, 4)
+        for clip_frames in export.frames
+        if (clip_frames - 1) / export.fps <= span_s + _TIMESTAMP_ERROR_S
+    ]
+    return max(durations_by_frames + durations_by_time, default=0.0)

@@ -1,4 +1,10 @@
-"""Makes a window of each cut of a reviewer, whatever the rules say. The other windows stay, unless they are in its way."""
+"""Turn a reviewer's manual cuts into windows, regardless of the rules.
+
+Here a *cut* is not a shot change, but a reviewer's decision that some time span of one face should be a clip. Its
+*place* names that time span and face. A *lane* is one face tracked through one shot, and a *window* is a range of a
+lane's analysed frames that becomes a sample. The automatically chosen windows are kept, unless a cut overlaps or
+replaces them.
+"""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import fields, replace
@@ -26,20 +32,26 @@ from faceloom.shards._decisions.places import OVERLAP_TOLERANCE_S, is_same_face
 from faceloom.shards._format.ledger_columns import CUT_COLUMN
 from faceloom.shards.schema import FRAMES
 
-_JudgeOf = Callable[[AnalysedLane, Iterable[Shot]], WindowJudge]
-_LEAST_FOUND = 3
-"""The frames of a sample that must have landmarks."""
+_JudgeFactory = Callable[[AnalysedLane, Iterable[Shot]], WindowJudge]
+"""A function that creates the judge of a lane, from the lane and the other people in the frame."""
+_MIN_FRAMES_WITH_FACE = 3
+"""The minimum number of frames of a sample that must have landmarks."""
 
 
-class _Unbroken(FollowedClip):
-    """To a reviewer's window, neither an edit nor a lost face ends the shot."""
+class _SingleShotClip(FollowedClip):
+    """A tracked face that counts as one shot, so that a reviewer's window can span edits and frames without the face."""
 
     def shots(self, max_gap: int) -> list[Span]:  # noqa: ARG002
+        """Return a single span that covers all frames."""
         return [(0, len(self.clear))]
 
 
 class ReviewerCutApplier:
-    """Makes the ``cuts`` of one clip, which have one place each. ``refusals`` says why each was not made; None if it was."""
+    """Applies the reviewer's cuts of one clip, shot by shot. Each cut must have exactly one place.
+
+    Attributes:
+        refusals: For each cut id, the reason why the cut was not made, or None if it was made.
+    """
 
     def __init__(self, cuts: Sequence[ReviewDecision], config: CurationConfig) -> None:
         self._cuts = cuts
@@ -47,116 +59,173 @@ class ReviewerCutApplier:
         self.refusals: dict[str, str | None] = {cut.id: FACE_NOT_FOUND_MESSAGE for cut in cuts}
 
     def touches(self, lane: AnalysedLane) -> bool:
-        """Whether a cut lies in the time of ``lane``."""
-        first_s = lane.frame_time_s(0)
+        """Return whether the midpoint of any cut lies within the time span of ``lane``."""
+        start_s = lane.frame_time_s(0)
         end_s = lane.frame_time_s(len(lane.sampling.indices))
-        return any(first_s <= sum(cut.places[0].span_s) / 2 < end_s for cut in self._cuts)
+        return any(start_s <= sum(cut.places[0].span_s) / 2 < end_s for cut in self._cuts)
 
     def apply(
-        self, shot: ShotAnalysis, lanes: list[TiledLane], analyst: SegmentAnalyser, judge_of: _JudgeOf
+        self, shot: ShotAnalysis, lanes: list[TiledLane], analyst: SegmentAnalyser, judge_of: _JudgeFactory
     ) -> list[TiledLane]:
-        """The ``lanes`` of ``shot`` with the cuts that lie in it."""
+        """Return the lanes of a shot with a window added for each cut that lies in them, and update ``refusals``.
+
+        Args:
+            lanes: The shot's lanes with their automatically chosen windows. The list may be modified.
+            analyst: Tracks the face of a lane whose analysis was ended early by a rule.
+            judge_of: Creates the judge of a lane, from the lane and the other people in the frame.
+        """
         for cut in self._cuts:
             if _find_lane(lanes, cut) is None:
                 continue
             try:
-                for _ in range(2):  # time that is nobody's first gets its lanes
-                    if (at := _find_lane(lanes, cut)) is not None and lanes[at].lane.followed is None:
-                        lanes = [*lanes[:at], *_follow(lanes[at].lane, analyst), *lanes[at + 1 :]]
-                if (at := _find_lane(lanes, cut)) is None or lanes[at].lane.followed is None:
+                # Tracking may take two rounds. A time span without a known person is first split into lanes, and the
+                # lane of the cut is then tracked.
+                for _ in range(2):
+                    if (index := _find_lane(lanes, cut)) is not None and lanes[index].lane.followed is None:
+                        lanes = [*lanes[:index], *_force_tracking(lanes[index].lane, analyst), *lanes[index + 1 :]]
+                if (index := _find_lane(lanes, cut)) is None or lanes[index].lane.followed is None:
                     raise UserError(FACE_NOT_FOUND_MESSAGE)
-                lane = lanes[at].lane
+                lane = lanes[index].lane
                 window = _make_window(lane, cut, self._config, judge_of, shot.list_others(lane))
             except UserError as error:
                 self.refusals[cut.id] = str(error)
-            except (ArithmeticError, IndexError, ValueError) as error:  # it must not cost the other clips of the piece
+            except (ArithmeticError, IndexError, ValueError) as error:
+                # A cut that cannot be measured must not make the other clips from this footage fail.
                 self.refusals[cut.id] = f"it could not be measured ({error})"
             else:
-                lanes[at] = _with_window(lanes[at], window, cut)
+                lanes[index] = _add_cut_window(lanes[index], window, cut)
                 self.refusals[cut.id] = None
         return lanes
 
 
 def _find_lane(lanes: Sequence[TiledLane], cut: ReviewDecision) -> int | None:
-    """If the cut names no face, it means the largest in its crop that is there throughout."""
+    """Return the index of the lane that a cut refers to, or None if no lane matches its face and its midpoint.
+
+    Several lanes can match, for example if the cut names no face. A face inside the cut's crop is then preferred, next
+    one that is present throughout the cut, and finally the tallest.
+    """
     place = cut.places[0]
     (left, top, right, bottom) = cut.crop or (0, 0, 1, 1)
     ranks = {}
-    for at, lane in enumerate(each.lane for each in lanes):
-        first_s = lane.frame_time_s(0)
+    for index, lane in enumerate(tiled.lane for tiled in lanes):
+        start_s = lane.frame_time_s(0)
         end_s = lane.frame_time_s(len(lane.sampling.indices))
-        if first_s <= sum(place.span_s) / 2 < end_s and is_same_face(lane.face, place.face):
+        if start_s <= sum(place.span_s) / 2 < end_s and is_same_face(lane.face, place.face):
             x0, y0, x1, y1 = lane.face or (0, 0, 0, 0)
-            stays = first_s - OVERLAP_TOLERANCE_S <= place.span_s[0] and place.span_s[1] <= end_s + OVERLAP_TOLERANCE_S
-            ranks[at] = left < (x0 + x1) / 2 < right and top < (y0 + y1) / 2 < bottom, stays, y1 - y0
+            covers_cut = (
+                start_s - OVERLAP_TOLERANCE_S <= place.span_s[0] and place.span_s[1] <= end_s + OVERLAP_TOLERANCE_S
+            )
+            ranks[index] = left < (x0 + x1) / 2 < right and top < (y0 + y1) / 2 < bottom, covers_cut, y1 - y0
     return max(ranks, key=ranks.__getitem__, default=None)
 
 
-def _follow(lane: AnalysedLane, analyst: SegmentAnalyser) -> Iterator[TiledLane]:
-    """What takes the place of a ``lane`` whose analysis a rule has ended. The rule still costs all its time."""
+def _force_tracking(lane: AnalysedLane, analyst: SegmentAnalyser) -> Iterator[TiledLane]:
+    """Yield the lanes that replace a lane whose analysis was ended by a rule. That rule still rejects all their frames.
+
+    A person's lane is replaced by its tracked version. A time span without a known person is replaced by the lanes that
+    are found in it, which are not tracked yet.
+
+    Raises:
+        UserError: If the time span has no known person, and its rule is one of :data:`UNCUTTABLE_REASONS`.
+    """
     assert lane.ended is not None
     if lane.number is None and lane.ended.rule in UNCUTTABLE_REASONS:
         raise UserError(UNCUTTABLE_REASONS[lane.ended.rule])
-    for each in analyst.force_tracking(lane):
-        yield TiledLane(each, Tiling([FrameRejection(lane.ended, lane.cause)] * len(each.sampling.indices)))
+    for new_lane in analyst.force_tracking(lane):
+        yield TiledLane(new_lane, Tiling([FrameRejection(lane.ended, lane.cause)] * len(new_lane.sampling.indices)))
 
 
 def _make_window(
-    lane: AnalysedLane, cut: ReviewDecision, config: CurationConfig, judge_of: _JudgeOf, others: Iterable[Shot]
+    lane: AnalysedLane, cut: ReviewDecision, config: CurationConfig, create_judge: _JudgeFactory, others: Iterable[Shot]
 ) -> Candidate:
-    """It is measured like any other. Raises :class:`UserError` if there can be none."""
+    """Build the window for a cut, and run the measures (scoring plug-ins) on it as on any other window.
+
+    The cut's id is stored among the window's ``texts``.
+
+    Raises:
+        UserError: If the lane is too short for a clip, or the face was found in too few frames.
+    """
     assert lane.followed is not None
-    clip, record = lane.followed, lane.followed.track.record
-    room = CutBounds.from_span(lane.frame_time_s(0), lane.frame_time_s(len(record)), config)
-    start, stop = _find_frames(lane, room, cut.places[0], config)
-    if record.found[start:stop][:FRAMES].sum() < _LEAST_FOUND:
+    clip = lane.followed
+    record = lane.followed.track.record
+    bounds = CutBounds.from_span(lane.frame_time_s(0), lane.frame_time_s(len(record)), config)
+    start, stop = _find_frames(lane, bounds, cut.places[0], config)
+    if record.found[start:stop][:FRAMES].sum() < _MIN_FRAMES_WITH_FACE:
         raise UserError(FACE_NOT_FOUND_MESSAGE)
-    shot = next((each for each in clip.shots(config.character.max_gap) if each[0] <= start and stop <= each[1]), None)
+
+    # If no shot contains the whole window, treat the lane as a single shot.
+    shot = next((span for span in clip.shots(config.character.max_gap) if span[0] <= start and stop <= span[1]), None)
     if shot is None:
-        clip, shot = _Unbroken(**{each.name: getattr(clip, each.name) for each in fields(clip)}), (0, len(record))
-    crop = None if cut.crop is None else fit_crop(cut.crop, (record.width, record.height), room.sizes)
+        clip = _SingleShotClip(**{field.name: getattr(clip, field.name) for field in fields(clip)})
+        shot = (0, len(record))
+
+    crop = None if cut.crop is None else fit_crop(cut.crop, (record.width, record.height), bounds.sizes)
     window = _build_candidate(clip, WindowTrial(clip, shot, (start, stop), config, crop), config)
     window = replace(window, record=interpolate_missing(window.record, stop - start))
-    window = judge_of(replace(lane, followed=clip), others).measure_and_reframe(window)
+    window = create_judge(replace(lane, followed=clip), others).measure_and_reframe(window)
     return replace(window, texts={**window.texts, CUT_COLUMN: cut.id})
 
 
-def _find_frames(lane: AnalysedLane, room: CutBounds, place: FaceSpan, config: CurationConfig) -> Span:
-    """The fewest analysed frames that hold the clip."""
-    (t0_s, frames), sampling = room.fit(place), lane.sampling
-    count = len(sampling.indices)
-    least_s = (frames - 1) / room.fps - _TIMESTAMP_ERROR_S
+def _find_frames(lane: AnalysedLane, bounds: CutBounds, place: FaceSpan, config: CurationConfig) -> Span:
+    """Return the shortest span of analysed frames that holds the clip for ``place``.
 
-    def holds(start: int, stop: int) -> bool:
+    The span starts at the frame nearest to the clip's start, or earlier if the lane would end too soon. If no span is
+    long enough, the whole lane is returned.
+
+    Raises:
+        UserError: If no span is long enough, and the clip already has the shortest allowed length.
+    """
+    t0_s, frames = bounds.fit(place)
+    sampling = lane.sampling
+    num_lane_frames = len(sampling.indices)
+    min_span_s = (frames - 1) / bounds.fps - _TIMESTAMP_ERROR_S
+
+    def holds_clip(start: int, stop: int) -> bool:
         if not config.export.frames:
             return stop - start >= frames
-        return sampling._span_s(start, stop, lane.statistics["source_fps"]) >= least_s
+        return sampling._span_s(start, stop, lane.statistics["source_fps"]) >= min_span_s
 
-    nearest = int(np.abs(sampling.times_s - lane.part.probed.pts_s[0] - t0_s).argmin())
-    spans = ((start, stop) for start in range(nearest, -1, -1) for stop in range(start + 2, count + 1))
-    if (found := next((span for span in spans if holds(*span)), None)) is None and frames == room.lengths[0]:
+    nearest_frame = int(np.abs(sampling.times_s - lane.part.probed.pts_s[0] - t0_s).argmin())
+    spans = ((start, stop) for start in range(nearest_frame, -1, -1) for stop in range(start + 2, num_lane_frames + 1))
+    if (
+        shortest_span := next((span for span in spans if holds_clip(*span)), None)
+    ) is None and frames == bounds.lengths[0]:
         raise UserError("this shot ends just before the shortest clip would")
-    return found or (0, count)
+    return shortest_span or (0, num_lane_frames)
 
 
-def _with_window(tiled: TiledLane, window: Candidate, cut: ReviewDecision) -> TiledLane:
+def _add_cut_window(tiled: TiledLane, window: Candidate, cut: ReviewDecision) -> TiledLane:
+    """Return a copy of the lane with the window of a cut added, and with the windows that are in its way displaced.
+
+    A window is in the way if it overlaps the cut's clip by more than :data:`OVERLAP_TOLERANCE_S`, or if more than half
+    of it lies in a place that the cut replaces (``cut.others``).
+    """
     lane = tiled.lane
     assert lane.followed is not None
-    # A window is a little longer than its clip, which must not cost a neighbour.
+    # A window is a little longer than its clip. That margin must not displace a neighbouring window.
     start_s = lane.frame_time_s(window.start)
     (t0_s, t1_s) = cut.places[0].span_s
-    own_s = start_s, min(lane.frame_time_s(window.stop), max(start_s + t1_s - t0_s, lane.frame_time_s(window.stop - 2)))
+    clip_span_s = (
+        start_s,
+        min(lane.frame_time_s(window.stop), max(start_s + t1_s - t0_s, lane.frame_time_s(window.stop - 2))),
+    )
 
     def is_in_way(other: Candidate) -> bool:
-        first_s = lane.frame_time_s(other.start)
-        end_s = lane.frame_time_s(other.stop)
-        own, *replaced = (min(end_s, b) - max(first_s, a) for a, b in (own_s, *(each.span_s for each in cut.others)))
-        return own > OVERLAP_TOLERANCE_S or max(replaced, default=0.0) > (end_s - first_s) / 2
+        other_start_s = lane.frame_time_s(other.start)
+        other_end_s = lane.frame_time_s(other.stop)
+        overlap_s, *replaced_overlaps_s = (
+            min(other_end_s, b) - max(other_start_s, a)
+            for a, b in (clip_span_s, *(place.span_s for place in cut.others))
+        )
+        return (
+            overlap_s > OVERLAP_TOLERANCE_S or max(replaced_overlaps_s, default=0.0) > (other_end_s - other_start_s) / 2
+        )
 
     track = lane.followed.track
     return replace(
         tiled,
-        cuts=[*(each for each in tiled.cuts if not is_in_way(each)), window],
-        displaced=tiled.displaced | {each.start for each in tiled.tiling.windows if is_in_way(each)},
+        cuts=[*(earlier_cut for earlier_cut in tiled.cuts if not is_in_way(earlier_cut)), window],
+        displaced=tiled.displaced
+        | {automatic_window.start for automatic_window in tiled.tiling.windows if is_in_way(automatic_window)},
         signature=tiled.signature or signature(track.hashes, track.record, lane.sampling.times_s, track.embeddings),
     )

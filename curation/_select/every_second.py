@@ -1,4 +1,13 @@
-"""Selects every usable second of every lane, and says what became of the others."""
+"""Select all usable footage of a clip, and record why the rest was not used.
+
+Terms:
+
+- A *lane* is one face tracked through one shot. A time span without any face also gets a lane, which has no number.
+- A *window* is a range of a lane's analysed frames that can become a sample. *Tiling* fills a lane with windows that do
+  not overlap.
+- A *stretch* is a time span of one lane with one outcome: kept, rejected or unused.
+- A *measure* is a plug-in that scores windows, and a *signature* is a fingerprint for finding duplicate footage.
+"""
 
 import itertools
 from collections import Counter
@@ -18,138 +27,203 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.view import Shot
 from faceloom.shards._side_tables.signatures import Signature
 
-_SAME_S = 1e-3
+_TIME_TOLERANCE_S = 1e-3
+"""Two times that differ by less than this count as equal."""
 
 
 @dataclass(frozen=True, eq=False)
 class TiledLane:
-    """A ``lane`` with its windows and losses."""
+    """A lane with its accepted windows, and the reasons why its other frames were rejected.
+
+    Attributes:
+        signature: The lane's fingerprint. It is only computed for a lane that has windows.
+        unseen: The time spans for which a measure's result was only guessed, because the footage was not available.
+    """
 
     lane: AnalysedLane
     tiling: Tiling
     signature: Signature | None = None
     unseen: Sequence[UnmeasuredSpan] = ()
     cuts: Sequence[Candidate] = ()
-    """The windows of reviewers."""
+    """The windows that reviewers have cut by hand."""
     displaced: frozenset[int] = frozenset()
-    """The first frames of the other windows that were in their way."""
+    """The start frames of the windows in ``tiling`` that had to make way for a reviewer's cut."""
 
 
 def tile_shot(
-    shot: ShotAnalysis, judge_of: Callable[[AnalysedLane, Iterable[Shot]], WindowJudge], brief: bool = False
+    shot: ShotAnalysis, create_judge: Callable[[AnalysedLane, Iterable[Shot]], WindowJudge], brief: bool = False
 ) -> Iterator[TiledLane]:
-    """Fill the lanes of ``shot`` with windows. ``judge_of`` takes a lane and the other people in the picture.
+    """Fill each lane of a shot with windows, and yield the results.
 
-    ``brief`` is faster, and gives the same windows and stretches, but not all statistics of what is lost.
+    Args:
+        judge_of: Creates the judge of a lane, from the lane and the other people in the frame.
+        brief: Skip the signatures and some statistics of rejected frames. This is faster, and gives the same windows
+            and stretches.
     """
     for lane in shot.lanes:
+        # If a rule has already ended the lane's analysis, all its frames are rejected.
         if lane.ended is not None:
-            losses: list[FrameRejection | None] = [FrameRejection(*fault) for fault in lane.faults]
+            losses: list[FrameRejection | None] = [FrameRejection(*failure) for failure in lane.faults]
             yield TiledLane(
                 lane, Tiling(losses or [FrameRejection(lane.ended, lane.cause)] * len(lane.sampling.indices))
             )
             continue
-        judge = judge_of(lane, shot.list_others(lane))
+
+        judge = create_judge(lane, shot.list_others(lane))
         with judge.clock.step("motion"):
             tiling = tile_lane(judge, brief)
             tiling.windows = [judge.attach_longer_window(window) for window in tiling.windows]
         track = judge.clip.track
-        likeness = None
+        lane_signature = None
         if tiling.windows and not brief:
-            likeness = signature(track.hashes, track.record, lane.sampling.times_s, track.embeddings)
-        yield TiledLane(lane, tiling, likeness, judge.unmeasured_spans)
+            lane_signature = signature(track.hashes, track.record, lane.sampling.times_s, track.embeddings)
+        yield TiledLane(lane, tiling, lane_signature, judge.unmeasured_spans)
 
 
 def select_every_second(clip: Clip, lanes: Sequence[TiledLane], config: CurationConfig) -> WindowSelection:
-    """The selection of ``clip``, from all its ``lanes`` in the order of time."""
-    unseen = [each for tiled in lanes for each in tiled.unseen]
-    taken = _within_limits(lanes, config)
-    if not taken:
-        lane, loss = _costliest(lanes)
+    """Combine the tiled lanes of a clip into its selection: the windows that become samples, and the stretches.
+
+    The first sample keeps the clip's own id. If no window was accepted, the clip is rejected by the rule that rejected
+    the most frames.
+
+    Args:
+        lanes: All lanes of the clip, in chronological order.
+    """
+    unmeasured_spans = [span for tiled in lanes for span in tiled.unseen]
+    selected = _select_within_limits(lanes, config)
+    if not selected:
+        lane, loss = _find_main_rejection(lanes)
         statistics = {**lane.statistics, **loss.statistics}
-        return WindowSelection(statistics, loss.rule, lane, loss.window, stretches=_stretches(lanes, {}), unseen=unseen)
-    several = sum(tiled.lane.is_person for tiled in lanes) > 1 and clip.box is None
-    if several and clip.person_id is not None and clip.may_show is None:
+        return WindowSelection(
+            statistics, loss.rule, lane, loss.window, stretches=_build_stretches(lanes, {}), unseen=unmeasured_spans
+        )
+
+    # If the clip shows several people, the person whom the manifest names need not be the one in a given sample.
+    has_several_people = sum(tiled.lane.is_person for tiled in lanes) > 1 and clip.box is None
+    if has_several_people and clip.person_id is not None and clip.may_show is None:
         clip = replace(clip, person_id=None, may_show=clip.person_id)
+
     chosen: list[ChosenWindow] = []
-    tracks: dict[AnalysedLane, str] = {}
-    for tiled, window in taken:
+    track_ids: dict[AnalysedLane, str] = {}
+    for tiled, window in selected:
         lane = tiled.lane
-        own = _clip_of(clip, lane, window) if chosen else clip
-        whole = replace(window, statistics={**lane.statistics, **window.statistics})
-        track = tracks.setdefault(lane, own.clip_id)
-        chosen.append(ChosenWindow(own, lane, whole, tiled.signature, track, _unseen_by(tiled, window)))
-    stretches = _stretches(lanes, {(each.lane, each.window.start): each.clip.clip_id for each in chosen})
+        sample_clip = _make_sample_clip(clip, lane, window) if chosen else clip
+        full_window = replace(window, statistics={**lane.statistics, **window.statistics})
+        track_id = track_ids.setdefault(lane, sample_clip.clip_id)
+        chosen.append(
+            ChosenWindow(
+                sample_clip, lane, full_window, tiled.signature, track_id, _find_guessed_measures(tiled, window)
+            )
+        )
+
+    stretches = _build_stretches(lanes, {(sample.lane, sample.window.start): sample.clip.clip_id for sample in chosen})
     first = chosen[0]
     return WindowSelection(
-        first.window.statistics, None, first.lane, first.window, chosen, stretches, several, unseen=unseen
+        first.window.statistics,
+        None,
+        first.lane,
+        first.window,
+        chosen,
+        stretches,
+        has_several_people,
+        unseen=unmeasured_spans,
     )
 
 
-def _clip_of(clip: Clip, lane: AnalysedLane, window: Candidate) -> Clip:
+def _make_sample_clip(clip: Clip, lane: AnalysedLane, window: Candidate) -> Clip:
+    """Return the clip of a further sample: the original, narrowed to the window's time span and, if needed, to its face."""
     if clip.box is None and (lane.number or lane.statistics["people"] > 1):
-        clip = replace(clip, box=lane.face)  # two people's windows may have one span
+        clip = replace(clip, box=lane.face)  # The windows of two people may have the same time span.
     return narrow_clip_to_window(clip, window, lane.sampling, lane.part.probed.pts_s[0])
 
 
-def _unseen_by(tiled: TiledLane, window: Candidate) -> frozenset[str]:
+def _find_guessed_measures(tiled: TiledLane, window: Candidate) -> frozenset[str]:
+    """Return the names of the measures whose result was only guessed for a time span that contains the window."""
     first_s, last_s = tiled.lane.sampling.times_s[[window.start, window.stop - 1]]
-    return frozenset(each.measure for each in tiled.unseen if each.t0_s - _SAME_S < first_s and last_s < each.t1_s)
+    return frozenset(
+        span.measure for span in tiled.unseen if span.t0_s - _TIME_TOLERANCE_S < first_s and last_s < span.t1_s
+    )
 
 
-def _within_limits(lanes: Sequence[TiledLane], config: CurationConfig) -> list[tuple[TiledLane, Candidate]]:
-    """The windows that become samples, in the order of time. Where the user limits them, those that move most."""
-    passed = [(tiled, window) for tiled in lanes for window in tiled.tiling.windows]
-    per_minute: Counter[int] = Counter()
-    taken: list[tuple[TiledLane, Candidate]] = []
-    for tiled, window in sorted(passed, key=lambda each: -each[1].statistics["motion_score"]):
+def _select_within_limits(lanes: Sequence[TiledLane], config: CurationConfig) -> list[tuple[TiledLane, Candidate]]:
+    """Return the windows that become samples, each with its lane, in chronological order.
+
+    If ``window.most`` or ``window.per_minute`` limits their number, the windows with the most motion are chosen.
+    Reviewers' cuts are added regardless of these limits.
+    """
+    passing = [(tiled, window) for tiled in lanes for window in tiled.tiling.windows]
+    counts_by_minute: Counter[int] = Counter()
+    selected: list[tuple[TiledLane, Candidate]] = []
+    for tiled, window in sorted(passing, key=lambda pair: -pair[1].statistics["motion_score"]):
         minute = int((tiled.lane.frame_time_s(window.start) - lanes[0].lane.frame_time_s(0)) // 60)
-        if len(taken) < config.window.most and per_minute[minute] < (config.window.per_minute or len(passed)):
-            per_minute[minute] += 1
-            taken.append((tiled, window))
-    taken = [(tiled, window) for tiled, window in taken if window.start not in tiled.displaced]
-    taken += [(tiled, window) for tiled in lanes for window in tiled.cuts]
-    return sorted(taken, key=lambda each: (each[0].lane.frame_time_s(each[1].start), each[0].lane.number))
+        if len(selected) < config.window.most and counts_by_minute[minute] < (config.window.per_minute or len(passing)):
+            counts_by_minute[minute] += 1
+            selected.append((tiled, window))
+
+    selected = [(tiled, window) for tiled, window in selected if window.start not in tiled.displaced]
+    selected += [(tiled, window) for tiled in lanes for window in tiled.cuts]
+    return sorted(selected, key=lambda pair: (pair[0].lane.frame_time_s(pair[1].start), pair[0].lane.number))
 
 
-def _costliest(lanes: Sequence[TiledLane]) -> tuple[AnalysedLane, FrameRejection]:
-    """A loss to the rule that cost most frames. Time with somebody in it counts first, and then time of a whole window."""
+def _find_main_rejection(lanes: Sequence[TiledLane]) -> tuple[AnalysedLane, FrameRejection]:
+    """Return the rejection that best explains why a clip has no samples, together with its lane.
+
+    Only rejections of a complete window are considered if there are any. Failing that, those in lanes with a face are,
+    and otherwise all. Among them, this finds the rule that rejected the most frames, and returns its narrowest miss.
+    """
     losses = [(tiled.lane, loss) for tiled in lanes for loss in tiled.tiling.losses if loss is not None]
-    losses = [each for each in losses if each[1].window] or [each for each in losses if each[0].face] or losses
+    losses = [pair for pair in losses if pair[1].window] or [pair for pair in losses if pair[0].face] or losses
     ((rule, _),) = Counter(loss.rule.rule for _, loss in losses).most_common(1)
-    of_rule = [each for each in losses if each[1].rule.rule == rule]
-    return min(of_rule, key=lambda each: abs(each[1].rule.value - each[1].rule.threshold))
+    rule_losses = [pair for pair in losses if pair[1].rule.rule == rule]
+    return min(rule_losses, key=lambda pair: abs(pair[1].rule.value - pair[1].rule.threshold))
 
 
-def _stretches(lanes: Sequence[TiledLane], samples: Mapping[tuple[AnalysedLane, int], str]) -> list[Stretch]:
-    """The stretches of all lanes. ``samples`` has the clip id of each chosen window, by its lane and its first frame."""
-    found: list[Stretch] = []
+def _build_stretches(lanes: Sequence[TiledLane], samples: Mapping[tuple[AnalysedLane, int], str]) -> list[Stretch]:
+    """Return the stretches of all lanes, by grouping consecutive frames that have the same outcome.
+
+    Args:
+        samples: The clip id of each chosen window, keyed by its lane and its first frame.
+    """
+    stretches: list[Stretch] = []
     for tiled in lanes:
         lane = tiled.lane
+
+        # Give each frame a cause: its sample's window, its rejection, the reason why it is unused, or None if it is
+        # left over.
         causes: list[Candidate | FrameRejection | str | None] = list(tiled.tiling.losses)
         for window in tiled.tiling.windows:
-            fate = window if (lane, window.start) in samples else LIMIT_REASON
-            causes[window.start : window.stop] = [None if window.start in tiled.displaced else fate] * (
+            window_cause = window if (lane, window.start) in samples else LIMIT_REASON
+            causes[window.start : window.stop] = [None if window.start in tiled.displaced else window_cause] * (
                 window.stop - window.start
             )
-        for window in tiled.cuts:  # a neighbour keeps the frames that both have
-            own = slice(window.start, window.stop)
-            causes[own] = [each if isinstance(each, Candidate) else window for each in causes[own]]
-        at = 0
+
+        # Frames that a reviewer's cut shares with a neighbouring sample stay with that neighbour.
+        for window in tiled.cuts:
+            cut_frames = slice(window.start, window.stop)
+            causes[cut_frames] = [
+                frame_cause if isinstance(frame_cause, Candidate) else window for frame_cause in causes[cut_frames]
+            ]
+
+        run_start = 0
         for _, run in itertools.groupby(
-            causes, lambda each: each.rule.rule if isinstance(each, FrameRejection) else id(each)
+            causes,
+            lambda frame_cause: frame_cause.rule.rule if isinstance(frame_cause, FrameRejection) else id(frame_cause),
         ):
-            frames = list(run)
-            cause = frames[len(frames) // 2]
-            when = (lane.number, lane.frame_time_s(at), lane.frame_time_s(at + len(frames)))
-            at += len(frames)
+            run_causes = list(run)
+            cause = run_causes[len(run_causes) // 2]
+            t0_s = lane.frame_time_s(run_start)
+            t1_s = lane.frame_time_s(run_start + len(run_causes))
+            run_start += len(run_causes)
             if isinstance(cause, Candidate):
-                stretch = Stretch(*when, "kept", sample=samples[lane, cause.start], face=lane.face)
+                stretch = Stretch(lane.number, t0_s, t1_s, "kept", sample=samples[lane, cause.start], face=lane.face)
             elif isinstance(cause, FrameRejection):
-                stretch = Stretch(*when, "rejected", **vars(cause.rule), face=lane.face)
+                stretch = Stretch(lane.number, t0_s, t1_s, "rejected", **vars(cause.rule), face=lane.face)
             else:
-                stretch = Stretch(*when, "unused", cause or LEFTOVER_REASON, face=lane.face)
-            if found and stretch.lane is None and (found[-1].lane, found[-1].rule) == (None, stretch.rule):
-                stretch = replace(stretch, t0_s=found.pop().t0_s)  # a dissolve is many shots of one frame
-            found.append(stretch)
-    return found
+                stretch = Stretch(lane.number, t0_s, t1_s, "unused", cause or LEFTOVER_REASON, face=lane.face)
+
+            # Merge consecutive stretches that have no face and the same rule, because a dissolve is many shots of one
+            # frame.
+            if stretches and stretch.lane is None and (stretches[-1].lane, stretches[-1].rule) == (None, stretch.rule):
+                stretch = replace(stretch, t0_s=stretches.pop().t0_s)
+            stretches.append(stretch)
+    return stretches

@@ -1,4 +1,9 @@
-"""The crop of one window, and the statistics that depend on it. With the framing ``auto``, a shot has one shape."""
+"""Choose the crop of one window, which is a range of analysed frames of a tracked face.
+
+The crop must show the head, and should leave out its *surroundings*: other people, faces on posters and in mirrors, and
+overlays such as captions. Other faces are known from the *census*, the sparse face detection that precedes tracking.
+With ``export.framing=auto`` and several export sizes, one size is chosen for all windows of a shot.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -22,58 +27,89 @@ from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks._ranks import median
 from faceloom.landmarks.landmarker import Box
 
-_MOST_TRIED = 12  # windows that decide the shape of a shot
+_MAX_TRIAL_WINDOWS = 12
+"""The maximum number of windows that are cropped on trial to choose the size for a shot."""
 
 
 def frame_window(clip: FollowedClip, shot: Span, window: Span, config: CurationConfig) -> SubjectCrop:
-    """Frame a ``window`` in a ``shot`` of ``clip``."""
+    """Return the crop of a window, together with the statistics that depend on it.
+
+    If the shot needs a common crop size, the first call chooses it and caches it in ``clip``.
+    """
     export = config.export
     if export.framing == "auto" and len(export.sizes) > 1:
         if shot not in clip._crop_size_by_shot:
             clip._crop_size_by_shot[shot] = _choose_shot_crop_size(clip, shot, config)
         export = export.with_sizes(clip._crop_size_by_shot[shot])
-    return blame_enlargement(_framed(clip, window, export, config), config.export, config)
+    return blame_enlargement(_frame_with_sizes(clip, window, export, config), config.export, config)
 
 
 def _choose_shot_crop_size(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[int, int]:
-    """The size in which most windows of ``shot`` have a good crop; of equals, the cleanest, or the most chosen.
+    """Return the export size, ``(width, height)``, in which the most trial windows of a shot have a good crop.
 
-    The small size never wins a tie.
+    A good crop passes the rules and, with ``crop.search``, shows the whole head. Further criteria break ties, such as
+    how few distractions the crops show and how often the windows choose that size by themselves. The fallback
+    ``export.small_size`` never wins a tie.
     """
     start, stop = shot
     length = min(config.window.min_frames, stop - start)
-    firsts = np.linspace(start, stop - length, min(_MOST_TRIED, 2 * (stop - start) // length)).round().astype(int)
-    windows = [(first, first + length) for first in firsts.tolist() if clip.track.record.found[first:][:length].any()]
-    own = config.export.with_sizes(*config.export.sizes)
-    small = config.export.small_size
-    chosen = [_framed(clip, window, own, config).crop.size for window in windows]
+    window_starts = (
+        np.linspace(start, stop - length, min(_MAX_TRIAL_WINDOWS, 2 * (stop - start) // length)).round().astype(int)
+    )
+    windows = [
+        (window_start, window_start + length)
+        for window_start in window_starts.tolist()
+        if clip.track.record.found[window_start:][:length].any()
+    ]
+
+    # Leave out the small fallback size at first. It is compared separately at the end.
+    export = config.export.with_sizes(*config.export.sizes)
+    small_size = config.export.small_size
+    preferred_sizes = [_frame_with_sizes(clip, window, export, config).crop.size for window in windows]
 
     @cache
-    def merit(size: tuple[int, int]) -> tuple[int, ...]:
-        alone = own.with_sizes(size)
-        tried = [_framed(clip, window, alone, config) for window in windows]
-        good = [each for each in tried if first_failure(each.statistics, config) is None]
-        blemishes = sum(each.around.count_blemishes(each.crop, clip.census.content) for each in good)
+    def score_size(size: tuple[int, int]) -> tuple[int, ...]:
+        """Return a sort key that is larger for a better size."""
+        single_size_export = export.with_sizes(size)
+        crops = [_frame_with_sizes(clip, window, single_size_export, config) for window in windows]
+        passing_crops = [framed for framed in crops if first_failure(framed.statistics, config) is None]
+        num_blemishes = sum(framed.around.count_blemishes(framed.crop, clip.census.content) for framed in passing_crops)
         if not config.crop.search:
-            return len(good), -blemishes, chosen.count(size)
-        whole = (sum(shows_head(each.crop, each.subject, config.crop) for each in some) for some in (good, tried))
-        return *whole, len(good), size in chosen, -blemishes, chosen.count(size)
+            return len(passing_crops), -num_blemishes, preferred_sizes.count(size)
+        whole_head_counts = (
+            sum(shows_head(framed.crop, framed.subject, config.crop) for framed in group)
+            for group in (passing_crops, crops)
+        )
+        return (
+            *whole_head_counts,
+            len(passing_crops),
+            size in preferred_sizes,
+            -num_blemishes,
+            preferred_sizes.count(size),
+        )
 
-    best = max(own.sizes, key=merit)
-    return small if small and merit(best)[0] < len(windows) and merit(small)[0] > merit(best)[0] else best
-
-
-def _framed(clip: FollowedClip, window: Span, export: ExportConfig, config: CurationConfig) -> SubjectCrop:
-    part = slice(*window)
-    frames = clip._per_frame
-    around = _surroundings(
-        clip, (float(clip.sampling.times_s[part][0]), float(clip.sampling.times_s[part][-1])), config
+    best_size = max(export.sizes, key=score_size)
+    return (
+        small_size
+        if small_size
+        and score_size(best_size)[0] < len(windows)
+        and score_size(small_size)[0] > score_size(best_size)[0]
+        else best_size
     )
-    found = clip.track.record.found[part]
-    subject = around.make_subject(
-        frames.boxes[part][found], median(frames.heights_px[part][found]), clip.census.content
+
+
+def _frame_with_sizes(clip: FollowedClip, window: Span, export: ExportConfig, config: CurationConfig) -> SubjectCrop:
+    """Crop a window in one of the sizes of ``export``, which is used in place of ``config.export``."""
+    frames = slice(*window)
+    per_frame = clip._per_frame
+    surroundings = _find_surroundings(
+        clip, (float(clip.sampling.times_s[frames][0]), float(clip.sampling.times_s[frames][-1])), config
     )
-    return frame_subject(clip.clip_id, subject, around, export, config)
+    face_found = clip.track.record.found[frames]
+    subject = surroundings.make_subject(
+        per_frame.boxes[frames][face_found], median(per_frame.heights_px[frames][face_found]), clip.census.content
+    )
+    return frame_subject(clip.clip_id, subject, surroundings, export, config)
 
 
 def find_people_around(
@@ -83,32 +119,51 @@ def find_people_around(
     span_s: tuple[float, float],
     config: CurationConfig,
 ) -> Surroundings:
-    """What the census alone knows of the surroundings between two times."""
-    aside: dict[str, list[Box]] = {kind: census.aside_heads(kind, *span_s) for kind in ASIDE}
+    """Return the other faces and bodies that the census saw during a time span. Overlays and passers-by are not included.
+
+    Args:
+        neighbours: The other people in the shot. If None, only faces on posters and in mirrors are returned.
+        silhouettes: The bodies of other people, or None if they were not searched for.
+        span_s: The start and end of the time span.
+    """
+    bystander_heads: dict[str, list[Box]] = {kind: census.aside_heads(kind, *span_s) for kind in ASIDE}
     if neighbours is None:
-        return Surroundings(aside)
-    looks_s = census.cast.times_s
-    heads = [(each.large, head) for each in neighbours if (head := each.get_head_box(looks_s, *span_s))]
-    large, small = ([head for size, head in heads if size is wanted] for wanted in (True, False))
+        return Surroundings(bystander_heads)
+    census_times_s = census.cast.times_s
+    heads = [
+        (neighbour.large, head) for neighbour in neighbours if (head := neighbour.get_head_box(census_times_s, *span_s))
+    ]
+    large_heads, small_heads = (
+        [head for is_large, head in heads if is_large is wants_large] for wants_large in (True, False)
+    )
     if config.bystanders.allow_large:
-        small = small + aside["poster"]
-        aside["poster"] = []
-    bodies = None if silhouettes is None else merge_silhouettes_between(silhouettes, looks_s, *span_s)
-    searched = config.crop.search and config.export.framing == "auto" and bool(config.export.sizes)
-    return Surroundings(aside, large, small, bodies, searched=searched)
+        small_heads = small_heads + bystander_heads["poster"]
+        bystander_heads["poster"] = []
+    bodies = None if silhouettes is None else merge_silhouettes_between(silhouettes, census_times_s, *span_s)
+    is_searched = config.crop.search and config.export.framing == "auto" and bool(config.export.sizes)
+    return Surroundings(bystander_heads, large_heads, small_heads, bodies, searched=is_searched)
 
 
-def _surroundings(clip: FollowedClip, span_s: tuple[float, float], config: CurationConfig) -> Surroundings:
-    around = find_people_around(clip.census, clip.neighbours, clip.silhouettes, span_s, config)
+def _find_surroundings(clip: FollowedClip, span_s: tuple[float, float], config: CurationConfig) -> Surroundings:
+    """Return what a crop should leave out during a time span, including overlays and passers-by where they are known."""
+    surroundings = find_people_around(clip.census, clip.neighbours, clip.silhouettes, span_s, config)
     if clip.neighbours is None:
-        return around
-    boxes_of = _list_during if around.searched else merge_boxes_during
-    overlays = None if clip.overlays is None else boxes_of(clip._probed_overlays.sure + clip.overlays.sure, *span_s)
-    signs = [] if clip.overlays is None else boxes_of(clip._probed_overlays.doubtful + clip.overlays.doubtful, *span_s)
+        return surroundings
+    get_boxes = _list_boxes_during if surroundings.searched else merge_boxes_during
+    overlays = None if clip.overlays is None else get_boxes(clip._probed_overlays.sure + clip.overlays.sure, *span_s)
+    signs = [] if clip.overlays is None else get_boxes(clip._probed_overlays.doubtful + clip.overlays.doubtful, *span_s)
     passers = None if config.character.max_passer_share is None else merge_boxes_during(clip._passers, *span_s)
-    return replace(around, overlays=overlays, signs=signs, passers=passers)
+    return replace(surroundings, overlays=overlays, signs=signs, passers=passers)
 
 
-def _list_during(found: Sequence[TimedBox], start_s: float, stop_s: float) -> list[Box]:
-    """As :func:`merge_boxes_during`, but in their order and apart: one box around a caption and a logo may hold the head."""
-    return list(dict.fromkeys(each.box for each in found if each.t0_s <= stop_s and start_s <= each.t1_s))
+def _list_boxes_during(timed_boxes: Sequence[TimedBox], start_s: float, stop_s: float) -> list[Box]:
+    """Return the distinct boxes that are present at some time between ``start_s`` and ``stop_s``, in their original
+    order.
+
+    Overlapping boxes are not merged, because one box around both a caption and a logo may also contain the head.
+    """
+    return list(
+        dict.fromkeys(
+            timed_box.box for timed_box in timed_boxes if timed_box.t0_s <= stop_s and start_s <= timed_box.t1_s
+        )
+    )

@@ -1,4 +1,8 @@
-"""How each shot is heard, through the stored analysis, so that selection needs no footage for it."""
+"""Find which audio file, track, channel and gain carry the voice in a shot.
+
+The answer is called a *hearing*. It is cached in the stored analysis, so that selection can be repeated without the
+footage.
+"""
 
 import pyarrow as pa
 
@@ -16,12 +20,17 @@ HEARINGS: AnalysisTable[VoiceSource] = AnalysisTable(
     vars,
     lambda row: VoiceSource(row["from_file"], row["track"], row["channel"], row["gain_db"]),
 )
+"""The table of the stored analysis that holds the voice source of each shot."""
 
 
 def resolve_voice_source(
     store: AnalysisStore, config: VoiceConfig, probed: Probe, start_s: float, duration_s: float
 ) -> VoiceSource:
-    """That of the shot at this time. A ``store`` without footage guesses that a new shot is heard as it is."""
+    """Return the voice source of the shot that starts at ``start_s``, from the store if possible.
+
+    The default source, which reads the video's audio unchanged, is returned if ``voice.find`` is off or there is no
+    audio. It is also the guess if the store has neither a result nor access to the footage.
+    """
     if not (config.find and probed.has_audio):
         return VoiceSource()
     inputs = [start_s, duration_s, config.quiet_db, sha256_of(SPEECH_FILE)]

@@ -1,4 +1,10 @@
-"""Tells from the census alone that no window of a person can pass, and why. A doubt counts as hope."""
+"""Predict that no window of a person can pass the rules, so that the cost of tracking their face can be saved.
+
+A *lane* is one face in one shot, and a *window* is a range of its frames that could become a sample. A lane is
+*hopeless* if every window is certain to be rejected. The prediction uses only the *census*, the sparse face detection
+that precedes tracking. Each estimated statistic is first adjusted in the person's favour, so that a doubtful lane is
+still tracked.
+"""
 
 import math
 from collections.abc import Iterator, Mapping
@@ -19,7 +25,7 @@ from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
 
-_SLACK = {
+_OPTIMISTIC_ADJUSTMENTS = {
     "face_height_px": (1.05, 0.0),
     "outside_share": (1.0, -0.4),
     "poster_in_crop": (1.0, -0.02),
@@ -31,83 +37,112 @@ _SLACK = {
     "yaw_p10_deg": (1.0, -5.0),
     "upscale": (0.95, 0.0),
 }
-"""The statistics that the census can estimate. A factor and a summand give the best that following the face might find."""
-_LEAST_LOOKS = 3
+"""A ``(factor, offset)`` pair for each statistic that the census can estimate.
+
+``estimate * factor + offset`` is the most favourable value that tracking the face might find.
+"""
+_MIN_CENSUS_FRAMES = 3
+"""The minimum number of census frames per window that is needed for a prediction."""
 
 
 def predict_rule_failures(
     lane: AnalysedLane, person: PersonInShot, canonical: CanonicalFace, config: CurationConfig
 ) -> list[RuleFailure] | None:
-    """What costs each frame of ``lane``; None if a window may pass.
+    """Return the predicted rule failure for each frame of a lane, or None if some window may pass.
 
-    Even the shortest window holds a run of so many census frames, so each such run is judged in its place.
+    Even the shortest window contains a certain number of consecutive census frames. Each such run of census frames is
+    therefore judged in place of the windows that contain it. If the runs are too short to judge, the result is None.
     """
     cast = person.census.cast
     sampling = lane.sampling
-    seen = np.flatnonzero(is_seen := np.array([face is not None for face in cast.main]))
-    length = min(config.window.min_frames // max(1, round(sampling.fps / config.census.fps)), len(seen))
-    if length < _LEAST_LOOKS:
+    seen_indices = np.flatnonzero(is_seen := np.array([face is not None for face in cast.main]))
+    run_length = min(config.window.min_frames // max(1, round(sampling.fps / config.census.fps)), len(seen_indices))
+    if run_length < _MIN_CENSUS_FRAMES:
         return None
-    runs = np.lib.stride_tricks.sliding_window_view(seen, length)
-    faults: dict[int, RuleFailure] = {}
-    for at in sorted(range(len(runs)), key=lambda at: at % length):  # runs that lie apart find hope sooner
-        if (fault := _find_fault(lane.name, person, runs[at], canonical, config)) is None:
+
+    runs = np.lib.stride_tricks.sliding_window_view(seen_indices, run_length)
+    failures: dict[int, RuleFailure] = {}
+
+    # Try runs that do not overlap first, which finds a passing run sooner.
+    for run_index in sorted(range(len(runs)), key=lambda run_index: run_index % run_length):
+        if (failure := _predict_run_failure(lane.name, person, runs[run_index], canonical, config)) is None:
             return None
-        faults[at] = fault
-    lost = RuleFailure(*reject_too_short("face_lost", "track_run_s", 0, sampling.fps, config.window.min_frames))
-    nearest = (_find_nearest(each, sampling.times_s) for each in (cast.times_s[runs].mean(axis=1), cast.times_s))
-    # A face that only one census frame lacks is mostly there, and following it would find it.
-    gone = {look for start, stop in runs_of(~is_seen) if stop - start > 1 for look in range(start, stop)}
-    return [lost if look in gone else faults[at] for at, look in zip(*nearest, strict=True)]
+        failures[run_index] = failure
+
+    # Give each frame the failure of the nearest run, or "face_lost" if the face is absent at that time.
+    face_lost = RuleFailure(*reject_too_short("face_lost", "track_run_s", 0, sampling.fps, config.window.min_frames))
+    nearest_indices = (
+        _find_nearest(reference_times_s, sampling.times_s)
+        for reference_times_s in (cast.times_s[runs].mean(axis=1), cast.times_s)
+    )
+    # A face that is missing from a single census frame is usually still there, and tracking would find it.
+    absent_indices = {
+        census_index for start, stop in runs_of(~is_seen) if stop - start > 1 for census_index in range(start, stop)
+    }
+    return [
+        face_lost if census_index in absent_indices else failures[run_index]
+        for run_index, census_index in zip(*nearest_indices, strict=True)
+    ]
 
 
 def _find_nearest(ascending_s: np.ndarray, times_s: np.ndarray) -> np.ndarray:
+    """Return the index of the nearest value in the sorted array ``ascending_s`` for each of ``times_s``."""
     return np.searchsorted((ascending_s[:-1] + ascending_s[1:]) / 2, times_s)
 
 
-def _find_fault(
-    name: str, person: PersonInShot, looks: np.ndarray, canonical: CanonicalFace, config: CurationConfig
+def _predict_run_failure(
+    crop_seed: str, person: PersonInShot, census_indices: np.ndarray, canonical: CanonicalFace, config: CurationConfig
 ) -> RuleFailure | None:
-    """That of the best crop of these census frames, if no size has a crop without one."""
-    fault = None
-    for statistics in _estimate(name, person, looks, canonical, config):
-        kind = {key: statistics[key] * times + plus for key, (times, plus) in _SLACK.items() if key in statistics}
-        if first_failure(kind, config) is None:
+    """Return the rule that the preferred crop of some census frames fails, or None if a crop of any size may pass."""
+    failure = None
+    for statistics in _estimate_crop_statistics(crop_seed, person, census_indices, canonical, config):
+        optimistic = {
+            key: statistics[key] * factor + offset
+            for key, (factor, offset) in _OPTIMISTIC_ADJUSTMENTS.items()
+            if key in statistics
+        }
+        if first_failure(optimistic, config) is None:
             return None
-        if fault is None:
-            broken = {key: statistics[key] for key in kind if first_failure({key: statistics[key]}, config)}
-            rule = first_failure(broken, config)
+        if failure is None:
+            failing_statistics = {
+                key: statistics[key] for key in optimistic if first_failure({key: statistics[key]}, config)
+            }
+            rule = first_failure(failing_statistics, config)
             assert rule is not None
-            fault = RuleFailure(rule, broken)
-    return fault
+            failure = RuleFailure(rule, failing_statistics)
+    return failure
 
 
-def _estimate(
-    name: str, person: PersonInShot, looks: np.ndarray, canonical: CanonicalFace, config: CurationConfig
+def _estimate_crop_statistics(
+    crop_seed: str, person: PersonInShot, census_indices: np.ndarray, canonical: CanonicalFace, config: CurationConfig
 ) -> Iterator[Mapping[str, float]]:
-    """The statistics of the crop that would be chosen, and then of the other sizes."""
+    """Yield statistics estimated from some census frames: first for the crop that would be chosen, then for the other
+    sizes.
+    """
     census = person.census
     export = config.export
-    faces = [face for look in looks if (face := census.cast.main[look])]
+    faces = [face for census_index in census_indices if (face := census.cast.main[census_index])]
     points = np.array([face.points for face in faces])
-    (first_s, last_s) = census.cast.times_s[looks[[0, -1]]]
-    around = find_people_around(census, person.neighbours, person.silhouettes, (first_s, last_s), config)
+    (first_s, last_s) = census.cast.times_s[census_indices[[0, -1]]]
+    surroundings = find_people_around(census, person.neighbours, person.silhouettes, (first_s, last_s), config)
     face_px = float(np.median(face_height_px(points, *census.size)))
-    subject = around.make_subject(boxes_to_array([face.box for face in faces]), face_px, census.content)
+    subject = surroundings.make_subject(boxes_to_array([face.box for face in faces]), face_px, census.content)
 
-    def measure(crop: CropWindow) -> dict[str, float]:
-        (width, height), (_, _, w, h) = census.size, census.content
+    def measure_crop(crop: CropWindow) -> dict[str, float]:
+        # Estimate the head pose for a camera that looks at the centre of the crop.
+        width, height = census.size
+        _, _, w, h = census.content
         centred = (points * [width, height, width] - [crop.x + crop.w / 2, crop.y + crop.h / 2, 0]) / [w, h, w]
         pose = metric_landmarks(centred + np.array([0.5, 0.5, 0]), w, h, canonical, only=[0]).pose
-        free = math.ceil(len(looks) / 20)  # so many may lie above the 95th percentile
+        num_outliers = math.ceil(len(census_indices) / 20)  # This many frames may lie above the 95th percentile.
         yaw_deg = np.sort(np.abs(head_pose_deg(pose)[:, 0])).tolist()
-        turned = {"yaw_p95_deg": yaw_deg[-1 - free], "yaw_p10_deg": yaw_deg[0]}
-        return SubjectCrop(crop, subject, around, True, export.framing == "auto").statistics | turned
+        yaw_statistics = {"yaw_p95_deg": yaw_deg[-1 - num_outliers], "yaw_p10_deg": yaw_deg[0]}
+        return SubjectCrop(crop, subject, surroundings, True, export.framing == "auto").statistics | yaw_statistics
 
-    best = frame_subject(name, subject, around, export, config)
-    yield measure((blamed := blame_enlargement(best, export, config)).crop)
+    best = frame_subject(crop_seed, subject, surroundings, export, config)
+    yield measure_crop((blamed := blame_enlargement(best, export, config)).crop)
     if blamed is not best:
-        yield measure(best.crop)
+        yield measure_crop(best.crop)
     for size in export.all_sizes:
         if size != best.crop.size:
-            yield measure(choose_subject_crop(name, subject, around, export.with_sizes(size), config))
+            yield measure_crop(choose_subject_crop(crop_seed, subject, surroundings, export.with_sizes(size), config))

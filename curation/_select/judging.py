@@ -1,4 +1,9 @@
-"""Applies the measures to the windows of one followed face."""
+"""Run the measures on the windows of one tracked face, and apply the rules to the results.
+
+A *window* is a range of analysed frames that can become a sample. A *measure* is a plug-in that computes statistics of
+a window, often with a neural network, and its *limits* become rules (filters). The statistics are named after their
+columns in the *ledger*, the table of per-clip results.
+"""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import nullcontext
@@ -22,12 +27,14 @@ from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 
-_FIRST, _COSTLY = {"picture"}, {"company", "cover"}
-"""The measure whose rules come first, and the measures that are not worth their time once a window is lost."""
+_FIRST_MEASURES = {"picture"}
+"""The measures that run before all others, because their rules come first."""
+_COSTLY_MEASURES = {"company", "cover"}
+"""The measures that are too slow to be worth running on a window that is already rejected."""
 
 
 class WindowMeasure(Protocol):
-    """A measure as a judge calls it: :class:`Ready`, or :class:`StoredMeasure`."""
+    """The interface through which a judge calls a measure. ``LoadedMeasure`` and :class:`StoredMeasure` implement it."""
 
     @property
     def name(self) -> str:
@@ -35,17 +42,29 @@ class WindowMeasure(Protocol):
 
     @property
     def has_limits(self) -> bool:
-        """Whether it could reject a window."""
+        """Whether the measure declares limits, and so could reject a window."""
 
     def __call__(self, window: SourceWindow) -> dict[str, float]:
-        """Its statistics, by ledger column."""
+        """Return the measure's statistics of a window, by ledger column."""
 
     def find_word_spans(self, shot: Shot) -> np.ndarray | None:
-        """When the words of ``shot`` begin and end, ``[N, 2]``; None if it does not know."""
+        """Return the start and end times of the words in ``shot``, ``[N, 2]``, or None if the measure does not know them."""
 
 
 class WindowJudge:
-    """Judges windows of ``clip``, which has these ``statistics``. ``others`` show the other people in the picture."""
+    """Measures the windows of one tracked face, and checks them against the rules.
+
+    Args:
+        clip: The tracked face.
+        probed: The metadata of the source file.
+        statistics: The statistics that all windows of this face share. A window's own statistics take precedence.
+        clock: Records how long each step takes.
+        all_statistics: Run every measure, even on a window that is already rejected.
+        others: The tracks of the other people in the frame.
+        hear: Finds the audio source of a shot's voice. Without it, the video's audio is read unchanged.
+        on_taken: A callback for accepted windows. The judge only stores it for the code that accepts them.
+        prober: Checks the crop of a passing window for overlays, such as logos. Without it, that check is skipped.
+    """
 
     def __init__(
         self,
@@ -64,7 +83,7 @@ class WindowJudge:
         prober: CropProber | None = None,
     ) -> None:
         self.on_taken = on_taken
-        """Is told of a window as soon as it is taken, while its frames are still in memory."""
+        """Called with each window as soon as it is accepted, while its frames are still in memory."""
         self.clip = clip
         self.statistics = statistics
         self.config = config
@@ -72,73 +91,93 @@ class WindowJudge:
         self._reader = reader
         self.clock = clock
         self._prober = prober
-        defers = config.analysis.defer_others
-        costly = {*_COSTLY, SPEAKER_MEASURE} if defers else _COSTLY
-        first, self._costly = (_list_packaged_measures(config) & names for names in (_FIRST, costly))
-        self._measures = sorted(measures, key=lambda measure: measure.name not in first)
+
+        defers_others = config.analysis.defer_others
+        costly_names = {*_COSTLY_MEASURES, SPEAKER_MEASURE} if defers_others else _COSTLY_MEASURES
+        first_names, self._costly = (
+            _list_packaged_measures(config) & names for names in (_FIRST_MEASURES, costly_names)
+        )
+        self._measures = sorted(measures, key=lambda measure: measure.name not in first_names)
         self._all_statistics = all_statistics
-        self._others = cache(lambda: others if defers and isinstance(others, Sequence) else list(others))
+
+        # Listing the other people may track their faces, so it is put off until they are needed.
+        self._others = cache(lambda: others if defers_others and isinstance(others, Sequence) else list(others))
         self._notes: dict[tuple[int, int], tuple[list[float] | None, dict[str, str]]] = {}
+        """The text boxes and text results of each measured window, keyed by its ``(start, stop)``."""
 
     @property
     def unmeasured_spans(self) -> list[UnmeasuredSpan]:
-        """Where a measure was only guessed so far."""
-        checks = (each for each in (*self._measures, self._prober) if isinstance(each, StoredMeasure | CropProber))
-        return [each for check in checks for each in check.unseen]
+        """The time spans for which the result of a measure or of the overlay check has only been guessed so far."""
+        checks = (check for check in (*self._measures, self._prober) if isinstance(check, StoredMeasure | CropProber))
+        return [span for check in checks for span in check.unseen]
 
     def find_failed_rule(self, window: Candidate) -> Rejected | None:
-        """The first rule that ``window`` breaks, as far as it is measured."""
+        """Return the first rule that ``window`` fails, or None. Rules whose statistics are not measured yet are skipped."""
         return first_failure({**self.statistics, **window.statistics}, self.config)
 
     def export_duration_s(self, window: Candidate) -> float:
-        """The seconds of the clip that is exported from ``window``; 0 if that is not known."""
+        """Return the duration of the clip that is exported from ``window``, or 0 if it is not known."""
         if len(self.config.export.frames) < 2:
             return self.config.export.seconds
         span_s = self.clip.sampling._span_s(window.start, window.stop, self.statistics["source_fps"])
         return compute_export_duration_s(window.stop - window.start, span_s, self.config)
 
     def run_measures(self, window: Candidate) -> dict[str, float]:
-        """The statistics of the window that take long."""
+        """Run the measures on a window, and return the statistics that they and the audio checks produce.
+
+        Once these statistics fail a rule, the remaining measures that are costly or have no limits are skipped, unless
+        the judge was created with ``all_statistics``. Results that are not numbers are kept for
+        :meth:`attach_annotations`.
+        """
         with self.clock.step("sound") if self.config.voice.find else nullcontext():
             config = self.config
             view = self._shots.get_source_window(window, self._reader)
-        view.clip_s, view.longer_s, view.others = self.export_duration_s(window), config.window.longer_s, self._others()
-        late: dict[str, float] = {}
+        view.clip_s = self.export_duration_s(window)
+        view.longer_s = config.window.longer_s
+        view.others = self._others()
+
+        statistics: dict[str, float] = {}
         if config.voice.find and config.sound.required:
-            late["no_audio"] = float(not view.shot.probed.has_audio)
+            statistics["no_audio"] = float(not view.shot.probed.has_audio)
         if gain_db := view.shot._hearing.gain_db:
-            late["audio_gain_db"] = gain_db
+            statistics["audio_gain_db"] = gain_db
+
         for measure in self._measures:
             is_wanted = self._all_statistics or (measure.has_limits and measure.name not in self._costly)
-            if not is_wanted and first_failure(late, config):
+            if not is_wanted and first_failure(statistics, config):
                 continue
             with self.clock.step(measure.name):
-                late |= measure(view)
-            view.audio_moved_s = get_audio_delay_ms(replace(window, statistics=late), config) / 1000
+                statistics |= measure(view)
+            view.audio_moved_s = get_audio_delay_ms(replace(window, statistics=statistics), config) / 1000
         self._notes[window.start, window.stop] = view.text_boxes, view.texts
-        return late
+        return statistics
 
     def attach_annotations(self, window: Candidate) -> Candidate:
-        """A window that was measured, with what the measures found besides numbers."""
+        """Return ``window`` with its text boxes, text results and voice source. :meth:`run_measures` must have run on it."""
         text_boxes, texts = self._notes[window.start, window.stop]
         return replace(
             window, text_boxes=text_boxes, texts=texts, _hearing=self._shots.locate_window(window)[0]._hearing
         )
 
     def measure_and_reframe(self, window: Candidate) -> Candidate:
-        """``window`` with all that the measures find. If it passes, the probe checks its crop, and may move it."""
+        """Return ``window`` with the results of the measures added.
+
+        If it passes the rules and the judge has a prober, its crop is then checked for overlays and may be moved. A
+        reframed window is measured again, unless it already fails a rule.
+        """
         window = self._add_measures(window)
         if self._prober is None or self.find_failed_rule(window):
             return window
         with self.clock.step("overlays"):
-            moved = self._prober.reframe(window)
-        return moved if moved is window or self.find_failed_rule(moved) else self._add_measures(moved)
+            reframed = self._prober.reframe(window)
+        return reframed if reframed is window or self.find_failed_rule(reframed) else self._add_measures(reframed)
 
     def _add_measures(self, window: Candidate) -> Candidate:
+        """Run the measures, and return ``window`` with their statistics and annotations."""
         return self.attach_annotations(replace(window, statistics=window.statistics | self.run_measures(window)))
 
     def accept_if_passing(self, window: Candidate) -> Candidate | None:
-        """``window``, complete, if it breaks no rule."""
+        """Return the measured, and possibly reframed, window if it passes every rule. Otherwise return None."""
         if (
             self.find_failed_rule(window) is None
             and self.find_failed_rule(window := self.measure_and_reframe(window)) is None
@@ -147,7 +186,11 @@ class WindowJudge:
         return None
 
     def get_word_spans(self, window: Candidate) -> np.ndarray | None:
-        """When the words around a complete ``window`` are heard in its sample: ``[N, 2]``. None if that is not known."""
+        """Return the start and end times of the words in the shot of a measured window, ``[N, 2]``.
+
+        The times include the delay by which the sample's audio is shifted for lip sync. The result is None if no
+        measure knows the words, or if somebody else is heard in the window.
+        """
         if describe_other_voice(window.statistics):
             return None
         for measure in self._measures:
@@ -157,7 +200,10 @@ class WindowJudge:
         return None
 
     def attach_longer_window(self, window: Candidate) -> Candidate:
-        """``window`` with the first of the longer ones around it that passes, if ``window.longer_s`` asks for that."""
+        """Return ``window`` with ``longer`` set to the first longer window around it that passes, if there is one.
+
+        The window is returned unchanged if ``window.longer_s`` is 0 in the configuration.
+        """
         if not self.config.window.longer_s:
             return window
         passing = filter(None, map(self.accept_if_passing, longer_candidates(self.clip, window, self.config)))

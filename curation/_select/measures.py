@@ -1,4 +1,13 @@
-"""The measures of a run as selection calls them: through the stored analysis, so that no window is measured twice."""
+"""Wrap the measures of a run in a cache, so that no window is measured twice.
+
+A *measure* is a plug-in that computes statistics of a *window*, a range of frames of one tracked face (a *lane*). Its
+*limits* become rules. The cache is the *store*, the stored analysis of a clip, where each result is keyed by a hash of
+what it depends on.
+
+Selection can also run from the store alone, without footage or models, to predict the effect of other settings. A
+result that is missing from the store is then guessed, and reported as an :class:`UnmeasuredSpan` if it could affect the
+selection.
+"""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -21,12 +30,22 @@ from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.weights._own import WeightsConfig, list_measure_weights
 
 _NOSE_LANDMARK = 1
-_MAX_NOSE_DISTANCE = 0.05  # distance of two noses, as a share of the frame
+"""The index of the landmark on the nose, whose position tells the faces in a frame apart."""
+_MAX_NOSE_DISTANCE = 0.05
+"""Two results belong to the same face if their noses are at most this far apart in x and y, as a fraction of the frame."""
 
 
 @dataclass(frozen=True)
 class StoredMeasureResult:
-    """What the ``measure`` gave for the time ``[t0_s, t1_s)`` of the face whose ``nose`` is there, as shares of the frame."""
+    """The result of one measure on the window that covers the time ``[t0_s, t1_s)``.
+
+    Attributes:
+        measure: The name of the measure.
+        nose: The mean x and y of the nose, as fractions of the frame. It identifies the face.
+        numbers: The statistics, by column name.
+        texts: The text results, by column name.
+        text_boxes: Where text was found, or None if this measure did not set the boxes.
+    """
 
     measure: str
     t0_s: float
@@ -38,18 +57,22 @@ class StoredMeasureResult:
 
 
 def _decode_result(row: Row) -> StoredMeasureResult:
+    """Convert a row of :data:`MEASURES_TABLE` back into a result."""
     boxes = None if row["text_boxes"] is None else row["text_boxes"].tolist()
-    where = row["t0_s"], row["t1_s"], row["nose"].tolist()
-    return StoredMeasureResult(row["measure"], *where, dict(row["numbers"]), dict(row["texts"]), boxes)
+    return StoredMeasureResult(
+        row["measure"], row["t0_s"], row["t1_s"], row["nose"].tolist(), dict(row["numbers"]), dict(row["texts"]), boxes
+    )
 
 
-def _encode_heard(heard: WhisperResult) -> Row:
-    texts = [word.text for word in heard.words]
-    times_s = np.array([word[1:] for word in heard.words], np.float64)
-    return {**vars(heard), "words": texts, "times_s": times_s}
+def _encode_transcript(transcript: WhisperResult) -> Row:
+    """Convert Whisper's result into a row of :data:`WORDS`."""
+    texts = [word.text for word in transcript.words]
+    times_s = np.array([word[1:] for word in transcript.words], np.float64)
+    return {**vars(transcript), "words": texts, "times_s": times_s}
 
 
-def _decode_heard(row: Row) -> WhisperResult:
+def _decode_transcript(row: Row) -> WhisperResult:
+    """Convert a row of :data:`WORDS` back into Whisper's result."""
     words = (
         TimedWord(text, *span) for text, span in zip(row["words"], row["times_s"].reshape(-1, 2).tolist(), strict=True)
     )
@@ -72,6 +95,7 @@ MEASURES_TABLE: AnalysisTable[StoredMeasureResult] = AnalysisTable(
     vars,
     _decode_result,
 )
+"""The table of the store that holds one result per measure and window."""
 WORDS: AnalysisTable[WhisperResult] = AnalysisTable(
     "words",
     1,
@@ -82,10 +106,10 @@ WORDS: AnalysisTable[WhisperResult] = AnalysisTable(
         "probabilities": _DOUBLES,
         "no_speech": pa.bool_(),
     },
-    _encode_heard,
-    _decode_heard,
+    _encode_transcript,
+    _decode_transcript,
 )
-"""What Whisper heard in a piece of audio. The pieces of a shot are the same for all its windows."""
+"""The table of Whisper's transcripts, one per chunk of audio. All windows of a shot use the same chunks."""
 SPEECH: AnalysisTable[np.ndarray | None] = AnalysisTable(
     "speech",
     1,
@@ -93,24 +117,30 @@ SPEECH: AnalysisTable[np.ndarray | None] = AnalysisTable(
     lambda spans_s: {"spans_s": spans_s},
     lambda row: None if row["spans_s"] is None else row["spans_s"].reshape(-1, 2),
 )
-"""When the words of a shot are spoken."""
+"""The table of the start and end times of the words in each shot, ``[N, 2]``."""
 
 
 @dataclass(frozen=True)
-class _Kind:
-    """What the settings say of a measure. ``identity`` has all that its results depend on besides the window."""
+class _MeasureSpec:
+    """What the configuration says about a measure. This is known without loading the measure.
+
+    Attributes:
+        identity: Everything that the measure's results depend on besides the window. It is part of the cache key.
+        has_limits: Whether the measure declares any limits.
+        is_ours: Whether the measure comes with Faceloom. A user's measure may have the same name as one of those.
+    """
 
     name: str
     identity: object
     has_limits: bool
     decides: bool
-    """Whether one of its limits can be broken."""
+    """Whether any of its limits can fail with the configured thresholds."""
     is_ours: bool
 
 
 @dataclass(frozen=True)
 class UnmeasuredSpan:
-    """A time on the source's clock that a ``measure`` would have to see, and has not."""
+    """A time span, in the source's timestamps, for which the named measure has no stored result and could not be run."""
 
     measure: str
     t0_s: float
@@ -119,12 +149,18 @@ class UnmeasuredSpan:
 
 @dataclass
 class StoredMeasure:
-    """One measure, for one lane. If it is not ``ready``, it guesses what the ``store`` lacks, and notes that in ``unseen``.
+    """One measure for one lane, with its results cached in the store.
 
-    The guess is the stored result of the same face that overlaps the window most. Without one, the window passes.
+    If a result is missing and the store has no footage, it is guessed from the stored result of the same face that
+    overlaps the window most. If there is none, the measure returns no statistics, so the window passes its rules.
+
+    Attributes:
+        kind: The measure's name and cache identity.
+        ready: The loaded measure, or None if only stored results are used.
+        unseen: Collects the time spans for which a missing result could affect the selection.
     """
 
-    kind: _Kind
+    kind: _MeasureSpec
     ready: LoadedMeasure | None
     store: AnalysisStore
     unseen: list[UnmeasuredSpan] = field(default_factory=list)
@@ -136,34 +172,40 @@ class StoredMeasure:
 
     @property
     def has_limits(self) -> bool:
-        """Whether it could reject a window."""
+        """Whether the measure declares limits, and so could reject a window."""
         return self.kind.has_limits
 
     def __call__(self, window: SourceWindow) -> dict[str, float]:
-        """As :class:`LoadedMeasure`."""
-        if self._transcribes:  # Whisper's work is stored; cutting a window's words out of that costs nothing
-            return {} if self._listener is None else self._listener(window)
-        t0_s = float(window.shot.times_s[window.start])
-        where = (
-            t0_s,
-            t0_s + window.length / window.fps,
-            window.record.points[:, _NOSE_LANDMARK, :2].mean(axis=0).tolist(),
-        )
+        """Return the measure's statistics of a window by column name, and also record its results on ``window``."""
+        # Only Whisper's output is cached for a transcript, because extracting one window's words from it is cheap.
+        if self._is_transcript:
+            return {} if self._cached_transcriber is None else self._cached_transcriber(window)
 
-        def measure() -> StoredMeasureResult:
+        t0_s = float(window.shot.times_s[window.start])
+        t1_s = t0_s + window.length / window.fps
+        nose = window.record.points[:, _NOSE_LANDMARK, :2].mean(axis=0).tolist()
+
+        def compute_result() -> StoredMeasureResult:
             assert self.ready is not None
-            boxes = window.text_boxes
+            previous_boxes = window.text_boxes
             numbers, texts = self.ready.compute_results(window)
             return StoredMeasureResult(
-                self.name, *where, numbers, texts, None if window.text_boxes is boxes else window.text_boxes
+                self.name,
+                t0_s,
+                t1_s,
+                nose,
+                numbers,
+                texts,
+                None if window.text_boxes is previous_boxes else window.text_boxes,
             )
 
         try:
-            result = self.store.get(MEASURES_TABLE, [self.kind.identity, self._get_window_key(window)], measure)
+            result = self.store.get(MEASURES_TABLE, [self.kind.identity, self._get_window_key(window)], compute_result)
         except NotAnalysed:
             if self.kind.decides:
-                self.unseen.append(UnmeasuredSpan(self.name, *where[:2]))
-            result = self._guess(*where)
+                self.unseen.append(UnmeasuredSpan(self.name, t0_s, t1_s))
+            result = self._guess_result(t0_s, t1_s, nose)
+
         window.texts.update(result.texts)
         window._statistics.update(result.numbers)
         if result.text_boxes is not None:
@@ -171,12 +213,15 @@ class StoredMeasure:
         return dict(result.numbers)
 
     def find_word_spans(self, shot: Shot) -> np.ndarray | None:
-        """As :meth:`Ready.find_word_spans`."""
-        if not self._transcribes:
+        """Return the start and end times of the words in ``shot``, ``[N, 2]``, or None if they are not known.
+
+        The transcript measure also writes them to the store, and reads them from there when it is not loaded.
+        """
+        if not self._is_transcript:
             return None if self.ready is None else self.ready.find_word_spans(shot)
-        inputs = [self.kind.identity, shot.times_s, shot.fps, *_how_heard(shot)]
-        if self._listener is not None:
-            return self.store.record_result(SPEECH, inputs, self._listener.find_word_spans(shot))
+        inputs = [self.kind.identity, shot.times_s, shot.fps, *_get_voice_source_key(shot)]
+        if self._cached_transcriber is not None:
+            return self.store.record_result(SPEECH, inputs, self._cached_transcriber.find_word_spans(shot))
         try:
             return self.store.get(SPEECH, inputs, lambda: None)
         except NotAnalysed:
@@ -186,101 +231,138 @@ class StoredMeasure:
             return None
 
     @property
-    def _transcribes(self) -> bool:
+    def _is_transcript(self) -> bool:
+        """Whether this is Faceloom's own ``transcript`` measure."""
         return self.kind.is_ours and self.name == "transcript"
 
     @cached_property
-    def _listener(self) -> LoadedMeasure | None:
-        """The measure ``transcript``, with a Whisper that asks the store first."""
+    def _cached_transcriber(self) -> LoadedMeasure | None:
+        """The ``transcript`` measure, with its calls of Whisper cached in the store. None if the measure is not loaded."""
         if self.ready is None:
             return None
         tools: TranscriptionTools = self.ready.measure.loaded
 
-        def hear(audio: np.ndarray, language: str | None) -> WhisperResult:
+        def transcribe(audio: np.ndarray, language: str | None) -> WhisperResult:
             return self.store.get(WORDS, [self.kind.identity, audio, language], lambda: tools.whisper(audio, language))
 
-        return replace(self.ready, measure=self.ready.measure.using(replace(tools, whisper=hear)))
+        return replace(self.ready, measure=self.ready.measure.using(replace(tools, whisper=transcribe)))
 
     def _get_window_key(self, window: SourceWindow) -> list[object]:
-        """All of ``window`` that the measure can see. Those that ignore the crop serve every size and framing."""
-        frames = [_digest_of(window.shot), window.start, window.length]
+        """Return the properties of ``window`` that this measure's result depends on, for use in the cache key.
+
+        The crop is left out for measures that ignore it, so that their results can be reused for every size and framing.
+        """
+        frames_key = [_hash_shot(window.shot), window.start, window.length]
         if self.kind.is_ours and self.name in ("hands", "backlight", "cover", "picture"):
-            return [*frames, window.shot._panel] if self.name == "picture" and window.shot._panel else frames
+            return [*frames_key, window.shot._panel] if self.name == "picture" and window.shot._panel else frames_key
         if self.kind.is_ours and self.name == "company" and window.shot._is_alone:
-            return [*frames, False, window.crop]
+            return [*frames_key, False, window.crop]
         if self.kind.is_ours and self.name == "company" and isinstance(window.others, OtherPeople):
-            return [*frames, bool(window.others), window.crop]  # so that nobody is followed for it
-        heard = [*frames, [*map(_digest_of, window.others)]]
+            # This avoids tracking the other people just for the key.
+            return [*frames_key, bool(window.others), window.crop]
+        audio_key = [*frames_key, [*map(_hash_shot, window.others)]]
         if not (self.kind.is_ours and self.name in ("text", "words")):
-            heard += _how_heard(window.shot)
+            audio_key += _get_voice_source_key(window.shot)
         if self.kind.is_ours and self.name in ("sound", "speaker", "acoustics"):
-            return heard
-        return [*heard, window.crop, window.clip_s, window.longer_s, window.audio_moved_s]
+            return audio_key
+        return [*audio_key, window.crop, window.clip_s, window.longer_s, window.audio_moved_s]
 
     @cached_property
     def _earlier(self) -> list[StoredMeasureResult]:
-        return [each for each in self.store.list_earlier_results(MEASURES_TABLE) if each.measure == self.name]
+        """All results of this measure that the earlier build stored for the clip."""
+        return [result for result in self.store.list_earlier_results(MEASURES_TABLE) if result.measure == self.name]
 
-    def _guess(self, t0_s: float, t1_s: float, nose: list[float]) -> StoredMeasureResult:
-        def shared_s(each: StoredMeasureResult) -> float:
-            return min(t1_s, each.t1_s) - max(t0_s, each.t0_s)
+    def _guess_result(self, t0_s: float, t1_s: float, nose: list[float]) -> StoredMeasureResult:
+        """Return the stored result of the same face that overlaps the time span most.
 
-        near = (each for each in self._earlier if 2 * shared_s(each) >= t1_s - t0_s)
-        same = (each for each in near if np.abs(np.subtract(each.nose, nose)).max() <= _MAX_NOSE_DISTANCE)
-        return max(same, key=shared_s, default=StoredMeasureResult(self.name, t0_s, t1_s, nose, {}, {}, None))
+        It must cover at least half of the span. If no result does, an empty one is returned.
+        """
+
+        def overlap_s(result: StoredMeasureResult) -> float:
+            return min(t1_s, result.t1_s) - max(t0_s, result.t0_s)
+
+        overlapping = (result for result in self._earlier if 2 * overlap_s(result) >= t1_s - t0_s)
+        same_face = (
+            result for result in overlapping if np.abs(np.subtract(result.nose, nose)).max() <= _MAX_NOSE_DISTANCE
+        )
+        return max(same_face, key=overlap_s, default=StoredMeasureResult(self.name, t0_s, t1_s, nose, {}, {}, None))
 
 
 def create_measure_factory(
     store: AnalysisStore, config: CurationConfig, ready: Sequence[LoadedMeasure] | None
 ) -> Callable[[], list[StoredMeasure]]:
-    """Gives each lane the measures of ``config`` in the order of their rules. Without ``ready`` ones, none is run."""
-    loaded = {each.name: each for each in ready or ()}
-    kinds = [kind for kind in _kinds(config) if ready is None or kind.name in loaded]
-    return lambda: [StoredMeasure(kind, loaded.get(kind.name), store) for kind in kinds]
+    """Return a function that creates a fresh list of cached measures for a lane, in the order in which they are
+    configured.
+
+    Args:
+        ready: The loaded measures; any others are left out. If None, all enabled measures are included, but they only
+            read the store.
+    """
+    loaded_by_name = {measure.name: measure for measure in ready or ()}
+    specs = [spec for spec in _iter_measure_specs(config) if ready is None or spec.name in loaded_by_name]
+    return lambda: [StoredMeasure(spec, loaded_by_name.get(spec.name), store) for spec in specs]
 
 
-def _kinds(config: CurationConfig) -> Iterator[_Kind]:
+def _iter_measure_specs(config: CurationConfig) -> Iterator[_MeasureSpec]:
+    """Yield the specification of each enabled built-in measure, and then of each measure that was added to the run.
+
+    Thresholds are left out of the identity, so that stored results stay valid when only a limit changes.
+    """
     for measure in built_in(config).values():
         if measure.wanted_by:
             settings = values(measure)
-            measuring = {name: settings[name] for name, (_, stale) in measure._effects.items() if stale}
+            result_settings = {name: settings[name] for name, (_, stale) in measure._effects.items() if stale}
             identity: list[object] = [
                 measure.name,
                 measure.revision,
-                measuring,
-                _weights(type(measure), measure.model_dump_json(), config.weights),
+                result_settings,
+                _hash_weights(type(measure), measure.model_dump_json(), config.weights),
                 *config.weights.hash_refits(
                     *list_measure_weights(measure.name)
-                ),  # turns use them even with a user's fit
+                ),  # Speaker turns use these weights even if the user supplies a fitted model.
             ]
-            decides = any(_can_fail(limit, settings[limit.setting], measure.statistics) for limit in measure.limits)
-            yield _Kind(measure.name, identity, has_limits=True, decides=decides, is_ours=True)
+            can_reject = any(_can_fail(limit, settings[limit.setting], measure.statistics) for limit in measure.limits)
+            yield _MeasureSpec(measure.name, identity, has_limits=True, decides=can_reject, is_ours=True)
+
     for declared in declarations(config):
-        given: dict[str, Any] = leaves(config.measures.get(declared.name, {}))
-        measuring = {name: value for name, value in given.items() if name not in declared.thresholds}
-        identity = [declared.name, declared.revision, measuring, declared.code, declared.weights]
-        if not declared.code:  # what-if asks for other versions under the dataset's declarations
+        measure_settings: dict[str, Any] = leaves(config.measures.get(declared.name, {}))
+        result_settings = {name: value for name, value in measure_settings.items() if name not in declared.thresholds}
+        identity = [declared.name, declared.revision, result_settings, declared.code, declared.weights]
+
+        # The `what-if` command tries other versions of the weights while keeping the dataset's declarations, so the
+        # versions must be added separately.
+        if not declared.code:
             identity += config.weights.hash_refits(*list_measure_weights(declared.name))
-        decides = any(_can_fail(limit, given.get(limit.setting), declared.statistics) for limit in declared.limits)
-        yield _Kind(declared.name, identity, bool(declared.limits), decides, is_ours=not declared.code)
+        can_reject = any(
+            _can_fail(limit, measure_settings.get(limit.setting), declared.statistics) for limit in declared.limits
+        )
+        yield _MeasureSpec(declared.name, identity, bool(declared.limits), can_reject, is_ours=not declared.code)
 
 
 def _can_fail(limit: Limit, threshold: float | None, statistics: Mapping[str, tuple[str, str]]) -> bool:
+    """Return whether a limit can reject anything. It cannot if it is unset, or if it caps a fraction at 1 or more."""
     unit, _ = statistics[limit.statistic]
     return threshold is not None and not (unit == "share" and limit.at_most and threshold >= 1)
 
 
 @cache
-def _weights(kind: type[Measure], settings: str, versions: WeightsConfig) -> list[str]:
-    return kind.model_validate_json(settings)._with_versions(versions).weight_hashes()
+def _hash_weights(kind: type[Measure], settings_json: str, versions: WeightsConfig) -> list[str]:
+    """Return the hashes of the weights that a measure uses. Its settings are passed as JSON so that the call can be
+    cached.
+    """
+    return kind.model_validate_json(settings_json)._with_versions(versions).weight_hashes()
 
 
-def _how_heard(shot: Shot) -> list[object]:
-    """Nothing for audio that is heard as it is, so that what earlier versions stored of it still serves."""
-    return [how] if (how := shot._hearing.to_meta()) else []
+def _get_voice_source_key(shot: Shot) -> list[object]:
+    """Return the part of a cache key that describes how the shot's audio is read.
+
+    It is empty for audio that is read unchanged, so that results stored by earlier releases remain valid.
+    """
+    return [voice_source] if (voice_source := shot._hearing.to_meta()) else []
 
 
-def _digest_of(shot: Shot) -> str:
+def _hash_shot(shot: Shot) -> str:
+    """Return a hash of the shot's frame times, frame size and landmarks. It is cached in ``shot.memo``."""
     if "_digest" not in shot.memo:
         record = shot.record
         shot.memo["_digest"] = hash_inputs(

@@ -1,4 +1,7 @@
-"""Moves windows a little, so that their exported clips do not begin or end in the middle of a word."""
+"""Shift windows slightly, so that their exported clips do not start or end in the middle of a word.
+
+A *window* is a range of analysed frames of one tracked face that becomes a sample.
+"""
 
 from collections.abc import Callable, Sequence
 
@@ -9,55 +12,78 @@ from faceloom.curation._select.window import _MAX_OVERLAP_FRACTION, _count_overl
 from faceloom.curation.config import CurationConfig
 from faceloom.shards.schema import FRAMES
 
-_REACH_S = 1.0
-_TRIES = 3
-"""Positions that are judged for a window, because each costs as much as the window did."""
+_MAX_SHIFT_S = 1.0
+"""How far a window may be shifted in either direction."""
+_MAX_ATTEMPTS = 3
+"""The maximum number of new positions that are judged per window. Each costs as much as judging the window did."""
 
 
-def count_cut_words(starts_s: np.ndarray, seconds: float, spoken: np.ndarray) -> np.ndarray:
-    """How many of its two ends a clip of ``seconds`` has within the words ``spoken[N, 2]``, for each of ``starts_s[K]``."""
-    ends = np.stack([starts_s, starts_s + seconds])[..., None]
-    return np.asarray(((spoken[:, 0] < ends) & (ends < spoken[:, 1])).any(axis=-1).sum(axis=0))
+def count_cut_words(starts_s: np.ndarray, seconds: float, word_spans_s: np.ndarray) -> np.ndarray:
+    """Return how many of a clip's two ends (0, 1 or 2) fall inside a word, for each possible start time.
+
+    Args:
+        starts_s: The start times to try, ``[K]``.
+        seconds: The duration of the clip.
+        word_spans_s: The start and end time of each word, ``[N, 2]``.
+    """
+    clip_ends_s = np.stack([starts_s, starts_s + seconds])[..., None]
+    return np.asarray(
+        ((word_spans_s[:, 0] < clip_ends_s) & (clip_ends_s < word_spans_s[:, 1])).any(axis=-1).sum(axis=0)
+    )
 
 
 def shift_windows_to_pauses(
     windows: Sequence[Candidate],
     clip: FollowedClip,
     config: CurationConfig,
-    spoken: Callable[[Candidate], np.ndarray | None],
-    judged: Callable[[Candidate], Candidate | None],
-    clip_s: Callable[[Candidate], float],
+    get_word_spans: Callable[[Candidate], np.ndarray | None],
+    accept_if_passing: Callable[[Candidate], Candidate | None],
+    get_duration_s: Callable[[Candidate], float],
 ) -> list[Candidate]:
-    """``windows``, each at the nearest position in its shot where it cuts the fewest words.
+    """Return the windows, each moved within its shot to the nearest position at which its clip cuts the fewest words.
 
-    ``spoken`` gives the times ``[N, 2]`` of the words around a window, if they are known. ``judged`` gives a window with all
-    its statistics, or None if it breaks a rule. ``clip_s`` gives the seconds of its clip. Windows overlap no more than they
-    may.
+    A window stays where it is if its words are unknown, or if none of the better positions that are tried passes the
+    rules. A move never makes two windows overlap by more than half a sample.
+
+    Args:
+        get_word_spans: Returns the start and end times of the words around a window, ``[N, 2]``, or None if unknown.
+        accept_if_passing: Returns a window with all its statistics, or None if it fails a rule.
+        get_duration_s: Returns the duration of the clip that is exported from a window.
     """
-    result = list(windows)
-    found = clip.track.record.found & clip.clear
+    shifted_windows = list(windows)
+    is_usable = clip.track.record.found & clip.clear
     shots = clip.shots(config.character.max_gap)
-    reach = round(_REACH_S * clip.sampling.fps)
-    for number, window in enumerate(windows):
-        if (words := spoken(window)) is None:
+    max_shift = round(_MAX_SHIFT_S * clip.sampling.fps)
+    for index, window in enumerate(windows):
+        if (words := get_word_spans(window)) is None:
             continue
         shot = next((a, b) for a, b in shots if a <= window.start and window.stop <= b)
         length = window.stop - window.start
-        starts = np.arange(max(shot[0], window.start - reach), min(shot[1] - length, window.start + reach) + 1)
-        cut = dict(
-            zip(starts.tolist(), count_cut_words(clip.sampling.times_s[starts], clip_s(window), words), strict=True)
+        starts = np.arange(max(shot[0], window.start - max_shift), min(shot[1] - length, window.start + max_shift) + 1)
+        cuts_by_start = dict(
+            zip(
+                starts.tolist(),
+                count_cut_words(clip.sampling.times_s[starts], get_duration_s(window), words),
+                strict=True,
+            )
         )
-        others = [(other.start, other.stop) for other in result if other is not window]
-        better = [
+
+        # Try the positions that cut fewer words, the best and nearest first.
+        other_spans = [(other.start, other.stop) for other in shifted_windows if other is not window]
+        better_spans = [
             (start, start + length)
-            for start in sorted(cut, key=lambda start: (cut[start], abs(start - window.start)))
-            if cut[start] < cut[window.start]
-            and followed(found[start : start + length], config.character)
+            for start in sorted(cuts_by_start, key=lambda start: (cuts_by_start[start], abs(start - window.start)))
+            if cuts_by_start[start] < cuts_by_start[window.start]
+            and followed(is_usable[start : start + length], config.character)
             and all(
                 _count_overlapping_frames((start, start + length), other) <= _MAX_OVERLAP_FRACTION * FRAMES
-                for other in others
+                for other in other_spans
             )
         ]
-        tried = (judged(moved) for span in better[:_TRIES] for moved in _build_candidates(clip, shot, [span], config))
-        result[number] = next(filter(None, tried), window)
-    return result
+        attempts = (
+            accept_if_passing(moved)
+            for span in better_spans[:_MAX_ATTEMPTS]
+            for moved in _build_candidates(clip, shot, [span], config)
+        )
+        shifted_windows[index] = next(filter(None, attempts), window)
+    return shifted_windows

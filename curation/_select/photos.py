@@ -1,4 +1,8 @@
-"""The row of a photo, which has no window to select."""
+"""Create the result for a source that is a photo, and therefore has no window of frames to select.
+
+A photo is recorded as rejected, with one *stretch* (a time span with one outcome) per face. It may still be used as a
+*still*, a single training image, which is decided later by other rules.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -12,10 +16,14 @@ from faceloom.shards._format.photos import PHOTO_DURATION_S, PHOTO_RULE
 
 
 def select_photo(clip: Clip, faces: Sequence[tuple[float, ...]], config: CurationConfig) -> WindowSelection:
-    """A stretch for each of the ``faces``, which are shares of the photo. The rules for stills come later."""
+    """Return the selection of a photo: a rejection with one stretch per face, or a single stretch if there is no face.
+
+    Args:
+        faces: The face boxes, as fractions of the photo's size.
+    """
     statistics = {"duplicate": 1.0} if clip.duplicate_of else {PHOTO_RULE: 1.0} if faces else {"face_run_s": 0.0}
     rejected = first_failure(statistics, config)
     assert rejected is not None
-    nobody = Stretch(None, 0.0, PHOTO_DURATION_S, "rejected", **vars(rejected))
-    stretches = [replace(nobody, lane=number, face=face) for number, face in enumerate(faces)]
-    return WindowSelection(statistics, rejected, stretches=stretches or [nobody])
+    faceless_stretch = Stretch(None, 0.0, PHOTO_DURATION_S, "rejected", **vars(rejected))
+    stretches = [replace(faceless_stretch, lane=number, face=face) for number, face in enumerate(faces)]
+    return WindowSelection(statistics, rejected, stretches=stretches or [faceless_stretch])

@@ -1,4 +1,9 @@
-"""The last check of a crop: what the patch probe finds in it joins the lane's overlays, and the window is framed again."""
+"""Check the crop of a passing window for overlays that the analysis missed, and move the crop away from them.
+
+A *window* is a range of analysed frames of one tracked face. The *patch probe* is a linear classifier on DINOv2 patch
+features, which finds overlays such as logos in cropped frames. Its detections are added to the face's known overlays,
+so later windows avoid them too. They are cached in the *store*, the stored analysis of the clip.
+"""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
@@ -18,12 +23,18 @@ from faceloom.curation.crop._crop import render_window
 from faceloom.curation.footage.video import FrameReader
 from faceloom.curation.rules.table import first_failure
 
-_MOST_MOVES = 3
+_MAX_CROP_MOVES = 3
+"""How many times the crop of one window may be moved."""
 
 
 @dataclass
 class CropProber:
-    """Checks windows of ``clip``. Without a ``probe``, it guesses what the ``store`` lacks, and notes that in ``unseen``."""
+    """Checks the crops of one tracked face for overlays.
+
+    Attributes:
+        probe: The classifier. It may be None if the store has no footage; missing results are then guessed.
+        unseen: Collects the time spans whose result was guessed.
+    """
 
     clip: FollowedClip
     reader: FrameReader
@@ -32,52 +43,75 @@ class CropProber:
     config: CurationConfig
     unseen: list[UnmeasuredSpan] = field(default_factory=list)
     _settled: set[Span] = field(default_factory=set)
-    """The shots that keep their shape, because a window has passed in it."""
+    """The shots whose crop size may no longer change, because a window has already passed in that size."""
 
     def reframe(self, window: Candidate) -> Candidate:
-        """``window`` itself if its crop is clean. Else a new one, not yet measured, which may break the rule ``overlay``."""
+        """Return ``window`` itself if no overlay is found in its crop, and otherwise a newly framed window.
+
+        A new window lacks the results of the measures (scoring plug-ins), and may fail a rule such as ``overlay``.
+        """
         clip = self.clip
         config = self.config
         span = (window.start, window.stop)
-        shot = next(each for each in clip.shots(config.character.max_gap) if each[0] <= window.start < each[1])
-        for moves in range(_MOST_MOVES + 1):
-            if not any(found := self._find(window)):
+        shot = next(
+            shot_span
+            for shot_span in clip.shots(config.character.max_gap)
+            if shot_span[0] <= window.start < shot_span[1]
+        )
+        for num_moves in range(_MAX_CROP_MOVES + 1):
+            if not any(overlays := self._find_overlays(window)):
                 break
-            clip._probed_overlays.sure.extend(found.sure)
-            clip._probed_overlays.doubtful.extend(found.doubtful)
-            if found.sure and shot in clip._crop_size_by_shot and shot not in self._settled:
+            clip._probed_overlays.sure.extend(overlays.sure)
+            clip._probed_overlays.doubtful.extend(overlays.doubtful)
+            if overlays.sure and shot in clip._crop_size_by_shot and shot not in self._settled:
                 clip._crop_size_by_shot[shot] = _choose_shot_crop_size(clip, span, config)
-            kept = window.crop if moves == _MOST_MOVES else None  # no crop passes unchecked
-            before = window
-            window = _build_candidate(clip, WindowTrial(clip, shot, span, config, kept), config)
+
+            # Keep the crop in the last round, because a new one would pass without being checked.
+            fixed_crop = window.crop if num_moves == _MAX_CROP_MOVES else None
+            previous = window
+            window = _build_candidate(clip, WindowTrial(clip, shot, span, config, fixed_crop), config)
             if first_failure(window.statistics, config):
                 return window
-            if window.crop == before.crop:
+            if window.crop == previous.crop:
                 break
         self._settled.add(shot)
         return window
 
-    def _find(self, window: Candidate) -> ShotOverlays:
+    def _find_overlays(self, window: Candidate) -> ShotOverlays:
+        """Return the overlays that the probe finds in the window's crop, from the store if possible.
+
+        If the result is neither stored nor computable, guess that it consists of the clip's stored confident detections
+        that have not been added yet.
+        """
         sampling = self.clip.sampling
-        part = slice(window.start, window.stop)
+        frames = slice(window.start, window.stop)
         crop = window.crop
-        times_s = sampling.times_s[part]
-        indices = sampling.indices[part]
-        how = {"is_edited": bool(window._overlays), "is_strict": bool(self.clip._probed_overlays.sure)}
-        bare = replace(crop, x=crop._region[0], w=crop._region[2])  # our own bars are no surround
+        times_s = sampling.times_s[frames]
+        indices = sampling.indices[frames]
+        options = {"is_edited": bool(window._overlays), "is_strict": bool(self.clip._probed_overlays.sure)}
 
-        def show(at: np.ndarray) -> Iterable[np.ndarray]:
-            return (render_window(frame, bare) for frame in self.reader.frames(indices[at], keep=indices))
+        # Remove the crop's black padding, which the probe could mistake for the border around an inset image.
+        crop_without_bars = replace(crop, x=crop._region[0], w=crop._region[2])
 
-        def find() -> ShotOverlays:
+        def render_frames(positions: np.ndarray) -> Iterable[np.ndarray]:
+            return (
+                render_window(frame, crop_without_bars)
+                for frame in self.reader.frames(indices[positions], keep=indices)
+            )
+
+        def run_probe() -> ShotOverlays:
             assert self.probe is not None
-            return self.probe.find(show, times_s, crop._region, **how)
+            return self.probe.find(render_frames, times_s, crop._region, **options)
 
         try:
-            return self.store.get(PATCHES_TABLE, [times_s, crop, how, self.config.weights.hash_refits("patches")], find)
+            return self.store.get(
+                PATCHES_TABLE, [times_s, crop, options, self.config.weights.hash_refits("patches")], run_probe
+            )
         except NotAnalysed:
             self.unseen.append(
                 UnmeasuredSpan(PATCHES_TABLE.name, float(times_s[0]), float(times_s[-1]) + 1 / sampling.fps)
             )
-            stored = {box: None for each in self.store.list_earlier_results(PATCHES_TABLE) for box in each.sure}
-            return ShotOverlays([box for box in stored if box not in self.clip._probed_overlays.sure], [])
+            stored_boxes = {
+                box: None for result in self.store.list_earlier_results(PATCHES_TABLE) for box in result.sure
+            }
+            return ShotOverlays([box for box in stored_boxes if box not in self.clip._probed_overlays.sure], [])

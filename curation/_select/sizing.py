@@ -1,4 +1,9 @@
-"""Chooses a crop among the sizes of an export, falls back on the small size, and tells when only enlargement is at fault."""
+"""Choose a crop among the configured sizes, and detect when only the limit on upscaling prevents a good one.
+
+The *subject* is the head that a crop must show during a window of frames, and its *surroundings* are what the crop
+should leave out, such as other people and overlays. If no regular size passes the rules, ``export.small_size`` is the
+fallback.
+"""
 
 import math
 from dataclasses import replace
@@ -14,77 +19,99 @@ from faceloom.curation.crop._surroundings import Surroundings
 from faceloom.curation.crop._upright import narrow_bars
 from faceloom.curation.rules.table import first_failure
 
-_LOOSER = (1.0, 1.15, 1.35, 2.0)
-"""Factors on ``crop.max_upscale``. A crop that needs more than the last is not worth suggesting."""
+_UPSCALE_LIMIT_FACTORS = (1.0, 1.15, 1.35, 2.0)
+"""The factors by which ``crop.max_upscale`` is relaxed on trial. A crop that needs more than the last is not worth
+suggesting.
+"""
 
 
 def choose_subject_crop(
-    name: str, subject: CropSubject, around: Surroundings, export: ExportConfig, config: CurationConfig
+    crop_seed: str, subject: CropSubject, surroundings: Surroundings, export: ExportConfig, config: CurationConfig
 ) -> CropWindow:
-    """The crop of ``subject`` in one of the sizes of ``export``, or else a sample's, whose random choices ``name`` seeds."""
-    least = config.character.min_face_window_share
-    if around.searched:
-        return search_crop(subject, around, export, config.crop, least)
+    """Return the crop of a subject in one of ``export.sizes``, or in the size of a training sample if there are none.
+
+    Args:
+        crop_seed: Seeds the random choices in the crop of a training sample.
+        export: Used in place of ``config.export``, so that the caller can restrict the sizes.
+    """
+    min_face_fraction = config.character.min_face_window_share
+    if surroundings.searched:
+        return search_crop(subject, surroundings, export, config.crop, min_face_fraction)
 
     def choose(subject: CropSubject) -> CropWindow:
         if export.sizes:
-            return choose_export_crop(subject, export, config.crop.max_upscale, least)
-        if around.large is not None:
-            crop = choose_sample_crop(subject, name, config.crop, least, balanced=export.framing == "auto")
+            return choose_export_crop(subject, export, config.crop.max_upscale, min_face_fraction)
+        if surroundings.large is not None:
+            crop = choose_sample_crop(
+                subject, crop_seed, config.crop, min_face_fraction, balanced=export.framing == "auto"
+            )
         else:
             crop = choose_window_without(
-                subject.boxes, subject.face_px, subject.content, subject.avoid, name, config.crop
+                subject.boxes, subject.face_px, subject.content, subject.avoid, crop_seed, config.crop
             )
         return narrow_bars(crop, subject, config.crop) if config.history.fixes else crop
 
-    return around.choose_crop(subject, choose, config.crop)
+    return surroundings.choose_crop(subject, choose, config.crop)
 
 
 def frame_subject(
-    name: str, subject: CropSubject, around: Surroundings, export: ExportConfig, config: CurationConfig
+    crop_seed: str, subject: CropSubject, surroundings: Surroundings, export: ExportConfig, config: CurationConfig
 ) -> SubjectCrop:
-    """The same with its statistics. It has the small size only if that alone is clean."""
-    in_crop = around.large is not None or bool(export.sizes)
-    crop = choose_subject_crop(name, subject, around, export, config)
-    framed = SubjectCrop(crop, subject, around, in_crop, in_crop and export.framing == "auto")
+    """Choose the crop of a subject, and return it together with its statistics.
+
+    ``export.small_size`` is used only if the regular crop fails a rule, while the small one passes and shows the whole
+    head.
+
+    Args:
+        crop_seed: Seeds the random choices in the crop of a training sample.
+        export: Used in place of ``config.export``, so that the caller can restrict the sizes.
+    """
+    in_crop = surroundings.large is not None or bool(export.sizes)
+    crop = choose_subject_crop(crop_seed, subject, surroundings, export, config)
+    framed = SubjectCrop(crop, subject, surroundings, in_crop, in_crop and export.framing == "auto")
     if export.sizes and export.small_size and first_failure(framed.statistics, config):
-        small = replace(
-            framed, crop=choose_subject_crop(name, subject, around, export.with_sizes(export.small_size), config)
+        small_framed = replace(
+            framed,
+            crop=choose_subject_crop(crop_seed, subject, surroundings, export.with_sizes(export.small_size), config),
         )
-        if shows_head(small.crop, subject, config.crop) and not first_failure(small.statistics, config):
-            return small
+        if shows_head(small_framed.crop, subject, config.crop) and not first_failure(small_framed.statistics, config):
+            return small_framed
     return framed
 
 
 def blame_enlargement(framed: SubjectCrop, export: ExportConfig, config: CurationConfig) -> SubjectCrop:
-    """``framed``, unless it breaks a rule only because of ``crop.max_upscale``: then a clean crop that is enlarged more.
+    """Replace a failing crop with a tighter one that fails only because it exceeds ``crop.max_upscale``, if there is one.
 
-    That crop is rejected too, but its reason names the limit that would keep the window.
+    The replacement is rejected too, but its reason names the limit that the user could raise to keep the window.
+    Otherwise ``framed`` is returned, as it is whenever it passes or was not found by ``crop.search``.
     """
     if not framed.around.searched or first_failure(framed.statistics, config) is None:
         return framed
     subject = framed.subject
-    most = config.crop.max_upscale
-    # The head itself may keep every crop of a size within the limit.
+    max_upscale = config.crop.max_upscale
+    # Skip the sizes in which the head is so large that no crop around it could exceed the limit.
     sizes = [
         (w, h)
         for w, h in export.all_sizes
-        if w > most * subject._core_box.width and h > most * subject._core_box.height
+        if w > max_upscale * subject._core_box.width and h > max_upscale * subject._core_box.height
     ]
 
     @cache
-    def search(factor: float) -> SubjectCrop | None:
-        limits = config.crop.model_copy(update={"max_upscale": most * factor})
-        smallest = min(sizes, key=math.prod)
+    def search_with_factor(factor: float) -> SubjectCrop | None:
+        """Search with a relaxed limit. Return the crop if it shows the whole head and passes the other rules."""
+        limits = config.crop.model_copy(update={"max_upscale": max_upscale * factor})
+        smallest_size = min(sizes, key=math.prod)
         crop = search_crop(
-            subject, framed.around, export.with_sizes(smallest), limits, config.character.min_face_window_share
+            subject, framed.around, export.with_sizes(smallest_size), limits, config.character.min_face_window_share
         )
-        tried = replace(framed, crop=crop)
-        is_whole = shows_head(crop, subject, limits.model_copy(update={"max_upscale": math.inf}))
-        return tried if is_whole and not first_failure(tried.statistics | {"upscale": math.nan}, config) else None
+        trial = replace(framed, crop=crop)
+        shows_whole_head = shows_head(crop, subject, limits.model_copy(update={"max_upscale": math.inf}))
+        return (
+            trial if shows_whole_head and not first_failure(trial.statistics | {"upscale": math.nan}, config) else None
+        )
 
-    if not sizes or not search(_LOOSER[-1]):
+    if not sizes or not search_with_factor(_UPSCALE_LIMIT_FACTORS[-1]):
         return framed
-    clean = next(filter(None, map(search, _LOOSER)))
-    is_better = framed.crop.upscale <= most or clean.crop.upscale < framed.crop.upscale
-    return clean if clean.crop.upscale > most and is_better else framed
+    clean_framed = next(filter(None, map(search_with_factor, _UPSCALE_LIMIT_FACTORS)))
+    is_better = framed.crop.upscale <= max_upscale or clean_framed.crop.upscale < framed.crop.upscale
+    return clean_framed if clean_framed.crop.upscale > max_upscale and is_better else framed

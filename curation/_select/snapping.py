@@ -1,4 +1,10 @@
-"""Fits a reviewer's cut to the lengths and sizes of a build, from the ledger alone."""
+"""Snap a reviewer's manual cut to the clip lengths and sizes that a build allows, without opening the footage.
+
+Here a *cut* is a reviewer's decision that some time span of one face, its *place*, should be a clip. The available time
+is read from the *ledger*, the table of per-clip results. It has rows for each *piece* into which a long video was
+split, and their *stretches* are time spans with one outcome. A stretch names its *lane*, one face tracked through one
+shot, or has none if no face is known there.
+"""
 
 import math
 from collections.abc import Sequence
@@ -15,19 +21,29 @@ from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision
 from faceloom.shards.schema import HEIGHT, WIDTH
 
 Size = tuple[int, int]
+"""A width and a height in pixels."""
 UNCUTTABLE_REASONS = {
     "no_face": "no face was found here",
     "damaged": "the video is damaged here",
     "shot_too_short": "the shots here are shorter than the shortest clip",
     "too_short": "the video is shorter than the shortest clip",
 }
-"""Why time without a lane cannot be cut, by its rule."""
-_LEAST_PX = 16
+"""The rules that make it impossible to cut a time span without a lane, each with the message for the reviewer."""
+_MIN_CROP_PX = 16
+"""The minimum width and height of a crop, in source pixels."""
 
 
 @dataclass(frozen=True)
 class CutBounds:
-    """A cut can lie within ``[t0_s, t1_s)``, with one of the ascending ``lengths`` at ``fps``, in one of the ``sizes``."""
+    """The time range, lengths and sizes that are available to a cut.
+
+    Attributes:
+        t0_s: The earliest start, counted from the source's first frame.
+        t1_s: The latest end, exclusive.
+        fps: The frame rate of the clip.
+        lengths: The allowed numbers of frames, in ascending order.
+        sizes: The allowed output sizes.
+    """
 
     t0_s: float
     t1_s: float
@@ -37,66 +53,93 @@ class CutBounds:
 
     @classmethod
     def from_span(cls, t0_s: float, t1_s: float, config: CurationConfig, *, whole: bool = True) -> "CutBounds":
-        """Raises :class:`UserError` if no clip fits. Unless it is the ``whole`` piece, it ends with an analysed frame."""
+        """Return the bounds for a cut within the time span ``[t0_s, t1_s)``.
+
+        Args:
+            whole: Whether the span is a whole piece. If it is not, an exported clip must end by the span's last
+                analysed frame.
+
+        Raises:
+            UserError: If even the shortest clip does not fit.
+        """
         export = config.export
         window = config._fit_to_take(t1_s - t0_s).window
         fps = export.fps if export.frames else config.video.fps
         lengths = export.frames or range(window.min_frames, window.frames + 1)
-        last_s = 1 / config.video.fps - _TIMESTAMP_ERROR_S if export.frames and not whole else 0.5 / fps
-        if not (fitting := tuple(each for each in lengths if (each - 1) / fps + last_s <= t1_s - t0_s)):
+        last_frame_s = 1 / config.video.fps - _TIMESTAMP_ERROR_S if export.frames and not whole else 0.5 / fps
+        if not (
+            fitting_lengths := tuple(length for length in lengths if (length - 1) / fps + last_frame_s <= t1_s - t0_s)
+        ):
             raise UserError(
                 f"this shot shows the face for {t1_s - t0_s:.1f} s, which is too short for a clip of {lengths[0]} frames"
             )
-        return cls(t0_s, t1_s, fps, fitting, tuple(export.sizes) or ((WIDTH, HEIGHT),))
+        return cls(t0_s, t1_s, fps, fitting_lengths, tuple(export.sizes) or ((WIDTH, HEIGHT),))
 
     def fit(self, place: FaceSpan) -> tuple[float, int]:
-        """The start and the frames of the clip for ``place``: the longest within it, or else the shortest."""
+        """Return the start time and the number of frames of the clip for ``place``.
+
+        The length is the longest that fits into the place, or else the shortest. The start is moved to keep the clip
+        within the bounds.
+        """
         t0_s, t1_s = place.span_s
-        within = (each for each in self.lengths if (each - 0.5) / self.fps <= t1_s - t0_s)
-        frames = max(within, default=self.lengths[0])
+        fitting_lengths = (length for length in self.lengths if (length - 0.5) / self.fps <= t1_s - t0_s)
+        frames = max(fitting_lengths, default=self.lengths[0])
         return max(self.t0_s, min(t0_s, self.t1_s - frames / self.fps)), frames
 
 
 def find_cut_bounds(root: Path, place: FaceSpan, config: CurationConfig, part: int | None = None) -> CutBounds:
-    """The room around the middle of ``place``: its lane, within its piece. Knowing the ``part`` saves time.
+    """Return the bounds for a cut: the extent of the lane at the midpoint of ``place``, within its piece.
 
-    Raises :class:`UserError` with the reason why nothing can be cut there.
+    Args:
+        root: The dataset's folder.
+        part: The number of the ledger file that holds the piece. Passing it saves searching the others.
+
+    Raises:
+        UserError: If nothing can be cut there. The message gives the reason.
     """
-    row, at = SourcePieceIndex(root, [place], None if part is None else [part]).find(place)
+    row, index = SourcePieceIndex(root, [place], None if part is None else [part]).find(place)
     stretches = row["stretches"]
-    own = row["stretches"][at]
-    if own["lane"] is None:
-        if own["rule"] in UNCUTTABLE_REASONS:
-            raise UserError(UNCUTTABLE_REASONS[own["rule"]])
-        return CutBounds.from_span(own["t0_s"], own["t1_s"], config)
+    middle_stretch = row["stretches"][index]
+    if middle_stretch["lane"] is None:
+        if middle_stretch["rule"] in UNCUTTABLE_REASONS:
+            raise UserError(UNCUTTABLE_REASONS[middle_stretch["rule"]])
+        return CutBounds.from_span(middle_stretch["t0_s"], middle_stretch["t1_s"], config)
 
-    def is_of_lane(stretch: Row) -> bool:
-        return (stretch["lane"], stretch["face"]) == (own["lane"], own["face"])
+    def is_same_lane(stretch: Row) -> bool:
+        return (stretch["lane"], stretch["face"]) == (middle_stretch["lane"], middle_stretch["face"])
 
-    first, last = ([*takewhile(is_of_lane, side)][-1] for side in (stretches[at::-1], stretches[at:]))
-    whole = all(first["t0_s"] <= each["t0_s"] and each["t1_s"] <= last["t1_s"] for each in stretches)
-    return CutBounds.from_span(first["t0_s"], last["t1_s"], config, whole=whole)
+    first, last = ([*takewhile(is_same_lane, side)][-1] for side in (stretches[index::-1], stretches[index:]))
+    is_whole_piece = all(first["t0_s"] <= stretch["t0_s"] and stretch["t1_s"] <= last["t1_s"] for stretch in stretches)
+    return CutBounds.from_span(first["t0_s"], last["t1_s"], config, whole=is_whole_piece)
 
 
-def snap_cut(cut: ReviewDecision, room: CutBounds) -> ReviewDecision:
-    """``cut`` with the time that it gets in ``room``. Its crop is fitted when it is made, by :func:`fit_crop`."""
-    t0_s, frames = room.fit(cut.places[0])
-    times = {"t0_s": round(t0_s, 3), "t1_s": round(t0_s + frames / room.fps, 3), "sample": None}
+def snap_cut(cut: ReviewDecision, bounds: CutBounds) -> ReviewDecision:
+    """Return a copy of ``cut`` whose time span is snapped to the bounds. Its crop is fitted later, by :func:`fit_crop`."""
+    t0_s, frames = bounds.fit(cut.places[0])
+    times = {"t0_s": round(t0_s, 3), "t1_s": round(t0_s + frames / bounds.fps, 3), "sample": None}
     return cut.model_copy(update={"places": (cut.places[0].model_copy(update=times),)})
 
 
-def fit_crop(shares: Sequence[float], frame: Size, sizes: Sequence[Size]) -> CropWindow:
-    """The largest crop within x0, y0, x1 and y1, as ``shares`` of the ``frame``, in the size with the nearest shape."""
-    x0, y0, x1, y1 = (share * side for share, side in zip(shares, frame * 2, strict=True))
-    size = min(sizes, key=lambda each: abs(math.log(each[0] / each[1] * (y1 - y0) / (x1 - x0))))
-    # Half a pixel more, so that a crop which was rounded to pixels stays as it is.
+def fit_crop(box: Sequence[float], frame_size: Size, sizes: Sequence[Size]) -> CropWindow:
+    """Return the largest crop that fits into a reviewer's box, in the output size with the closest aspect ratio.
+
+    Args:
+        box: ``(x0, y0, x1, y1)`` as fractions of the frame.
+        frame_size: The size of the source frame.
+        sizes: The allowed output sizes.
+    """
+    x0, y0, x1, y1 = (fraction * side for fraction, side in zip(box, frame_size * 2, strict=True))
+    size = min(sizes, key=lambda option: abs(math.log(option[0] / option[1] * (y1 - y0) / (x1 - x0))))
+    # Allow half a pixel more, so that a crop that was already rounded to pixels stays unchanged.
     scale = min((x1 - x0 + 0.5) / size[0], (y1 - y0 + 0.5) / size[1])
     w, h = (
-        min(most, max(_LEAST_PX, round(min(side * scale, given))))
-        for side, given, most in zip(size, (x1 - x0, y1 - y0), frame, strict=True)
+        min(frame_side, max(_MIN_CROP_PX, round(min(side * scale, box_side))))
+        for side, box_side, frame_side in zip(size, (x1 - x0, y1 - y0), frame_size, strict=True)
     )
+
+    # Centre the crop in the box, and keep it inside the frame.
     x, y = (
-        max(0, min(round((a + b - n) / 2), most - n))
-        for a, b, n, most in ((x0, x1, w, frame[0]), (y0, y1, h, frame[1]))
+        max(0, min(round((a + b - n) / 2), frame_side - n))
+        for a, b, n, frame_side in ((x0, x1, w, frame_size[0]), (y0, y1, h, frame_size[1]))
     )
     return CropWindow(x, y, w, h, "review", (x, x + w), size)

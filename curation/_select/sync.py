@@ -1,17 +1,27 @@
-"""Decides whether the audio of a window is shifted to fit the lips."""
+"""Decide whether the audio of a window (the frames of one sample) is shifted to match the lips."""
 
 from faceloom.curation._select.candidates import Candidate
 from faceloom.curation.config import CurationConfig
 
-# The smallest delay between lips and sound that is taken out, and how well they must go together. In 76 windows of 4 s of
-# people who talk, no sound was moved that was in time.
-_LEAST_FIXED_MS = 80
-_SURE_GAIN = 0.3  # SyncNet's delays all have more
+_MIN_CORRECTED_OFFSET_MS = 80
+"""The smallest offset between lips and audio that is corrected.
+
+With this limit and :data:`_MIN_SYNC_GAIN`, no audio that was already in sync was shifted in a test on 76 windows of
+talking people, each 4 s long.
+"""
+_MIN_SYNC_GAIN = 0.3
+"""The ``sync_gain`` (how well lips and audio match) from which an offset is trusted. Offsets from SyncNet always exceed
+it.
+"""
 
 
 def get_audio_delay_ms(window: Candidate, config: CurationConfig) -> float:
-    """How much later the sound of ``window`` must come to be in time with the lips; 0 if it stays as it is."""
+    """Return the delay that puts the window's audio in sync with the lips, or 0 if the audio is left unchanged.
+
+    A negative delay moves the audio earlier. With ``sound.fix_sync``, an offset is corrected if it is both trusted and
+    noticeable, or if it exceeds ``sound.max_unfixed_ms``.
+    """
     offset_ms, gain = (window.statistics.get(name, 0.0) for name in ("sync_offset_ms", "sync_gain"))
-    sure = gain >= _SURE_GAIN and abs(offset_ms) >= _LEAST_FIXED_MS
-    large = config.sound.max_unfixed_ms is not None and abs(offset_ms) > config.sound.max_unfixed_ms
-    return offset_ms if config.sound.fix_sync and (sure or large) else 0.0
+    is_confident = gain >= _MIN_SYNC_GAIN and abs(offset_ms) >= _MIN_CORRECTED_OFFSET_MS
+    is_large = config.sound.max_unfixed_ms is not None and abs(offset_ms) > config.sound.max_unfixed_ms
+    return offset_ms if config.sound.fix_sync and (is_confident or is_large) else 0.0

@@ -1,4 +1,9 @@
-"""The crop and the statistics of one window, each computed when a rule first asks for it."""
+"""Choose the crop of one window, and compute its statistics lazily, when a rule first reads them.
+
+A *window* is a range of analysed frames of one tracked face that could become a sample. Many windows are tried and
+rejected, so stopping at the first failed rule saves time. The statistics here need no pixels, only the results of the
+analysis.
+"""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
@@ -41,14 +46,22 @@ _GROUPS = {
     "occluded_share": "_occlusion",
     **dict.fromkeys(("upscale", "pad_share", "overlay_share", "passer_share", "headroom", "off_centre"), "_framing"),
 }
-"""For each statistic that a window may have, the property of :class:`WindowTrial` that computes it."""
-_RATE_AROUND_S = 3.0
+"""For each statistic that a window may have, the name of the property of :class:`WindowTrial` that computes it."""
+_FPS_CONTEXT_S = 3.0
+"""How much of the shot before and after a window is included when its effective frame rate is estimated."""
 
 
 class WindowTrial:
-    """A ``window`` in a ``shot`` of ``clip`` that is being judged.
+    """A window that is being checked against the rules. Its crop is chosen at once, and its statistics on demand.
 
-    ``crop`` is its crop, which a reviewer may give, and ``around`` has what that was to leave out.
+    Args:
+        shot: The shot that contains the window.
+        crop: A crop to use in place of the automatic one, such as a reviewer's.
+
+    Attributes:
+        window: The window's ``(start, stop)`` in analysed frames.
+        crop: The window's crop.
+        around: The surroundings that the crop should leave out, such as other people and overlays.
     """
 
     def __init__(
@@ -58,145 +71,172 @@ class WindowTrial:
         self._shot = shot
         self.window = window
         self._config = config
-        self._part = slice(*window)
+        self._frames = slice(*window)
         self._framed = frame_window(clip, shot, window, config)
         if crop is not None:
             self._framed = replace(self._framed, crop=crop)
-        self.crop, self._judged_in_crop, self.around = self._framed.crop, self._framed.in_crop, self._framed.around
+        self.crop = self._framed.crop
+        self._judged_in_crop = self._framed.in_crop
+        self.around = self._framed.around
 
     def statistics(self) -> dict[str, float]:
-        """All statistics of the window."""
+        """Compute and return all statistics of the window."""
         return {name: group[name] for name in _GROUPS if name in (group := getattr(self, _GROUPS[name]))}
 
     def find_failed_rule(self, statistics: Mapping[str, float]) -> Rejected | None:
-        """The first rule that the window breaks in a clip with these ``statistics``. Computes no more than that takes."""
-        return first_failure(_OnDemand(self, statistics), self._config)
+        """Return the first rule that the window fails, or None. Statistics are computed only as far as the rules read
+        them.
+
+        Args:
+            statistics: The statistics of the whole tracked face, which are used where the window has none of its own.
+        """
+        return first_failure(_LazyStatistics(self, statistics), self._config)
 
     @property
     def judged_region(self) -> Region:
-        """The part of the source that the rules judge, in px."""
+        """The region of the source that the rules judge, in pixels: either the crop, or the whole image without its bars."""
         return self.crop._region if self._judged_in_crop else self._framed.subject.content
 
     @property
     def pose(self) -> np.ndarray:
-        """The head's poses ``[T, 4, 4]`` in that picture."""
+        """The head pose in each frame, ``[T, 4, 4]``. If the rules judge the crop, the camera is taken to look at its
+        centre.
+        """
         return self._head[0]
 
     @property
     def change(self) -> np.ndarray:
-        """How much that picture changes with each frame, ``[T]``."""
+        """How much the image changes from the previous frame, ``[T]``.
+
+        If the rules judge the crop, the change of the face is used where it is smaller.
+        """
         track = self._clip.track
-        part = self._part
+        frames = self._frames
         if self._judged_in_crop and track._face_change is not None:
-            return np.asarray(np.minimum(track.change[part], track._face_change[part]))
-        return track.change[part]
+            return np.asarray(np.minimum(track.change[frames], track._face_change[frames]))
+        return track.change[frames]
 
     @property
     def _framing(self) -> dict[str, float]:
+        """The statistics of the face's size and position, and of what else the crop shows."""
         return self._framed.statistics
 
     @cached_property
     def _quality(self) -> dict[str, float]:
+        """The fraction of frozen frames, and the median sharpness of the face."""
         return {
             "frozen_share": float(np.mean(self.change[1:] <= self._config.quality.still_change)),
-            "sharpness": median(self._clip.track.sharpness[self._part]),
+            "sharpness": median(self._clip.track.sharpness[self._frames]),
         }
 
     @cached_property
     def _timing(self) -> dict[str, float]:
+        """The longest freeze and the fraction of replayed frames, each only if it is enabled and known."""
         clip = self._clip
-        part = self._part
-        found = {}
+        frames = self._frames
+        statistics = {}
         if self._config.quality.max_held_s is not None and clip._freeze_durations_s is not None:
-            found["held_s"] = float(clip._freeze_durations_s[part].max())
+            statistics["held_s"] = float(clip._freeze_durations_s[frames].max())
         if self._config.edits.replays and clip._shown_before_s is not None:
-            found["replayed_share"] = float(np.mean(clip._shown_before_s[part] >= clip.sampling.times_s[part.start]))
-        return found
+            statistics["replayed_share"] = float(
+                np.mean(clip._shown_before_s[frames] >= clip.sampling.times_s[frames.start])
+            )
+        return statistics
 
     @cached_property
     def _light(self) -> dict[str, float]:
+        """The statistics of overexposure, contrast and colour jumps. Empty if none of them has a limit."""
         limits = self._config.quality
-        part = self._part
+        frames = self._frames
         if {limits.max_clipped_share, limits.min_contrast, limits.max_colour_jump} == {None}:
             return {}
         clipped, contrast, jumps = self._clip._per_frame.light
         return {
-            "clipped_share": percentile(clipped[part], 75),
-            "contrast": median(contrast[part]),
-            "colour_jump": float(jumps[part.start : max(part.stop - COLOUR_JUMP_FRAMES, 0)].max(initial=0)),
+            "clipped_share": percentile(clipped[frames], 75),
+            "contrast": median(contrast[frames]),
+            "colour_jump": float(jumps[frames.start : max(frames.stop - COLOUR_JUMP_FRAMES, 0)].max(initial=0)),
         }
 
     @cached_property
     def effective_fps(self) -> float:
-        """The rate of new pictures in the source; infinite if that is not known."""
+        """The number of distinct frames per second in the source around the window, or infinity if it is not known."""
         if (changes := self._clip.changes) is None:
             return inf
         times_s = self._clip.sampling.times_s
         head = self._framed.subject.place.head
-        # The rate is the source's. Judged alone, one of many calm windows would pass by chance.
-        first_s = max(times_s[self._shot[0]], times_s[self.window[0]] - _RATE_AROUND_S)
-        last_s = min(times_s[self._shot[1] - 1], times_s[self.window[1] - 1] + _RATE_AROUND_S)
+        # The rate is a property of the source, so include some context. If each window were judged alone, one of many
+        # calm windows would pass by chance.
+        first_s = max(times_s[self._shot[0]], times_s[self.window[0]] - _FPS_CONTEXT_S)
+        last_s = min(times_s[self._shot[1] - 1], times_s[self.window[1] - 1] + _FPS_CONTEXT_S)
         return estimate_unique_fps(changes, head, (first_s, last_s))
 
     @property
     def _repeats(self) -> dict[str, float]:
+        """The fraction of frames that would be repeats at ``quality.repeat_fps``. Empty if that is unset or cannot be
+        measured.
+        """
         if self._clip.changes is None or (fps := self._config.quality.repeat_fps) is None:
             return {}
         return {"repeated_share": repeated_frame_fraction(self.effective_fps, fps)}
 
     @cached_property
     def _identity(self) -> dict[str, float]:
+        """The statistics that tell whether the face stays the same person's, without those that are unknown."""
         statistics = self._clip._per_frame.compute_identity_statistics(self.window, self._shot)
         return {name: value for name, value in statistics.items() if not isnan(value)}
 
     @cached_property
     def _head(self) -> tuple[np.ndarray, np.ndarray]:
-        """The poses ``[T, 4, 4]`` and the lip gaps ``[T]`` in cm, in the picture that is judged."""
+        """The head poses ``[T, 4, 4]`` and the gaps between the lips ``[T]`` in cm, as seen in the judged region."""
         clip = self._clip
         if self._judged_in_crop:
             return clip._per_frame.estimate_pose_in_crop(self.crop, self.window)
-        return clip.track.record.pose[self._part], clip._per_frame.lip_gaps_cm[self._part]
+        return clip.track.record.pose[self._frames], clip._per_frame.lip_gaps_cm[self._frames]
 
     @cached_property
     def _motion(self) -> dict[str, float]:
+        """The statistics of head pose, mouth motion and expression."""
         clip = self._clip
-        part = self._part
+        frames = self._frames
         (pose, lip_gaps_cm) = self._head
-        aspects = clip._per_frame.mouth_aspects[part]
-        blendshapes = clip.track.record.blendshapes[part]
-        moved = statistics_of_motion(pose, aspects, lip_gaps_cm, blendshapes, clip.sampling.fps)
+        aspects = clip._per_frame.mouth_aspects[frames]
+        blendshapes = clip.track.record.blendshapes[frames]
+        statistics = statistics_of_motion(pose, aspects, lip_gaps_cm, blendshapes, clip.sampling.fps)
         if self._config.motion.max_held_yaw_deg is not None:
-            moved["yaw_p10_deg"] = measure_held_yaw_deg(pose)
+            statistics["yaw_p10_deg"] = measure_held_yaw_deg(pose)
         if self._config._has_expression_strength:
-            moved["expression_strength"] = measure_expression_strength(blendshapes)
+            statistics["expression_strength"] = measure_expression_strength(blendshapes)
+
+        # With `motion.own`, camera motion and landmark noise do not count as motion of the person.
         if not self._config.motion.own:
-            return moved
+            return statistics
         if self._config.motion.measure_noise:
-            return keep_own_motion(moved, pose, measure_jitter_cm(clip.track.rigid[part]))
-        return own_motion(moved, pose, self._framed.subject.face_px, clip.track.skin[part])
+            return keep_own_motion(statistics, pose, measure_jitter_cm(clip.track.rigid[frames]))
+        return own_motion(statistics, pose, self._framed.subject.face_px, clip.track.skin[frames])
 
     @cached_property
     def _occlusion(self) -> dict[str, float]:
+        """The fraction of frames in which something covers the face."""
         track = self._clip.track
-        part = self._part
+        frames = self._frames
         (pose, _) = self._head
-        hidden = occluded(track.skin[part], track.forehead[part], self._config.occlusion, pose)
-        return {"occluded_share": float(hidden.mean())}
+        is_occluded = occluded(track.skin[frames], track.forehead[frames], self._config.occlusion, pose)
+        return {"occluded_share": float(is_occluded.mean())}
 
 
-class _OnDemand(Mapping[str, float]):
-    """The statistics of ``trial``, and those ``of_clip`` where it has none of its own."""
+class _LazyStatistics(Mapping[str, float]):
+    """A mapping that computes a trial's statistics when they are read, and falls back on those of the whole clip."""
 
-    def __init__(self, trial: WindowTrial, of_clip: Mapping[str, float]) -> None:
+    def __init__(self, trial: WindowTrial, clip_statistics: Mapping[str, float]) -> None:
         self._trial = trial
-        self._of_clip = of_clip
+        self._clip_statistics = clip_statistics
 
     def __getitem__(self, name: str) -> float:
-        own: dict[str, float] = getattr(self._trial, _GROUPS[name]) if name in _GROUPS else {}
-        return own[name] if name in own else self._of_clip[name]
+        window_statistics: dict[str, float] = getattr(self._trial, _GROUPS[name]) if name in _GROUPS else {}
+        return window_statistics[name] if name in window_statistics else self._clip_statistics[name]
 
     def __iter__(self) -> Iterator[str]:
-        return iter({**self._of_clip, **self._trial.statistics()})
+        return iter({**self._clip_statistics, **self._trial.statistics()})
 
     def __len__(self) -> int:
         return sum(1 for _ in self)

@@ -1,4 +1,9 @@
-"""Chooses the windows of a track that become samples, each of up to 49 frames unless an export needs more."""
+"""The settings for windows, and functions that list, rank and pad them.
+
+A *window* is a half-open range ``(start, stop)`` of analysed frames of one tracked face that can become a sample. It
+has up to 49 frames, unless an exported clip needs more. A *stretch* is a run of frames in which windows may be placed,
+such as a shot.
+"""
 
 from collections.abc import Sequence
 from typing import Self
@@ -11,9 +16,10 @@ from faceloom.curation._frames.spans import runs_of
 from faceloom.curation.character._character import CharacterConfig
 from faceloom.shards.schema import FRAMES
 
-_MOST_FRAMES = 256
+_MAX_WINDOW_FRAMES = 256
+"""The upper bound of the settings for a window's length."""
 _MAX_OVERLAP_FRACTION = 0.5
-"""Largest share of a sample's frames that another sample of the same clip may also have."""
+"""The largest fraction of a sample's frames that it may share with another sample of the same clip."""
 
 
 class WindowConfig(Section):
@@ -37,9 +43,9 @@ class WindowConfig(Section):
     longer_s: float = Field(0.0, ge=0, le=10, exclude_if=lambda longer: longer == 0)
     """Duration of a longer part of the same shot that is looked for around each sample, in seconds: for `faceloom
     export-clips`, which cuts clips from the source again. All rules must hold there, too. 0 turns this off."""
-    frames: int = Field(FRAMES, ge=2, le=_MOST_FRAMES, exclude_if=lambda frames: frames == FRAMES)
+    frames: int = Field(FRAMES, ge=2, le=_MAX_WINDOW_FRAMES, exclude_if=lambda frames: frames == FRAMES)
     """Frames of a window. The rules judge all of them, and an export may use all; the sample shows the first 49."""
-    min_frames: int = Field(33, ge=2, le=_MOST_FRAMES)
+    min_frames: int = Field(33, ge=2, le=_MAX_WINDOW_FRAMES)
     """Minimum number of frames in a stretch that can become a sample. If there are fewer than 49, the last one is repeated,
     and ``n_valid`` says how many are real."""
     min_take_frames: int | None = Field(None, ge=2, le=FRAMES, exclude_if=lambda frames: frames is None)
@@ -47,7 +53,8 @@ class WindowConfig(Section):
     in training, so longer clips keep ``min_frames``. Not for another trainer's clips."""
 
     @model_validator(mode="after")
-    def _fits(self) -> Self:
+    def _check_lengths(self) -> Self:
+        """Reject window lengths that contradict each other."""
         if self.min_frames > self.frames:
             raise ValueError(f"min_frames must be at most frames, which is {self.frames}")
         if self.longer_s and self.frames > FRAMES:
@@ -58,55 +65,73 @@ class WindowConfig(Section):
 def candidate_windows(
     stretch: tuple[int, int], found: np.ndarray, window: WindowConfig, character: CharacterConfig
 ) -> list[tuple[int, int]]:
-    """Windows ``(start, stop)`` inside ``stretch``, of up to ``window.frames``, in which the face is followed almost
-    throughout.
+    """Return the windows inside a stretch in which the face is tracked almost throughout, as :func:`followed` defines it.
 
-    They begin every ``window.stride`` frames, and the last one ends with the stretch. ``found[T]`` says in which frames the
-    face was followed. A window is no candidate if that is less than ``character.min_found_share`` of its frames, if a gap is
-    longer than ``character.max_gap``, or if the face is missing at either end.
+    The windows have ``window.frames`` frames, or the length of the stretch if that is less. They start every
+    ``window.stride`` frames, and one more is aligned with the end of the stretch. A stretch below ``window.min_frames``
+    has none.
+
+    Args:
+        stretch: The ``(start, stop)`` of the frames to cover.
+        found: Whether the face was found in each frame of the whole track, ``[T]``.
     """
     start, stop = stretch
     length = min(window.frames, stop - start)
     if length < window.min_frames:
         return []
-    begins = sorted({*range(start, stop - length + 1, window.stride), stop - length})
-    return [(b, b + length) for b in begins if followed(found[b : b + length], character)]
+    starts = sorted({*range(start, stop - length + 1, window.stride), stop - length})
+    return [
+        (window_start, window_start + length)
+        for window_start in starts
+        if followed(found[window_start : window_start + length], character)
+    ]
 
 
 def top_windows(windows: Sequence[tuple[int, int]], scores: Sequence[float], most: int) -> list[int]:
-    """The positions of up to ``most`` windows ``(start, stop)``, the highest score first; of equals, the earlier one.
+    """Return the indices of the best windows, highest score first. Of equal scores, the one listed first wins.
 
-    A window that shares more than half of a sample's frames with a better one is skipped.
+    A window is skipped if it overlaps an already chosen one by more than half of a sample's 49 frames.
+
+    Args:
+        most: The maximum number of windows to return.
     """
-    taken: list[int] = []
-    for position in sorted(range(len(windows)), key=lambda i: -scores[i]):
-        if len(taken) == most:
+    chosen: list[int] = []
+    for index in sorted(range(len(windows)), key=lambda i: -scores[i]):
+        if len(chosen) == most:
             break
         if all(
-            _count_overlapping_frames(windows[position], windows[other]) <= _MAX_OVERLAP_FRACTION * FRAMES
-            for other in taken
+            _count_overlapping_frames(windows[index], windows[other]) <= _MAX_OVERLAP_FRACTION * FRAMES
+            for other in chosen
         ):
-            taken.append(position)
-    return taken
+            chosen.append(index)
+    return chosen
 
 
 def pad_to_window(indices: np.ndarray) -> np.ndarray:
-    """``indices[n]``, n ≤ 49, with the last one repeated until there are 49."""
+    """Pad up to 49 frame indices to exactly 49, by repeating the last one."""
     return np.concatenate([indices, np.repeat(indices[-1:], FRAMES - len(indices), axis=0)])
 
 
 def _count_overlapping_frames(a: tuple[int, int], b: tuple[int, int]) -> int:
+    """Return the number of frames that two ``(start, stop)`` windows have in common."""
     return max(0, min(a[1], b[1]) - max(a[0], b[0]))
 
 
 def followed(found: np.ndarray, character: CharacterConfig) -> bool:
-    """Whether a window could become a sample in whose frames the face was ``found[T]``."""
+    """Return whether the face is tracked well enough for a window to become a sample.
+
+    The face must be found in the first and the last frame, and in at least ``character.min_found_share`` of all frames.
+    No gap may be longer than ``character.max_gap``.
+
+    Args:
+        found: Whether the face was found in each frame of the window, ``[T]``.
+    """
     if found.all():
         return character.min_found_share <= 1
-    gaps = [stop - start for start, stop in runs_of(~found)]
+    gap_lengths = [stop - start for start, stop in runs_of(~found)]
     return bool(
         found[0]
         and found[-1]
         and found.mean() >= character.min_found_share
-        and max(gaps, default=0) <= character.max_gap
+        and max(gap_lengths, default=0) <= character.max_gap
     )
