@@ -1,1 +1,1 @@
-"""Finds where shots end: cuts, transitions and jump cuts. Also counts repeated frames."""
+"""Detect where shots end, at cuts, transitions and jump cuts, and detect repeated or frozen frames."""

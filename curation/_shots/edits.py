@@ -1,6 +1,12 @@
-"""Finds the edits that leave a face in its place: jump cuts, flashes, wipes and zoom transitions.
+"""Detect the edits that leave a face in the same place: jump cuts, flashes, wipes and zoom transitions.
 
-They need every frame of the source. At twelve a second, a person moves as far between two frames as across a jump cut.
+This needs every frame of the source. At the analysis rate of 12 fps, a person moves as far between two frames as across
+a jump cut. In array shapes, N counts source frames and T counts analysed frames.
+
+The input is a :class:`FrameChanges`, which divides each frame into R × C *cells*. A cell's *change* is its difference
+from the previous frame, and its *surprise* is the part of that which smooth motion does not explain. A jump cut is a
+spike of surprise on the head and body. A *burst* is a run of frames in which most of the image changes far more than
+usual, as in a flash or a transition.
 """
 
 from collections.abc import Iterator
@@ -36,18 +42,38 @@ class EditConfig(Section):
     first turn. With ``copies.keep=best``, a sample that repeats others of its source is a copy."""
 
 
-_HEAD, _BODY_MARGINS = np.array([[-0.25, -0.4, 0.25, 0.2], [-1.0, -0.4, 1.0, 1.3]])
-"""How far they reach beyond the face's box, in its widths and heights."""
-_BODY_OVER_HEAD = 1.5  # if the head stays, what changes in front of the body is a caption
-_NEAR_S, _LEAST_NEAR = 0.2, 6
-"""What a frame is compared with on each side. Frames that a change of the rate has dropped or repeated recur within that."""
-_NOISE = 0.6  # levels
-_REFRESH, _MOST_REFRESH = 1.5, 3.0
-"""A key frame of a thin stream changes all cells a little: up to this multiple of their lower quartile, and these levels."""
-_WIPE_S, _WIPE = 0.4, 1.9  # a wipe is a jump that takes this long, and must have this multiple of its score
-_USUAL_S = 2.0
-_TAIL = 0.3  # a transition lasts for as long as it has this share of the least change
-_BLOCK = 1024  # frames at a time, because an hour of them is large as float32
+_HEAD_MARGINS = np.array([-0.25, -0.4, 0.25, 0.2])
+"""The offsets from a face box ``(x0, y0, x1, y1)`` to the box of the head, in face widths and heights."""
+_BODY_MARGINS = np.array([-1.0, -0.4, 1.0, 1.3])
+"""The offsets from a face box ``(x0, y0, x1, y1)`` to the box of head and body, in face widths and heights."""
+_MAX_BODY_TO_HEAD_RATIO = 1.5
+"""The body's jump score is capped at this multiple of the head's. If the head stays still, a change in front of the
+body is a caption.
+"""
+_NEIGHBOURHOOD_S = 0.2
+"""A frame is compared with this much time on each side. The frames that a frame-rate conversion drops or repeats recur
+within that neighbourhood, so they do not stand out.
+"""
+_MIN_NEIGHBOUR_FRAMES = 6
+"""The minimum number of frames in the neighbourhood on each side."""
+_NOISE_LEVELS = 0.6
+"""The noise floor in grey levels, which is added to both terms of a ratio of surprises."""
+_KEY_FRAME_FACTOR = 1.5
+"""A key frame in a low-bitrate stream changes all cells a little. Surprise up to this multiple of the frame's lower
+quartile is therefore ignored.
+"""
+_MAX_KEY_FRAME_LEVELS = 3.0
+"""The most surprise, in grey levels, that is attributed to a key frame."""
+_WIPE_S = 0.4
+"""A wipe is treated as a jump that is spread over this much time."""
+_WIPE_SCORE_FACTOR = 1.9
+"""A wipe must reach this multiple of ``edits.min_jump``."""
+_BASELINE_S = 2.0
+"""The usual change of the image is the median over this much time before and after a frame."""
+_BURST_TAIL_FRACTION = 0.3
+"""A transition can last for as long as its change stays at this fraction of ``edits.min_burst`` or more."""
+_BLOCK = 1024
+"""The number of frames that are processed at a time, because an hour of them would take much memory as float32."""
 
 
 def find_edits(
@@ -58,111 +84,159 @@ def find_edits(
     config: EditConfig,
     _paced: bool = False,
 ) -> np.ndarray:
-    """Which analysed frames at ``times_s[T]`` follow a jump cut, or a frame of a flash or transition; bool ``[T]``.
+    """Return which analysed frames follow a jump cut, or a frame of a flash or transition, as bool ``[T]``.
 
-    ``faces[T, 4]`` are the boxes of a face (x0, y0, x1, y1; NaN without it) in the ``picture``, both in source px.
-    With ``_paced``, repeated frames do not count as calm ones.
+    Args:
+        times_s: The times of the analysed frames, ``[T]``.
+        faces: The face box ``(x0, y0, x1, y1)`` in each analysed frame, ``[T, 4]``, in source pixels. NaN if there is
+            none.
+        picture: The region of the source that holds the image, in pixels.
+        _paced: Detect repeated frames, so that they do not count as calm ones.
     """
     changes = changes.between(times_s[0], times_s[-1])
     faces = faces[times_s.searchsorted(changes.times_s)]
-    pace = FrameRepeats.measure(changes, picture) if _paced else FrameRepeats.assume_new(changes)
-    found = (_detect_bursts(changes, picture, config, pace) & pace.is_new) | _detect_wipes(changes, faces, config)
+    repeats = FrameRepeats.measure(changes, picture) if _paced else FrameRepeats.assume_new(changes)
+    is_transition = (_detect_bursts(changes, picture, config, repeats) & repeats.is_new) | _detect_wipes(
+        changes, faces, config
+    )
     return _mark_frames_after_edits(
-        changes.times_s[found | (compute_jump_scores(changes, faces) >= config.min_jump)], times_s
+        changes.times_s[is_transition | (compute_jump_scores(changes, faces) >= config.min_jump)], times_s
     )
 
 
 def compute_jump_scores(changes: FrameChanges, faces: np.ndarray, span_s: float = 0.0) -> np.ndarray:
-    """For each frame, the measure that ``edits.min_jump`` limits; 0 where ``faces[N, 4]`` is NaN.
+    """Return how abruptly the head and body change in each source frame, ``[N]``. ``edits.min_jump`` is the threshold.
 
-    Each cell is compared with itself, so a hand that waves does not hide a jump of the head, and a blink is only a few cells.
-    With ``span_s``, the cells may jump at any time within that, one after the other.
+    Each cell is compared with its own past and future, so a waving hand does not hide a jump of the head, and a blink
+    affects only a few cells.
+
+    Args:
+        faces: The face box in each source frame, ``[N, 4]``, in source pixels. The score is 0 where it is NaN.
+        span_s: Let the cells jump one after another within this much time, as they do in a wipe.
     """
-    heads, bodies = (faces + np.tile(faces[:, 2:] - faces[:, :2], 2) * reach for reach in (_HEAD, _BODY_MARGINS))
+    head_boxes, body_boxes = (
+        faces + np.tile(faces[:, 2:] - faces[:, :2], 2) * margins for margins in (_HEAD_MARGINS, _BODY_MARGINS)
+    )
     scores = np.zeros(len(faces))
-    near = _count_neighbour_frames(changes)
-    span = np.ones((round(span_s * changes.fps) | 1, 1), np.uint8)
-    for part, sudden in iter_excess_surprise(changes):
-        found = np.asarray(cv2.dilate(sudden.reshape(len(sudden), -1), span)).reshape(sudden.shape)
-        for at in part.start + np.flatnonzero(np.isfinite(faces[part, 0])):
-            head, body = (
-                found[at - part.start][changes.box_to_cells(Box(*boxes[at]))].mean() for boxes in (heads, bodies)
+    num_neighbours = _count_neighbour_frames(changes)
+    kernel = np.ones((round(span_s * changes.fps) | 1, 1), np.uint8)
+
+    for chunk, excess in iter_excess_surprise(changes):
+        spread_excess = np.asarray(cv2.dilate(excess.reshape(len(excess), -1), kernel)).reshape(excess.shape)
+        for frame in chunk.start + np.flatnonzero(np.isfinite(faces[chunk, 0])):
+            head_score, body_score = (
+                spread_excess[frame - chunk.start][changes.box_to_cells(Box(*boxes[frame]))].mean()
+                for boxes in (head_boxes, body_boxes)
             )
-            scores[at] = min(body, _BODY_OVER_HEAD * head)
-    # With neighbours on one side only, ordinary motion scores up to twice as high.
-    near += len(span) // 2
-    scores[: near + 1] /= 2
-    scores[near + 1 :][-near:] /= 2
-    scores[:4] /= 2  # and nothing on that side explains it, or an encoder's first frames
+            scores[frame] = min(body_score, _MAX_BODY_TO_HEAD_RATIO * head_score)
+    # Near either end, a frame has neighbours on one side only, and ordinary motion then scores up to twice as high.
+    num_neighbours += len(kernel) // 2
+    scores[: num_neighbours + 1] /= 2
+    scores[num_neighbours + 1 :][-num_neighbours:] /= 2
+
+    # Halve the outermost frames again, because no frame on that side can explain their motion. An encoder's first
+    # frames also look abrupt.
+    scores[:4] /= 2
     scores[2:][-1:] /= 2
     return scores
 
 
 def iter_excess_surprise(changes: FrameChanges) -> Iterator[tuple[slice, np.ndarray]]:
-    """The logarithm of each cell's surprise over the largest just before and after, or 0: some frames, and ``[n, R, C]``."""
-    near = _count_neighbour_frames(changes)
-    others = np.ones((2 * near + 1, 1), np.uint8)
-    others[near] = 0
+    """Yield, chunk by chunk, how far the surprise of each cell exceeds its maximum in the neighbouring frames.
+
+    Yields:
+        The slice of source frames in the chunk, and their excess ``[n, R, C]``. The excess is the logarithm of the
+        ratio of the two surprises, or 0 if that would be negative.
+    """
+    num_neighbours = _count_neighbour_frames(changes)
+    neighbour_kernel = np.ones((2 * num_neighbours + 1, 1), np.uint8)
+    neighbour_kernel[num_neighbours] = 0
     for start in range(0, len(changes.times_s), _BLOCK):
-        first = max(0, start - near)
-        surprise = changes.surprise[first : start + _BLOCK + near]
-        around = np.asarray(cv2.dilate(surprise.reshape(len(surprise), -1), others)).reshape(surprise.shape)
-        everywhere = np.minimum(
-            _REFRESH * to_grey_levels(np.quantile(surprise, 0.25, axis=(1, 2), keepdims=True)), _MOST_REFRESH
+        padded_start = max(0, start - num_neighbours)
+        surprise = changes.surprise[padded_start : start + _BLOCK + num_neighbours]
+        neighbour_max = np.asarray(cv2.dilate(surprise.reshape(len(surprise), -1), neighbour_kernel)).reshape(
+            surprise.shape
         )
-        found = np.log(
+        key_frame_levels = np.minimum(
+            _KEY_FRAME_FACTOR * to_grey_levels(np.quantile(surprise, 0.25, axis=(1, 2), keepdims=True)),
+            _MAX_KEY_FRAME_LEVELS,
+        )
+        excess = np.log(
             np.maximum(
-                (to_grey_levels(surprise) + _NOISE) / (np.maximum(to_grey_levels(around), everywhere) + _NOISE), 1
+                (to_grey_levels(surprise) + _NOISE_LEVELS)
+                / (np.maximum(to_grey_levels(neighbour_max), key_frame_levels) + _NOISE_LEVELS),
+                1,
             )
         )
-        yield slice(start, start + _BLOCK), found[start - first :][:_BLOCK]
+        yield slice(start, start + _BLOCK), excess[start - padded_start :][:_BLOCK]
 
 
 def measure_global_change(changes: FrameChanges, picture: Region, _pace: FrameRepeats | None = None) -> np.ndarray:
-    """The change that two thirds of the ``picture`` reach, in grey levels per frame at 30 fps; ``[N]``.
+    """Return the change that two thirds of the image reach in each source frame, ``[N]``, in grey levels.
 
-    With a ``_pace``, only new pictures count for the rate, and a repeat has the change that brought its picture.
+    Above 30 fps, the change is scaled up to what it would be per frame at 30 fps.
+
+    Args:
+        picture: The region of the source that holds the image, in pixels.
+        _pace: The repeated frames. If given, only distinct frames count towards the frame rate, and a repeat gets the
+            change of the frame that it repeats.
     """
     x, y, width, height = picture
     rows, columns = changes.box_to_cells(Box(x, y, x + width, y + height))
-    wide = to_grey_levels(np.quantile(changes.change[:, rows, columns], 1 / 3, axis=(1, 2)))
-    pace = _pace or FrameRepeats.assume_new(changes)
-    return np.asarray(wide[pace.first] * np.maximum(1.0, changes.fps * pace.new_share / 30).astype(wide.dtype))
+    global_change = to_grey_levels(np.quantile(changes.change[:, rows, columns], 1 / 3, axis=(1, 2)))
+    repeats = _pace or FrameRepeats.assume_new(changes)
+    return np.asarray(
+        global_change[repeats.first] * np.maximum(1.0, changes.fps * repeats.new_share / 30).astype(global_change.dtype)
+    )
 
 
 def _count_neighbour_frames(changes: FrameChanges) -> int:
-    return max(_LEAST_NEAR, round(_NEAR_S * changes.fps))
+    """Return the number of source frames on each side with which a frame is compared."""
+    return max(_MIN_NEIGHBOUR_FRAMES, round(_NEIGHBOURHOOD_S * changes.fps))
 
 
 def _mark_frames_after_edits(edits_s: np.ndarray, times_s: np.ndarray) -> np.ndarray:
-    found = np.zeros(len(times_s), bool)
-    found[times_s.searchsorted(edits_s)] = True
-    found[0] = False
-    return found
+    """Mark the first analysed frame at or after each of the times ``edits_s``, as bool ``[T]``. Frame 0 is never marked."""
+    follows_edit = np.zeros(len(times_s), bool)
+    follows_edit[times_s.searchsorted(edits_s)] = True
+    follows_edit[0] = False
+    return follows_edit
 
 
 def _detect_wipes(changes: FrameChanges, faces: np.ndarray, config: EditConfig) -> np.ndarray:
-    """The frames in which head and body jump piece by piece; ``[N]``."""
-    wiped = compute_jump_scores(changes, faces, _WIPE_S)
-    found = np.asarray(wiped >= _WIPE * config.min_jump)
-    if found.any():
-        scores = compute_jump_scores(changes, np.where(found[:, None], faces, np.nan))
-        for start, stop in runs_of(found):
-            found[start:stop] = scores[start:stop].max() < 0.5 * wiped[start:stop].max()  # else it is one jump
-    return found
+    """Return the source frames in which the head and body are replaced bit by bit, as bool ``[N]``."""
+    wipe_scores = compute_jump_scores(changes, faces, _WIPE_S)
+    is_wipe = np.asarray(wipe_scores >= _WIPE_SCORE_FACTOR * config.min_jump)
+    if is_wipe.any():
+        jump_scores = compute_jump_scores(changes, np.where(is_wipe[:, None], faces, np.nan))
+
+        # If a single frame accounts for half of the score or more, this is a jump cut and not a wipe.
+        for start, stop in runs_of(is_wipe):
+            is_wipe[start:stop] = jump_scores[start:stop].max() < 0.5 * wipe_scores[start:stop].max()
+    return is_wipe
 
 
-def _detect_bursts(changes: FrameChanges, picture: Region, config: EditConfig, pace: FrameRepeats) -> np.ndarray:
-    """The frames in which most of the ``picture`` changes far more than usual, with those that lead in and out; ``[N]``."""
-    middle = measure_global_change(changes, picture, pace)
+def _detect_bursts(changes: FrameChanges, picture: Region, config: EditConfig, repeats: FrameRepeats) -> np.ndarray:
+    """Return the source frames in which most of the image changes far more than usual, as bool ``[N]``.
+
+    The frames that lead into and out of such a burst are included.
+    """
+    global_change = measure_global_change(changes, picture, repeats)
     fps = changes.fps or 30.0
-    reach = round(_USUAL_S * fps)
-    found = np.zeros(len(middle), bool)
-    for start, stop in runs_of(middle >= _TAIL * config.min_burst):
-        for at in start + np.flatnonzero(middle[start:stop] >= config.min_burst):
-            usual = float(np.median(middle[max(0, at - reach) : at + reach + 1]))
-            if middle[at] >= config.min_burst_ratio * usual:
-                lasts = runs_of(middle[start:stop] >= 2 * usual)
-                first, end = next((run for run in lasts if run[0] <= at - start < run[1]), (at - start, at - start + 1))
-                found[start + first : start + end] = True
-    return found
+    baseline_frames = round(_BASELINE_S * fps)
+    is_burst = np.zeros(len(global_change), bool)
+
+    for start, stop in runs_of(global_change >= _BURST_TAIL_FRACTION * config.min_burst):
+        for frame in start + np.flatnonzero(global_change[start:stop] >= config.min_burst):
+            usual_change = float(
+                np.median(global_change[max(0, frame - baseline_frames) : frame + baseline_frames + 1])
+            )
+            if global_change[frame] >= config.min_burst_ratio * usual_change:
+                # Extend the burst to the adjacent frames that change at least twice as much as usual.
+                elevated_runs = runs_of(global_change[start:stop] >= 2 * usual_change)
+                run_start, run_stop = next(
+                    (run for run in elevated_runs if run[0] <= frame - start < run[1]),
+                    (frame - start, frame - start + 1),
+                )
+                is_burst[start + run_start : start + run_stop] = True
+    return is_burst

@@ -1,4 +1,10 @@
-"""Tells a jump cut from a jolt, a lost frame, a key frame, a caption or a change of the light, by a small fitted model."""
+"""Classify sudden changes between frames with a small trained model, to find the jump cuts among them.
+
+The alternatives are a jolt of the camera, a dropped frame, a key frame, a caption or a change of light. A *step* is the
+transition from one source frame to the next, and a *suspect* is a step that is sudden enough to be examined. The
+features come from the step's *maps* of optical flow, change and detail, on a grid of R × C *cells* (see
+:class:`FrameStepMaps`).
+"""
 
 import json
 from functools import cache
@@ -11,90 +17,151 @@ from faceloom.curation._shots.edits import _BODY_MARGINS, _count_neighbour_frame
 from faceloom.curation._shots.steps import CHANGE_CHANNEL, DETAIL_CHANNEL, FLOW, RESIDUAL_CHANNEL, FrameStepMaps
 from faceloom.landmarks.landmarker import Box
 
-MIN_JUMP_LOG_ODDS = -1.0  # their logarithm; a missed cut spoils a clip, and a false one only costs time
-_AT_END = 4.0  # so much more at the ends, where one side is missing and ordinary motion looks sudden
-_AT_KEY = 2.0  # and at a key frame, where a thin stream catches up with what it left out
-_FACE = np.array([0, -0.1, 0, -0.1])  # captions often touch the chin
-_LEAST_DETAIL = 1.5  # levels; the flow of a plainer cell is a guess
+MIN_JUMP_LOG_ODDS = -1.0
+"""The log odds above which a step counts as a jump cut. They are negative because a missed cut spoils a clip, whereas a
+false one only loses some footage.
+"""
+_END_PENALTY = 4.0
+"""The most that is subtracted from the log odds near the first and last frame. One side has no neighbours there, so
+ordinary motion looks sudden.
+"""
+_KEY_FRAME_PENALTY = 2.0
+"""What is subtracted from the log odds at a key frame, where a low-bitrate stream catches up on the detail that it left
+out.
+"""
+_FACE_MARGINS = np.array([0, -0.1, 0, -0.1])
+"""The offsets added to a face box ``(x0, y0, x1, y1)``, in face widths and heights. The box moves up because captions
+often touch the chin.
+"""
+_MIN_DETAIL_LEVELS = 1.5
+"""The detail, in grey levels, that a cell needs for its optical flow to be reliable."""
 
 
-def predict_jump_log_odds(changes: FrameChanges, steps: FrameStepMaps, faces: np.ndarray, fitted: Path) -> np.ndarray:
-    """The log odds ``[N]`` that a frame follows a jump cut, by the weights that ``bench.jump_cuts`` has ``fitted``.
+def predict_jump_log_odds(
+    changes: FrameChanges, steps: FrameStepMaps, faces: np.ndarray, weights_file: Path
+) -> np.ndarray:
+    """Return the log odds that each source frame follows a jump cut, ``[N]``.
 
-    The other arguments are as for :func:`extract_jump_features`.
+    They are minus infinity for a frame that is not a suspect or has no face.
+
+    Args:
+        faces: The face box in each source frame, ``[N, 4]``, in source pixels. NaN if there is none.
+        weights_file: The model's weights, as fitted by ``bench/fitting/jump_cuts.py``.
     """
-    odds = np.full(len(faces), -np.inf)
-    for at, features in extract_jump_features(changes, steps, faces).items():
-        missing = max(0, 1 - min(at - 1, len(faces) - 1 - at) / _count_neighbour_frames(changes))
-        is_key = steps.keys[steps.times_s.searchsorted(changes.times_s[at])]
-        odds[at] = run_jump_model(features, _load_weights(fitted)) - _AT_END * missing - _AT_KEY * is_key
-    return odds
+    log_odds = np.full(len(faces), -np.inf)
+    for frame, features in extract_jump_features(changes, steps, faces).items():
+        missing_fraction = max(0, 1 - min(frame - 1, len(faces) - 1 - frame) / _count_neighbour_frames(changes))
+        is_key = steps.keys[steps.times_s.searchsorted(changes.times_s[frame])]
+        log_odds[frame] = (
+            run_jump_model(features, _load_weights(weights_file))
+            - _END_PENALTY * missing_fraction
+            - _KEY_FRAME_PENALTY * is_key
+        )
+    return log_odds
 
 
 def run_jump_model(features: np.ndarray, weights: list[np.ndarray]) -> np.ndarray:
-    """The log odds ``[...]`` of a jump cut, from ``features[..., F]``, by a network with one hidden layer."""
-    first, first_bias, second, second_bias = weights
-    return np.asarray(np.tanh(features @ first + first_bias) @ second + second_bias)
+    """Return the log odds of a jump cut, ``[...]``, for features ``[..., F]``. The model is an MLP with one hidden layer."""
+    hidden_weight, hidden_bias, output_weight, output_bias = weights
+    return np.asarray(np.tanh(features @ hidden_weight + hidden_bias) @ output_weight + output_bias)
 
 
 def extract_jump_features(changes: FrameChanges, steps: FrameStepMaps, faces: np.ndarray) -> dict[int, np.ndarray]:
-    """The features ``[F]`` of each suspect frame of ``changes`` that has one of ``faces[N, 4]`` (source px, or NaN)."""
-    suspects = dict(zip(steps.times_s[steps.suspects[:, 0]], steps.suspects, strict=True))
-    found = {}
-    for part, block in iter_excess_surprise(changes):
-        for at, sudden in enumerate(block, part.start):
-            if at and changes.times_s[at] in suspects and np.isfinite(face := faces[at]).all():
-                size = np.tile(face[2:] - face[:2], 2)
-                regions = [changes.box_to_cells(Box(*(face + size * reach))) for reach in (_FACE, _BODY_MARGINS)]
-                maps = steps.maps[suspects[changes.times_s[at]]].astype(np.float64)
-                found[at] = _describe(maps, sudden, regions, size[1] / changes.cell_px[1])
-    return found
+    """Return the model's input features ``[F]`` for each suspect frame that has a face, keyed by its index in
+    ``changes``.
+
+    Args:
+        faces: The face box in each source frame, ``[N, 4]``, in source pixels. NaN if there is none.
+    """
+    suspects_by_time = dict(zip(steps.times_s[steps.suspects[:, 0]], steps.suspects, strict=True))
+    features_by_frame = {}
+    for chunk, chunk_excess in iter_excess_surprise(changes):
+        for frame, excess in enumerate(chunk_excess, chunk.start):
+            if frame and changes.times_s[frame] in suspects_by_time and np.isfinite(face := faces[frame]).all():
+                face_size = np.tile(face[2:] - face[:2], 2)
+                regions = [
+                    changes.box_to_cells(Box(*(face + face_size * margins)))
+                    for margins in (_FACE_MARGINS, _BODY_MARGINS)
+                ]
+                maps = steps.maps[suspects_by_time[changes.times_s[frame]]].astype(np.float64)
+                features_by_frame[frame] = _compute_step_features(
+                    maps, excess, regions, face_size[1] / changes.cell_px[1]
+                )
+    return features_by_frame
 
 
 def fit_camera(step: np.ndarray) -> tuple[np.ndarray, float]:
-    """The shift, turn and zoom that most cells of a ``step[6, R, C]`` have: as a flow ``[2, R, C]``, and the zoom alone."""
+    """Fit the camera motion (shift, rotation and zoom) that explains the flow of most cells.
+
+    Args:
+        step: The maps of one step, ``[6, R, C]``.
+
+    Returns:
+        The flow that the camera causes, ``[2, R, C]`` in cells, and the absolute relative change of scale.
+    """
+    # Positions and flow vectors are complex numbers, so that one complex factor describes both rotation and zoom.
     y, x = np.indices(step.shape[1:])
-    place = x + 1j * y
+    position = x + 1j * y
     flow = step[0] + 1j * step[1]
-    weights = trust = (step[DETAIL_CHANNEL] > _LEAST_DETAIL) + 1e-3
+    weights = reliability = (step[DETAIL_CHANNEL] > _MIN_DETAIL_LEVELS) + 1e-3
+
+    # Iteratively reweighted least squares makes the fit robust against cells that move on their own.
     for _ in range(6):
-        total = weights.sum()
-        centred = place - (weights * place).sum() / total
-        factor = (weights * flow * centred.conj()).sum() / ((weights * np.abs(centred) ** 2).sum() + 1e-9)
-        camera = (weights * flow).sum() / total + factor * centred
-        weights = trust / (np.abs(flow - camera) + 0.01)
+        total_weight = weights.sum()
+        centred_position = position - (weights * position).sum() / total_weight
+        factor = (weights * flow * centred_position.conj()).sum() / (
+            (weights * np.abs(centred_position) ** 2).sum() + 1e-9
+        )
+        camera = (weights * flow).sum() / total_weight + factor * centred_position
+        weights = reliability / (np.abs(flow - camera) + 0.01)
     return np.stack([camera.real, camera.imag]), abs(abs(1 + factor) - 1)
 
 
-def _describe(
-    maps: np.ndarray, sudden: np.ndarray, regions: list[tuple[slice, slice]], face_cells: float
+def _compute_step_features(
+    maps: np.ndarray, excess: np.ndarray, regions: list[tuple[slice, slice]], face_cells: float
 ) -> np.ndarray:
-    """``maps[3, 6, R, C]`` are of a step and the two beside it. Levels count as shares of the detail, whatever the skin."""
+    """Return the logarithmic features ``[F]`` of one suspect step.
+
+    Grey levels are divided by the local detail, so that the features do not depend on the skin tone.
+
+    Args:
+        maps: The maps ``[3, 6, R, C]`` of the step, and of one step shortly before and one shortly after it.
+        excess: How much more abruptly each cell changes than in the neighbouring frames, ``[R, C]``.
+        regions: The rows and columns of the cells of the face, and of the body.
+        face_cells: The height of the face, in cells.
+    """
     camera, zoom = fit_camera(maps[0])
     features = [zoom + 0.005, face_cells, np.hypot(*camera).mean() + 0.02]
-    # A key frame changes every cell a little, and moves none.
-    detailed = maps[0, DETAIL_CHANNEL] >= np.median(maps[0, DETAIL_CHANNEL])
+
+    # A key frame changes every cell a little, but moves none.
+    is_detailed = maps[0, DETAIL_CHANNEL] >= np.median(maps[0, DETAIL_CHANNEL])
     features += [
-        *np.median((maps[0, [CHANGE_CHANNEL, RESIDUAL_CHANNEL]] / (maps[0, DETAIL_CHANNEL] + 0.1))[:, detailed], axis=1)
+        *np.median(
+            (maps[0, [CHANGE_CHANNEL, RESIDUAL_CHANNEL]] / (maps[0, DETAIL_CHANNEL] + 0.1))[:, is_detailed], axis=1
+        )
         + 0.01
     ]
+
     for cells in regions:
-        part = maps[:, :, *cells]
-        detail = part[0, DETAIL_CHANNEL] + 0.1
+        region_maps = maps[:, :, *cells]
+        detail = region_maps[0, DETAIL_CHANNEL] + 0.1
         weights = detail / detail.sum()
-        features += [sudden[cells].mean() + 0.05, np.median(sudden[cells]) + 0.05]
-        for name in (CHANGE_CHANNEL, RESIDUAL_CHANNEL):
-            now, *beside = np.sqrt(part[:, name]).mean(axis=(1, 2)) ** 2 / detail.mean() + 0.01
-            features += [now, *sorted(beside)]
-        now, before, after = part[:, FLOW]
-        usual = (before + after) / 2
-        # Across lost frames, all goes on as before and after, only further.
-        frames = np.clip((weights * now * usual).sum() / ((weights * usual**2).sum() + 1e-9), 0, 4)
-        for flow in (now, now - camera[:, *cells], now - frames * usual, usual, after - before):
+        features += [excess[cells].mean() + 0.05, np.median(excess[cells]) + 0.05]
+        for channel in (CHANGE_CHANNEL, RESIDUAL_CHANNEL):
+            now, *neighbour_values = np.sqrt(region_maps[:, channel]).mean(axis=(1, 2)) ** 2 / detail.mean() + 0.01
+            features += [now, *sorted(neighbour_values)]
+        now, before, after = region_maps[:, FLOW]
+        usual_flow = (before + after) / 2
+        # Across dropped frames, the motion continues as before and after, only further. Estimate how much further.
+        num_elapsed_frames = np.clip(
+            (weights * now * usual_flow).sum() / ((weights * usual_flow**2).sum() + 1e-9), 0, 4
+        )
+        for flow in (now, now - camera[:, *cells], now - num_elapsed_frames * usual_flow, usual_flow, after - before):
             features.append((weights * np.sqrt(np.hypot(*flow))).sum() ** 2 + 0.01)
     return np.log(features)
 
 
 @cache
 def _load_weights(file: Path) -> list[np.ndarray]:
-    return [np.array(each) for each in json.loads(file.read_text())]
+    """Load the model's weight and bias arrays from a JSON file."""
+    return [np.array(values) for values in json.loads(file.read_text())]

@@ -1,4 +1,7 @@
-"""Finds cuts and dissolves between shots, in the frames that are analysed anyway."""
+"""Detect the hard cuts and dissolves between shots.
+
+The detectors need only the frames at the analysis rate, which are decoded anyway.
+"""
 
 from collections import deque
 
@@ -31,16 +34,23 @@ class ShotConfig(Section):
     dimmed behind a title. Where the light stays the same, it is below 1.3. 0 turns this off."""
 
 
-_EDGE = 2  # the detector needs this many frames on either side of a cut
-_NO_CHANGE = 1e-5
-_MOST_RATIO = 255.0
+_CONTEXT_FRAMES = 2
+"""The number of frames that the cut detector needs on each side of a cut."""
+_MIN_MEAN_CHANGE = 1e-5
+"""A mean change below this counts as zero, so nothing is divided by it."""
+_MAX_CHANGE_RATIO = 255.0
+"""The cap on the ratio between a frame's change and the mean change of its neighbours."""
 
 
 class CutFinder:
-    """Decides as PySceneDetect's AdaptiveDetector does, in less time. Frames are added one by one, at the analysis rate.
+    """Detects hard cuts like PySceneDetect's ``AdaptiveDetector``, but faster. Add the frames in order, at the analysis
+    rate.
 
-    Its minimum shot length is off, because a short shot must split a clip, too. The first and last frames are repeated,
-    because a cut within two frames of either end would otherwise be missed.
+    There is no minimum shot length, because even a short shot must split a clip. The first and last frames are treated
+    as repeated, because a cut within two frames of either end would otherwise be missed.
+
+    Args:
+        fps: Unused. Callers that were written for earlier releases pass it.
     """
 
     def __init__(self, fps: float, config: ShotConfig) -> None:  # noqa: ARG002 - callers of earlier releases give it
@@ -55,72 +65,93 @@ class CutFinder:
         self._last = hsv
 
     def cuts(self) -> list[int]:
-        """Positions of the frames that begin a new shot, counted from the first frame added."""
-        padded = [0.0] * _EDGE + self._changes + [0.0] * _EDGE
-        found = []
-        for at, change in enumerate(self._changes):
-            usual = sum(padded[at : at + _EDGE] + padded[at + _EDGE + 1 : at + 2 * _EDGE + 1]) / (2 * _EDGE)
-            ratio = min(change / usual, _MOST_RATIO) if usual >= _NO_CHANGE else _MOST_RATIO
+        """Return the indices of the frames that start a new shot, counted from the first frame that was added."""
+        padded = [0.0] * _CONTEXT_FRAMES + self._changes + [0.0] * _CONTEXT_FRAMES
+        cut_frames = []
+        for frame, change in enumerate(self._changes):
+            neighbour_change = sum(
+                padded[frame : frame + _CONTEXT_FRAMES]
+                + padded[frame + _CONTEXT_FRAMES + 1 : frame + 2 * _CONTEXT_FRAMES + 1]
+            ) / (2 * _CONTEXT_FRAMES)
+            ratio = (
+                min(change / neighbour_change, _MAX_CHANGE_RATIO)
+                if neighbour_change >= _MIN_MEAN_CHANGE
+                else _MAX_CHANGE_RATIO
+            )
             if change >= self._config.min_content and ratio >= self._config.min_ratio:
-                found.append(at)
-        return found
+                cut_frames.append(frame)
+        return cut_frames
 
 
 def _measure_change(before: np.ndarray, after: np.ndarray) -> float:
-    """The mean absolute difference."""
+    """Return the mean absolute difference between two images."""
     return float(cv2.norm(before, after, cv2.NORM_L1)) / before.size
 
 
-_SPANS = (3, 4, 6)  # distances, in frames, from a picture to the two that it is compared with
+_DISSOLVE_SPANS = (3, 4, 6)
+"""The distances, in frames, from a frame to the two frames that it may be a blend of."""
 _FADE_SPAN = 3
-_MIN_SAMENESS = 0.85  # correlation of two pictures that differ in their light only
-_MARGIN = 2  # the first and last pictures of a dissolve are too close to the pure ones to be detected
+"""The distance, in frames, from a frame to the two frames whose contrast is compared to detect a fade."""
+_MIN_FADE_CORRELATION = 0.85
+"""The correlation above which two frames count as the same image in different light."""
+_DISSOLVE_MARGIN_FRAMES = 2
+"""The number of frames that are added at each end of a dissolve. They are too close to the unblended images to be
+detected.
+"""
 
 
 class DissolveFinder:
-    """Finds pictures that are mixtures of those before and after, where one shot fades into another or into black.
+    """Detects the frames in which one shot fades into another or into black.
 
-    In a dissolve f(t) = (1 - a)·A + a·B, so each picture is the mean of two pictures around it. If something moves, it is
-    not. The twin comparison of Zhang, Kankanhalli and Smoliar (1993) requires less, and takes pans for dissolves.
+    In a dissolve, f(t) = (1 - a)·A + a·B, so each frame is the mean of two frames at equal distances before and after
+    it. This does not hold if something moves. The twin comparison of Zhang, Kankanhalli and Smoliar (1993) is less
+    strict, and mistakes pans for dissolves.
     """
 
     def __init__(self, config: ShotConfig) -> None:
         self._config = config
-        self._recent: deque[np.ndarray] = deque(maxlen=2 * max(_SPANS) + 1)
+        self._recent: deque[np.ndarray] = deque(maxlen=2 * max(_DISSOLVE_SPANS) + 1)
         self._count = 0
-        self._mixed: set[int] = set()
+        self._blended_frames: set[int] = set()
 
     def add(self, grey: np.ndarray) -> None:
         """Add the next frame as a grey thumbnail, float32 ``[h, w]``."""
-        # Without the mean, because a camera that adapts its exposure brightens a picture as evenly as a dissolve mixes two.
+        # Subtract the mean, because a camera that adapts its exposure brightens an image as evenly as a dissolve blends
+        # two.
         self._recent.append(grey - grey.mean())
         self._count += 1
-        for span in _SPANS:
+        for span in _DISSOLVE_SPANS:
             if len(self._recent) > 2 * span and self._is_mixture(span):
-                self._mixed.add(self._count - 1 - span)
+                self._blended_frames.add(self._count - 1 - span)
         if len(self._recent) > 2 * _FADE_SPAN and self._is_faded():
-            self._mixed.add(self._count - 1 - _FADE_SPAN)
+            self._blended_frames.add(self._count - 1 - _FADE_SPAN)
 
     def frames(self) -> np.ndarray:
-        """Which of the frames added so far belong to a dissolve; bool ``[T]``."""
-        result = np.zeros(self._count, bool)
-        for at in self._mixed:
-            result[max(0, at - _MARGIN) : at + _MARGIN + 1] = True
-        return result
+        """Return which of the frames added so far belong to a dissolve, as bool ``[T]``."""
+        is_dissolve = np.zeros(self._count, bool)
+        for frame in self._blended_frames:
+            is_dissolve[max(0, frame - _DISSOLVE_MARGIN_FRAMES) : frame + _DISSOLVE_MARGIN_FRAMES + 1] = True
+        return is_dissolve
 
     def _is_faded(self) -> bool:
-        """Whether the same picture has another contrast after the one in the middle than before it."""
-        least = self._config.min_light_ratio
+        """Return whether the latest frame shows the same image as ``2 * _FADE_SPAN`` frames earlier, with a different
+        contrast.
+        """
+        min_ratio = self._config.min_light_ratio
         before = self._recent[-1 - 2 * _FADE_SPAN]
         after = self._recent[-1]
-        darker, brighter = sorted([float(np.linalg.norm(before)), float(np.linalg.norm(after))])
+        low_contrast, high_contrast = sorted([float(np.linalg.norm(before)), float(np.linalg.norm(after))])
         return (
-            0 < least * darker < brighter
+            0 < min_ratio * low_contrast < high_contrast
             and _measure_change(before, after) >= self._config.min_blend_change
-            and float((before * after).sum()) > _MIN_SAMENESS * darker * brighter
+            and float((before * after).sum()) > _MIN_FADE_CORRELATION * low_contrast * high_contrast
         )
 
     def _is_mixture(self, span: int) -> bool:
+        """Return whether the frame ``span`` frames back is close to the mean of two clearly different frames.
+
+        These are the latest frame and the one ``2 * span`` frames back.
+        """
         before = self._recent[-1 - 2 * span]
         middle = self._recent[-1 - span]
         after = self._recent[-1]
