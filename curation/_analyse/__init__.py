@@ -1,1 +1,1 @@
-"""The first stage: from a clip's frames to its shots, people and landmarks."""
+"""The first phase of curation: find the shots of a clip, the people in each shot, and their face landmarks."""

@@ -1,8 +1,13 @@
-"""Decides a clip on frames without combs.
+"""Detect interlacing artefacts (*combs*) while a clip is analysed, and restart the analysis on deinterlaced frames.
 
-Clean footage is not decoded for this: the analysis shows its frames to a lookout. Only if that has a suspicion are all frames
-of the part examined, and only if they are combed does the analysis begin again.
-Much clean footage is suspected. So where the analysis sees the frames as they are stored, they are examined as they go by.
+Clean footage is not decoded just for this check. Instead, the analysis passes the frames that it decodes to a watcher,
+which runs a cheap test on a few of them. Only if that test raises a suspicion are all frames of the part examined, and
+only if they are really interlaced does the analysis start again. Much clean footage is suspected, so if the analysis
+receives the frames exactly as the file stores them, the full examination also uses them as they go by.
+
+A *part* is a run of frames with one frame size and no damage. The *store* is the cache of a clip's analysis results.
+The examination gives one *letter* per frame, which says how to repair it (see :class:`DecombPlan`); ``.`` means no
+change.
 """
 
 from collections import deque
@@ -34,16 +39,22 @@ from faceloom.curation.footage.video import FrameReader, Probe
 
 T = TypeVar("T")
 
-_SHARE = "combed_share"
-_AROUND = 45  # frames
-_EVERY, _STEPS = 4, 5
-"""The lookout measures every fourth step. Five of these meet each phase of telecine."""
-_RECENT_BYTES = 96 << 20  # the columns of 24 s of 1080p at 30 fps
-_RECENT_SHARE = 0.1  # of the memory for frames; at its largest, that holds the columns of a minute
+_COMBED_SHARE_KEY = "combed_share"
+"""The name of the statistic that holds the fraction of a part's frames whose letter is not ``.``."""
+_CONTEXT_FRAMES = 45
+"""How many frames on either side :func:`detect_interlacing_around` also examines."""
+_TEST_STRIDE = 4
+"""The cheap test measures every fourth pair of consecutive frames."""
+_NUM_TESTED_PAIRS = 5
+"""How many measured pairs the cheap test considers together. Five of them cover each phase of telecine."""
+_RECENT_BYTES = 96 << 20
+"""The smallest memory budget for the luma columns of recent frames. It holds 24 s of 1080p at 30 fps."""
+_HISTORY_FRACTION = 0.1
+"""That budget as a fraction of the worker's frame cache. With the largest cache, it holds the columns of a minute."""
 
 
 class _Combed(Exception):
-    """The frames that are being analysed are combed."""
+    """Interrupts the analysis because the frames that it reads are interlaced."""
 
 
 def process_with_decombing(
@@ -55,132 +66,175 @@ def process_with_decombing(
     watched: bool,
     kept_mib: float = 0,
 ) -> T:
-    """What ``decide`` makes of the ``parts``, without their combs if ``decomb``. It may be interrupted and called again.
+    """Call ``decide`` on the parts of a clip, deinterlaced where necessary, and return its result.
 
-    ``watched`` says that it reads every frame. The ``store`` forgets what came from other pixels.
-    ``kept_mib`` is the worker's memory for frames. With more of it, a late suspicion decodes fewer frames again.
+    Args:
+        store: The analysis cache. It is cleared if its results came from differently deinterlaced frames.
+        decide: Processes the parts. It may be interrupted by an exception and called a second time.
+        decomb: Whether to look for interlacing artefacts at all.
+        watched: Whether ``decide`` reads every frame, so that the check can run during the analysis instead of before it.
+        kept_mib: The size of the worker's frame cache. With more, a late suspicion decodes fewer frames again.
     """
-    earlier = [part.statistics.get(_SHARE) for _, part in store.list_earlier_results(PARTS)]
+    stored_fractions = [part.statistics.get(_COMBED_SHARE_KEY) for _, part in store.list_earlier_results(PARTS)]
     if decomb:
-        recent_bytes = max(_RECENT_BYTES, _RECENT_SHARE * kept_mib * 2**20)
-        lookouts = [_InterlacingWatcher(part, recent_bytes) for part in parts]
-        is_known_clean = 0 in earlier and not any(earlier)  # damaged parts have no share
-        if is_known_clean or (watched and not earlier):
+        history_bytes = max(_RECENT_BYTES, _HISTORY_FRACTION * kept_mib * 2**20)
+        watchers = [_InterlacingWatcher(part, history_bytes) for part in parts]
+        # Damaged parts lack this statistic, so their entries are None.
+        is_known_clean = 0 in stored_fractions and not any(stored_fractions)
+        if is_known_clean or (watched and not stored_fractions):
             with suppress(_Combed):
-                return decide([lookout.watched_part() for lookout in lookouts])
+                return decide([watcher.watched_part() for watcher in watchers])
             store.clear()
-        parts = [lookout.decombed_part() for lookout in lookouts]
-    if [*filter(None, earlier)] != [*filter(None, (part.statistics.get(_SHARE) for part in parts))]:
+        parts = [watcher.decombed_part() for watcher in watchers]
+
+    # Stored results are valid only if the earlier build found the same amount of interlacing.
+    if [*filter(None, stored_fractions)] != [*filter(None, (part.statistics.get(_COMBED_SHARE_KEY) for part in parts))]:
         store.clear()
     return decide(parts)
 
 
 def detect_interlacing_around(probed: Probe, indices: Sequence[int] | np.ndarray) -> Probe:
-    """``probed`` with the combing around the ascending frames ``indices``, to show frames of which there is no sample."""
+    """Return ``probed`` with a deinterlacing plan that covers the ascending frames ``indices`` and their surroundings.
+
+    This serves to show frames that belong to no sample, and therefore have no stored plan. A photo is returned unchanged.
+    """
     if probed._photo:
         return probed
-    span = range(max(0, indices[0] - _AROUND), min(len(probed.pts_s), indices[-1] + _AROUND))
-    return replace(probed, _combing=DecombPlan(span.start, find_decomb_letters(_stored_frames(probed, span), span)))
+    span = range(max(0, indices[0] - _CONTEXT_FRAMES), min(len(probed.pts_s), indices[-1] + _CONTEXT_FRAMES))
+    return replace(probed, _combing=DecombPlan(span.start, find_decomb_letters(_decode_as_stored(probed, span), span)))
 
 
-def _stored_frames(probed: Probe, span: range) -> Iterator[tuple[int, av.VideoFrame]]:
-    """The frames of ``span`` that can be decoded, with their fields as they are."""
+def _decode_as_stored(probed: Probe, span: range) -> Iterator[tuple[int, av.VideoFrame]]:
+    """Return an iterator over the decodable frames of ``span``, with their indices and without any deinterlacing."""
     return FrameReader(probed)._decode_sequentially([*span], {*span}, as_stored=True)
 
 
 class _InterlacingWatcher:
-    """Looks for combs in one ``part``. It remembers up to ``recent_bytes`` of the frames before a suspicion."""
+    """Looks for interlacing artefacts in one part of a clip.
+
+    Args:
+        recent_bytes: The memory budget for remembering the frames before a suspicion, so that they need no second
+            decoding.
+    """
 
     def __init__(self, part: SourceSegment, recent_bytes: float) -> None:
-        self._part = replace(part, statistics=part.statistics | {_SHARE: 0.0})
+        self._part = replace(part, statistics=part.statistics | {_COMBED_SHARE_KEY: 0.0})
         end_s = part.sampling.times_s[0] + part.sampling.duration_s + SAME_INSTANT_S
         self._span = range(part.sampling.indices[0], np.searchsorted(part.probed.pts_s, end_s))
-        self._steps: deque[FieldMotion] = deque(maxlen=_STEPS)
+        self._steps: deque[FieldMotion] = deque(maxlen=_NUM_TESTED_PAIRS)
+        """The field motion of the last frame pairs that the cheap test has measured."""
         self._before = np.empty(0)
-        self._seen = -1
+        """The fields of the first frame of the pair that is being measured."""
+        self._last_inspected_index = -1
         self._letters = ""
-        self._lent: Iterator[av.VideoFrame] | None = None
-        """The frames that are being watched, as long as they are watched as they are stored."""
+        self._borrowed_frames: Iterator[av.VideoFrame] | None = None
+        """The frames that the damage inspection shares with the analysis.
+
+        None unless they arrive exactly as they are stored.
+        """
         self._recent: deque[tuple[int, LumaColumns]] = deque()
+        """The index and the luma columns of recent borrowed frames that the full examination has not seen yet."""
         self._recent_bytes = recent_bytes
-        self._finder: DecombLetterFinder | None = None
+        self._letter_finder: DecombLetterFinder | None = None
+        """Examines every borrowed frame. It is created at the first suspicion."""
 
     def watched_part(self) -> SourceSegment:
-        """The part, whose analysis raises :class:`_Combed` if it is combed."""
+        """Return the part with hooks that inspect its frames, and raise :class:`_Combed` if they are interlaced."""
         return replace(self._part, probed=replace(self._part.probed, _lookout=self._inspect_frame, _lend=self._lend))
 
     def decombed_part(self) -> SourceSegment:
-        """The part with its combing. Frames that were not watched yet are decoded for this."""
+        """Return the part, with a deinterlacing plan if it needs one. Frames that were not inspected yet are decoded now."""
         probed = self._part.probed
         sampling = self._part.sampling
-        unseen = range(max(self._span.start, self._seen + 1), sampling.indices[-1] + 1)
+        uninspected = range(max(self._span.start, self._last_inspected_index + 1), sampling.indices[-1] + 1)
         with suppress(_Combed):
-            for index, frame in FrameReader(probed)._decode_sequentially([*unseen], {*unseen}) if unseen else ():
+            for index, frame in (
+                FrameReader(probed)._decode_sequentially([*uninspected], {*uninspected}) if uninspected else ()
+            ):
                 self._inspect_frame(index, frame)
         if not self._letters.strip("."):
             return self._part
-        combing = DecombPlan(self._span.start, self._letters)
-        indices = combing.resample_telecine(sampling.indices, probed.pts_s, sampling.fps)
+        plan = DecombPlan(self._span.start, self._letters)
+        indices = plan.resample_telecine(sampling.indices, probed.pts_s, sampling.fps)
         return replace(
             self._part,
-            probed=replace(probed, _combing=combing),
+            probed=replace(probed, _combing=plan),
             sampling=replace(sampling, indices=indices, times_s=probed.pts_s[indices]),
-            statistics=self._part.statistics | {_SHARE: 1 - self._letters.count(".") / len(self._letters)},
+            statistics=self._part.statistics | {_COMBED_SHARE_KEY: 1 - self._letters.count(".") / len(self._letters)},
         )
 
     def _lend(self) -> Iterator[av.VideoFrame] | None:
+        """Pass on the frames that the part's probe lends to a reader, if any, and note whether they arrive as stored."""
+
         def check(frame: av.VideoFrame) -> av.VideoFrame:
-            if frame.interlaced_frame:  # it is deinterlaced before it is watched
-                self._lent = None
+            if frame.interlaced_frame:  # The reader deinterlaces a flagged frame before this watcher gets it.
+                self._borrowed_frames = None
             return frame
 
         probed = self._part.probed
         frames = probed._lend() if probed._lend else None
-        self._lent = frames if probed.timed else None
+        self._borrowed_frames = frames if probed.timed else None
         return None if frames is None else map(check, frames)
 
     def _inspect_frame(self, index: int, frame: av.VideoFrame) -> None:
-        if index <= self._seen:
-            return
-        self._seen = index
-        if self._lent is not None:
-            self._look_at_stored(index, frame, self._lent)
-        elif self._finder or self._part.probed.interlaced or self._suspects(index, sample_luma_columns(frame)):
-            self._conclude(find_decomb_letters(_stored_frames(self._part.probed, self._span), self._span))
+        """Check the next frame for interlacing. Frames that were already covered are ignored.
 
-    def _look_at_stored(self, index: int, frame: av.VideoFrame, rest: Iterator[av.VideoFrame]) -> None:
+        Raises:
+            _Combed: If the full examination has ended and found frames to repair.
+        """
+        if index <= self._last_inspected_index:
+            return
+        self._last_inspected_index = index
+        if self._borrowed_frames is not None:
+            self._inspect_borrowed_frame(index, frame, self._borrowed_frames)
+        elif self._letter_finder or self._part.probed.interlaced or self._suspects(index, sample_luma_columns(frame)):
+            self._finish_examination(find_decomb_letters(_decode_as_stored(self._part.probed, self._span), self._span))
+
+    def _inspect_borrowed_frame(
+        self, index: int, frame: av.VideoFrame, remaining_frames: Iterator[av.VideoFrame]
+    ) -> None:
+        """Inspect a frame that arrives as stored, and finish the examination at the part's last sampled frame.
+
+        Args:
+            rest: The frames that follow. Those that still belong to the part are read after its last sampled frame.
+        """
         probed = self._part.probed
         columns = sample_luma_columns(frame)
         self._recent.append((index, columns))
-        if self._finder is None and self._suspects(index, columns):
-            self._finder = DecombLetterFinder(self._span)
-            if forgotten := range(self._span.start, self._recent[0][0]):
-                for at, earlier in _stored_frames(probed, forgotten):
-                    self._finder.add(at, sample_luma_columns(earlier))
-        while self._finder and self._recent:
-            self._finder.add(*self._recent.popleft())
+
+        # At the first suspicion, begin the full examination. Decode the frames again that are no longer remembered.
+        if self._letter_finder is None and self._suspects(index, columns):
+            self._letter_finder = DecombLetterFinder(self._span)
+            if evicted := range(self._span.start, self._recent[0][0]):
+                for frame_index, earlier_frame in _decode_as_stored(probed, evicted):
+                    self._letter_finder.add(frame_index, sample_luma_columns(earlier_frame))
+        while self._letter_finder and self._recent:
+            self._letter_finder.add(*self._recent.popleft())
         if len(self._recent) * columns.luma.nbytes > self._recent_bytes:
             self._recent.popleft()
+
         if index == self._part.sampling.indices[-1]:
             self._recent.clear()
-            if self._finder:
+            if self._letter_finder:
                 unwatched = range(index + 1, self._span.stop)
-                for at, later in FrameReader(probed)._select_wanted_frames(
-                    chain([frame], rest), [*unwatched], {*unwatched}
+                for frame_index, later_frame in FrameReader(probed)._select_wanted_frames(
+                    chain([frame], remaining_frames), [*unwatched], {*unwatched}
                 ):
-                    self._finder.add(at, sample_luma_columns(later))
-                self._conclude(self._finder.choose())
+                    self._letter_finder.add(frame_index, sample_luma_columns(later_frame))
+                self._finish_examination(self._letter_finder.choose())
 
     def _suspects(self, index: int, columns: LumaColumns) -> bool:
-        if index % _EVERY == 0:
+        """Feed a frame to the cheap test, and return whether it completes a pair that suggests interlacing."""
+        if index % _TEST_STRIDE == 0:
             self._before = split_fields(columns)
-        elif index % _EVERY == 1:
+        elif index % _TEST_STRIDE == 1:
             self._steps.append(measure_field_motion(self._before, split_fields(columns)))
             return may_be_interlaced(self._steps)
         return False
 
-    def _conclude(self, letters: str) -> None:
-        self._seen = self._span.stop
+    def _finish_examination(self, letters: str) -> None:
+        """Record the letters of the whole part, and raise :class:`_Combed` if any of them is not ``.``."""
+        self._last_inspected_index = self._span.stop
         self._letters = letters
         if letters.strip("."):
             raise _Combed

@@ -1,4 +1,4 @@
-"""The settings that make the analysis cheaper."""
+"""Settings that reduce the time and storage that the analysis of footage takes."""
 
 from pydantic import Field
 

@@ -1,4 +1,8 @@
-"""One embedding for each lane, from a few good census frames."""
+"""Compute one face recognition embedding per lane, by averaging over a few good census frames.
+
+A *lane* is one face tracked through one shot. The *census* is face detection on sparse frames, by default two per
+second. The embeddings serve to recognise the same person in other shots and videos.
+"""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -13,13 +17,20 @@ from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
 from faceloom.landmarks.landmarker import Box, Face
 
 FRAMES = 7
-"""More frames, or choosing the sharpest, gain little."""
-_FULL_PX = 100.0  # the network sees no more of a larger face
+"""The most frames that are embedded per lane. Using more frames, or choosing the sharpest ones, gains little."""
+_FULL_DETAIL_HEIGHT_PX = 100.0
+"""The face height above which the recognition model sees no further detail."""
 
 
 @dataclass(frozen=True, eq=False)
 class FaceObservation:
-    """A ``face`` in the census frame at ``time_s``, and how far it is turned from the camera."""
+    """One face in one census frame.
+
+    Attributes:
+        time_s: The time of the frame, on the file's clock.
+        height_px: The height of the face from forehead to chin.
+        turn_deg: How far the face is turned away from the camera.
+    """
 
     time_s: float
     face: Face
@@ -28,13 +39,23 @@ class FaceObservation:
 
     @property
     def worth(self) -> float:
-        """1 for a large face that looks at the camera."""
-        return min(self.height_px / _FULL_PX, 1.0) * (1 - self.turn_deg / 180) ** 2
+        """How well the face suits recognition, from 0 to 1. A large face that looks at the camera scores 1."""
+        return min(self.height_px / _FULL_DETAIL_HEIGHT_PX, 1.0) * (1 - self.turn_deg / 180) ** 2
 
 
 @dataclass(frozen=True, eq=False)
 class LaneObservations:
-    """The lane that the ledger's stretches know by the first four fields, and the ``views`` to embed."""
+    """The observations from which a lane's embedding is computed.
+
+    The first four fields identify the lane in the ``stretches`` column of the ledger, the table of per-clip results.
+
+    Attributes:
+        lane: The lane's number within its shot.
+        t0_s: The start of the lane, counted from the source's first frame.
+        t1_s: The end of the lane, counted in the same way.
+        face: The face's median box ``(x0, y0, x1, y1)``, as fractions of the frame.
+        views: The observations to embed.
+    """
 
     lane: int
     t0_s: float
@@ -45,7 +66,21 @@ class LaneObservations:
 
 @dataclass(frozen=True, eq=False)
 class LaneEmbedding:
-    """A row of the table ``embeddings``; :data:`faceloom.shards._side_tables.people.EMBEDDING_COLUMNS` describes it."""
+    """The embedding of one lane, which is a row of the stored table ``embeddings``.
+
+    The first four fields are those of :class:`LaneObservations`. The columns are declared in
+    :data:`faceloom.shards._side_tables.people.EMBEDDING_COLUMNS`.
+
+    Attributes:
+        network: The name of the recognition model.
+        embedding: The mean embedding of the frames that show the lane's usual face, ``[D]``.
+        frames: The number of these frames.
+        face_height_px: The median height of the face in them.
+        turn_deg: The median angle between the face and the camera in them.
+        best_s: The time of the best of them, counted from the source's first frame.
+        best_box: The face's box ``(x0, y0, x1, y1)`` at that time, as fractions of the frame.
+        stranger: The mean embedding of the frames that seem to show somebody else. None unless there are at least two.
+    """
 
     lane: int
     t0_s: float
@@ -61,50 +96,73 @@ class LaneEmbedding:
     stranger: np.ndarray | None
 
 
-def select_best_observations(census: Census, canonical: CanonicalFace, most: int = FRAMES) -> list[FaceObservation]:
-    """The best view of the main face in each of at ``most`` equal parts of the census frames that show it."""
-    seen = [(float(time_s), face) for time_s, face in zip(census.cast.times_s, census.cast.main, strict=True) if face]
-    points = np.array([face.points for _, face in seen])
-    measured = (
-        face_height_px(points, *census.size).tolist(),
-        measure_head_turns_deg(points, census.size, canonical).tolist(),
-    )
-    views = [
-        FaceObservation(time_s, face, height, turn)
-        for (time_s, face), height, turn in zip(seen, *measured, strict=True)
+def select_best_observations(
+    census: Census, canonical: CanonicalFace, max_observations: int = FRAMES
+) -> list[FaceObservation]:
+    """Split the census frames that show the main face into consecutive groups, and return the best observation of each.
+
+    There are at most ``max_observations`` groups, of nearly equal size.
+    """
+    timed_faces = [
+        (float(time_s), face) for time_s, face in zip(census.cast.times_s, census.cast.main, strict=True) if face
     ]
-    parts = np.array_split(np.arange(len(views)), min(most, len(views)))
-    return [max((views[at] for at in part), key=lambda view: view.worth) for part in parts]
+    points = np.array([face.points for _, face in timed_faces])
+    heights_px = face_height_px(points, *census.size).tolist()
+    turns_deg = measure_head_turns_deg(points, census.size, canonical).tolist()
+    observations = [
+        FaceObservation(time_s, face, height, turn)
+        for (time_s, face), height, turn in zip(timed_faces, heights_px, turns_deg, strict=True)
+    ]
+    groups = np.array_split(np.arange(len(observations)), min(max_observations, len(observations)))
+    return [
+        max((observations[index] for index in group), key=lambda observation: observation.worth) for group in groups
+    ]
 
 
 def measure_head_turns_deg(points: np.ndarray, size: tuple[int, int], canonical: CanonicalFace) -> np.ndarray:
-    """How far the faces with ``points[N, 478, 3]`` in a picture of ``size`` are turned from the camera: ``[N]``."""
+    """Return the angle between each face's forward direction and its line to the camera, ``[N]``.
+
+    Args:
+        points: The faces' landmarks, ``[N, 478, 3]``.
+        size: The width and height of the image.
+    """
     pose = metric_landmarks(points, *size, canonical, only=[0]).pose.astype(np.float64)
-    ahead = pose[:, :3, 2]
-    place = pose[:, :3, 3]
-    cosines = -(ahead * place).sum(axis=1) / np.linalg.norm(ahead, axis=1) / np.linalg.norm(place, axis=1)
+    face_directions = pose[:, :3, 2]
+    face_positions = pose[:, :3, 3]
+    cosines = (
+        -(face_directions * face_positions).sum(axis=1)
+        / np.linalg.norm(face_directions, axis=1)
+        / np.linalg.norm(face_positions, axis=1)
+    )
     return np.asarray(np.degrees(np.arccos(cosines.clip(-1, 1))))
 
 
 def embed_lanes(
     lanes: Sequence[LaneObservations], frames: Iterable[tuple[float, np.ndarray]], embedder: Embedder, zero_s: float
 ) -> list[LaneEmbedding]:
-    """Those of ``lanes``, in one pass over ``frames``: the times of their views, each with its uint8 RGB ``[H, W, 3]``.
+    """Return the embedding of each lane, in one pass over the frames.
 
-    ``zero_s`` is the time of the source's first frame.
+    Args:
+        frames: For each time at which a lane has an observation, that time and the frame as uint8 RGB ``[H, W, 3]``.
+        zero_s: The time of the source's first frame, on the file's clock.
     """
-    views = [view for lane in lanes for view in lane.views]
+    observations = [observation for lane in lanes for observation in lane.views]
     size = (0, 0)
-    found: dict[FaceObservation, np.ndarray] = {}
+    embedding_by_observation: dict[FaceObservation, np.ndarray] = {}
     for time_s, frame in frames:
-        found |= {view: embedder.embed(frame, view.face) for view in views if view.time_s == time_s}
+        embedding_by_observation |= {
+            observation: embedder.embed(frame, observation.face)
+            for observation in observations
+            if observation.time_s == time_s
+        }
         size = frame.shape[1], frame.shape[0]
+
     rows = []
     for lane in lanes:
-        each = np.array([found[view] for view in lane.views])
-        own, foreign = _sorted_out(each, embedder.stranger_distance)
-        used = [view for view, taken in zip(lane.views, own, strict=True) if taken]
-        best = max(used, key=lambda view: view.worth)
+        embeddings = np.array([embedding_by_observation[observation] for observation in lane.views])
+        is_usual, is_stranger = _separate_strangers(embeddings, embedder.stranger_distance)
+        usual_observations = [observation for observation, is_used in zip(lane.views, is_usual, strict=True) if is_used]
+        best = max(usual_observations, key=lambda observation: observation.worth)
         rows.append(
             LaneEmbedding(
                 lane.lane,
@@ -112,32 +170,33 @@ def embed_lanes(
                 lane.t1_s,
                 np.array(lane.face),
                 embedder.name,
-                embedder.mean(each[own]),
-                len(used),
-                float(np.median([view.height_px for view in used])),
-                float(np.median([view.turn_deg for view in used])),
+                embedder.mean(embeddings[is_usual]),
+                len(usual_observations),
+                float(np.median([observation.height_px for observation in usual_observations])),
+                float(np.median([observation.turn_deg for observation in usual_observations])),
                 round(best.time_s - zero_s, 6),
                 np.array(normalise_box(best.face.box, size)),
-                embedder.mean(each[foreign]) if foreign.any() else None,
+                embedder.mean(embeddings[is_stranger]) if is_stranger.any() else None,
             )
         )
     return rows
 
 
 def normalise_box(box: Box, size: tuple[int, int]) -> tuple[float, ...]:
-    """x0, y0, x1 and y1 as shares of a frame of ``size``."""
+    """Return ``(x0, y0, x1, y1)`` as fractions of the frame's ``size``, clipped to the frame and rounded to three places."""
     return tuple((boxes_to_array([box])[0] / np.tile(size, 2)).clip(0, 1).round(3).tolist())
 
 
-def _sorted_out(embeddings: np.ndarray, limit: float) -> tuple[np.ndarray, np.ndarray]:
-    """Which of ``embeddings[N, D]`` show the lane's usual face, and which another one; bool ``[N]`` each.
+def _separate_strangers(embeddings: np.ndarray, max_distance: float) -> tuple[np.ndarray, np.ndarray]:
+    """Return two bool ``[N]`` masks for ``embeddings[N, D]``: those of the lane's usual face, and those of another face.
 
-    If a cut was missed, the mean of two people would be neither's, and might be a third one's.
+    If a cut was missed, the mean of two people would match neither of them, and might match a third person. The usual
+    face is whatever lies within ``max_distance`` of the most central embedding.
     """
-    apart = np.linalg.norm(embeddings[:, None] - embeddings, axis=2)
-    usual = int(np.nan_to_num(apart, nan=2 * limit).sum(axis=1).argmin())
-    own = apart[usual] <= limit
-    own[usual] = True
-    far = apart[usual] > limit
-    # One odd frame is more often a hand or a blur.
-    return own, far & ((apart[:, far] <= limit).sum(axis=1) > 1)
+    distances = np.linalg.norm(embeddings[:, None] - embeddings, axis=2)
+    medoid = int(np.nan_to_num(distances, nan=2 * max_distance).sum(axis=1).argmin())
+    is_usual = distances[medoid] <= max_distance
+    is_usual[medoid] = True
+    is_far = distances[medoid] > max_distance
+    # A single outlier is more often a hand or a blur, so a stranger needs a second, similar outlier.
+    return is_usual, is_far & ((distances[:, is_far] <= max_distance).sum(axis=1) > 1)

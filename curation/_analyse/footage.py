@@ -1,4 +1,15 @@
-"""All that the analysis asks of a clip's frames. Each answer comes from the store, or else from decoding and a network."""
+"""Provide the analysis results that need pixels, from the cache or else by decoding frames and running models.
+
+This module uses the following terms:
+
+- A *part* is a run of a clip's frames with one frame size and no damage. A *sampling* lists the frames to analyse.
+- The *store* is the cache of analysis results. Each method builds a key from all inputs of its result.
+- The *census* is face detection on sparse frames. A *crowd* is more large faces at once than ``character.max_people``.
+- A *lane* is one face tracked through one shot.
+- A *panel* is one rectangle of a split screen, and a *seam* is the border between two.
+- A *silhouette* is the box around another person's body, which is found even if no face shows.
+- *Overlays* are captions, logos and the like. They are *sure*, or *doubtful* if they may be objects in the scene.
+"""
 
 import math
 from collections import deque
@@ -67,14 +78,21 @@ from faceloom.curation.model_files import _needs_overlay_probe, _overlay_weights
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.weights.models import file_sha256, sha256_of, user_path
 
-_NEARLY_ALL = 0.8  # of the picture: such a panel more often ends at a door frame than at a seam
+_MAX_PANEL_FRACTION = 0.8
+"""A panel that covers at least this fraction of the image more often ends at a door frame than at a seam."""
 
 
 class SegmentReader:
-    """The frames of one ``part`` of a clip. Without ``tools``, what the ``store`` lacks raises :class:`NotAnalysed`.
+    """Reads or computes the pixel-based analysis results of one part of a clip.
 
-    With them, methods raise :class:`VideoError` and whatever a decoder or model raises.
-    With ``export_fps``, the ``reader`` also keeps frames for an export at that rate.
+    Methods that must compute a result may raise :class:`VideoError`, and pass on the errors of decoders and models.
+
+    Args:
+        store: The cache of results. If it has no footage, a missing result raises :class:`NotAnalysed`, unless the
+            method says otherwise.
+        tools: The loaded models, or None to work from the store alone.
+        clock: Records the time that each step takes.
+        export_fps: The frame rate of an export. If it is set, :attr:`reader` also caches the frames for that export.
     """
 
     def __init__(
@@ -93,244 +111,332 @@ class SegmentReader:
         self._clock = clock
         track_mib = len(part.sampling.indices) * TRACK_BYTES / 2**20
         self.reader = SharedReader(part.probed, track_mib, config.run.face.kept_mib, export_fps)
-        self._shot = part.sampling  # whose census was asked for last
-        self._watcher, self._corners = ChangeFinder(self._size), EmblemFinder(self._size)
-        self._stepper = FrameStepFinder(self._watcher) if config.edits.find and config.edits.recheck else None
-        self._pictures = FrameThumbnails()
+        self._current_shot = part.sampling
+        """The sampling of the shot whose census was requested last."""
+        self._change_finder = ChangeFinder(self._size)
+        self._emblem_finder = EmblemFinder(self._size)
+        self._step_finder = FrameStepFinder(self._change_finder) if config.edits.find and config.edits.recheck else None
+        self._thumbnails = FrameThumbnails()
 
     @property
     def has_transparency(self) -> bool:
-        """Whether the reader has met transparent parts."""
+        """Whether a frame that was decoded so far has transparent areas."""
         return self.reader.transparent
 
     def detect_shots(self) -> list[tuple[int, int]]:
-        """The spans of the sampled frames between cuts."""
+        """Return the shots of the part, as ``(start, stop)`` spans of its sampled frames."""
         sampling = self.part.sampling
         config = self._config.shots
 
         def find() -> list[tuple[int, int]]:
             self._plan_census(sampling)
-            frames = self._iter_watched_frames() if self._watches else self.reader.frames(sampling.indices)
-            return find_shots(frames, sampling.fps, config, self._pictures)
+            frames = self._iter_watched_frames() if self._needs_every_frame else self.reader.frames(sampling.indices)
+            return find_shots(frames, sampling.fps, config, self._thumbnails)
 
         with self._clock.step("shots"):
             spans = self.store.get(
                 SHOTS_TABLE, [self._get_sampling_key(sampling), config.model_dump(mode="json")], find
             )
-        # Each frame of a dissolve is a span, and changes too little to be confirmed.
-        cuts = [at for (start, at), (_, stop) in pairwise(spans) if min(at - start, stop - at) > 1]
-        refuted = self._refute(cuts, sampling)
-        return [*pairwise([0, *(stop for _, stop in spans if stop not in refuted)])]
+        # Verify only cuts between spans of several frames. Each frame of a dissolve is a span of its own, and changes
+        # too little to be confirmed as a cut.
+        cuts = [cut for (start, cut), (_, stop) in pairwise(spans) if min(cut - start, stop - cut) > 1]
+        false_cuts = self._find_false_cuts(cuts, sampling)
+        return [*pairwise([0, *(stop for _, stop in spans if stop not in false_cuts)])]
 
     @cached_property
     def changes(self) -> FrameChanges | None:
-        """The changes of every source frame of the part; None if the settings need none."""
-        return self._of_every_frame(CHANGES_TABLE, self._watcher.changes) if self._watches else None
+        """The frame-to-frame changes of every source frame of the part, or None if no setting needs them."""
+        return (
+            self._get_full_pass_result(CHANGES_TABLE, self._change_finder.changes) if self._needs_every_frame else None
+        )
 
     @cached_property
     def steps(self) -> FrameStepMaps | None:
-        """The steps of the part that may be edits; None without ``edits.recheck``."""
-        return None if self._stepper is None else self._of_every_frame(STEPS, self._stepper.steps)
+        """The optical flow at each suspected edit, or None unless ``edits.find`` and ``edits.recheck`` are on."""
+        return None if self._step_finder is None else self._get_full_pass_result(STEPS, self._step_finder.steps)
 
     @cached_property
     def _emblems(self) -> ShotOverlays:
-        return self._of_every_frame(EMBLEMS_TABLE, self._corners.find_emblems)
+        """The logos in the corners of the image, found across the whole part."""
+        return self._get_full_pass_result(EMBLEMS_TABLE, self._emblem_finder.find_emblems)
 
     def run_census(
         self, sampling: Sampling, *, of_everybody: bool, of_crowd: bool = False
     ) -> tuple[CensusFrames, PanelLocator]:
-        """The census frames of ``sampling``. A census ``of_everybody`` may look for silhouettes.
+        """Detect the faces in the census frames of one shot.
 
-        It ends at a crowd, unless it is ``of_crowd``.
+        Args:
+            sampling: The sampled frames of the shot.
+            of_everybody: Stop at a crowd, and also find silhouettes if ``character.silhouettes`` is on.
+            of_crowd: Continue through a crowd even with ``of_everybody``.
+
+        Returns:
+            The detections, and a function that locates the panel around a face.
         """
         config = self._config
         character = self._config.character
         times_s = census_times(sampling.times_s, sampling.fps, config)
-        most = character.max_people if of_everybody and not of_crowd else math.inf
-        silhouettes = of_everybody and character.silhouettes
-        edges = InsetFinder()
-        self._shot = sampling
+        max_people = character.max_people if of_everybody and not of_crowd else math.inf
+        wants_silhouettes = of_everybody and character.silhouettes
+        inset_finder = InsetFinder()
+        self._current_shot = sampling
 
-        def frames() -> Iterator[np.ndarray]:
+        def read_frames() -> Iterator[np.ndarray]:
             self._plan_census(sampling)
             return self.reader.frames(np.searchsorted(self.part.probed.pts_s, times_s))
 
-        def look() -> CensusFrames:
+        def scan() -> CensusFrames:
             tools = self._tools
             assert tools is not None
-            beside = tools._silhouettes if silhouettes else None
-            given = frames(), times_s, tools.finder, beside, character
-            return scan_census_frames(*given, most_people=most, edges=edges, skim=config.census.skim)
+            silhouette_finder = tools._silhouettes if wants_silhouettes else None
+            return scan_census_frames(
+                read_frames(),
+                times_s,
+                tools.finder,
+                silhouette_finder,
+                character,
+                most_people=max_people,
+                edges=inset_finder,
+                skim=config.census.skim,
+            )
 
-        def usable(looks: CensusFrames) -> bool:
-            """A search that ended at a crowd serves only while that still is one."""
-            ended = len(looks.faces) < len(times_s) or (silhouettes and not _has_silhouettes(looks))
-            return not ended or looks.count_people(character) > most
+        def is_usable(census_frames: CensusFrames) -> bool:
+            """Return whether a stored census serves.
+
+            One that stopped at a crowd does only if that still counts as a crowd.
+            """
+            ended_early = len(census_frames.faces) < len(times_s) or (
+                wants_silhouettes and not _has_silhouettes(census_frames)
+            )
+            return not ended_early or census_frames.count_people(character) > max_people
 
         @cache
-        def seen_edges() -> InsetFinder:
-            for frame in frames() if not edges._looks else ():
-                edges.add(frame)
-            return edges
+        def get_inset_finder() -> InsetFinder:
+            """Return the inset finder, after feeding it the census frames if the census came from the store."""
+            for frame in read_frames() if not inset_finder._looks else ():
+                inset_finder.add(frame)
+            return inset_finder
 
-        def borders(face: Box, others: Sequence[Box] | None, content: Region) -> tuple[Region, float]:
+        def locate_panel(face: Box, others: Sequence[Box] | None, content: Region) -> tuple[Region, float]:
             def find() -> tuple[Region, float]:
-                panel = content if others is None else find_panel(seen_edges(), face, others, content)
-                if unwrapped:
-                    panel = find_camera_region(seen_edges(), face, panel, content)
-                return panel, seen_edges().support(face, panel)
+                panel = content if others is None else find_panel(get_inset_finder(), face, others, content)
+                if camera_region_key:
+                    panel = find_camera_region(get_inset_finder(), face, panel, content)
+                return panel, get_inset_finder().support(face, panel)
 
-            unwrapped = ["own picture", 2] if others is not None and config.overlays.find else []
-            return self.store.get(PANELS_TABLE, [shown, face, others, content, *unwrapped], find)
+            camera_region_key = ["own picture", 2] if others is not None and config.overlays.find else []
+            return self.store.get(PANELS_TABLE, [frames_key, face, others, content, *camera_region_key], find)
 
-        shown = hash_inputs([times_s, self._size])
+        frames_key = hash_inputs([times_s, self._size])
         inputs: list[object] = [
-            shown,
+            frames_key,
             self._get_census_model_key(),
             config.census.model_dump(mode="json", exclude={"fps", "rest"}),
         ]
-        if silhouettes:
-            reach = character.min_face_window_share, character.second_face_area, character.second_face_frame_share
-            inputs += [reach, [*map(sha256_of, _silhouette_weights(config))]]
-        return self.store.get(CENSUS_TABLE, inputs, look, usable), borders
+        if wants_silhouettes:
+            size_limits = character.min_face_window_share, character.second_face_area, character.second_face_frame_share
+            inputs += [size_limits, [*map(sha256_of, _silhouette_weights(config))]]
+        return self.store.get(CENSUS_TABLE, inputs, scan, is_usable), locate_panel
 
-    def detect_conversion_errors(self, looks: CensusFrames, panel: Region | None = None) -> dict[str, float]:
-        """The statistics of ``video.vet`` for the shot of ``looks``; none if they need footage that is not there.
+    def detect_conversion_errors(self, census_frames: CensusFrames, panel: Region | None = None) -> dict[str, float]:
+        """Return the statistics that say whether a shot lies on its side or has red and blue swapped.
 
-        The faces in a ``panel`` are asked again if the shot has a mishap.
+        The result is empty if ``video.vet`` is off, or if it is not stored and there is no footage.
+
+        Args:
+            census_frames: The census of the shot.
+            panel: If the shot as a whole has such an error, check again with only the faces in this panel.
         """
         if not self._config.video.vet:
             return {}
-        if panel and any(self.detect_conversion_errors(looks).values()):
-            looks = replace(looks, faces=[[one for one in each if is_inside(one.box, panel)] for each in looks.faces])
-        chosen = choose_looks(looks.faces)
-        times_s = looks.times_s[chosen]
-        faces = [looks.faces[at] for at in chosen]
+        if panel and any(self.detect_conversion_errors(census_frames).values()):
+            census_frames = replace(
+                census_frames,
+                faces=[
+                    [face for face in frame_faces if is_inside(face.box, panel)] for frame_faces in census_frames.faces
+                ],
+            )
+        chosen_indices = choose_looks(census_frames.faces)
+        times_s = census_frames.times_s[chosen_indices]
+        faces = [census_frames.faces[index] for index in chosen_indices]
 
         def find() -> dict[str, float]:
             assert self._tools is not None
             frames = self.reader.frames(np.searchsorted(self.part.probed.pts_s, times_s))
             return find_conversion_errors(zip(frames, faces, strict=True), self._tools.finder)
 
-        boxes = [[face.box for face in present] for present in faces]
+        boxes = [[face.box for face in frame_faces] for frame_faces in faces]
         try:
             return self.store.get(MISHAPS_TABLE, [times_s, self._size, boxes, self._get_census_model_key()], find)
         except NotAnalysed:
             return {}
 
-    def separate_bodies(self, person: PersonInShot, looks: CensusFrames) -> PersonInShot:
-        """``person`` with the silhouettes of their panel alone, unless that needs footage that is not there.
+    def separate_bodies(self, person: PersonInShot, census_frames: CensusFrames) -> PersonInShot:
+        """Return ``person`` with silhouettes that were searched for within their panel alone.
 
-        In the whole frame, bodies merge across a seam.
+        In the whole frame, bodies merge across a seam. The person is returned unchanged if silhouettes are off, if they
+        have no panel or it fills nearly the whole image, or if the result is not stored and there is no footage.
         """
-        if person.silhouettes is None or (panel := _unless_nearly_all(person.census._panel, looks)) is None:
+        if person.silhouettes is None or (panel := _ignore_large_panel(person.census._panel, census_frames)) is None:
             return person
-        faces = {look: face.box for look, face in enumerate(person.census.cast.main) if face}
-        times_s = looks.times_s[list(faces)]
+        face_boxes = {census_index: face.box for census_index, face in enumerate(person.census.cast.main) if face}
+        times_s = census_frames.times_s[list(face_boxes)]
 
         def find() -> ShotOverlays:
             assert self._tools is not None
             assert self._tools._silhouettes is not None
             frames = self.reader.frames(np.searchsorted(self.part.probed.pts_s, times_s))
             bodies = list[TimedBox]()
-            for frame, face, at_s in zip(frames, faces.values(), times_s, strict=True):
+            for frame, face, time_s in zip(frames, face_boxes.values(), times_s, strict=True):
                 bodies += (
-                    TimedBox(box, at_s, at_s) for box in self._tools._silhouettes.search_panel(frame, face, panel)
+                    TimedBox(box, time_s, time_s) for box in self._tools._silhouettes.search_panel(frame, face, panel)
                 )
             return ShotOverlays(bodies, [])
 
-        weights = [*map(sha256_of, _silhouette_weights(self._config))]
-        inputs = [times_s, self._size, [*faces.values()], panel, self._config.character.min_face_window_share, weights]
-        found: dict[int, list[Box]] = {look: [] for look in faces}
+        weight_hashes = [*map(sha256_of, _silhouette_weights(self._config))]
+        inputs = [
+            times_s,
+            self._size,
+            [*face_boxes.values()],
+            panel,
+            self._config.character.min_face_window_share,
+            weight_hashes,
+        ]
+        bodies_by_frame: dict[int, list[Box]] = {census_index: [] for census_index in face_boxes}
         try:
-            for each in self.store.get(SILHOUETTES_TABLE, inputs, find).sure:
-                found[int(np.searchsorted(looks.times_s, each.t0_s))].append(each.box)
+            for body in self.store.get(SILHOUETTES_TABLE, inputs, find).sure:
+                bodies_by_frame[int(np.searchsorted(census_frames.times_s, body.t0_s))].append(body.box)
         except NotAnalysed:
             return person
-        return replace(person, silhouettes=keep_lasting_silhouettes(found, panel))
+        return replace(person, silhouettes=keep_lasting_silhouettes(bodies_by_frame, panel))
 
     @property
     def computes_embeddings(self) -> bool:
-        """Whether lanes get embeddings."""
+        """Whether lanes get face recognition embeddings."""
         return self._config.people.find and (self._tools is None or self._tools._embedder is not None)
 
     def compute_embeddings(self, lanes: Sequence[LaneObservations]) -> list[LaneEmbedding | None]:
-        """Those of the ``lanes`` of a shot. None for one that is not stored, without footage: selecting does not need it."""
+        """Return the face recognition embedding of each of a shot's lanes.
+
+        An entry is None if it is not stored and there is no footage. That is no error, because selection does not need
+        it.
+        """
         model = self._config.people.model
         pts_s = self.part.probed.pts_s
 
         @cache
-        def embedded() -> list[LaneEmbedding]:
+        def embed_all_lanes() -> list[LaneEmbedding]:
             assert self._tools is not None
             assert self._tools._embedder is not None
-            times_s = sorted({view.time_s for lane in lanes for view in lane.views})
+            times_s = sorted({observation.time_s for lane in lanes for observation in lane.views})
             frames = zip(times_s, self.reader.frames(np.searchsorted(pts_s, times_s)), strict=True)
             return embed_lanes(lanes, frames, self._tools._embedder, float(pts_s[0]))
 
-        def one(at: int) -> LaneEmbedding | None:
-            lane = lanes[at]
-            views = [(view.time_s, view.face.points) for view in lane.views]
-            inputs = [lane.lane, lane.t0_s, lane.t1_s, lane.face, views, self._size, model, Embedder.sha256_of(model)]
+        def get_embedding(index: int) -> LaneEmbedding | None:
+            lane = lanes[index]
+            observation_keys = [(observation.time_s, observation.face.points) for observation in lane.views]
+            inputs = [
+                lane.lane,
+                lane.t0_s,
+                lane.t1_s,
+                lane.face,
+                observation_keys,
+                self._size,
+                model,
+                Embedder.sha256_of(model),
+            ]
             try:
-                return self.store.get(LANE_EMBEDDINGS_TABLE, inputs, lambda: embedded()[at])
+                return self.store.get(LANE_EMBEDDINGS_TABLE, inputs, lambda: embed_all_lanes()[index])
             except NotAnalysed:
                 return None
 
-        return [one(at) for at in range(len(lanes))]
+        return [get_embedding(index) for index in range(len(lanes))]
 
     def measure_photo_distance(self, lane: LaneEmbedding) -> float | None:
-        """How far ``lane`` is from the nearest of ``people.photos``. Without the photos, None unless it is stored."""
-        people = self._config.people
-        seen = [each for each in (lane.embedding, lane.stranger) if each is not None]
-        if not people._faces:
-            stored = self.store.peek(PHOTO_DISTANCES_TABLE, [people.photos, seen])
+        """Return the embedding distance between a lane and the nearest of the reference photos in ``people.photos``.
+
+        A second face that was seen in the lane counts too. If the photos' embeddings are not available, return the
+        distance that an earlier build has stored, or None.
+        """
+        people_config = self._config.people
+        embeddings = [embedding for embedding in (lane.embedding, lane.stranger) if embedding is not None]
+        if not people_config._faces:
+            stored_distance = self.store.peek(PHOTO_DISTANCES_TABLE, [people_config.photos, embeddings])
             return (
                 None
-                if stored is None
-                else self.store.record_result(PHOTO_DISTANCES_TABLE, [people.photos, seen], stored)
+                if stored_distance is None
+                else self.store.record_result(
+                    PHOTO_DISTANCES_TABLE, [people_config.photos, embeddings], stored_distance
+                )
             )
-        distance = np.linalg.norm(np.array(seen)[:, None] - np.array(people._faces), axis=2).min()
-        return self.store.record_result(PHOTO_DISTANCES_TABLE, [people.photos, seen], round(float(distance), 4))
+        distance = np.linalg.norm(np.array(embeddings)[:, None] - np.array(people_config._faces), axis=2).min()
+        return self.store.record_result(
+            PHOTO_DISTANCES_TABLE, [people_config.photos, embeddings], round(float(distance), 4)
+        )
 
     def detect_overlays(
-        self, sampling: Sampling, looks: CensusFrames, panel: Region | None = None
+        self, sampling: Sampling, census_frames: CensusFrames, panel: Region | None = None
     ) -> ShotOverlays | None:
-        """Those of the shot ``sampling``, whose census frames are ``looks``; None if they are not searched for.
+        """Return the overlays of one shot, or None if ``overlays.find`` is off.
 
-        A ``panel`` is cut out first: while another one moves, all that stands still in it would look like a logo.
+        Args:
+            sampling: The sampled frames of the shot.
+            census_frames: The census of the shot.
+            panel: The panel to search, unless it fills nearly the whole image. It is cropped out first, because while
+                another panel moves, everything that stands still in this one would look like a logo.
         """
         if not self._config.overlays.find or (changes := self.changes) is None:
             return None
-        search = partial(self._search_overlays, sampling, looks, changes)
-        if (panel := _unless_nearly_all(panel, looks)) is None:
+        search = partial(self._search_overlays, sampling, census_frames, changes)
+        if (panel := _ignore_large_panel(panel, census_frames)) is None:
             return search(None)
+
+        # A caption that crosses the panel's edge may be only doubtful inside it. A search of the whole frame settles
+        # that.
         sure, doubtful = search(panel)
         return ShotOverlays(sure + find_cut_captions(doubtful, panel, lambda: search(None).sure), doubtful)
 
     def _search_overlays(
-        self, sampling: Sampling, looks: CensusFrames, changes: FrameChanges, panel: Region | None
+        self, sampling: Sampling, census_frames: CensusFrames, changes: FrameChanges, panel: Region | None
     ) -> ShotOverlays:
-        faces = [[face.box for face in present if is_inside(face.box, panel)] for present in looks.faces]
-        refits = self._config.weights.hash_refits("laid_text")
-        if probes := _needs_overlay_probe(self._config):
-            refits += ["veto", "no new colours", *self._config.weights.hash_refits("patches")]
-        thorough = ["thorough", 3, *refits] if self._config.overlays.thorough else []  # 3: the revision of that search
-        seeks_marks = bool(thorough) and self._config.overlays.watermarks
-        former = self._config.history.fixes < 1
+        """Return the overlays of one shot within ``panel``, or within the whole frame if that is None.
 
-        def list_faces(at: Sequence[int]) -> list[list[Box]]:
-            return [faces[int(np.abs(looks.times_s - time_s).argmin())] for time_s in sampling.times_s[at]]
+        The result combines text, images that pop up, corner logos, and watermarks on faces, as far as the settings ask
+        for them. Dark objects in the foreground are included as doubtful overlays.
+        """
+        face_boxes = [
+            [face.box for face in frame_faces if is_inside(face.box, panel)] for frame_faces in census_frames.faces
+        ]
+        model_keys = self._config.weights.hash_refits("laid_text")
+        if uses_probe := _needs_overlay_probe(self._config):
+            model_keys += ["veto", "no new colours", *self._config.weights.hash_refits("patches")]
+        # The 3 is the revision of the thorough search.
+        thorough_key = ["thorough", 3, *model_keys] if self._config.overlays.thorough else []
+        wants_watermarks = bool(thorough_key) and self._config.overlays.watermarks
+        uses_legacy_search = self._config.history.fixes < 1
+
+        def list_faces(frame_indices: Sequence[int]) -> list[list[Box]]:
+            """Return the face boxes of the census frame that is nearest to each of these sampled frames."""
+            return [
+                face_boxes[int(np.abs(census_frames.times_s - time_s).argmin())]
+                for time_s in sampling.times_s[frame_indices]
+            ]
 
         @cache
-        def watch_faces() -> WatermarkFinder:
+        def get_watermark_finder() -> WatermarkFinder:
             assert self._tools is not None
             assert self._tools._overlays is not None
-            at = choose_search_frames(sampling.times_s)
-            return WatermarkFinder(self._tools._overlays.finder, sampling.times_s[at], list_faces(at), former=former)
+            frame_indices = choose_search_frames(sampling.times_s)
+            return WatermarkFinder(
+                self._tools._overlays.finder,
+                sampling.times_s[frame_indices],
+                list_faces(frame_indices),
+                former=uses_legacy_search,
+            )
 
-        def find_marks() -> ShotOverlays:
-            finder = watch_faces()
-            if not finder.seen:  # the other overlays came from the store
+        def find_watermarks() -> ShotOverlays:
+            finder = get_watermark_finder()
+            if not finder.seen:  # The other overlays came from the store, so the frames were not read yet.
                 for frame in self.reader.frames(sampling.indices[choose_search_frames(sampling.times_s)]):
                     finder.add(frame)
             return ShotOverlays(finder.found, [])
@@ -338,139 +444,217 @@ class SegmentReader:
         def find() -> ShotOverlays:
             assert self._tools is not None
             times_s = sampling.times_s
-            search = self._tools._overlays if thorough else None
-            cells, of_cells = changes._crop_to_panel(panel)
-            seen_in = panel if search else of_cells  # the quick search compares its lines with the cells
-            everybody = to_region_coordinates((box for present in faces for box in present), of_cells)
-            at = choose_search_frames(times_s) if search else choose_text_search_frames(times_s, cells, everybody)
-            near, in_cells = (
-                [to_region_coordinates(each, region) for each in list_faces(at)] for region in (seen_in, of_cells)
+            search = self._tools._overlays if thorough_key else None
+            panel_changes, cells_region = changes._crop_to_panel(panel)
+            # The quick search compares its text lines with the grid cells of the frame changes, so it must use their
+            # region.
+            search_region = panel if search else cells_region
+            all_face_boxes = to_region_coordinates(
+                (box for frame_faces in face_boxes for box in frame_faces), cells_region
             )
-            dark: list[Box | None] = []
+            frame_indices = (
+                choose_search_frames(times_s)
+                if search
+                else choose_text_search_frames(times_s, panel_changes, all_face_boxes)
+            )
+            faces_in_region, faces_in_cells = (
+                [to_region_coordinates(boxes, region) for boxes in list_faces(frame_indices)]
+                for region in (search_region, cells_region)
+            )
+            dark_boxes: list[Box | None] = []
 
-            def frames() -> Iterator[np.ndarray]:
-                for frame, present in zip(self.reader.frames(sampling.indices[at]), near, strict=True):
-                    dark.append(find_dark_foreground(picture := crop_to_region(frame, seen_in), present))
-                    if seeks_marks:
-                        watch_faces().add(frame)
-                    yield picture
+            def read_frames() -> Iterator[np.ndarray]:
+                """Yield the search region of each frame, and meanwhile look for dark foregrounds and watermarks."""
+                for frame, frame_faces in zip(
+                    self.reader.frames(sampling.indices[frame_indices]), faces_in_region, strict=True
+                ):
+                    dark_boxes.append(find_dark_foreground(image := crop_to_region(frame, search_region), frame_faces))
+                    if wants_watermarks:
+                        get_watermark_finder().add(frame)
+                    yield image
 
-            shot = times_s[at], cells.between(times_s[0], times_s[-1]), in_cells
+            search_times_s = times_s[frame_indices]
+            shot_changes = panel_changes.between(times_s[0], times_s[-1])
             if search:
-                probe = self._tools._probe if probes else None
-                seen, popped = search.find(frames(), times_s[at], near, probe), find_pop_ups(*shot)
+                probe = self._tools._probe if uses_probe else None
+                searched_overlays = search.find(read_frames(), times_s[frame_indices], faces_in_region, probe)
+                pop_ups = find_pop_ups(search_times_s, shot_changes, faces_in_cells)
             else:
                 assert self._tools._lettering is not None
-                seen = classify_overlays(track_text_lines(frames(), near, self._tools._lettering), *shot)
-                popped = ShotOverlays([], [])
-            ends_s = times_s[[0, *at, -1]].tolist()
-            unlit = (TimedBox(box, ends_s[look], ends_s[look + 2]) for look, box in enumerate(dark) if box)
-            sure, doubtful = (
-                to_frame_coordinates(a, seen_in) + to_frame_coordinates(b, of_cells)
-                for a, b in zip(seen, popped, strict=True)
+                searched_overlays = classify_overlays(
+                    track_text_lines(read_frames(), faces_in_region, self._tools._lettering),
+                    search_times_s,
+                    shot_changes,
+                    faces_in_cells,
+                )
+                pop_ups = ShotOverlays([], [])
+
+            # A dark foreground object is assumed to last from the previous searched frame until the next one.
+            ends_s = times_s[[0, *frame_indices, -1]].tolist()
+            dark_foregrounds = (
+                TimedBox(box, ends_s[index], ends_s[index + 2]) for index, box in enumerate(dark_boxes) if box
             )
-            return ShotOverlays(sure, doubtful + to_frame_coordinates(unlit, seen_in))
+            sure, doubtful = (
+                to_frame_coordinates(searched_boxes, search_region) + to_frame_coordinates(pop_up_boxes, cells_region)
+                for searched_boxes, pop_up_boxes in zip(searched_overlays, pop_ups, strict=True)
+            )
+            return ShotOverlays(sure, doubtful + to_frame_coordinates(dark_foregrounds, search_region))
 
         inputs = [
             self._get_sampling_key(sampling),
-            faces,
+            face_boxes,
             CHANGES_TABLE.revision,
             [*map(sha256_of, _overlay_weights(self._config))],
         ]
-        of_marks = inputs if former else [*inputs, "no eyes"]
-        # Today's search finds a part of what the former one found, so a shot without a find is not decoded again.
-        if seeks_marks and not former and (earlier := self.store.peek(WATERMARKS_TABLE, inputs)) and not earlier.sure:
-            self.store.record_result(WATERMARKS_TABLE, of_marks, earlier)
+        watermark_inputs = inputs if uses_legacy_search else [*inputs, "no eyes"]
+        # The current watermark search finds a subset of what the legacy search found. If that found nothing, reuse its
+        # empty result instead of decoding the shot again.
+        if (
+            wants_watermarks
+            and not uses_legacy_search
+            and (legacy_watermarks := self.store.peek(WATERMARKS_TABLE, inputs))
+            and not legacy_watermarks.sure
+        ):
+            self.store.record_result(WATERMARKS_TABLE, watermark_inputs, legacy_watermarks)
+
         with self._clock.step("overlays"):
-            found = self.store.get(OVERLAYS_TABLE, [*inputs, *thorough, *(panel or ())], find)
-            marks = self.store.get(WATERMARKS_TABLE, of_marks, find_marks).sure if seeks_marks else []
-        sure, doubtful = ([each for each in kind if is_inside(each.box, panel)] for kind in self._emblems)
-        return ShotOverlays(found.sure + marks + sure, found.doubtful + doubtful)
+            overlays = self.store.get(OVERLAYS_TABLE, [*inputs, *thorough_key, *(panel or ())], find)
+            watermarks = (
+                self.store.get(WATERMARKS_TABLE, watermark_inputs, find_watermarks).sure if wants_watermarks else []
+            )
+        sure, doubtful = (
+            [overlay for overlay in emblems if is_inside(overlay.box, panel)] for emblems in self._emblems
+        )
+        return ShotOverlays(overlays.sure + watermarks + sure, overlays.doubtful + doubtful)
 
     def track_face(
         self, sampling: Sampling, cast: Cast, *, one_shot: bool, panel: Region | None = None, recognise: bool = True
     ) -> Sightings:
-        """The main face of ``cast`` in the frames of ``sampling``. See :func:`sight` for the other arguments."""
-        config = self._config
-        network = NETWORKS.get(config.identity_check.model) if recognise else None
+        """Track the main face of ``cast`` through the frames of ``sampling`` with :func:`sight`, and drop the false cuts.
 
-        def follow() -> Sightings:
-            shot = self._shot
+        Args:
+            one_shot: The frames are known to be one shot, so do not search for cuts and dissolves.
+            panel: The face's panel, to which poses and image changes then refer.
+            recognise: Also compute the embeddings of ``identity_check.model``, if one is set.
+        """
+        config = self._config
+        recognition_model = NETWORKS.get(config.identity_check.model) if recognise else None
+
+        def run_tracker() -> Sightings:
+            shot = self._current_shot
             self.reader.plan_span(
                 shot.indices, shot.indices[choose_search_frames(shot.times_s)] if config.overlays.thorough else ()
             )
             tools = self._tools
             frames = self.reader.frames(sampling.indices)
             assert tools is not None
-            given = frames, sampling.times_s, sampling.fps, cast, tools.finder, tools.canonical, self._size, config
-            whole = self._pictures.select_frames(self.part.sampling.indices, sampling.indices)
-            return sight(*given, one_shot, tools.recogniser if recognise else None, panel, whole)
+            thumbnails = self._thumbnails.select_frames(self.part.sampling.indices, sampling.indices)
+            return sight(
+                frames,
+                sampling.times_s,
+                sampling.fps,
+                cast,
+                tools.finder,
+                tools.canonical,
+                self._size,
+                config,
+                one_shot,
+                tools.recogniser if recognise else None,
+                panel,
+                thumbnails,
+            )
 
         inputs = {
             "frames": self._get_sampling_key(sampling),
             "census": [cast.times_s, [face and [face.box, face.enlarged] for face in cast.main]],
-            "networks": [self._get_census_model_key(), network and file_sha256(user_path(network.file, MODEL_KEY))],
+            "networks": [
+                self._get_census_model_key(),
+                recognition_model and file_sha256(user_path(recognition_model.file, MODEL_KEY)),
+            ],
             "rest": config.census.rest,
             "shots": None if one_shot else config.shots.model_dump(mode="json"),
             "panel": panel,
         }
         with self._clock.step("landmarks"):
-            seen = self.store.get(TRACKS_TABLE, inputs, follow)
-        refuted = self._refute(seen.cuts, sampling, panel)
-        return replace(seen, cuts=[at for at in seen.cuts if at not in refuted])
+            sightings = self.store.get(TRACKS_TABLE, inputs, run_tracker)
+        false_cuts = self._find_false_cuts(sightings.cuts, sampling, panel)
+        return replace(sightings, cuts=[cut for cut in sightings.cuts if cut not in false_cuts])
 
-    def _refute(self, cuts: Sequence[int], sampling: Sampling, panel: Region | None = None) -> set[int]:
-        """The ``cuts``, as frames of ``sampling``, that ``edits.recheck`` finds to be none."""
+    def _find_false_cuts(self, cuts: Sequence[int], sampling: Sampling, panel: Region | None = None) -> set[int]:
+        """Return the cuts, as frames of ``sampling``, that optical flow does not confirm.
+
+        Empty without ``edits.recheck``.
+        """
         if not cuts or self.steps is None or self.changes is None:
             return set()
-        paced = self._config.history.fixes >= 1
-        recheck = EditVerifier(self.changes, self.steps, panel or (0, 0, *self._size), self._config.weights, paced)
+        skips_repeats = self._config.history.fixes >= 1
+        verifier = EditVerifier(
+            self.changes, self.steps, panel or (0, 0, *self._size), self._config.weights, skips_repeats
+        )
         with self._clock.step("shots"):
-            return {at for at in cuts if not recheck.confirms_cut(sampling.times_s[at - 1], sampling.times_s[at])}
+            return {cut for cut in cuts if not verifier.confirms_cut(sampling.times_s[cut - 1], sampling.times_s[cut])}
 
     @property
     def _size(self) -> tuple[int, int]:
+        """The width and height of the part's frames."""
         return self.part.probed.width, self.part.probed.height
 
     @property
-    def _watches(self) -> bool:
+    def _needs_every_frame(self) -> bool:
+        """Whether a setting needs the changes of every source frame, and not just the sampled frames."""
         config = self._config
         limits = config.character.max_passer_share, config.quality.repeat_fps, config.quality.max_held_s
         return config.edits.find or config.edits.replays or config.overlays.find or set(limits) != {None}
 
     def _iter_watched_frames(self) -> Iterator[np.ndarray]:
+        """Iterate over the part's sampled frames, while feeding every source frame to the change, step and logo finders."""
+
         def watch(time_s: float, grey: np.ndarray) -> None:
-            self._watcher.add(time_s, grey)
-            if self._stepper is not None:
-                self._stepper.add(grey, is_key=self.reader._watches_key)
-            self._corners.add(time_s, grey)
+            self._change_finder.add(time_s, grey)
+            if self._step_finder is not None:
+                self._step_finder.add(grey, is_key=self.reader._watches_key)
+            self._emblem_finder.add(time_s, grey)
 
-        return self.reader._iter_watched_frames(self.part.sampling.indices, self._watcher.shape, watch)
+        return self.reader._iter_watched_frames(self.part.sampling.indices, self._change_finder.shape, watch)
 
-    def _of_every_frame(self, table: AnalysisTable[T], result: Callable[[], T]) -> T:
+    def _get_full_pass_result(self, table: AnalysisTable[T], get_result: Callable[[], T]) -> T:
+        """Return a result that depends on every source frame, from the store or else from ``get_result``.
+
+        Before that is called, the whole part is decoded, unless the shot detection has already done so.
+        """
+
         def find() -> T:
-            if not len(self._watcher):  # else the search for shots has seen them
+            if not len(self._change_finder):  # Otherwise, the shot detection has already fed the finders.
                 deque(self._iter_watched_frames(), maxlen=0)
-            return result()
+            return get_result()
 
         with self._clock.step("shots"):
             return self.store.get(table, self._get_sampling_key(self.part.sampling), find)
 
     def _get_sampling_key(self, sampling: Sampling) -> list[Any]:
+        """Return the values that identify the frames of ``sampling`` in a key of the store."""
         return [sampling.times_s, sampling.fps, self._size]
 
     def _get_census_model_key(self) -> list[str]:
+        """Return the values that identify the face models and their runtime in a key of the store."""
         return [self._config.landmarks.runtime, *map(sha256_of, census_weights(self._config))]
 
     def _plan_census(self, sampling: Sampling) -> None:
+        """Tell the reader to cache the frames of ``sampling``, and to prefer the census frames if not all of them fit."""
         times_s = census_times(sampling.times_s, sampling.fps, self._config)
         self.reader.plan_span(sampling.indices, np.searchsorted(self.part.probed.pts_s, times_s))
 
 
-def _has_silhouettes(looks: CensusFrames) -> bool:
-    """Whether they were searched for in the last frame, too, which they are not if a crowd begins there."""
-    return not looks.faces[-1] or id(looks.faces[-1][0]) in (looks.beside or {})
+def _has_silhouettes(census_frames: CensusFrames) -> bool:
+    """Return whether the last census frame has no face or was searched for silhouettes.
+
+    It is not searched if a crowd begins there.
+    """
+    return not census_frames.faces[-1] or id(census_frames.faces[-1][0]) in (census_frames.beside or {})
 
 
-def _unless_nearly_all(panel: Region | None, looks: CensusFrames) -> Region | None:
-    return panel if panel and math.prod(panel[2:]) < _NEARLY_ALL * math.prod(looks.content[2:]) else None
+def _ignore_large_panel(panel: Region | None, census_frames: CensusFrames) -> Region | None:
+    """Return ``panel``, or None if it covers nearly the whole image inside the black bars."""
+    return (
+        panel if panel and math.prod(panel[2:]) < _MAX_PANEL_FRACTION * math.prod(census_frames.content[2:]) else None
+    )

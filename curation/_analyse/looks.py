@@ -1,4 +1,9 @@
-"""The one pass over census frames: faces, silhouettes and bars, before anything is made of them."""
+"""Scan the census frames once for faces, silhouettes and black bars, without yet deciding who is who.
+
+The *census frames* are sparse frames of a shot, by default two per second. A *character* is a face that is large enough
+to count, and a *crowd* is too many characters in two consecutive census frames. A *silhouette* is the box around
+another person's body. A *panel* is one rectangle of a split screen.
+"""
 
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -14,19 +19,29 @@ from faceloom.curation.character._silhouettes import SilhouetteFinder
 from faceloom.landmarks.landmarker import Box, Face, Region
 
 PanelLocator = Callable[[Box, Sequence[Box] | None, Region], tuple[Region, float]]
-"""For a face, the other faces that stay and the picture's content: the face's panel, and the statistic ``inset`` there.
-With None for the others, the panel is the content."""
+"""A function that locates the panel around a face.
 
-_CROWDED_LOOKS = 2
-_STEADY_LOOKS = 2
+It takes the face's box, the boxes of the other faces that stay in the image, and the image area inside the black bars.
+It returns the panel and the statistic ``inset``, which is the evidence for a picture-in-picture there. If the other
+faces are None, no panel is searched for, and the whole area is returned.
+"""
+
+_MIN_CROWD_FRAMES = 2
+"""The number of consecutive census frames that must show too many characters for a crowd."""
+_MIN_STEADY_FRAMES = 2
+"""After this many consecutive census frames in one place, a face needs less verification with ``census.skim``."""
 
 
 @dataclass(frozen=True, eq=False)
 class CensusFrames:
-    """What the census frames at ``times_s[N]`` show. They have this ``size``, and ``content`` inside their bars.
+    """The raw detections in N census frames.
 
-    The search ends at a crowd, so there may be fewer ``faces`` than times. ``beside`` has the silhouettes next to each
-    character's face, by its ``id``; None if they were not searched for.
+    Attributes:
+        times_s: The times of the frames, ``[N]``.
+        faces: The faces of each frame, largest first. The scan stops at a crowd, so there may be fewer than N entries.
+        size: The width and height of the frames.
+        content: The image area inside the black bars, as ``(x, y, width, height)``.
+        beside: The silhouettes next to each character, keyed by ``id(face)``. None if they were not searched for.
     """
 
     times_s: np.ndarray
@@ -36,10 +51,13 @@ class CensusFrames:
     beside: Mapping[int, Sequence[Box]] | None
 
     def count_people(self, config: CharacterConfig) -> int:
-        """The most characters that are seen at once, up to the first crowd."""
+        """Return the largest number of characters that two consecutive frames both show, up to the first crowd.
+
+        If there is only one frame, return its number of characters.
+        """
         counts: list[int] = []
         for faces in self.faces:
-            counts.append(len(_characters(faces, self.size, config)))
+            counts.append(len(_select_characters(faces, self.size, config)))
             if _is_crowd(counts, config.max_people):
                 break
         return max(map(min, counts, counts[1:]), default=counts[0])
@@ -56,65 +74,88 @@ def scan_census_frames(
     edges: InsetFinder | None = None,
     skim: bool = False,
 ) -> CensusFrames:
-    """Search ``frames`` (uint8 RGB ``[H, W, 3]``), until they show more than ``most_people``. ``edges`` sees them, too.
+    """Detect the faces, silhouettes and black bars in the census frames of a shot.
 
-    ``skim`` is ``census.skim``.
+    Args:
+        frames: The census frames, as uint8 RGB ``[H, W, 3]``.
+        silhouettes: The body detector, or None to skip that search.
+        most_people: Stop once two consecutive frames show more characters than this.
+        edges: An inset finder that is also fed each frame.
+        skim: While the shot shows only one person, search every second frame for large faces only (``census.skim``).
     """
-    bars = BarFinder()
+    bar_finder = BarFinder()
     size = (0, 0)
     faces: list[list[Face]] = []
-    beside: dict[int, list[Box]] = {}
+    silhouettes_by_face: dict[int, list[Box]] = {}
 
     def has_crowd() -> bool:
-        return _is_crowd([len(_characters(each, size, config)) for each in faces[-_CROWDED_LOOKS:]], most_people)
+        return _is_crowd(
+            [len(_select_characters(frame_faces, size, config)) for frame_faces in faces[-_MIN_CROWD_FRAMES:]],
+            most_people,
+        )
 
-    def add_silhouettes(frame: np.ndarray, present: list[Face]) -> None:
+    def add_silhouettes(frame: np.ndarray, frame_faces: list[Face]) -> None:
         if silhouettes is not None:
-            beside.update(silhouettes.find_other_people(frame, _characters(present, size, config)))
+            silhouettes_by_face.update(
+                silhouettes.find_other_people(frame, _select_characters(frame_faces, size, config))
+            )
 
-    alone = skim
-    skipped = None
-    for look, frame in enumerate(frames):
-        bars.add(frame)
+    may_skim = skim
+    skimmed_frame = None
+    for index, frame in enumerate(frames):
+        bar_finder.add(frame)
         if edges is not None:
             edges.add(frame)
-        size, trusted = (frame.shape[1], frame.shape[0]), _find_steady(faces)
-        faces.append(finder._detect_large_faces(frame, trusted) if skim else finder.census(frame))
-        if alone and look % 2 and look < len(times_s) - 1 and len(faces[-1]) == 1:
-            skipped = frame
-            beside[id(faces[-1][0])] = []
+        size = (frame.shape[1], frame.shape[0])
+        steady_boxes = _find_steady_boxes(faces)
+        faces.append(finder._detect_large_faces(frame, steady_boxes) if skim else finder.census(frame))
+
+        # Skip the search for small faces and silhouettes, but keep the frame in case the next one shows somebody else.
+        if may_skim and index % 2 and index < len(times_s) - 1 and len(faces[-1]) == 1:
+            skimmed_frame = frame
+            silhouettes_by_face[id(faces[-1][0])] = []
             continue
+
         if skim:
-            faces[-1] = finder._complete_census(frame, faces[-1], trusted)
+            faces[-1] = finder._complete_census(frame, faces[-1], steady_boxes)
         if not has_crowd():
             add_silhouettes(frame, faces[-1])
-        alone = alone and len(faces[-1]) <= 1 and not any(beside.get(id(face)) for face in faces[-1])
-        if skipped is not None and not alone:  # the other may have come there already
-            del beside[id(faces[-2][0])]
-            faces[-2] = finder._complete_census(skipped, faces[-2])
-            add_silhouettes(skipped, faces[-2])
-        skipped = None
+        may_skim = may_skim and len(faces[-1]) <= 1 and not any(silhouettes_by_face.get(id(face)) for face in faces[-1])
+        # Somebody else has appeared, and may already be in the skimmed frame. Complete its search.
+        if skimmed_frame is not None and not may_skim:
+            del silhouettes_by_face[id(faces[-2][0])]
+            faces[-2] = finder._complete_census(skimmed_frame, faces[-2])
+            add_silhouettes(skimmed_frame, faces[-2])
+        skimmed_frame = None
         if has_crowd():
             break
-    return CensusFrames(times_s, faces, size, bars.content(), None if silhouettes is None else beside)
+    return CensusFrames(
+        times_s, faces, size, bar_finder.content(), None if silhouettes is None else silhouettes_by_face
+    )
 
 
 def compute_min_character_area(main: Box, size: tuple[int, int], config: CharacterConfig) -> float:
-    """The area in px² from which a face beside ``main`` is a character, in frames of ``size``."""
+    """Return the smallest area, in square pixels, at which a face beside the face ``main`` counts as a character.
+
+    Args:
+        size: The width and height of the frame.
+    """
     return min(config.second_face_frame_share * size[0] * size[1], config.second_face_area * main.area)
 
 
-def _find_steady(faces: list[list[Face]]) -> list[Box]:
-    """The places that have a face in each of the last census frames."""
-    if len(faces) < _STEADY_LOOKS:
+def _find_steady_boxes(faces: list[list[Face]]) -> list[Box]:
+    """Return the face boxes of the latest census frame whose place also had a face in the frame before."""
+    if len(faces) < _MIN_STEADY_FRAMES:
         return []
-    *before, last = ([face.box for face in present] for present in faces[-_STEADY_LOOKS:])
-    return [box for box in last if all(is_among(box, places) for places in before)]
+    *earlier_frames, last_boxes = ([face.box for face in frame_faces] for frame_faces in faces[-_MIN_STEADY_FRAMES:])
+    return [box for box in last_boxes if all(is_among(box, earlier_boxes) for earlier_boxes in earlier_frames)]
 
 
-def _characters(faces: list[Face], size: tuple[int, int], config: CharacterConfig) -> list[Face]:
+def _select_characters(faces: list[Face], size: tuple[int, int], config: CharacterConfig) -> list[Face]:
+    """Return the faces of one frame that are large enough to count beside its first, and largest, face."""
     return [face for face in faces if face.box.area >= compute_min_character_area(faces[0].box, size, config)]
 
 
-def _is_crowd(counts: list[int], most_people: float) -> bool:
-    return len(counts) >= _CROWDED_LOOKS and min(counts[-_CROWDED_LOOKS:]) > most_people
+def _is_crowd(counts: list[int], max_people: float) -> bool:
+    """Return whether the latest census frames all show more than ``max_people``, given each frame's number of characters."""
+    return len(counts) >= _MIN_CROWD_FRAMES and min(counts[-_MIN_CROWD_FRAMES:]) > max_people

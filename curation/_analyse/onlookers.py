@@ -1,4 +1,8 @@
-"""Follows the people who get no sample, because their faces are too small or were not asked for. They may speak too."""
+"""Track *onlookers*: people who get no sample because their faces are too small or were not asked for.
+
+They may still be the ones who speak, so the measures that judge the audio need their lips. A *census* is face detection
+on sparse frames, and a *lane* is one face tracked through one shot in order to cut samples from it.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -19,15 +23,23 @@ from faceloom.curation.measure.view import Shot
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Face
 
-_MOST = 3  # each costs as much as the landmarks of a character
-_LEAST_LOOKS = 2  # what is seen only once is more often a hand or a pattern than a face
+_MAX_ONLOOKERS = 3
+"""The limit per shot. Tracking an onlooker costs as much as tracking a person who gets samples."""
+_MIN_SHARED_FRAMES = 2
+"""How many census frames an onlooker must share with a lane. A single detection is more often a hand or a pattern."""
 
 LazyTrack = Callable[[], Shot | None]
-"""Gives one person's landmarks, which it finds at the first call. None if that needs footage that is not there."""
+"""A function that returns one person's landmarks, and tracks them at its first call if necessary.
+
+It returns None if the track is not stored and there is no footage.
+"""
 
 
 class OtherPeople(Sequence[Shot]):
-    """The other people in a picture. They are followed when they are read, but not to tell whether there are any."""
+    """The other people in a shot, as a lazy sequence.
+
+    Taking its length or an item tracks them all. Testing its truth value does not track anybody.
+    """
 
     def __init__(self, list_people: Callable[[], Sequence[LazyTrack]]) -> None:
         self._list_people = list_people
@@ -38,50 +50,64 @@ class OtherPeople(Sequence[Shot]):
     def __len__(self) -> int:
         return len(self._shots)
 
-    def __getitem__(self, at: Any) -> Any:
-        return self._shots[at]
+    def __getitem__(self, index: Any) -> Any:
+        return self._shots[index]
 
     @cached_property
     def _shots(self) -> list[Shot]:
-        return [shot for follow in self._list_people() if (shot := follow())]
+        """The landmarks of each person who could be tracked."""
+        return [shot for lazy_track in self._list_people() if (shot := lazy_track())]
 
 
 def create_onlooker_tracks(
-    followed: Sequence[Census],
+    censuses: Sequence[Census],
     sampling: Sampling,
     footage: SegmentReader,
     canonical: CanonicalFace,
     config: CurationConfig,
-    skipped: int = 0,
+    num_skipped: int = 0,
 ) -> list[LazyTrack]:
-    """How to follow the others in the frames of ``sampling`` who are seen most. ``followed`` is its census, for each
-    person with a lane to follow. So many are ``skipped`` for not being the wanted person; they take nobody's place.
+    """Return a lazy track for each of the most visible onlookers in a shot.
 
-    There are none unless the settings ask who speaks. Posters and mirror images do not count.
+    The list is empty unless the source has audio and the settings ask who speaks. Posters and mirror images do not count.
+
+    Args:
+        censuses: The shot's census, once for each person who has a lane to track, with that person as the main character.
+        sampling: The sampled frames of the shot.
+        num_skipped: How many lanes were rejected for not showing the wanted person. The limit on onlookers is raised by
+            this number, so that these people displace nobody.
     """
     probed = footage.part.probed
-    if not (followed and probed.has_audio and (SPEAKER_MEASURE in config.measures or config.sound.own_turns)):
+    if not (censuses and probed.has_audio and (SPEAKER_MEASURE in config.measures or config.sound.own_turns)):
         return []
-    known = {id(face) for census in followed for face in census.cast.main}
-    known |= {id(face) for census in followed for one in census.aside for face in one.faces.values()}
-    # Somebody who is never seen together with these people is more often one of them, who has moved.
-    together = {look for census in followed for look, face in enumerate(census.cast.main) if face is not None}
-    cast = followed[0].cast
+    known_face_ids = {id(face) for census in censuses for face in census.cast.main}
+    known_face_ids |= {
+        id(face) for census in censuses for bystander in census.aside for face in bystander.faces.values()
+    }
+    # A face that is never seen together with these people is more often one of them who has moved.
+    lane_frames = {
+        census_index for census in censuses for census_index, face in enumerate(census.cast.main) if face is not None
+    }
+    cast = censuses[0].cast
     tracks = [
         track
         for track in cast.tracks
-        if len(track.keys() & together) >= _LEAST_LOOKS and known.isdisjoint(map(id, track.values()))
+        if len(track.keys() & lane_frames) >= _MIN_SHARED_FRAMES and known_face_ids.isdisjoint(map(id, track.values()))
     ]
-    tracks.sort(key=lambda each: -sum(face.box.height for face in each.values()))
+    tracks.sort(key=lambda track: -sum(face.box.height for face in track.values()))
 
-    def follow(track: Mapping[int, Face]) -> Shot | None:
+    def track_onlooker(track: Mapping[int, Face]) -> Shot | None:
         first_s, last_s = cast.times_s[[max(min(track) - 1, 0), min(max(track) + 1, len(cast.times_s) - 1)]]
-        seen = np.flatnonzero((first_s <= sampling.times_s) & (sampling.times_s <= last_s))
-        own = Cast(cast.times_s, [track.get(look) for look in range(len(cast.main))], [[] for _ in cast.main])
-        frames = replace(sampling, indices=sampling.indices[seen], times_s=sampling.times_s[seen])
-        with suppress(NotAnalysed):  # the measures that would hear them are then guessed
-            record = footage.track_face(frames, own, one_shot=True, recognise=False).record
-            return Shot(probed, frames.times_s, sampling.fps, record, canonical)
+        visible_frames = np.flatnonzero((first_s <= sampling.times_s) & (sampling.times_s <= last_s))
+        onlooker_cast = Cast(
+            cast.times_s, [track.get(census_index) for census_index in range(len(cast.main))], [[] for _ in cast.main]
+        )
+        onlooker_sampling = replace(
+            sampling, indices=sampling.indices[visible_frames], times_s=sampling.times_s[visible_frames]
+        )
+        with suppress(NotAnalysed):  # Without this track, the results of the measures that need it are guessed.
+            record = footage.track_face(onlooker_sampling, onlooker_cast, one_shot=True, recognise=False).record
+            return Shot(probed, onlooker_sampling.times_s, sampling.fps, record, canonical)
         return None
 
-    return [cache(partial(follow, track)) for track in tracks[: _MOST + skipped]]
+    return [cache(partial(track_onlooker, track)) for track in tracks[: _MAX_ONLOOKERS + num_skipped]]

@@ -1,7 +1,12 @@
-"""Packs an array into few bytes, and gives it back to the last bit.
+"""Compress numeric arrays losslessly for the stored analysis.
 
-Numbers become integers, and those become differences from their neighbours. Each byte of the differences is compressed apart
-from the others, because the high ones are nearly all zero.
+Packing has four steps:
+
+1. The numbers become integers: multiples of a power of two if that is exact, and otherwise their own bits.
+2. The integers become differences from their neighbours along the chosen axes.
+3. Zigzag coding makes small negative differences small positive numbers.
+4. Each *byte plane*, which holds one byte of every number, is compressed separately, because the high bytes are nearly
+   all zero.
 """
 
 from collections.abc import Mapping, Sequence
@@ -21,11 +26,17 @@ PACKED_ARRAY_TYPE = pa.struct(
         "planes": pa.list_(pa.binary()),
     }
 )
-"""The integers count ``step``; without one, they are the numbers' own bits. Differences were taken along the ``axes``."""
+"""The Arrow type of a packed array.
 
-_FINEST = 2.0**-20
-_NAN = -(2**31)
-_PATH_TEXT = """
+The integers are multiples of ``step``; if that is null, they are the numbers' own bits. Differences were taken along
+``axes``. ``planes`` holds the compressed byte planes, and an empty entry stands for a plane of zeros.
+"""
+
+_MIN_STEP = 2.0**-20
+"""The finest step in which floats are counted."""
+_NAN_CODE = -(2**31)
+"""The integer that stands for NaN."""
+_MESH_PATH_TEXT = """
 0 11 12 13 82 38 72 37 39 73 41 81 80 42 74 40 185 184 183 191 78 62 76 61 146 77 96 95 91 90 89 88 178 179 180 181 84
 85 86 87 14 15 16 17 18 83 201 200 199 175 152 208 171 148 176 140 32 194 182 106 204 211 170 149 150 169 210 202 43 57
 212 214 192 213 147 123 116 111 117 228 31 226 130 33 25 110 163 7 246 161 160 159 158 470 468 471 144 24 229 118 50 205
@@ -42,24 +53,35 @@ _PATH_TEXT = """
 400 377 396 428 421 313 314 315 316 317 402 403 404 405 321 320 319 318 310 272 304 270 269 303 271 311 312 268 302 267
 393 326 328 290 250 462 370 458 461 354 19 125 241 238 20 242 141 94 2 164 167 97 99 60 75 240 98 165 92 186 216 207 187
 """
-_PATH = np.array(_PATH_TEXT.split(), np.intp)
-"""A short way through all points of the mesh: near points move alike. It is part of the format."""
+_MESH_PATH = np.array(_MESH_PATH_TEXT.split(), np.intp)
+"""A short path through all points of the face mesh.
+
+Nearby points move alike, so this order keeps the differences small. It is part of the file format and must not change.
+"""
 
 
 def round_to(values: np.ndarray, step: float) -> np.ndarray:
-    """Floats as multiples of ``step``, a power of two, which :func:`pack_array` stores much smaller."""
-    rounded = np.rint(values / np.float32(step)) * np.float32(step) + 0.0  # the sum is never -0
+    """Round floats to multiples of ``step``, a power of two, so that :func:`pack_array` stores them in far fewer bytes."""
+    rounded = np.rint(values / np.float32(step)) * np.float32(step) + 0.0  # Adding 0.0 turns -0.0 into 0.0.
     return np.where(np.isnan(values), np.nan, rounded).astype(values.dtype)
 
 
 def pack_array(values: np.ndarray, axes: Sequence[int]) -> dict[str, Any]:
-    """A cell of the type :data:`PACKED_ARRAY_TYPE`. ``values`` have up to 32 bits, and are like their neighbours along the ``axes``."""
+    """Compress an array into a table cell of the type :data:`PACKED_ARRAY_TYPE`.
+
+    Args:
+        values: Numbers of up to 32 bits.
+        axes: The axes along which neighbouring values are similar.
+    """
     axes = axes if values.size else ()
-    numbers, step = _count_steps(values.take(_PATH, axis=1) if _is_mesh(values) else np.ascontiguousarray(values))
+    integers, step = _convert_to_integers(
+        values.take(_MESH_PATH, axis=1) if _is_mesh(values) else np.ascontiguousarray(values)
+    )
     for axis in axes:
-        numbers = np.diff(numbers, axis=axis, prepend=numbers.dtype.type(0))  # an overflow is undone by that of the sum
-    folded = (numbers << 1) ^ (numbers >> (8 * numbers.itemsize - 1))  # 0, -1, 1, -2 become 0, 1, 2, 3
-    planes = folded.ravel().view(np.uint8).reshape(-1, folded.itemsize).T
+        # An overflow here is undone by the overflow of the cumulative sum during unpacking.
+        integers = np.diff(integers, axis=axis, prepend=integers.dtype.type(0))
+    zigzag = (integers << 1) ^ (integers >> (8 * integers.itemsize - 1))  # 0, -1, 1, -2 become 0, 1, 2, 3
+    planes = zigzag.ravel().view(np.uint8).reshape(-1, zigzag.itemsize).T
     return {
         "dtype": values.dtype.name,
         "shape": values.shape,
@@ -70,43 +92,56 @@ def pack_array(values: np.ndarray, axes: Sequence[int]) -> dict[str, Any]:
 
 
 def unpack_array(cell: Mapping[str, Any]) -> np.ndarray:
-    """The array that :func:`pack_array` was given."""
+    """Restore the array that :func:`pack_array` compressed into ``cell``, bit for bit."""
     size = int(np.prod(cell["shape"]))
-    width = len(cell["planes"])
-    planes = np.zeros((size, width), np.uint8)
-    for at, plane in enumerate(cell["planes"]):
+    num_planes = len(cell["planes"])
+    planes = np.zeros((size, num_planes), np.uint8)
+    for plane_index, plane in enumerate(cell["planes"]):
         if plane:
-            planes[:, at] = np.frombuffer(pa.decompress(plane, size, "zstd"), np.uint8)
-    folded = planes.view(f"u{width}").reshape(cell["shape"])
-    numbers = ((folded >> 1) ^ -(folded & 1)).view(f"i{width}")
+            planes[:, plane_index] = np.frombuffer(pa.decompress(plane, size, "zstd"), np.uint8)
+    zigzag = planes.view(f"u{num_planes}").reshape(cell["shape"])
+    integers = ((zigzag >> 1) ^ -(zigzag & 1)).view(f"i{num_planes}")
     for axis in cell["axes"]:
-        numbers = numbers.cumsum(axis, numbers.dtype)
-    values = numbers.view(cell["dtype"]) if cell["step"] is None else _scale(numbers, cell["step"], cell["dtype"])
-    return values.take(_PATH.argsort(), axis=1) if _is_mesh(values) else values
+        integers = integers.cumsum(axis, integers.dtype)
+    values = (
+        integers.view(cell["dtype"])
+        if cell["step"] is None
+        else _convert_to_floats(integers, cell["step"], cell["dtype"])
+    )
+    return values.take(_MESH_PATH.argsort(), axis=1) if _is_mesh(values) else values
 
 
 def _is_mesh(values: np.ndarray) -> bool:
+    """Return whether an array has the shape of face landmarks, ``[N, 478, 3]``."""
     return values.shape[1:] == (POINTS, 3)
 
 
-def _count_steps(values: np.ndarray) -> tuple[np.ndarray, float | None]:
-    """``values`` as multiples of the largest power of two that gives them back; or else their bits, and None."""
+def _convert_to_integers(values: np.ndarray) -> tuple[np.ndarray, float | None]:
+    """Return ``values`` as integers, and the step that they count.
+
+    The step is the largest power of two that reproduces the values exactly. If there is none, or if the values are not
+    floats, return their bits as integers, and None.
+    """
     bits = values.view(f"i{values.itemsize}")
     if values.dtype.kind != "f":
         return bits, None
     with np.errstate(invalid="ignore", over="ignore"):
-        missing = np.isnan(values)
-        numbers = (values / np.float32(_FINEST)).astype(np.int32)
-        numbers[missing] = 0
-        used = int(np.bitwise_or.reduce(numbers, axis=None)) or 1
-        zeros = (used & -used).bit_length() - 1
-        numbers >>= zeros
-        numbers[missing], step = _NAN, _FINEST * 2**zeros
-        is_exact = np.array_equal(_scale(numbers, step, values.dtype.name).view(bits.dtype), bits)
-    return (numbers, step) if is_exact else (bits, None)
+        is_nan = np.isnan(values)
+        integers = (values / np.float32(_MIN_STEP)).astype(np.int32)
+        integers[is_nan] = 0
+
+        # Drop the low bits that are zero in every number.
+        used_bits = int(np.bitwise_or.reduce(integers, axis=None)) or 1
+        num_trailing_zeros = (used_bits & -used_bits).bit_length() - 1
+        integers >>= num_trailing_zeros
+        integers[is_nan] = _NAN_CODE
+        step = _MIN_STEP * 2**num_trailing_zeros
+        is_exact = np.array_equal(_convert_to_floats(integers, step, values.dtype.name).view(bits.dtype), bits)
+    return (integers, step) if is_exact else (bits, None)
 
 
-def _scale(numbers: np.ndarray, step: float, dtype: str) -> np.ndarray:
-    values = numbers.astype(np.float32) * np.float32(step)
-    values[numbers == _NAN] = np.nan
+def _convert_to_floats(integers: np.ndarray, step: float, dtype: str) -> np.ndarray:
+    """Multiply integers by ``step``, and restore the NaNs."""
+    values = integers.astype(np.float32) * np.float32(step)
+    values[integers == _NAN_CODE] = np.nan
     return values.astype(dtype, copy=False)

@@ -1,4 +1,4 @@
-"""The parts of a clip, in which the size of its frames does not change, and the frames to analyse in each."""
+"""Split a clip into *parts*, in which the frame size does not change, and choose the frames to analyse in each."""
 
 from dataclasses import dataclass
 
@@ -9,7 +9,13 @@ from faceloom.curation.manifest.clips import Clip
 
 @dataclass(frozen=True, eq=False)
 class SourceSegment:
-    """The frames ``sampling`` of the file ``probed``, which has their size, and the ``statistics`` that need no frame."""
+    """One part of a clip: a run of frames with one frame size.
+
+    Attributes:
+        probed: The properties of the source file, with the width and height of this part.
+        sampling: The frames to analyse.
+        statistics: The statistics of the part as a whole, such as its size and duration.
+    """
 
     probed: Probe
     sampling: Sampling
@@ -17,12 +23,18 @@ class SourceSegment:
 
     @property
     def end_s(self) -> float:
-        """When the last frame ends, on the clock of the sampled frames."""
+        """When the part's last frame ends, on the file's clock."""
         source_fps = self.statistics["source_fps"]
         return float(self.sampling.times_s[0] + self.sampling.duration_s + (1 / source_fps if source_fps else 0))
 
 
 def split_into_segments(clip: Clip, probed: Probe, config: VideoConfig) -> list[SourceSegment]:
-    """The parts of ``clip``, the longest first. Most have one. Raises the errors of :func:`sample`."""
-    sampled = [(own, sample(own, span, config)) for own, span in _split_by_frame_size(probed, clip)]
-    return [SourceSegment(own, sampling, probe_statistics(own, clip, sampling)) for own, sampling in sampled]
+    """Return the parts of ``clip``, longest first. Most clips have one. The errors of :func:`sample` are passed on."""
+    sampled = [
+        (part_probe, sample(part_probe, part_clip, config))
+        for part_probe, part_clip in _split_by_frame_size(probed, clip)
+    ]
+    return [
+        SourceSegment(part_probe, sampling, probe_statistics(part_probe, clip, sampling))
+        for part_probe, sampling in sampled
+    ]

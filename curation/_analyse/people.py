@@ -1,4 +1,11 @@
-"""Single-character detection in a build (SkyReels-A1 §5.1): the census of one shot, seen from each of its people."""
+"""Group the faces of one shot into people, and choose whom to track (single-character detection, SkyReels-A1 §5.1).
+
+The input is the shot's *census*: face detections on sparse frames. Each chosen person gets a census of their own, in
+which they are the main character and everybody else is a *neighbour* for the crop to avoid. A *character* is a person
+whose face is large enough to count, and a *bystander* is a face on a poster or in a mirror. A *panel* is one rectangle
+of a split screen, and a *seam* is the border between two. In this module, a *track* maps census frames to one person's
+face.
+"""
 
 import math
 from collections.abc import Mapping, Sequence
@@ -19,14 +26,19 @@ from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Box, Face, Region
 
 Faces = Mapping[int, Face]
-"""One person's face, by census frame."""
+"""One person's face, keyed by the index of the census frame."""
 
 
 @dataclass(frozen=True)
 class PersonInShot:
-    """Somebody whose face is usually at ``face``. ``census`` has them as the main character, and their panel as content.
+    """One person in a shot, and what surrounds them.
 
-    ``aside`` says that they are a ``poster`` or a ``mirror`` image of the shot's main character.
+    Attributes:
+        face: The median box of their face, in source pixels.
+        census: The shot's census, with this person as the main character and their panel as the ``content``.
+        neighbours: The other faces, without the bystanders.
+        silhouettes: The bodies of other people, or None if they were not searched for.
+        aside: ``"poster"`` or ``"mirror"`` if this is a bystander beside the shot's main character, and otherwise None.
     """
 
     face: Box
@@ -37,120 +49,204 @@ class PersonInShot:
 
 
 def find_people_to_track(
-    looks: CensusFrames,
-    borders: PanelLocator,
+    census_frames: CensusFrames,
+    locate_panel: PanelLocator,
     canonical: CanonicalFace,
     config: CurationConfig,
-    chosen: Sequence[float] | None,
+    chosen_box: Sequence[float] | None,
 ) -> list[PersonInShot]:
-    """Those to follow, in reading order: the one in the box ``chosen``, else each, or the main character."""
-    if not (config.character.each or chosen):
-        cast = find_cast(looks.times_s, looks.faces)
-        own = {look: face for look, face in enumerate(cast.main) if face is not None}
-        return [_person(own, cast.tracks, looks, borders, canonical, config, alone=True)] if own else []
-    tracks = group_faces_by_person(looks.faces) if config.character.rejoin else _joined(_link_face_tracks(looks.faces))
-    tracks.sort(key=lambda each: -sum(face.box.area * face.score for face in each.values()))
+    """Return the people to track in a shot, in reading order.
+
+    With a ``chosen_box``, this is the person in that box, if any. Otherwise, it is every character if
+    ``character.each`` is on, and the main character alone if not.
+
+    Args:
+        canonical: The reference face mesh to which poses are fitted.
+        chosen_box: ``(x0, y0, x1, y1)`` in pixels, or as fractions of the frame if no value exceeds 1.
+    """
+    if not (config.character.each or chosen_box):
+        cast = find_cast(census_frames.times_s, census_frames.faces)
+        track = {census_index: face for census_index, face in enumerate(cast.main) if face is not None}
+        return (
+            [_person(track, cast.tracks, census_frames, locate_panel, canonical, config, alone=True)] if track else []
+        )
+    tracks = (
+        group_faces_by_person(census_frames.faces)
+        if config.character.rejoin
+        else _join_interrupted_tracks(_link_face_tracks(census_frames.faces))
+    )
+    tracks.sort(key=lambda track: -sum(face.box.area * face.score for face in track.values()))
     if not tracks:
         return []
     people = [
-        _person(own, [other for other in tracks if other is not own], looks, borders, canonical, config)
-        for own in (_select_track_in_box(tracks, chosen, looks.size) if chosen else _large(tracks, looks.size, config))
+        _person(
+            track, [other for other in tracks if other is not track], census_frames, locate_panel, canonical, config
+        )
+        for track in (
+            _select_track_in_box(tracks, chosen_box, census_frames.size)
+            if chosen_box
+            else _select_character_tracks(tracks, census_frames.size, config)
+        )
     ]
-    if not chosen:
-        aside = people[0].census.aside
+
+    # Mark the people who are posters or mirror images from the viewpoint of the most prominent person.
+    if not chosen_box:
+        main_bystanders = people[0].census.aside
         for number, person in enumerate(people):
-            seen = next(face for face in person.census.cast.main if face is not None)
-            kind = next((one.kind for one in aside if any(face is seen for face in one.faces.values())), None)
+            first_face = next(face for face in person.census.cast.main if face is not None)
+            kind = next(
+                (
+                    bystander.kind
+                    for bystander in main_bystanders
+                    if any(face is first_face for face in bystander.faces.values())
+                ),
+                None,
+            )
             people[number] = replace(person, aside=kind)
-    return _in_reading_order(people)
+    return _sort_in_reading_order(people)
 
 
 def _person(
-    own: Faces,
-    rest: list[dict[int, Face]],
-    looks: CensusFrames,
-    borders: PanelLocator,
+    person_track: Faces,
+    other_tracks: list[dict[int, Face]],
+    census_frames: CensusFrames,
+    locate_panel: PanelLocator,
     canonical: CanonicalFace,
     config: CurationConfig,
     alone: bool = False,
 ) -> PersonInShot:
-    """If the person must be ``alone`` in the picture, second characters cost their frames. Otherwise they are avoided."""
-    main = [own.get(look) for look in range(len(looks.faces))]
-    others = [[face for face in present if face is not mine] for mine, present in zip(main, looks.faces, strict=True)]
-    cast = Cast(looks.times_s, main, others, rest)
-    face = _usual(own)
-    aside = bystanders(cast, looks.size, canonical, config.bystanders)
-    least = compute_min_character_area(face, looks.size, config.character)
+    """Describe the shot from the viewpoint of one person: their panel, neighbours, bystanders and silhouettes.
+
+    Args:
+        alone: The person must be alone in the image, so frames with a second character are marked for rejection.
+            Otherwise, the crop merely avoids other people.
+    """
+    main = [person_track.get(census_index) for census_index in range(len(census_frames.faces))]
+    others = [
+        [face for face in frame_faces if face is not main_face]
+        for main_face, frame_faces in zip(main, census_frames.faces, strict=True)
+    ]
+    cast = Cast(census_frames.times_s, main, others, other_tracks)
+    face_box = _compute_median_box(person_track)
+
+    found_bystanders = bystanders(cast, census_frames.size, canonical, config.bystanders)
+    min_area = compute_min_character_area(face_box, census_frames.size, config.character)
     if config.bystanders.allow_small:
-        aside = [
-            each for each in aside if each.kind != "poster" or max(one.box.area for one in each.faces.values()) >= least
+        found_bystanders = [
+            bystander
+            for bystander in found_bystanders
+            if bystander.kind != "poster"
+            or max(other_face.box.area for other_face in bystander.faces.values()) >= min_area
         ]
-    real = without(cast, aside)
-    # What is seen only once is more often a hand or a pattern than a face. Somebody who is never seen together with this
-    # person is more often the same one, who has moved.
-    sure = [track for track in real.tracks if len(track) > 1 and track.keys() & own.keys()]
-    large = {id(track) for track in sure if max(face.box.area for face in track.values()) >= least}
-    # A poster counts, too: someone in another panel may sit very still.
-    staying = [_usual(track) for track in rest if 2 * len(track.keys() & own.keys()) >= len(own)]
-    panel, inset = borders(face, [box for box in staying if box.area >= least], looks.content)
-    within = panel if config.character.own_panel and panel != looks.content else None
-    # The box around a head is generous, so it may reach across a seam.
-    neighbours = tuple(Neighbour(track, id(track) in large) for track in real.tracks if _enters(track, within))
-    real = replace(real, others=[[one for one in present if is_inside(one.box, within)] for present in real.others])
-    contest = contested(real, looks.content[2] * looks.content[3], config.character) & alone
-    census = Census(cast, panel, contest, looks.size, aside, inset, within)
-    if looks.beside is None:
-        return PersonInShot(face, census, neighbours, None)
-    silhouettes = {look: looks.beside.get(id(seen), ()) for look, seen in own.items()}
-    return PersonInShot(face, census, neighbours, keep_lasting_silhouettes(silhouettes, panel))
+    real_cast = without(cast, found_bystanders)
+
+    # A single detection is more often a hand or a pattern than a face. A face that is never seen together with this
+    # person is more often the same person, who has moved.
+    confirmed_tracks = [track for track in real_cast.tracks if len(track) > 1 and track.keys() & person_track.keys()]
+    large_track_ids = {
+        id(track) for track in confirmed_tracks if max(face.box.area for face in track.values()) >= min_area
+    }
+
+    # The panel search considers the faces that are present for at least half of this person's frames. Posters count
+    # too, because somebody in another panel may sit very still.
+    staying_boxes = [
+        _compute_median_box(track)
+        for track in other_tracks
+        if 2 * len(track.keys() & person_track.keys()) >= len(person_track)
+    ]
+    panel, inset = locate_panel(face_box, [box for box in staying_boxes if box.area >= min_area], census_frames.content)
+    own_panel = panel if config.character.own_panel and panel != census_frames.content else None
+
+    # Ignore faces outside the panel. The box around a head is generous, so it might otherwise reach across a seam.
+    neighbours = tuple(
+        Neighbour(track, id(track) in large_track_ids) for track in real_cast.tracks if _enters_panel(track, own_panel)
+    )
+    real_cast = replace(
+        real_cast,
+        others=[
+            [other_face for other_face in frame_faces if is_inside(other_face.box, own_panel)]
+            for frame_faces in real_cast.others
+        ],
+    )
+    contest = contested(real_cast, census_frames.content[2] * census_frames.content[3], config.character) & alone
+    census = Census(cast, panel, contest, census_frames.size, found_bystanders, inset, own_panel)
+
+    if census_frames.beside is None:
+        return PersonInShot(face_box, census, neighbours, None)
+    silhouettes = {
+        census_index: census_frames.beside.get(id(main_face), ()) for census_index, main_face in person_track.items()
+    }
+    return PersonInShot(face_box, census, neighbours, keep_lasting_silhouettes(silhouettes, panel))
 
 
-def _enters(track: Faces, panel: Region | None) -> bool:
+def _enters_panel(track: Faces, panel: Region | None) -> bool:
+    """Return whether the centre of the track's face ever lies inside ``panel``. None stands for the whole frame."""
     return any(is_inside(face.box, panel) for face in track.values())
 
 
-def _joined(tracks: list[dict[int, Face]]) -> list[dict[int, Face]]:
-    """``tracks``, with those joined that go on where another one was lost."""
+def _join_interrupted_tracks(tracks: list[dict[int, Face]]) -> list[dict[int, Face]]:
+    """Merge each track into an earlier one that ended near the place where it begins, and return the merged tracks."""
     people: list[dict[int, Face]] = []
     for track in tracks:
-        first = min(track)
-        before = [each for each in people if max(each) < first and _same_place(each[max(each)].box, track[first].box)]
-        if before:
-            max(before, key=max).update(track)
+        first_frame = min(track)
+        predecessors = [
+            person
+            for person in people
+            if max(person) < first_frame and _is_same_place(person[max(person)].box, track[first_frame].box)
+        ]
+        if predecessors:
+            max(predecessors, key=max).update(track)
         else:
             people.append(dict(track))
     return people
 
 
-def _same_place(before: Box, after: Box) -> bool:
-    """Also after a quick move of the head, or a faint cut. Following the face tells these two apart."""
+def _is_same_place(before: Box, after: Box) -> bool:
+    """Return whether the centres of two face boxes are at most one face height apart.
+
+    This also holds after a quick head movement or a faint cut. The later tracking tells these two cases apart.
+    """
     return math.dist(before.centre, after.centre) <= max(before.height, after.height)
 
 
-def _large(tracks: list[dict[int, Face]], size: tuple[int, int], config: CurationConfig) -> list[dict[int, Face]]:
-    """The first of ``tracks``, and those that are characters beside it in more than one census frame."""
-    least = compute_min_character_area(_usual(tracks[0]), size, config.character)
-    return [tracks[0], *(track for track in tracks[1:] if len(track) > 1 and _usual(track).area >= least)]
+def _select_character_tracks(
+    tracks: list[dict[int, Face]], size: tuple[int, int], config: CurationConfig
+) -> list[dict[int, Face]]:
+    """Return the first track, and the others that have several census frames and are large enough to count beside it."""
+    min_area = compute_min_character_area(_compute_median_box(tracks[0]), size, config.character)
+    return [
+        tracks[0],
+        *(track for track in tracks[1:] if len(track) > 1 and _compute_median_box(track).area >= min_area),
+    ]
 
 
 def _select_track_in_box(
     tracks: list[dict[int, Face]], box: Sequence[float], size: tuple[int, int]
 ) -> list[dict[int, Face]]:
-    """The track that fills ``box`` most, if any is in it. The box is in px, or in shares of the frame if it ends within 1."""
-    area = Box(*(np.array(box) * (np.tile(size, 2) if max(box) <= 1 else 1)).tolist())
-    weights = [sum(face.box.iou(area) for face in track.values() if area.holds(face.box.centre)) for track in tracks]
-    return [tracks[int(np.argmax(weights))]] if max(weights) > 0 else []
+    """Return a list with the track that overlaps ``box`` most, or an empty list if no face has its centre in the box.
+
+    Args:
+        box: ``(x0, y0, x1, y1)`` in pixels, or as fractions of the frame if no value exceeds 1.
+        size: The width and height of the frame.
+    """
+    box_px = Box(*(np.array(box) * (np.tile(size, 2) if max(box) <= 1 else 1)).tolist())
+    overlaps = [
+        sum(face.box.iou(box_px) for face in track.values() if box_px.holds(face.box.centre)) for track in tracks
+    ]
+    return [tracks[int(np.argmax(overlaps))]] if max(overlaps) > 0 else []
 
 
-def _in_reading_order(people: list[PersonInShot]) -> list[PersonInShot]:
+def _sort_in_reading_order(people: list[PersonInShot]) -> list[PersonInShot]:
+    """Sort people into rows from top to bottom, and each row from left to right."""
     rows: list[list[PersonInShot]] = []
-    for person in sorted(people, key=lambda each: each.face.centre[1]):
+    for person in sorted(people, key=lambda person: person.face.centre[1]):
         if rows and person.face.y0 < rows[-1][0].face.y1 + rows[-1][0].face.height / 2:
             rows[-1].append(person)
         else:
             rows.append([person])
-    return [person for row in rows for person in sorted(row, key=lambda each: each.face.centre[0])]
+    return [person for row in rows for person in sorted(row, key=lambda person: person.face.centre[0])]
 
 
-def _usual(track: Faces) -> Box:
+def _compute_median_box(track: Faces) -> Box:
+    """Return the median box of a track's face."""
     return usual_box(track.values())

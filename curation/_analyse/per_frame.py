@@ -1,4 +1,8 @@
-"""What the rules read of each frame of a track. It is computed once, because dozens of windows may contain a frame."""
+"""Cache the per-frame values of a tracked face that the rules read.
+
+A *window* is a range of frames that can become a training sample. Dozens of candidate windows may contain the same
+frame, so each value is computed once for the whole track.
+"""
 
 from functools import cached_property
 from typing import NamedTuple
@@ -22,14 +26,15 @@ from faceloom.landmarks.landmarker import Region
 from faceloom.landmarks.mouth import _LIP_MIDDLES, _distance, mouth_aspect_ratio
 
 Span = tuple[int, int]
-"""``[start, stop)`` in the sampled frames."""
+"""A half-open range ``(start, stop)`` of sampled frames."""
 
 
-_AHEAD = 24  # frames
+_LOOKAHEAD_FRAMES = 24
+"""How many frames beyond a window are fitted in advance when the cached poses are extended."""
 
 
-class _Fit(NamedTuple):
-    """Poses and lip gaps from frame ``start`` on, for a camera that looks at ``centre`` (source px)."""
+class _PoseFit(NamedTuple):
+    """Head poses and lip gaps from the frame ``start`` on, for a camera that is aimed at ``centre``, in source pixels."""
 
     centre: tuple[float, float]
     start: int
@@ -38,7 +43,12 @@ class _Fit(NamedTuple):
 
 
 class PerFrameValues:
-    """Values of the T frames of ``track``, in the picture ``content``. They are NaN without a face."""
+    """Lazily computed values for the T frames of a track. They are NaN in frames without a face.
+
+    Args:
+        canonical: The reference face mesh to which poses are fitted.
+        content: The image area that the camera filmed, as ``(x, y, width, height)`` in source pixels.
+    """
 
     def __init__(self, track: Track, canonical: CanonicalFace, content: Region) -> None:
         self._track = track
@@ -46,27 +56,29 @@ class PerFrameValues:
         self._canonical = canonical
         self._content = content
         self._shots: dict[Span, tuple[float, np.ndarray | None]] = {}
-        self._fit: _Fit | None = None
+        """The shift of the head's shape and the median embedding of each shot that was asked for."""
+        self._fit: _PoseFit | None = None
+        """The most recent pose fit, which the next window can often reuse."""
 
     @cached_property
     def boxes(self) -> np.ndarray:
-        """The face's box (x0, y0, x1, y1) in source px, ``[T, 4]``."""
+        """The face's box ``(x0, y0, x1, y1)`` in source pixels, ``[T, 4]``."""
         record = self._record
         boxes = np.empty((len(record), 4))
-        for piece in pieces(len(record)):
-            x = record.points[piece, :, 0] * record.width
-            y = record.points[piece, :, 1] * record.height
-            boxes[piece] = np.stack([x.min(axis=1), y.min(axis=1), x.max(axis=1), y.max(axis=1)], axis=1)
+        for chunk in pieces(len(record)):
+            x = record.points[chunk, :, 0] * record.width
+            y = record.points[chunk, :, 1] * record.height
+            boxes[chunk] = np.stack([x.min(axis=1), y.min(axis=1), x.max(axis=1), y.max(axis=1)], axis=1)
         return boxes
 
     @cached_property
     def heights_px(self) -> np.ndarray:
-        """The face's height, ``[T]``."""
+        """The face's height from forehead to chin in source pixels, ``[T]``."""
         return face_height_px(self._record.points, self._record.width, self._record.height)
 
     @cached_property
     def mouth_aspects(self) -> np.ndarray:
-        """The opening of the mouth over its width, ``[T]``."""
+        """The opening of the mouth divided by its width, ``[T]``."""
         return mouth_aspect_ratio(self._record.points, self._record.width, self._record.height)
 
     @cached_property
@@ -78,66 +90,80 @@ class PerFrameValues:
 
     @cached_property
     def light(self) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
-        """The clipped share of the skin and the contrast, both ``[T]``, and the jumps of colour, ``[T - 4]``."""
+        """The clipped fraction of the skin ``[T]``, the contrast ``[T]``, and the colour jumps ``[T - 4]``."""
         colours = np.hstack([self._track.skin, self._track.forehead], dtype=np.float32)
-        views = self._track._views
-        contrast = np.full(len(colours), np.nan) if views is None else measure_contrast(colours, views)
+        thumbnails = self._track._views
+        contrast = np.full(len(colours), np.nan) if thumbnails is None else measure_contrast(colours, thumbnails)
         return measure_clipping(colours), contrast, measure_colour_jumps(colours)
 
     def estimate_pose_in_crop(self, crop: CropWindow, window: Span) -> tuple[np.ndarray, np.ndarray]:
-        """The poses ``[n, 4, 4]`` and lip gaps ``[n]`` in cm of a window, for a camera that looks at the middle of ``crop``.
+        """Return a window's head poses ``[n, 4, 4]`` and lip gaps ``[n]`` in cm, as seen in ``crop``.
 
-        To the camera of the whole frame, a face at its side seems turned by 12°.
+        They are fitted for a camera that is aimed at the crop's centre. To the camera of the whole frame, a face at its
+        side seems to be turned by 12°.
         """
-        centre, (start, stop), fit = (crop.x + crop.w / 2, crop.y + crop.h / 2), window, self._fit
-        # Seven of ten windows have the centre of the one before, and share most of its frames.
+        centre = (crop.x + crop.w / 2, crop.y + crop.h / 2)
+        start, stop = window
+        fit = self._fit
+        # Reuse the last fit if possible. Seven of ten windows have the previous one's centre, and share most of its
+        # frames.
         if fit is None or fit.centre != centre or not 0 <= start - fit.start < len(fit.pose):
-            fit = self._fit_to(centre, start, stop)
-        elif (end := fit.start + len(fit.pose)) < stop:
-            more = self._fit_to(centre, end, stop + _AHEAD)
-            kept = slice(start - fit.start, None)
-            pose = np.concatenate([fit.pose[kept], more.pose])
-            fit = _Fit(centre, start, pose, np.concatenate([fit.lip_gaps_cm[kept], more.lip_gaps_cm]))
-        self._fit, part = fit, slice(start - fit.start, stop - fit.start)
-        return fit.pose[part], fit.lip_gaps_cm[part]
+            fit = self._fit_poses(centre, start, stop)
+        elif (fit_stop := fit.start + len(fit.pose)) < stop:
+            extension = self._fit_poses(centre, fit_stop, stop + _LOOKAHEAD_FRAMES)
+            reused = slice(start - fit.start, None)
+            pose = np.concatenate([fit.pose[reused], extension.pose])
+            fit = _PoseFit(centre, start, pose, np.concatenate([fit.lip_gaps_cm[reused], extension.lip_gaps_cm]))
+        self._fit = fit
+        window_slice = slice(start - fit.start, stop - fit.start)
+        return fit.pose[window_slice], fit.lip_gaps_cm[window_slice]
 
     def compute_identity_statistics(self, window: Span, shot: Span) -> dict[str, float]:
-        """The statistics that say whether ``window`` and its ``shot`` show one person. NaN if that is not known."""
+        """Return the statistics that say whether a window and its shot show a single person.
+
+        A value is NaN if it is unknown.
+        """
         embeddings = self._track.embeddings
         if shot not in self._shots:
-            self._shots[shot] = self._shift_cm(shot), usual_embedding(embeddings, shot)
-        shot_shift_cm, usual = self._shots[shot]
+            self._shots[shot] = self._measure_shape_shift_cm(shot), usual_embedding(embeddings, shot)
+        shot_shift_cm, median_embedding = self._shots[shot]
         return {
-            "identity_shift_cm": self._shift_cm(window),
+            "identity_shift_cm": self._measure_shape_shift_cm(window),
             "shot_identity_shift_cm": shot_shift_cm,
-            "identity_similarity": similarity_to(usual, embeddings, window),
+            "identity_similarity": similarity_to(median_embedding, embeddings, window),
         }
 
-    def _fit_to(self, centre: tuple[float, float], start: int, stop: int) -> _Fit:
+    def _fit_poses(self, centre: tuple[float, float], start: int, stop: int) -> _PoseFit:
+        """Fit the poses and lip gaps of the frames ``start`` to ``stop``, for a camera that is aimed at ``centre``."""
         width = self._record.width
         height = self._record.height
         (_, _, w, h) = self._content
-        points, depth = (values[start:stop] for values in self._to_fit)
-        middle = np.array([centre[0] / width, centre[1] / height, 0])
-        centred = (points - middle) * [width / w, height / h, width / w] + [0.5, 0.5, 0]
-        pose, lips = _fit_metric_face(centred, depth, w, h, self._canonical)
-        return _Fit(centre, start, pose, _distance(lips, 0, 1))
+        points, depth = (values[start:stop] for values in self._fit_inputs)
+        normalised_centre = np.array([centre[0] / width, centre[1] / height, 0])
+        centred_points = (points - normalised_centre) * [width / w, height / h, width / w] + [0.5, 0.5, 0]
+        pose, lips = _fit_metric_face(centred_points, depth, w, h, self._canonical)
+        return _PoseFit(centre, start, pose, _distance(lips, 0, 1))
 
-    def _shift_cm(self, span: Span) -> float:
-        part = slice(*span)
-        return shift_between_halves_cm(self._track.rigid[part], self._manners[part], self._record.found[part])
+    def _measure_shape_shift_cm(self, span: Span) -> float:
+        """Return how much the head's shape differs between the two halves of ``span``, or NaN if they cannot be compared."""
+        frames = slice(*span)
+        return shift_between_halves_cm(self._track.rigid[frames], self._appearances[frames], self._record.found[frames])
 
     @cached_property
-    def _manners(self) -> np.ndarray:
+    def _appearances(self) -> np.ndarray:
+        """The pose, distance and expression of each frame, ``[T, 54]``.
+
+        Head shapes are compared only between similar frames.
+        """
         return manners(self._record)
 
     @cached_property
-    def _to_fit(self) -> tuple[np.ndarray, np.ndarray]:
-        """The points that poses are fitted to and the lips; and the mean depth of the mesh, which no crop changes."""
+    def _fit_inputs(self) -> tuple[np.ndarray, np.ndarray]:
+        """The inputs of a pose fit that no crop changes: the rigid and lip points of each frame, and its mean mesh depth."""
         record = self._record
         (_, _, w, h) = self._content
         depth = np.empty(len(record))
-        for piece in pieces(len(record)):
-            z = record.points[piece, :MESH_POINTS, 2].astype(np.float64) * (record.width / w)
-            depth[piece] = _mean_depth(z, w, h)
+        for chunk in pieces(len(record)):
+            z = record.points[chunk, :MESH_POINTS, 2].astype(np.float64) * (record.width / w)
+            depth[chunk] = _mean_depth(z, w, h)
         return record.points.take([*self._canonical.basis, *_LIP_MIDDLES], axis=1), depth

@@ -1,4 +1,8 @@
-"""Analyses a photo: a census of one frame, and a lane with an embedding for each face."""
+"""Analyse a photo as if it were a video with one frame, and find the face in a portrait.
+
+A photo's *census* (face detection) has a single frame. Each face becomes a *lane*, the unit that stands for one person
+in one shot, and may get a recognition embedding. The results go into the *store*, the cache of a clip's analysis.
+"""
 
 from dataclasses import astuple, replace
 from functools import cache, partial
@@ -37,40 +41,48 @@ from faceloom.landmarks.record import LandmarkRecord
 from faceloom.shards._format.photos import PHOTO_DURATION_S, PHOTO_RULE
 from faceloom.weights.models import sha256_of
 
-_LEAST_PX = 40
+_MIN_SIDE_PX = 40
+"""An image with a shorter side than this is not searched for faces."""
 
 
 def analyse_photo(
     clip: Clip, probed: Probe, store: AnalysisStore, tools: FaceTools, config: CurationConfig
 ) -> list[tuple[float, ...]]:
-    """The face of each lane, as shares of the photo. The ``store`` gets its analysis, in px of the whole photo.
+    """Detect and embed the faces of a photo, and save the results in ``store``, in pixels of the full-size photo.
 
-    A copy of another file is not looked at. Raises :class:`VideoError` for a damaged file.
+    The models run on a smaller copy. A duplicate of another file is not analysed.
+
+    Returns:
+        Each lane's face box ``(x0, y0, x1, y1)`` as fractions of the photo, from left to right. If the clip has a box,
+        only the face in it is returned.
+
+    Raises:
+        VideoError: If the file is damaged.
     """
     if clip.duplicate_of:
         return []
     size = probed.width, probed.height
-    small = shrink_photo(probed)
-    scale = small.width / probed.width
-    read = cache(partial(read_photo, probed.path, (small.width, small.height)))
+    small_probe = shrink_photo(probed)
+    scale = small_probe.width / probed.width
+    read_small_image = cache(partial(read_photo, probed.path, (small_probe.width, small_probe.height)))
 
-    def look() -> CensusFrames:
+    def scan() -> CensusFrames:
         check_jpeg_damage(probed.path)
-        return _look_at(read(), size, tools)
+        return _scan_photo(read_small_image(), size, tools)
 
-    def embed(number: int, face: Face, embedder: Embedder) -> LaneEmbedding:
-        seen_px = scale * float(face_height_px(face.points, *size))
+    def embed(lane_number: int, face: Face, embedder: Embedder) -> LaneEmbedding:
+        height_px = scale * float(face_height_px(face.points, *size))
         turn_deg = float(measure_head_turns_deg(face.points[None], size, tools.canonical)[0])
-        view = FaceObservation(0.0, replace(face, box=_scale(face.box, scale)), seen_px, turn_deg)
-        lane = LaneObservations(number, 0.0, PHOTO_DURATION_S, normalise_box(face.box, size), [view])
-        return embed_lanes([lane], [(0.0, read())], embedder, 0.0)[0]
+        observation = FaceObservation(0.0, replace(face, box=_scale_box(face.box, scale)), height_px, turn_deg)
+        lane = LaneObservations(lane_number, 0.0, PHOTO_DURATION_S, normalise_box(face.box, size), [observation])
+        return embed_lanes([lane], [(0.0, read_small_image())], embedder, 0.0)[0]
 
-    networks = [config.landmarks.runtime, *map(sha256_of, [*census_weights(config), *_silhouette_weights(config)])]
+    model_keys = [config.landmarks.runtime, *map(sha256_of, [*census_weights(config), *_silhouette_weights(config)])]
     settings = (
         config.census.model_dump(mode="json", exclude={"fps", "rest", "skim"}),
         config.character.min_face_window_share,
     )
-    (faces,) = store.get(CENSUS_TABLE, [PHOTO_RULE, networks, settings], look).faces
+    (faces,) = store.get(CENSUS_TABLE, [PHOTO_RULE, model_keys, settings], scan).faces
     part = SourceSegment(
         probed,
         Sampling(np.zeros(1, np.int64), probed.pts_s, 1 / PHOTO_DURATION_S, 0.0),
@@ -81,55 +93,68 @@ def analyse_photo(
         faces = [track[0] for track in _select_track_in_box([{0: face} for face in faces], clip.box, size)]
     faces = sorted(faces, key=lambda face: face.box.centre)
     if (embedder := tools._embedder) is not None:
-        for number, face in enumerate(faces):
-            inputs = [number, face.points, embedder.name, Embedder.sha256_of(embedder.name)]
-            store.get(LANE_EMBEDDINGS_TABLE, inputs, partial(embed, number, face, embedder))
+        for lane_number, face in enumerate(faces):
+            inputs = [lane_number, face.points, embedder.name, Embedder.sha256_of(embedder.name)]
+            store.get(LANE_EMBEDDINGS_TABLE, inputs, partial(embed, lane_number, face, embedder))
     return [normalise_box(face.box, size) for face in faces]
 
 
-def _look_at(copy: np.ndarray, size: tuple[int, int], tools: FaceTools) -> CensusFrames:
-    """What the smaller ``copy`` shows, in px of a photo of ``size``."""
-    scale = max(size) / max(copy.shape[:2])
-    found = _find_faces(copy, tools.finder) if min(copy.shape[:2]) >= _LEAST_PX else []
-    faces = [replace(face, box=_scale(face.box, scale), _sighting=None) for face in found]
-    beside = None
+def _scan_photo(small_image: np.ndarray, size: tuple[int, int], tools: FaceTools) -> CensusFrames:
+    """Detect faces, bodies and black bars in a shrunken photo, and scale the results to the photo's full ``size``."""
+    scale = max(size) / max(small_image.shape[:2])
+    small_faces = _find_faces(small_image, tools.finder) if min(small_image.shape[:2]) >= _MIN_SIDE_PX else []
+    faces = [replace(face, box=_scale_box(face.box, scale), _sighting=None) for face in small_faces]
+    silhouettes_by_face = None
     if tools._silhouettes is not None:
-        boxes = tools._silhouettes.find_other_people(copy, found).values()
-        beside = {id(face): [_scale(box, scale) for box in own] for face, own in zip(faces, boxes, strict=True)}
-    content = np.multiply(content_of([copy]), size * 2) // (copy.shape[1::-1] * 2) if faces else np.array([0, 0, *size])
-    return CensusFrames(np.zeros(1), [faces], size, tuple(content.tolist()), beside)
+        bodies = tools._silhouettes.find_other_people(small_image, small_faces).values()
+        silhouettes_by_face = {
+            id(face): [_scale_box(box, scale) for box in face_bodies]
+            for face, face_bodies in zip(faces, bodies, strict=True)
+        }
+    content = (
+        np.multiply(content_of([small_image]), size * 2) // (small_image.shape[1::-1] * 2)
+        if faces
+        else np.array([0, 0, *size])
+    )
+    return CensusFrames(np.zeros(1), [faces], size, tuple(content.tolist()), silhouettes_by_face)
 
 
-def find_portrait(picture: np.ndarray, reader: FaceReader) -> tuple[LandmarkRecord, list[Face]]:
-    """Search ``picture`` (uint8 RGB) as a build searches photos. Returns the largest face's record, and all faces.
+def find_portrait(image: np.ndarray, reader: FaceReader) -> tuple[LandmarkRecord, list[Face]]:
+    """Find the faces in a portrait (uint8 RGB), with the search that a build uses for photos.
 
-    Raises :class:`UserError`, without a file name, if there is none.
+    Returns:
+        The landmarks of the largest face, and all faces that the search found.
+
+    Raises:
+        UserError: If there is no face. The message has no file name.
     """
     with open_face_finder() as finder:
-        faces = _find_faces(picture, finder) if min(picture.shape[:2]) >= _LEAST_PX else []
+        faces = _find_faces(image, finder) if min(image.shape[:2]) >= _MIN_SIDE_PX else []
     try:
-        return reader.still(picture), faces  # first, so that a portrait keeps the landmarks that the releases gave it
+        # Try the reader's own detection first, so that a portrait keeps the landmarks that earlier releases gave it.
+        return reader.still(image), faces
     except UserError:
         if not faces:
             raise UserError(
                 "no face found; the person must look towards the camera; if the face is far away, crop the picture"
             ) from None
-    return reader._record_face(picture, faces[0]), faces
+    return reader._record_face(image, faces[0]), faces
 
 
-def _find_faces(picture: np.ndarray, finder: FaceFinder) -> list[Face]:
-    """Largest first."""
-    faces = finder.census(picture)
-    if not faces:  # the detector misses a face that fills the picture
-        height, width = picture.shape[:2]
+def _find_faces(image: np.ndarray, finder: FaceFinder) -> list[Face]:
+    """Return the faces in an image, including very small ones, largest first."""
+    faces = finder.census(image)
+    if not faces:  # The detector misses a face that fills the image, so try again with a black margin.
+        height, width = image.shape[:2]
         margin = min(width, height) // 2
-        sides = np.array([width, height, width])
-        for face in finder.census(np.pad(picture, ((margin, margin), (margin, margin), (0, 0)))):
-            points = (face.points * (sides + 2 * margin) - (margin, margin, 0)) / sides
+        image_scale = np.array([width, height, width])
+        for face in finder.census(np.pad(image, ((margin, margin), (margin, margin), (0, 0)))):
+            points = (face.points * (image_scale + 2 * margin) - (margin, margin, 0)) / image_scale
             box = Box(*(side - margin for side in astuple(face.box)))
             faces.append(replace(face, points=points.astype(np.float32), box=box))
-    return finder._add_small_faces(picture, faces)
+    return finder._add_small_faces(image, faces)
 
 
-def _scale(box: Box, factor: float) -> Box:
+def _scale_box(box: Box, factor: float) -> Box:
+    """Multiply the coordinates of a box by ``factor``."""
     return Box(*(side * factor for side in astuple(box)))

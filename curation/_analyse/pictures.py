@@ -1,4 +1,4 @@
-"""What a track needs to know of the whole picture. The tracks of a clip can share it."""
+"""Keep tiny thumbnails of whole frames and their frame-to-frame changes, which all face tracks of a clip can share."""
 
 import math
 from dataclasses import dataclass, field
@@ -11,7 +11,12 @@ from faceloom.curation.character._continuity import view
 
 @dataclass
 class FrameThumbnails:
-    """The tiny ``views`` of frames, and the ``changes`` from the frame before; infinite for the first."""
+    """The thumbnails of consecutive analysed frames.
+
+    Attributes:
+        views: A tiny grey image of each frame, uint8 ``[18, 32]``.
+        changes: How much each frame differs from the previous one, from 0 to 255. It is infinite for the first.
+    """
 
     views: list[np.ndarray] = field(default_factory=list)
     changes: list[float] = field(default_factory=list)
@@ -23,10 +28,16 @@ class FrameThumbnails:
         self.changes.append(math.inf if self._last is None else picture_change(self._last, grey))
         self._last = grey
 
-    def select_frames(self, added: np.ndarray, wanted: np.ndarray) -> "FrameThumbnails | None":
-        """Those of the source frames ``wanted[T]``; None unless they follow each other among the ``added[N]`` ones."""
-        start = int(added.searchsorted(wanted[0]))
-        stop = start + len(wanted)
-        if len(added) != len(self.views) or not np.array_equal(added[start:stop], wanted):
+    def select_frames(self, added_indices: np.ndarray, wanted_indices: np.ndarray) -> "FrameThumbnails | None":
+        """Return the thumbnails of a consecutive run of frames, or None if they are not available.
+
+        Args:
+            added_indices: The source frame indices of all thumbnails, ``[N]``. The result is None unless N were added.
+            wanted_indices: The source frame indices to select, ``[T]``. They must be a contiguous slice of the added
+                ones.
+        """
+        start = int(added_indices.searchsorted(wanted_indices[0]))
+        stop = start + len(wanted_indices)
+        if len(added_indices) != len(self.views) or not np.array_equal(added_indices[start:stop], wanted_indices):
             return None
         return FrameThumbnails(self.views[start:stop], [math.inf, *self.changes[start + 1 : stop]])

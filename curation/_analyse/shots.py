@@ -1,4 +1,4 @@
-"""Splits a clip at the cuts of the whole picture."""
+"""Split frames into shots at the cuts and dissolves of the whole image."""
 
 import itertools
 from collections.abc import Iterable
@@ -14,19 +14,27 @@ from faceloom.curation._shots.shots import CutFinder, DissolveFinder, ShotConfig
 def find_shots(
     frames: Iterable[np.ndarray], fps: float, config: ShotConfig, _pictures: FrameThumbnails | None = None
 ) -> list[tuple[int, int]]:
-    """The spans ``[start, stop)`` of ``frames`` (uint8 RGB) between cuts. Each frame of a dissolve is one.
+    """Return the shots as half-open ``(start, stop)`` spans of frames. Each frame of a dissolve is a span of its own.
 
-    ``_pictures`` sees them, too.
+    Args:
+        frames: The frames, as uint8 RGB.
+        _pictures: A collection to which a thumbnail of each frame is added.
     """
-    cuts = CutFinder(fps, config)
-    dissolves = DissolveFinder(config)
+    cut_finder = CutFinder(fps, config)
+    dissolve_finder = DissolveFinder(config)
     for frame in frames:
-        small = thumbnail(frame)
-        cuts.add(small)
-        grey = cv2.cvtColor(small, cv2.COLOR_RGB2GRAY).astype(np.float32)
-        dissolves.add(grey)
+        small_frame = thumbnail(frame)
+        cut_finder.add(small_frame)
+        grey = cv2.cvtColor(small_frame, cv2.COLOR_RGB2GRAY).astype(np.float32)
+        dissolve_finder.add(grey)
         if _pictures is not None:
             _pictures.add(grey)
-    mixed = dissolves.frames()
-    at = np.flatnonzero(mixed)
-    return list(itertools.pairwise(sorted({0, *cuts.cuts(), *at.tolist(), *(at + 1).tolist(), len(mixed)})))
+    is_dissolve = dissolve_finder.frames()
+    dissolve_frames = np.flatnonzero(is_dissolve)
+    return list(
+        itertools.pairwise(
+            sorted(
+                {0, *cut_finder.cuts(), *dissolve_frames.tolist(), *(dissolve_frames + 1).tolist(), len(is_dissolve)}
+            )
+        )
+    )

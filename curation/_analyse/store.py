@@ -1,6 +1,9 @@
-"""The stored analysis of one clip: results that cost decoding or a network, each under a hash of all that it depends on.
+"""Cache the analysis results of one clip that cost decoding or a model, so that later builds can reuse them.
 
-So nothing ever has to be declared stale. Another source, setting or model gives another key, which is simply not there.
+Each result is stored under a hash of everything that it depends on, so nothing ever has to be invalidated. Another
+source file, setting or model gives another key, which is simply not there.
+
+A *compact* store saves space: it rounds some results, and compresses their large arrays with :func:`pack_array`.
 """
 
 import hashlib
@@ -18,7 +21,7 @@ from faceloom.shards._side_tables.analysis import ClipTables
 
 T = TypeVar("T")
 Row = Mapping[str, Any]
-"""A row by column. A list of numbers is a flat array."""
+"""One row of a table, keyed by column. A list of numbers is held as a flat array."""
 
 
 class NotAnalysed(Exception):
@@ -27,10 +30,15 @@ class NotAnalysed(Exception):
 
 @dataclass(frozen=True)
 class AnalysisTable(Generic[T]):
-    """One kind of result, and its ``columns`` besides ``clip_id`` and ``key``. ``decode`` undoes ``encode`` to the last bit.
+    """The definition of one kind of analysis result, and of the table that stores it.
 
-    Raise the ``revision`` if the same inputs give another result, or if the columns change.
-    A compact store keeps what ``round`` makes of a result, and packs the arrays of the ``packed`` columns along these axes.
+    Attributes:
+        revision: Increase this when the same inputs give another result, or when the columns change.
+        columns: The columns besides ``clip_id`` and ``key``.
+        encode: Converts a result to a row.
+        decode: Converts a row back to the result, bit for bit.
+        packed: The array columns that a compact store compresses, each with the axes along which its values are similar.
+        round: Rounds a result before a compact store saves and returns it. None if it is kept exact.
     """
 
     name: str
@@ -43,23 +51,34 @@ class AnalysisTable(Generic[T]):
 
     @property
     def schema(self) -> pa.Schema:
-        """With its revision, for those who read the files."""
+        """The Arrow schema of the table. Its metadata holds the revision, for those who read the files."""
         return self._describe(self.columns)
 
     @property
     def compact_schema(self) -> pa.Schema:
-        """The same in a compact store."""
+        """The Arrow schema of the table in a compact store, where the ``packed`` columns hold compressed arrays."""
         return self._describe({**self.columns, **dict.fromkeys(self.packed, PACKED_ARRAY_TYPE)})
 
     def _describe(self, columns: Mapping[str, pa.DataType]) -> pa.Schema:
+        """Return a schema with ``clip_id``, ``key`` and these columns, and with the revision in its metadata."""
         return pa.schema({"clip_id": pa.string(), "key": pa.string(), **columns}, {"revision": str(self.revision)})
 
 
 class AnalysisStore:
-    """Gives the results for the clip ``clip_id`` that an ``earlier`` build has stored, and notes all that are asked for.
+    """The cache of one clip's analysis.
 
-    ``source`` identifies the bytes of the clip's file; without it, the store is off, and only computes. Without ``footage``,
-    it computes nothing. It is ``compact`` if the earlier one was; set that before asking for anything.
+    It serves the results of an earlier build, and collects those to save with this one.
+
+    Args:
+        source: Identifies the bytes of the clip's file. If it is None, caching is off and every result is computed.
+        earlier: The tables that an earlier build stored for this clip.
+        footage: Whether the video is available. If not, a missing result raises :class:`NotAnalysed`.
+
+    Attributes:
+        compact: Whether results are rounded and compressed. It starts as in the earlier build, and may be changed only
+            before the first request.
+        reused: The number of results that :meth:`get` took from the earlier build.
+        computed: The number of results that :meth:`get` had to compute while caching was on.
     """
 
     def __init__(
@@ -71,11 +90,14 @@ class AnalysisStore:
         self._clip_id = clip_id
         self._earlier = earlier or {}
         self.compact = any(map(_is_packed, self._earlier.values()))
-        self._places = {
-            (name, key): at for name, table in self._earlier.items() for at, key in enumerate(table["key"].to_pylist())
+        self._earlier_row_indices = {
+            (name, key): row_index
+            for name, table in self._earlier.items()
+            for row_index, key in enumerate(table["key"].to_pylist())
         }
-        self._noted: dict[str, dict[str, pa.Table]] = {}
-        self._decoded: dict[str, list[Any]] = {}
+        self._recorded_rows: dict[str, dict[str, pa.Table]] = {}
+        """The rows to save with this build, by table name and key."""
+        self._decoded_earlier: dict[str, list[Any]] = {}
 
     def get(
         self,
@@ -84,19 +106,25 @@ class AnalysisStore:
         compute: Callable[[], T],
         usable: Callable[[T], bool] = lambda _: True,
     ) -> T:
-        """The result for ``inputs``, which :func:`hash_inputs` must take: the stored one if it is ``usable``, else a new one.
+        """Return the cached result for ``inputs``, or compute it. Either way, record it for saving.
 
-        Raises :class:`NotAnalysed`, and whatever ``compute`` raises.
+        Args:
+            inputs: Everything that the result depends on besides the source, in a form that :func:`hash_inputs` accepts.
+            compute: Computes the result. Its errors are passed on.
+            usable: Says whether a cached result may be used. If not, it is computed again.
+
+        Raises:
+            NotAnalysed: If the result must be computed, but there is no footage.
         """
         if self.source is None:
             return self.record_result(table, inputs, compute())
-        key = self._key(table, inputs, self.compact)
-        row = self._noted.get(table.name, {}).get(key)
+        key = self._compute_key(table, inputs, self.compact)
+        row = self._recorded_rows.get(table.name, {}).get(key)
         if row is None:
             row = self._find_earlier(table, inputs, key)
-        if row is not None and usable(result := table.decode(_cells(row))):
-            self.reused += key not in self._noted.setdefault(table.name, {})
-            self._noted[table.name][key] = row
+        if row is not None and usable(result := table.decode(_read_row(row))):
+            self.reused += key not in self._recorded_rows.setdefault(table.name, {})
+            self._recorded_rows[table.name][key] = row
             return result
         if not self.footage:
             raise NotAnalysed(table.name)
@@ -104,74 +132,89 @@ class AnalysisStore:
         return self.record_result(table, inputs, compute())
 
     def record_result(self, table: AnalysisTable[T], inputs: object, result: T) -> T:
-        """Store a ``result`` that costs little with the footage at hand, for those who have none. Returns it as stored."""
-        result = self._round(table, result)
+        """Record a result for saving, and return it as it is stored, which may be rounded.
+
+        Call this directly for a result that is cheap to get from the footage, but that a reader without footage needs.
+        """
+        result = self._round_result(table, result)
         if self.source is not None:
-            key = self._key(table, inputs, self.compact)
-            self._noted.setdefault(table.name, {})[key] = self._encode(table, key, result)
+            key = self._compute_key(table, inputs, self.compact)
+            self._recorded_rows.setdefault(table.name, {})[key] = self._encode_row(table, key, result)
         return result
 
     def peek(self, table: AnalysisTable[T], inputs: object) -> T | None:
-        """The earlier build's result for ``inputs``, if it has one. It is not noted."""
-        row = self._find_earlier(table, inputs, self._key(table, inputs, self.compact))
-        return None if row is None else table.decode(_cells(row))
+        """Return the earlier build's result for ``inputs``, or None. The result is not recorded for saving."""
+        row = self._find_earlier(table, inputs, self._compute_key(table, inputs, self.compact))
+        return None if row is None else table.decode(_read_row(row))
 
     def list_earlier_results(self, table: AnalysisTable[T]) -> list[T]:
-        """All results of one kind that the earlier build has stored, whatever their inputs were."""
-        if table.name not in self._decoded:
-            self._decoded[table.name] = [*iter_stored_results(self._earlier, table)]
-        return self._decoded[table.name]
+        """Return all results of one kind that the earlier build has stored, whatever their inputs were."""
+        if table.name not in self._decoded_earlier:
+            self._decoded_earlier[table.name] = [*iter_stored_results(self._earlier, table)]
+        return self._decoded_earlier[table.name]
 
     def clear(self) -> None:
-        """Drop all results, also the earlier build's: they came from other pixels than the source gives now."""
+        """Drop all results, including the earlier build's.
+
+        Call this if they came from other pixels than the source gives now.
+        """
         self._earlier = {}
-        self._places = {}
-        self._noted = {}
-        self._decoded = {}
+        self._earlier_row_indices = {}
+        self._recorded_rows = {}
+        self._decoded_earlier = {}
         self.reused = self.computed = 0
 
     def to_tables(self) -> dict[str, pa.Table]:
-        """All that was asked for, in that order."""
-        return {name: pa.concat_tables(rows.values()).combine_chunks() for name, rows in self._noted.items()}
+        """Return the recorded results as one Arrow table per kind, with the rows in the order of their first use."""
+        return {name: pa.concat_tables(rows.values()).combine_chunks() for name, rows in self._recorded_rows.items()}
 
     def _find_earlier(self, table: AnalysisTable[Any], inputs: object, key: str) -> pa.Table | None:
-        """The earlier build's row, as this store would write it. An exact result can be rounded, but not the reverse."""
-        at = self._places.get((table.name, key))
-        if at is None and self.compact and table.round:
-            at = self._places.get((table.name, self._key(table, inputs, compact=False)))
-        if at is None:
+        """Return the earlier build's row in the format that this store writes, or None if it has none.
+
+        A compact store can use an exact result by rounding it, but an exact store cannot use a rounded one.
+        """
+        row_index = self._earlier_row_indices.get((table.name, key))
+        if row_index is None and self.compact and table.round:
+            row_index = self._earlier_row_indices.get((table.name, self._compute_key(table, inputs, compact=False)))
+        if row_index is None:
             return None
-        row = self._earlier[table.name].slice(at, 1)
+        row = self._earlier[table.name].slice(row_index, 1)
         if table.packed and _is_packed(row) != self.compact:
-            return self._encode(table, key, self._round(table, table.decode(_cells(row))))
-        # Parquet renames the items of lists, which would show in the bytes of the new file.
+            return self._encode_row(table, key, self._round_result(table, table.decode(_read_row(row))))
+        # Apply the schema again, because Parquet renames the items of lists, which would change the new file's bytes.
         return pa.table(row.columns, schema=table.compact_schema if self.compact else table.schema)
 
-    def _round(self, table: AnalysisTable[T], result: T) -> T:
+    def _round_result(self, table: AnalysisTable[T], result: T) -> T:
+        """Round ``result`` if this store is compact and the table defines a rounding."""
         return table.round(result) if self.compact and table.round else result
 
-    def _encode(self, table: AnalysisTable[T], key: str, result: T) -> pa.Table:
+    def _encode_row(self, table: AnalysisTable[T], key: str, result: T) -> pa.Table:
+        """Convert a result to an Arrow table with one row, with its large arrays compressed if this store is compact."""
         cells = {"clip_id": self._clip_id, "key": key, **table.encode(result)}
         schema = table.schema
         if self.compact:
             cells |= {name: pack_array(cells[name], axes) for name, axes in table.packed.items()}
             schema = table.compact_schema
-        return pa.table([_column(cells[each.name], each.type) for each in schema], schema=schema)
+        return pa.table([_make_column(cells[column.name], column.type) for column in schema], schema=schema)
 
-    def _key(self, table: AnalysisTable[Any], inputs: object, compact: bool) -> str:
+    def _compute_key(self, table: AnalysisTable[Any], inputs: object, compact: bool) -> str:
+        """Hash the inputs together with the table, the source and the code revisions.
+
+        Rounded results get keys of their own.
+        """
         inputs = ["rounded", inputs] if compact and table.round else inputs
         return hash_inputs([table.name, table.revision, revisions.VIDEO, revisions.LANDMARKS, self.source, inputs])
 
 
 def iter_stored_results(tables: ClipTables, table: AnalysisTable[T]) -> Iterator[T]:
-    """The results in one of a clip's ``tables``; none if it has another revision."""
+    """Yield the decoded results of one kind from a clip's stored tables. Yield nothing if they have another revision."""
     rows = tables.get(table.name)
     if rows is not None and (rows.schema.metadata or {}).get(b"revision") == str(table.revision).encode():
-        yield from (table.decode(_cells(rows.slice(at, 1))) for at in range(len(rows)))
+        yield from (table.decode(_read_row(rows.slice(row_index, 1))) for row_index in range(len(rows)))
 
 
 def read_cell(cell: pa.Scalar) -> Any:
-    """A cell of a table. Numbers in a list, packed or not, become a flat array."""
+    """Convert a table cell to a Python value. A list of numbers, whether packed or not, becomes a flat array."""
     if cell.type == PACKED_ARRAY_TYPE:
         return unpack_array(cell.as_py()).ravel()
     if cell.is_valid and pa.types.is_list(cell.type) and pa.types.is_primitive(cell.type.value_type):
@@ -180,11 +223,12 @@ def read_cell(cell: pa.Scalar) -> Any:
 
 
 def hash_inputs(inputs: object) -> str:
-    """32 hex digits that stand for JSON values, arrays and dataclasses of those."""
-    return hashlib.sha256(json.dumps(inputs, sort_keys=True, default=_plain).encode()).hexdigest()[:32]
+    """Return a hash of 32 hex digits for any nesting of JSON values, NumPy arrays and dataclasses."""
+    return hashlib.sha256(json.dumps(inputs, sort_keys=True, default=_to_json_value).encode()).hexdigest()[:32]
 
 
-def _plain(value: Any) -> Any:
+def _to_json_value(value: Any) -> Any:
+    """Convert a NumPy value or a dataclass for :func:`json.dumps`. An array is represented by its dtype, shape and hash."""
     if isinstance(value, np.ndarray):
         return [value.dtype.str, value.shape, hashlib.sha256(np.ascontiguousarray(value).data).hexdigest()]
     if isinstance(value, np.generic):
@@ -194,15 +238,18 @@ def _plain(value: Any) -> Any:
     raise TypeError(f"a {type(value).__name__} cannot be part of a key")
 
 
-def _column(value: Any, kind: pa.DataType) -> pa.Array:
-    if isinstance(value, np.ndarray):  # much faster than number by number
-        return pa.ListArray.from_arrays([0, value.size], pa.array(value.ravel(), kind.value_type), kind)
-    return pa.array([value], kind)
+def _make_column(value: Any, arrow_type: pa.DataType) -> pa.Array:
+    """Return an Arrow array with ``value`` as its only element. A NumPy array becomes a flat list."""
+    if isinstance(value, np.ndarray):  # This is much faster than converting number by number.
+        return pa.ListArray.from_arrays([0, value.size], pa.array(value.ravel(), arrow_type.value_type), arrow_type)
+    return pa.array([value], arrow_type)
 
 
 def _is_packed(rows: pa.Table) -> bool:
+    """Return whether a table has a column of compressed arrays."""
     return PACKED_ARRAY_TYPE in rows.schema.types
 
 
-def _cells(row: pa.Table) -> Row:
+def _read_row(row: pa.Table) -> Row:
+    """Convert an Arrow table with one row to Python values, keyed by column."""
     return {name: read_cell(row[name][0]) for name in row.column_names}

@@ -1,4 +1,8 @@
-"""The networks of a face worker."""
+"""Load the models of a *face worker*, the process that analyses clips and cuts samples from them.
+
+A *measure* is a plug-in that scores candidate windows. Measures that need a GPU may run in the *measure pool*, a
+separate group of workers that the face workers call.
+"""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,7 +29,20 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class FaceTools:
-    """The models that a face worker keeps loaded between clips."""
+    """The models that a face worker keeps loaded between clips. An optional model is None if the settings do not need it.
+
+    Attributes:
+        finder: Detects faces and fits their landmarks.
+        canonical: The reference face mesh to which poses are fitted.
+        smirk: The SMIRK encoder, if that is the landmark backend.
+        recogniser: The model of ``identity_check.model``, which checks that a track stays on one person.
+        own: The measures that the user has added.
+        _silhouettes: Finds the bodies of other people.
+        _lettering: Finds lines of text for the quick overlay search.
+        _embedder: The model of ``people.model``, which recognises a person across videos.
+        _overlays: The thorough overlay search.
+        _probe: Looks for overlays in a crop.
+    """
 
     finder: FaceFinder
     canonical: CanonicalFace
@@ -34,7 +51,7 @@ class FaceTools:
     hands: HandFinder | None = None
     sound: SoundTools | None = None
     text: TextFinder | None = None
-    """These three are what the built-in measures of those names have loaded."""
+    """``hands``, ``sound`` and ``text`` hold what the built-in measures of those names have loaded."""
     own: tuple[LoadedMeasure, ...] = ()
     _silhouettes: SilhouetteFinder | None = None
     _lettering: LineFinder | None = None
@@ -44,7 +61,12 @@ class FaceTools:
 
     @classmethod
     def load(cls, task_file: Path, config: CurationConfig, _ask: RemoteMeasureCall | None = None) -> "FaceTools":
-        """Open the FaceLandmarker bundle and whatever else the config asks for. ``_ask`` reaches the measure pool."""
+        """Load the face models, and the other models that ``config`` asks for.
+
+        Args:
+            task_file: MediaPipe's FaceLandmarker bundle.
+            _ask: Sends a request to the measure pool. Without it, all measures are loaded in this process.
+        """
         smirk = None
         if config.landmarks.backend == "smirk":
             from faceloom.landmarks.smirk_encoder import SmirkEncoder
@@ -52,30 +74,41 @@ class FaceTools:
             smirk = SmirkEncoder(user_path("smirk-encoder", "landmarks.backend"))
         model = config.identity_check.model
         recogniser = None if model == "none" else Recogniser(model, user_path(NETWORKS[model].file, MODEL_KEY))
-        loaded: dict[str, Any] = {
+        optional_tools: dict[str, Any] = {
             measure.name: measure.load("cpu") for measure in built_in(config).values() if measure.wanted_by
         }
-        own = tuple(
-            make_remote_measure(each, _ask)
-            if _ask and each in _list_pool_measures(config)
-            else each.open(worker_device())
-            for each in own_measures(config)
-            if each.code is not None
+        user_measures = tuple(
+            make_remote_measure(measure, _ask)
+            if _ask and measure in _list_pool_measures(config)
+            else measure.open(worker_device())
+            for measure in own_measures(config)
+            if measure.code is not None
         )
         finder = FaceFinder(task_file, config.census, config.landmarks.runtime)
         silhouettes = SilhouetteFinder(config.character) if config.character.silhouettes else None
-        files = [model_path(name, key) for name, key in _overlay_weights(config).items()]
-        if files and config.overlays.thorough:
-            loaded["_overlays"] = OverlaySearch(*files, weights=config.weights)
-        elif files:
-            loaded["_lettering"] = LineFinder(files[0], "overlays.find")
+        overlay_files = [model_path(name, key) for name, key in _overlay_weights(config).items()]
+        if overlay_files and config.overlays.thorough:
+            optional_tools["_overlays"] = OverlaySearch(*overlay_files, weights=config.weights)
+        elif overlay_files:
+            optional_tools["_lettering"] = LineFinder(overlay_files[0], "overlays.find")
         if _needs_overlay_probe(config):
-            loaded["_probe"] = PatchProbe(config.weights)
+            optional_tools["_probe"] = PatchProbe(config.weights)
         if _needs_face_embeddings(config):
-            loaded["_embedder"] = Embedder(config.people.model)
-        return cls(finder, read_geometry(task_file), smirk, recogniser, own=own, _silhouettes=silhouettes, **loaded)
+            optional_tools["_embedder"] = Embedder(config.people.model)
+        return cls(
+            finder,
+            read_geometry(task_file),
+            smirk,
+            recogniser,
+            own=user_measures,
+            _silhouettes=silhouettes,
+            **optional_tools,
+        )
 
     def measures(self, config: CurationConfig) -> list[LoadedMeasure]:
-        """Those that are loaded, in the order of their rules."""
-        loaded = ((measure, getattr(self, measure.name)) for measure in built_in(config).values())
-        return [*(LoadedMeasure(measure.using(its)) for measure, its in loaded if its is not None), *self.own]
+        """Return the loaded measures in the order of their rules: first the built-in ones, then the user's."""
+        measures_and_models = ((measure, getattr(self, measure.name)) for measure in built_in(config).values())
+        return [
+            *(LoadedMeasure(measure.using(model)) for measure, model in measures_and_models if model is not None),
+            *self.own,
+        ]

@@ -1,4 +1,11 @@
-"""Follows the main character's face at the analysis rate: 478 landmarks, 52 blendshapes and a pose per frame."""
+"""Track one face through the analysed frames, with 478 landmarks, 52 blendshapes and a head pose per frame.
+
+Tracking has two stages. :func:`sight` reads the pixels and returns raw :class:`Sightings`, which can be cached.
+:func:`track_of` then applies the configured thresholds to find where the track breaks, and returns a :class:`Track`.
+
+The *census* is the earlier face detection on sparse frames, and its *cast* says where the main face is in them. A
+*leap* is a change of pose, expression or head shape between two frames that is too large for one continuous face.
+"""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -23,24 +30,34 @@ from faceloom.landmarks.landmarker import Box, Face, Region
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
 from faceloom.shards._side_tables.signatures import LOOKS_PER_S
 
-_RECOGNITIONS_S = 2.0  # eight per window
+_EMBEDDINGS_PER_S = 2.0
+"""How often the recognition model sees the face. This gives eight embeddings in a window of four seconds."""
 
 TRACK_BYTES = 10_000
-"""About what a track takes per analysed frame."""
+"""The approximate memory that a track takes per analysed frame."""
 
 
 @dataclass(frozen=True)
 class Track:
-    """One face over the T analysed frames of a clip.
+    """One face over T analysed frames, and the places where it does not continue.
 
-    ``record`` holds NaN where the face was not found. ``rigid[T, B, 3]`` are the points that no expression moves, in cm in
-    canonical space. The others can be computed again, because an hour of them would take 250 MB.
-    ``starts[T]`` is True where a frame does not continue the previous one: at a cut, at a leap of the face, in each frame of
-    a dissolve and in the frame after it. ``change[T]`` is how much the picture differs from the previous one (0 to 255,
-    infinite for the first). ``sharpness[T]`` is that of the face, and ``skin[T, P, 3]`` and ``forehead[T, Q, 3]`` are its
-    colours; all three are NaN without a face. ``embeddings`` say whose face it is: ``[D]`` for each frame that a recognition
-    network has seen. ``hashes`` are those of the face in each half second that shows it. ``leap_marks`` say under which other
-    limits shots would end elsewhere.
+    Attributes:
+        record: The landmarks, blendshapes and poses. They are NaN where the face was not found.
+        rigid: The points that no expression moves, in cm in the canonical face's space, ``[T, B, 3]``. The other points
+            are not kept in this space, because an hour of them would take 250 MB; they can be computed again.
+        starts: True where a frame does not continue the previous one, ``[T]``: at a cut, at a jump or leap of the face,
+            in each frame of a dissolve, and in the frame after it.
+        change: How much the image differs from the previous one, from 0 to 255, ``[T]``. It is infinite for the first
+            frame.
+        sharpness: The sharpness of the face, ``[T]``. NaN without a face.
+        skin: The colours at points on the skin, ``[T, P, 3]``. NaN without a face.
+        forehead: The colours at points on the forehead, ``[T, Q, 3]``. NaN without a face.
+        embeddings: The identity embedding ``[D]`` of each frame that a recognition model has seen, by frame index.
+        hashes: A perceptual hash of the face for each interval of ``1 / LOOKS_PER_S`` seconds that shows it, by interval.
+        cuts: The number of cuts.
+        dissolves: The number of dissolves.
+        leaps: The number of leaps that break the track.
+        leap_marks: The measurements that say under which other ``continuity`` thresholds the shots would end elsewhere.
     """
 
     record: LandmarkRecord
@@ -57,17 +74,25 @@ class Track:
     leaps: int
     leap_marks: list[float]
     _face_change: np.ndarray | None = None
-    """Like ``change``, around the face alone; infinite without one."""
+    """How much the area around the face differs from the previous frame, ``[T]``. Infinite if that frame has no face."""
     _views: np.ndarray | None = None
-    """Those of the :class:`Sightings`."""
+    """A tiny grey image of each frame, ``[T, 18, 32]``."""
 
 
 @dataclass(frozen=True)
 class Sightings:
-    """What the T frames at ``times_s`` show of one face, before any limit is applied. Most fields are those of a track.
+    """The raw results of tracking one face through T frames, before the continuity thresholds are applied.
 
-    ``jumped[T]`` marks frames where the face was found somewhere else, and ``mixed[T]`` those of a dissolve. ``cuts`` begin
-    a shot. ``views[T, 18, 32]`` are tiny grey pictures. ``colours[T, P + Q, 3]`` are those of skin and forehead.
+    The fields that are not listed here are described in :class:`Track`.
+
+    Attributes:
+        times_s: The times of the frames, ``[T]``.
+        jumped: True where the face was found in a place that does not continue its last position, ``[T]``.
+        mixed: True in the frames of a dissolve, ``[T]``.
+        cuts: The frames at which a new shot begins.
+        face_change: How much the area around the face differs from the previous frame, ``[T]``.
+        views: A tiny grey image of each frame, ``[T, 18, 32]``.
+        colours: The colours of the skin points, followed by those of the forehead points, ``[T, P + Q, 3]``.
     """
 
     times_s: np.ndarray
@@ -98,9 +123,12 @@ def follow(
     recogniser: Recogniser | None = None,
     panel: Region | None = None,
 ) -> Track:
-    """The track of what :func:`sight` finds."""
-    seen = sight(frames, times_s, fps, cast, finder, canonical, size, config, one_shot, recogniser, panel)
-    return track_of(seen, canonical, config)
+    """Track the main face of ``cast`` and find where it breaks, by running :func:`sight` and then :func:`track_of`.
+
+    See :func:`sight` for the arguments.
+    """
+    sightings = sight(frames, times_s, fps, cast, finder, canonical, size, config, one_shot, recogniser, panel)
+    return track_of(sightings, canonical, config)
 
 
 def sight(
@@ -117,91 +145,121 @@ def sight(
     panel: Region | None = None,
     _whole: FrameThumbnails | None = None,
 ) -> Sightings:
-    """Find the main face of the ``cast`` in every frame (uint8 RGB, shown at ``times_s[T]``, ``size`` = width, height).
+    """Find the main face of ``cast`` in every frame, and measure it and the image around it.
 
-    In each frame, the search starts at the face's last position, or else where the census expects it. Results are not
-    smoothed, because at 12 fps a blink is one frame. ``one_shot`` says that the frames are known to be one shot, so there is
-    no search for cuts and dissolves. The ``recogniser`` sees the face twice a second. A ``panel`` of a split screen
-    has a camera of its own: poses refer to that, and changes of the picture are measured there.
-    ``_whole`` has those of the whole frames, if they are known.
+    In each frame, the search starts at the face's last position, or else where the census expects it. The results are
+    not smoothed, because at 12 fps a blink is a single frame.
+
+    Args:
+        frames: The T frames, as uint8 RGB.
+        times_s: Their times, ``[T]``.
+        size: Their width and height.
+        one_shot: The frames are known to be one shot, so do not search for cuts and dissolves.
+        recogniser: Computes an identity embedding of the face twice a second.
+        panel: The face's rectangle of a split screen. It has a camera of its own, so poses refer to it, and image
+            changes are measured within it.
+        _whole: The thumbnails of the whole frames, if they are already known.
     """
     width, height = size
     x, y, w, h = panel or (0, 0, *size)
-    count = len(times_s)
-    points = np.full((count, POINTS, 3), np.nan, np.float32)
-    blendshapes = np.full((count, BLENDSHAPES), np.nan, np.float32)
-    jumped = np.zeros(count, bool)
-    face_change = np.full(count, np.inf)
-    pictures = _whole if _whole and one_shot and (w, h) == size else FrameThumbnails()
-    sharpness = np.full(count, np.nan)
-    skin, forehead = skin_points(canonical)
-    colours = np.full(
-        (count, len(skin) + len(forehead), 3), np.nan, np.float16
-    )  # exact for pixels, and an hour is long
+    num_frames = len(times_s)
+    points = np.full((num_frames, POINTS, 3), np.nan, np.float32)
+    blendshapes = np.full((num_frames, BLENDSHAPES), np.nan, np.float32)
+    jumped = np.zeros(num_frames, bool)
+    face_change = np.full(num_frames, np.inf)
+    thumbnails = _whole if _whole and one_shot and (w, h) == size else FrameThumbnails()
+    sharpness = np.full(num_frames, np.nan)
+    skin_indices, forehead_indices = skin_points(canonical)
+    # float16 holds pixel values exactly, and saves memory on a long clip.
+    colours = np.full((num_frames, len(skin_indices) + len(forehead_indices), 3), np.nan, np.float16)
     embeddings: dict[int, np.ndarray] = {}
     hashes: dict[int, int] = {}
-    every = max(1, round(fps / _RECOGNITIONS_S))
-    cuts = CutFinder(fps, config.shots)
-    dissolves = DissolveFinder(config.shots)
-    previous: Box | None = None
+    embedding_stride = max(1, round(fps / _EMBEDDINGS_PER_S))
+    cut_finder = CutFinder(fps, config.shots)
+    dissolve_finder = DissolveFinder(config.shots)
+    previous_box: Box | None = None
     face: Face | None = None
-    last: np.ndarray | None = None
+    previous_frame: np.ndarray | None = None
     for i, frame in enumerate(frames):
-        if pictures is not _whole:
-            small = thumbnail(np.ascontiguousarray(frame[y : y + h, x : x + w]))
-            grey = cv2.cvtColor(small, cv2.COLOR_RGB2GRAY).astype(np.float32)
-            pictures.add(grey)
+        if thumbnails is not _whole:
+            small_frame = thumbnail(np.ascontiguousarray(frame[y : y + h, x : x + w]))
+            grey = cv2.cvtColor(small_frame, cv2.COLOR_RGB2GRAY).astype(np.float32)
+            thumbnails.add(grey)
             if not one_shot:
-                cuts.add(small)
-                dissolves.add(grey)
-        if last is not None and face is not None:
-            face_change[i] = _measure_head_change(face.box, last, frame)
-        last = frame
-        face, kept = _search(frame, float(times_s[i]), previous, face if config.census.rest else None, cast, finder)
-        jumped[i] = face is not None and previous is not None and not kept
+                cut_finder.add(small_frame)
+                dissolve_finder.add(grey)
+        if previous_frame is not None and face is not None:
+            face_change[i] = _measure_head_change(face.box, previous_frame, frame)
+        previous_frame = frame
+
+        face, continues = _search(
+            frame, float(times_s[i]), previous_box, face if config.census.rest else None, cast, finder
+        )
+        jumped[i] = face is not None and previous_box is not None and not continues
         if face is not None:
-            points[i], blendshapes[i] = face.points, face.blendshapes
-            previous = face.box
+            points[i] = face.points
+            blendshapes[i] = face.blendshapes
+            previous_box = face.box
             sharpness[i] = face_sharpness(frame, face.box)
-            colours[i] = skin_colours(frame, face, np.concatenate([skin, forehead]))
-            look = int((times_s[i] - times_s[0]) * LOOKS_PER_S)
-            if look not in hashes:
-                hashes[look] = face_hash(frame, face)
-            if recogniser is not None and i % every == 0:
+            colours[i] = skin_colours(frame, face, np.concatenate([skin_indices, forehead_indices]))
+            interval = int((times_s[i] - times_s[0]) * LOOKS_PER_S)
+            if interval not in hashes:
+                hashes[interval] = face_hash(frame, face)
+            if recogniser is not None and i % embedding_stride == 0:
                 embeddings[i] = recogniser.embed(frame, face)
-    pose = np.empty((count, 4, 4), np.float32)
-    rigid = np.empty((count, len(canonical.basis), 3), np.float32)
-    for piece in pieces(count):
-        seen = points[piece]
+
+    # Fit the head poses in chunks, because the intermediate results are large.
+    pose = np.empty((num_frames, 4, 4), np.float32)
+    rigid = np.empty((num_frames, len(canonical.basis), 3), np.float32)
+    for chunk in pieces(num_frames):
+        chunk_points = points[chunk]
         if panel is not None:
-            seen = ((seen * [width, height, width] - [x, y, 0]) / [w, h, w]).astype(np.float32)
-        fitted = metric_landmarks(seen, w, h, canonical, only=canonical.basis)
-        pose[piece], rigid[piece] = fitted
-    found = np.asarray(np.isfinite(pose).all(axis=(1, 2)))
-    record = LandmarkRecord(points, blendshapes, pose, found, width, height)
-    mixed = dissolves.frames() if not one_shot else np.zeros(count, bool)
-    changes = np.array(pictures.changes), face_change, np.array(pictures.views, np.uint8).reshape(-1, *VIEW_SHAPE)
+            chunk_points = ((chunk_points * [width, height, width] - [x, y, 0]) / [w, h, w]).astype(np.float32)
+        fitted = metric_landmarks(chunk_points, w, h, canonical, only=canonical.basis)
+        pose[chunk], rigid[chunk] = fitted
+
+    face_found = np.asarray(np.isfinite(pose).all(axis=(1, 2)))
+    record = LandmarkRecord(points, blendshapes, pose, face_found, width, height)
+    is_dissolve = dissolve_finder.frames() if not one_shot else np.zeros(num_frames, bool)
+    change = np.array(thumbnails.changes)
+    views = np.array(thumbnails.views, np.uint8).reshape(-1, *VIEW_SHAPE)
     return Sightings(
-        times_s, record, rigid, jumped, mixed, cuts.cuts(), *changes, sharpness, colours, embeddings, hashes
+        times_s,
+        record,
+        rigid,
+        jumped,
+        is_dissolve,
+        cut_finder.cuts(),
+        change,
+        face_change,
+        views,
+        sharpness,
+        colours,
+        embeddings,
+        hashes,
     )
 
 
 def track_of(seen: Sightings, canonical: CanonicalFace, config: CurationConfig) -> Track:
-    """``seen``, divided wherever a frame does not continue the one before."""
+    """Turn the raw sightings ``seen`` into a track, by marking each frame that does not continue the previous one."""
     jumped = seen.jumped.copy()
-    if config.character.rejoin:  # a face that was lost for long is found elsewhere without any cut
+    # A face that was lost for long may reappear elsewhere without any cut, so that is not a jump.
+    if config.character.rejoin:
         for start, stop in runs_of(~seen.record.found):
             jumped[stop : stop + 1] &= stop - start <= config.character.max_gap
     starts = jumped | seen.mixed | np.concatenate([[False], seen.mixed[:-1]])
     starts[seen.cuts] = True
-    moved = movements(seen.record, seen.rigid, np.arange(seen.rigid.shape[1]))
-    pictures = seen.change, seen.views, seen.cuts
-    leapt = at_breaks(leaping(moved, config.continuity), *pictures, config.continuity)
+
+    # A leap counts only where the image also changes more than usual, because blur makes lively faces leap too.
+    face_movements = movements(seen.record, seen.rigid, np.arange(seen.rigid.shape[1]))
+    is_leap = at_breaks(
+        leaping(face_movements, config.continuity), seen.change, seen.views, seen.cuts, config.continuity
+    )
     skin, forehead = np.split(seen.colours, [len(skin_points(canonical)[0])], axis=1)
     return Track(
         seen.record,
         seen.rigid,
-        starts | leapt,
+        starts | is_leap,
         seen.change,
         seen.sharpness,
         skin,
@@ -210,26 +268,42 @@ def track_of(seen: Sightings, canonical: CanonicalFace, config: CurationConfig) 
         seen.hashes,
         len(seen.cuts),
         len(runs_of(seen.mixed)),
-        int(leapt.sum()),
-        leap_marks(moved, *pictures, starts, config.continuity),
+        int(is_leap.sum()),
+        leap_marks(face_movements, seen.change, seen.views, seen.cuts, starts, config.continuity),
         seen.face_change,
         seen.views,
     )
 
 
 def _search(
-    frame: np.ndarray, time_s: float, previous: Box | None, before: Face | None, cast: Cast, finder: FaceFinder
+    frame: np.ndarray,
+    time_s: float,
+    previous_box: Box | None,
+    previous_face: Face | None,
+    cast: Cast,
+    finder: FaceFinder,
 ) -> tuple[Face | None, bool]:
-    """The face, and whether it continues the ``previous`` one. With the face ``before``, the detector may rest."""
-    known = cast.at(time_s)  # a census frame need not be searched again
-    if known is not None and not known.enlarged and (previous is None or known.box.continues(previous)):
-        return known, previous is not None
-    if previous is not None:
-        face = (before and finder._track_without_detector(frame, before)) or finder.follow(frame, previous)
+    """Find the main face in one frame. Return it or None, and whether it continues the last position.
+
+    Args:
+        previous_box: Where the face was last found, if anywhere.
+        previous_face: The face in the previous frame. If it is passed, tracking is first tried without the detector.
+    """
+    census_face = cast.at(time_s)  # A census frame need not be searched again.
+    if (
+        census_face is not None
+        and not census_face.enlarged
+        and (previous_box is None or census_face.box.continues(previous_box))
+    ):
+        return census_face, previous_box is not None
+    if previous_box is not None:
+        face = (previous_face and finder._track_without_detector(frame, previous_face)) or finder.follow(
+            frame, previous_box
+        )
         if face is not None:
             return face, True
-    expected = cast.expected(time_s)
-    if expected is None:
+    expected_box = cast.expected(time_s)
+    if expected_box is None:
         return None, False
-    face = finder.follow(frame, expected)
-    return face, face is not None and previous is not None and face.box.continues(previous)
+    face = finder.follow(frame, expected_box)
+    return face, face is not None and previous_box is not None and face.box.continues(previous_box)
