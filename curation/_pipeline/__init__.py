@@ -1,1 +1,1 @@
-"""What a face worker does with a clip: analyse, select, cut."""
+"""Process one clip in a worker: fetch its source, find reusable results, analyse it, select windows and cut samples."""

@@ -1,4 +1,8 @@
-"""Finds footage that was taken down, and is listed again under a name that the receipts do not know."""
+"""Find *aliases*: footage that was taken down, and is now listed again under another name.
+
+A *takedown* removes footage from a dataset, and leaves a *receipt* that keeps it out of later builds. The receipts do
+not know the new name, so an alias is recognised by its file size and then confirmed by its checksum.
+"""
 
 import numpy as np
 import pyarrow as pa
@@ -11,30 +15,44 @@ from faceloom.curation.manifest._survey import use_listing_cache
 from faceloom.curation.manifest.clips import Manifest
 from faceloom.shards._side_tables.receipts import KeptOut
 
-_FILE = ["dataset", "source_key", "path"]
+_FILE_COLUMNS = ["dataset", "source_key", "path"]
 
 
-def find_aliases(files: pa.Table, taken_down: KeptOut, contents: SourceChecksumReader) -> NDArray[np.bool_]:
-    """Which ``files`` are such footage. They have a source, a ``path`` and a ``size``; only a suspect size is read."""
+def find_aliases(files: pa.Table, taken_down: KeptOut, checksum_reader: SourceChecksumReader) -> NDArray[np.bool_]:
+    """Return a bool mask of the files that are aliases of footage that was taken down.
+
+    Only files whose size matches a receipt or is unknown are read.
+
+    Args:
+        files: A table with the columns ``dataset``, ``source_key``, ``path`` and ``size``.
+        taken_down: What the receipts keep out.
+    """
     sizes = np.asarray(files["size"])
-    found = taken_down.among("size", files["size"].cast(pa.string())) & (sizes > 0)
-    found |= (sizes == UNKNOWN) & taken_down.knows("size")
-    suspects = files.select(_FILE).filter(found)
-    checksums = contents.read(with_columns(suspects, audio_path=pa.nulls(len(suspects)))).to_pylist()
-    found[found.copy()] = [
+    is_alias = taken_down.among("size", files["size"].cast(pa.string())) & (sizes > 0)
+    is_alias |= (sizes == UNKNOWN) & taken_down.knows("size")
+
+    # So far, the mask marks mere suspects. Keep those that their checksum confirms.
+    suspects = files.select(_FILE_COLUMNS).filter(is_alias)
+    checksums = checksum_reader.read(with_columns(suspects, audio_path=pa.nulls(len(suspects)))).to_pylist()
+    is_alias[is_alias.copy()] = [
         checksum is not None and taken_down.is_alias(checksum, f"{row['dataset']}/{row['source_key']}")
         for row, checksum in zip(suspects.to_pylist(), checksums, strict=True)
     ]
-    return found
+    return is_alias
 
 
-def find_aliased_clips(manifest: Manifest, asked: NDArray[np.bool_], taken_down: KeptOut) -> NDArray[np.bool_]:
-    """The same for the clips of ``manifest`` that are ``asked`` for."""
-    found = np.zeros(len(asked), bool)
-    if asked.any() and taken_down.knows("size"):
+def find_aliased_clips(manifest: Manifest, should_check: NDArray[np.bool_], taken_down: KeptOut) -> NDArray[np.bool_]:
+    """Return a bool mask of the manifest's clips whose files are aliases of footage that was taken down.
+
+    Args:
+        should_check: A mask of the clips to check. The result is False for the others.
+        taken_down: What the receipts keep out.
+    """
+    is_alias = np.zeros(len(should_check), bool)
+    if should_check.any() and taken_down.knows("size"):
         with use_listing_cache():
-            for place, batch in manifest._iter_row_batches(len(asked), _FILE):
-                clips = pa.table(batch.filter(asked[place]))
+            for rows, batch in manifest._iter_row_batches(len(should_check), _FILE_COLUMNS):
+                clips = pa.table(batch.filter(should_check[rows]))
                 files = with_columns(clips, size=read_stamps(clips["path"].to_pylist())["size"])
-                found[place][asked[place]] = find_aliases(files, taken_down, SourceChecksumReader())
-    return found
+                is_alias[rows][should_check[rows]] = find_aliases(files, taken_down, SourceChecksumReader())
+    return is_alias

@@ -1,4 +1,8 @@
-"""How long a face worker may take for a clip, which is known only once the clip has been opened."""
+"""Compute how long a face worker may take for a clip, which is known only once the clip's file has been opened.
+
+A *face worker* analyses a clip and cuts its samples. A *window* is a range of frames that can become a sample, and a
+*measure* is a plug-in that scores windows.
+"""
 
 from dataclasses import replace
 
@@ -12,40 +16,49 @@ from faceloom.shards.schema import HEIGHT, WIDTH
 
 
 def compute_extra_deadline_s(clip: Clip, probed: Probe, config: CurationConfig) -> float:
-    """The seconds that ``clip`` gets on top of ``run.face.deadline_s``. Raises the errors of :func:`pixels_in_span`."""
-    pixels = pixels_in_span(probed, clip) + _skipped_pixels(probed, clip)
-    people = 1
-    if selects_all_windows(clip, config):  # each person is followed, and all their frames may become samples
-        people = int(config.character.max_people) if config.character.each and clip.box is None else 1
-        pixels += round(people * _span_s(clip, probed) * config.video.fps) * HEIGHT * WIDTH
-        exported = max((width * height for width, height in config.export.sizes), default=0)
-        pixels += round(people * _span_s(clip, probed) * config.export.fps) * exported
-    return pixels / 1e9 * config.run.face.deadline_s_per_gigapixel + people * _measuring_s(clip, probed, config)
+    """Return the seconds that ``clip`` gets on top of ``run.face.deadline_s``.
+
+    They grow with the pixels to decode and encode, and with the time of the user's measures. The errors of
+    :func:`pixels_in_span` are passed on.
+    """
+    pixels = pixels_in_span(probed, clip) + _count_skipped_pixels(probed, clip)
+    num_people = 1
+    if selects_all_windows(clip, config):  # Each person is tracked, and all of their frames may become samples.
+        num_people = int(config.character.max_people) if config.character.each and clip.box is None else 1
+        pixels += round(num_people * _compute_clip_duration_s(clip, probed) * config.video.fps) * HEIGHT * WIDTH
+        export_frame_pixels = max((width * height for width, height in config.export.sizes), default=0)
+        pixels += round(num_people * _compute_clip_duration_s(clip, probed) * config.export.fps) * export_frame_pixels
+    return pixels / 1e9 * config.run.face.deadline_s_per_gigapixel + num_people * _estimate_measure_time_s(
+        clip, probed, config
+    )
 
 
 def check_clip_duration(clip: Clip, probed: Probe) -> None:
     """Raise :class:`OversizedVideoError` if ``clip`` lasts longer than is supported."""
-    if (hours := _span_s(clip, probed) / 3600) > _MAX_CLIP_HOURS:
+    if (hours := _compute_clip_duration_s(clip, probed) / 3600) > _MAX_CLIP_HOURS:
         raise OversizedVideoError(
             f"{clip.path} lasts {hours:.1f} hours, but at most {_MAX_CLIP_HOURS} are supported; split it, or list spans of it"
         )
 
 
-def _measuring_s(clip: Clip, probed: Probe, config: CurationConfig) -> float:
-    """What the added measures may take. If they reject every window, they see them all."""
+def _estimate_measure_time_s(clip: Clip, probed: Probe, config: CurationConfig) -> float:
+    """Return how long the user's measures may take for one person. In the worst case, they see and reject every window."""
     stride = _MEASURED_STEP if selects_all_windows(clip, config) else config.window.stride
-    windows = 1 + _span_s(clip, probed) * config.video.fps / stride
+    num_windows = 1 + _compute_clip_duration_s(clip, probed) * config.video.fps / stride
     if len(config.export.frames) > 1:
-        windows *= 2  # the shortest is tried where a longer one is rejected
-    return windows * (2 if config.window.longer_s else 1) * sum(own.window_s for own in own_measures(config))
+        num_windows *= 2  # Where a longer window is rejected, the shortest one is tried too.
+    return (
+        num_windows * (2 if config.window.longer_s else 1) * sum(measure.window_s for measure in own_measures(config))
+    )
 
 
-def _span_s(clip: Clip, probed: Probe) -> float:
+def _compute_clip_duration_s(clip: Clip, probed: Probe) -> float:
+    """Return the duration of the clip's time span, limited to what the file has."""
     return max(0.0, min(probed.duration_s, clip.t1_s or probed.duration_s) - clip.t0_s)
 
 
-def _skipped_pixels(probed: Probe, clip: Clip) -> int:
-    """The pixels in front of ``clip`` that are decoded too, because its file can be read only from the start."""
+def _count_skipped_pixels(probed: Probe, clip: Clip) -> int:
+    """Return the pixels before ``clip`` that must be decoded too, because its file can be read only from the start."""
     if (probed.timed and not probed.joined) or not clip.t0_s:
         return 0
     return pixels_in_span(probed, replace(clip, t0_s=0.0, t1_s=clip.t0_s))

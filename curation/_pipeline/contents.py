@@ -1,4 +1,4 @@
-"""Reads the checksums of sources about which the listing says too little."""
+"""Compute the checksums of source files, for cases in which a directory listing says too little to identify them."""
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -15,42 +15,57 @@ from faceloom.runtime._tasks import is_connected, map_tasks
 from faceloom.storage.location import _is_url
 from faceloom.storage.transfers import current
 
-_Files = tuple[str, str | None]
-_TASK_FILES = 16
-_CLUSTER_FILES = 256
+_SourcePaths = tuple[str, str | None]
+"""The path of a video, and that of its separate audio file if it has one."""
+_FILES_PER_TASK = 16
+_MIN_FILES_FOR_CLUSTER = 256
+"""From this number of unread sources on, the help of a cluster is requested."""
 
 
 class SourceChecksumReader:
-    """Reads each file once. For many files, it calls ``join`` to get the help of a running cluster."""
+    """Computes the checksums of sources, and remembers them so that each source is read once.
+
+    Args:
+        join: Connects to a running cluster. It is called before many files are read, so that the cluster can help.
+    """
 
     def __init__(self, join: Callable[[], object] = lambda: None) -> None:
         self._join = join
-        self._known = get_listing_cache().checksums
+        self._checksum_cache = get_listing_cache().checksums
 
     def read(self, sources: pa.Table) -> pa.Array:
-        """The checksums of the files at ``path`` and ``audio_path``; null if they cannot be read."""
+        """Return one checksum per row, for its files at ``path`` and ``audio_path``.
+
+        It is null if the source cannot be read.
+        """
         paths = zip(sources["path"].to_pylist(), sources["audio_path"].to_pylist(), strict=True)
-        wanted = [(_absolute(video), audio and _absolute(audio)) for video, audio in paths]
-        new = [files for files in dict.fromkeys(wanted) if files not in self._known]
-        if len(new) >= _CLUSTER_FILES:
+        requested = [(_make_absolute(video), audio and _make_absolute(audio)) for video, audio in paths]
+        unread = [files for files in dict.fromkeys(requested) if files not in self._checksum_cache]
+        if len(unread) >= _MIN_FILES_FOR_CLUSTER:
             self._join()
-        batches = [new[at : at + _TASK_FILES] for at in range(0, len(new), _TASK_FILES)]
-        found = (checksum for batch in map_tasks(_read_batch, batches, None) for checksum in batch)
-        if len(batches) > 1 and is_connected():  # a node may lack a file, so the driver has the last word on a failure
-            found = (checksum or _read(*files) for files, checksum in zip(new, found, strict=True))
-        self._known.update(zip(new, iter_with_progress(found, len(new), "checksum"), strict=True))
-        return pa.array([self._known[files] for files in wanted], pa.string())
+        batches = [unread[start : start + _FILES_PER_TASK] for start in range(0, len(unread), _FILES_PER_TASK)]
+        checksums = (checksum for batch in map_tasks(_read_batch, batches, None) for checksum in batch)
+        # A node of the cluster may lack a file, so retry each failure in this process.
+        if len(batches) > 1 and is_connected():
+            checksums = (
+                checksum or _try_read_checksum(*files) for files, checksum in zip(unread, checksums, strict=True)
+            )
+        self._checksum_cache.update(zip(unread, iter_with_progress(checksums, len(unread), "checksum"), strict=True))
+        return pa.array([self._checksum_cache[files] for files in requested], pa.string())
 
 
-def _absolute(path: str) -> str:
+def _make_absolute(path: str) -> str:
+    """Return a local path as an absolute one, and a URL unchanged."""
     return path if _is_url(path) or "://" in path else str(Path(path).absolute())
 
 
-def _read_batch(batch: Sequence[_Files]) -> list[str | None]:
-    return [_read(*files) for files in batch]
+def _read_batch(batch: Sequence[_SourcePaths]) -> list[str | None]:
+    """Return the checksum of each source in ``batch``, or None for one that cannot be read."""
+    return [_try_read_checksum(*files) for files in batch]
 
 
-def _read(video: str, audio: str | None) -> str | None:
+def _try_read_checksum(video: str, audio: str | None) -> str | None:
+    """Return the checksum of a video and its audio file, or None if they cannot be read or fetched."""
     with suppress(VideoError, FetchError):
         return read_checksum(Clip("", "", video, audio_path=audio), current().config)
     return None

@@ -1,4 +1,4 @@
-"""The pictures of a row of the ledger, whether its source is a photo or a video."""
+"""Read frames from the source of a curated clip, whether that is a photo or a video."""
 
 from collections.abc import Iterator, Sequence
 
@@ -11,14 +11,20 @@ from faceloom.curation.footage.video import FrameReader
 
 
 def read_source_frames(
-    opener: SourceOpener, judged: CuratedSource, times_s: Sequence[float], *, decomb: bool = False
+    opener: SourceOpener, curated: CuratedSource, times_s: Sequence[float], *, decomb: bool = False
 ) -> Iterator[np.ndarray]:
-    """Upright uint8 RGB ``[H, W, 3]`` at the source's resolution, for each of the ascending ``times_s``.
+    """Yield the frame at each time, as upright uint8 RGB ``[H, W, 3]`` at the source's resolution.
 
-    Times count from the source's first frame, as in stretches and lanes. A photo is the same at any time.
-    Raises :class:`VideoError`, also if the file is not the one that was judged, and :class:`FetchError`.
+    Args:
+        times_s: Ascending times, counted from the source's first frame like the time spans in a dataset's tables. A
+            photo gives the same image at any time.
+        decomb: Detect and remove interlacing artefacts.
+
+    Raises:
+        VideoError: If the file cannot be read, or is not the one that was curated.
+        FetchError: If the storage does not deliver it.
     """
-    with opener.open(judged) as (probed, _):
+    with opener.open(curated) as (probed, _):
         indices = np.searchsorted(probed.pts_s - probed.pts_s[0], np.asarray(times_s) - SAME_INSTANT_S)
         indices = indices.clip(max=len(probed.pts_s) - 1)
         yield from FrameReader(detect_interlacing_around(probed, indices) if decomb else probed).frames(indices)

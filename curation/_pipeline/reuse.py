@@ -1,4 +1,12 @@
-"""Finds what an earlier build has stored of a clip: its analysis, and its samples."""
+"""Find what an earlier build has stored for a clip, so that its analysis and its samples need not be computed again.
+
+This module uses the following terms:
+
+- A *block* is a group of consecutive clips that are written together, and ``part`` is its number.
+- The *ledger* is the table of per-clip results. It has one file, or *fragment*, per block.
+- A *revision* is a clip that was processed again, and has a new id.
+- A *fingerprint* is a hash of the settings and models behind one group of a sample's fields.
+"""
 
 import hashlib
 from collections.abc import Mapping, Sequence
@@ -28,7 +36,7 @@ from faceloom.storage._whole_files import read_bytes
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
 
-_MADE_BY = {
+_FINGERPRINT_GROUPS_BY_FIELD = {
     "video.mp4": (),
     "meta.json": (),
     "landmarks.u16.npy": (),
@@ -38,52 +46,64 @@ _MADE_BY = {
     "reference.jpg": ("face",),
     "face_tokens.npy": ("face", "face_tokens"),
 }
-"""The fields that a later cut can use, and the fingerprints that must be the same for that."""
+"""The sample fields that a new build can reuse, each with the groups whose fingerprints must match for that."""
 
 
 @dataclass(frozen=True, eq=False)
 class ReusableAnalysis:
-    """The dataset at ``root``, whose clips with the ascending ``ids[N]`` have their analysis in the blocks ``parts[N]``."""
+    """An index of the clips whose analysis an earlier build has stored.
+
+    Attributes:
+        root: The earlier dataset.
+        ids: The ids of its N analysed clips as integers, in ascending order.
+        parts: The block of each of these clips, ``[N]``.
+        fingerprints: The dataset's fingerprints, by group.
+    """
 
     root: str
     ids: NDArray[np.uint64]
     parts: NDArray[np.int32]
     fingerprints: Mapping[str, str]
     indexes: Mapping[int, str]
-    """The sha256 of each block's index, if the dataset is complete."""
+    """The sha256 of each block's tar index, if the dataset is complete."""
     revised: Mapping[str, str]
-    """The latest id of each clip that was decided again, by its id without a revision."""
+    """The latest id of each clip that was processed again, keyed by its id without a revision."""
     alike: frozenset[str] = frozenset()
-    """The groups of fields that the new build makes in the same way."""
+    """The groups of fields that the new build makes in the same way. :meth:`for_build` sets this."""
     cuts: Mapping[str, Sequence[ReviewDecision]] = field(default_factory=dict)
-    """What reviewers have cut of a clip, by its id without a revision."""
+    """The windows that reviewers have cut by hand, keyed by the clip's id without a revision."""
     others: tuple["ReusableAnalysis", ...] = ()
     """Further builds, for the clips that this one lacks."""
 
     @classmethod
     def from_datasets(cls, dataset: Path, *others: Path) -> "ReusableAnalysis":
-        """Reads the ids in its ledger. Raises :class:`UserError` if a fragment cannot be read."""
+        """Index the analysed clips of ``dataset`` by reading its ledger. The ``others`` serve as fallbacks, in order.
+
+        Raises:
+            UserError: If a ledger fragment cannot be read.
+        """
         parts = sorted(set(list_analysed_parts(dataset)).intersection(list_committed_parts(dataset)))
         record = DatasetRecord.load(dataset)
-        by_part = []
+        ids_by_part = []
         revised = {}
         columns = ["clip_id", "of_clip", *(_IDENTITY_COLUMNS if record.revisions else ())]
         for rows in map(manifest_rows, read_fragments([ledger_path(dataset, part) for part in parts], columns)):
-            by_part.append(_clip_ids_to_uint64(rows["clip_id"].to_pylist()))
+            ids_by_part.append(_clip_ids_to_uint64(rows["clip_id"].to_pylist()))
             if "revision" not in rows.column_names:
                 continue
             for row in rows.filter(pc.is_valid(rows["revision"])).to_pylist():
                 revised[_make_id(**{name: row[name] for name in _IDENTITY_COLUMNS if name != "revision"})] = row[
                     "clip_id"
                 ]
-        ids = np.concatenate([np.empty(0, np.uint64), *by_part])
+
+        ids = np.concatenate([np.empty(0, np.uint64), *ids_by_part])
         order = np.argsort(ids)
-        numbers = np.repeat(np.array(parts, np.int32), [*map(len, by_part)])
+        part_numbers = np.repeat(np.array(parts, np.int32), [*map(len, ids_by_part)])
         indexes = {file.part: file.index_sha256 for file in record.shards if file.layer == BASE_LAYER}
         return cls(
             str(dataset.absolute()),
             ids[order],
-            numbers[order],
+            part_numbers[order],
             dict(record.fingerprints),
             indexes,
             revised,
@@ -92,71 +112,94 @@ class ReusableAnalysis:
 
     @classmethod
     def from_cuts(cls, cuts: Mapping[str, Sequence[ReviewDecision]]) -> "ReusableAnalysis":
-        """For a run that makes these ``cuts``, and reuses no analysis."""
+        """Create an empty index that only carries reviewers' cuts, for a run that applies them and reuses no analysis."""
         return cls("", np.empty(0, np.uint64), np.empty(0, np.int32), {}, {}, {}, cuts=cuts)
 
     def for_build(self, fingerprints: Mapping[str, str]) -> "ReusableAnalysis":
-        """As a new build with these ``fingerprints`` may use it."""
-        alike = frozenset(group for group, _ in fingerprints.items() & self.fingerprints.items())
-        return replace(self, alike=alike, others=tuple(each.for_build(fingerprints) for each in self.others))
+        """Return a copy that knows which groups of fields a new build with these fingerprints can reuse."""
+        matching_groups = frozenset(group for group, _ in fingerprints.items() & self.fingerprints.items())
+        return replace(
+            self, alike=matching_groups, others=tuple(other.for_build(fingerprints) for other in self.others)
+        )
 
     def choose_build(self, clip: Clip) -> "ReusableAnalysis":
-        """The first build that has analysed ``clip``, or else this one."""
+        """Return the first of this build and its fallbacks that has analysed ``clip``, or this build if none has."""
         return next(
-            (each for each in (self, *self.others) if each.part_of(each.get_latest_clip_id(clip)) is not None), self
+            (build for build in (self, *self.others) if build.part_of(build.get_latest_clip_id(clip)) is not None), self
         )
 
     def get_latest_clip_id(self, clip: Clip) -> str:
-        """The id under which ``clip`` was decided last, if it was."""
-        first = replace(clip, revision=None).clip_id
-        return self.revised.get(first, first)
+        """Return the id of the clip's latest revision in the earlier build, or its id without a revision if it has none."""
+        base_id = replace(clip, revision=None).clip_id
+        return self.revised.get(base_id, base_id)
 
     def part_of(self, clip_id: str) -> int | None:
-        """The block that has the clip; None if none with an analysis has."""
-        wanted = _clip_ids_to_uint64([clip_id])[0]
-        at = int(np.searchsorted(self.ids, wanted))
-        return int(self.parts[at]) if at < len(self.ids) and self.ids[at] == wanted else None
+        """Return the number of the block that has the clip, or None if no block with a stored analysis has it."""
+        numeric_id = _clip_ids_to_uint64([clip_id])[0]
+        position = int(np.searchsorted(self.ids, numeric_id))
+        return int(self.parts[position]) if position < len(self.ids) and self.ids[position] == numeric_id else None
 
     def find(self, clip: Clip, source: str) -> tuple[ClipTables, ClipReuse]:
-        """The analysis of a clip whose file has the identity ``source``. Without one, the second result may say why."""
+        """Load the stored analysis of ``clip``.
+
+        Args:
+            source: The checksum that the clip's file has now.
+
+        Returns:
+            The analysis tables under the clip's current id, and a report. The tables are empty if nothing can be
+            reused. The report then says so if the analysis is damaged or the source has changed.
+        """
         part = self.part_of(clip_id := self.get_latest_clip_id(clip))
         try:
-            tables = {} if part is None else _block(self, part).read_clip_tables(clip_id)
+            tables = {} if part is None else _open_block_analysis(self, part).read_clip_tables(clip_id)
         except AnalysisError as error:
             return {}, ClipReuse(damage=str(error))
         if PARTS.name in tables and set(tables[PARTS.name]["source"].to_pylist()) != {source}:
             return {}, ClipReuse(changed=True)
-        renamed = {
+        renamed_tables = {
             name: rows.set_column(0, "clip_id", pa.repeat(clip.clip_id, len(rows))) for name, rows in tables.items()
         }
-        return renamed, ClipReuse()
+        return renamed_tables, ClipReuse()
 
     def read_reusable_fields(self, clip_id: str, storage: StorageConfig, sample: str) -> dict[str, bytes]:
-        """The fields of a ``sample`` of that clip which the new build can use. What cannot be read is left out."""
+        """Return the encoded fields of an earlier sample that the new build can reuse. Unreadable fields are left out.
+
+        Args:
+            clip_id: The id of the input clip in the earlier build.
+            sample: The id of a sample that was cut from that clip.
+        """
         part = self.part_of(clip_id)
         fields = {}
         with attempts(storage):
-            if part is None or (index := _index(self, part)) is None:
+            if part is None or (index := _load_block_index(self, part)) is None:
                 return {}
             tar = tar_path(location(self.root), part)
-            for name in (name for name, groups in _MADE_BY.items() if self.alike.issuperset(groups)):
+            for name in (
+                name for name, groups in _FINGERPRINT_GROUPS_BY_FIELD.items() if self.alike.issuperset(groups)
+            ):
                 with suppress(KeyError, DamageError, OSError, UserError):
                     fields[name] = read_field(tar, index.entry(sample, name))
         return fields
 
 
 @lru_cache(maxsize=1)
-def _index(earlier: ReusableAnalysis, part: int) -> LayerIndex | None:
-    """None if it is damaged, or is that of another dataset, to which the fingerprints do not apply."""
+def _load_block_index(earlier: ReusableAnalysis, part: int) -> LayerIndex | None:
+    """Load the tar index of a block.
+
+    Return None if it is damaged, or if it belongs to another dataset, to which the fingerprints would not apply.
+    """
     path = index_path(location(earlier.root), part)
     try:
-        listed = earlier.indexes.get(part) in (None, hashlib.sha256(read_bytes(path)).hexdigest())
-        return read_index(path) if listed else None
+        is_expected_index = earlier.indexes.get(part) in (None, hashlib.sha256(read_bytes(path)).hexdigest())
+        return read_index(path) if is_expected_index else None
     except (DamageError, OSError, UserError):
         return None
 
 
 @lru_cache(maxsize=1)
-def _block(earlier: ReusableAnalysis, part: int) -> BlockAnalysis:
-    """A worker's next clip is often of the same block."""
+def _open_block_analysis(earlier: ReusableAnalysis, part: int) -> BlockAnalysis:
+    """Open the stored analysis of a block.
+
+    The last one is cached, because a worker's next clip is often in the same block.
+    """
     return BlockAnalysis(location(earlier.root), part)
