@@ -1,1 +1,1 @@
-"""The third stage: from a window to the fields of its sample."""
+"""The third phase of curation: turn a selected window of frames into the encoded fields of a training sample."""

@@ -1,4 +1,10 @@
-"""Makes the draft of a window that passed: encodes its frames and landmarks, and records where they came from."""
+"""Cut a selected window into a draft: crop and encode its frames and landmarks, and record where they came from.
+
+A *window* is a range of a clip's sampled frames that has been chosen to become a training sample. A *draft* is that
+sample before optical flow and face tokens are added. A sample always has 49 frames: a shorter window is padded with its
+last frame, and of a longer one only the beginning is used. SMIRK is an optional model that estimates 3D face
+parameters.
+"""
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -37,18 +43,23 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Draft:
-    """A window that passed every rule: the fields encoded so far, and the provenance that becomes ``meta.json``."""
+    """A sample that has been cut and encoded, but has no optical flow or face tokens yet.
+
+    Attributes:
+        fields: The encoded fields so far, by file name.
+        meta: The provenance, which becomes ``meta.json``.
+    """
 
     fields: dict[str, bytes]
     meta: dict[str, Any]
     _earlier: Mapping[str, bytes] = field(default_factory=dict)
-    """If the video was taken from a sample of an earlier build: what else of that sample may be taken."""
+    """If the video was reused from a sample of an earlier build, the fields of that sample that may be reused."""
     _precut: bytes | None = None
-    """Its clip for the export, until the face worker has stored that."""
+    """The clip that was cut for the export, until the face worker has stored it."""
 
 
 Export = Callable[[Draft, Probe, FrameReader, StepClock], Draft]
-"""Adds the exported clip to a draft while its frames are in memory. It has no other effect."""
+"""A function that returns a draft with its exported clip added, while the frames are in memory. It has no other effect."""
 
 
 def cut_draft(
@@ -63,35 +74,50 @@ def cut_draft(
     panel: Region | None = None,
     videos: SampleVideoCache | None = None,
 ) -> Draft:
-    """The draft of a ``window`` of the frames ``sampling``, which is recorded as ``clip``.
+    """Crop and encode one window, and return its draft.
 
-    Its video is noted in ``videos``, and is taken from there if possible. Raises whatever a decoder or model raises;
-    ``clock.current`` then names the step.
+    The errors of decoders and models are passed on, and ``clock.current`` then names the step that failed.
+
+    Args:
+        clip: The clip under whose id the sample is recorded.
+        sampling: The sampled frames to which the window's positions refer.
+        smirk: The SMIRK encoder, if its parameters are wanted.
+        panel: The person's rectangle of a split screen, which is noted in the metadata.
+        videos: The cache of encoded videos. An earlier build's video is reused if possible, and this one is recorded.
     """
     with clock.step("crop"):
-        inputs = video_inputs(window, probed, sampling, config)
-        earlier = None if videos is None else videos.load_earlier_sample(inputs)
-        window, shown = _sample_part(window), sample_frames(window)
-        at = shown - window.start
+        video_key = video_inputs(window, probed, sampling, config)
+        earlier_sample = None if videos is None else videos.load_earlier_sample(video_key)
+        frame_indices = sample_frames(window)
+        window = _trim_to_sample(window)
+        window_offsets = frame_indices - window.start
         crop = _sample_crop(window)
-        indices = sampling.indices[shown]
+        source_indices = sampling.indices[frame_indices]
         quick = config.sample_video.quick
+
+        # RGB frames are needed for SMIRK, and for a new video unless it is cropped in YUV.
         frames: Iterable[Picture]
-        if smirk is not None or (earlier is None and not config.crop.yuv):
-            frames, record = shown_frames(reader.frames(indices), window.record, at, crop, smirk, quick)
+        if smirk is not None or (earlier_sample is None and not config.crop.yuv):
+            frames, record = shown_frames(
+                reader.frames(source_indices), window.record, window_offsets, crop, smirk, quick
+            )
         else:
-            record = window.record.frames(at)
-        if earlier is None and config.crop.yuv:
-            frames = list(FrameCropper(reader, crop, quick).read(indices))
+            record = window.record.frames(window_offsets)
+        if earlier_sample is None and config.crop.yuv:
+            frames = list(FrameCropper(reader, crop, quick).read(source_indices))
+
     with clock.step("encode"):
-        if earlier is None:
-            draft = draft_of(clip, probed, sampling, window, shown, frames, record, config)
+        if earlier_sample is None:
+            draft = draft_of(clip, probed, sampling, window, frame_indices, frames, record, config)
         else:
-            fields, audio = earlier
-            draft = _with_video(clip, probed, sampling, window, shown, fields["video.mp4"], audio, record, config)
+            fields, audio = earlier_sample
+            draft = _assemble_draft(
+                clip, probed, sampling, window, frame_indices, fields["video.mp4"], audio, record, config
+            )
             draft = replace(draft, _earlier=fields)
         if videos is not None:
-            videos.record_video(inputs, clip.clip_id, draft.fields["video.mp4"], draft.meta["audio"])
+            videos.record_video(video_key, clip.clip_id, draft.fields["video.mp4"], draft.meta["audio"])
+
     if reader.transparent:
         draft.meta["source_transparent"] = True
     if panel is not None:
@@ -100,20 +126,26 @@ def cut_draft(
 
 
 def sample_frames(window: Candidate) -> np.ndarray:
-    """Which sampled frames the sample of ``window`` shows, ``[49]``."""
+    """Return the positions among the sampled frames of the 49 frames that a window's sample shows, including the padding."""
     return pad_to_window(np.arange(window.start, min(window.stop, window.start + FRAMES)))
 
 
 def video_inputs(window: Candidate, probed: Probe, sampling: Sampling, config: CurationConfig) -> dict[str, object]:
-    """All that the video of the sample of ``window`` depends on, besides the bytes of its source."""
-    window, shown = _sample_part(window), sample_frames(window)
+    """Return everything that determines the video of a window's sample, apart from the bytes of its source."""
+    frame_indices = sample_frames(window)
+    window = _trim_to_sample(window)
     return {
-        "frames": [sampling.indices[shown], sampling.times_s[shown], window.stop - window.start, sampling.fps],
+        "frames": [
+            sampling.indices[frame_indices],
+            sampling.times_s[frame_indices],
+            window.stop - window.start,
+            sampling.fps,
+        ],
         "size": [probed.width, probed.height],
         "crop": _sample_crop(window),
         "audio_moved_ms": get_audio_delay_ms(window, config),
         **window._hearing.to_meta(),
-        **_combing_meta(probed, *sampling.times_s[shown[[0, -1]]]),
+        **_make_deinterlacing_meta(probed, *sampling.times_s[frame_indices[[0, -1]]]),
         "settings": config.sample_video.model_dump(mode="json"),
         **({"yuv": True} if config.crop.yuv else {}),
     }
@@ -127,24 +159,33 @@ def shown_frames(
     smirk: "SmirkEncoder | None",
     quick: bool = False,
 ) -> tuple[np.ndarray, LandmarkRecord]:
-    """The frames of the sample, and its record with SMIRK's part, from a single pass over the ``source`` frames.
+    """Crop a sample's frames and run SMIRK on the uncropped ones, in a single pass.
 
-    ``record`` is that of the window. ``at`` says which frames of the window ``source`` shows: all, then the last one again as
-    padding. SMIRK does not see the padding. ``quick`` is the setting ``sample_video.quick``.
+    Args:
+        source: The uncropped frames: all frames of the window, and then the last one repeated as padding.
+        record: The landmarks of the window.
+        at: The position within the window of each frame of ``source``.
+        smirk: The SMIRK encoder, or None to skip it. It does not see the padding.
+        quick: The setting ``sample_video.quick``.
+
+    Returns:
+        The cropped frames, and their landmarks with SMIRK's parameters if it ran. Both include the padding.
     """
-    rendered: list[np.ndarray] = []
+    cropped_frames: list[np.ndarray] = []
 
-    def rendering() -> Iterator[np.ndarray]:
+    def crop_while_iterating() -> Iterator[np.ndarray]:
         for frame in source:
-            rendered.append(render_window(frame, crop, quick))
+            cropped_frames.append(render_window(frame, crop, quick))
             yield frame
 
-    frames = rendering()
+    frames = crop_while_iterating()
     if smirk is not None:
         motion = smirk.encode(islice(frames, len(record)), record.points, record.found)
         record = replace(record, smirk=motion)
+
+    # Crop the frames that SMIRK did not consume.
     deque(frames, maxlen=0)
-    return np.stack(rendered), record.frames(at)
+    return np.stack(cropped_frames), record.frames(at)
 
 
 def draft_of(
@@ -157,43 +198,56 @@ def draft_of(
     record: LandmarkRecord,
     config: CurationConfig,
 ) -> Draft:
-    """The draft of ``clip``, which is the window ``best``.
+    """Encode a window's cropped frames together with its audio, and return the draft.
 
-    ``frames[49]`` and ``record`` are what it shows, and ``shown[49]`` says which sampled frames these are.
+    Silent or unreadable audio is left out.
+
+    Args:
+        clip: The clip under whose id the sample is recorded.
+        best: The window, of at most 49 frames.
+        shown: The positions of the sample's frames among the sampled frames, ``[49]``.
+        frames: The 49 cropped frames.
+        record: Their landmarks.
     """
-    n_valid = best.stop - best.start
-    moved_ms = get_audio_delay_ms(best, config)
-    audio = "none"
-    sound = None
+    num_valid = best.stop - best.start
+    audio_delay_ms = get_audio_delay_ms(best, config)
+    audio_status = "none"
+    waveform = None
     if probed.has_audio:
         try:
-            start_s = float(sampling.times_s[best.start]) - moved_ms / 1000
-            duration_s = n_valid / sampling.fps
-            sound = read_voice_audio(probed, best._hearing, start_s, duration_s)
-            if sound is not None and peak_amplitude(sound) <= SILENCE_AMPLITUDE:
-                sound = None
-            audio = "none" if sound is None else "kept"
-        except (av.FFmpegError, ValueError):  # ValueError: a layout that PyAV does not know
-            audio = "unreadable"
-    video = encode_sample(frames, sampling.fps, sound, config.sample_video)
-    return _with_video(clip, probed, sampling, best, shown, video, audio, record, config)
+            start_s = float(sampling.times_s[best.start]) - audio_delay_ms / 1000
+            duration_s = num_valid / sampling.fps
+            waveform = read_voice_audio(probed, best._hearing, start_s, duration_s)
+            if waveform is not None and peak_amplitude(waveform) <= SILENCE_AMPLITUDE:
+                waveform = None
+            audio_status = "none" if waveform is None else "kept"
+        except (av.FFmpegError, ValueError):  # PyAV raises ValueError for a channel layout that it does not know.
+            audio_status = "unreadable"
+    video = encode_sample(frames, sampling.fps, waveform, config.sample_video)
+    return _assemble_draft(clip, probed, sampling, best, shown, video, audio_status, record, config)
 
 
-def _with_video(
+def _assemble_draft(
     clip: Clip,
     probed: Probe,
     sampling: Sampling,
-    best: Candidate,
-    shown: np.ndarray,
+    window: Candidate,
+    frame_indices: np.ndarray,
     video: bytes,
-    audio: str,
+    audio_status: str,
     record: LandmarkRecord,
     config: CurationConfig,
 ) -> Draft:
-    """As :func:`draft_of`, with the encoded ``video`` and what became of its ``audio``."""
-    n_valid = best.stop - best.start
-    moved_ms = get_audio_delay_ms(best, config)
-    crop = _sample_crop(best)
+    """Build a draft around an encoded video, by encoding the landmarks and collecting the metadata.
+
+    Args:
+        frame_indices: The positions of the sample's frames among the sampled frames, ``[49]``.
+        audio_status: What became of the audio: ``"kept"``, ``"none"`` or ``"unreadable"``.
+        record: The landmarks of the 49 frames.
+    """
+    num_valid = window.stop - window.start
+    audio_delay_ms = get_audio_delay_ms(window, config)
+    crop = _sample_crop(window)
     fields = {
         "video.mp4": video,
         "landmarks.u16.npy": encode_field("landmarks.u16.npy", quantise(record.points)),
@@ -201,12 +255,13 @@ def _with_video(
         "pose.npy": encode_field("pose.npy", record.pose),
     }
     if record.smirk is not None:
-        motion = {
+        smirk_fields = {
             "smirk.npy": record.smirk.parameters,
             "smirk_shape.npy": record.smirk.shape,
             "smirk_crop.npy": record.smirk.crop,
         }
-        fields |= {name: encode_field(name, values) for name, values in motion.items()}
+        fields |= {name: encode_field(name, values) for name, values in smirk_fields.items()}
+
     meta = {
         "clip_id": clip.clip_id,
         "dataset": clip.dataset,
@@ -214,66 +269,88 @@ def _with_video(
         "person_id": clip.person_id,
         "licence": clip.licence,
         "fps": sampling.fps,
-        "n_valid": n_valid,
+        "n_valid": num_valid,
         "source_wh": [probed.width, probed.height],
-        "pts_s": [round(float(t), 6) for t in sampling.times_s[shown]],
+        "pts_s": [round(float(t), 6) for t in sampling.times_s[frame_indices]],
         "crop_xywh": [crop.x, crop.y, crop.w, crop.h],
         "valid_x0x1": list(crop.valid_x0x1),
         "crop_mode": crop.mode,
         "found": record.found.tolist(),
         "landmark_backend": config.landmarks.backend,
-        "audio": audio,
-        **best._hearing.to_meta(),
+        "audio": audio_status,
+        **window._hearing.to_meta(),
     }
     if config.face.open_eyes:
-        opening = measure_eye_opening(dequantise(quantise(record.points)), (probed.width, probed.height))  # as stored
+        # Measure the landmarks as they are stored, after quantisation.
+        opening = measure_eye_opening(dequantise(quantise(record.points)), (probed.width, probed.height))
         meta[_EYES_OPEN_KEY] = bool((opening[record.found] >= SHUT_EYE_THRESHOLD).any())
-    if best._hearing.from_file and probed._audio_file is not None:
+    if window._hearing.from_file and probed._audio_file is not None:
         meta["audio_file_bytes"] = Path(probed._audio_file.path).stat().st_size
-    if moved_ms and audio == "kept":
-        meta["audio_moved_ms"] = round(moved_ms)
-    if best.longer is not None:
-        longer = _sample_crop(best.longer)
+    if audio_delay_ms and audio_status == "kept":
+        meta["audio_moved_ms"] = round(audio_delay_ms)
+    if window.longer is not None:
+        longer_crop = _sample_crop(window.longer)
         meta["longer"] = {
-            "pts_s": [round(float(sampling.times_s[at]), 6) for at in (best.longer.start, best.longer.stop - 1)],
-            "crop_xywh": [longer.x, longer.y, longer.w, longer.h],
-            "valid_x0x1": list(longer.valid_x0x1),
+            "pts_s": [
+                round(float(sampling.times_s[frame_index]), 6)
+                for frame_index in (window.longer.start, window.longer.stop - 1)
+            ],
+            "crop_xywh": [longer_crop.x, longer_crop.y, longer_crop.w, longer_crop.h],
+            "valid_x0x1": list(longer_crop.valid_x0x1),
         }
-        if reason := describe_other_voice(best.longer.statistics):
+        if reason := describe_other_voice(window.longer.statistics):
             meta["longer"]["other_voice"] = reason
-    whole = best.longer or best
+
+    # The remaining entries describe the longer window if there is one, since exports may cut all of it.
+    full_window = window.longer or window
     if config.export.frames:
-        last_s = round(float(sampling.times_s[whole.start]) + sampling._span_s(whole.start, whole.stop, probed.fps), 6)
-        if last_s > sampling.times_s[whole.stop - 1] + 1e-6:
+        last_s = round(
+            float(sampling.times_s[full_window.start])
+            + sampling._span_s(full_window.start, full_window.stop, probed.fps),
+            6,
+        )
+        if last_s > sampling.times_s[full_window.stop - 1] + 1e-6:
             meta["last_pts_s"] = last_s
     if config.export.sizes:
-        meta["framed"] = _framed(best.crop)
-        if best.longer is not None:
-            meta["longer"]["framed"] = _framed(best.longer.crop)
-    avoided = {"others": whole.others, "overlays": whole._overlays, "signs": whole._signs, "passers": whole._passers}
-    for kind, boxes in avoided.items():
+        meta["framed"] = _describe_crop(window.crop)
+        if window.longer is not None:
+            meta["longer"]["framed"] = _describe_crop(window.longer.crop)
+    avoided_boxes = {
+        "others": full_window.others,
+        "overlays": full_window._overlays,
+        "signs": full_window._signs,
+        "passers": full_window._passers,
+    }
+    for kind, boxes in avoided_boxes.items():
         if boxes:
             meta[f"{kind}_xyxy"] = [[round(side) for side in (box.x0, box.y0, box.x1, box.y1)] for box in boxes]
-    if np.isfinite(whole._pictures_per_s):
-        meta["pictures_per_s"] = round(whole._pictures_per_s, 3)
+    if np.isfinite(full_window._pictures_per_s):
+        meta["pictures_per_s"] = round(full_window._pictures_per_s, 3)
     if clip.may_show is not None:
         meta["may_show"] = clip.may_show
     if probed.hdr is not None:
         meta["source_transfer"] = probed.hdr
     if probed.joined:
         meta["source_joined"] = True
-    meta |= _combing_meta(
-        probed, sampling.times_s[whole.start], meta.get("last_pts_s", sampling.times_s[whole.stop - 1])
+    meta |= _make_deinterlacing_meta(
+        probed, sampling.times_s[full_window.start], meta.get("last_pts_s", sampling.times_s[full_window.stop - 1])
     )
     return Draft(fields, meta)
 
 
-def _combing_meta(probed: Probe, first_s: float, last_s: float) -> dict[str, Any]:
+def _make_deinterlacing_meta(probed: Probe, first_s: float, last_s: float) -> dict[str, Any]:
+    """Return the metadata that says how the frames from ``first_s`` to ``last_s`` were deinterlaced.
+
+    Empty if they were not.
+    """
     return probed._combing.to_meta(probed.pts_s, first_s, last_s) if probed._combing else {}
 
 
-def _sample_part(window: Candidate) -> Candidate:
-    """The frames of ``window`` that its sample shows. If these are not all, the whole window becomes its ``longer``."""
+def _trim_to_sample(window: Candidate) -> Candidate:
+    """Trim a window to the 49 frames of a sample.
+
+    If it is trimmed, its ``longer`` holds the whole window, unless already set.
+    """
     if window.stop - window.start <= FRAMES:
         return window
     record = window.record.frames(slice(0, FRAMES))
@@ -281,11 +358,16 @@ def _sample_part(window: Candidate) -> Candidate:
 
 
 def _sample_crop(window: Candidate) -> CropWindow:
-    """The crop of a window's sample, which shows nothing that the rules have not judged."""
+    """Return the crop of a window's sample.
+
+    If the window was framed for another output size, this is a crop in the sample's shape that shows nothing outside
+    the original one, because the rules have checked only that.
+    """
     if window.crop.size == (WIDTH, HEIGHT):
         return window.crop
     return to_sample_crop(window.crop, float(np.nanmedian(window.record.points[..., 0])) * window.record.width)
 
 
-def _framed(crop: CropWindow) -> dict[str, list[int]]:
+def _describe_crop(crop: CropWindow) -> dict[str, list[int]]:
+    """Return a crop's rectangle and output size, for the metadata."""
     return {"crop_xywh": [crop.x, crop.y, crop.w, crop.h], "size": list(crop.size)}

@@ -1,4 +1,4 @@
-"""A user's functions in the places of RAFT and SigLIP."""
+"""Adapt a user's functions so that they can replace RAFT (optical flow) and SigLIP (face tokens) when samples are made."""
 
 from collections.abc import Callable, Iterator
 from itertools import pairwise
@@ -10,11 +10,13 @@ from faceloom.curation.flow._flow import FlowConfig, FlowEstimator
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
 
 FlowNetwork = Callable[[np.ndarray, np.ndarray], np.ndarray]
+"""A function from two consecutive frames to their optical flow, ``[H, W, 2]``."""
 FaceNetwork = Callable[[np.ndarray], np.ndarray]
+"""A function from an aligned face, uint8 RGB ``[512, 512, 3]``, to its tokens, ``[729, 1152]``."""
 
 
 class CustomFlowEstimator(FlowEstimator):
-    """Gives ``network`` the frames that RAFT would get. All other steps of the flow stay."""
+    """A flow estimator that passes the frames that RAFT would get to a user's function. All other steps stay the same."""
 
     def __init__(self, config: FlowConfig, network: FlowNetwork) -> None:
         self.config = config.model_copy(update={"model": _name_network(network), "iterations": None})
@@ -24,12 +26,13 @@ class CustomFlowEstimator(FlowEstimator):
         self._network = network
 
     def _run_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:
+        """Yield the user's flow for each pair of consecutive frames, as float32 ``[H, W, 2]``."""
         for pair in pairwise(frames):
             yield _run_network(self._network, pair, (*frames.shape[1:3], 2), np.float32)
 
 
 class CustomFaceEncoder:
-    """``network`` as a face encoder."""
+    """A face encoder that calls a user's function."""
 
     shape = (FACE_TOKENS, FACE_DIM)
 
@@ -38,20 +41,28 @@ class CustomFaceEncoder:
         self._network = network
 
     def __call__(self, face: np.ndarray) -> np.ndarray:
-        """``face`` uint8 [512, 512, 3] RGB → float16 [729, 1152]."""
+        """Encode an aligned face, uint8 RGB ``[512, 512, 3]``, into float16 tokens ``[729, 1152]``."""
         return _run_network(self._network, (face,), self.shape, np.float16)
 
 
 def _name_network(network: object) -> str:
-    """The prefix keeps a function called ``siglip`` from passing for the paper's."""
+    """Return the name under which a user's function is recorded.
+
+    The prefix ``own:`` keeps a function that is called ``siglip`` from being mistaken for the paper's model.
+    """
     return f"own:{getattr(network, 'name', None) or getattr(network, '__name__', type(network).__name__)}"
 
 
 def _run_network(
-    network: Callable[..., np.ndarray], pictures: tuple[np.ndarray, ...], shape: tuple[int, ...], dtype: type
+    network: Callable[..., np.ndarray], images: tuple[np.ndarray, ...], shape: tuple[int, ...], dtype: type
 ) -> np.ndarray:
-    # Copies, because a network may change its input, or use its output's memory again.
-    result: np.ndarray = np.asarray(network(*(picture.copy() for picture in pictures))).astype(dtype, order="C")
+    """Call a user's function on copies of the images, and return its result as ``dtype``.
+
+    Raises:
+        ValueError: If the result does not have this ``shape``, or is not finite after the conversion.
+    """
+    # Copy both input and output, because the function may modify its input or reuse its output's memory.
+    result: np.ndarray = np.asarray(network(*(image.copy() for image in images))).astype(dtype, order="C")
     if result.shape != shape:
         raise ValueError(f"{_name_network(network)} returned the shape {list(result.shape)}, not {list(shape)}")
     if not np.isfinite(result).all():
