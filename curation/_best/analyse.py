@@ -1,4 +1,8 @@
-"""Analyses a clip as one lane."""
+"""Analyse a part of a clip as a single lane, which tracks its main character through all shots.
+
+A *part* is a run of frames with one frame size and no damage. A *lane* holds one person's track and statistics. The
+*census* is face detection on sparse frames, and *onlookers* are other people who are tracked only to tell who speaks.
+"""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -12,42 +16,56 @@ from faceloom.curation._best.census import whole_census
 from faceloom.curation.rules.table import first_failure
 
 
-def analyse_as_single_lane(analyst: SegmentAnalyser, all_statistics: bool = False) -> Iterator[ShotAnalysis]:
-    """One lane, of the main character in the whole picture; again after each step, so that an error loses only that.
+def analyse_as_single_lane(analyser: SegmentAnalyser, all_statistics: bool = False) -> Iterator[ShotAnalysis]:
+    """Analyse the main character in the whole image, and yield the lane again after each step.
 
-    Cuts are found while the face is followed. With ``all_statistics``, a broken rule does not end the analysis.
+    The steps are the check of the file's properties, the census, and the tracking, during which cuts are found.
+    Yielding after each means that an error loses only the step in which it occurs.
+
+    Args:
+        all_statistics: Continue after a rule has failed. The analysis still stops at damage, or if there is no face.
     """
-    config = analyst.config
-    part = analyst.footage.part
+    config = analyser.config
+    part = analyser.footage.part
     sampling = part.sampling
 
-    def judged(lane: AnalysedLane) -> AnalysedLane:
+    def apply_rules(lane: AnalysedLane) -> AnalysedLane:
         return replace(lane, ended=first_failure(lane.statistics, config))
 
-    lane = judged(analyst._create_lane((0, len(sampling.indices)), part.statistics))
+    lane = apply_rules(analyser._create_lane((0, len(sampling.indices)), part.statistics))
     yield ShotAnalysis([lane])
     if lane.ended and (not all_statistics or part.statistics.get("damaged")):
         return
-    with analyst.clock.step("census"):
-        looks, borders = analyst.footage.run_census(sampling, of_everybody=False)
-        census = whole_census(looks, borders, analyst.canonical, config)
-        if analyst.footage.has_transparency:  # the ground beside a person who was cut out is no bar
+
+    with analyser.clock.step("census"):
+        census_frames, locate_panel = analyser.footage.run_census(sampling, of_everybody=False)
+        census = whole_census(census_frames, locate_panel, analyser.canonical, config)
+        if (
+            analyser.footage.has_transparency
+        ):  # The empty background beside a person who was cut out is not a black bar.
             census = replace(census, content=(0, 0, *census.size))
         clear = clear_of_others(census, sampling.times_s, config)
         statistics = {**lane.statistics, **census_statistics(census, clear, sampling.fps, config)}
-        statistics |= analyst.footage.detect_conversion_errors(looks)
-    lane = judged(replace(lane, census=census, statistics=statistics))
+        statistics |= analyser.footage.detect_conversion_errors(census_frames)
+    lane = apply_rules(replace(lane, census=census, statistics=statistics))
     yield ShotAnalysis([lane])
     if (lane.ended and not all_statistics) or statistics["face_run_s"] == 0:
         return
-    seen = analyst.footage.track_face(sampling, census.cast, one_shot=analyst.clip.single_shot is True)
-    with analyst.clock.step("landmarks"):
-        track = track_of(seen, analyst.canonical, config)
-    followed = analyst._split_at_edits(
-        FollowedClip(analyst.clip.clip_id, sampling, census, clear, track, analyst.canonical)
+
+    sightings = analyser.footage.track_face(sampling, census.cast, one_shot=analyser.clip.single_shot is True)
+    with analyser.clock.step("landmarks"):
+        track = track_of(sightings, analyser.canonical, config)
+    followed = analyser._split_at_edits(
+        FollowedClip(analyser.clip.clip_id, sampling, census, clear, track, analyser.canonical)
     )
-    hopeless = not all_statistics and first_failure(track_statistics(followed, 1, config), config)
-    others = [] if hopeless else create_onlooker_tracks([census], sampling, analyst.footage, analyst.canonical, config)
-    for follow in others if not config.analysis.defer_others else ():
-        follow()
-    yield ShotAnalysis([replace(lane, followed=followed)], lambda: others)
+
+    # Onlookers are not needed if the track already fails a rule. The windows are not counted yet, so assume one.
+    track_failure = not all_statistics and first_failure(track_statistics(followed, 1, config), config)
+    onlookers = (
+        []
+        if track_failure
+        else create_onlooker_tracks([census], sampling, analyser.footage, analyser.canonical, config)
+    )
+    for track_onlooker in onlookers if not config.analysis.defer_others else ():
+        track_onlooker()
+    yield ShotAnalysis([replace(lane, followed=followed)], lambda: onlookers)

@@ -1,4 +1,7 @@
-"""The census of the whole picture."""
+"""Take the census of the whole image, for one main character and without looking for the panels of a split screen.
+
+A *census* is face detection on sparse frames. It says who the main character is, and when other people appear.
+"""
 
 from collections.abc import Iterable
 
@@ -21,21 +24,40 @@ def take_census(
     canonical: CanonicalFace,
     config: CurationConfig,
 ) -> Census:
-    """The census of ``frames`` (uint8 RGB ``[H, W, 3]``), shown at ``times_s[N]``."""
-    edges = InsetFinder()
-    looks = scan_census_frames(frames, times_s, finder, None, config.character, edges=edges)
-    return whole_census(looks, lambda face, _, content: (content, edges.support(face, content)), canonical, config)
+    """Detect the faces in N frames, and return their census.
+
+    Args:
+        frames: The census frames, as uint8 RGB ``[H, W, 3]``.
+        times_s: Their times, ``[N]``.
+    """
+    inset_finder = InsetFinder()
+    census_frames = scan_census_frames(frames, times_s, finder, None, config.character, edges=inset_finder)
+    return whole_census(
+        census_frames, lambda face, _, content: (content, inset_finder.support(face, content)), canonical, config
+    )
 
 
 def whole_census(
     looks: CensusFrames, borders: PanelLocator, canonical: CanonicalFace, config: CurationConfig
 ) -> Census:
-    """The census of the whole picture, with the face that fills most of it over time as the main character."""
+    """Build the census of the whole image from raw detections.
+
+    The main character is the face that fills most of it over time.
+
+    Args:
+        looks: The detections in the census frames.
+        borders: Used only for the statistic ``inset``, the evidence for a picture-in-picture around the main face.
+    """
     cast = find_cast(looks.times_s, looks.faces)
     content = looks.content
-    aside = bystanders(cast, looks.size, canonical, config.bystanders)
-    contest = contested(without(cast, aside), content[2] * content[3], config.character)
-    main = [face for face in cast.main if face is not None]
+    found_bystanders = bystanders(cast, looks.size, canonical, config.bystanders)
+    contest = contested(without(cast, found_bystanders), content[2] * content[3], config.character)
+    main_faces = [face for face in cast.main if face is not None]
     return Census(
-        cast, content, contest, looks.size, aside, borders(usual_box(main), None, content)[1] if main else 0.0
+        cast,
+        content,
+        contest,
+        looks.size,
+        found_bystanders,
+        borders(usual_box(main_faces), None, content)[1] if main_faces else 0.0,
     )

@@ -1,4 +1,8 @@
-"""Ranks the windows of a clip."""
+"""Rank the candidate windows of a clip by their motion, among those that pass the rules.
+
+A *window* is a range of frames that can become a training sample. The rules check its own statistics together with
+those of its clip. *Measures* are plug-ins that compute further statistics, and are expensive.
+"""
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -15,34 +19,41 @@ from faceloom.curation.measure.occlusion import occluded
 from faceloom.curation.motion._motion import beyond_limits
 from faceloom.curation.rules.table import first_failure
 
-_COMPARED = 720
-"""Most frames whose colours are compared at a time, which takes 10 kB per frame."""
+_MAX_OCCLUSION_FRAMES = 720
+"""The most frames whose skin colours are compared at a time to detect occlusion. This takes 10 kB per frame."""
 
 
 def candidates_between_extremes(clip: FollowedClip, config: CurationConfig) -> list[Candidate]:
-    """Windows that show no frame that breaks a limit on its own, where ``clip`` has such frames.
+    """Return candidate windows that avoid the clip's extreme frames, or an empty list if it has no such frames.
 
-    In those frames, the head is turned too far or moves too fast, or the face is partly outside the picture or covered.
+    An extreme frame exceeds a threshold on its own: the head is turned too far or moves too fast, or the face is
+    covered or partly outside the image.
     """
     track = clip.track
     clear = clip.clear.copy()
     for start, stop in clip.shots(config.character.max_gap):
         record = track.record.frames(slice(start, stop))
-        extreme = beyond_limits(record.pose, clip.sampling.fps, config.motion)
-        extreme[record.found] |= outside(clip._per_frame.boxes[start:stop][record.found], clip.census.content)
-        clear[start:stop] &= ~extreme
-        for part in np.array_split(np.arange(start, stop), -(-(stop - start) // _COMPARED)):
-            pose = track.record.pose[part]
-            clear[part] &= ~occluded(track.skin[part], track.forehead[part], config.occlusion, pose)
+        is_extreme = beyond_limits(record.pose, clip.sampling.fps, config.motion)
+        is_extreme[record.found] |= outside(clip._per_frame.boxes[start:stop][record.found], clip.census.content)
+        clear[start:stop] &= ~is_extreme
+        for chunk in np.array_split(np.arange(start, stop), -(-(stop - start) // _MAX_OCCLUSION_FRAMES)):
+            pose = track.record.pose[chunk]
+            clear[chunk] &= ~occluded(track.skin[chunk], track.forehead[chunk], config.occlusion, pose)
     return [] if (clear == clip.clear).all() else candidates(replace(clip, clear=clear), config)
 
 
 def best_windows(
     candidates: list[Candidate], statistics: Mapping[str, float], config: CurationConfig
 ) -> list[Candidate]:
-    """Those windows that pass every rule and move most, the best first. If none passes, the one that moves most."""
+    """Return up to ``window.most`` windows that pass every rule, with the most motion first.
+
+    If none passes, return just the candidate with the most motion.
+
+    Args:
+        statistics: The statistics of the clip.
+    """
     passing = passing_windows(candidates, statistics, config)
-    return _liveliest(passing, config.window.most) if passing else _liveliest(candidates, 1)
+    return _select_by_motion(passing, config.window.most) if passing else _select_by_motion(candidates, 1)
 
 
 def best_measured(
@@ -51,40 +62,50 @@ def best_measured(
     config: CurationConfig,
     measure: Callable[[Candidate], Mapping[str, float]],
 ) -> list[Candidate]:
-    """Like :func:`best_windows`, also by the statistics that ``measure`` gives of a window, which the result has, too.
+    """Return up to ``window.most`` windows that pass every rule, including the measures, with the most motion first.
 
-    They take long. So they are measured only of windows that pass every other rule, the best first. If none does, they are
-    measured of the one that moves most.
+    Measures are slow, so they run only on windows that pass all other rules, best first, until enough have passed. If
+    no window passes in the end, the result is the rejected one with the most motion. The returned windows include the
+    measured statistics.
+
+    Args:
+        statistics: The statistics of the clip.
+        measure: Runs the measures on a window, and returns their statistics.
     """
 
-    def measured(window: Candidate) -> Candidate:
+    def add_measures(window: Candidate) -> Candidate:
         return replace(window, statistics={**window.statistics, **measure(window)})
 
-    left = passing_windows(candidates, statistics, config)
-    if not left:
-        return [measured(window) for window in _liveliest(candidates, 1)]
-    known: set[Span] = set()
-    failed: list[Candidate] = []
-    while best := _liveliest(left, config.window.most):
-        new = next((window for window in best if (window.start, window.stop) not in known), None)
-        if new is None:
+    remaining = passing_windows(candidates, statistics, config)
+    if not remaining:
+        return [add_measures(window) for window in _select_by_motion(candidates, 1)]
+    measured_spans: set[Span] = set()
+    failed_windows: list[Candidate] = []
+    while best := _select_by_motion(remaining, config.window.most):
+        next_window = next((window for window in best if (window.start, window.stop) not in measured_spans), None)
+        if next_window is None:
             return best
-        known.add((new.start, new.stop))
-        looked_at = measured(new)
-        passed = passing_windows([looked_at], statistics, config)
-        failed += [] if passed else [looked_at]
-        left = [kept for window in left for kept in (passed if window is new else [window])]  # in order, for ties
-    return _liveliest(failed, 1)
+        measured_spans.add((next_window.start, next_window.stop))
+        measured_window = add_measures(next_window)
+        passing = passing_windows([measured_window], statistics, config)
+        failed_windows += [] if passing else [measured_window]
+        # Replace the window with its measured version, or drop it. Keep the order, which decides ties.
+        remaining = [survivor for window in remaining for survivor in (passing if window is next_window else [window])]
+    return _select_by_motion(failed_windows, 1)
 
 
 def passing_windows(
     candidates: list[Candidate], statistics: Mapping[str, float], config: CurationConfig
 ) -> list[Candidate]:
-    """Those windows of a clip with these ``statistics`` that pass every rule."""
-    return [c for c in candidates if first_failure({**statistics, **c.statistics}, config) is None]
+    """Return the windows that pass every rule, judged on their own statistics and on the clip's ``statistics``."""
+    return [window for window in candidates if first_failure({**statistics, **window.statistics}, config) is None]
 
 
-def _liveliest(windows: list[Candidate], most: int) -> list[Candidate]:
+def _select_by_motion(windows: list[Candidate], max_windows: int) -> list[Candidate]:
+    """Return up to ``max_windows`` windows, highest motion score first.
+
+    One that largely overlaps a better one is skipped.
+    """
     spans = [(window.start, window.stop) for window in windows]
     scores = [window.statistics["motion_score"] for window in windows]
-    return [windows[i] for i in top_windows(spans, scores, most)]
+    return [windows[i] for i in top_windows(spans, scores, max_windows)]
