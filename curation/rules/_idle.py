@@ -1,44 +1,68 @@
-"""Names the settings that a user has changed in vain, because another setting turns their step off."""
+"""Warn about settings that the user has changed but that have no effect, because another setting turns their step off.
+
+The constants hold prefixes of dotted setting names. A *measure* is an optional plug-in that scores ranges of frames.
+"""
 
 from collections.abc import Iterator
 
 from faceloom.config import leaves, values
 from faceloom.curation.config import CurationConfig
 
-_OF_TILING = (
+_TILING_SETTINGS = (
     *(f"character.{name}" for name in ("max_people", "own_panel", "silhouettes", "max_passer_share")),
     *("overlays.", "window.per_minute", "analysis.skip_hopeless", "bystanders.allow_", "people."),
     *("character.max_silhouette_share", "crop.search", "crop.max_above_head", "weights.laid_text", "weights.patches"),
 )
-_OF_COMPOSITION = ("crop.min_headroom", "crop.max_off_centre")
-_OF_EXPORTED = ("export.fps", "export.even_steps", "export.video.")
-_WEIGHTS = {"covers": "cover", "company": "company", "picture": "picture", "music": "acoustics"}
-"""The measure that reads each."""
+"""The settings that need ``window.tile`` or ``character.each``, except on clips that come with a face box."""
+_COMPOSITION_SETTINGS = ("crop.min_headroom", "crop.max_off_centre")
+"""The limits on the face's position in the crop."""
+_EXPORT_CLIP_SETTINGS = ("export.fps", "export.even_steps", "export.video.")
+"""The settings that only affect clips that are exported for another trainer."""
+_MEASURE_BY_WEIGHTS = {"covers": "cover", "company": "company", "picture": "picture", "music": "acoustics"}
+"""For each setting in the ``weights`` section that belongs to an optional measure, the name of that measure."""
 
 
 def describe_ineffective_settings(
     config: CurationConfig, usual: CurationConfig | None = None, *, builds: bool = True
 ) -> Iterator[str]:
-    """A note for each cause. Only the settings that the user has given count, and only if they differ from ``usual``."""
-    was = leaves(values(usual or CurationConfig()))
-    now = leaves(values(config))
-    changed = [key for key, value in now.items() if was.get(key, value) != value and _is_given(config, key)]
-    for cause, (holds, starts) in _list_causes(config, builds=builds).items():
-        if holds and (idle := [key for key in changed if key.startswith(starts) and key not in cause]):
-            yield f"note: {' and '.join(idle)} {'have' if idle[1:] else 'has'} no effect {cause}"
-            changed = [key for key in changed if key not in idle]
+    """Yield one note per cause, naming the settings that have no effect because of it.
+
+    A setting is reported at most once, and only if it was set explicitly and differs from the baseline.
+
+    Args:
+        usual: The baseline configuration. If None, the defaults are used.
+        builds: Whether the command is ``build``. Some settings have no effect on ``curate``.
+    """
+    baseline_values = leaves(values(usual or CurationConfig()))
+    current_values = leaves(values(config))
+    changed_keys = [
+        key
+        for key, value in current_values.items()
+        if baseline_values.get(key, value) != value and _is_explicitly_set(config, key)
+    ]
+    for cause, (applies, prefixes) in _list_causes(config, builds=builds).items():
+        if applies and (
+            ineffective_keys := [key for key in changed_keys if key.startswith(prefixes) and key not in cause]
+        ):
+            yield f"note: {' and '.join(ineffective_keys)} {'have' if ineffective_keys[1:] else 'has'} no effect {cause}"
+            changed_keys = [key for key in changed_keys if key not in ineffective_keys]
 
 
-def _is_given(config: CurationConfig, key: str) -> bool:
+def _is_explicitly_set(config: CurationConfig, key: str) -> bool:
+    """Return whether the setting with the dotted name ``key`` was set explicitly, rather than left at its default."""
     *sections, name = key.split(".")
-    tree: object = config
+    node: object = config
     for section in sections:
-        tree = getattr(tree, section, None)
-    return name in getattr(tree, "model_fields_set", ())
+        node = getattr(node, section, None)
+    return name in getattr(node, "model_fields_set", ())
 
 
 def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[bool, str | tuple[str, ...]]]:
-    """Whether each holds, and how the keys begin that it concerns."""
+    """Map each reason why a setting can be ineffective to whether it applies, and to the prefixes of the affected
+    settings.
+
+    The reason is worded to follow "has no effect".
+    """
     export = config.export
     measures = config.measures
     is_searched = config.crop.search and export.framing == "auto" and bool(export.sizes)
@@ -47,7 +71,10 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
             config._fills_shots,
             ("window.stride", "window.avoid_extremes"),
         ),
-        "without window.tile or character.each, except on clips with a box": (not config._fills_shots, _OF_TILING),
+        "without window.tile or character.each, except on clips with a box": (
+            not config._fills_shots,
+            _TILING_SETTINGS,
+        ),
         "on curation with character.each, which crops other people out; character.each=false rejects their time": (
             config.character.each,
             "character.max_contested_",
@@ -55,10 +82,10 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
         "with export.sizes, as for another trainer": (bool(export.sizes), ("crop.mode", "crop.portrait_")),
         "unless crop.mode is portrait or mix": (config.crop.mode in ("wide", "release"), "crop.portrait_"),
         "on curation without export.sizes": (not export.sizes, ("export.small_size", "crop.search")),
-        "without export.framing=auto": (export.framing != "auto", ("crop.search", *_OF_COMPOSITION)),
+        "without export.framing=auto": (export.framing != "auto", ("crop.search", *_COMPOSITION_SETTINGS)),
         "on curation without export.sizes, window.tile or character.each, except on clips with a box": (
             not (export.sizes or config._fills_shots),
-            ("export.framing", *_OF_COMPOSITION),
+            ("export.framing", *_COMPOSITION_SETTINGS),
         ),
         "on curation without crop.search, export.sizes and export.framing=auto": (not is_searched, "crop.max_above_"),
         "without character.silhouettes": (not config.character.silhouettes, "character.max_silhouette_share"),
@@ -77,11 +104,14 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
         "without people.find": (not config.people.find, ("people.max_distance", "people.strict", "people.model")),
         "without voice.find": (not config.voice.find, "voice."),
         "without motion.own": (not config.motion.own, "motion.measure_noise"),
-        "on curation without --for": (not export.seconds and not export.frames, _OF_EXPORTED),
+        "on curation without --for": (not export.seconds and not export.frames, _EXPORT_CLIP_SETTINGS),
         "without edits.find and edits.recheck": (not (config.edits.find and config.edits.recheck), "weights.jumps"),
         "without sound.measure or the measure speaker": (
             not (config.sound.measure or "speaker" in measures),
             "weights.lip_sync",
         ),
-        **{f"without the measure {name}": (name not in measures, f"weights.{key}") for key, name in _WEIGHTS.items()},
+        **{
+            f"without the measure {name}": (name not in measures, f"weights.{key}")
+            for key, name in _MEASURE_BY_WEIGHTS.items()
+        },
     }

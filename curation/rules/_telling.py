@@ -1,4 +1,8 @@
-"""How a rule is told to people: its label, its reason and its curve."""
+"""Define how a rule is presented to users: its label, its rejection message and the curve that is plotted for it.
+
+A *rule* is a filter on footage. Some rules come from the *limits* of a *measure*, which is a plug-in that computes
+statistics of a *window*, the range of frames that would become a sample.
+"""
 
 from dataclasses import dataclass
 from enum import StrEnum
@@ -8,11 +12,15 @@ from faceloom.curation.measure._loading.code import BUILTIN_MEASURES
 from faceloom.curation.measure._loading.own import configure_measure
 from faceloom.curation.measure.base import Limit
 
-_SHOWN_UNITS = {"share": "%", "deg": "°", "score": "", "0..1": "", "ratio": ""}
+_DISPLAY_UNITS = {"share": "%", "deg": "°", "score": "", "0..1": "", "ratio": ""}
+"""The symbol that is displayed for a statistic's unit. Units that are not listed are displayed as they are."""
 
 
 class RuleCurve(StrEnum):
-    """What ``inspect`` draws over time. The first suits every rule on windows; the others are measured in each frame."""
+    """The quantity that ``faceloom inspect`` plots over time for a rule.
+
+    ``WINDOWS`` suits every rule on windows. The others are measured in each frame.
+    """
 
     WINDOWS = "the rule's value in the best window that has the frame"
     NO_FACE = "1 where no face was found"
@@ -37,9 +45,13 @@ class RuleCurve(StrEnum):
 
 @dataclass(frozen=True)
 class RuleDisplay:
-    """``label`` is a few words. ``says`` is the reason, with ``{}`` for the value in its ``unit``; a share has ``%``.
+    """The wording and the plot with which a rule is presented.
 
-    ``at_zero`` replaces the reason for a value of 0: nobody says that something lasts for 0 s.
+    Attributes:
+        label: The rule's name for users, in a few words.
+        says: The rejection message, with ``{}`` in place of the value and its unit.
+        unit: The displayed unit. With ``%``, the value is a fraction and is displayed as a percentage.
+        at_zero: A message to use instead if the value is 0, because nobody says that something lasts for 0 s.
     """
 
     label: str = ""
@@ -50,14 +62,22 @@ class RuleDisplay:
 
     @classmethod
     def from_limit(cls, limit: Limit, unit: str, prefix: str) -> "RuleDisplay":
-        """For a measure's ``limit`` on a statistic in this ``unit``. The measure's columns begin with ``prefix``."""
+        """Create the presentation of a measure's limit, with generic wording where the limit provides none.
+
+        Args:
+            unit: The unit of the limited statistic.
+            prefix: The prefix of the measure's column names, including the underscore. It may be empty.
+        """
         label = limit.label or find_label(prefix + limit.rule) or f"{limit.rule.replace('_', ' ')} ({prefix[:-1]})"
-        return cls(label, limit.says or f"{prefix}{limit.statistic} is {{}}", _SHOWN_UNITS.get(unit, unit))
+        return cls(label, limit.says or f"{prefix}{limit.statistic} is {{}}", _DISPLAY_UNITS.get(unit, unit))
 
 
 @cache
 def find_label(rule: str) -> str:
-    """The label of a rule of Faceloom's optional measures, which datasets do not record; empty for any other."""
+    """Return the label of a rule of one of Faceloom's optional measures, or an empty string for any other rule.
+
+    These labels must be looked up in the code, because datasets do not record them.
+    """
     measure, _, name = rule.partition("_")
     limits = configure_measure(measure, {}).limits if measure in BUILTIN_MEASURES else ()
-    return next((each.label for each in limits if each.rule == name), "")
+    return next((limit.label for limit in limits if limit.rule == name), "")

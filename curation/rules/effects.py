@@ -1,7 +1,12 @@
-"""What a change of each setting means for decisions that were already made: the table behind every re-decision.
+"""Declare how changing each setting affects the decisions that a dataset has already recorded.
 
-A threshold can be applied again to the statistics in the ledger. Any other setting changes how something is measured, or
-which windows exist. The statistics that depend on it become stale, and count as not measured.
+The *ledger*, the table of per-clip results, stores each clip's statistics, so a changed threshold can simply be applied
+to them again. Other settings change how something is measured, or which *windows* (candidate ranges of frames) exist.
+The statistics that depend on such a setting become *stale*, and count as not measured.
+
+A statistic's *scope* is the step that produces it: probing the file, the *census* (sparse face detection), tracking the
+face, judging a window, or optical flow. A *measure* is a plug-in that adds statistics of windows, and its *limits* are
+thresholds on them.
 """
 
 from collections.abc import Iterator
@@ -19,17 +24,25 @@ from faceloom.shards.schema import FRAMES, HEIGHT
 from faceloom.weights._own import list_measure_weights
 
 Kind = Literal["threshold", "measurement", "sample", "nothing"]
-"""What a setting affects. ``threshold``: only the rules that read it. ``measurement``: a change makes statistics stale,
-whether or not a rule reads the setting too. ``sample``: what a kept clip becomes, never whether it is kept. ``nothing``: only
-how a run is carried out."""
+"""What a setting affects.
+
+- ``threshold``: only the rules that read it.
+- ``measurement``: a change makes statistics stale, whether or not a rule also reads the setting.
+- ``sample``: what a kept clip becomes, but never whether it is kept.
+- ``nothing``: only how a run is carried out.
+"""
 
 
 @dataclass(frozen=True)
 class Effect:
-    """The effect of ``settings``: their dotted names, or the name of a section for all settings in it.
+    """The effect that changing any of some settings has on recorded decisions.
 
-    A changed measurement makes the statistics ``stale`` for every clip. With ``only``, it does so only for clips for which
-    that comparison holds under the configuration before or after the change.
+    Attributes:
+        settings: Dotted setting names. The name of a section stands for all settings in it.
+        why: An explanation for the user, worded to follow the setting's name.
+        stale: The statistics that a change makes stale.
+        only: If given, the statistics become stale only for clips for which this comparison holds, under the
+            configuration before or after the change.
     """
 
     settings: tuple[str, ...]
@@ -39,18 +52,20 @@ class Effect:
     only: Less | None = None
 
     def covers(self, path: str) -> bool:
-        """Whether the setting ``path`` is one of ``settings``."""
+        """Return whether the setting with the dotted name ``path`` is listed in this effect, or lies in a listed section."""
         return any(path == name or path.startswith(f"{name}.") for name in self.settings)
 
 
-def _measured_from(first: Scope, *names: str) -> frozenset[str]:
-    """The statistics of the scope ``first`` and of all later scopes, and those in ``names``."""
+def _collect_statistics_from(first_scope: Scope, *extra_names: str) -> frozenset[str]:
+    """Return the names of the statistics of ``first_scope`` and of all later scopes, plus ``extra_names``."""
     scopes = get_args(Scope)
-    late = scopes[scopes.index(first) :]
-    return frozenset(s.name for s in STATISTICS.values() if s.scope in late).union(STATISTICS[n].name for n in names)
+    later_scopes = scopes[scopes.index(first_scope) :]
+    return frozenset(entry.name for entry in STATISTICS.values() if entry.scope in later_scopes).union(
+        STATISTICS[name].name for name in extra_names
+    )
 
 
-_CROP = _measured_from(
+_CROP_STATISTICS = _collect_statistics_from(
     "flow",
     "upscale",
     "pad_share",
@@ -64,28 +79,33 @@ _CROP = _measured_from(
     "headroom",
     "off_centre",
 )
-# Where its limits allow, the crop keeps these faces out of the picture.
-_KEPT_OUT = statistic("posters") + statistic("mirrors")
+"""The statistics that depend on the crop."""
+_NUM_AVOIDED_FACES = statistic("posters") + statistic("mirrors")
+"""The number of faces on posters and in mirrors. The crop leaves these out where its limits allow."""
 
-_LIMIT = "is a limit for a measured value"
+_THRESHOLD_EXPLANATION = "is a limit for a measured value"
 
 
-def _effects_of(section: str, measure: Measure) -> Iterator[Effect]:
-    yield Effect(tuple(f"{section}.{limit.setting}" for limit in measure.limits), "threshold", _LIMIT)
+def _iter_built_in_effects(section: str, measure: Measure) -> Iterator[Effect]:
+    """Yield the effects of the settings of a built-in measure, which are in the configuration section ``section``."""
+    yield Effect(tuple(f"{section}.{limit.setting}" for limit in measure.limits), "threshold", _THRESHOLD_EXPLANATION)
     for name, (why, stale) in measure._effects.items():
         yield Effect((f"{section}.{name}",), "measurement" if stale else "sample", why, frozenset(stale))
 
 
-def _own_effects(config: CurationConfig | None) -> Iterator[Effect]:
-    """A setting that a limit reads is a threshold. Any other makes all statistics of its measure stale."""
+def _iter_added_measure_effects(config: CurationConfig | None) -> Iterator[Effect]:
+    """Yield the effects of the settings of the measures that were added to ``config``.
+
+    A setting that a limit reads is a threshold. Any other makes all statistics of its measure stale.
+    """
     for declared in declarations(config):
-        yield Effect(tuple(map(declared.setting_key, declared.thresholds)), "threshold", _LIMIT)
+        yield Effect(tuple(map(declared.setting_key, declared.thresholds)), "threshold", _THRESHOLD_EXPLANATION)
         why = f"changes what the measure {declared.name} computes"
         stale = frozenset([*map(declared.column_name, declared.statistics), *declared.text_column_meanings])
         yield Effect((f"measures.{declared.name}",), "measurement", why, stale)
         for name in () if declared.code else list_measure_weights(declared.name):
-            shared = SoundConfig.statistics if name in list_measure_weights(SoundConfig.name) else ()
-            yield Effect((f"weights.{name}",), "measurement", why, stale.union(shared))
+            sound_statistics = SoundConfig.statistics if name in list_measure_weights(SoundConfig.name) else ()
+            yield Effect((f"weights.{name}",), "measurement", why, stale.union(sound_statistics))
 
 
 EFFECTS: tuple[Effect, ...] = (
@@ -95,7 +115,8 @@ EFFECTS: tuple[Effect, ...] = (
         "sets where and how a run is carried out; affects no decision",
     ),
     Effect(
-        ("motion.own", "motion.measure_noise"),  # before their section, whose other settings are thresholds
+        # These must precede the entry for `motion`, whose other settings are thresholds.
+        ("motion.own", "motion.measure_noise"),
         "measurement",
         "decides whether the motion of the camera and the noise of the landmarks count",
         stale=frozenset({"head_range_deg", "expression_activity", "motion_score"}),
@@ -126,19 +147,19 @@ EFFECTS: tuple[Effect, ...] = (
             "motion",
         ),
         "threshold",
-        _LIMIT,
+        _THRESHOLD_EXPLANATION,
     ),
     Effect(
         ("video.fps",),
         "measurement",
         "decides which frames of a clip are analysed",
-        stale=_measured_from("census", "analysis_fps", "repeated_share"),
+        stale=_collect_statistics_from("census", "analysis_fps", "repeated_share"),
     ),
     Effect(
         ("video.salvage", "video.decomb"),
         "measurement",
         "decides which frames are read, and how",
-        stale=_measured_from("census", "damaged", "combed_share"),
+        stale=_collect_statistics_from("census", "damaged", "combed_share"),
     ),
     Effect(
         ("video.vet",),
@@ -150,33 +171,42 @@ EFFECTS: tuple[Effect, ...] = (
         ("video.max_fps",),
         "measurement",
         "decides which frames are analysed in clips shorter than 49 frames",
-        stale=_measured_from("census", "analysis_fps", "repeated_share"),
+        stale=_collect_statistics_from("census", "analysis_fps", "repeated_share"),
         only=statistic("duration_s") < (FRAMES - 1) / setting("video.fps"),
     ),
-    Effect(("census",), "measurement", "decides which faces the census finds", stale=_measured_from("census")),
+    Effect(
+        ("census",), "measurement", "decides which faces the census finds", stale=_collect_statistics_from("census")
+    ),
     Effect(("analysis.defer_others",), "sample", "decides how closely people without a sample are looked at"),
     Effect(("analysis.skip_hopeless",), "sample", "decides how closely a shot without a sample is looked at"),
     Effect(("analysis.compact",), "sample", "decides whether landmarks are rounded, by far less than their noise"),
-    Effect(("landmarks.runtime",), "measurement", "changes all landmarks a little", stale=_measured_from("census")),
+    Effect(
+        ("landmarks.runtime",),
+        "measurement",
+        "changes all landmarks a little",
+        stale=_collect_statistics_from("census"),
+    ),
     Effect(
         ("bystanders",),
         "measurement",
         "decides which other faces count as still images or reflections",
-        stale=_measured_from("track", "contested_share", "contested_run", "clear_run_s", "posters", "mirrors"),
+        stale=_collect_statistics_from(
+            "track", "contested_share", "contested_run", "clear_run_s", "posters", "mirrors"
+        ),
         only=statistic("background_faces") > 0,
     ),
     Effect(
         ("character.second_face_area", "character.second_face_frame_share"),
         "measurement",
         "decides which other faces count as a second character",
-        stale=_measured_from("track", "contested_share", "contested_run", "clear_run_s"),
+        stale=_collect_statistics_from("track", "contested_share", "contested_run", "clear_run_s"),
         only=statistic("background_faces") > 0,
     ),
     Effect(
         ("character.max_contested_share", "character.max_contested_run"),
         "measurement",
         "decides whether the parts with a second character are cut out, and therefore which windows exist",
-        stale=_measured_from("window", "clear_run_s", "single_run_s", "windows"),
+        stale=_collect_statistics_from("window", "clear_run_s", "single_run_s", "windows"),
         only=statistic("contested_share") > 0,
     ),
     Effect(
@@ -190,20 +220,27 @@ EFFECTS: tuple[Effect, ...] = (
         ),
         "measurement",
         "decides what a crop leaves out",
-        stale=_measured_from("census"),
+        stale=_collect_statistics_from("census"),
     ),
     Effect(
-        ("shots", "edits", "weights.jumps"), "measurement", "decides where a shot ends", stale=_measured_from("track")
+        ("shots", "edits", "weights.jumps"),
+        "measurement",
+        "decides where a shot ends",
+        stale=_collect_statistics_from("track"),
     ),
-    # Not for every clip: faceloom.curation.character._leap_marks tells for which.
-    Effect(("continuity",), "measurement", "decides where a jump ends a shot", stale=_measured_from("track")),
+    # This does not affect every clip. `faceloom.curation.character._leap_marks` tells which ones it does.
+    Effect(("continuity",), "measurement", "decides where a jump ends a shot", stale=_collect_statistics_from("track")),
     Effect(
         ("occlusion.max_point_change", "occlusion.max_point_share", "occlusion.max_turn_deg"),
         "measurement",
         "decides in which frames something covers the face",
         stale=frozenset({STATISTICS["occluded_share"].name}),
     ),
-    *(effect for section, measure in built_in(CurationConfig()).items() for effect in _effects_of(section, measure)),
+    *(
+        effect
+        for section, measure in built_in(CurationConfig()).items()
+        for effect in _iter_built_in_effects(section, measure)
+    ),
     Effect(
         ("identity_check.model",),
         "measurement",
@@ -233,8 +270,15 @@ EFFECTS: tuple[Effect, ...] = (
     ),
     Effect(("quality.grading",), "sample", "decides whether the ledger says which samples look ungraded"),
     Effect(("quality.judge_exports",), "sample", "decides whether an export leaves out clips whose frames repeat"),
-    Effect(("character.own_panel",), "measurement", "decides whether other panels count", _measured_from("census")),
-    Effect(("character.rejoin",), "measurement", "decides which faces are one person", _measured_from("census")),
+    Effect(
+        ("character.own_panel",),
+        "measurement",
+        "decides whether other panels count",
+        _collect_statistics_from("census"),
+    ),
+    Effect(
+        ("character.rejoin",), "measurement", "decides which faces are one person", _collect_statistics_from("census")
+    ),
     Effect(
         ("quality.repeat_fps",),
         "measurement",
@@ -245,37 +289,42 @@ EFFECTS: tuple[Effect, ...] = (
         ("character.max_gap",),
         "measurement",
         "decides how long the face may be lost before a stretch ends",
-        stale=_measured_from("window", "track_run_s", "shot_run_s", "single_run_s", "windows"),
+        stale=_collect_statistics_from("window", "track_run_s", "shot_run_s", "single_run_s", "windows"),
         only=statistic("found_share") < 1,
     ),
     Effect(
         ("character.min_found_share",),
         "measurement",
         "decides which windows exist where the face was lost",
-        stale=_measured_from("window", "windows"),
+        stale=_collect_statistics_from("window", "windows"),
         only=statistic("found_share") < 1,
     ),
     Effect(
         ("window.frames", "window.min_frames", "window.min_take_frames"),
         "measurement",
         "decides which windows exist; as a limit for durations, it is applied again",
-        stale=_measured_from("window", "windows"),
+        stale=_collect_statistics_from("window", "windows"),
     ),
     Effect(
         ("window.avoid_extremes",),
         "measurement",
         "decides whether there are windows between extreme moments",
-        stale=_measured_from("window"),
+        stale=_collect_statistics_from("window"),
     ),
     Effect(
         ("window.stride",),
         "measurement",
         "decides which windows exist in stretches of more than 49 frames",
-        stale=_measured_from("window", "windows"),
+        stale=_collect_statistics_from("window", "windows"),
         only=statistic("single_run_s") * statistic("analysis_fps") > FRAMES - 1,
     ),
-    Effect(("export.frames", "export.fps"), "measurement", "decides how long windows are", _measured_from("window")),
-    Effect(("history",), "measurement", "decides which fixes apply", _measured_from("census")),
+    Effect(
+        ("export.frames", "export.fps"),
+        "measurement",
+        "decides how long windows are",
+        _collect_statistics_from("window"),
+    ),
+    Effect(("history",), "measurement", "decides which fixes apply", _collect_statistics_from("census")),
     Effect(("listing",), "sample", "decides which files are footage"),
     Effect(("beside",), "sample", "decides whether files beside a video give its caption, licence and address"),
     Effect(("export.even_steps",), "sample", "decides whether frames of exported clips are interpolated"),
@@ -284,7 +333,7 @@ EFFECTS: tuple[Effect, ...] = (
         ("export.sizes", "export.small_size", "export.framing", "export.seconds"),
         "measurement",
         "decides where windows and their crops are",
-        stale=_measured_from("window"),
+        stale=_collect_statistics_from("window"),
     ),
     Effect(("video.piece_s", "video.piece_frames"), "sample", "decides which clips a long source becomes"),
     Effect(("copies",), "sample", "decides whether exports and training leave out worse copies"),
@@ -292,7 +341,10 @@ EFFECTS: tuple[Effect, ...] = (
     Effect(("people",), "sample", "decides whether and how faces are sorted into people"),
     Effect(("window.longer_s",), "sample", "decides what an export may cut from the sources"),
     Effect(
-        ("window.tile", "character.each"), "measurement", "decides who and what is judged", _measured_from("census")
+        ("window.tile", "character.each"),
+        "measurement",
+        "decides who and what is judged",
+        _collect_statistics_from("census"),
     ),
     Effect(
         ("window.most", "window.per_minute"),
@@ -310,30 +362,32 @@ EFFECTS: tuple[Effect, ...] = (
         ),
         "measurement",
         "decides how the frame is cropped",
-        stale=_CROP,
+        stale=_CROP_STATISTICS,
     ),
     Effect(
         ("crop.max_upscale",),
         "measurement",
         "is a limit, and decides how far the crop zooms in; clips at the old limit or beyond the new one may change",
-        stale=_CROP,
+        stale=_CROP_STATISTICS,
         # The crop's height is a multiple of 4 px. If the limit has set it, it is less than 4 px above the limit.
-        only=minimum(HEIGHT / statistic("upscale") - HEIGHT / setting("crop.max_upscale") - 4, -1 * _KEPT_OUT) < 0,
+        only=minimum(HEIGHT / statistic("upscale") - HEIGHT / setting("crop.max_upscale") - 4, -1 * _NUM_AVOIDED_FACES)
+        < 0,
     ),
     Effect(
         ("character.min_face_window_share",),
         "measurement",
         "is a limit; where every second is taken, it also decides how wide a crop may be",
-        stale=_CROP,
-        # Only there is other_in_crop measured. Elsewhere the sum is NaN.
+        stale=_CROP_STATISTICS,
+        # `other_in_crop` is measured only when all usable footage is taken. Otherwise the sum is NaN, and the
+        # comparison does not hold.
         only=statistic("face_crop_share") + 0 * statistic("other_in_crop") < setting("character.min_face_window_share"),
     ),
     Effect(
         ("crop.max_pad_share",),
         "measurement",
         "is a limit; where a still image or reflection of a face is kept out of the crop, it also decides where the crop is",
-        stale=_CROP,
-        only=_KEPT_OUT > 0,
+        stale=_CROP_STATISTICS,
+        only=_NUM_AVOIDED_FACES > 0,
     ),
     Effect(
         ("landmarks.backend", "crop.yuv", "sample_video", "flow", "face"),
@@ -341,6 +395,7 @@ EFFECTS: tuple[Effect, ...] = (
         "changes the samples, not which clips are kept; the samples would have to be made again",
     ),
 )
+"""The effects of Faceloom's own settings. The first entry that covers a setting applies, so the order matters."""
 
 
 @dataclass(frozen=True)
@@ -354,8 +409,15 @@ class Change:
 
 
 def effect_of(path: str, config: CurationConfig | None = None) -> Effect:
-    """The effect of the setting ``path``, which may be of a measure added to ``config``. Raises ``LookupError``."""
-    for effect in (*_own_effects(config), *EFFECTS):
+    """Return the effect of changing the setting with the dotted name ``path``.
+
+    Args:
+        config: Needed for the settings of measures that were added to it.
+
+    Raises:
+        LookupError: If no effect is declared for the setting.
+    """
+    for effect in (*_iter_added_measure_effects(config), *EFFECTS):
         if effect.covers(path):
             return effect
     raise LookupError(
@@ -364,12 +426,12 @@ def effect_of(path: str, config: CurationConfig | None = None) -> Effect:
 
 
 def changes(before: CurationConfig, now: CurationConfig) -> tuple[Change, ...]:
-    """Every setting that differs, in the order of the configuration."""
-    old = leaves(values(before))
-    new = leaves(values(now))
-    paths = {**new, **old}  # mappings such as ``run.face.resources`` gain and lose keys
+    """Return every setting that differs between two configurations, in the order of the configuration."""
+    old_values = leaves(values(before))
+    new_values = leaves(values(now))
+    paths = {**new_values, **old_values}  # Mappings such as `run.face.resources` can gain and lose keys.
     return tuple(
-        Change(path, old.get(path), new.get(path), effect_of(path, before))
+        Change(path, old_values.get(path), new_values.get(path), effect_of(path, before))
         for path in paths
-        if old.get(path) != new.get(path)
+        if old_values.get(path) != new_values.get(path)
     )

@@ -1,9 +1,14 @@
-"""Arithmetic over statistics and settings, as data: one definition for a worker, for a whole ledger and for the audit page.
+"""Represent arithmetic on statistics and settings as data, so that each rule (filter) is defined only once.
 
-An expression is a small immutable tree, written with operators: ``abs(statistic("pitch_median_deg")) / 2``. :func:`evaluate`
-takes the floats of one clip or the columns of a ledger, and gives the same bits for both. JavaScript gives the same bits from
-the output of :func:`as_json`, because every operation is an IEEE 754 operation on doubles. NaN means "not measured", and
-everything computed from NaN is NaN, except that ``fmin`` takes its other operand.
+The same definition serves a worker that judges one clip, a re-evaluation of the whole *ledger* (the table of per-clip
+results, with one column per statistic), and the JavaScript of the audit page.
+
+An expression is a small immutable tree that is written with operators: ``abs(statistic("pitch_median_deg")) / 2``.
+:func:`evaluate` takes either the floats of one clip or the columns of a ledger, and gives bit-identical results for
+both. JavaScript gets the same results from the output of :func:`as_json`, because every operation is an IEEE 754
+operation on doubles.
+
+NaN means "not measured". Everything that is computed from NaN is NaN, except that ``fmin`` returns its other operand.
 """
 
 # ruff: noqa: ARG002 (all nodes are evaluated with the same arguments)
@@ -19,6 +24,7 @@ from faceloom.config import Section
 from faceloom.curation.rules.statistics import STATISTICS
 
 Number = float | npt.NDArray[np.float64]
+"""A value for one clip, or an array with one value per row of a ledger."""
 
 _OPERATIONS: dict[str, np.ufunc] = {
     "+": np.add,
@@ -30,94 +36,99 @@ _OPERATIONS: dict[str, np.ufunc] = {
     "maximum": np.maximum,
     "fmin": np.fmin,
 }
+"""The NumPy function for each operation name."""
 
 
 class Expression:
-    """A node of the tree. Nodes are made by the functions below, and by operators between nodes and numbers."""
+    """A node of an expression tree. Create nodes with this module's functions, and combine them with operators."""
 
     def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
-        """As :func:`evaluate`, but NumPy may warn, and a number may be one of NumPy's."""
+        """Compute the node's value. Unlike :func:`evaluate`, this may trigger NumPy's warnings and return a NumPy scalar."""
         raise TypeError(f"{self!r} is not an expression")
 
     def __add__(self, other: "Expression | float") -> "Expression":
-        return Applied("+", (self, _node(other)))
+        return Applied("+", (self, _to_expression(other)))
 
     def __radd__(self, other: float) -> "Expression":
-        return Applied("+", (_node(other), self))
+        return Applied("+", (_to_expression(other), self))
 
     def __sub__(self, other: "Expression | float") -> "Expression":
-        return Applied("-", (self, _node(other)))
+        return Applied("-", (self, _to_expression(other)))
 
     def __rsub__(self, other: float) -> "Expression":
-        return Applied("-", (_node(other), self))
+        return Applied("-", (_to_expression(other), self))
 
     def __mul__(self, other: "Expression | float") -> "Expression":
-        return Applied("*", (self, _node(other)))
+        return Applied("*", (self, _to_expression(other)))
 
     def __rmul__(self, other: float) -> "Expression":
-        return Applied("*", (_node(other), self))
+        return Applied("*", (_to_expression(other), self))
 
     def __truediv__(self, other: "Expression | float") -> "Expression":
-        return Applied("/", (self, _node(other)))
+        return Applied("/", (self, _to_expression(other)))
 
     def __rtruediv__(self, other: float) -> "Expression":
-        return Applied("/", (_node(other), self))
+        return Applied("/", (_to_expression(other), self))
 
     def __abs__(self) -> "Expression":
         return Applied("abs", (self,))
 
     def __lt__(self, other: "Expression | float") -> "Less":
-        return Less(self, _node(other))
+        return Less(self, _to_expression(other))
 
     def __gt__(self, other: "Expression | float") -> "Less":
-        return Less(_node(other), self)
+        return Less(_to_expression(other), self)
 
 
 @dataclass(frozen=True)
 class Constant(Expression):
-    """The same number for every clip and configuration."""
+    """A number that is the same for every clip and configuration."""
 
     value: float
 
     def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+        """Return the number."""
         return self.value
 
 
 @dataclass(frozen=True)
 class Measured(Expression):
-    """A statistic of the clip."""
+    """A statistic of the clip, by name."""
 
     name: str
 
     def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+        """Look up the statistic, or return NaN if it is missing."""
         return statistics.get(self.name, np.nan)
 
 
 @dataclass(frozen=True)
 class Setting(Expression):
-    """A number from the configuration. A limit that is not set (None) is NaN."""
+    """A number from the configuration, by its dotted name. A limit that is not set (None) evaluates to NaN."""
 
     path: str
 
     def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
-        chosen = read_setting(settings, self.path)
-        return np.nan if chosen is None else float(chosen)
+        """Look up the setting as a float, or return NaN if it is None."""
+        setting_value = read_setting(settings, self.path)
+        return np.nan if setting_value is None else float(setting_value)
 
 
 @dataclass(frozen=True)
 class Applied(Expression):
-    """An operation from ``_OPERATIONS``, applied to its operands."""
+    """An arithmetic operation on other expressions. ``operation`` is a key of :data:`_OPERATIONS`."""
 
     operation: str
     operands: tuple[Expression, ...]
 
     def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+        """Evaluate the operands, and apply the operation to them."""
         return _OPERATIONS[self.operation](*[operand._value(statistics, settings) for operand in self.operands])
 
 
 @dataclass(frozen=True)
 class Less:
-    """Whether ``low`` is below ``high``: a condition for :func:`where`."""
+    """The condition that ``low`` is less than ``high``, for use in :func:`where`."""
 
     low: Expression
     high: Expression
@@ -128,69 +139,94 @@ class Less:
 
 @dataclass(frozen=True)
 class Where(Expression):
-    """``then`` if the comparison holds, else ``otherwise``; NaN if either side of the comparison is NaN."""
+    """A conditional expression. It is NaN if either side of its comparison is NaN.
+
+    Attributes:
+        asks: The comparison.
+        then: The value if the comparison holds.
+        otherwise: The value if it does not.
+    """
 
     asks: Less
     then: Expression
     otherwise: Expression
 
     def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
-        low, high, then, otherwise = (part._value(statistics, settings) for part in _parts(self))
-        chosen = np.where(low < high, then, otherwise)
-        return np.where(np.isnan(low) | np.isnan(high), np.nan, chosen)[()]
+        """Evaluate the comparison and both branches, and select between them element by element."""
+        low, high, then, otherwise = (part._value(statistics, settings) for part in _get_children(self))
+        selected = np.where(low < high, then, otherwise)
+        return np.where(np.isnan(low) | np.isnan(high), np.nan, selected)[()]
 
 
 @dataclass(frozen=True)
 class Choice(Expression):
-    """One of several expressions, chosen by a setting whose value is a word."""
+    """One of several expressions, selected by a setting whose value is a string.
+
+    Attributes:
+        path: The dotted name of the setting.
+        options: Pairs of a possible value of the setting and the expression that it selects.
+    """
 
     path: str
     options: tuple[tuple[str, Expression], ...]
 
     def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+        """Evaluate the option that the setting selects."""
         return dict(self.options)[read_setting(settings, self.path)]._value(statistics, settings)
 
 
 def constant(value: float) -> Expression:
-    """The number ``value`` as an expression."""
+    """Return an expression for a fixed number."""
     return Constant(float(value))
 
 
 def statistic(name: str) -> Expression:
-    """A column of the ledger. Raises ``KeyError`` if :mod:`faceloom.curation.rules.statistics` has no such statistic."""
+    """Return an expression that reads the statistic with this name.
+
+    Raises:
+        KeyError: If :mod:`faceloom.curation.rules.statistics` has no such statistic.
+    """
     return Measured(STATISTICS[name].name)
 
 
 def setting(path: str) -> Expression:
-    """A number from the configuration by its dotted name, such as ``crop.max_upscale``. Rules check that it exists."""
+    """Return an expression that reads a numeric setting by its dotted name, such as ``crop.max_upscale``.
+
+    The name is not checked here, but when a rule is created from the expression.
+    """
     return Setting(path)
 
 
 def minimum(*operands: Expression | float) -> Expression:
-    """The smallest of two or more operands."""
-    return _fold("minimum", operands)
+    """Return an expression for the smallest of the operands."""
+    return _fold_operands("minimum", operands)
 
 
 def maximum(*operands: Expression | float) -> Expression:
-    """The largest of two or more operands."""
-    return _fold("maximum", operands)
+    """Return an expression for the largest of the operands."""
+    return _fold_operands("maximum", operands)
 
 
 def where(asks: Less, then: Expression | float, otherwise: Expression | float) -> Expression:
-    """``where(a < b, x, y)`` is x where a is below b, else y."""
-    return Where(asks, _node(then), _node(otherwise))
+    """Return a conditional expression: ``where(a < b, x, y)`` is x where a is less than b, and y elsewhere.
+
+    It is NaN where a or b is NaN.
+    """
+    return Where(asks, _to_expression(then), _to_expression(otherwise))
 
 
 def choice(path: str, **options: Expression | float) -> Expression:
-    """The option that the setting at ``path`` names, as in ``choice("motion.mode", any=…, all=…)``."""
-    return Choice(path, tuple((word, _node(option)) for word, option in options.items()))
+    """Return an expression that selects an option by the value of a setting, as in
+    ``choice("motion.mode", any=…, all=…)``.
+    """
+    return Choice(path, tuple((word, _to_expression(option)) for word, option in options.items()))
 
 
 def evaluate(expression: Expression, statistics: Mapping[str, Number], settings: Section) -> Number:
-    """The value of ``expression`` for one clip (floats) or for every row of a ledger (float64 arrays of one length).
+    """Compute an expression for one clip (from floats), or for every row of a ledger (from float64 arrays of one length).
 
-    A statistic that is missing from ``statistics`` is NaN. The result is an array only if the expression reads a statistic
-    that is an array.
+    A statistic that is missing from ``statistics`` is NaN. The result is an array only if the expression reads a
+    statistic that is an array.
     """
     with np.errstate(divide="ignore", invalid="ignore", over="ignore"):
         value = expression._value(statistics, settings)
@@ -198,36 +234,41 @@ def evaluate(expression: Expression, statistics: Mapping[str, Number], settings:
 
 
 def read_setting(settings: Section, path: str) -> Any:
-    """The setting with the dotted name ``path``. Raises ``AttributeError`` if there is none."""
-    found: Any = settings
+    """Return the value of the setting with the dotted name ``path``.
+
+    Raises:
+        AttributeError: If a section has no such setting. A key that is missing from a dictionary gives None instead.
+    """
+    value: Any = settings
     for name in path.split("."):
-        found = found.get(name) if isinstance(found, dict) else getattr(found, name)
-    return found
+        value = value.get(name) if isinstance(value, dict) else getattr(value, name)
+    return value
 
 
 def nodes(expression: Expression) -> Iterator[Expression]:
-    """The expression and every expression inside it."""
+    """Yield the expression itself, and then every expression inside it, depth first."""
     yield expression
-    for part in _parts(expression):
+    for part in _get_children(expression):
         yield from nodes(part)
 
 
 def statistics_in(expression: Expression) -> set[str]:
-    """The statistics that the expression reads."""
+    """Return the names of the statistics that the expression reads."""
     return {node.name for node in nodes(expression) if isinstance(node, Measured)}
 
 
 def settings_in(expression: Expression) -> set[str]:
-    """The dotted names of the settings that the expression reads."""
+    """Return the dotted names of the settings that the expression reads."""
     return {node.path for node in nodes(expression) if isinstance(node, Setting | Choice)}
 
 
 def as_json(expression: Expression) -> Any:
-    """The tree as JSON: a number, or a list that begins with the kind of the node.
+    """Convert an expression to JSON values. A constant becomes a number, and any other node one of these lists.
 
-    ``["statistic", name]``, ``["setting", path]``, ``["+" | "-" | "*" | "/" | "minimum" | "maximum" | "fmin", a, b]``,
-    ``["abs", a]``, ``["where", low, high, x, y]`` (x if low < high else y, NaN if low or high is NaN),
-    ``["choice", path, {word: x, …}]``.
+    - ``["statistic", name]`` or ``["setting", path]``
+    - ``["+" | "-" | "*" | "/" | "minimum" | "maximum" | "fmin", a, b]`` or ``["abs", a]``
+    - ``["where", low, high, x, y]``, which is x if low < high, else y, and NaN if low or high is NaN
+    - ``["choice", path, {word: x, …}]``
     """
     match expression:
         case Constant(value):
@@ -239,30 +280,33 @@ def as_json(expression: Expression) -> Any:
         case Choice(path, options):
             return ["choice", path, {word: as_json(option) for word, option in options}]
         case Where():
-            return ["where", *map(as_json, _parts(expression))]
+            return ["where", *map(as_json, _get_children(expression))]
         case Applied(operation, operands):
             return [operation, *map(as_json, operands)]
     raise TypeError(f"{expression!r} is not an expression")
 
 
-def _parts(expression: Expression) -> tuple[Expression, ...]:
+def _get_children(expression: Expression) -> tuple[Expression, ...]:
+    """Return the direct subexpressions of a node."""
     match expression:
         case Applied(_, operands):
             return operands
-        case Where(asks, then, otherwise):
-            return asks.low, asks.high, then, otherwise
+        case Where(condition, then, otherwise):
+            return condition.low, condition.high, then, otherwise
         case Choice(_, options):
             return tuple(option for _, option in options)
     return ()
 
 
-def _fold(operation: str, operands: tuple[Expression | float, ...]) -> Expression:
+def _fold_operands(operation: str, operands: tuple[Expression | float, ...]) -> Expression:
+    """Combine the operands from left to right with a binary operation."""
     first, *rest = operands
-    result = _node(first)
+    result = _to_expression(first)
     for operand in rest:
-        result = Applied(operation, (result, _node(operand)))
+        result = Applied(operation, (result, _to_expression(operand)))
     return result
 
 
-def _node(value: Expression | float) -> Expression:
+def _to_expression(value: Expression | float) -> Expression:
+    """Wrap a number in a constant. An expression is returned unchanged."""
     return value if isinstance(value, Expression) else constant(value)

@@ -1,16 +1,22 @@
-"""What became of a clip, as one of three types."""
+"""The three possible outcomes of curating a clip: kept, rejected by a rule (a filter), or failed with an error."""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True)
 class Kept:
-    """The clip became a sample."""
+    """The outcome of a clip that became a sample."""
 
 
 @dataclass(frozen=True)
 class Rejected:
-    """A rule rejected the clip: its ``value`` is on the wrong side of the ``threshold``."""
+    """The outcome of a clip that failed a rule.
+
+    Attributes:
+        rule: The name of the rule.
+        value: The value that the rule computed for the clip.
+        threshold: The minimum or maximum that the value violates.
+    """
 
     rule: str
     value: float
@@ -19,7 +25,13 @@ class Rejected:
 
 @dataclass(frozen=True)
 class Failed:
-    """No rule decided, because ``stage`` ended with ``error`` (the name of a class) and ``message``."""
+    """The outcome of a clip that could not be processed, so that no rule decided it.
+
+    Attributes:
+        stage: The step or the worker pool in which the error occurred.
+        error: The class name of the exception.
+        message: The error message.
+    """
 
     stage: str
     error: str

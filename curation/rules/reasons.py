@@ -1,4 +1,8 @@
-"""Why a rule rejected a clip, as a sentence with units: for people who do not know the table of rules."""
+"""Explain in a sentence with units why a rule rejected a clip, for users who do not know the rules.
+
+A *rule* is a filter that compares a value with a threshold. Further rules come from *measures*, the scoring plug-ins
+that can be added to a configuration.
+"""
 
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules._telling import find_label
@@ -6,38 +10,49 @@ from faceloom.curation.rules.table import find_rule
 
 
 def name_rule(rule: str, config: CurationConfig | None = None) -> str:
-    """Its label. A user's own rule keeps its name, unless ``config`` has its measure."""
-    return found.told.label if (found := find_rule(rule, config)) else find_label(rule) or rule
+    """Return the short label of a rule. A rule of a user's measure keeps its name, unless ``config`` has that measure."""
+    return definition.told.label if (definition := find_rule(rule, config)) else find_label(rule) or rule
 
 
 def in_words(rule: str, value: float, threshold: float, config: CurationConfig | None = None) -> str:
-    """The reason in words: ``too_short, 2.367, 2.667`` → ``lasts 2.4 s (minimum 2.7 s)``.
+    """Return the rejection message of a rule: ``too_short, 2.367, 2.667`` gives ``lasts 2.4 s (minimum 2.7 s)``.
 
-    The rule of an added measure needs the ``config`` that has it.
+    Args:
+        config: Needed for the rules of measures that were added to it.
+
+    Raises:
+        KeyError: If the rule is unknown.
     """
-    if (found := find_rule(rule, config)) is None:
+    if (definition := find_rule(rule, config)) is None:
         raise KeyError(rule)
-    told = found.told
-    if value == 0 and told.at_zero:
-        return told.at_zero
-    if "{}" not in told.says:
-        return told.says
-    shown, limit = _apart(value, threshold, told.unit)
-    return f"{told.says.replace('{}', shown)} ({'maximum' if found.at_most else 'minimum'} {limit})"
+    display = definition.told
+    if value == 0 and display.at_zero:
+        return display.at_zero
+    if "{}" not in display.says:
+        return display.says
+    value_text, threshold_text = _format_value_and_threshold(value, threshold, display.unit)
+    return (
+        f"{display.says.replace('{}', value_text)} ({'maximum' if definition.at_most else 'minimum'} {threshold_text})"
+    )
 
 
-def _apart(value: float, threshold: float, unit: str) -> tuple[str, str]:
-    """Both numbers with their unit, in as few decimals as possible.
+def _format_value_and_threshold(value: float, threshold: float, unit: str) -> tuple[str, str]:
+    """Format both numbers with their unit, in as few decimals as possible.
 
-    There are enough decimals to show the limit to within 2 %, and to tell the value from the limit and from 0.
+    There are enough decimals to show the threshold to within 2 %, and to tell the value from the threshold. A value of
+    0.005 or more is not shown as 0.
     """
     scale, space = (100, " ") if unit == "%" else (1, "" if unit.startswith("°") or not unit else " ")
     value = value * scale
     threshold = threshold * scale
     for decimals in range(16):
-        shown = f"{value:.{decimals}f}"
-        limit = f"{threshold:.{decimals}f}"
-        vanishes = float(shown) == 0 and abs(value) >= 0.005
-        if shown != limit and not vanishes and abs(float(limit) - threshold) <= 0.02 * abs(threshold):
+        value_text = f"{value:.{decimals}f}"
+        threshold_text = f"{threshold:.{decimals}f}"
+        rounds_to_zero = float(value_text) == 0 and abs(value) >= 0.005
+        if (
+            value_text != threshold_text
+            and not rounds_to_zero
+            and abs(float(threshold_text) - threshold) <= 0.02 * abs(threshold)
+        ):
             break
-    return f"{shown}{space}{unit}", f"{limit}{space}{unit}"
+    return f"{value_text}{space}{unit}", f"{threshold_text}{space}{unit}"

@@ -1,7 +1,8 @@
-"""Applies the rules again, with another configuration, to every row of a ledger at once.
+"""Apply the rules again, with another configuration, to all rows of a ledger at once.
 
-Only thresholds can be applied again. The ledger does not hold what a clip would measure, or which windows it would have,
-under other settings.
+The *ledger* is the table of per-clip results, including the statistics that the rules (filters) read. Only changed
+thresholds can be applied this way. The ledger does not say what would be measured under other settings, or which
+windows of frames a clip would then have.
 """
 
 from collections.abc import Iterator, Mapping
@@ -20,18 +21,24 @@ from faceloom.curation.rules.table import rules_under
 from faceloom.shards._format.ledger_columns import CUT_COLUMN
 
 OUTCOMES: Final = ("kept", "rejected", "failed", "unknown")
-"""A decision's ``outcome`` is a position in this table. ``unknown`` means that no measured statistic breaks a rule, but the
-clip has no sample, so it must be curated again."""
+"""The outcome names. :attr:`Decisions.outcome` holds indices into this tuple.
+
+``unknown`` means that no measured statistic fails a rule, but the clip has no sample, so it must be curated again.
+"""
 KEPT, REJECTED, FAILED, UNKNOWN = range(len(OUTCOMES))
 NO_RULE: Final = -1
+"""The value of :attr:`Decisions.rule` for a row that no rule rejected."""
 
 
 @dataclass(frozen=True)
 class Decisions:
-    """One decision per row of a ledger with N rows.
+    """One decision for each of the N rows of a ledger.
 
-    ``outcome[N]`` and ``rule[N]`` (a position in ``rules_under(config)``, or ``NO_RULE``) are int8. ``value[N]`` and
-    ``threshold[N]`` of that rule are float64, NaN where no rule decided.
+    Attributes:
+        outcome: An index into :data:`OUTCOMES`, int8 ``[N]``.
+        rule: The index of the failed rule in ``rules_under(config)``, or :data:`NO_RULE`, int8 ``[N]``.
+        value: The value of that rule, float64 ``[N]``. It is NaN where no rule failed.
+        threshold: The threshold of that rule, float64 ``[N]``. It is NaN where no rule failed.
     """
 
     outcome: npt.NDArray[np.int8]
@@ -41,26 +48,26 @@ class Decisions:
 
 
 def statistics_of_rules(config: CurationConfig | None = None) -> frozenset[str]:
-    """The names of the statistics that rules read."""
-    read = (statistics_in(rule.value) | statistics_in(rule.threshold) for rule in rules_under(config))
-    return frozenset().union(*read)
+    """Return the names of all statistics that the rules read, including the rules of measures added to ``config``."""
+    names_per_rule = (statistics_in(rule.value) | statistics_in(rule.threshold) for rule in rules_under(config))
+    return frozenset().union(*names_per_rule)
 
 
 class StatisticColumns(Mapping[str, npt.NDArray[np.float64]]):
-    """The statistics in a ledger, as float64 ``[N]``; NaN where not measured.
+    """A mapping from statistic names to a ledger's columns, as float64 ``[N]`` with NaN where nothing was measured.
 
-    Each is converted when it is asked for, because all of them would take as much memory as the ledger.
+    A column is converted only when it is read, because all of them together would take as much memory as the ledger.
     """
 
     def __init__(self, ledger: pa.Table, config: CurationConfig | None = None) -> None:
-        known = statistics_under(config)
-        self._ledger = ledger.select([name for name in ledger.column_names if name in known])
-        self._names = frozenset(self._ledger.column_names)  # Arrow would list them anew for each lookup
+        known_statistics = statistics_under(config)
+        self._ledger = ledger.select([name for name in ledger.column_names if name in known_statistics])
+        self._names = frozenset(self._ledger.column_names)  # Arrow would rebuild this list for each lookup.
 
     def __getitem__(self, name: str) -> npt.NDArray[np.float64]:
         if name not in self._names:
             raise KeyError(name)
-        return _floats(self._ledger, name)
+        return _read_floats(self._ledger, name)
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._ledger.column_names)
@@ -70,24 +77,28 @@ class StatisticColumns(Mapping[str, npt.NDArray[np.float64]]):
 
 
 def statistic_columns(ledger: pa.Table, config: CurationConfig | None = None) -> dict[str, npt.NDArray[np.float64]]:
-    """:class:`StatisticColumns`, all converted."""
+    """Return all statistics in a ledger by name, as float64 ``[N]`` with NaN where nothing was measured."""
     return dict(StatisticColumns(ledger, config))
 
 
 def recorded(ledger: pa.Table, config: CurationConfig | None = None) -> Decisions:
-    """The decisions in the ledger. The rule is ``NO_RULE`` where none decided, or one that this version does not have."""
+    """Return the decisions that are stored in the ledger.
+
+    The rule is :data:`NO_RULE` where no rule rejected the row, and also where the stored rule is unknown to this
+    release or to ``config``.
+    """
     return Decisions(
-        outcome=_positions(ledger, "outcome", OUTCOMES),
-        rule=_positions(ledger, "rule", tuple(rule.name for rule in rules_under(config))),
-        value=_floats(ledger, "value"),
-        threshold=_floats(ledger, "threshold"),
+        outcome=_encode_column(ledger, "outcome", OUTCOMES),
+        rule=_encode_column(ledger, "rule", tuple(rule.name for rule in rules_under(config))),
+        value=_read_floats(ledger, "value"),
+        threshold=_read_floats(ledger, "threshold"),
     )
 
 
 def _mask_reviewer_cuts(
     statistics: Mapping[str, npt.NDArray[np.float64]], ledger: pa.Table
 ) -> Mapping[str, npt.NDArray[np.float64]]:
-    """``statistics`` with NaN for the samples of ``ledger`` that a reviewer has cut, so that they break no rule."""
+    """Return the statistics with NaN in the rows of samples that a reviewer cut by hand, so that those fail no rule."""
     if CUT_COLUMN not in ledger.column_names or ledger[CUT_COLUMN].null_count == len(ledger):
         return statistics
     return {name: np.where(ledger[CUT_COLUMN].is_valid(), np.nan, values) for name, values in statistics.items()}
@@ -96,36 +107,46 @@ def _mask_reviewer_cuts(
 def redecide(
     statistics: Mapping[str, npt.NDArray[np.float64]], before: npt.NDArray[np.int8], config: CurationConfig
 ) -> Decisions:
-    """What the rules decide under ``config``, from each row's ``statistics`` and its outcome ``before[N]`` in the ledger.
+    """Return what the rules decide for each row of a ledger under ``config``.
 
-    A failed row stays failed, because no rule decided it. Otherwise, the first rule that is broken rejects the row, as in
-    :func:`faceloom.curation.rules.table.first_failure`. If none is broken, a row that was kept stays kept, and any other is
-    ``unknown``.
+    A failed row stays failed, because no rule decided it. Any other row is rejected by the first rule that it fails, as
+    in :func:`faceloom.curation.rules.table.first_failure`. If it fails none, a row that was kept stays kept, and any
+    other becomes ``unknown``.
+
+    Args:
+        statistics: The ledger's statistics by name, each ``[N]``.
+        before: The recorded outcome of each row, ``[N]``, as indices into :data:`OUTCOMES`.
     """
-    rows = len(before)
-    rule = np.full(rows, NO_RULE, np.int8)
-    value = np.full(rows, np.nan)
-    threshold = np.full(rows, np.nan)
-    undecided = before != FAILED
-    for position, asked in enumerate(rules_under(config)):
-        found = evaluate(asked.value, statistics, config)
-        limit = evaluate(asked.threshold, statistics, config)
-        breaks = undecided & (np.greater(found, limit) if asked.at_most else np.less(found, limit))
-        if breaks.any():
-            rule[breaks] = position
-            value[breaks] = np.broadcast_to(found, rows)[breaks]
-            threshold[breaks] = np.broadcast_to(limit, rows)[breaks]
-            undecided &= ~breaks
+    num_rows = len(before)
+    rule = np.full(num_rows, NO_RULE, np.int8)
+    value = np.full(num_rows, np.nan)
+    threshold = np.full(num_rows, np.nan)
+
+    is_undecided = before != FAILED
+    for rule_index, definition in enumerate(rules_under(config)):
+        rule_values = evaluate(definition.value, statistics, config)
+        rule_thresholds = evaluate(definition.threshold, statistics, config)
+        fails = is_undecided & (
+            np.greater(rule_values, rule_thresholds) if definition.at_most else np.less(rule_values, rule_thresholds)
+        )
+        if fails.any():
+            rule[fails] = rule_index
+            value[fails] = np.broadcast_to(rule_values, num_rows)[fails]
+            threshold[fails] = np.broadcast_to(rule_thresholds, num_rows)[fails]
+            is_undecided &= ~fails
+
     outcome = np.where(before == KEPT, KEPT, UNKNOWN).astype(np.int8)
     outcome[before == FAILED] = FAILED
     outcome[rule != NO_RULE] = REJECTED
     return Decisions(outcome, rule, value, threshold)
 
 
-def _floats(ledger: pa.Table, name: str) -> npt.NDArray[np.float64]:
+def _read_floats(ledger: pa.Table, name: str) -> npt.NDArray[np.float64]:
+    """Return a column as float64, with NaN for null."""
     return np.asarray(ledger[name].to_numpy(), np.float64)
 
 
-def _positions(ledger: pa.Table, name: str, words: tuple[str, ...]) -> npt.NDArray[np.int8]:
-    found = pc.fill_null(pc.index_in(ledger[name], pa.array(words)), NO_RULE)
-    return np.asarray(found.to_numpy(), np.int8)
+def _encode_column(ledger: pa.Table, name: str, vocabulary: tuple[str, ...]) -> npt.NDArray[np.int8]:
+    """Return the index in ``vocabulary`` of each string in a column, or -1 for null and for unknown strings."""
+    indices = pc.fill_null(pc.index_in(ledger[name], pa.array(vocabulary)), NO_RULE)
+    return np.asarray(indices.to_numpy(), np.int8)

@@ -1,4 +1,12 @@
-"""Name, unit and meaning of every statistic in the ledger."""
+"""Declare the name, unit and meaning of every statistic.
+
+A *statistic* is a number that is measured on a clip and stored in a column of the *ledger*, the table of per-clip
+results. Further statistics come from *measures*, plug-ins that score a *window* (the frames that would become a
+sample).
+
+The descriptions use the project's terms: a *share* is a fraction, a *character* is a person whose face is large enough
+to count, and the *census* is the sparse face detection that precedes tracking.
+"""
 
 from dataclasses import dataclass
 from typing import Literal
@@ -9,23 +17,29 @@ from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.measure.text import TextConfig
 
 NOISE_MARGIN = 3.0
-"""A lower limit should be at least this many times the noise of its statistic, so that no still face reaches it."""
+"""A lower limit should be at least this many times the noise of its statistic, so that a motionless face does not pass."""
 
 Scope = Literal["probe", "census", "track", "window", "flow"]
+"""The step that produces a statistic, in the order of processing.
+
+These are: reading the file's metadata, sparse face detection, tracking the face, judging one window, and optical flow.
+"""
 
 
 @dataclass(frozen=True)
 class Statistic:
-    """One column of the ledger. ``scope`` says what the statistic is about."""
+    """The declaration of one numeric column of the ledger. ``scope`` names the step that produces it."""
 
     name: str
     unit: str
     scope: Scope
     meaning: str
     noise: float | None = None
-    """How much noise alone moves the statistic on a still face; None where not measured. Each frame has its own Gaussian
-    noise of σ = 4, JPEG quality of 50 to 90 and shift of up to 2 px. The value is the 95th percentile over 128 faces of eight
-    talking heads, by bench/filtering/noise_floor.py."""
+    """How much noise alone moves the statistic on a motionless face, or None if that was not measured.
+
+    Each frame got its own Gaussian noise of σ = 4, a JPEG quality of 50 to 90, and a shift of up to 2 px. The value is
+    the 95th percentile over 128 faces of eight talking heads, as measured by ``bench/filtering/noise_floor.py``.
+    """
 
 
 _TABLE = (
@@ -190,10 +204,11 @@ _TABLE = (
     Statistic("flow_p995_px", "px", "flow", "p99.5 of the foreground flow, which sets the scale of the loss mask"),
 )
 STATISTICS: dict[str, Statistic] = {statistic.name: statistic for statistic in _TABLE}
+"""The built-in statistics, by name."""
 
 
 def own_statistics(config: CurationConfig | None) -> list[Statistic]:
-    """The statistics of the measures that were added to ``config``."""
+    """Return the statistics of the measures that were added to ``config``, named as their ledger columns."""
     return [
         Statistic(declared.column_name(name), unit, "window", meaning)
         for declared in declarations(config)
@@ -202,12 +217,12 @@ def own_statistics(config: CurationConfig | None) -> list[Statistic]:
 
 
 def statistics_under(config: CurationConfig | None) -> dict[str, Statistic]:
-    """:data:`STATISTICS` and :func:`own_statistics`, by name."""
+    """Return the built-in statistics and those of the measures that were added to ``config``, by name."""
     return STATISTICS | {statistic.name: statistic for statistic in own_statistics(config)}
 
 
 def own_texts(config: CurationConfig | None) -> dict[str, str]:
-    """The meaning of each text column of the added measures, by its name."""
+    """Return the meaning of each text column of the measures that were added to ``config``, by column name."""
     return {
         name: meaning for declared in declarations(config) for name, meaning in declared.text_column_meanings.items()
     }

@@ -1,7 +1,16 @@
-"""The rules that decide a clip: a table over its statistics, applied in order of cost.
+"""Define the rules that decide whether a clip is kept, in the order of what their statistics cost to measure.
 
-A rule sees only statistics and configuration, never pixels, so it can be applied again to the ledger. A rule whose statistics
-were not measured is skipped.
+A *rule* is a filter that compares a value, computed from the clip's statistics, with a threshold. It reads only
+statistics and settings, never pixels, so it can be applied again to the *ledger*, the table of per-clip results. A rule
+whose statistics were not measured is skipped.
+
+Other terms:
+
+- A *window* is a range of frames that could become a sample.
+- A *measure* is a plug-in that computes statistics of a window. Each of its *limits* becomes a rule.
+- The *census* is the sparse face detection that precedes tracking. A census frame is *contested* if it shows a second
+  person whose face is large enough to count.
+- A *short take* is a clip that as a whole is too short for the 49 frames of a sample.
 """
 
 from collections.abc import Mapping
@@ -39,15 +48,20 @@ from faceloom.shards.schema import FRAMES, HEIGHT
 
 _DEFAULTS = CurationConfig()
 NOT_IN_PHOTOS = "other_person"
-"""The rule by which a build that was begun with photos skips other people."""
+"""The name of the rule that rejects other people when a build is restricted to the person in some photos."""
 
 
 @dataclass(frozen=True)
 class Rule:
-    """``value`` must be at least ``threshold``, or with ``at_most`` at most. If either is NaN, the rule is skipped.
+    """A filter that requires a value to be at least, or at most, a threshold. It is skipped if either is NaN.
 
-    Raises ``ValueError`` if an expression names a setting that :class:`CurationConfig` lacks or that is not a number, or if a
-    choice does not have an option for each word of its setting.
+    Attributes:
+        scope: The step after which the rule can be evaluated.
+        at_most: Whether the threshold is a maximum. By default it is a minimum.
+
+    Raises:
+        ValueError: If an expression reads a setting that :class:`CurationConfig` lacks or that is not a number, or if a
+            choice does not have one option for each possible value of its setting.
     """
 
     name: str
@@ -56,38 +70,48 @@ class Rule:
     threshold: Expression
     at_most: bool = False
     told: RuleDisplay = field(default=RuleDisplay(), compare=False)
-    """Every page, sheet, card and message takes the rule's words from here."""
+    """The rule's label and messages. Every page, sheet, card and message takes its wording from here."""
 
     def __post_init__(self) -> None:
         for node in (*nodes(self.value), *nodes(self.threshold)):
-            # The declaration of an added measure checks its settings.
+            # The settings of an added measure are checked by its declaration instead.
             if isinstance(node, Setting | Choice) and not node.path.startswith("measures."):
                 _check_setting(self.name, node)
 
 
-def _check_setting(rule: str, node: Setting | Choice) -> None:
+def _check_setting(rule_name: str, node: Setting | Choice) -> None:
+    """Raise ``ValueError`` unless the node reads an existing setting that is a number, or whose values match its options."""
     section, _, name = node.path.rpartition(".")
     try:
         model = type(read_setting(_DEFAULTS, section))
-        words = get_args(model.model_fields[name].annotation)
+        allowed_values = get_args(model.model_fields[name].annotation)
         default = read_setting(_DEFAULTS, node.path)
     except (AttributeError, KeyError):
-        raise ValueError(f"rule {rule} reads {node.path}, which the configuration does not have") from None
+        raise ValueError(f"rule {rule_name} reads {node.path}, which the configuration does not have") from None
     if isinstance(node, Choice):
-        if {word for word, _ in node.options} != set(words):
+        if {word for word, _ in node.options} != set(allowed_values):
             raise ValueError(
-                f"rule {rule}: {node.path} is one of {', '.join(map(str, words))}; give an option for each"
+                f"rule {rule_name}: {node.path} is one of {', '.join(map(str, allowed_values))}; give an option for each"
             )
     elif not isinstance(default, int | float | None):
-        raise ValueError(f"rule {rule} reads {node.path}, which is not a number")
+        raise ValueError(f"rule {rule_name} reads {node.path}, which is not a number")
 
 
 @cache
-def _rule_of(limit: Limit, unit: str, section: str, prefix: str = "", *, allow_silent: bool = False) -> Rule:
+def _make_limit_rule(limit: Limit, unit: str, section: str, prefix: str = "", *, allow_silent: bool = False) -> Rule:
+    """Create the rule for one limit of a measure.
+
+    Args:
+        unit: The unit of the limited statistic.
+        section: The dotted name of the configuration section that holds the measure's settings.
+        prefix: The prefix of the measure's column and rule names.
+        allow_silent: Exempt a person who hardly speaks from the limit on listening time.
+    """
     value: Expression = Measured(prefix + limit.statistic)
     threshold: Expression = setting(f"{section}.{limit.setting}")
     if (section, limit.rule, limit.setting) == ("measures.picture", "enlarged", "max_upscale"):
-        threshold = maximum(threshold, setting("crop.max_upscale"))  # where a small original passes, so does its copy
+        # If a low-resolution original would pass, an enlarged copy of it should pass too.
+        threshold = maximum(threshold, setting("crop.max_upscale"))
     if allow_silent and prefix + limit.statistic == LISTENING_COLUMN:
         value = where(Measured(SPEAKING_COLUMN) < MAX_LISTENER_SPEECH_S, 0, value)
     value = abs(value) if limit.absolute else value
@@ -101,33 +125,42 @@ def _rule_of(limit: Limit, unit: str, section: str, prefix: str = "", *, allow_s
     )
 
 
-# The shortest useful stretch in seconds: ``min_frames`` at the nominal rate.
 _LEAST_S = (setting("window.min_frames") - 1) / setting("video.fps")
-_TAKE_S = (setting("window.min_take_frames") - 1) / setting("video.fps")
-_IS_TAKE = statistic("duration_s") < (FRAMES - 1) / setting("video.fps")
-_LEAST_OF_TAKES_S = Applied("fmin", (_LEAST_S, where(_IS_TAKE, _TAKE_S, _LEAST_S)))
-"""With ``window.min_take_frames``. Where no clip is given, it is the limit for long footage."""
+"""The shortest usable run of frames, in seconds: ``window.min_frames`` at the nominal analysis rate."""
+_SHORT_TAKE_MIN_RUN_S = (setting("window.min_take_frames") - 1) / setting("video.fps")
+"""The lower minimum that applies to short takes, in seconds."""
+_IS_SHORT_TAKE = statistic("duration_s") < (FRAMES - 1) / setting("video.fps")
+_MIN_RUN_WITH_TAKES_S = Applied("fmin", (_LEAST_S, where(_IS_SHORT_TAKE, _SHORT_TAKE_MIN_RUN_S, _LEAST_S)))
+"""The shortest usable run when ``window.min_take_frames`` is set, which depends on whether the clip is a short take.
+
+Without a clip's duration, ``fmin`` makes it the limit for long footage.
+"""
 
 
-def _count_contested(least_s: Expression) -> Expression:
-    """The contested share, unless a long enough stretch without a second character can be cut out."""
-    return where(statistic("clear_run_s") < least_s, statistic("contested_share"), 0)
+def _make_contested_fraction(min_run_s: Expression) -> Expression:
+    """Return an expression for the fraction of contested frames, or 0 if a long enough run has no second person."""
+    return where(statistic("clear_run_s") < min_run_s, statistic("contested_share"), 0)
 
 
-def _multiple(name: str) -> Expression:
+def _make_motion_ratio(name: str) -> Expression:
+    """Return an expression for a motion statistic as a multiple of its configured minimum."""
     return statistic(name) / setting(f"motion.min_{name}")
 
 
-_HEAD = _multiple("head_range_deg")
-_FACE = maximum(
-    maximum(*map(_multiple, ("mouth_aspect_range", "lip_gap_range_cm", "jaw_open_range"))),
-    _multiple("expression_activity"),
+_HEAD_MOTION_RATIO = _make_motion_ratio("head_range_deg")
+_FACE_MOTION_RATIO = maximum(
+    maximum(*map(_make_motion_ratio, ("mouth_aspect_range", "lip_gap_range_cm", "jaw_open_range"))),
+    _make_motion_ratio("expression_activity"),
 )
-MOTION_RATIO = choice("motion.mode", any=maximum(_HEAD, _FACE), all=minimum(_HEAD, _FACE))
-"""The motion that decides, as a multiple of its threshold: 1 just passes.
+MOTION_RATIO = choice(
+    "motion.mode",
+    any=maximum(_HEAD_MOTION_RATIO, _FACE_MOTION_RATIO),
+    all=minimum(_HEAD_MOTION_RATIO, _FACE_MOTION_RATIO),
+)
+"""The amount of motion as a multiple of its threshold, so that 1 just passes.
 
-``any`` takes the largest of head, mouth and expression. ``all`` takes the smaller of two: the head, and the larger of mouth
-and expression.
+With ``motion.mode=any``, it is the largest of the ratios for head, mouth and expression. With ``all``, it is the
+smaller of two ratios: the head's, and the larger of mouth and expression.
 """
 
 POSE_LIMIT = maximum(
@@ -136,9 +169,12 @@ POSE_LIMIT = maximum(
         for axis in ("yaw", "pitch", "roll")
     )
 )
-"""Upper limit for ``pose_p95``. That statistic is measured in units of the default limits, so that it can be compared with
-other limits later. If all limits were changed by one factor, this is that factor. Otherwise it is the largest factor, because
-each angle also has a rule of its own."""
+"""The upper limit for ``pose_p95``.
+
+That statistic is measured in units of the default angle limits, so that it can be compared with other limits later. If
+all limits were changed by one factor, this is that factor. Otherwise it is the largest factor, because each angle also
+has a rule of its own.
+"""
 
 RULES: tuple[Rule, ...] = (
     Rule(
@@ -252,7 +288,7 @@ RULES: tuple[Rule, ...] = (
     Rule(
         "second_face",
         "census",
-        _count_contested(_LEAST_S),
+        _make_contested_fraction(_LEAST_S),
         setting("character.max_contested_share"),
         at_most=True,
         told=RuleDisplay("a second face", "shows a second face in {} of the frames", "%", RuleCurve.SECOND_FACE),
@@ -423,7 +459,7 @@ RULES: tuple[Rule, ...] = (
         at_most=True,
         told=RuleDisplay("loop or boomerang", "frames come again, as in a loop or a boomerang"),
     ),
-    # Before the sharpness, which falls with the contrast.
+    # The rules on light precede the one on sharpness, because low contrast also lowers the sharpness.
     Rule(
         "overexposed",
         "window",
@@ -610,7 +646,8 @@ RULES: tuple[Rule, ...] = (
         at_most=True,
         told=RuleDisplay("black bars too wide", "black bars would fill {} of the width", "%"),
     ),
-    # It takes what no_speech would reject, and names the cause. So it is off when that is.
+    # This rule gives a more specific reason for windows that `no_speech` would reject. Its threshold is NaN when that
+    # rule's setting is None, so both are turned off together.
     Rule(
         "no_audio",
         "window",
@@ -620,63 +657,75 @@ RULES: tuple[Rule, ...] = (
         told=RuleDisplay("video without audio", "the video has no audio"),
     ),
     *(
-        _rule_of(limit, measure.statistics[limit.statistic][0], section)
+        _make_limit_rule(limit, measure.statistics[limit.statistic][0], section)
         for section, measure in built_in(_DEFAULTS).items()
         for limit in measure.limits
     ),
 )
-_BY_NAME = {rule.name: rule for rule in RULES}
-_OF_TAKES = {_LEAST_S: _LEAST_OF_TAKES_S, _count_contested(_LEAST_S): _count_contested(_LEAST_OF_TAKES_S)}
-_FOR_TAKES = tuple(
-    replace(rule, value=_OF_TAKES.get(rule.value, rule.value), threshold=_OF_TAKES.get(rule.threshold, rule.threshold))
+"""The built-in rules, in the order in which they are applied. A clip is rejected by the first one that it fails."""
+_RULES_BY_NAME = {rule.name: rule for rule in RULES}
+_SHORT_TAKE_REPLACEMENTS = {
+    _LEAST_S: _MIN_RUN_WITH_TAKES_S,
+    _make_contested_fraction(_LEAST_S): _make_contested_fraction(_MIN_RUN_WITH_TAKES_S),
+}
+"""The expressions that are replaced when ``window.min_take_frames`` applies, each with its replacement."""
+_RULES_WITH_SHORT_TAKES = tuple(
+    replace(
+        rule,
+        value=_SHORT_TAKE_REPLACEMENTS.get(rule.value, rule.value),
+        threshold=_SHORT_TAKE_REPLACEMENTS.get(rule.threshold, rule.threshold),
+    )
     for rule in RULES
 )
+"""The built-in rules, with the lower minimum duration for short takes."""
 
 
 def rules_under(config: CurationConfig | None) -> tuple[Rule, ...]:
-    """:data:`RULES`, then those of the measures that were added to ``config``."""
-    # A spoilt picture may mislead the other measures, so its reason comes first.
-    ordered = sorted(declarations(config), key=lambda each: each.name != "picture" or bool(each.code))
+    """Return the built-in rules as they apply under ``config``, followed by the rules of its added measures."""
+    # A degraded image may mislead the other measures, so the rules of Faceloom's `picture` measure come first.
+    ordered_measures = sorted(
+        declarations(config), key=lambda declaration: declaration.name != "picture" or bool(declaration.code)
+    )
     allow_silent = config is not None and config.sound.allow_silent
-    return (_FOR_TAKES if config is not None and config._min_take_frames else RULES) + tuple(
-        _rule_of(
+    return (_RULES_WITH_SHORT_TAKES if config is not None and config._min_take_frames else RULES) + tuple(
+        _make_limit_rule(
             limit,
             declared.statistics[limit.statistic][0],
             f"measures.{declared.name}",
             declared.column_name(""),
             allow_silent=allow_silent,
         )
-        for declared in ordered
+        for declared in ordered_measures
         for limit in declared.limits
     )
 
 
 def find_rule(name: str | None, config: CurationConfig | None) -> Rule | None:
-    """None for a rule of another version, or of a measure that ``config`` lacks."""
-    # Looking up the measures takes most of the time, and a page has 300 000 reasons.
-    return _BY_NAME.get(name or "") or next((rule for rule in rules_under(config) if rule.name == name), None)
+    """Return the rule with this name, or None if it belongs to another release, or to a measure that ``config`` lacks."""
+    # Try the built-in rules first. Listing the rules of measures is slow, and one page may look up 300,000 reasons.
+    return _RULES_BY_NAME.get(name or "") or next((rule for rule in rules_under(config) if rule.name == name), None)
 
 
 def first_failure(statistics: Mapping[str, float], config: CurationConfig) -> Rejected | None:
-    """The first rule, in order of cost, that the statistics break; None if they break none.
+    """Return the first rule that the statistics fail, or None if they fail none.
 
-    Rules whose statistics are missing or NaN are skipped, so this can be called after every step. No statistic is
-    read that only later rules need.
+    Rules whose statistics are missing or NaN are skipped, so this can be called after every step. It does not read
+    statistics that only later rules need, so the mapping may compute them lazily.
     """
     with np.errstate(divide="ignore", invalid="ignore", over="ignore"):
         for rule in rules_under(config):
             if isnan(value := float(rule.value._value(statistics, config))):
                 continue
             threshold = float(rule.threshold._value(statistics, config))
-            if value > threshold if rule.at_most else value < threshold:  # never with a threshold of NaN
+            if value > threshold if rule.at_most else value < threshold:  # A NaN threshold never fails.
                 return Rejected(rule.name, value, threshold)
     return None
 
 
 def rules_as_json(config: CurationConfig | None = None) -> list[dict[str, Any]]:
-    """The table for a program in another language.
+    """Return the rules as JSON values, so that a program in another language can evaluate them.
 
-    :func:`faceloom.curation.rules.expressions.as_json` describes the expressions.
+    :func:`faceloom.curation.rules.expressions.as_json` describes the format of the expressions.
     """
     return [
         {
