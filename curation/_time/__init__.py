@@ -1,1 +1,4 @@
-"""Where the time of the footage went: one account for ``status``, SQL, the audit page and the end of a build."""
+"""Account for every second of the footage: how much was kept, and why the rest was not.
+
+The same breakdown serves ``faceloom status``, SQL queries, the audit page and the summary at the end of a build.
+"""

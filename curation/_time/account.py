@@ -1,4 +1,9 @@
-"""Adds up stretches: how much footage each rule and error cost."""
+"""Add up how much footage was kept, and how much was lost to each rule and each error.
+
+The input is tables of *stretches*. A stretch is a time span of one *lane* (one face tracked through one shot) with one
+outcome. Its ``seconds`` count each instant of a source video once, however many people are visible, whereas its
+``person_seconds`` count each person's time separately.
+"""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
@@ -13,45 +18,58 @@ from faceloom.shards._format.photos import drop_photo_stretches
 
 @dataclass(frozen=True)
 class OutcomeTime:
-    """The time with one ``outcome`` by one ``rule`` or error ("" if kept), and in how many clips and sources it lies."""
+    """The total time that has one outcome for one reason.
+
+    Attributes:
+        rule: The rule, error or other reason for the outcome. It is empty for kept time.
+        seconds: The footage, with each instant of a source counted once.
+        person_seconds: The time with each person counted separately, and without the time that shows nobody.
+        clips: The number of clips in which this time lies.
+        sources: The number of source videos in which this time lies.
+    """
 
     outcome: str
     rule: str
     seconds: float
     person_seconds: float
     full_seconds: float
-    """See :func:`count_full_seconds`. Costs are ranked by it."""
+    """The time with each person counted separately, and time without anybody counted once. Outcomes are ranked by it."""
     clips: int
     sources: int
     longest: dict[str, Any]
-    """The longest of these stretches, as a row."""
+    """The row of the longest of these stretches."""
 
 
 @dataclass(frozen=True)
 class TimeBreakdown:
-    """Where the time of some ``sources`` went. Kept time is the first of the ``costs``, and then the largest."""
+    """How the footage of some source videos is divided among outcomes.
+
+    Attributes:
+        costs: One entry per outcome and reason. Kept time comes first, and the others follow from largest to smallest.
+        sources: The number of source videos.
+    """
 
     costs: tuple[OutcomeTime, ...]
     sources: int
     unmeasured: int
-    """Clips of unknown length, which add no time."""
+    """The number of clips of unknown length, which add no time."""
     estimated: int
-    """Samples that are counted as if they overlapped no other, because their place in the clip was not read."""
+    """The number of samples whose position in their clip was not read. They are counted as if they overlapped no other."""
     photos: int = 0
-    """They have no time, and are in none of the other numbers."""
+    """The number of photos. They have no duration, and are not included in any other number."""
 
     @property
     def seconds(self) -> float:
-        """All footage."""
+        """The total duration of the footage."""
         return sum((cost.seconds for cost in self.costs), 0.0)
 
     @property
     def kept_seconds(self) -> float:
-        """The footage that is in at least one sample."""
+        """The duration of the footage that is in at least one sample."""
         return sum((cost.seconds for cost in self.costs if cost.outcome == "kept"), 0.0)
 
     def as_json(self) -> dict[str, Any]:
-        """The totals, and ``spent``: a row for each cost."""
+        """Return the totals as JSON values, with one entry per outcome and reason under ``spent``."""
         return {
             "sources": self.sources,
             **({"photos": self.photos} if self.photos else {}),
@@ -74,45 +92,50 @@ class TimeBreakdown:
 
 
 def count_full_seconds(stretches: pa.Table) -> pa.ChunkedArray:
-    """The seconds of each stretch with each person counted, and time without anybody once.
+    """Return the seconds of each stretch, counting each person separately, and time without anybody once.
 
-    In SQL: ``greatest(seconds, person_seconds)``. With one person in view, these are its ``seconds``.
+    In SQL, this is ``greatest(seconds, person_seconds)``. With one person in view, it equals ``seconds``.
     """
     return pc.max_element_wise(stretches["seconds"], stretches["person_seconds"])
 
 
 def compute_time_breakdown(batches: Iterable[pa.Table]) -> TimeBreakdown:
-    """The account of these tables of stretches, each of which has whole sources."""
+    """Sum tables of stretches by outcome and reason. All stretches of a source video must be in the same table."""
     costs: dict[tuple[str, str], OutcomeTime] = {}
-    sources = unmeasured = estimated = photos = 0
-    for whole in batches:
-        if len(batch := drop_photo_stretches(whole)) < len(whole):
-            photos += len(whole["clip_id"].unique()) - len(batch["clip_id"].unique())
-        numbers = source_numbers(batch)
-        lengths = pc.subtract(batch["t1_s"], batch["t0_s"])
-        sources += int(numbers.max(initial=-1)) + 1
-        unmeasured += pc.sum(pc.and_(pc.equal(lengths, 0), pc.not_equal(batch["outcome"], "kept"))).as_py() or 0
-        estimated += pc.sum(batch["estimated"]).as_py() or 0
-        order = pc.array_sort_indices(lengths.combine_chunks(), order="descending")
+    num_sources = num_unmeasured = num_estimated = num_photos = 0
+    for batch_with_photos in batches:
+        if len(batch := drop_photo_stretches(batch_with_photos)) < len(batch_with_photos):
+            num_photos += len(batch_with_photos["clip_id"].unique()) - len(batch["clip_id"].unique())
+        source_ids = source_numbers(batch)
+        lengths_s = pc.subtract(batch["t1_s"], batch["t0_s"])
+        num_sources += int(source_ids.max(initial=-1)) + 1
+        num_unmeasured += pc.sum(pc.and_(pc.equal(lengths_s, 0), pc.not_equal(batch["outcome"], "kept"))).as_py() or 0
+        num_estimated += pc.sum(batch["estimated"]).as_py() or 0
+
+        # Sort by descending length, so that the first row of each group is its longest stretch.
+        order = pc.array_sort_indices(lengths_s.combine_chunks(), order="descending")
         table = batch.select(["outcome", "seconds", "person_seconds", "clip_id"]).append_column(
             "full", count_full_seconds(batch)
         )
-        table = table.append_column("rule", pc.fill_null(batch["rule"], "")).append_column("source", [numbers])
+        table = table.append_column("rule", pc.fill_null(batch["rule"], "")).append_column("source", [source_ids])
         table = table.take(order).append_column("row", order)
-        sums = [("seconds", "sum"), ("person_seconds", "sum"), ("full", "sum"), ("clip_id", "count_distinct")]
-        sums += [("source", "count_distinct"), ("row", "first")]
-        for row in table.group_by(["outcome", "rule"], use_threads=False).aggregate(sums).to_pylist():
+        aggregations = [("seconds", "sum"), ("person_seconds", "sum"), ("full", "sum"), ("clip_id", "count_distinct")]
+        aggregations += [("source", "count_distinct"), ("row", "first")]
+        for row in table.group_by(["outcome", "rule"], use_threads=False).aggregate(aggregations).to_pylist():
             key = (row["outcome"], row["rule"])
             (longest,) = batch.slice(row["row_first"], 1).to_pylist()
-            was = costs.get(key) or OutcomeTime(*key, 0.0, 0.0, 0.0, 0, 0, longest)
+            previous = costs.get(key) or OutcomeTime(row["outcome"], row["rule"], 0.0, 0.0, 0.0, 0, 0, longest)
             costs[key] = replace(
-                was,
-                seconds=was.seconds + row["seconds_sum"],
-                person_seconds=was.person_seconds + row["person_seconds_sum"],
-                full_seconds=was.full_seconds + row["full_sum"],
-                clips=was.clips + row["clip_id_count_distinct"],
-                sources=was.sources + row["source_count_distinct"],
-                longest=max(was.longest, longest, key=lambda each: each["t1_s"] - each["t0_s"]),
+                previous,
+                seconds=previous.seconds + row["seconds_sum"],
+                person_seconds=previous.person_seconds + row["person_seconds_sum"],
+                full_seconds=previous.full_seconds + row["full_sum"],
+                clips=previous.clips + row["clip_id_count_distinct"],
+                sources=previous.sources + row["source_count_distinct"],
+                longest=max(previous.longest, longest, key=lambda stretch: stretch["t1_s"] - stretch["t0_s"]),
             )
-    ordered = sorted(costs.values(), key=lambda c: (c.outcome != "kept", -c.full_seconds, -c.seconds, c.rule))
-    return TimeBreakdown(tuple(ordered), sources, unmeasured, estimated, photos)
+
+    ordered_costs = sorted(
+        costs.values(), key=lambda cost: (cost.outcome != "kept", -cost.full_seconds, -cost.seconds, cost.rule)
+    )
+    return TimeBreakdown(tuple(ordered_costs), num_sources, num_unmeasured, num_estimated, num_photos)

@@ -1,4 +1,8 @@
-"""Says who is seen in each stretch, from ``people.parquet``."""
+"""Label stretches with the person whom they show, using the dataset's ``people.parquet``.
+
+A *lane* is one face tracked through one shot, and a *stretch* is a time span of one lane with one outcome.
+``people.parquet`` assigns lanes to people, and the *ledger* is the table of per-clip results.
+"""
 
 from pathlib import Path
 
@@ -10,42 +14,60 @@ from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards._side_tables.people import COLUMNS
 from faceloom.shards._side_tables.people_of_samples import has_people, read_matching_lanes
 
-_PLACE = ["dataset", "source_key", "lane", "face", "t0_s", "t1_s"]
+_LANE_LOCATION_COLUMNS = ["dataset", "source_key", "lane", "face", "t0_s", "t1_s"]
+"""The columns that locate a lane in the footage."""
 
 
 def add_person_columns(dataset: Path, stretches: pa.Table, ledger: pa.Table) -> pa.Table:
-    """The ``stretches`` of these rows of the ``ledger``, with ``person`` and ``person_name`` if ``dataset`` knows its people.
+    """Add the columns ``person`` and ``person_name`` to stretches, if the dataset's people have been identified.
 
-    Both are null where nobody is seen, or where the lane has no person.
+    Both are null where nobody is visible, or where the lane has not been assigned to a person.
+
+    Args:
+        ledger: The ledger rows that the stretches come from.
     """
     if not has_people(dataset):
         return stretches
-    lanes = read_matching_lanes(dataset, "source_key", pc.unique(stretches["source_key"]), [*_PLACE, "track", *COLUMNS])
-    # A repack drops the faces of the stretches, but its samples still have their tracks.
-    track = get_track_ids(ledger).take(pc.index_in(stretches["sample"], ledger["clip_id"].combine_chunks()))
-    by_track = pc.index_in(track, lanes["track"].combine_chunks(), skip_nulls=True)
-    found = pc.coalesce(by_track, _find_lanes(stretches, lanes))
+    lanes = read_matching_lanes(
+        dataset, "source_key", pc.unique(stretches["source_key"]), [*_LANE_LOCATION_COLUMNS, "track", *COLUMNS]
+    )
+    # Match by track id first. A repacked dataset has lost the face boxes of its stretches, but its samples still have
+    # their tracks.
+    track_ids = get_track_ids(ledger).take(pc.index_in(stretches["sample"], ledger["clip_id"].combine_chunks()))
+    lane_by_track = pc.index_in(track_ids, lanes["track"].combine_chunks(), skip_nulls=True)
+    lane_indices = pc.coalesce(lane_by_track, _find_lanes(stretches, lanes))
     for name in COLUMNS:
-        stretches = stretches.append_column(name, lanes[name].take(found))
+        stretches = stretches.append_column(name, lanes[name].take(lane_indices))
     return stretches
 
 
 def _find_lanes(stretches: pa.Table, lanes: pa.Table) -> pa.Array:
-    """For each stretch, the position of the first lane that has its key and its middle; else null."""
-    pairs = _keys(stretches, "stretch").join(_keys(lanes, "lane"), "key", join_type="inner", use_threads=False)
-    stretch = pairs["stretch"].to_numpy()
-    lane = pairs["lane"].to_numpy()
-    middle_s = (stretches["t0_s"].to_numpy() + stretches["t1_s"].to_numpy())[stretch] / 2
-    inside = (lanes["t0_s"].to_numpy()[lane] <= middle_s) & (middle_s <= lanes["t1_s"].to_numpy()[lane])
-    first = np.full(len(stretches), len(lanes), np.int32)
-    np.minimum.at(first, stretch[inside], lane[inside])
-    return pa.array(first, mask=first == len(lanes))
+    """Return for each stretch the index of its lane, or null if there is none.
+
+    That is the first lane with the same source, lane number and face box whose time span contains the stretch's midpoint.
+    """
+    pairs = _build_join_keys(stretches, "stretch").join(
+        _build_join_keys(lanes, "lane"), "key", join_type="inner", use_threads=False
+    )
+    stretch_indices = pairs["stretch"].to_numpy()
+    lane_indices = pairs["lane"].to_numpy()
+    middle_s = (stretches["t0_s"].to_numpy() + stretches["t1_s"].to_numpy())[stretch_indices] / 2
+    is_inside = (lanes["t0_s"].to_numpy()[lane_indices] <= middle_s) & (
+        middle_s <= lanes["t1_s"].to_numpy()[lane_indices]
+    )
+    first_lane = np.full(len(stretches), len(lanes), np.int32)
+    np.minimum.at(first_lane, stretch_indices[is_inside], lane_indices[is_inside])
+    return pa.array(first_lane, mask=first_lane == len(lanes))
 
 
-def _keys(rows: pa.Table, position: str) -> pa.Table:
-    """Not the clip, whose own row a takedown may replace. The ledger has faces as float32, with three decimals."""
+def _build_join_keys(rows: pa.Table, index_column: str) -> pa.Table:
+    """Return a table with a join ``key`` for each row that has a face box, and the row's index in ``index_column``.
+
+    The key leaves out the clip id, because a takedown (the removal of a person or video) may replace a clip's own row.
+    Face boxes are rounded to three decimals, because the ledger stores them that way, as float32.
+    """
     faces = rows["face"].cast(pa.list_(pa.float64())).combine_chunks()
-    sides = pc.round(pc.multiply(faces.values, 1000)).cast(pa.int64()).cast(pa.string())
-    face = pc.binary_join(pa.ListArray.from_arrays(faces.offsets, sides), " ")
+    coordinates = pc.round(pc.multiply(faces.values, 1000)).cast(pa.int64()).cast(pa.string())
+    face = pc.binary_join(pa.ListArray.from_arrays(faces.offsets, coordinates), " ")
     key = pc.binary_join_element_wise(rows["dataset"], rows["source_key"], rows["lane"].cast(pa.string()), face, "\0")
-    return pa.table({"key": key, position: np.arange(len(rows), dtype=np.int32)}).filter(faces.is_valid())
+    return pa.table({"key": key, index_column: np.arange(len(rows), dtype=np.int32)}).filter(faces.is_valid())

@@ -1,4 +1,16 @@
-"""Turns rows of a ledger into stretches that account for every second of their sources."""
+"""Convert ledger rows into a table of stretches that accounts for every second of their clips.
+
+Terms:
+
+- The *ledger* is the table of results. A clip's own row also stands for its first sample. Each *further* sample has a
+  row whose ``of_clip`` names the clip.
+- A *window* is the range of frames that became a sample.
+- A *lane* is one face tracked through one shot, and a *stretch* is a time span of one lane with one outcome.
+- A *repack* is a dataset that was made by copying some samples of another.
+
+A build records the stretches in the ledger's column ``stretches``. For rows without them, they are derived from the
+time spans of the clip and its samples.
+"""
 
 from collections.abc import Mapping
 
@@ -10,14 +22,16 @@ from faceloom.curation._time.spans import Flags, Floats, Ints, apportion_seconds
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 from faceloom.shards._format.ledger_columns import STRETCHES_TYPE, to_display_rules
 
-NOT_CHOSEN_REASON, REMOVED_REASON = "not_chosen", "removed"
-"""More reasons for ``unused`` time: only the best windows were taken, or a repack has left it out."""
+NOT_CHOSEN_REASON = "not_chosen"
+"""The reason for ``unused`` time in a clip from which only the best windows were taken."""
+REMOVED_REASON = "removed"
+"""The reason for ``unused`` time whose sample is not in this dataset, such as one that a repack has left out."""
 
 COLUMNS = [
     *("clip_id", "dataset", "source_key", "t0_s", "t1_s", "of_clip", "outcome", "rule", "value", "threshold", "error"),
     *("duration_s", "source_fps", "analysis_fps", "single_run_s", "face_height_px", "lane", "stretches"),
 ]
-"""What is read of the ledger. Older ledgers lack some."""
+"""The ledger columns that are needed to build the stretches. Older ledgers lack some of them."""
 
 SCHEMA = pa.schema(
     [
@@ -28,187 +42,252 @@ SCHEMA = pa.schema(
         ("estimated", pa.bool_()),
     ]
 )
-"""``seconds`` add up to the footage, and ``person_seconds`` to the time of all lanes. A failed stretch has its error as its
-``rule``, and no length if that of its clip is unknown. ``estimated`` marks a sample whose place in its clip is a guess."""
+"""The schema of a table of stretches.
+
+``seconds`` adds up to the duration of the footage, and ``person_seconds`` to the time of all lanes. A failed stretch
+has its error as its ``rule``, and zero length if the length of its clip is unknown. ``estimated`` marks a sample whose
+position in its clip is a guess.
+"""
 
 SpansByClip = Mapping[str, tuple[float, float]]
+"""The start and end time of the first sample of some clips, in seconds, by clip id."""
 
 
 def conform_ledger_columns(ledger: pa.Table) -> pa.Table:
-    """The :data:`COLUMNS` of ``ledger``, with null where it lacks one."""
+    """Return exactly the :data:`COLUMNS` of a ledger, with nulls for those that it lacks."""
     schema = pa.schema([LEDGER_SCHEMA.field(name) for name in COLUMNS])
     names = set(ledger.column_names)
-    columns = [ledger[each.name] if each.name in names else pa.nulls(len(ledger), each.type) for each in schema]
+    columns = [ledger[field.name] if field.name in names else pa.nulls(len(ledger), field.type) for field in schema]
     return pa.table(columns, names=COLUMNS)
 
 
 def build_stretch_table(ledger: pa.Table, window_frames: int, first_windows: SpansByClip) -> pa.Table:
-    """The stretches of ``ledger``, which must have all rows of its sources, by source and time: :data:`SCHEMA`.
+    """Return the stretches of some ledger rows as a table of :data:`SCHEMA`, sorted by source video and time.
 
-    A second counts once in its source, whatever lanes and clips cover it: as kept if any keeps it, and otherwise in equal
-    parts for all that lose it. A ledger without ``stretches`` does not say where a clip's first sample lies.
-    ``first_windows`` has those spans that are known, by clip id. A whole window has ``window_frames``.
+    Each second of a source counts once, however many lanes and clips cover it. It counts as kept if any of them keeps
+    it, and is otherwise split equally among them. Time in which no face was found at all gets only what is left.
+
+    Args:
+        ledger: The rows. They must include all rows of their sources.
+        window_frames: The number of frames of a full-length window.
+        first_windows: The known time spans of first samples. A ledger without ``stretches`` does not record them, so
+            the others are estimated.
     """
     rows = conform_ledger_columns(ledger).combine_chunks()
-    recorded = _recorded(rows)
-    named = pc.is_in(rows["clip_id"], recorded["sample"].combine_chunks(), skip_nulls=True)
-    others = rows.filter(pc.and_(pc.is_null(rows["stretches"]), pc.invert(named)))
-    table = pa.concat_tables([recorded, *_derived(others, window_frames, first_windows)])
+    recorded = _read_recorded_stretches(rows)
+    is_in_recorded = pc.is_in(rows["clip_id"], recorded["sample"].combine_chunks(), skip_nulls=True)
+    rows_without_stretches = rows.filter(pc.and_(pc.is_null(rows["stretches"]), pc.invert(is_in_recorded)))
+    table = pa.concat_tables([recorded, *_derive_stretches(rows_without_stretches, window_frames, first_windows)])
+
     names = source_names(table)
-    source = _ints(names.indices)
-    t0_s = _floats(table["t0_s"])
-    t1_s = _floats(table["t1_s"])
-    kept = _flags(pc.equal(table["outcome"], "kept"))
-    lane = _ints(table["lane"])
-    person = np.unique(_numbers(table["clip_id"]) * (lane.max(initial=0) + 2) + lane + 1, return_inverse=True)[1]
-    # A shot in which nobody stays is one such stretch, also where a face is seen briefly.
-    faceless = (lane < 0) & _flags(pc.equal(table["rule"], "no_face"))
+    source_ids = _to_ints(names.indices)
+    t0_s = _to_floats(table["t0_s"])
+    t1_s = _to_floats(table["t1_s"])
+    is_kept = _to_flags(pc.equal(table["outcome"], "kept"))
+    lane = _to_ints(table["lane"])
+
+    # Number the distinct pairs of clip and lane.
+    person_ids = np.unique(_factorize(table["clip_id"]) * (lane.max(initial=0) + 2) + lane + 1, return_inverse=True)[1]
+    # A shot in which nobody stays in view is a single `no_face` stretch, even where a face appears briefly. It
+    # therefore gets the lowest priority.
+    is_faceless = (lane < 0) & _to_flags(pc.equal(table["rule"], "no_face"))
     for name, seconds in {
-        "seconds": apportion_seconds(source, t0_s, t1_s, kept, faceless),
-        "person_seconds": np.where(lane < 0, 0.0, apportion_seconds(person, t0_s, t1_s, kept)),
+        "seconds": apportion_seconds(source_ids, t0_s, t1_s, is_kept, is_faceless),
+        "person_seconds": np.where(lane < 0, 0.0, apportion_seconds(person_ids, t0_s, t1_s, is_kept)),
     }.items():
         table = table.set_column(SCHEMA.get_field_index(name), name, pa.array(seconds))
-    sources = _ints(pc.index_in(names.dictionary, source_names(rows).dictionary))[source]
-    return table.take(np.lexsort((person, t0_s, sources)))
+
+    # Order the sources as they appear in the ledger.
+    source_order = _to_ints(pc.index_in(names.dictionary, source_names(rows).dictionary))[source_ids]
+    return table.take(np.lexsort((person_ids, t0_s, source_order)))
 
 
 def source_numbers(table: pa.Table) -> Ints:
-    """A number for each row, the same for all rows of a source; from 0, in the order in which the sources appear."""
-    return _ints(source_names(table).indices)
+    """Return the number of each row's source video. Sources are numbered from 0, in the order in which they first appear."""
+    return _to_ints(source_names(table).indices)
 
 
 def source_names(table: pa.Table) -> pa.DictionaryArray:
-    """A text for each row, the same for all rows of a source. The indices are the :func:`source_numbers`."""
+    """Return a dictionary-encoded key for each row's source video. Its indices are the :func:`source_numbers`."""
     names = pc.binary_join_element_wise(table["dataset"], table["source_key"], "\0")
     return names.combine_chunks().dictionary_encode()
 
 
-def _recorded(rows: pa.Table) -> pa.Table:
-    """The ledger's own stretches. One that was kept gets the outcome that its sample has now."""
-    lists = rows["stretches"].combine_chunks()
-    flat = pc.list_flatten(lists)
-    found = {each.name: flat.field(each.name) for each in STRETCHES_TYPE.value_type}
-    at = pc.index_in(found["sample"], rows["clip_id"].combine_chunks(), skip_nulls=True)
-    now = _verdicts(rows.select(_VERDICT).take(at))
-    was_kept = pc.equal(found["outcome"], "kept")
-    now["outcome"] = pc.fill_null(now["outcome"], "unused")
-    now["rule"] = pc.if_else(pc.is_null(at), REMOVED_REASON, now["rule"])
-    found |= {name: pc.if_else(was_kept, column, found[name]) for name, column in now.items()}
-    found["rule"] = to_display_rules(found["rule"], found["face"])
-    return _table(rows.select(["dataset", "source_key", "clip_id"]).take(pc.list_parent_indices(lists)), found)
-
-
-def _derived(rows: pa.Table, window_frames: int, first_windows: SpansByClip) -> list[pa.Table]:
-    """Stretches of rows that have none: further windows, first windows, and the rest of each clip."""
-    clips = rows.filter(pc.is_null(rows["of_clip"]))
-    further = rows.filter(pc.is_valid(rows["of_clip"]))
-    t0_s = _floats(clips["t0_s"])
-    t1_s = _ends(clips)
-    of = _ints(pc.index_in(further["of_clip"], clips["clip_id"].combine_chunks()))
-    starts_s = _floats(further["t0_s"])
-    ends_s = np.fmax(starts_s, _floats(further["t1_s"]))
-    taken = [of[of >= 0], starts_s[of >= 0], ends_s[of >= 0]]
-
-    kept = _flags(pc.equal(clips["outcome"], "kept"))
-    first = np.flatnonzero(kept)
-    from_s, to_s, guessed = _first_windows(
-        clips, t0_s, t1_s, subtract_spans(t0_s, t1_s, *taken), window_frames, first_windows
+def _read_recorded_stretches(rows: pa.Table) -> pa.Table:
+    """Return the stretches that the ledger records. One that was recorded as kept gets its sample's current outcome."""
+    stretch_lists = rows["stretches"].combine_chunks()
+    stretches = pc.list_flatten(stretch_lists)
+    columns = {field.name: stretches.field(field.name) for field in STRETCHES_TYPE.value_type}
+    sample_rows = pc.index_in(columns["sample"], rows["clip_id"].combine_chunks(), skip_nulls=True)
+    current_outcomes = _get_outcome_columns(rows.select(_OUTCOME_COLUMNS).take(sample_rows))
+    was_kept = pc.equal(columns["outcome"], "kept")
+    current_outcomes["outcome"] = pc.fill_null(current_outcomes["outcome"], "unused")
+    current_outcomes["rule"] = pc.if_else(pc.is_null(sample_rows), REMOVED_REASON, current_outcomes["rule"])
+    columns |= {name: pc.if_else(was_kept, column, columns[name]) for name, column in current_outcomes.items()}
+    columns["rule"] = to_display_rules(columns["rule"], columns["face"])
+    return _make_stretch_table(
+        rows.select(["dataset", "source_key", "clip_id"]).take(pc.list_parent_indices(stretch_lists)), columns
     )
-    taken = [np.concatenate(pair) for pair in zip(taken, (first, from_s[first], to_s[first]), strict=True)]
-    of, start_s, end_s = subtract_spans(t0_s, t1_s, *taken)
-    unmeasured = np.flatnonzero(~kept & (t1_s <= t0_s))
-    of = np.append(of, unmeasured)
-    start_s = np.append(start_s, t0_s[unmeasured])
-    end_s = np.append(end_s, t0_s[unmeasured])
 
-    rest = clips.take(of)
-    firsts = clips.take(first)
-    lost = _verdicts(rest)
-    lost |= {
-        "outcome": pc.if_else(kept[of], "unused", lost["outcome"]),
-        # Every second of a clip with a lane was tried, so it has lost its stretches in a repack.
+
+def _derive_stretches(rows: pa.Table, window_frames: int, first_windows: SpansByClip) -> list[pa.Table]:
+    """Derive stretches for ledger rows that record none.
+
+    Returns:
+        Three tables: the further samples, the first sample of each kept clip, and the remaining time of each clip.
+    """
+    clips = rows.filter(pc.is_null(rows["of_clip"]))
+    further_samples = rows.filter(pc.is_valid(rows["of_clip"]))
+    t0_s = _to_floats(clips["t0_s"])
+    t1_s = _compute_clip_ends(clips)
+
+    # The rows of further samples record their time spans.
+    clip_indices = _to_ints(pc.index_in(further_samples["of_clip"], clips["clip_id"].combine_chunks()))
+    starts_s = _to_floats(further_samples["t0_s"])
+    ends_s = np.fmax(starts_s, _to_floats(further_samples["t1_s"]))
+    used_spans = [clip_indices[clip_indices >= 0], starts_s[clip_indices >= 0], ends_s[clip_indices >= 0]]
+
+    # Place the first sample of each kept clip.
+    is_kept = _to_flags(pc.equal(clips["outcome"], "kept"))
+    kept_indices = np.flatnonzero(is_kept)
+    from_s, to_s, is_estimated = _locate_first_windows(
+        clips, t0_s, t1_s, subtract_spans(t0_s, t1_s, *used_spans), window_frames, first_windows
+    )
+    used_spans = [
+        np.concatenate(pair)
+        for pair in zip(used_spans, (kept_indices, from_s[kept_indices], to_s[kept_indices]), strict=True)
+    ]
+
+    # The rest of each clip gets the clip's outcome, or is unused if the clip was kept. A clip of unknown length that
+    # was not kept gets an empty stretch.
+    clip_indices, start_s, end_s = subtract_spans(t0_s, t1_s, *used_spans)
+    unmeasured_indices = np.flatnonzero(~is_kept & (t1_s <= t0_s))
+    clip_indices = np.append(clip_indices, unmeasured_indices)
+    start_s = np.append(start_s, t0_s[unmeasured_indices])
+    end_s = np.append(end_s, t0_s[unmeasured_indices])
+
+    remainders = clips.take(clip_indices)
+    first_samples = clips.take(kept_indices)
+    remainder_columns = _get_outcome_columns(remainders)
+    remainder_columns |= {
+        "outcome": pc.if_else(is_kept[clip_indices], "unused", remainder_columns["outcome"]),
+        # If a clip has a lane, all its footage was tried, so it must have lost its stretches in a repack.
         "rule": pc.if_else(
-            kept[of], pc.if_else(pc.is_valid(rest["lane"]), REMOVED_REASON, NOT_CHOSEN_REASON), lost["rule"]
+            is_kept[clip_indices],
+            pc.if_else(pc.is_valid(remainders["lane"]), REMOVED_REASON, NOT_CHOSEN_REASON),
+            remainder_columns["rule"],
         ),
     }
-    faceless = _flags(pc.equal(rest["rule"], "no_face")) | np.isnan(_floats(rest["face_height_px"]))
-    windows = {"clip_id": further["of_clip"], "t0_s": starts_s, "t1_s": ends_s}
-    placed = {"t0_s": from_s[first], "t1_s": to_s[first], "estimated": guessed[first]}
+    is_faceless = _to_flags(pc.equal(remainders["rule"], "no_face")) | np.isnan(
+        _to_floats(remainders["face_height_px"])
+    )
+
+    further_columns = {"clip_id": further_samples["of_clip"], "t0_s": starts_s, "t1_s": ends_s}
+    first_columns = {"t0_s": from_s[kept_indices], "t1_s": to_s[kept_indices], "estimated": is_estimated[kept_indices]}
     return [
-        _table(further, _as_samples(further) | windows),
-        _table(firsts, _as_samples(firsts) | placed),
-        _table(rest, lost | {"t0_s": start_s, "t1_s": end_s, "lane": pa.array(np.zeros(len(of), int), mask=faceless)}),
+        _make_stretch_table(further_samples, _get_sample_columns(further_samples) | further_columns),
+        _make_stretch_table(first_samples, _get_sample_columns(first_samples) | first_columns),
+        _make_stretch_table(
+            remainders,
+            remainder_columns
+            | {"t0_s": start_s, "t1_s": end_s, "lane": pa.array(np.zeros(len(clip_indices), int), mask=is_faceless)},
+        ),
     ]
 
 
-def _ends(clips: pa.Table) -> Floats:
-    """When each clip ends: as measured, else as the manifest says, else at its start."""
-    t0_s, t1_s, fps = (_floats(clips[name]) for name in ("t0_s", "t1_s", "source_fps"))
-    measured_s = t0_s + _floats(clips["duration_s"]) + 1 / np.where(fps > 0, fps, np.inf)
+def _compute_clip_ends(clips: pa.Table) -> Floats:
+    """Return when each clip ends: the earlier of its measured end and the end in the manifest.
+
+    If neither is known, or the clip's span is not in its video, the clip's start is returned.
+    """
+    t0_s, t1_s, fps = (_to_floats(clips[name]) for name in ("t0_s", "t1_s", "source_fps"))
+    measured_s = t0_s + _to_floats(clips["duration_s"]) + 1 / np.where(fps > 0, fps, np.inf)
     end_s = np.fmin(measured_s, t1_s)
-    return np.where(np.isfinite(end_s) & ~_flags(pc.equal(clips["error"], "SpanError")), end_s, t0_s)
+    return np.where(np.isfinite(end_s) & ~_to_flags(pc.equal(clips["error"], "SpanError")), end_s, t0_s)
 
 
-def _first_windows(
+def _locate_first_windows(
     clips: pa.Table,
     t0_s: Floats,
     t1_s: Floats,
-    free: tuple[Ints, Floats, Floats],
+    free_spans: tuple[Ints, Floats, Floats],
     window_frames: int,
-    known: SpansByClip,
+    known_spans: SpansByClip,
 ) -> tuple[Floats, Floats, Flags]:
-    """Start and end of each clip's first window, and whether it is a guess: the start of the longest ``free`` span."""
-    frame_s = 1 / _floats(clips["analysis_fps"])
-    length_s = np.fmin(t1_s - t0_s, np.fmin(window_frames * frame_s, _floats(clips["single_run_s"]) + frame_s))
-    of, start_s, end_s = free
-    by_length = np.lexsort((start_s - end_s, of))
-    longest = by_length[np.unique(of[by_length], return_index=True)[1]]
+    """Return the start and end of each clip's first window, and whether that is an estimate.
+
+    A window without a known span is placed at the start of the clip's longest free interval, or earlier if the clip
+    would end too soon.
+
+    Args:
+        t0_s: The start of each clip.
+        t1_s: The end of each clip.
+        free_spans: The intervals that no further sample covers, as :func:`subtract_spans` returns them.
+    """
+    frame_s = 1 / _to_floats(clips["analysis_fps"])
+    length_s = np.fmin(t1_s - t0_s, np.fmin(window_frames * frame_s, _to_floats(clips["single_run_s"]) + frame_s))
+    clip_indices, start_s, end_s = free_spans
+    by_length = np.lexsort((start_s - end_s, clip_indices))
+    longest = by_length[np.unique(clip_indices[by_length], return_index=True)[1]]
     from_s = t0_s.copy()
-    from_s[of[longest]] = start_s[longest]
+    from_s[clip_indices[longest]] = start_s[longest]
     from_s = np.minimum(from_s, t1_s - length_s)
     to_s = from_s + length_s
-    guessed = t1_s - t0_s - length_s > frame_s
-    at = _ints(pc.index_in(clips["clip_id"], pa.array(list(known), pa.string())))
-    starts_s, ends_s = np.array([*known.values(), (np.nan, np.nan)])[at].T
-    # A span that is not in its clip has the times of a container that does not begin at 0.
-    read = (starts_s >= t0_s - frame_s) & (ends_s <= t1_s + 2 * frame_s)
-    from_s[read], to_s[read], guessed[read] = starts_s[read], ends_s[read], False
-    # Less than a frame is no stretch.
-    return np.where(from_s < t0_s + frame_s, t0_s, from_s), np.where(to_s > t1_s - frame_s, t1_s, to_s), guessed
+    is_estimated = t1_s - t0_s - length_s > frame_s
+
+    known_indices = _to_ints(pc.index_in(clips["clip_id"], pa.array(list(known_spans), pa.string())))
+    starts_s, ends_s = np.array([*known_spans.values(), (np.nan, np.nan)])[known_indices].T
+    # Ignore a known span that lies outside its clip. It has the timestamps of a container that does not start at 0.
+    is_known = (starts_s >= t0_s - frame_s) & (ends_s <= t1_s + 2 * frame_s)
+    from_s[is_known] = starts_s[is_known]
+    to_s[is_known] = ends_s[is_known]
+    is_estimated[is_known] = False
+    # Extend a window to the clip's edge if less than a frame would remain, which is too short for a stretch.
+    return np.where(from_s < t0_s + frame_s, t0_s, from_s), np.where(to_s > t1_s - frame_s, t1_s, to_s), is_estimated
 
 
-_VERDICT = ["outcome", "rule", "error", "value", "threshold"]
+_OUTCOME_COLUMNS = ["outcome", "rule", "error", "value", "threshold"]
 
 
-def _verdicts(rows: pa.Table) -> dict[str, pa.ChunkedArray]:
+def _get_outcome_columns(rows: pa.Table) -> dict[str, pa.ChunkedArray]:
+    """Return the outcome, rule, value and threshold of ledger rows. A row without a rule gets its error as the rule."""
     return {name: rows[name] for name in ("outcome", "value", "threshold")} | {
         "rule": pc.coalesce(rows["rule"], rows["error"])
     }
 
 
-def _as_samples(rows: pa.Table) -> dict[str, pa.ChunkedArray]:
-    return _verdicts(rows) | {"sample": rows["clip_id"], "lane": pc.fill_null(rows["lane"], 0)}
+def _get_sample_columns(rows: pa.Table) -> dict[str, pa.ChunkedArray]:
+    """Return the stretch columns for ledger rows that stand for samples: their outcome, sample id and lane."""
+    return _get_outcome_columns(rows) | {"sample": rows["clip_id"], "lane": pc.fill_null(rows["lane"], 0)}
 
 
-def _table(rows: pa.Table, columns: Mapping[str, object]) -> pa.Table:
-    """A table of :data:`SCHEMA` with these ``columns``, and the source and clip of ``rows``."""
-    known = {name: rows[name] for name in ("dataset", "source_key", "clip_id")}
-    known |= {"estimated": np.zeros(len(rows), bool), **columns}
-    return pa.table({each.name: known.get(each.name, pa.nulls(len(rows), each.type)) for each in SCHEMA}).cast(SCHEMA)
+def _make_stretch_table(rows: pa.Table, columns: Mapping[str, object]) -> pa.Table:
+    """Build a table of :data:`SCHEMA` from the given columns, and the source and clip ids of ``rows``.
+
+    ``estimated`` defaults to False, and other missing columns to null.
+    """
+    all_columns = {name: rows[name] for name in ("dataset", "source_key", "clip_id")}
+    all_columns |= {"estimated": np.zeros(len(rows), bool), **columns}
+    return pa.table(
+        {field.name: all_columns.get(field.name, pa.nulls(len(rows), field.type)) for field in SCHEMA}
+    ).cast(SCHEMA)
 
 
-def _floats(column: pa.ChunkedArray) -> Floats:
+def _to_floats(column: pa.ChunkedArray) -> Floats:
+    """Convert a column to float64, with NaN for null."""
     return np.asarray(column.to_numpy(), np.float64)
 
 
-def _ints(column: pa.ChunkedArray) -> Ints:
-    """With -1 for null."""
+def _to_ints(column: pa.ChunkedArray) -> Ints:
+    """Convert a column to int64, with -1 for null."""
     return np.asarray(pc.fill_null(column, -1).to_numpy(), np.int64)
 
 
-def _flags(column: pa.ChunkedArray) -> Flags:
+def _to_flags(column: pa.ChunkedArray) -> Flags:
+    """Convert a column to bool, with False for null."""
     return np.asarray(pc.fill_null(column, False).to_numpy(), bool)
 
 
-def _numbers(names: pa.ChunkedArray) -> Ints:
-    return _ints(names.combine_chunks().dictionary_encode(null_encoding="encode").indices)
+def _factorize(names: pa.ChunkedArray) -> Ints:
+    """Number the distinct strings of a column from 0, and return the number of each row."""
+    return _to_ints(names.combine_chunks().dictionary_encode(null_encoding="encode").indices)
