@@ -1,1 +1,4 @@
-"""Makes the damaged blocks of a dataset again, from the footage."""
+"""Rebuild the damaged blocks of a dataset from the original footage.
+
+A *block* is a group of consecutive clips whose results are written together.
+"""

@@ -1,4 +1,13 @@
-"""Decides the clips of damaged blocks again. The dataset changes only when the new blocks are known to lack nothing."""
+"""Rebuild damaged blocks by curating their clips again.
+
+A *block* is a group of consecutive clips whose results are written together, and its number is called its *part*. The
+new blocks are first written to the dataset's ``next/`` folder. They replace the damaged ones only once it is known that
+no samples were lost to missing or changed footage.
+
+The *manifest* lists the input clips, and the *ledger* holds the per-clip results, in one *fragment* per block. A
+*layer* is a group of sample fields with its own files. The *lease* is the lock that keeps other writers out of the
+dataset.
+"""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -34,6 +43,7 @@ from faceloom.storage.transfers import current
 from faceloom.weights.node_models import bring_to_node
 
 _NAMED = 10
+"""The maximum number of blocks or sources that a message lists."""
 
 
 def repair_blocks(
@@ -44,29 +54,37 @@ def repair_blocks(
     address: str | None,
     report: Callable[[Progress], None],
 ) -> list[str]:
-    """Make these damaged ``parts`` again, on the cluster at ``address``. Returns lines that tell of it.
+    """Rebuild some damaged blocks of a dataset from the footage, and return the lines to report to the user.
 
-    ``manifests`` are searched for the clips of a block without a ledger fragment. Raises :class:`UserError` that names the
-    sources which are lacking, and for other settings than the dataset's.
+    Args:
+        manifests: Searched for the clips of blocks that have lost their ledger fragment, and for files that have moved.
+        address: The address of the Ray cluster.
+        report: Called with the progress.
+
+    Raises:
+        UserError: If sources are lacking, which the message names, or if the settings differ from the dataset's.
     """
     record = DatasetRecord.load(root)
     fetch_large_models(config := with_measures(as_begun(config, record.config)))
     if _compute_fingerprints(config) != record.fingerprints:
         raise UserError(f"{root} is damaged, and was made with other settings; run the command that made it")
+
     blocks = load_damaged_blocks(root, parts, config, manifests)
-    _refuse_lacking(root, {name for block in blocks.values() for name in block.find_missing_sources()})
+    _raise_if_sources_lacking(root, {name for block in blocks.values() for name in block.find_missing_sources()})
+
     if any(block.clips for block in blocks.values()):
         bring_to_node(weights(config))
         write_manifest(
-            chain.from_iterable(each.clips for each in blocks.values()), file := current().scratch.file(".parquet")
+            chain.from_iterable(block.clips for block in blocks.values()), file := current().scratch.file(".parquet")
         )
-        done = frozenset(range(record.manifest.blocks)) - {*parts}
+        intact_parts = frozenset(range(record.manifest.blocks)) - {*parts}
         all_statistics = record.config["run"]["all_statistics"]
-        plan = CurationPlan(config, open_manifest(file), root, None, all_statistics, record, done, ())
-        _Replayer(plan, pool_sizes(config.run, connect(address), config), report, blocks).run()
+        plan = CurationPlan(config, open_manifest(file), root, None, all_statistics, record, intact_parts, ())
+        _RepairRunner(plan, pool_sizes(config.run, connect(address), config), report, blocks).run()
     else:
         with lease_for_writing(root, "curate"):
-            _replace(root, record, blocks, lambda: None)
+            _rebuild_and_swap(root, record, blocks, lambda: None)
+
     lines = [f"repaired {format_block_list(parts)} from the footage"]
     if DatasetRecord.load(root) != record:
         lines.append("note: the result has other bytes than before, so the dataset has a new checksum")
@@ -79,20 +97,23 @@ def repair_blocks(
 
 
 def empty_damaged_blocks(root: Path) -> list[int]:
-    """Empty the damaged blocks, and return them. A later run takes their clips for new ones. The caller holds the lease."""
+    """Replace the damaged blocks of a dataset with empty ones, and return their part numbers.
+
+    A later run treats their clips as new. The caller must hold the lease.
+    """
     if parts := find_damaged_blocks(root, thorough=True):
-        _prepare_empty(root, record := DatasetRecord.load(root), parts)
+        _prepare_empty_blocks(root, record := DatasetRecord.load(root), parts)
         swap_blocks(root, record, parts)
     return parts
 
 
 def format_block_list(parts: Sequence[int]) -> str:
-    """Such as "2 blocks (0, 7)"."""
-    return f"{pluralize(len(parts), 'block')} ({_abridge([*map(str, parts)])})"
+    """Format part numbers for a message, such as "2 blocks (0, 7)"."""
+    return f"{pluralize(len(parts), 'block')} ({_join_abridged([*map(str, parts)])})"
 
 
-class _Replayer(Runner):
-    """Writes its blocks into ``next/``, under the lease of the dataset."""
+class _RepairRunner(Runner):
+    """A curation run that processes only the clips of damaged blocks, and writes to ``next/`` under the dataset's lease."""
 
     def __init__(
         self,
@@ -101,36 +122,52 @@ class _Replayer(Runner):
         report: Callable[[Progress], None],
         blocks: Mapping[int, DamagedBlock],
     ) -> None:
-        cuts = dict(chain.from_iterable(each.list_cuts(plan.out) for each in blocks.values()))
+        cuts = dict(chain.from_iterable(block.list_cuts(plan.out) for block in blocks.values()))
         super().__init__(plan, sizes, report, ReusableAnalysis.from_cuts(cuts) if cuts else None)
         self._root = plan.out
         self._damaged = blocks
         self._plan = replace(plan, out=plan.out / NEXT_FOLDER)
 
     def _run(self) -> None:
-        _replace(self._root, self._plan.record, self._damaged, self._process_blocks)
+        """Rebuild the damaged blocks, and swap them into the dataset."""
+        _rebuild_and_swap(self._root, self._plan.record, self._damaged, self._process_blocks)
 
     def _blocks(self) -> Iterator[tuple[int, list[Clip]]]:
+        """Return the part number and the clips of each damaged block that has clips to curate."""
         return ((part, block.clips) for part, block in self._damaged.items() if block.clips)
 
 
-def _replace(root: Path, record: DatasetRecord, blocks: Mapping[int, DamagedBlock], decide: Callable[[], None]) -> None:
+def _rebuild_and_swap(
+    root: Path, record: DatasetRecord, blocks: Mapping[int, DamagedBlock], curate_clips: Callable[[], None]
+) -> None:
+    """Write the new blocks to ``next/``, and swap them in unless samples were lost. The caller must hold the lease.
+
+    Args:
+        record: The dataset's record at the time when the repair was planned.
+        curate_clips: Writes the blocks that have clips. The others are written here, as empty blocks.
+
+    Raises:
+        UserError: If the dataset has changed meanwhile, or if sources are lacking.
+    """
     if DatasetRecord.load(root) != record:
         raise UserError(f"{root} has changed since its repair was planned; run the same command again")
-    _prepare_empty(root, record, [part for part, block in blocks.items() if not block.clips])
-    decide()
-    seen = read_sources(root)
-    if lacking := {
+
+    _prepare_empty_blocks(root, record, [part for part, block in blocks.items() if not block.clips])
+    curate_clips()
+
+    recorded_sources = read_sources(root)
+    if lacking_sources := {
         name
-        for part, each in blocks.items()
-        for name in each.find_sources_with_lost_samples(read_prepared_outcomes(root, part), seen)
+        for part, block in blocks.items()
+        for name in block.find_sources_with_lost_samples(read_prepared_outcomes(root, part), recorded_sources)
     }:
         discard_prepared(root)
-    _refuse_lacking(root, lacking)
+    _raise_if_sources_lacking(root, lacking_sources)
     swap_blocks(root, record, list(blocks))
 
 
-def _prepare_empty(root: Path, record: DatasetRecord, parts: Sequence[int]) -> None:
+def _prepare_empty_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> None:
+    """Discard the blocks that were prepared earlier, and write an empty block to ``next/`` for each of ``parts``."""
     discard_prepared(root)
     prepared = root / NEXT_FOLDER
     config = recorded_config(record.config)
@@ -141,14 +178,17 @@ def _prepare_empty(root: Path, record: DatasetRecord, parts: Sequence[int]) -> N
         write_fragment(prepared, part, [], record.config_fingerprint, own_statistics(config), own_texts(config))
 
 
-def _refuse_lacking(root: Path, sources: set[str]) -> None:
+def _raise_if_sources_lacking(root: Path, sources: set[str]) -> None:
+    """Raise a :class:`UserError` that names the lacking sources and says what to do, if there are any."""
     if sources:
         raise UserError(
-            f"{root} is damaged, and its repair lacks {_abridge(sorted(map(_escape_unprintable, sources)))} (missing, changed, "
-            "unreadable or partly taken down); put the footage back or restore a backup, and run this again; to go on "
-            f"without these samples, first run: faceloom verify {quote_path(root)} --forget {SHARD_FOLDER}"
+            f"{root} is damaged, and its repair lacks {_join_abridged(sorted(map(_escape_unprintable, sources)))} "
+            "(missing, changed, unreadable or partly taken down); put the footage back or restore a backup, and run this "
+            "again; to go on without these samples, first run: "
+            f"faceloom verify {quote_path(root)} --forget {SHARD_FOLDER}"
         )
 
 
-def _abridge(names: Sequence[str]) -> str:
+def _join_abridged(names: Sequence[str]) -> str:
+    """Join the first few names with commas, and say how many more there are."""
     return ", ".join(names[:_NAMED]) + (f" and {len(names) - _NAMED:,} more" if names[_NAMED:] else "")
