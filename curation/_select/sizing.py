@@ -80,7 +80,7 @@ def frame_subject(
 
 
 def blame_enlargement(framed: SubjectCrop, export: ExportConfig, config: CurationConfig) -> SubjectCrop:
-    """Replace a failing crop with a tighter one that fails only because it exceeds ``crop.max_upscale``, if there is one.
+    """Replace a failing crop with one that fails only because it exceeds ``crop.max_upscale``, if a suitable one exists.
 
     The replacement is rejected too, but its reason names the limit that the user could raise to keep the window.
     Otherwise ``framed`` is returned, as it is whenever it passes or was not found by ``crop.search``.
