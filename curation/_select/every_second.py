@@ -83,8 +83,8 @@ def tile_shot(
 def select_every_second(clip: Clip, lanes: Sequence[TiledLane], config: CurationConfig) -> WindowSelection:
     """Combine the tiled lanes of a clip into its selection: the windows that become samples, and the stretches.
 
-    The first sample keeps the clip's own id. If no window was accepted, the clip is rejected by the rule that rejected
-    the most frames.
+    The first sample keeps the clip's own id. If there is no sample, the clip is rejected by the rule that
+    :func:`_find_main_rejection` picks.
 
     Args:
         lanes: All lanes of the clip, in chronological order.
