@@ -1,4 +1,15 @@
-"""A dataset folder: the names of its files, and ``dataset.json``, the record that lists and identifies them."""
+"""Define the file names in a dataset folder, and ``dataset.json``, the record that lists and identifies the files.
+
+Terms:
+
+- The *manifest* is the list of clips from which a dataset is made. A *block* is a run of consecutive clips that are
+  committed together, and a *part* is the set of files of one block. Both have the same number.
+- A *layer* is a group of sample fields with its own tars, one per part. Curation writes the *base* layer.
+- The *ledger* is the table of per-clip results. It is stored as one Parquet *fragment* per block.
+- A *revision* processes some clips again, and its new ledger rows *replace* their old ones.
+- A *takedown* removes footage or a person from a finished dataset.
+- A *repack* copies the samples of a dataset into new tars.
+"""
 
 import hashlib
 from collections.abc import Mapping
@@ -20,45 +31,55 @@ from faceloom.storage.location import AnyPath, location
 
 RECORD_NAME = "dataset.json"
 NEXT_RECORD_NAME = "dataset.next.json"
-"""The record of a run that adds clips to a complete dataset. It replaces ``dataset.json``, which readers use, at the end."""
+"""The record of a run that adds clips to a complete dataset. Readers keep using ``dataset.json`` until the run ends and
+replaces it with this record.
+"""
 SHARD_FOLDER = "shards"
 LEDGER_FOLDER = "ledger"
 _TELEMETRY_FOLDER = "telemetry"
 _LENGTHS_NAME = "lengths.npy"
+"""The clip lengths that were used to plan the curation run."""
 _PRECUT_FOLDER = "clips-in-progress"
+"""Holds export clips that were cut during curation, until the export moves them into place."""
 TRIAL_FOLDER = "trial"
-"""A dataset within the dataset, of a few clips by which the cost of a run is estimated. It is deleted afterwards."""
+"""A nested dataset of a few clips, from which the cost of a run is estimated. It is deleted afterwards."""
 
 
 def part_name(part: int) -> str:
-    """The stem shared by all files of one manifest block, ``part-00042``."""
+    """Return the stem that all files of one part share, such as ``part-00042``."""
     return f"part-{part:05d}"
 
 
 def tar_path(root: AnyPath, part: int, layer: str = BASE_LAYER) -> Path:
-    """The tar that holds one layer of the kept clips of manifest block ``part``."""
+    """Return the path of the tar that holds one layer of the samples of ``part``."""
     root = location(root)
     return root / SHARD_FOLDER / f"{part_name(part)}.{layer}.tar"
 
 
 def index_path(root: AnyPath, part: int, layer: str = BASE_LAYER) -> Path:
-    """The index of :func:`tar_path`."""
+    """Return the path of the Parquet index for the tar of one part and layer."""
     root = location(root)
     return root / SHARD_FOLDER / f"{part_name(part)}.{layer}.parquet"
 
 
 def ledger_path(root: AnyPath, part: int) -> Path:
-    """The ledger fragment of manifest block ``part``. It is written last, so its presence commits the block."""
+    """Return the path of the ledger fragment of ``part``. It is written last, so its presence commits the block."""
     root = location(root)
     return root / LEDGER_FOLDER / f"{part_name(part)}.parquet"
 
 
 Sha256 = Annotated[str, StringConstraints(pattern=r"^[0-9a-f]{64}$")]
-"""In hex. Caches use it as a file name, so no other text is allowed."""
+"""A sha256 in hexadecimal. Caches use it as a file name, so no other text is allowed."""
 
 
 class LayerFile(Record):
-    """One tar and its index, as listed in ``dataset.json``. ``file`` is relative to the dataset folder, and inside it."""
+    """One tar and its index, as a dataset's or a layer's record lists them.
+
+    Attributes:
+        file: The path of the tar, relative to the dataset folder. It cannot point outside that folder.
+        samples: The number of samples in the tar.
+        bytes: The size of the tar.
+    """
 
     part: int
     layer: str
@@ -70,11 +91,19 @@ class LayerFile(Record):
 
 
 class ManifestSummary(Record):
-    """The manifest that a dataset was made from: ``clips`` rows, in ``blocks`` blocks of ``block_clips`` rows.
+    """The size of the manifest that a dataset was made from, and its division into blocks.
 
-    The last block may have fewer. If clips were added to the dataset, ``clips`` and ``blocks`` are those of all manifests
-    together, ``sha256`` is that of the last one, and ``earlier`` has the number of rows in each block made from the others.
-    If blocks were sized by the length of their clips, ``sizes`` has the number of rows in each of the last manifest's.
+    A dataset to which clips were added has had several manifests.
+
+    Attributes:
+        sha256: The digest of the latest manifest.
+        clips: The number of rows in all manifests together.
+        blocks: The number of blocks of all manifests together.
+        block_clips: The number of rows per block of the latest manifest, unless ``sizes`` is set. The last block may
+            have fewer.
+        earlier: The number of rows in each block that was made from an earlier manifest.
+        sizes: The number of rows in each block of the latest manifest, if blocks were sized by the duration of their
+            clips. Otherwise it is empty.
     """
 
     sha256: str
@@ -86,44 +115,52 @@ class ManifestSummary(Record):
 
     @classmethod
     def of(cls, sha256: str, clips: int, block_clips: int, earlier: tuple[int, ...] = ()) -> "ManifestSummary":
-        """The summary of a manifest that has ``clips`` rows besides those in the blocks of ``earlier`` ones."""
-        total = clips + sum(earlier)
-        summary = cls(sha256=sha256, clips=total, blocks=0, block_clips=block_clips, earlier=earlier)
+        """Create the summary of a manifest that is divided into blocks of ``block_clips`` rows.
+
+        Args:
+            clips: The number of rows that are not in the blocks of earlier manifests.
+            earlier: The number of rows in each block of the earlier manifests.
+        """
+        total_clips = clips + sum(earlier)
+        summary = cls(sha256=sha256, clips=total_clips, blocks=0, block_clips=block_clips, earlier=earlier)
         return summary.model_copy(update={"blocks": summary.blocks_of_clips})
 
     @property
     def blocks_of_clips(self) -> int:
-        """The number of blocks that the clips make."""
+        """The number of blocks that follows from the row counts. In a valid record it equals ``blocks``."""
         if self.sizes:
             return len(self.earlier) + len(self.sizes)
         return len(self.earlier) + -(-(self.clips - sum(self.earlier)) // self.block_clips)
 
     def block_rows(self, block: int) -> int:
-        """The number of manifest rows in ``block``."""
+        """Return the number of manifest rows in ``block``."""
         if block < len(self.earlier):
             return self.earlier[block]
         if self.sizes:
             return self.sizes[block - len(self.earlier)]
-        before = sum(self.earlier) + (block - len(self.earlier)) * self.block_clips
-        return min(self.block_clips, self.clips - before)
+        rows_before = sum(self.earlier) + (block - len(self.earlier)) * self.block_clips
+        return min(self.block_clips, self.clips - rows_before)
 
 
 class _Revision(Record):
-    """Clips that are decided again, in new blocks and under new ids. Their earlier rows stay, but do not count."""
+    """A set of clips that were processed again, in new blocks and under new ids.
+
+    Their earlier ledger rows stay in the files, but no longer count.
+    """
 
     sources: tuple[str, ...] = ()
-    """The hashes of the sources whose clips are all decided again."""
+    """The hashes of the source videos whose clips are all processed again."""
     clips: tuple[str, ...] = ()
-    """Other clips that are decided again, by the ids that they have without a revision."""
+    """Other clips that are processed again, by the ids that they have without a revision."""
     replaced: tuple[str, ...] = ()
-    """The ids of the ledger's rows that no longer count, further windows included."""
+    """The ids of the ledger rows that no longer count, including the rows of a clip's additional samples."""
     parts: tuple[int, ...] = ()
-    """The blocks of these rows."""
+    """The blocks that contain the replaced rows."""
     recut: bool = Field(False, exclude_if=lambda recut: not recut)
-    """Whether only the cuts of reviewers have changed, and not the footage."""
+    """Whether only the reviewers' cuts have changed, and not the footage."""
 
     def without_rows(self, rows: set[str]) -> "_Revision":
-        """The revision that does not replace these ``rows``."""
+        """Return this revision with the ids in ``rows`` removed from ``replaced``."""
         return (
             self.model_copy(update={"replaced": tuple(row for row in self.replaced if row not in rows)})
             if rows
@@ -135,7 +172,12 @@ _Cause = Literal["growth", "revision", "cut", "takedown", "repair", "labels", "r
 
 
 class _Change(Record):
-    """A change of a complete dataset, with the numbers of stored ``samples`` and ``replaced`` rows that it added."""
+    """One change to a complete dataset.
+
+    Attributes:
+        samples: The change in the number of stored samples, which is negative if samples were removed.
+        replaced: The change in the number of replaced ledger rows. It is 0 for a takedown.
+    """
 
     cause: _Cause
     samples: int
@@ -143,36 +185,49 @@ class _Change(Record):
 
 
 class _RewrittenPart(Record):
-    """One layer of a part that a takedown wrote again. ``ledger`` is the sha256 that its fragment had."""
+    """One layer of a part that a takedown or a repair has rewritten.
+
+    Attributes:
+        ledger: The sha256 that the part's ledger fragment had before.
+    """
 
     part: int
     layer: str
     ledger: Sha256
     tars: tuple[LayerFile, ...] = ()
-    """The old tar and the new one, if it lost samples."""
+    """The old tar and the new one. It is empty if the tar lost no samples."""
     rows: Mapping[str, int] = Field({})
-    """Where these were in the old tar, by the hashes of their ids."""
+    """Maps the hashed id of each removed sample to its position in the old tar."""
 
 
 class _TakedownEntry(Record):
-    """What begun readers need to go on after a takedown. ``base`` is the checksum that the dataset had before it."""
+    """What a reader that started before a takedown needs in order to continue after it.
+
+    A repair that removes samples adds such an entry too.
+
+    Attributes:
+        base: The checksum that the dataset had before the takedown.
+    """
 
     base: str
     rewritten: tuple[_RewrittenPart, ...]
     doubtful: tuple[str, ...]
-    """The hashes of the samples that stay, but may show the person."""
+    """The hashed ids of the samples that stay in the dataset, but may show the removed person."""
 
     @staticmethod
     def hash_id(clip: str) -> str:
-        """Stands for a clip id, which must not stay in the dataset."""
+        """Return the hash that is stored in place of a clip id, because the id itself must not stay in the dataset."""
         return hashlib.blake2b(clip.encode(), digest_size=8, person=b"removed").hexdigest()
 
 
 class DatasetRecord(SealedRecord):
-    """``dataset.json``. Its checksum identifies a complete dataset, including the bytes of its tars.
+    """The content of ``dataset.json``. Its checksum identifies a complete dataset, including the bytes of its tars.
 
-    ``fingerprints`` maps a group of fields to a sha256. It identifies the weights, configuration and revision of the code
-    (:mod:`faceloom.revisions`) that made them.
+    Attributes:
+        complete: Whether the run that makes the dataset has finished.
+        fingerprints: Maps a group of sample fields to a sha256 that identifies the weights, the configuration and the
+            revision of the code (:mod:`faceloom.revisions`) that made them.
+        shards: The tars of the base layer.
     """
 
     complete: bool
@@ -183,19 +238,25 @@ class DatasetRecord(SealedRecord):
     manifest: ManifestSummary
     shards: tuple[LayerFile, ...] = ()
     ledger: tuple[str, ...] = ()
-    """The sha256 of each block's ledger fragment, by block; empty until the run is complete."""
+    """The sha256 of each block's ledger fragment, in block order. It is empty until the run is complete."""
     continues: tuple[str, ...] = Field((), exclude_if=lambda continues: not continues)
-    """The checksums that the dataset had before clips were added to it or taken down. What was made of its parts is valid."""
+    """The checksums that the dataset had before clips were added or taken down, oldest first. What was derived from its
+    parts at that time remains valid.
+    """
     grown_from: Mapping[str, int] = Field({}, exclude_if=lambda grown_from: not grown_from)
-    """For each of ``continues`` whose blocks only ``removals`` have changed, their number. A run from then reads these."""
+    """Maps an earlier checksum to the number of blocks that the dataset had then. A training run that began then keeps
+    reading these blocks. A checksum is listed only if nothing but ``removals`` has changed its blocks since.
+    """
     removals: tuple[_TakedownEntry, ...] = Field((), exclude_if=lambda removals: not removals)
     """The takedowns, oldest first. Released versions recorded none."""
     has_next: bool = Field(False, exclude_if=lambda has_next: not has_next)
-    """Whether the files in ``next/`` count in place of those with the same names: ``_format/replacing.py``."""
+    """Whether the files in ``next/`` take precedence over those with the same names. See
+    :mod:`faceloom.storage._replacing`.
+    """
     revisions: tuple[_Revision, ...] = Field((), exclude_if=lambda revisions: not revisions)
-    """What was decided again, oldest first."""
+    """The sets of clips that were processed again, oldest first."""
     unlisted: _Revision | None = Field(None, exclude_if=lambda unlisted: unlisted is None)
-    """The rows that their list of clips no longer has. They count as replaced until they are listed again."""
+    """The ledger rows whose clips were removed from their manifest. They count as replaced until they are listed again."""
     restored: tuple[str, ...] = Field((), exclude_if=lambda restored: not restored)
     """The ids of replaced rows that count again."""
     history: tuple[_Change, ...] = Field((), exclude_if=lambda history: not history)
@@ -203,69 +264,82 @@ class DatasetRecord(SealedRecord):
 
     @property
     def _id(self) -> str:
-        """The start of the checksum that the dataset had when it was first complete. It lasts through all changes."""
+        """A lasting id of the dataset: the first 16 digits of the checksum that it had when it was first complete."""
         return (self.continues[0] if self.continues else self.checksum)[:16]
 
     @property
     def _checksum_before_history(self) -> str | None:
-        """The checksum that the dataset had before the first change in ``history``; None without one."""
+        """The checksum that the dataset had before the first change in ``history``, or None if no change is recorded."""
         return self.continues[-len(self.history) :][0] if self.history and self.continues else None
 
     @property
     def _replacements(self) -> list[_Revision]:
-        """What does not count: the revisions without the ``restored`` rows, and last the ``unlisted`` rows."""
-        back = set(self.restored)
-        return [*(each.without_rows(back) for each in self.revisions), *filter(None, [self.unlisted])]
+        """The revisions without their ``restored`` rows, followed by ``unlisted``. Together they name the replaced rows."""
+        restored_ids = set(self.restored)
+        return [*(revision.without_rows(restored_ids) for revision in self.revisions), *filter(None, [self.unlisted])]
 
-    def _with_history_from(self, before: "DatasetRecord", cause: _Cause) -> "DatasetRecord":
-        """The same record with the history of ``before``, and with the change since."""
-        if not before.complete:
+    def _with_history_from(self, previous: "DatasetRecord", cause: _Cause) -> "DatasetRecord":
+        """Return a copy of this record with the history and takedowns of ``previous``, plus the change made since.
+
+        If ``previous`` is incomplete, this record is returned unchanged.
+        """
+        if not previous.complete:
             return self
-        samples = sum(file.samples for file in self.shards) - sum(file.samples for file in before.shards)
-        now, was = ({row for each in record._replacements for row in each.replaced} for record in (self, before))
-        replaced = 0 if cause == "takedown" else len(now) - len(was)
-        change = _Change(cause=cause, samples=samples, replaced=replaced)
-        return self.model_copy(update={"history": (*before.history, change), "removals": before.removals})
+        num_added_samples = sum(file.samples for file in self.shards) - sum(file.samples for file in previous.shards)
+        replaced_now, replaced_before = (
+            {row for revision in record._replacements for row in revision.replaced} for record in (self, previous)
+        )
+        num_newly_replaced = 0 if cause == "takedown" else len(replaced_now) - len(replaced_before)
+        change = _Change(cause=cause, samples=num_added_samples, replaced=num_newly_replaced)
+        return self.model_copy(update={"history": (*previous.history, change), "removals": previous.removals})
 
     @property
     def repacked(self) -> bool:
-        """Whether ``faceloom shards repack`` made the dataset. If so, its parts are not blocks of a manifest."""
+        """Whether ``faceloom shards repack`` made the dataset. If so, its parts are not the blocks of a manifest."""
         return "repacked_from" in self.config
 
     @property
     def _has_labels(self) -> bool:
-        """Whether a repack for training has put captions and people into the tars."""
+        """Whether this dataset descends from a repack for training, which stores captions and people in the tars."""
         origin = self.config.get("repacked_from")
         while origin and origin.get("scope") != "training":
             origin = origin.get("repacked_from")
         return bool(origin)
 
     def save(self, root: AnyPath, name: str = RECORD_NAME) -> None:
-        """Write ``root/dataset.json`` atomically."""
+        """Write the record atomically to the file ``name`` in the dataset folder ``root``."""
         self.write(location(root) / name)
 
     def _commit_prepared_files(self, root: Path) -> None:
-        """Replace this record and other files of ``root`` by the prepared ones. From the first write on, these count."""
+        """Replace ``dataset.json`` and other files of ``root`` with those that were prepared in ``next/``.
+
+        This record is first saved with ``has_next`` set. From that write on, the prepared files are the valid ones.
+        """
         self.model_copy(update={"has_next": True}).save(root)
         put_in_place(root, RECORD_NAME)
         discard_prepared(root)
 
     def in_work(self, root: AnyPath) -> "DatasetRecord":
-        """The record of the run that adds clips to this dataset, which is at ``root``; without such a run, this record.
+        """Return the record of an unfinished run that adds clips to the dataset, or this record if there is no such run.
 
-        Raises :class:`UserError` like :meth:`load`.
+        Raises:
+            UserError: If that run's record, ``dataset.next.json``, exists but cannot be loaded.
         """
         root = location(root)
         if not self.complete or not (root / NEXT_RECORD_NAME).exists():
             return self
-        latest = self.load(root, NEXT_RECORD_NAME)
-        # A run that ended just before it could remove its own record is complete, whatever has changed since.
-        is_past = bool(latest.continues) and latest.continues[-1] in self.continues
-        return self if is_past or latest.manifest == self.manifest else latest
+        next_record = self.load(root, NEXT_RECORD_NAME)
+        # A run may have finished without removing its own record. Ignore that record, whatever has changed since.
+        is_superseded = bool(next_record.continues) and next_record.continues[-1] in self.continues
+        return self if is_superseded or next_record.manifest == self.manifest else next_record
 
     @classmethod
     def load_complete(cls, root: AnyPath) -> "DatasetRecord":
-        """Like :meth:`load`. Also raises :class:`UserError` if the dataset is not complete."""
+        """Read the ``dataset.json`` of a finished dataset.
+
+        Raises:
+            UserError: If the record cannot be loaded, or the dataset is not complete.
+        """
         root = location(root)
         record = cls.load(root)
         if not record.complete:
@@ -275,9 +349,12 @@ class DatasetRecord(SealedRecord):
     @classmethod
     @cacheable_read
     def load(cls, root: AnyPath, name: str = RECORD_NAME) -> "DatasetRecord":
-        """Read ``root/dataset.json``. If files of the dataset were being replaced when that was interrupted, finish it.
+        """Read the record ``name`` of the dataset ``root``, and finish any interrupted replacement of the dataset's
+        files.
 
-        Raises :class:`UserError` if it is missing, has another schema version, or was changed after it was written.
+        Raises:
+            UserError: If the record is missing, has another schema version, or was changed after it was written, or if
+                an interrupted replacement cannot be finished.
         """
         root = location(root)
         path = root / name
@@ -289,6 +366,8 @@ class DatasetRecord(SealedRecord):
                 if isinstance(error, FileNotFoundError) and (root / "dataset" / name).is_file():
                     remedy = f"it holds a build, so give {root / 'dataset'}"
             raise UserError(f"no readable dataset at {root}: {path}: {error.strerror}; {remedy}") from None
+
+        # Parsed records are cached, so give the caller its own copies of these mutable mappings.
         record = cls._parse(data, path)
         record = record.model_copy(update=deepcopy({"config": record.config, "fingerprints": record.fingerprints}))
         if not record.has_next:
@@ -301,5 +380,8 @@ class DatasetRecord(SealedRecord):
     @classmethod
     @lru_cache(maxsize=4)
     def _parse(cls, data: bytes, path: Path) -> "DatasetRecord":
-        """A record lists every block, and each step of a build loads it."""
+        """Parse and check the bytes of a record.
+
+        The result is cached, because a record lists every block and each step of a build loads it.
+        """
         return cls.from_bytes(data, path, "delete it and run the same `build` or `curate` command again to rebuild it")

@@ -1,4 +1,8 @@
-"""The index of a tar: where each field of each sample is, so that it can be read without the rest."""
+"""Write and read the index of a tar, which lets a reader fetch one field of one sample without reading the rest.
+
+The index is a Parquet file beside the tar. It has one row per tar member, with the member's position and its crc32c. A
+dataset has one tar for each *part* (a block of consecutive clips) and *layer* (a group of sample fields).
+"""
 
 import hashlib
 import io
@@ -28,19 +32,24 @@ INDEX_SCHEMA = pa.schema(
         pa.field("crc32c", pa.uint32(), nullable=False),
     ]
 )
-_METADATA = "faceloom."
+_METADATA_PREFIX = "faceloom."
 
 
 class DamageError(Exception):
-    """A file of a dataset is not as it was written. The message names the file and, if known, the member."""
+    """A file of a dataset is missing, or is not as it was written. The message names the file and, if known, the member."""
 
 
 @dataclass(frozen=True)
 class Entry:
-    """One member of a tar: field ``field`` of sample number ``sample``, whose clip id is ``key``.
+    """The index row for one member of a tar, which is one field of one sample.
 
-    ``offset`` and ``nbytes`` delimit the member's data in the tar. ``dtype`` and ``shape`` are those of an array,
-    otherwise ``None``. An array's numbers are the last ``prod(shape) * itemsize`` bytes of the member.
+    Attributes:
+        sample: The position of the sample in the tar.
+        key: The sample's clip id.
+        offset: The position of the member's data in the tar, in bytes.
+        nbytes: The size of the member's data. An array's values are its last ``prod(shape) * itemsize`` bytes.
+        dtype: The type of an array, or None for other files.
+        shape: The shape of an array, or None for other files.
     """
 
     sample: int
@@ -60,7 +69,7 @@ class Entry:
 
 @dataclass(frozen=True)
 class LayerIndex:
-    """All entries of one tar, in the order of its members, and the tar's size and digest."""
+    """The index of one tar: its entries in the order of its members, and the tar's size and digest."""
 
     layer: str
     schema_version: int
@@ -75,12 +84,13 @@ class LayerIndex:
         return tuple(dict.fromkeys(entry.key for entry in self.entries))
 
     @cached_property
-    def _by_name(self) -> dict[tuple[str, str], Entry]:
+    def _entries_by_name(self) -> dict[tuple[str, str], Entry]:
+        """The entries, keyed by clip id and field name."""
         return {(entry.key, entry.field): entry for entry in self.entries}
 
     def entry(self, key: str, field: str) -> Entry:
-        """The entry of one field of one clip. Raises ``KeyError`` if this tar does not hold it."""
-        return self._by_name[key, field]
+        """Return the entry of one field of the sample with the clip id ``key``. Raise ``KeyError`` if the tar lacks it."""
+        return self._entries_by_name[key, field]
 
 
 def write_index(path: AnyPath, index: LayerIndex) -> None:
@@ -89,6 +99,7 @@ def write_index(path: AnyPath, index: LayerIndex) -> None:
 
 
 def _encode_index(index: LayerIndex) -> bytes:
+    """Serialise ``index`` as uncompressed Parquet, with the properties of the tar in the schema's metadata."""
     table = pa.Table.from_pylist([vars(entry) for entry in index.entries], schema=INDEX_SCHEMA)
     header = {
         "layer": index.layer,
@@ -97,18 +108,26 @@ def _encode_index(index: LayerIndex) -> bytes:
         "tar_bytes": str(index.tar_bytes),
         "tar_sha256": index.tar_sha256,
     }
-    table = table.replace_schema_metadata({_METADATA + name: value for name, value in header.items()})
+    table = table.replace_schema_metadata({_METADATA_PREFIX + name: value for name, value in header.items()})
     pq.write_table(table, stream := io.BytesIO(), compression="none", write_page_checksum=True)
     return stream.getvalue()
 
 
 def read_index(path: AnyPath) -> LayerIndex:
-    """Read what :func:`write_index` wrote. Raises :class:`DamageError` that names the file if that is not possible."""
+    """Read an index file. Raise :class:`DamageError`, naming the file, if it is missing or unreadable."""
     return _parse_index(location(path))
 
 
 def _parse_index(path: Path, data: bytes | None = None, keys: Collection[str] | None = None) -> LayerIndex:
-    """``data`` are the file's bytes, if they are at hand. With ``keys``, the other samples get no entries."""
+    """Read and parse an index file.
+
+    Args:
+        data: The file's bytes, if the caller already has them. ``path`` is then used only in messages.
+        keys: If given, only the samples with these clip ids get entries.
+
+    Raises:
+        DamageError: If the index is missing or unreadable.
+    """
     table = _read_index_table(path, data)
     try:
         metadata = {name.decode(): value.decode() for name, value in table.schema.metadata.items()}
@@ -122,19 +141,26 @@ def _parse_index(path: Path, data: bytes | None = None, keys: Collection[str] | 
             )
         ]
         return LayerIndex(
-            layer=metadata[_METADATA + "layer"],
-            schema_version=int(metadata[_METADATA + "schema_version"]),
-            samples=int(metadata[_METADATA + "samples"]),
-            tar_bytes=int(metadata[_METADATA + "tar_bytes"]),
-            tar_sha256=metadata[_METADATA + "tar_sha256"],
+            layer=metadata[_METADATA_PREFIX + "layer"],
+            schema_version=int(metadata[_METADATA_PREFIX + "schema_version"]),
+            samples=int(metadata[_METADATA_PREFIX + "samples"]),
+            tar_bytes=int(metadata[_METADATA_PREFIX + "tar_bytes"]),
+            tar_sha256=metadata[_METADATA_PREFIX + "tar_sha256"],
             entries=tuple(entries),
         )
     except Exception as error:
-        raise _unreadable(path, error) from error
+        raise _make_unreadable_error(path, error) from error
 
 
 def _read_index_table(path: AnyPath, data: bytes | None = None) -> pa.Table:
-    """The entries as a table, which is much faster if only a few are needed. Raises like :func:`read_index`."""
+    """Read an index as an Arrow table, which is much faster than building its entries if only a few are needed.
+
+    Args:
+        data: The file's bytes, if the caller already has them.
+
+    Raises:
+        DamageError: If the index is missing or unreadable.
+    """
     try:
         source = parquet_source(location(path)) if data is None else pa.BufferReader(data)
         with pq.ParquetFile(source, page_checksum_verification=True) as file:
@@ -142,18 +168,22 @@ def _read_index_table(path: AnyPath, data: bytes | None = None) -> pa.Table:
         if not table.schema.equals(INDEX_SCHEMA):
             raise ValueError("its columns are not those of an index")
     except Exception as error:  # pyarrow reports a damaged file with half a dozen unrelated exception types
-        raise _unreadable(path, error) from error
+        raise _make_unreadable_error(path, error) from error
     return table
 
 
-def _unreadable(path: AnyPath, error: Exception) -> DamageError:
-    return DamageError(f"{path}: unreadable index ({type(error).__name__}: {_first_line(error)})")
+def _make_unreadable_error(path: AnyPath, error: Exception) -> DamageError:
+    """Create the error for an index that cannot be read or parsed."""
+    return DamageError(f"{path}: unreadable index ({type(error).__name__}: {_get_first_line(error)})")
 
 
 def read_layer_file(root: AnyPath, part: int, layer: str = BASE_LAYER) -> LayerFile:
-    """The row of ``dataset.json`` for a tar on disk. It is made from the tar's index; the tar is not read.
+    """Return the entry with which a record such as ``dataset.json`` lists a stored tar.
 
-    Raises :class:`DamageError` if the index is missing or unreadable.
+    It is made from the tar's index, and the tar itself is not read.
+
+    Raises:
+        DamageError: If the index is missing or unreadable.
     """
     root = location(root)
     path = index_path(root, part, layer)
@@ -161,6 +191,7 @@ def read_layer_file(root: AnyPath, part: int, layer: str = BASE_LAYER) -> LayerF
 
 
 def _describe_tar(part: int, layer: str, index: LayerIndex, index_bytes: bytes) -> LayerFile:
+    """Create the record's entry for a tar, from its index and the bytes of its index file."""
     return LayerFile(
         part=part,
         layer=layer,
@@ -173,28 +204,35 @@ def _describe_tar(part: int, layer: str, index: LayerIndex, index_bytes: bytes) 
 
 
 def read_field(tar: AnyPath, entry: Entry) -> bytes:
-    """The bytes of one field, from a single positioned read, checked against their crc32c.
+    """Read the bytes of one field with a single positioned read, and check them against their crc32c.
 
-    Raises :class:`DamageError` that names tar and member if the bytes are cut short or altered.
+    Raises:
+        DamageError: If the tar is missing, or the bytes are cut short or altered. The message names the tar and the
+            member.
     """
     return _read_fields(location(tar), [entry])[entry.field]
 
 
 def _read_fields(tar: Path, entries: Sequence[Entry]) -> dict[str, bytes]:
-    """Like :func:`read_field`, for fields of one sample."""
-    start = min(each.offset for each in entries)
-    stop = max(each.offset + each.nbytes for each in entries)
+    """Read several fields of one sample with a single positioned read, and return their checked bytes by field name.
+
+    Raises:
+        DamageError: If the tar is missing, or a field is cut short or altered.
+    """
+    start = min(entry.offset for entry in entries)
+    stop = max(entry.offset + entry.nbytes for entry in entries)
     try:
         data = read_range(tar, start, stop - start)
     except FileNotFoundError:
         raise DamageError(f"{tar}: missing; {entries[0].member} cannot be read") from None
     return {
-        each.field: _check_field(tar, each, data[each.offset - start : each.offset - start + each.nbytes])
-        for each in entries
+        entry.field: _check_field(tar, entry, data[entry.offset - start : entry.offset - start + entry.nbytes])
+        for entry in entries
     }
 
 
 def _check_field(tar: Path, entry: Entry, data: bytes) -> bytes:
+    """Return ``data`` if it has the size and the crc32c that ``entry`` lists. Otherwise raise :class:`DamageError`."""
     if len(data) != entry.nbytes:
         raise DamageError(f"{tar}: {entry.member} is cut short: {len(data)} of {entry.nbytes} bytes")
     if google_crc32c.value(data) != entry.crc32c:
@@ -202,5 +240,6 @@ def _check_field(tar: Path, entry: Entry, data: bytes) -> bytes:
     return data
 
 
-def _first_line(error: Exception) -> str:
+def _get_first_line(error: Exception) -> str:
+    """Return the first line of an error's message."""
     return (str(error).splitlines() or [""])[0]

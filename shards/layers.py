@@ -1,8 +1,14 @@
-"""A further layer of a finished dataset: its own tars and its own record, beside a base that never changes.
+"""Locate and describe the layers that are added to a finished dataset, such as latents or optical flow.
 
-``layers/<layer>.json`` lists and identifies the tars, like ``dataset.json`` for the base, and says which base they belong
-to. ``layers/<layer>/part-NNNNN.parquet`` says for each sample of a part whether it was encoded. It is written last and
-commits the part. Samples that could not be encoded are in none of the layer's tars; the others keep the order of the base.
+A *layer* is a group of sample fields with its own tars, one for each *part* (a block of consecutive clips). Curation
+writes the *base* layer, and adding another layer never changes it. Besides its tars, such a layer has these files:
+
+- ``layers/<layer>.json`` lists and identifies the tars, as ``dataset.json`` does for the base, and names the base that
+  they were made from.
+- ``layers/<layer>/part-NNNNN.parquet`` is a *ledger fragment*, which says for each sample of a part whether it was
+  encoded. It is written last, and commits the part.
+
+Samples that could not be encoded are in none of the layer's tars. The others keep the order of the base.
 """
 
 from collections.abc import Mapping
@@ -23,25 +29,25 @@ LAYERS_FOLDER = "layers"
 
 
 def layer_record_path(root: AnyPath, layer: str) -> Path:
-    """The record of ``layer``."""
+    """Return the path of the JSON record of ``layer``."""
     root = location(root)
     return root / LAYERS_FOLDER / f"{layer}.json"
 
 
 def layer_ledger_path(root: AnyPath, layer: str, part: int) -> Path:
-    """The ledger fragment of one part of ``layer``. It is written last, so its presence commits the part."""
+    """Return the path of the ledger fragment of one part of ``layer``. It is written last, and commits the part."""
     root = location(root)
     return root / LAYERS_FOLDER / layer / f"{part_name(part)}.parquet"
 
 
 def layer_names(root: AnyPath) -> list[str]:
-    """The names of all layers that have a record, complete or not, in alphabetical order."""
+    """Return the sorted names of the layers other than the base that have a record, whether they are complete or not."""
     root = location(root)
     return sorted(path.stem for path in (root / LAYERS_FOLDER).glob("*.json"))
 
 
 def layer_command(root: Path | str, layer: str) -> str:
-    """The command that makes ``layer``."""
+    """Return the shell command that makes ``layer``, for use in messages."""
     return (
         f"faceloom add {quote_path(root)} {layer}"
         if layer in ADDED_LAYERS
@@ -50,39 +56,47 @@ def layer_command(root: Path | str, layer: str) -> str:
 
 
 def unfinished(root: Path | str, layer: str) -> UserError:
-    """The error for those who need ``layer`` before it is complete."""
+    """Create the error for a caller that needs ``layer`` before it is complete."""
     command = layer_command(root, layer) if layer in ADDED_LAYERS else "faceloom encode"
     return UserError(f"layer {layer!r} of {root} is not complete; run the same `{command}` command again to finish it")
 
 
 def how_to_replace(layer: str) -> str:
-    """The remedy for a layer that is not the one wanted."""
+    """Return the advice that an error message gives when the stored ``layer`` is not the one that the user needs."""
     if layer not in ADDED_LAYERS:
         return "encode it again under another name"
     return f"run `faceloom verify DATASET --forget {LAYERS_FOLDER}/{layer}` and add the layer again"
 
 
 def added_layer_of(field: str) -> str | None:
-    """The layer that may supply or replace this field of the base; None if there is none."""
+    """Return the layer of ``faceloom add`` that may supply or replace a field of the base, or None if there is none."""
     return next((layer for layer, fields in ADDED_LAYERS.items() if field in fields), None)
 
 
 def amended_meta(meta: Mapping[str, Any], flow: Mapping[str, Any] | None, tokens: bool) -> dict[str, Any]:
-    """The base's ``meta.json`` as a single run would have written it, given the added ``flow.json`` and ``tokens``."""
-    amended = dict(meta)
+    """Return a sample's ``meta.json`` as it would be if the added layers had been computed together with the base.
+
+    Args:
+        meta: The ``meta.json`` that is stored in the base.
+        flow: The ``flow.json`` of the added flow layer, or None if that layer is not used.
+        tokens: Whether the face tokens come from the added layer.
+    """
+    amended_fields = dict(meta)
     if flow is not None:
-        amended |= {"flow": flow["flow"], "statistics": meta["statistics"] | flow["statistics"]}
+        amended_fields |= {"flow": flow["flow"], "statistics": meta["statistics"] | flow["statistics"]}
     if tokens:
-        amended["face_encoder"] = "siglip"
-        amended.pop(_TOKENS_FROM_KEY, None)
-    return amended
+        amended_fields["face_encoder"] = "siglip"
+        amended_fields.pop(_TOKENS_FROM_KEY, None)
+    return amended_fields
 
 
 class LayerRecord(SealedRecord):
-    """``layers/<layer>.json``.
+    """The content of ``layers/<layer>.json``, which lists and identifies the tars of a layer.
 
-    ``fingerprint`` identifies the weights, configuration and revision of the code that made the layer. ``base`` is the
-    checksum of the ``dataset.json`` that it was made from.
+    Attributes:
+        complete: Whether the run that makes the layer has finished.
+        fingerprint: Identifies the weights, the configuration and the revision of the code that made the layer.
+        base: The checksum of the ``dataset.json`` that the layer was made from.
     """
 
     layer: str
@@ -92,25 +106,29 @@ class LayerRecord(SealedRecord):
     base: str
     shards: tuple[LayerFile, ...] = ()
     ledger: tuple[str, ...] = ()
-    """The sha256 of each part's ledger fragment, by part; empty until the run is complete."""
+    """The sha256 of each part's ledger fragment, in part order. It is empty until the run is complete."""
 
     @property
     def run(self) -> str:
-        """Identifies what made the layer, and from which base: the ``run`` in the metadata of its ledger fragments."""
+        """A hash of the layer's fingerprint and its base. Ledger fragments store it as ``run`` in their metadata."""
         return fingerprint(layer=self.fingerprint, base=self.base)
 
     def save(self, root: AnyPath) -> None:
-        """Write the record atomically."""
+        """Write the record atomically to ``layers/<layer>.json`` in the dataset ``root``."""
         root = location(root)
         make_folder((root / LAYERS_FOLDER).absolute())
         self.write(layer_record_path(root, self.layer))
 
     @classmethod
     def load(cls, root: AnyPath, layer: str, base: DatasetRecord, may_lag: bool = False) -> "LayerRecord":
-        """Read the record of ``layer`` of the dataset that ``base`` identifies.
+        """Read the record of ``layer``, and check that it belongs to the dataset.
 
-        Raises :class:`UserError` if there is none, if it was changed after it was written, or if it belongs to another
-        base. With ``may_lag``, it may have been made before clips were added to the base.
+        Args:
+            base: The dataset's current record.
+            may_lag: Also accept a layer that was made before clips were added to the dataset.
+
+        Raises:
+            UserError: If the record is missing, was changed after it was written, or belongs to another base.
         """
         root = location(root)
         path = layer_record_path(root, layer)
@@ -118,8 +136,10 @@ class LayerRecord(SealedRecord):
         try:
             data = read_bytes(path)
         except FileNotFoundError:
-            there = ", ".join(layer_names(root)) or "none"
-            raise UserError(f"{root} has no layer {layer!r} (it has: {there}); make it with: {command}") from None
+            existing_layers = ", ".join(layer_names(root)) or "none"
+            raise UserError(
+                f"{root} has no layer {layer!r} (it has: {existing_layers}); make it with: {command}"
+            ) from None
         except OSError as error:
             raise UserError(f"{path}: {error.strerror}") from None
         remedy = f"delete it and run the same `{command}` command again to rebuild it"
@@ -142,10 +162,13 @@ class LayerRecord(SealedRecord):
 
 
 def filled_tars(root: AnyPath, layer: str = BASE_LAYER) -> list[Path]:
-    """The tars of a layer that hold samples, in order. Where no clip of a block was kept, the tar is empty.
+    """Return the paths of the non-empty tars of a layer, in order.
 
-    Programs that read whole tars need this: if they divide the tars among workers, one may get nothing but empty ones. Raises
-    :class:`UserError` if dataset or layer are missing or not complete, or if they hold no samples at all.
+    A tar is empty if no clip of its block was kept. Programs that divide whole tars among their workers need this list,
+    because one worker might otherwise get nothing but empty tars.
+
+    Raises:
+        UserError: If the dataset or the layer is missing or incomplete, or holds no samples at all.
     """
     root = find_dataset(root)
     base = DatasetRecord.load_complete(root)

@@ -1,7 +1,8 @@
-"""Batches for training, in the order of a plan. Threads read them in advance, into memory that is reused.
+"""Load training batches in the order of a plan. Threads read them ahead, into memory that is reused.
 
-Every rank of a run creates a loader with the same plan. The loader's state is the position of the whole run and is the
-same on all ranks. A run may resume from it with another number of ranks::
+A *plan* (:class:`Plan`) assigns a sample to each *position* 0, 1, 2, … of a run. Every rank creates a loader with the
+same plan. The loader's state is the position of the whole run, and is the same on all ranks. A run may resume from it
+with another number of ranks::
 
     dataset = ShardedDataset(root, fields, resuming=checkpoint["loader"] if checkpoint else None)
     plan = Plan([DatasetShape(dataset.digest, dataset.shard_sizes)], seed=0, fixed_windows=False)
@@ -10,6 +11,9 @@ same on all ranks. A run may resume from it with another number of ranks::
         for batch in loader:
             ...
             checkpoint["loader"] = loader.state()
+
+A *takedown* removes footage or a person from a dataset, possibly during a run. The removed samples leave *gaps* in the
+numbering, and the loader reads other samples in their place.
 """
 
 import json
@@ -37,54 +41,68 @@ from faceloom.shards.index import DamageError
 from faceloom.shards.plan import Plan, rank_positions
 from faceloom.shards.reader import ShardedDataset, _make_all_taken_down_error
 
-_MOST_AHEAD = 32
-_MOST_REPLACEMENTS = 100
-_WAITING_THREADS = 4
-"""For each of ``threads``, if they mostly wait for a remote storage."""
+_MAX_PREFETCH_BATCHES = 32
+_MAX_REPLACEMENTS = 100
+"""How many damaged samples may be skipped at one position before the loader gives up."""
+_REMOTE_THREAD_FACTOR = 4
+"""Multiplies the number of threads if a dataset is remote, because they then mostly wait for the storage."""
 
 
 def resume(state: Mapping[str, Any], plan: Plan) -> int:
-    """The number of positions that the run of ``state`` (:meth:`Loader.state`) had consumed, if ``plan`` continues it.
+    """Check that ``plan`` continues a saved run, and return the number of positions that the run had consumed.
 
-    ``plan`` gets the windows that the run began with, so give this very object to the :class:`Loader`. Raises
-    :class:`UserError` if it does not continue the run, because of other datasets, other weights or another seed.
+    Args:
+        state: The result of :meth:`Loader.state`.
+        plan: It is switched in place to the shuffle windows that the run began with (see ``fixed_windows`` of
+            :class:`Plan`), so pass this same object to the :class:`Loader`.
+
+    Raises:
+        UserError: If the plan has other datasets, other weights or another seed than the run.
     """
     plan._adopt_window_mode(state["digest"])
-    changed = (
+    digest_explanation = (
         ", because other datasets are given, or clips were added, left out or taken down (to go on after that, give the "
         "state to ShardedDataset as `resuming`)"
     )
-    for name, now, meaning in (("digest", plan.digest, changed), ("seed", plan.seed, "")):
-        if state[name] != now:
+    for name, current_value, explanation in (("digest", plan.digest, digest_explanation), ("seed", plan.seed, "")):
+        if state[name] != current_value:
             raise UserError(
                 f"this run cannot be resumed in the same order: the data plan's {name} was {state[name]} and is now "
-                f"{now}{meaning}; use the datasets, layers, weights and seed of the run, or start a new one"
+                f"{current_value}{explanation}; use the datasets, layers, weights and seed of the run, or start a new one"
             )
     return int(state["consumed"])
 
 
 class Loader:
-    """An endless iterator over the batches of one rank: its share of each ``global_batch`` positions of ``plan``.
+    """An endless iterator over the batches of one rank, which gets an equal slice of each global batch of ``plan``.
 
-    A batch is a dictionary. Arrays are tensors ``[B, *shape]``, other fields are lists. ``__key__`` is the list of clip
-    ids and ``__position__`` an int64 tensor ``[B]``. B is ``global_batch / world``. Tensors are in pinned memory if
-    ``pin_memory``, which by default is true if CUDA is available. The memory of a batch is reused once nothing refers to
-    it.
+    A batch is a dictionary with ``B = global_batch / world`` samples. Arrays are tensors ``[B, *shape]``, and other
+    fields are lists. ``__key__`` is the list of clip ids, and ``__position__`` is an int64 tensor ``[B]``. The memory
+    of a batch is reused once nothing refers to it. Batches come in order. So does the first error, which closes the
+    loader.
 
-    The loader starts after the first ``consumed`` positions. ``threads`` read ahead as many batches as fit into
-    ``prefetch_mib``, but at least 1 and at most 32. Batches come in order. So does the first error, which ends the loader.
-    A remote dataset gets four times as many threads.
+    A damaged sample is replaced with the plan's replacement for its position, whichever rank meets it. A sample that
+    was taken down is replaced in the same way within a minute, and does not count as damage.
 
-    A damaged sample is replaced by the plan's replacement for its position, whichever rank meets it. If the share of these
-    exceeds ``max_damaged_share``, :class:`DamageError` is raised (see :class:`faceloom.shards._reading.faults.DamageLimit`).
-    A sample that was taken down is replaced in the same way within a minute, and does not count as damage.
+    If ``torch.distributed`` is initialised, creating a loader is a collective call. The ranks then check that they
+    follow the same plan from the same position, and that their first batches are disjoint.
 
-    If ``torch.distributed`` is initialised, creating a loader is a collective call. The ranks then check that they follow
-    the same plan from the same position, and that their first batches are disjoint. Ranks that share a model must read the
-    same samples, so they pass the same ``rank``.
+    Use the loader in a ``with`` statement, or call :meth:`close`, to end its threads.
 
-    Raises :class:`UserError` if the datasets do not match the plan or each other, if the batch cannot be divided, or if
-    the ranks disagree. Use it in a ``with`` statement, or close it: that ends its threads.
+    Args:
+        rank: The data-parallel rank. Processes that share a model must read the same samples, so they pass the same
+            value.
+        world: The number of data-parallel ranks.
+        consumed: The number of positions to skip, counted over all ranks. See :func:`resume`.
+        threads: The number of reading threads. It is multiplied by four if a dataset is remote.
+        prefetch_mib: The memory for batches that are read ahead. At least 1 batch is read ahead, and at most 32.
+        max_damaged_share: The fraction of damaged samples above which iterating raises :class:`DamageError`. See
+            :class:`faceloom.shards._reading.faults.DamageLimit`.
+        pin_memory: Whether tensors are in pinned memory. By default they are if CUDA is available.
+
+    Raises:
+        UserError: If the datasets do not match the plan or each other, if the batch cannot be divided equally, or if
+            the ranks disagree.
     """
 
     def __init__(
@@ -105,28 +123,32 @@ class Loader:
         self._check_fields(datasets)
         self._arrays = _list_nonempty_datasets(datasets)[0].arrays
         self._datasets = tuple(datasets)
-        self._left_out = {base: parts for each in datasets for base, parts in each._serialise_left_out().items()}
+        self._left_out = {
+            checksum: parts for dataset in datasets for checksum, parts in dataset._serialise_left_out().items()
+        }
         self._plan = plan
         self._global_batch = global_batch
         self._rank = rank
         self._world = world
         self._positions = rank_positions(consumed, global_batch, rank, world)
         self._gaps = self._poll_gaps()
-        """What was taken down when the pending batches were begun."""
-        self._emptied: set[int] = set()
-        """The datasets whose samples were all taken down."""
+        """For each dataset, what had been taken down when the pending batches were submitted."""
+        self._emptied_datasets: set[int] = set()
+        """The indices of the datasets whose samples were all taken down."""
         self._consumed = consumed
         self._limit = DamageLimit(max_damaged_share)
         self._memory = _BatchMemory(torch.cuda.is_available() if pin_memory is None else pin_memory)
-        share = global_batch // world
+        local_batch = global_batch // world
         sample_nbytes = self._estimate_sample_nbytes()
-        self._ahead = min(max(1, prefetch_mib * 2**20 // (share * sample_nbytes)), _MOST_AHEAD)
+        self._num_prefetch_batches = min(
+            max(1, prefetch_mib * 2**20 // (local_batch * sample_nbytes)), _MAX_PREFETCH_BATCHES
+        )
         if torch.distributed.is_available() and torch.distributed.is_initialized():
-            first = next(rank_positions(consumed, global_batch, rank, world))
-            _prove_agreement(plan, first, global_batch, rank, world)
+            first_positions = next(rank_positions(consumed, global_batch, rank, world))
+            _check_ranks_agree(plan, first_positions, global_batch, rank, world)
         self._pending: deque[_PendingBatch] = deque()
         if any(dataset._is_remote for dataset in datasets):
-            threads *= _WAITING_THREADS
+            threads *= _REMOTE_THREAD_FACTOR
         self._pool: ThreadPoolExecutor | None = ThreadPoolExecutor(threads, thread_name_prefix="shards-loader")
 
     def __iter__(self) -> Iterator[dict[str, Any]]:
@@ -137,11 +159,13 @@ class Loader:
             raise RuntimeError("this loader is closed")
         try:
             while True:
-                while len(self._pending) <= self._ahead:
+                while len(self._pending) <= self._num_prefetch_batches:
                     self._pending.append(self._submit_batch(next(self._positions)))
                 pending = self._pending.popleft()
                 damages = [messages for row in pending.rows if (messages := row.result())]
-                if self._gaps == self._poll_gaps():  # last, because a batch may have waited for any time
+
+                # Check for takedowns last, because the batch may have waited in the queue for any length of time.
+                if self._gaps == self._poll_gaps():
                     break
                 self._rewind(self._consumed)
             self._limit.count(len(pending.rows), damages)
@@ -153,18 +177,19 @@ class Loader:
 
     @property
     def served(self) -> int:
-        """How many samples this loader has returned."""
+        """The number of samples that this loader has returned."""
         return self._limit.served
 
     @property
     def replaced(self) -> int:
-        """How many of them replaced a damaged one."""
+        """The number of returned samples that replaced a damaged one."""
         return self._limit.replaced
 
     def state(self) -> dict[str, Any]:
-        """The position of the run after the batches returned so far: all that :func:`resume` needs.
+        """Return all that :func:`resume` needs to continue the run after the batches returned so far.
 
-        It is the same on all ranks, whatever their number. It also names the samples that the datasets leave out, if any.
+        The state is the same on all ranks, whatever their number. It also lists the samples that the datasets leave
+        out, if any.
         """
         state = {"digest": self._plan.digest, "seed": self._plan.seed, "consumed": self._consumed}
         return {**state, skipped.LEFT_OUT_KEY: self._left_out} if self._left_out else state
@@ -183,7 +208,7 @@ class Loader:
         self.close()
 
     def _check_fields(self, datasets: Sequence[ShardedDataset]) -> None:
-        """Raise :class:`UserError` unless the samples of all datasets fit into one batch."""
+        """Raise :class:`UserError` unless the non-empty datasets have the same fields, with the same dtypes and shapes."""
         first, *others = _list_nonempty_datasets(datasets)
         for other in others:
             if set(other.fields) != set(first.fields):
@@ -192,21 +217,24 @@ class Loader:
                 )
             for name in first.arrays:
                 if other.arrays[name] != first.arrays[name]:
-                    ours = first.arrays[name]
-                    theirs = other.arrays[name]
+                    first_spec = first.arrays[name]
+                    other_spec = other.arrays[name]
                     raise UserError(
-                        f"field {name!r} is {ours[0]} {list(ours[1])} in {first.root} and {theirs[0]} {list(theirs[1])} in "
+                        f"field {name!r} is {first_spec[0]} {list(first_spec[1])} in {first.root} and "
+                        f"{other_spec[0]} {list(other_spec[1])} in "
                         f"{other.root}; one batch cannot hold both: make the datasets with the same configuration"
                     )
 
     def _estimate_sample_nbytes(self) -> int:
+        """Return the largest of the datasets' mean sample sizes."""
         return max(dataset.sample_nbytes for dataset in self._datasets)
 
     def _poll_gaps(self) -> list[TakedownGaps]:
+        """Return, for each dataset, what takedowns have removed. An entry is a new object if that has changed."""
         return [dataset._poll_gaps() for dataset in self._datasets]
 
     def _rewind(self, consumed: int) -> None:
-        """Drop what was read ahead, and go on after ``consumed`` positions."""
+        """Drop the batches that were read ahead, and continue after ``consumed`` positions."""
         while self._pending:
             for row in self._pending.pop().rows:
                 row.cancel()
@@ -215,55 +243,77 @@ class Loader:
         self._positions = rank_positions(consumed, self._global_batch, self._rank, self._world)
 
     def _submit_batch(self, positions: range) -> "_PendingBatch":
-        """Let the threads read the samples at ``positions``, each into its row of a new batch."""
+        """Allocate a batch, and submit one task per position that reads a sample into its row."""
         assert self._pool is not None
         batch: dict[str, Any] = {
             "__key__": [""] * len(positions),
             "__position__": torch.arange(positions.start, positions.stop),
         }
-        rows = {}
+        buffers = {}
         for name in self._datasets[0].fields:
             if name in self._arrays:
                 dtype, shape = self._arrays[name]
-                batch[name], rows[name] = self._memory.tensor(len(positions), dtype, shape)
+                batch[name], buffers[name] = self._memory.tensor(len(positions), dtype, shape)
             else:
                 batch[name] = [None] * len(positions)
         return _PendingBatch(
             batch,
-            [self._pool.submit(self._fill_row, batch, rows, row, position) for row, position in enumerate(positions)],
+            [
+                self._pool.submit(self._fill_row, batch, buffers, row, position)
+                for row, position in enumerate(positions)
+            ],
         )
 
     def _fill_row(
-        self, batch: dict[str, Any], rows: Mapping[str, npt.NDArray[np.uint8]], row: int, position: int
+        self, batch: dict[str, Any], buffers: Mapping[str, npt.NDArray[np.uint8]], row: int, position: int
     ) -> list[str]:
-        """Read the sample at ``position``, or a replacement. Returns a message for each sample that could not be read."""
-        # Messages, not errors: the traceback of an error would refer to this very list, and so keep the batch alive.
+        """Read the sample at ``position`` into one row of a batch, or a replacement if it is damaged or was taken down.
+
+        Args:
+            buffers: For each array field, the memory of its batch tensor as ``[B, bytes per row]``.
+
+        Returns:
+            A message for each damaged sample that was tried.
+
+        Raises:
+            DamageError: If too many replacements in a row are damaged, or all that the dataset has.
+            UserError: If all samples of all datasets were taken down.
+        """
+        # Collect messages instead of errors. An error's traceback would refer to this list, and so keep the batch
+        # alive.
         damages: list[str] = []
-        own = self._plan.at(position)
-        for step in range(len(self._datasets)):  # another dataset helps out only if takedowns have emptied this one
-            if (number := (own.dataset + step) % len(self._datasets)) in self._emptied:
+        planned_draw = self._plan.at(position)
+
+        # Move on to another dataset only if takedowns have emptied the planned one.
+        for step in range(len(self._datasets)):
+            if (dataset_index := (planned_draw.dataset + step) % len(self._datasets)) in self._emptied_datasets:
                 continue
-            for draw in chain([] if step else [own], self._plan._draw_replacements(position, number)):
+            for draw in chain([] if step else [planned_draw], self._plan._draw_replacements(position, dataset_index)):
                 dataset = self._datasets[draw.dataset]
                 try:
-                    dataset._read_without_fallback(draw.sample, partial(self._read_row, dataset, batch, rows, row))
+                    dataset._read_without_fallback(draw.sample, partial(self._read_row, dataset, batch, buffers, row))
                     return damages
                 except TakenDown:
                     continue
                 except DamageError as error:
                     damages.append(str(error))
-                    if len(damages) > _MOST_REPLACEMENTS:
+                    if len(damages) > _MAX_REPLACEMENTS:
                         raise DamageError(
                             f"{len(damages)} samples in a row are damaged; {error}; for details, run: faceloom verify"
                         ) from None
             if damages:
                 raise DamageError(f"all {len(damages)} samples of a dataset are damaged: {damages[0]}")
-            self._emptied.add(number)
+            self._emptied_datasets.add(dataset_index)
         raise _make_all_taken_down_error(self._datasets)
 
     def _read_row(
         self, dataset: ShardedDataset, batch: dict[str, Any], rows: Mapping[str, Any], row: int, sample: int, /
     ) -> None:
+        """Read the clip id and all fields of sample number ``sample`` into one row of ``batch``.
+
+        Args:
+            rows: For each array field, the memory of its batch tensor as ``[B, bytes per row]``.
+        """
         batch["__key__"][row] = dataset.key(sample)
         with dataset._prefetch_sample(sample):
             for name in dataset.fields:
@@ -275,7 +325,11 @@ class Loader:
 
 @dataclass(frozen=True)
 class _PendingBatch:
-    """A batch that is being filled, with one task per row."""
+    """A batch that is being filled.
+
+    Attributes:
+        rows: One task per row. Each returns the messages about the damaged samples that it met.
+    """
 
     batch: dict[str, Any]
     rows: list[Future[list[str]]]
@@ -283,10 +337,11 @@ class _PendingBatch:
 
 @dataclass
 class _BatchMemory:
-    """Memory for batches, reused when a batch no longer exists.
+    """Allocates batch tensors, and reuses their memory once nothing refers to them.
 
-    Fresh memory costs as much as reading, because the kernel clears each page when it is first touched (25 MB batches on
-    tmpfs: 213 samples/s into fresh memory, 450 into used memory). PyTorch itself reuses pinned memory.
+    Fresh memory costs as much as reading, because the kernel clears each page when it is first touched (25 MB batches
+    on tmpfs: 213 samples/s into fresh memory, 450 into used memory). Pinned memory needs no such pool, because PyTorch
+    itself reuses it.
     """
 
     pin: bool
@@ -295,27 +350,29 @@ class _BatchMemory:
     def tensor(
         self, count: int, dtype: torch.dtype, shape: tuple[int, ...]
     ) -> tuple[torch.Tensor, npt.NDArray[np.uint8]]:
-        """An uninitialised tensor ``[count, *shape]``, and its bytes as an array ``[count, bytes per row]``."""
+        """Return an uninitialised tensor ``[count, *shape]``, and a view of its bytes as an array
+        ``[count, bytes per row]``.
+        """
         nbytes = count * math.prod(shape) * dtype.itemsize
         if self.pin:
             tensor = torch.empty(nbytes, dtype=torch.uint8, pin_memory=True)
             memory = tensor.numpy()
         else:
-            free = self._free.setdefault(nbytes, [])
-            block = free.pop() if free else np.empty(nbytes, np.uint8)
+            free_blocks = self._free.setdefault(nbytes, [])
+            block = free_blocks.pop() if free_blocks else np.empty(nbytes, np.uint8)
             # The tensor keeps this view of the block as long as any tensor shares its storage. When the view is gone, the
             # block is free.
             memory = block[:]
-            weakref.finalize(memory, free.append, block).atexit = False
+            weakref.finalize(memory, free_blocks.append, block).atexit = False
             tensor = torch.from_numpy(memory)
         return tensor.view(dtype).view(count, *shape), memory.reshape(count, -1)
 
 
 def _list_nonempty_datasets(datasets: Sequence[ShardedDataset]) -> list[ShardedDataset]:
-    """The datasets that had a sample left when they were opened. Raises :class:`UserError` if there is none."""
-    if not (filled := [each for each in datasets if each.sample_nbytes]):
+    """Return the datasets that had a sample left when they were opened. Raise :class:`UserError` if there is none."""
+    if not (nonempty_datasets := [dataset for dataset in datasets if dataset.sample_nbytes]):
         raise _make_all_taken_down_error(datasets)
-    return filled
+    return nonempty_datasets
 
 
 def _check_plan(datasets: Sequence[ShardedDataset], plan: Plan) -> None:
@@ -327,30 +384,39 @@ def _check_plan(datasets: Sequence[ShardedDataset], plan: Plan) -> None:
         )
 
 
-def _prove_agreement(plan: Plan, positions: range, global_batch: int, rank: int, world: int) -> None:
-    """Compare with all processes what is read first. Raises :class:`UserError` in each of them if that does not match.
+def _check_ranks_agree(plan: Plan, positions: range, global_batch: int, rank: int, world: int) -> None:
+    """Check that all processes follow the same plan from the same position, and read disjoint first batches.
 
-    The digest of the plan covers those of the datasets, which determine the clip of every sample number.
+    This is a collective call. Comparing sample numbers is enough, because the plan's digest covers the digests of the
+    datasets, which determine the clip behind every number.
+
+    Args:
+        positions: The positions of this rank's first batch.
+
+    Raises:
+        UserError: In every process, if they disagree, or if their ranks are not exactly 0 to ``world - 1``.
     """
-    mine = {
+    local_report = {
         "rank": rank,
         "plan": [plan.digest, plan.seed],
         "batch": [positions.start - rank * len(positions), global_batch, world],
         "draws": [tuple(plan.at(position)) for position in positions],
     }
-    everyone: list[Any] = [None] * torch.distributed.get_world_size()
-    torch.distributed.all_gather_object(everyone, mine)
+    reports: list[Any] = [None] * torch.distributed.get_world_size()
+    torch.distributed.all_gather_object(reports, local_report)
     for name, meaning in (("plan", "datasets and seed"), ("batch", "position, global batch and world size")):
-        different = sorted({json.dumps(theirs[name]) for theirs in everyone})
-        if len(different) > 1:
-            raise UserError(f"the ranks do not follow the same plan; their {meaning} are: {'; '.join(different)}")
-    draws = {theirs["rank"]: theirs["draws"] for theirs in everyone}
-    if sorted(draws) != list(range(world)):
+        distinct_values = sorted({json.dumps(report[name]) for report in reports})
+        if len(distinct_values) > 1:
+            raise UserError(f"the ranks do not follow the same plan; their {meaning} are: {'; '.join(distinct_values)}")
+    draws_by_rank = {report["rank"]: report["draws"] for report in reports}
+    if sorted(draws_by_rank) != list(range(world)):
         raise UserError(
-            f"{len(everyone)} processes read as the ranks {[theirs['rank'] for theirs in everyone]}, which are not all "
+            f"{len(reports)} processes read as the ranks {[report['rank'] for report in reports]}, which are not all "
             f"of the {world} ranks: samples would be read twice or not at all; give each process its own rank"
         )
-    drawn = Counter(draw for of_rank in draws.values() for draw in of_rank)
-    twice = [str(draw) for draw, times in drawn.items() if times > 1]
-    if twice:
-        raise UserError(f"the ranks' first batches are not disjoint; read more than once: {', '.join(twice[:3])}")
+    draw_counts = Counter(draw for rank_draws in draws_by_rank.values() for draw in rank_draws)
+    repeated_draws = [str(draw) for draw, count in draw_counts.items() if count > 1]
+    if repeated_draws:
+        raise UserError(
+            f"the ranks' first batches are not disjoint; read more than once: {', '.join(repeated_draws[:3])}"
+        )

@@ -1,14 +1,19 @@
-"""Reads the samples of a dataset by number: selected fields of selected layers, checked, straight into tensors.
+"""Read the samples of a dataset by number: selected fields of selected layers, checked, and straight into tensors.
 
-A shard is a plain tar, and its index says where each member is. One positioned read per field puts the numbers of an array
-in place (``preadv``; the header of the array's file goes to a scratch buffer). Fields that were not requested are not
-read. Every member is checked against its crc32c, and every index against the sha256 in the dataset's record. Of a
-remote tar, only the requested members are fetched.
+A *layer* is a group of sample fields with its own tars, and the *base* is the layer that curation writes. A *part* is a
+block of consecutive clips, with one tar per layer. In this module, a *shard* is one part with the tars of all requested
+layers. A *takedown* removes footage or a person, possibly while the dataset is open. Each removed sample leaves a
+*gap*, so that the other samples keep their numbers.
 
-Files are read, not memory-mapped. For data that is used once, a mapping is no faster: 4.5 MB members on tmpfs take 0.8 to
-1.0 ms with a fresh mapping and 0.7 to 0.9 ms with ``preadv``. A mapping takes 0.3 to 0.45 ms if the pages have been
-touched before, which is rare in an epoch. A mapping also makes a process seem to grow by all it has read. And if a file is
-cut short, a mapping kills the process (SIGBUS), while a read just returns less.
+The index of a tar says where each member is. One positioned read per field puts the values of an array in place
+(``preadv``; the header of the array's file goes to a scratch buffer). Fields that were not requested are not read.
+Every member is checked against its crc32c, and every index against the sha256 in the dataset's record. Of a remote tar,
+only the requested members are fetched.
+
+Files are read, not memory-mapped. For data that is used once, a mapping is no faster: 4.5 MB members on tmpfs take 0.8
+to 1.0 ms with a fresh mapping and 0.7 to 0.9 ms with ``preadv``. A mapping takes 0.3 to 0.45 ms if the pages have been
+touched before, which is rare in an epoch. A mapping also makes a process seem to grow by all it has read. And if a file
+is cut short, a mapping kills the process (SIGBUS), while a read just returns less.
 """
 
 import bisect
@@ -57,42 +62,51 @@ OPEN_SHARDS = 64
 """How many shards a dataset keeps open. A process may be allowed only 1 024 descriptors."""
 
 _MAX_CACHED_INDEXES = 512
-"""Of how many shards it keeps the index: two windows of a plan, even if a shard has only 16 samples."""
-_OPENING_LOCKS = 64
-_AFTER_FORK = threading.Lock()
+"""How many shards' indexes a dataset keeps. That covers two shuffle windows, even if a shard has only 16 samples."""
+_NUM_OPENING_LOCKS = 64
+"""The number of locks over which the shards are spread, so that several can be opened at the same time."""
+_AFTER_FORK_LOCK = threading.Lock()
+"""Lets one thread reset a dataset's open files after a fork. The child gets this lock in the released state."""
 if not WINDOWS:
-    os.register_at_fork(after_in_child=_AFTER_FORK._at_fork_reinit)  # type: ignore[attr-defined]
+    os.register_at_fork(after_in_child=_AFTER_FORK_LOCK._at_fork_reinit)  # type: ignore[attr-defined]
 _NAMED = 20
+"""How many excluded samples a warning names."""
 _T = TypeVar("_T")
 _FLOW_META = f"{FLOW_LAYER}/flow.json"
 _TORCH_DTYPES = {name: getattr(torch, name) for name in ("bool", "uint16", "float16", "bfloat16", "float32")}
 
 
 class ShardedDataset:
-    """The samples of a dataset by number, in the order of its parts: ``len`` and ``[i]``, as PyTorch and Grain need them.
+    """A map-style dataset over stored samples, in the order of the parts, with ``len`` and ``[i]`` for PyTorch and Grain.
 
-    ``root`` is a folder or, with a ``cache``, any fsspec URL. ``fields`` are names of the schema. Fields of other layers
-    than the base have the layer in front (``latents/video_moments.safetensors``). ``expect`` maps a layer to the
-    fingerprint that it must have; for ``base``, this is the fingerprint of its configuration.
+    The dataset has the samples that all layers in ``fields`` have. Samples that ``faceloom encode`` could not encode
+    are counted in ``excluded_count`` instead of ``len(dataset)``, and a warning names them. Samples that a reviewer
+    dropped, or that were replaced because their clip was processed again, are left out.
 
-    Flow and face tokens come from the layers of ``faceloom add`` if the dataset has them, unless ``ignore`` names these
-    layers. ``meta.json`` then describes the flow and tokens that are read with it.
+    Flow and face tokens come from the layers of ``faceloom add`` if the dataset has them. ``meta.json`` then describes
+    the flow and tokens that are read with it.
 
-    The dataset has the samples that every layer in ``fields`` has. Samples that ``faceloom encode`` could not encode are
-    not in ``len(dataset)`` but in ``excluded_count``, and a warning names them.
+    Within a minute of a takedown, the number of a removed sample leads to another sample, the same one in every
+    process. The length and the other numbers do not change. ``[i]`` always has all its fields from one sample.
 
-    It lacks the dropped and the replaced samples. With ``leave_out``, it also lacks the rest of what ``faceloom train``
-    leaves out: worse copies, and people who were not chosen. ``resuming`` is the state of a loader whose run goes on. The
-    dataset then has the samples that the run began with, whatever was decided since.
+    Several threads may use the dataset. It can be pickled and survives a fork: each process opens the files itself, at
+    most ``OPEN_SHARDS`` shards at a time.
 
-    Within a minute of a takedown, the number of a removed sample leads to another sample, the same in every process. The
-    length and the other numbers stay. ``[i]`` always has all its fields from one sample.
+    Args:
+        root: A folder or, with a ``cache``, any fsspec URL.
+        fields: Field names from the schema. Those of other layers than the base have the layer in front, as in
+            ``latents/video_moments.safetensors``.
+        expect: Maps a layer to the fingerprint that it must have. For ``base``, this is the fingerprint of its
+            configuration.
+        ignore: Layers of ``faceloom add`` that should not override the base.
+        leave_out: Also skip the other samples that ``faceloom train`` skips: worse copies of the same footage, and
+            people who were not chosen.
+        resuming: The loader state of a run that is being resumed. The dataset then has the samples that the run began
+            with, whatever was decided since.
 
-    Several threads may use it. It can be pickled and survives a fork: each process opens the files itself, at most
-    ``OPEN_SHARDS`` shards at a time.
-
-    Raises :class:`UserError` if the dataset, a layer or a field is missing, incomplete or not the expected one, and
-    :class:`DamageError` if no shard can be read at all.
+    Raises:
+        UserError: If the dataset, a layer or a field is missing, incomplete or not the expected one.
+        DamageError: If no shard can be read at all.
     """
 
     def __init__(
@@ -114,24 +128,29 @@ class ShardedDataset:
         layers = list(dict.fromkeys(name.layer for name in self._names.values()))
         if FLOW_LAYER in layers and "meta.json" in self._names:
             self._names[_FLOW_META] = FieldName.parse(_FLOW_META)
-        begun = None if resuming is None else resuming.get(skipped.LEFT_OUT_KEY, {})
-        looked = time.time()
-        join = Join.load(files, layers, expect or {}, [*(begun or ()), UNNAMED] if resuming else ())
+
+        # A resumed run sees the dataset as it was when the run began, and skips the samples that it skipped then.
+        saved_skips = None if resuming is None else resuming.get(skipped.LEFT_OUT_KEY, {})
+        loaded_at = time.time()
+        join = Join.load(files, layers, expect or {}, [*(saved_skips or ()), UNNAMED] if resuming else ())
         self._watch = TakedownWatcher(
-            files.root, join.base, seen=join.latest, gaps=join.gaps, looked=looked, cache=cache
+            files.root, join.base, seen=join.latest, gaps=join.gaps, looked=loaded_at, cache=cache
         )
-        self._join = join.without(skipped.find_skipped_samples(join, leave_out=leave_out, begun=begun))
+        self._join = join.without(skipped.find_skipped_samples(join, leave_out=leave_out, begun=saved_skips))
         self._is_named = leave_out or join.has_history
+        """Whether a loader's state must name this dataset's checksum even if no sample is skipped."""
         warn_of_missing_steps(files.root, join.latest)
         self._initialise_reading()
 
     def _initialise_reading(self) -> None:
+        """Set up the state for reading, warn about excluded samples, and find the dtypes and shapes of the arrays."""
         self._ends = list(accumulate(self.shard_sizes))
+        """The cumulative shard sizes: for each shard, the number of the first sample after it."""
         self._thread = threading.local()
         self._reset_open_files()
         if self.excluded_count:
             self._report_excluded()
-        self.arrays, self.sample_nbytes = self._watch.read_with_retry(lambda _: self._look_at_first_shard())
+        self.arrays, self.sample_nbytes = self._watch.read_with_retry(lambda _: self._inspect_first_shard())
 
     arrays: Mapping[str, tuple[torch.dtype, tuple[int, ...]]]
     """The dtype and shape of each field that is an array, taken from the first shard."""
@@ -140,7 +159,7 @@ class ShardedDataset:
 
     @property
     def root(self) -> str:
-        """Where the dataset is."""
+        """The folder or URL of the dataset."""
         return self._join.files.root
 
     @property
@@ -150,7 +169,10 @@ class ShardedDataset:
 
     @property
     def digest(self) -> str:
-        """Identifies the samples and their order: a sha256, in hex, over the records of the layers, which fix the indexes."""
+        """A hexadecimal sha256 that identifies the samples and their order.
+
+        It covers the records of the layers, which determine the indexes, and the ids of the skipped samples.
+        """
         return self._join.digest
 
     @property
@@ -160,40 +182,52 @@ class ShardedDataset:
 
     @property
     def shard_bytes(self) -> tuple[int, ...]:
-        """The size of the tars of each shard that are read."""
+        """For each shard, the total size of its tars in the requested layers."""
         return tuple(sum(file.bytes for file in part.files.values()) for part in self._join.parts)
 
     @property
     def excluded_count(self) -> int:
-        """How many samples are left out because a layer lacks them."""
+        """The number of samples that are left out because a requested layer lacks them."""
         return self._join.excluded_count
 
     def excluded(self) -> Iterator[tuple[str, str]]:
-        """The samples that are left out: clip id and layer. Raises :class:`DamageError` if an index cannot be read."""
+        """Yield the clip id of each sample that a requested layer lacks, with the name of that layer.
+
+        Raises:
+            DamageError: If an index cannot be read.
+        """
         return self._join.excluded()
 
     def _serialise_left_out(self) -> skipped.SkippedSamples:
-        """What ``resuming`` needs; empty if it needs nothing, see :data:`UNNAMED`."""
-        by_part = {part.base.part: part.skipped for part in self._join.parts if part.skipped}
-        return skipped.serialise_skipped(self._join.base, by_part) if by_part or self._is_named else {}
+        """Return the dataset's checksum and skipped samples, in the form in which a loader's state stores them.
+
+        The result is empty if a resumed run needs neither. See :data:`UNNAMED`.
+        """
+        skipped_by_part = {part.base.part: part.skipped for part in self._join.parts if part.skipped}
+        return skipped.serialise_skipped(self._join.base, skipped_by_part) if skipped_by_part or self._is_named else {}
 
     @property
     def _is_remote(self) -> bool:
+        """Whether the files are read through a cache."""
         return self._join.files.cache is not None
 
     def __len__(self) -> int:
         return self._ends[-1] if self._ends else 0
 
     def __getitem__(self, i: int) -> dict[str, Any]:
-        """Sample ``i``: its clip id as ``__key__``, and every field: arrays as tensors, JSON decoded, other files as
-        bytes.
+        """Return sample ``i`` as a dictionary of its fields, with its clip id under ``__key__``.
 
-        Raises ``IndexError``, and :class:`DamageError` that names file and member if any byte is not as it was written.
-        Raises :class:`UserError` if all samples were taken down.
+        Arrays are tensors, JSON is decoded, and other files are bytes.
+
+        Raises:
+            IndexError: If ``i`` is out of range.
+            DamageError: If any byte is not as it was written. The message names the file and the member.
+            UserError: If all samples were taken down.
         """
         return self._read_with_fallback(i, self._read_sample)
 
     def _read_sample(self, i: int) -> dict[str, Any]:
+        """Read the clip id and all requested fields of sample ``i`` into a new dictionary."""
         sample: dict[str, Any] = {"__key__": self.key(i)}
         with self._prefetch_sample(i):
             for field in self._fields:
@@ -206,35 +240,48 @@ class ShardedDataset:
         return sample
 
     def key(self, i: int) -> str:
-        """The clip id of sample ``i``. Raises :class:`DamageError` if its shard cannot be opened."""
+        """Return the clip id of sample ``i``. Raise :class:`DamageError` if its shard cannot be opened."""
         shard, row = self._read_with_fallback(i, self._locate)
         return shard.keys[row]
 
     def shape(self, i: int, field: str) -> tuple[int, ...] | None:
-        """The shape of an array of sample ``i``; ``None`` for other files. Raises :class:`DamageError` like :meth:`key`."""
+        """Return the shape of a field of sample ``i``, or None if the field is not an array.
+
+        Raises:
+            DamageError: If the sample's shard cannot be opened.
+        """
         shard, row = self._read_with_fallback(i, self._locate)
         return shard.fields[field].shape(row)
 
     def read_into(self, i: int, field: str, out: torch.Tensor | memoryview | npt.NDArray[Any]) -> None:
-        """Read an array of sample ``i`` into ``out``, a contiguous tensor or buffer of its size, without a copy.
+        """Read an array of sample ``i`` directly into ``out``, a contiguous tensor or buffer of the same size.
 
-        Raises :class:`DamageError` that names file and member, and then the content of ``out`` is undefined. Raises
-        :class:`UserError` if ``out`` does not have the size of the array.
+        Raises:
+            DamageError: If the member is damaged. The message names the file and the member, and the content of ``out``
+                is undefined.
+            UserError: If ``out`` does not have the size of the array.
         """
         if isinstance(out, torch.Tensor):
             out = out.view(-1).view(torch.uint8).numpy()
         target = np.frombuffer(out, np.uint8)
-        self._read_with_fallback(i, lambda number: self._read(number, field, target))
+        self._read_with_fallback(i, lambda number: self._read_member(number, field, target))
 
     def read_file(self, i: int, field: str) -> Any:
-        """A field of sample ``i`` that is not an array: JSON decoded, other files as bytes.
+        """Read a field of sample ``i`` that is not an array. JSON is decoded, and other files are returned as bytes.
 
-        Raises :class:`DamageError` that names file and member.
+        Raises:
+            DamageError: If the member is damaged. The message names the file and the member.
         """
         return self._read_with_fallback(i, lambda number: self._read_file(number, field))
 
     def _read_with_fallback(self, i: int, read: Callable[[int], _T]) -> _T:
-        """``read(i)``, or the same of the sample that stands in for it. Calls within ``read`` stay with that sample."""
+        """Return ``read(i)``, or call ``read`` with the number of a substitute if sample ``i`` was taken down.
+
+        Calls that are nested in ``read`` choose no substitute of their own, so that all fields come from one sample.
+
+        Raises:
+            UserError: If all samples were taken down.
+        """
         if hasattr(self._thread, "is_reading"):
             return read(i)
         for number in chain([i], self._draw_stand_ins(i)):
@@ -243,11 +290,16 @@ class ShardedDataset:
         raise _make_all_taken_down_error([self])
 
     def _draw_stand_ins(self, i: int) -> Iterator[int]:
-        own = int(i) % len(self)
-        yield from _draw_numbers(len(self), own, "stand-in", own)
+        """Yield the numbers of all other samples, in the fixed order in which they substitute for sample ``i``."""
+        sample_number = int(i) % len(self)
+        yield from _draw_numbers(len(self), sample_number, "stand-in", sample_number)
 
     def _read_without_fallback(self, i: int, read: Callable[[int], _T]) -> _T:
-        """``read(i)``, even if a takedown replaces the files meanwhile. Raises :class:`TakenDown` if it has hit ``i``."""
+        """Return ``read(i)``, and retry if a takedown replaces the files during the call.
+
+        Raises:
+            TakenDown: If sample ``i`` itself was taken down.
+        """
         self._thread.is_reading = True
         try:
             return self._watch.read_with_retry(lambda _: read(i))
@@ -255,14 +307,15 @@ class ShardedDataset:
             del self._thread.is_reading
 
     def _poll_gaps(self) -> TakedownGaps:
-        """What takedowns have removed. It is another object if what was read before may be out of date."""
+        """Return what takedowns have removed. The result is a new object if earlier reads may be out of date."""
         self._watch.poll_gaps()
         return self._refresh_join().gaps
 
     def _refresh_join(self) -> Join:
-        """Let go of the files from before a fork or a takedown. Returns the join that counts now."""
+        """Drop the files that were opened before a fork or a takedown, and return the current :class:`Join`."""
         if os.getpid() != self._process:
-            with _AFTER_FORK:  # the parent's threads, which may hold the other locks, are not in this process
+            # The other locks may be held by the parent's threads, which do not exist in this process.
+            with _AFTER_FORK_LOCK:
                 if os.getpid() != self._process:
                     self._reset_open_files()
         if self._join.gaps is not self._watch.gaps:
@@ -273,67 +326,94 @@ class ShardedDataset:
         return self._join
 
     def _read_file(self, i: int, field: str) -> Any:
-        data = self._read(i, field, None).tobytes()
+        """Read a field that is not an array, and decode it if it is JSON. ``meta.json`` is amended for the added layers."""
+        data = self._read_member(i, field, None).tobytes()
         if field == "meta.json":
             flow = self.read_file(i, _FLOW_META) if _FLOW_META in self._names else None
             return amended_meta(json.loads(data), flow, TOKENS_LAYER in self._join.layers)
         return json.loads(data) if field.endswith(".json") else data
 
-    def _read(self, i: int, field: str, target: npt.NDArray[np.uint8] | None) -> npt.NDArray[np.uint8]:
+    def _read_member(self, i: int, field: str, target: npt.NDArray[np.uint8] | None) -> npt.NDArray[np.uint8]:
+        """Read and check one field of sample ``i``.
+
+        Args:
+            target: The buffer for an array's values. If None, the whole member is returned in a new buffer.
+        """
         shard, row = self._locate(i)
         if not self._is_remote:
-            return shard.fields[field].read(row, target, partial(_fill, shard.local[self._names[field].layer]()))
-        fetched = self._fetched.get((threading.get_ident(), i)) or self._fetch(i, [field])
-        return shard.fields[field].read(row, target, lambda buffers, _: _copy(fetched[field], buffers))
+            return shard.fields[field].read(
+                row, target, partial(_fill_from_tar, shard.local[self._names[field].layer]())
+            )
+        fetched_members = self._fetched.get((threading.get_ident(), i)) or self._fetch_members(i, [field])
+        return shard.fields[field].read(
+            row, target, lambda buffers, _: _fill_from_bytes(fetched_members[field], buffers)
+        )
 
     @contextlib.contextmanager
     def _prefetch_sample(self, i: int) -> Iterator[None]:
-        """For a thread that reads all fields of sample ``i`` in the block: remote ones are fetched together."""
+        """Fetch all fields of a remote sample together, and keep them for this thread during the ``with`` block.
+
+        This does nothing for a local dataset.
+        """
         key = (threading.get_ident(), i)
         if self._is_remote:
-            self._fetched[key] = self._fetch(i, self._names)
+            self._fetched[key] = self._fetch_members(i, self._names)
         try:
             yield
         finally:
             self._fetched.pop(key, None)
 
-    def _fetch(self, i: int, fields: Collection[str]) -> dict[str, bytes]:
-        """The members of a remote sample. Neighbours share a request, and all requests are sent at once."""
+    def _fetch_members(self, i: int, fields: Collection[str]) -> dict[str, bytes]:
+        """Fetch fields of the remote sample ``i``, and return their bytes by field name. The caller must check them.
+
+        Neighbouring members share a request, and the requests run concurrently.
+        """
         shard, row = self._locate(i)
-        places = {field: (self._names[field].layer, shard.fields[field].member(row)) for field in fields}
-        runs = [
+        members_by_field = {field: (self._names[field].layer, shard.fields[field].member(row)) for field in fields}
+        requests = [
             (layer, run)
             for layer in shard.remote
-            for run in coalesce_members(member for its_layer, member in places.values() if its_layer == layer)
-        ]
-        found: dict[str, dict[TarMember, bytes]] = {layer: {} for layer in shard.remote}
-        try:
-            answers = map_ahead(
-                lambda each: read_first_available(shard.remote[each[0]], lambda tar: tar.fetch(each[1])), runs
+            for run in coalesce_members(
+                member for member_layer, member in members_by_field.values() if member_layer == layer
             )
-            for (layer, _), members in zip(runs, answers, strict=True):
-                found[layer] |= members
-        except FetchError as error:  # fetching it again would not help
+        ]
+        data_by_layer: dict[str, dict[TarMember, bytes]] = {layer: {} for layer in shard.remote}
+        try:
+            responses = map_ahead(
+                lambda request: read_first_available(shard.remote[request[0]], lambda tar: tar.fetch(request[1])),
+                requests,
+            )
+            for (layer, _), members in zip(requests, responses, strict=True):
+                data_by_layer[layer] |= members
+        except FetchError as error:  # Mark the shard as damaged, because another attempt would not help.
             with self._lock:
                 if self._shards.get(shard.number) is shard:
                     self._damaged[shard.number] = str(error)
             raise
-        return {field: found[layer][member] for field, (layer, member) in places.items()}
+        return {field: data_by_layer[layer][member] for field, (layer, member) in members_by_field.items()}
 
     def _locate(self, i: int) -> tuple["_OpenShard", int]:
-        """The shard of sample ``i``, open, and the sample's row in it. Raises :class:`TakenDown` for a gap."""
+        """Return the open shard that holds sample ``i``, and the sample's row in it.
+
+        Raises:
+            TakenDown: If the sample was taken down.
+        """
         if not -len(self) <= i < len(self):
             raise IndexError(f"sample {i} of {len(self)}")
         i %= len(self)
-        number = bisect.bisect_right(self._ends, i)
-        shard = self._shard(number)
-        row = i - self._ends[number] + self.shard_sizes[number]
+        shard_number = bisect.bisect_right(self._ends, i)
+        shard = self._get_shard(shard_number)
+        row = i - self._ends[shard_number] + self.shard_sizes[shard_number]
         if int(row) in shard.gaps:
             raise TakenDown
         return shard, row
 
-    def _shard(self, number: int) -> "_OpenShard":
-        """The shard, which is opened if necessary. A damaged one is remembered and always raises the same error."""
+    def _get_shard(self, number: int) -> "_OpenShard":
+        """Return shard ``number``, and open it if it is not cached.
+
+        Raises:
+            DamageError: If the shard is damaged. The error is remembered, and later calls raise it without trying again.
+        """
         self._refresh_join()
         with self._lock:
             if number in self._damaged:
@@ -341,20 +421,23 @@ class ShardedDataset:
             if number in self._shards:
                 self._shards.move_to_end(number)
                 return self._shards[number]
-        with self._opening[number % _OPENING_LOCKS]:  # a separate lock, because the file may have to be fetched
+
+        # Open the shard under a separate lock, because fetching its files may take long.
+        with self._opening[number % _NUM_OPENING_LOCKS]:
             with self._lock:
                 if number in self._shards:
                     return self._shards[number]
-                # If a takedown is noticed meanwhile, these are dropped with what is added to them.
+                # Keep references to the current state. If a takedown is noticed meanwhile, these objects are replaced,
+                # and the outdated shard that is added to them is dropped with them.
                 join = self._join
                 shards = self._shards
-                damaged = self._damaged
+                damage_messages = self._damaged
                 open_tar = self._open_tar
             try:
                 shard = self._open_shard(join, number, open_tar)
             except DamageError as error:
                 with self._lock:
-                    damaged[number] = str(error)
+                    damage_messages[number] = str(error)
                 raise
             with self._lock:
                 shards[number] = shard
@@ -362,38 +445,60 @@ class ShardedDataset:
                     shards.popitem(last=False)
             return shard
 
-    def _open_shard(self, join: Join, number: int, open_tar: Callable[[tuple[str, ...], str], "_Tar"]) -> "_OpenShard":
+    def _open_shard(
+        self, join: Join, number: int, open_tar: Callable[[tuple[str, ...], str], "_OpenTar"]
+    ) -> "_OpenShard":
+        """Read the indexes of shard ``number``, join its layers by clip id, and open its tars or prepare to fetch from
+        them.
+
+        Args:
+            open_tar: Opens a local tar, given the paths that it may have and its sha256.
+
+        Raises:
+            DamageError: If an index is damaged, a local tar is missing, or the layers do not have the listed samples.
+        """
         part = join.parts[number]
-        wanted = {layer: [name.field for name in self._names.values() if name.layer == layer] for layer in part.files}
-        rows = {layer: join.rows(file, wanted[layer]) for layer, file in part.files.items()}
-        keys = join.list_samples(part, rows)
+        fields_by_layer = {
+            layer: [name.field for name in self._names.values() if name.layer == layer] for layer in part.files
+        }
+        rows_by_layer = {layer: join.rows(file, fields_by_layer[layer]) for layer, file in part.files.items()}
+        keys = join.list_samples(part, rows_by_layer)
         if len(keys) != self.shard_sizes[number]:
             names = ", ".join(self._join.files.name(file.file) for file in part.files.values())
             raise DamageError(f"{names}: these do not have the same clips, although the dataset's records say so")
+
         files = self._join.files
-        tars = {layer: files.name(file.file) for layer, file in part.files.items()}
-        places = {layer: _places(keys, rows[layer].keys) for layer in part.files}
+        tar_names = {layer: files.name(file.file) for layer, file in part.files.items()}
+        tar_rows = {layer: _find_tar_rows(keys, rows_by_layer[layer].keys) for layer in part.files}
         fields = {
-            field: _OpenField(tars[name.layer], rows[name.layer].fields[name.field], keys, places[name.layer])
+            field: _OpenField(
+                tar_names[name.layer], rows_by_layer[name.layer].fields[name.field], keys, tar_rows[name.layer]
+            )
             for field, name in self._names.items()
         }
         shard = _OpenShard(
             number, keys, fields, {}, {}, {row for row, key in enumerate(keys) if join.gaps.is_removed(key)}
         )
+
         for layer, file in part.files.items():
-            now = join.gaps.locate(file)
+            current_files = join.gaps.locate(file)
             if files.cache is None:
-                shard.local[layer] = partial(open_tar, tuple(each.file for each in now), now[-1].sha256)
-                shard.local[layer]()  # a missing tar makes the whole shard damaged
+                shard.local[layer] = partial(
+                    open_tar, tuple(current_file.file for current_file in current_files), current_files[-1].sha256
+                )
+                shard.local[layer]()  # Open it now, so that a missing tar marks the whole shard as damaged.
             else:
                 # A cache that is too small would evict each sample before the next epoch comes to it.
-                keep = self._nbytes <= files.cache.max_bytes
-                shard.remote[layer] = [RemoteTar(files, files.cache, each, keep=keep) for each in now]
+                should_cache = self._nbytes <= files.cache.max_bytes
+                shard.remote[layer] = [
+                    RemoteTar(files, files.cache, current_file, keep=should_cache) for current_file in current_files
+                ]
         return shard
 
     def _report_excluded(self) -> None:
+        """Log a warning that counts the samples which a requested layer lacks, and names the first of them."""
         names = []
-        with contextlib.suppress(DamageError):  # their number is known, only their names are not
+        with contextlib.suppress(DamageError):  # With a damaged index, their number is still known.
             for (key, layer), _ in zip(self.excluded(), range(_NAMED), strict=False):
                 names.append(f"{key} (not in {layer})")
         if len(names) < self.excluded_count:
@@ -406,44 +511,52 @@ class ShardedDataset:
             ", ".join(names),
         )
 
-    def _look_at_first_shard(self) -> tuple[dict[str, tuple[torch.dtype, tuple[int, ...]]], int]:
-        """``arrays`` and ``sample_nbytes``, from the first shard that is not empty and can be opened."""
-        failure = None
+    def _inspect_first_shard(self) -> tuple[dict[str, tuple[torch.dtype, tuple[int, ...]]], int]:
+        """Return the values for ``arrays`` and ``sample_nbytes``, from the first shard that opens and has a sample left.
+
+        The result is ``({}, 0)`` if no sample is left and no shard is damaged.
+
+        Raises:
+            DamageError: If no shard qualifies and at least one is damaged.
+        """
+        first_error = None
         for number, size in enumerate(self.shard_sizes):
             if size:
                 try:
-                    shard = self._shard(number)
+                    shard = self._get_shard(number)
                 except DamageError as error:
-                    failure = failure or error
+                    first_error = first_error or error
                     continue
                 if len(shard.gaps) == size:
                     continue
-                fields, first = shard.fields, min(set(range(size)) - shard.gaps)
-                shapes = {field: fields[field].shape(first) for field in fields}
+                fields = shard.fields
+                first_row = min(set(range(size)) - shard.gaps)
+                shapes = {field: fields[field].shape(first_row) for field in fields}
                 arrays = {
                     field: (_TORCH_DTYPES[str(fields[field].rows.dtype)], shape)
                     for field, shape in shapes.items()
                     if shape is not None
                 }
                 return arrays, sum(int(field.rows.nbytes.mean()) for field in fields.values())
-        if failure:
-            raise failure
+        if first_error:
+            raise first_error
         return {}, 0
 
     def _reset_open_files(self) -> None:
-        """Start with no open files. The descriptors of a shard are closed when nobody reads it any more."""
+        """Create new locks and forget all open files. A tar's descriptor is closed once no thread reads it any more."""
         self._lock = threading.Lock()
-        self._opening = [threading.Lock() for _ in range(_OPENING_LOCKS)]
+        self._opening = [threading.Lock() for _ in range(_NUM_OPENING_LOCKS)]
         self._close_shards()
         self._nbytes = sum(self.shard_bytes)
-        self._fetched: dict[tuple[int, int], dict[str, bytes]] = {}  # by thread and sample
-        # This must come last: from here on, other threads take the locks above for this process's own.
+        self._fetched: dict[tuple[int, int], dict[str, bytes]] = {}  # Keyed by thread id and sample number.
+        # This must come last: from here on, other threads assume that the locks above belong to this process.
         self._process = os.getpid()
 
     def _close_shards(self) -> None:
+        """Forget the open shards and tars, and which shards were found to be damaged."""
         self._shards: OrderedDict[int, _OpenShard] = OrderedDict()
         self._damaged: dict[int, str] = {}
-        self._open_tar = lru_cache(OPEN_SHARDS * len(self._join.layers))(partial(_Tar, self._join.files))
+        self._open_tar = lru_cache(OPEN_SHARDS * len(self._join.layers))(partial(_OpenTar, self._join.files))
 
     def __getstate__(self) -> dict[str, Any]:
         return {
@@ -457,21 +570,33 @@ class ShardedDataset:
 
 
 def _make_all_taken_down_error(datasets: Sequence[ShardedDataset]) -> UserError:
-    roots = " and ".join(each.root for each in datasets)
+    """Create the error for a run that has no sample left in ``datasets``."""
+    roots = " and ".join(dataset.root for dataset in datasets)
     return UserError(f"all samples that this run had of {roots} were taken down; use other data")
 
 
-class _Tar:
-    """An open tar. It is closed with its last reference, so never while a thread is reading it."""
+class _OpenTar:
+    """An open local tar. It is closed when its last reference goes, so never while a thread is reading it.
 
-    def __init__(self, files: DatasetFiles, places: tuple[str, ...], sha256: str) -> None:
-        self.descriptor = read_first_available(places, lambda file: files.open(file, sha256))
+    Args:
+        paths: The paths that the tar may have, relative to the dataset. The first one that can be opened is used.
+    """
+
+    def __init__(self, files: DatasetFiles, paths: tuple[str, ...], sha256: str) -> None:
+        self.descriptor = read_first_available(paths, lambda file: files.open(file, sha256))
         weakref.finalize(self, os.close, self.descriptor).atexit = False
 
 
 @dataclass(frozen=True)
 class _OpenField:
-    """One field of an open shard. ``keys`` are the clip ids of the samples, ``places`` their rows in the tar's index."""
+    """One field of an open shard. Its methods take the row of a sample within the shard.
+
+    Attributes:
+        tar: The name of the tar, for messages.
+        rows: The field's rows in the tar's index.
+        keys: The clip ids of the shard's samples.
+        places: For each sample of the shard, its position in ``rows``, or -1 if it was removed from the tar.
+    """
 
     tar: str
     rows: FieldRows
@@ -479,74 +604,94 @@ class _OpenField:
     places: npt.NDArray[np.int64]
 
     def shape(self, sample: int) -> tuple[int, ...] | None:
-        """The shape of the array of a sample of this shard."""
+        """Return the shape of a sample's array, or None if the field is not an array."""
         return self.rows.array_shape(self.places[sample])
 
     def member(self, sample: int) -> TarMember:
-        """Where the field of a sample of this shard is."""
-        place = self.places[sample]
-        return TarMember(int(self.rows.offset[place]), int(self.rows.nbytes[place]), int(self.rows.crc32c[place]))
+        """Return the offset, size and checksum of a sample's member in the tar."""
+        tar_row = self.places[sample]
+        return TarMember(int(self.rows.offset[tar_row]), int(self.rows.nbytes[tar_row]), int(self.rows.crc32c[tar_row]))
 
     def read(
         self, sample: int, target: npt.NDArray[np.uint8] | None, fill: Callable[[list[memoryview], int], int]
     ) -> npt.NDArray[np.uint8]:
-        """Read a member with ``fill``. Of an array, only the numbers are returned, in ``target``; other files whole."""
-        place = self.places[sample]
-        nbytes = int(self.rows.nbytes[place])
-        member = f"{self.keys[sample]}.{self.rows.name}"
+        """Read a sample's member and check its crc32c.
+
+        Args:
+            target: The buffer for an array's values, without the header of its file. If None, the whole member is read
+                into a new buffer.
+            fill: Fills a list of buffers from an offset in the tar, and returns the number of bytes read.
+
+        Returns:
+            The filled buffer.
+
+        Raises:
+            DamageError: If the member cannot be read, is cut short or is altered.
+            UserError: If ``target`` does not have the size of the array.
+        """
+        tar_row = self.places[sample]
+        nbytes = int(self.rows.nbytes[tar_row])
+        member_name = f"{self.keys[sample]}.{self.rows.name}"
         if target is None:
             target = np.empty(nbytes, np.uint8)
-        elif target.nbytes != self.rows.array_bytes(place):
+        elif target.nbytes != self.rows.array_bytes(tar_row):
             raise UserError(
-                f"{self.tar}: {member} has the shape {self.shape(sample)} and {self.rows.array_bytes(place)} "
+                f"{self.tar}: {member_name} has the shape {self.shape(sample)} and {self.rows.array_bytes(tar_row)} "
                 f"bytes, but {target.nbytes} bytes are expected: samples of one batch must have equal shapes"
             )
         header = np.empty(nbytes - target.nbytes, np.uint8)
         try:
-            got = fill([header.data, target.data], int(self.rows.offset[place]))
+            num_bytes_read = fill([header.data, target.data], int(self.rows.offset[tar_row]))
         except OSError as error:
-            raise DamageError(f"{self.tar}: {member} cannot be read: {error.strerror}") from error
-        if got != nbytes:
-            raise DamageError(f"{self.tar}: {member} is cut short: {got} of {nbytes} bytes")
+            raise DamageError(f"{self.tar}: {member_name} cannot be read: {error.strerror}") from error
+        if num_bytes_read != nbytes:
+            raise DamageError(f"{self.tar}: {member_name} is cut short: {num_bytes_read} of {nbytes} bytes")
         # This holds the interpreter's lock, but runs at 23 GB/s: 0.3 ms for a sample of 6.4 MB.
-        if google_crc32c.extend(google_crc32c.value(header), target) != self.rows.crc32c[place]:
-            raise DamageError(f"{self.tar}: {member} is damaged: its crc32c differs from the index")
+        if google_crc32c.extend(google_crc32c.value(header), target) != self.rows.crc32c[tar_row]:
+            raise DamageError(f"{self.tar}: {member_name} is damaged: its crc32c differs from the index")
         return target
 
 
 @dataclass(frozen=True)
 class _OpenShard:
-    """The clip ids of a shard's samples, its fields by the names under which they were requested, and its tars by layer."""
+    """A shard whose indexes have been read.
+
+    Attributes:
+        keys: The clip ids of its samples, including placeholders for gaps.
+        fields: Its fields, by the names under which they were requested.
+        local: For each layer, a function that returns the open tar. It is empty for a remote dataset.
+        remote: For each layer, the tar under each path that it may have. It is empty for a local dataset.
+    """
 
     number: int
     keys: tuple[str, ...]
     fields: Mapping[str, _OpenField]
-    local: dict[str, Callable[[], _Tar]]
+    local: dict[str, Callable[[], _OpenTar]]
     remote: dict[str, list[RemoteTar]]
     gaps: set[int]
     """The rows that are skipped after takedowns."""
 
 
-def _places(keys: tuple[str, ...], of_tar: tuple[str, ...]) -> npt.NDArray[np.int64]:
-    """The position in ``of_tar`` of each of ``keys``; -1 for a gap."""
-    if keys == of_tar:
+def _find_tar_rows(keys: tuple[str, ...], tar_keys: tuple[str, ...]) -> npt.NDArray[np.int64]:
+    """Return the position of each of ``keys`` in ``tar_keys``, or -1 for a sample that is no longer in the tar."""
+    if keys == tar_keys:
         return np.arange(len(keys))
-    place = {key: row for row, key in enumerate(of_tar)}
-    return np.array([place.get(key, -1) for key in keys], np.int64)
+    row_by_key = {key: row for row, key in enumerate(tar_keys)}
+    return np.array([row_by_key.get(key, -1) for key in keys], np.int64)
 
 
-def _copy(data: bytes, buffers: list[memoryview]) -> int:
-    """Like :func:`_fill`, from ``data``."""
+def _fill_from_bytes(data: bytes, buffers: list[memoryview]) -> int:
+    """Fill ``buffers`` one after the other from ``data``, and return the number of bytes copied."""
     return sum(map(io.BytesIO(data).readinto, buffers))
 
 
-def _fill(tar: _Tar, buffers: list[memoryview], offset: int) -> int:
-    """Fill ``buffers`` one after the other, reading from ``offset`` on; returns the number of bytes read."""
-    done = 0
-    while buffers and (got := read_into(tar.descriptor, buffers, offset + done)):
-        done += got
-        while buffers and got >= buffers[0].nbytes:
-            got -= buffers.pop(0).nbytes
-        if buffers:  # a read may return less than there is: after a signal on a network drive, or above 2 GiB
-            buffers[0] = buffers[0][got:]
-    return done
+def _fill_from_tar(tar: _OpenTar, buffers: list[memoryview], offset: int) -> int:
+    """Fill ``buffers`` one after the other from ``offset`` in the tar, and return the number of bytes read."""
+    total_bytes = 0
+    while buffers and (num_bytes := read_into(tar.descriptor, buffers, offset + total_bytes)):
+        total_bytes += num_bytes
+        while buffers and num_bytes >= buffers[0].nbytes:
+            num_bytes -= buffers.pop(0).nbytes
+        if buffers:  # A read may be short: after a signal on a network drive, or above 2 GiB.
+            buffers[0] = buffers[0][num_bytes:]
+    return total_bytes

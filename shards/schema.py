@@ -1,11 +1,11 @@
-"""What a sample contains: the layer, type and shape of every field, and its encoding in a shard.
+"""Define what a sample contains: the layer, type and shape of every field, and how it is encoded in a tar.
 
-A field's name is its file extension in the tar (``<clip_id>.landmarks.u16.npy``). The table below fixes the order of a
-sample's members. To add a field, add a row. ``docs/reference/format.md`` states units and coordinate frames.
+A field's name is its file extension in the tar (``<clip_id>.landmarks.u16.npy``). :data:`_FIELD_TABLE` fixes the order
+of a sample's members. To add a field, add a row. ``docs/reference/format.md`` states units and coordinate frames.
 
-A layer is a group of fields with its own tars. Encoding again with another model makes another layer of the same kind,
-whose name continues after a hyphen: ``latents``, ``latents-fp32``. Flow and face tokens are fields of the base, but
-may also come later, in the :data:`ADDED_LAYERS`.
+A *layer* is a group of fields with its own tars, and the *base* is the layer that curation writes. Encoding again with
+another model makes another layer of the same kind, whose name continues after a hyphen: ``latents``, ``latents-fp32``.
+Flow and face tokens are fields of the base, but may also come later, in the :data:`ADDED_LAYERS`.
 """
 
 import io
@@ -31,10 +31,15 @@ LATENT_WIDTH = 90
 LANDMARKS = 478
 BLENDSHAPES = 52
 SMIRK_PARAMETERS = 61
+"""The number of values that SMIRK predicts per frame: pose 3, camera 3, FLAME expression 50, eyelids 2 and jaw 3."""
 SMIRK_SHAPE = 300
+"""The number of FLAME shape coefficients."""
 FACE_SIZE = 512
+"""The side of the aligned face image, in pixels."""
 FACE_TOKENS = 729
+"""The number of tokens of the aligned face, a grid of 27×27."""
 FACE_DIM = 1152
+"""The number of channels of a face token."""
 
 BASE_LAYER = "base"
 LATENTS_LAYER = "latents"
@@ -50,10 +55,13 @@ LAYER_NAME = re.compile(r"[a-z]+(-[a-z0-9_-]+)?")
 
 @dataclass(frozen=True)
 class Field:
-    """One row of the schema. ``dtype`` and ``shape`` are those of an array, and ``None`` for other files.
+    """The definition of one field of a sample.
 
-    A length of ``None`` is chosen by the encoder. numpy has no bfloat16, so such an array is handled as its bits, uint16.
-    An ``optional`` field is in all samples of a tar or in none.
+    Attributes:
+        dtype: The type of an array, or None for other files. numpy has no bfloat16, so such an array is handled as its
+            bits, in uint16.
+        shape: The shape of an array, or None for other files. A length of None is chosen by the encoder.
+        optional: Whether the field may be absent. It is then absent from all samples of a tar.
     """
 
     name: str
@@ -63,17 +71,17 @@ class Field:
     optional: bool = False
 
     def fits(self, shape: tuple[int, ...] | None) -> bool:
-        """Whether the field may have an array of this shape; ``None`` means that it is not an array."""
+        """Return whether the field may hold an array of ``shape``. Pass None for a value that is not an array."""
         if self.shape is None or shape is None:
             return self.shape is shape
         return len(self.shape) == len(shape) and all(
-            wanted in (None, length) for wanted, length in zip(self.shape, shape, strict=True)
+            expected_length in (None, length) for expected_length, length in zip(self.shape, shape, strict=True)
         )
 
 
-_LATENT = (LATENT_FRAMES, LATENT_HEIGHT, LATENT_WIDTH)
+_LATENT_SHAPE = (LATENT_FRAMES, LATENT_HEIGHT, LATENT_WIDTH)
 
-_TABLE = (
+_FIELD_TABLE = (
     Field("video.mp4"),
     Field("landmarks.u16.npy", "uint16", (FRAMES, LANDMARKS, 3)),
     Field("blendshapes.npy", "float16", (FRAMES, BLENDSHAPES)),
@@ -87,12 +95,13 @@ _TABLE = (
     Field("face_tokens.npy", "float16", (FACE_TOKENS, FACE_DIM), optional=True),
     Field("reference.jpg"),
     Field("meta.json"),
-    Field("video_moments.safetensors", "bfloat16", (None, *_LATENT), LATENTS_LAYER),
-    Field("landmark_latents.safetensors", "bfloat16", (None, *_LATENT), LATENTS_LAYER),
-    Field("reference_moments.safetensors", "bfloat16", (None, 1, *_LATENT[1:]), LATENTS_LAYER),
+    Field("video_moments.safetensors", "bfloat16", (None, *_LATENT_SHAPE), LATENTS_LAYER),
+    Field("landmark_latents.safetensors", "bfloat16", (None, *_LATENT_SHAPE), LATENTS_LAYER),
+    Field("reference_moments.safetensors", "bfloat16", (None, 1, *_LATENT_SHAPE[1:]), LATENTS_LAYER),
     Field("flow.json", layer=FLOW_LAYER),
 )
-FIELDS: dict[str, Field] = {field.name: field for field in _TABLE}
+"""All fields, in the order of a sample's members in a tar."""
+FIELDS: dict[str, Field] = {field.name: field for field in _FIELD_TABLE}
 
 META_KEYS = (
     "clip_id",
@@ -116,53 +125,66 @@ META_KEYS = (
     "flow",
     "statistics",
 )
+"""The keys that every ``meta.json`` must have."""
 _TOKENS_FROM_KEY = "face_tokens_from"
 """The key of ``meta.json`` that names the sample whose face tokens this one has, if they are not its own."""
 _EYES_OPEN_KEY = "eyes_open"
 """The key of ``meta.json`` that says whether any frame has both eyes open. It exists only with ``face.open_eyes``."""
-_JSON_KEYS = {"meta.json": META_KEYS, "flow.json": ("flow", "statistics")}
+_REQUIRED_JSON_KEYS = {"meta.json": META_KEYS, "flow.json": ("flow", "statistics")}
 
 _BFLOAT16 = "bfloat16"
-_EXPONENTS = {_BFLOAT16: np.uint16(0x7F80), "float16": np.uint16(0x7C00)}
-"""All ones mean infinity or NaN. ``np.isfinite`` does not know bfloat16, and is slow on float16."""
-_TENSOR = "data"  # the name of the one tensor in a .safetensors field
+_EXPONENT_MASKS = {_BFLOAT16: np.uint16(0x7F80), "float16": np.uint16(0x7C00)}
+"""The exponent bits of the 16-bit float types. A value in which all of them are set is infinite or NaN. They are tested
+directly, because ``np.isfinite`` does not know bfloat16 and is slow on float16.
+"""
+_TENSOR_NAME = "data"
+"""The name of the single tensor in a ``.safetensors`` field."""
 
-_MAGIC = {".mp4": (4, b"ftyp"), ".jpg": (0, b"\xff\xd8\xff")}
+_MAGIC_BYTES = {".mp4": (4, b"ftyp"), ".jpg": (0, b"\xff\xd8\xff")}
+"""For each extension, the offset and the bytes by which such a file is recognised."""
 
 
 def layer_fields(layer: str, present: Collection[str]) -> tuple[Field, ...]:
-    """The fields of a layer in member order: the required ones, and the optional ones in ``present``.
+    """Return the fields of a layer in member order: the required ones, and the optional ones that ``present`` names.
 
-    Raises ``ValueError`` if the schema does not know this kind of layer.
+    All fields of the :data:`ADDED_LAYERS` count as required.
+
+    Raises:
+        ValueError: If the schema does not know this kind of layer.
     """
     if layer in ADDED_LAYERS:
-        return tuple(field for field in _TABLE if field.name in ADDED_LAYERS[layer] or field.layer == layer)
+        return tuple(field for field in _FIELD_TABLE if field.name in ADDED_LAYERS[layer] or field.layer == layer)
     kind = layer.partition("-")[0]
-    fields = tuple(field for field in _TABLE if field.layer == kind)
+    fields = tuple(field for field in _FIELD_TABLE if field.layer == kind)
     if not fields or kind in ADDED_LAYERS or not LAYER_NAME.fullmatch(layer):
-        known = ", ".join([BASE_LAYER, LATENTS_LAYER, *ADDED_LAYERS])
-        raise ValueError(f"unknown layer {layer!r}; the schema has: {known}")
+        known_layers = ", ".join([BASE_LAYER, LATENTS_LAYER, *ADDED_LAYERS])
+        raise ValueError(f"unknown layer {layer!r}; the schema has: {known_layers}")
     return tuple(field for field in fields if not field.optional or field.name in present)
 
 
 def stored_fields(layer: str, present: Collection[str]) -> tuple[Field, ...]:
-    """The fields that a tar with the fields ``present`` must have: :func:`layer_fields`, but the base may lack all flow."""
+    """Return the fields that each sample of a tar must have, given the names of the fields that occur in it.
+
+    The result is that of :func:`layer_fields`, except that a tar of the base may lack all flow fields.
+    """
     fields = layer_fields(layer, present)
-    flow = ADDED_LAYERS[FLOW_LAYER]
-    if layer != BASE_LAYER or any(name in present for name in flow):
+    flow_fields = ADDED_LAYERS[FLOW_LAYER]
+    if layer != BASE_LAYER or any(name in present for name in flow_fields):
         return fields
-    return tuple(field for field in fields if field.name not in flow)
+    return tuple(field for field in fields if field.name not in flow_fields)
 
 
 def encode_field(name: str, value: Any) -> bytes:
-    """The bytes of a field as stored in a shard; equal values give equal bytes.
+    """Encode the value of a field as it is stored in a tar. Equal values give equal bytes.
 
     Arrays become ``.npy`` without a cast. The bits of bfloat16 arrays become a ``.safetensors`` with one tensor, and
-    dictionaries become JSON with sorted keys. Encoded files (``.mp4``, ``.jpg``) are not changed. Raises ``ValueError``
-    that names the field if the schema does not allow its dtype, shape or file signature, if a number is not finite, or if
-    ``meta.json`` lacks a key.
+    dictionaries become JSON with sorted keys. Encoded files (``.mp4``, ``.jpg``) are not changed.
+
+    Raises:
+        ValueError: If the schema does not allow the dtype, the shape or the file's magic bytes, if a number is not
+            finite, or if a JSON field lacks a required key. The message names the field.
     """
-    field = _field(name)
+    field = _get_field(name)
     if field.dtype is not None:
         _check_array(field, value)
         if field.dtype == _BFLOAT16:
@@ -171,23 +193,26 @@ def encode_field(name: str, value: Any) -> bytes:
         np.lib.format.write_array(stream, np.ascontiguousarray(value), version=(1, 0), allow_pickle=False)
         return stream.getvalue()
     if name.endswith(".json"):
-        _check_meta(name, value)
+        _check_json_keys(name, value)
         try:
             text = json.dumps(value, sort_keys=True, ensure_ascii=False, allow_nan=False)
         except (TypeError, ValueError) as error:
             raise ValueError(f"{name}: {error}") from None
         return text.encode()
-    _check_file(name, value)
+    _check_magic_bytes(name, value)
     return bytes(value)
 
 
 def decode_field(name: str, data: bytes) -> Any:
-    """The inverse of :func:`encode_field`: an array, a dictionary, or the bytes of an encoded file.
+    """Decode the stored bytes of a field into an array, a dictionary, or the unchanged bytes of a video or image.
 
-    Raises ``ValueError`` that names the field in the same cases, and if the bytes do not match the extension. Arrays are
-    read-only views of ``data``.
+    This is the inverse of :func:`encode_field`. Arrays are read-only views of ``data``.
+
+    Raises:
+        ValueError: If the bytes do not match the extension, or the schema does not allow the value. The message names
+            the field.
     """
-    field = _field(name)
+    field = _get_field(name)
     if field.dtype is not None:
         array = _read_bfloat16(name, data) if field.dtype == _BFLOAT16 else _read_npy(name, data)
         _check_array(field, array)
@@ -197,13 +222,14 @@ def decode_field(name: str, data: bytes) -> Any:
             value = json.loads(data)
         except ValueError as error:
             raise ValueError(f"{name}: not JSON: {error}") from None
-        _check_meta(name, value)
+        _check_json_keys(name, value)
         return value
-    _check_file(name, data)
+    _check_magic_bytes(name, data)
     return data
 
 
-def _field(name: str) -> Field:
+def _get_field(name: str) -> Field:
+    """Return the definition of the field ``name``. Raise ``ValueError`` if the schema has no such field."""
     try:
         return FIELDS[name]
     except KeyError:
@@ -211,7 +237,9 @@ def _field(name: str) -> Field:
 
 
 def _read_npy(name: str, data: bytes) -> np.ndarray:
+    """Return the array in the bytes of an ``.npy`` file, as a view. Raise ``ValueError`` if the file is not usable."""
     try:
+        # In version 1.0, bytes 8 and 9 hold the length of the header text that follows them.
         offset = 10 + int.from_bytes(data[8:10], "little")
         shape, dtype = _parse_npy_header(bytes(data[:offset]))
         return np.frombuffer(data, dtype, offset=offset).reshape(shape)
@@ -221,7 +249,11 @@ def _read_npy(name: str, data: bytes) -> np.ndarray:
 
 @lru_cache(maxsize=64)
 def _parse_npy_header(header: bytes) -> tuple[tuple[int, ...], np.dtype[Any]]:
-    """NumPy parses a header as Python, which is slow, and all samples have the same few."""
+    """Return the shape and the dtype in the header of an ``.npy`` file of version 1.0.
+
+    The result is cached, because NumPy parses a header as Python, which is slow, and all samples have the same few
+    headers.
+    """
     stream = io.BytesIO(header)
     version = np.lib.format.read_magic(stream)
     if version != (1, 0):
@@ -233,19 +265,21 @@ def _parse_npy_header(header: bytes) -> tuple[tuple[int, ...], np.dtype[Any]]:
 
 
 def _write_bfloat16(bits: np.ndarray) -> bytes:
+    """Serialise the uint16 bits of a bfloat16 array as a ``.safetensors`` file with one tensor."""
     # Written by hand, because the arguments of safetensors.serialize differ between versions.
     tensor = {"dtype": "BF16", "shape": bits.shape, "data_offsets": [0, bits.nbytes]}
-    header = json.dumps({_TENSOR: tensor}, separators=(",", ":")).encode()
+    header = json.dumps({_TENSOR_NAME: tensor}, separators=(",", ":")).encode()
     header += b" " * (-len(header) % 8)
     return len(header).to_bytes(8, "little") + header + bits.tobytes()
 
 
 def _read_bfloat16(name: str, data: bytes) -> np.ndarray:
+    """Return the bits of the single bfloat16 tensor in a ``.safetensors`` file, as a uint16 view of ``data``."""
     try:
         tensors = dict(safetensors.deserialize(data))  # type: ignore[no-untyped-call]
-        tensor = tensors.pop(_TENSOR)
+        tensor = tensors.pop(_TENSOR_NAME)
         if tensors or tensor["dtype"] != "BF16":
-            raise ValueError(f"expected one tensor {_TENSOR!r} of BF16")
+            raise ValueError(f"expected one tensor {_TENSOR_NAME!r} of BF16")
     except (safetensors.SafetensorError, KeyError, ValueError) as error:
         raise ValueError(f"{name}: not a usable .safetensors file: {error}") from None
     nbytes = len(tensor["data"])
@@ -253,31 +287,34 @@ def _read_bfloat16(name: str, data: bytes) -> np.ndarray:
 
 
 def _check_array(field: Field, value: Any) -> None:
+    """Raise ``ValueError`` unless ``value`` is an array with the field's dtype and shape, and only finite values."""
     if not isinstance(value, np.ndarray):
         raise ValueError(f"{field.name}: expected an array, got {type(value).__name__}")
     dtype = np.dtype("uint16" if field.dtype == _BFLOAT16 else str(field.dtype))
     if value.dtype != dtype or not field.fits(value.shape):
         shape = ", ".join("any" if length is None else str(length) for length in field.shape or ())
         raise ValueError(f"{field.name}: expected {dtype} [{shape}], got {value.dtype} {list(value.shape)}")
-    if exponent := _EXPONENTS.get(str(field.dtype)):
-        finite = value.view(np.uint16) & exponent != exponent
+    if exponent_mask := _EXPONENT_MASKS.get(str(field.dtype)):
+        is_finite = value.view(np.uint16) & exponent_mask != exponent_mask
     else:
-        finite = np.isfinite(value) if value.dtype.kind == "f" else True
-    if not np.all(finite):
+        is_finite = np.isfinite(value) if value.dtype.kind == "f" else True
+    if not np.all(is_finite):
         raise ValueError(f"{field.name}: holds a value that is not finite")
 
 
-def _check_meta(name: str, value: Any) -> None:
+def _check_json_keys(name: str, value: Any) -> None:
+    """Raise ``ValueError`` unless ``value`` is a dictionary with all keys that the JSON field ``name`` requires."""
     if not isinstance(value, dict):
         raise ValueError(f"{name}: expected a mapping, got {type(value).__name__}")
-    missing = [key for key in _JSON_KEYS[name] if key not in value]
-    if missing:
-        raise ValueError(f"{name}: lacks {', '.join(missing)}")
+    missing_keys = [key for key in _REQUIRED_JSON_KEYS[name] if key not in value]
+    if missing_keys:
+        raise ValueError(f"{name}: lacks {', '.join(missing_keys)}")
 
 
-def _check_file(name: str, value: Any) -> None:
+def _check_magic_bytes(name: str, value: Any) -> None:
+    """Raise ``ValueError`` unless ``value`` holds bytes that start like a file with the extension of ``name``."""
     if not isinstance(value, bytes | bytearray | memoryview):
         raise ValueError(f"{name}: expected bytes, got {type(value).__name__}")
-    start, magic = _MAGIC[name[name.rindex(".") :]]
+    start, magic = _MAGIC_BYTES[name[name.rindex(".") :]]
     if bytes(value[start : start + len(magic)]) != magic:
         raise ValueError(f"{name}: the bytes do not start like a file of that kind")

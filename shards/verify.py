@@ -1,8 +1,13 @@
-"""Proves that a dataset is whole: recomputes every digest and names everything that is damaged, missing or unexpected.
+"""Verify a dataset: recompute every digest, and report everything that is damaged, missing or unexpected.
 
-The chain of trust starts at ``dataset.json`` and, for a further layer, at ``layers/<layer>.json``. Each contains its own
-checksum and the sha256 of every tar, index and ledger fragment. From there, :mod:`faceloom.shards._format.tar_check`
-continues byte by byte.
+A dataset has one tar for each *layer* (a group of sample fields) and *part* (the files of one *block* of consecutive
+clips). Curation writes the *base* layer. Each tar has an index and a *ledger fragment*, which is a table with the
+outcome of each of its clips. A clip that yields several samples has one row of its own, followed by a row for each
+*further window*.
+
+The chain of trust starts at ``dataset.json`` and, for a further layer, at ``layers/<layer>.json``. Each contains its
+own checksum and the sha256 of every tar, index and ledger fragment. From there,
+:mod:`faceloom.shards._format.tar_check` continues byte by byte.
 """
 
 import hashlib
@@ -52,11 +57,13 @@ from faceloom.storage.location import AnyPath
 
 
 def verify(dataset_dir: AnyPath) -> list[Problem]:
-    """Check every kind of file in a dataset. An empty list means that none is damaged or lost.
+    """Check every kind of file in a dataset, and return the problems. An empty list means that nothing is damaged or
+    lost.
 
     A damaged, missing or unreadable file never raises an error, but is reported as a :class:`Problem`. Memory grows
-    only with the tables of people, copies and decisions. If ``dataset.json`` itself cannot be trusted, that is the only
-    problem reported. If the record of a layer cannot be trusted, that is the only problem reported for this layer.
+    only with the tables of people, copies and review decisions. If ``dataset.json`` itself cannot be trusted, that is
+    the only problem reported. If the record of a layer cannot be trusted, that is the only problem reported for this
+    layer.
     """
     dataset_dir = find_dataset(dataset_dir)
     try:
@@ -64,7 +71,7 @@ def verify(dataset_dir: AnyPath) -> list[Problem]:
     except UserError as error:
         return [Problem(RECORD_NAME, None, str(error))]
     manifest = record.manifest
-    base = _Layer(dataset_dir, BASE_LAYER, RECORD_NAME, record, "kept", _base_remedy(record))
+    base = _LayerChecker(dataset_dir, BASE_LAYER, RECORD_NAME, record, "kept", _get_base_remedy(record))
     layers, problems = _load_layers(dataset_dir, record)
     if manifest.block_clips < 1 or manifest.blocks != manifest.blocks_of_clips:
         message = f"{manifest.clips} clips do not make {manifest.blocks} blocks of {manifest.block_clips}"
@@ -73,43 +80,54 @@ def verify(dataset_dir: AnyPath) -> list[Problem]:
         problems += layer.check_record(manifest.blocks)
     parts = range(manifest.blocks)
     nbytes = sum(file.bytes for layer in (base, *layers) for file in layer.record.shards)
-    for found in map_large_parts([dataset_dir], partial(_check_part, record, base, layers), parts, len(parts), nbytes):
-        problems += found
+    for part_problems in map_large_parts(
+        [dataset_dir], partial(_check_part, record, base, layers), parts, len(parts), nbytes
+    ):
+        problems += part_problems
     # A run that adds clips may have written some of their blocks.
-    blocks = manifest.blocks
+    num_blocks = manifest.blocks
     try:
-        blocks = record.in_work(dataset_dir).manifest.blocks
+        num_blocks = record.in_work(dataset_dir).manifest.blocks
     except UserError as error:
         problems.append(Problem(NEXT_RECORD_NAME, None, str(error)))
-    problems += [*check_analysis(dataset_dir, record, base.remedy), *_check_beside(dataset_dir, record)]
-    return [*problems, *check_catalogue(dataset_dir, nbytes), *_check_strays(dataset_dir, blocks, base, layers)]
+    problems += [*check_analysis(dataset_dir, record, base.remedy), *_check_side_files(dataset_dir, record)]
+    return [
+        *problems,
+        *check_catalogue(dataset_dir, nbytes),
+        *_check_stray_files(dataset_dir, num_blocks, base, layers),
+    ]
 
 
-def _check_part(record: DatasetRecord, base: "_Layer", layers: Sequence["_Layer"], part: int) -> list[Problem]:
-    """The problems of one part in all layers. This may run on any node."""
+def _check_part(
+    record: DatasetRecord, base: "_LayerChecker", layers: Sequence["_LayerChecker"], part: int
+) -> list[Problem]:
+    """Check one part in all layers, and return its problems. This may run on any node of the cluster."""
     fragment, problems = base.check_part(part)
-    rows = record.manifest.block_rows(part)
-    counted = 0 if fragment is None else len(fragment.clips if record.repacked else fragment.manifest_clips)
-    if fragment and counted != rows:
-        message = f"has {counted} clips of the manifest, but its block has {rows}"
+    expected_clips = record.manifest.block_rows(part)
+    num_clips = 0 if fragment is None else len(fragment.clips if record.repacked else fragment.manifest_clips)
+    if fragment and num_clips != expected_clips:
+        message = f"has {num_clips} clips of the manifest, but its block has {expected_clips}"
         problems.append(Problem(base.fragment_file(part), None, message))
-    if fragment and not record.repacked and fragment.strayed:
-        message = f"the row of {fragment.strayed}, a further window, does not follow the row of its clip"
+    if fragment and not record.repacked and fragment.first_misplaced_window:
+        message = f"the row of {fragment.first_misplaced_window}, a further window, does not follow the row of its clip"
         problems.append(Problem(base.fragment_file(part), None, message))
     for layer in layers:
-        outcomes, found = layer.check_part(part)
-        problems += found
-        if fragment and outcomes and outcomes.clips != fragment.done:
-            message = _difference(outcomes.clips, fragment.done, "the kept clips of the base")
+        layer_fragment, layer_problems = layer.check_part(part)
+        problems += layer_problems
+        if fragment and layer_fragment and layer_fragment.clips != fragment.done:
+            message = _describe_difference(layer_fragment.clips, fragment.done, "the kept clips of the base")
             problems.append(Problem(layer.fragment_file(part), None, message))
     return problems
 
 
 @dataclass(frozen=True)
-class _Fragment:
-    """The content of a ledger fragment: its clips, and in ``done`` those that are in the tar, in that order.
+class _LedgerFragment:
+    """The columns of a ledger fragment that verification needs.
 
-    For a further window, ``of_clips`` names its clip.
+    Attributes:
+        clips: The id of each row.
+        done: The ids of the rows that have a sample in the tar, in the order of the tar.
+        of_clips: For each row, the id of its clip if it is a further window, and otherwise None.
     """
 
     clips: list[str]
@@ -122,22 +140,25 @@ class _Fragment:
         return [clip for clip, of_clip in zip(self.clips, self.of_clips, strict=True) if of_clip is None]
 
     @property
-    def strayed(self) -> str | None:
-        """The first further window that does not follow its clip or another window of it."""
-        last = None
+    def first_misplaced_window(self) -> str | None:
+        """The id of the first further window that does not follow its clip or another window of it, or None."""
+        current_clip = None
         for clip, of_clip in zip(self.clips, self.of_clips, strict=True):
             if of_clip is None:
-                last = clip
-            elif of_clip != last:
+                current_clip = clip
+            elif of_clip != current_clip:
                 return clip
         return None
 
 
 @dataclass(frozen=True)
-class _Layer:
-    """The base or a further layer: its tars, indexes and ledger fragments, and the record that lists them.
+class _LayerChecker:
+    """Checks the tars, indexes and ledger fragments of the base or a further layer against the record that lists them.
 
-    ``file`` is the record's name in the dataset. ``done`` is the outcome of clips that are in a tar.
+    Attributes:
+        file: The path of the record, relative to the dataset.
+        done: The outcome that the ledger gives to clips that are in a tar: ``kept`` or ``encoded``.
+        remedy: The advice in messages, which names the command to run again.
     """
 
     root: Path
@@ -148,50 +169,64 @@ class _Layer:
     remedy: str
 
     def fragment_path(self, part: int) -> Path:
+        """Return the path of this layer's ledger fragment for ``part``."""
         if self.name == BASE_LAYER:
             return ledger_path(self.root, part)
         return layer_ledger_path(self.root, self.name, part)
 
     def fragment_file(self, part: int) -> str:
+        """Return the path of this layer's ledger fragment for ``part``, relative to the dataset."""
         return str(self.fragment_path(part).relative_to(self.root))
 
-    def known_files(self, blocks: int) -> set[Path]:
-        """All files that belong to the layer: its ledger fragments, and the tars and indexes of its parts.
+    def list_known_files(self, num_blocks: int) -> set[Path]:
+        """Return the paths of the layer's ledger fragments, and of the tars and indexes of its parts.
 
-        Parts are those that the record lists or, as long as it lists none, those that a fragment commits.
+        These are the parts that the record lists and, while the record is incomplete, those that a fragment commits.
         """
-        known = {self.fragment_path(part) for part in range(blocks)}
+        known_paths = {self.fragment_path(part) for part in range(num_blocks)}
         parts = {file.part for file in self.record.shards}
         if not self.record.complete:
             parts |= {
-                part for part, there in enumerate(map_parts(self.root, self._has_fragment, range(blocks))) if there
+                part
+                for part, has_fragment in enumerate(map_parts(self.root, self._has_fragment, range(num_blocks)))
+                if has_fragment
             }
         for part in parts:
-            known |= {tar_path(self.root, part, self.name), index_path(self.root, part, self.name)}
-        return known
+            known_paths |= {tar_path(self.root, part, self.name), index_path(self.root, part, self.name)}
+        return known_paths
 
     def _has_fragment(self, part: int) -> bool:
+        """Return whether the ledger fragment of ``part`` exists."""
         return _exists(self.fragment_path(part))
 
-    def check_record(self, blocks: int) -> Iterator[Problem]:
-        """A finished record lists the tar of every part exactly once, and every ledger fragment."""
+    def check_record(self, num_blocks: int) -> Iterator[Problem]:
+        """Yield the problems of the record itself.
+
+        It must be complete, and list the tar of every part exactly once, and one ledger fragment per block.
+        """
         if not self.record.complete:
             yield Problem(self.file, None, f"the run is not finished; {self.remedy} to resume it")
-        listed = Counter((file.layer, file.part) for file in self.record.shards)
-        expected = {(self.name, part) for part in range(blocks)}
-        for (layer, part), times in sorted(listed.items()):
+        listing_counts = Counter((file.layer, file.part) for file in self.record.shards)
+        expected_tars = {(self.name, part) for part in range(num_blocks)}
+        for (layer, part), times in sorted(listing_counts.items()):
             if times > 1:
                 yield Problem(self.file, None, f"lists {part_name(part)}.{layer} {times} times")
-            if (layer, part) not in expected:
+            if (layer, part) not in expected_tars:
                 yield Problem(self.file, None, f"lists {part_name(part)}.{layer}, but there is no such part")
         if self.record.complete:
-            if len(self.record.ledger) != blocks:
-                yield Problem(self.file, None, f"lists {len(self.record.ledger)} ledger fragments for {blocks} blocks")
-            for layer, part in sorted(expected - set(listed)):
+            if len(self.record.ledger) != num_blocks:
+                yield Problem(
+                    self.file, None, f"lists {len(self.record.ledger)} ledger fragments for {num_blocks} blocks"
+                )
+            for layer, part in sorted(expected_tars - set(listing_counts)):
                 yield Problem(self.file, None, f"does not list {part_name(part)}.{layer}")
 
-    def check_part(self, part: int) -> tuple[_Fragment | None, list[Problem]]:
-        """The ledger fragment of a part (``None`` if it cannot be read), and all problems of fragment, tar and index."""
+    def check_part(self, part: int) -> tuple[_LedgerFragment | None, list[Problem]]:
+        """Check the ledger fragment, the tar and the index of one part.
+
+        Returns:
+            The fragment, or None if it cannot be read, and the problems of the three files.
+        """
         fragment, problems = self._read_fragment(part)
         files = [file for file in self.record.shards if (file.layer, file.part) == (self.name, part)]
         if not files and not self.record.complete and self._has_fragment(part):
@@ -201,29 +236,34 @@ class _Layer:
             except DamageError as error:
                 file = index_path(self.root, part, self.name).relative_to(self.root)
                 problems.append(Problem(str(file), None, str(error)))
-        for listed in files:
-            keys, found = check_tar(self.root, listed, self.file)
-            problems += found
+        for listed_file in files:
+            keys, tar_problems = check_tar(self.root, listed_file, self.file)
+            problems += tar_problems
             if fragment and keys is not None and list(keys) != fragment.done:
-                message = _difference(keys, fragment.done, f"the {self.done} clips of the ledger")
+                message = _describe_difference(keys, fragment.done, f"the {self.done} clips of the ledger")
                 tar = tar_path(self.root, part, self.name).relative_to(self.root)
                 problems.append(Problem(str(tar), None, message))
         return fragment, problems
 
-    def _read_fragment(self, part: int) -> tuple[_Fragment | None, list[Problem]]:
+    def _read_fragment(self, part: int) -> tuple[_LedgerFragment | None, list[Problem]]:
+        """Read the ledger fragment of ``part``, and check its checksum and its consistency.
+
+        Returns:
+            The fragment, or None if it is missing or unreadable, and its problems.
+        """
         path = self.fragment_path(part)
         file = self.fragment_file(part)
         if not _exists(path):
             return None, [Problem(file, None, f"the ledger fragment of block {part} is missing; {self.remedy}")]
         problems = []
-        listed = self.record.ledger
+        listed_checksums = self.record.ledger
         try:
             data = read_bytes(path)
-            if part < len(listed) and hashlib.sha256(data).hexdigest() != listed[part]:
+            if part < len(listed_checksums) and hashlib.sha256(data).hexdigest() != listed_checksums[part]:
                 problems.append(Problem(file, None, f"altered since the run ended: sha256 differs from {self.file}"))
             with pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True) as parquet:
-                table = parquet.read()  # all columns, to check the checksum of every page
-                stated = int(parquet.schema_arrow.metadata[b"rows"])
+                table = parquet.read()  # Read all columns, to verify the checksum of every page.
+                stated_rows = int(parquet.schema_arrow.metadata[b"rows"])
             columns = (table.column(name).to_pylist() for name in ("clip_id", "outcome", "shard_sample"))
             clips, outcomes, positions = columns
             # Only the base has further windows.
@@ -233,17 +273,18 @@ class _Layer:
         except Exception as error:  # pyarrow reports a damaged file with half a dozen unrelated exception types
             message = f"unreadable ledger fragment ({type(error).__name__}: {error}); delete it and {self.remedy}"
             return None, [*problems, Problem(file, None, message)]
-        if len(clips) != stated:
-            problems.append(Problem(file, None, f"has {len(clips)} rows, but its metadata says {stated}"))
+        if len(clips) != stated_rows:
+            problems.append(Problem(file, None, f"has {len(clips)} rows, but its metadata says {stated_rows}"))
         if len(set(clips)) != len(clips):
             problems.append(Problem(file, None, "lists a clip more than once"))
-        rows = [row for row, outcome in enumerate(outcomes) if outcome == self.done]
-        if [positions[row] for row in rows] != list(range(len(rows))):
+        sample_rows = [row for row, outcome in enumerate(outcomes) if outcome == self.done]
+        if [positions[row] for row in sample_rows] != list(range(len(sample_rows))):
             problems.append(Problem(file, None, f"the {self.done} clips are not numbered 0, 1, 2, … in shard_sample"))
-        return _Fragment(clips, [clips[row] for row in rows], of_clips), problems
+        return _LedgerFragment(clips, [clips[row] for row in sample_rows], of_clips), problems
 
 
-def _load_layers(root: Path, base: DatasetRecord) -> tuple[list[_Layer], list[Problem]]:
+def _load_layers(root: Path, base: DatasetRecord) -> tuple[list[_LayerChecker], list[Problem]]:
+    """Return a checker for each further layer whose record can be trusted, and a problem for each of the others."""
     layers = []
     problems = []
     for name in layer_names(root):
@@ -251,31 +292,38 @@ def _load_layers(root: Path, base: DatasetRecord) -> tuple[list[_Layer], list[Pr
         command = layer_command(root, name) if name in ADDED_LAYERS else f"faceloom encode --layer {name}"
         remedy = f"run the same `{command}` command again"
         try:
-            layers.append(_Layer(root, name, file, LayerRecord.load(root, name, base), "encoded", remedy))
+            layers.append(_LayerChecker(root, name, file, LayerRecord.load(root, name, base), "encoded", remedy))
         except UserError as error:
             problems.append(Problem(file, None, str(error)))
     return layers, problems
 
 
-def _check_beside(root: Path, record: DatasetRecord) -> list[Problem]:
-    """The problems of the files beside the ledger."""
+def _check_side_files(root: Path, record: DatasetRecord) -> list[Problem]:
+    """Return the problems of the files beside the tars and the ledger, such as captions, people and review decisions."""
     problems = []
-    with suppress(UserError):  # the check of that kind reports it
+    with suppress(UserError):  # The check of the unreadable file reports this error below.
         problems += [
             Problem(file, None, str(LostFile.of(root, file, kind.command, kind.advice)))
             for kind, file in find_lost_files(root)
         ]
     for kind in DATASET_FILE_KINDS:
         try:
-            found = list(kind.check(root, kind.name, record)) if callable(kind.check) else []
+            kind_problems = list(kind.check(root, kind.name, record)) if callable(kind.check) else []
         except (OSError, UserError) as error:
-            found = [Problem(kind.name, None, str(error))]
-        told = {problem.message for problem in problems}  # a damaged inventory stops several checks
-        problems += [problem for problem in found if problem.file != kind.name or problem.message not in told]
+            kind_problems = [Problem(kind.name, None, str(error))]
+
+        # A damaged inventory makes several checks fail with the same message, so report that only once.
+        reported_messages = {problem.message for problem in problems}
+        problems += [
+            problem
+            for problem in kind_problems
+            if problem.file != kind.name or problem.message not in reported_messages
+        ]
     return problems
 
 
-def _base_remedy(record: DatasetRecord) -> str:
+def _get_base_remedy(record: DatasetRecord) -> str:
+    """Return the advice to run the command that made this dataset again."""
     command = "curate"
     if record.repacked:
         command = "shards repack"
@@ -284,22 +332,27 @@ def _base_remedy(record: DatasetRecord) -> str:
     return f"run the same `faceloom {command}` command again"
 
 
-def _check_strays(root: Path, blocks: int, base: _Layer, layers: Sequence[_Layer]) -> Iterator[Problem]:
-    """Files that no run leaves behind: unfinished writes, and shards or fragments that are not part of the dataset."""
-    known = base.known_files(blocks).union(*(layer.known_files(blocks) for layer in layers))
-    known.add(root / SHARD_FOLDER / SHARDS_CARD_NAME)
+def _check_stray_files(
+    root: Path, num_blocks: int, base: _LayerChecker, layers: Sequence[_LayerChecker]
+) -> Iterator[Problem]:
+    """Yield a problem for each leftover of an interrupted write, and for each unexpected file among the tars and ledgers.
+
+    A folder that cannot be listed is reported too, unless the dataset has no blocks.
+    """
+    known_paths = base.list_known_files(num_blocks).union(*(layer.list_known_files(num_blocks) for layer in layers))
+    known_paths.add(root / SHARD_FOLDER / SHARDS_CARD_NAME)
     # If the record of a layer cannot be trusted, its files are not known, so none of them can be called unexpected.
-    distrusted = set(layer_names(root)) - {layer.name for layer in layers}
+    untrusted_layers = set(layer_names(root)) - {layer.name for layer in layers}
     folders = [root / SHARD_FOLDER, root / LEDGER_FOLDER]
     if _exists(root / LAYERS_FOLDER):
-        known |= {layer_record_path(root, name) for name in layer_names(root)}
-        known |= {root / LAYERS_FOLDER / name for name in layer_names(root)}
+        known_paths |= {layer_record_path(root, name) for name in layer_names(root)}
+        known_paths |= {root / LAYERS_FOLDER / name for name in layer_names(root)}
         folders += [root / LAYERS_FOLDER, *(root / LAYERS_FOLDER / layer.name for layer in layers)]
     for folder in (root, *folders):
         try:
             paths = sorted(path for path in folder.iterdir() if path.name not in FILE_BROWSER_FILES)
         except OSError as error:
-            if blocks:
+            if num_blocks:
                 yield Problem(str(folder.relative_to(root)), None, cannot_read(error))
             continue
         for path in paths:
@@ -307,25 +360,30 @@ def _check_strays(root: Path, blocks: int, base: _Layer, layers: Sequence[_Layer
             if is_temporary(path):
                 message = f"left by an interrupted write; {base.remedy}, or delete it"
                 yield Problem(file, None, message)
-            elif folder != root and path not in known and _layer_of(path) not in distrusted:
+            elif folder != root and path not in known_paths and _parse_layer_name(path) not in untrusted_layers:
                 yield Problem(file, None, "unexpected file: neither listed nor committed by a ledger fragment")
 
 
-def _layer_of(path: Path) -> str:
-    """The layer in the name of a tar or index such as ``part-00042.latents.tar``; empty for other files."""
+def _parse_layer_name(path: Path) -> str:
+    """Return the layer in the name of a tar or index such as ``part-00042.latents.tar``, or "" if the name has none."""
     return path.stem.partition(".")[2]
 
 
-def _difference(keys: Sequence[str], expected: Sequence[str], what: str) -> str:
-    missing = sorted(set(expected) - set(keys))
-    extra = sorted(set(keys) - set(expected))
-    if not missing and not extra:
+def _describe_difference(keys: Sequence[str], expected: Sequence[str], expected_label: str) -> str:
+    """Describe how two unequal lists of clip ids differ. The message calls the expected list ``expected_label``."""
+    missing_keys = sorted(set(expected) - set(keys))
+    extra_keys = sorted(set(keys) - set(expected))
+    if not missing_keys and not extra_keys:
         return "its samples are not in the order of the ledger"
-    parts = [f"lacks {', '.join(missing)}" if missing else "", f"also has {', '.join(extra)}" if extra else ""]
-    return f"differs from {what}: {'; '.join(part for part in parts if part)}"
+    phrases = [
+        f"lacks {', '.join(missing_keys)}" if missing_keys else "",
+        f"also has {', '.join(extra_keys)}" if extra_keys else "",
+    ]
+    return f"differs from {expected_label}: {'; '.join(phrase for phrase in phrases if phrase)}"
 
 
 def _exists(path: Path) -> bool:
+    """Return whether ``path`` exists. Any ``OSError`` counts as absence."""
     try:
         path.stat()
     except OSError:

@@ -1,4 +1,4 @@
-"""Decodes a sample's video, and encodes videos for viewing."""
+"""Decode the video, audio and images of a sample, and encode videos for viewing."""
 
 import io
 import itertools
@@ -14,17 +14,23 @@ from faceloom.host._pyav import open_input
 from faceloom.shards._reading.decord_reader import decord_errors, open_reader
 
 _MAX_FRAMES = 10_000
-_MAX_RESERVED = 2 << 30
+"""Decoding stops after this many frames."""
+_MAX_PREALLOCATED_BYTES = 2 << 30
+"""The limit on the memory that is allocated for frames on the word of a video's header, which may be wrong."""
 _MAX_PIXELS = 8192 * 4352
 # The dataset may come from others, so only MP4 is read, no playlist that makes FFmpeg read other files, and only sizes
 # that fit into memory.
-_LIMITS = {"protocol_whitelist": "", "max_pixels": str(_MAX_PIXELS)}
+_FFMPEG_LIMITS = {"protocol_whitelist": "", "max_pixels": str(_MAX_PIXELS)}
 
 
 def decode_video(video: bytes, decoder: Literal["pyav", "decord"] = "pyav") -> np.ndarray:
-    """All frames of ``video.mp4``, uint8 RGB ``[T, H, W, 3]``. Raises ``av.FFmpegError`` if it cannot be decoded.
+    """Decode the bytes of ``video.mp4`` into uint8 RGB frames ``[T, H, W, 3]``.
 
-    Both decoders give the same pixels of a sample. ``decord`` raises :class:`faceloom.errors.UserError` if it is missing.
+    Both decoders give the same pixels for a sample. At most 10,000 frames are decoded.
+
+    Raises:
+        av.FFmpegError: If the video cannot be decoded.
+        faceloom.errors.UserError: If ``decoder`` is ``decord`` and that package is missing.
     """
     if decoder not in ("pyav", "decord"):
         raise ValueError(f"decoder must be 'pyav' or 'decord', not {decoder!r}")
@@ -35,76 +41,87 @@ def decode_video(video: bytes, decoder: Literal["pyav", "decord"] = "pyav") -> n
         codec = stream.codec_context
         if video[4:8] != b"ftyp" or not codec or not 0 < codec.width * codec.height <= _MAX_PIXELS:
             raise av.InvalidDataError(0, "it is not an MP4 with pictures of at most 8K")
-        return _with_decord(video)
+        return _decode_with_decord(video)
 
 
-def _decode_frames(video: bytes, pixels: str) -> np.ndarray:
-    """uint8 ``[T, H, W, 3]`` for ``rgb24``, and ``[T, H, W]`` for ``gray``."""
+def _decode_frames(video: bytes, pixel_format: str) -> np.ndarray:
+    """Decode an MP4 with PyAV into uint8 frames: ``[T, H, W, 3]`` for ``rgb24``, and ``[T, H, W]`` for ``gray``."""
     with _open_video_stream(video) as stream:
-        converter = VideoReformatter()  # each frame would make its own, with a thread for each core
-        frames = (_convert(frame, converter, pixels) for frame in _iter_frames(stream, _MAX_FRAMES))
-        if (first := next(frames, None)) is None:
+        # Share one converter. Each frame would otherwise create its own, with a thread for each core.
+        converter = VideoReformatter()
+        frames = (_convert_frame(frame, converter, pixel_format) for frame in _iter_frames(stream, _MAX_FRAMES))
+        if (first_frame := next(frames, None)) is None:
             raise av.InvalidDataError(0, "it has no frames")
-        # Each frame goes to its place at once: stacking would fill twice as much fresh memory. The header may be wrong.
-        out = np.empty((min(stream.frames, _MAX_RESERVED // first.nbytes), *first.shape), np.uint8)
-        count = 0
-        rest = itertools.chain([first], frames)
-        for frame in itertools.islice(rest, len(out)):
-            out[count] = frame
-            count += 1
-        return np.stack([*out, *more]) if (more := list(rest)) else out[:count]
+        # Copy each frame straight into the result, because stacking would fill twice as much fresh memory. The header's
+        # frame count may be wrong, so fewer or more frames may come.
+        out = np.empty(
+            (min(stream.frames, _MAX_PREALLOCATED_BYTES // first_frame.nbytes), *first_frame.shape), np.uint8
+        )
+        num_frames = 0
+        remaining_frames = itertools.chain([first_frame], frames)
+        for frame in itertools.islice(remaining_frames, len(out)):
+            out[num_frames] = frame
+            num_frames += 1
+        return np.stack([*out, *extra_frames]) if (extra_frames := list(remaining_frames)) else out[:num_frames]
 
 
 def _decode_audio(video: bytes, rate: int) -> np.ndarray:
-    """The mean of the channels at ``rate``: float32 ``[N]``, as long as the pictures, and zero where there is no audio."""
+    """Decode the audio of an MP4 as the mean of its channels, float32 ``[N]`` at ``rate`` Hz.
+
+    The result lasts as long as the video stream, and is zero where there is no audio.
+    """
     with _open_video_stream(video) as stream:
         container = cast(av.container.InputContainer, stream.container)
         audio = np.zeros(round(min(stream.frames, _MAX_FRAMES) * rate / float(stream.average_rate or 1)), np.float32)
         if container.streams.audio:
             resampler = av.AudioResampler("fltp", rate=rate)
-            at = 0
+            num_written = 0
             for frame in itertools.chain(container.decode(audio=0), [None]):
                 for block in resampler.resample(frame):
-                    mono = block.to_ndarray().mean(0)[: len(audio) - at]
-                    audio[at : at + len(mono)] = mono
-                    at += len(mono)
+                    mono = block.to_ndarray().mean(0)[: len(audio) - num_written]
+                    audio[num_written : num_written + len(mono)] = mono
+                    num_written += len(mono)
         return audio
 
 
 def _decode_jpeg(image: bytes) -> np.ndarray:
-    """uint8 RGB ``[H, W, 3]``."""
-    with open_input(io.BytesIO(image), _LIMITS, "jpeg_pipe") as container:
+    """Decode a JPEG into a uint8 RGB image ``[H, W, 3]``."""
+    with open_input(io.BytesIO(image), _FFMPEG_LIMITS, "jpeg_pipe") as container:
         for frame in _iter_frames(container.streams.video[0], 1):
-            return _convert(frame, VideoReformatter())
+            return _convert_frame(frame, VideoReformatter())
     raise av.InvalidDataError(0, "it has no picture")
 
 
-def _decode_selected_frames(video: bytes, wanted: Collection[int]) -> dict[int, np.ndarray]:
-    """The ``wanted`` frames of :func:`decode_video`, by their numbers. Decoding ends after the last of them."""
+def _decode_selected_frames(video: bytes, frame_indices: Collection[int]) -> dict[int, np.ndarray]:
+    """Decode an MP4 up to the last of ``frame_indices``, and return those frames by index, as uint8 RGB ``[H, W, 3]``."""
     with _open_video_stream(video) as stream:
-        frames = enumerate(_iter_frames(stream, max(wanted) + 1))
-        return {at: _convert(frame, VideoReformatter()) for at, frame in frames if at in wanted}
+        frames = enumerate(_iter_frames(stream, max(frame_indices) + 1))
+        return {index: _convert_frame(frame, VideoReformatter()) for index, frame in frames if index in frame_indices}
 
 
 @contextmanager
 def _open_video_stream(video: bytes) -> Iterator[av.VideoStream]:
-    with open_input(io.BytesIO(video), _LIMITS, "mp4") as container:
+    """Open the bytes of an MP4 and yield its first video stream. Raise ``av.InvalidDataError`` if it has none."""
+    with open_input(io.BytesIO(video), _FFMPEG_LIMITS, "mp4") as container:
         if not container.streams.video:
             raise av.InvalidDataError(0, "it has no video stream")
         yield container.streams.video[0]
 
 
-def _iter_frames(stream: av.VideoStream, most: int) -> Iterator[av.VideoFrame]:
+def _iter_frames(stream: av.VideoStream, max_frames: int) -> Iterator[av.VideoFrame]:
+    """Decode up to ``max_frames`` frames of ``stream`` lazily, on one thread and with a limit on the frame size."""
     stream.codec_context.thread_count = 1
-    stream.codec_context.options = {"max_pixels": _LIMITS["max_pixels"]}
-    return itertools.islice(cast(av.container.InputContainer, stream.container).decode(stream), most)
+    stream.codec_context.options = {"max_pixels": _FFMPEG_LIMITS["max_pixels"]}
+    return itertools.islice(cast(av.container.InputContainer, stream.container).decode(stream), max_frames)
 
 
-def _convert(frame: av.VideoFrame, converter: VideoReformatter, pixels: str = "rgb24") -> np.ndarray:
-    return np.asarray(converter.reformat(frame, format=pixels, threads=1).to_ndarray())
+def _convert_frame(frame: av.VideoFrame, converter: VideoReformatter, pixel_format: str = "rgb24") -> np.ndarray:
+    """Convert a decoded frame to an array in ``pixel_format``."""
+    return np.asarray(converter.reformat(frame, format=pixel_format, threads=1).to_ndarray())
 
 
-def _with_decord(video: bytes) -> np.ndarray:
+def _decode_with_decord(video: bytes) -> np.ndarray:
+    """Decode an MP4 with decord into uint8 RGB frames ``[T, H, W, 3]``. Raise ``av.InvalidDataError`` if that fails."""
     errors = decord_errors()
     try:
         reader = open_reader(io.BytesIO(video))
@@ -116,20 +133,22 @@ def _with_decord(video: bytes) -> np.ndarray:
 
 
 def encode_video(frames: Iterable[np.ndarray], fps: int, crf: int = 18) -> bytes:
-    """MP4 bytes (H.264) of ``frames``, each uint8 RGB ``[H, W, 3]`` with even sides; for viewing.
+    """Encode ``frames`` as an H.264 video for viewing, and return the bytes of the MP4.
 
-    There must be at least one frame, and all must have the same size. They are taken one at a time.
+    Args:
+        frames: At least one uint8 RGB image ``[H, W, 3]``. All must have the same size, with even sides. They are
+            consumed one at a time.
     """
     buffer = io.BytesIO()
     frames = iter(frames)
-    first = next(frames)
+    first_frame = next(frames)
     with av.open(buffer, "w", format="mp4") as container:
         stream = container.add_stream("libx264", rate=fps)
-        stream.codec_context.height, stream.codec_context.width = first.shape[:2]
+        stream.codec_context.height, stream.codec_context.width = first_frame.shape[:2]
         stream.codec_context.pix_fmt = "yuv420p"
         # With AVX-512, x264's result otherwise depends on what its memory held before.
         stream.codec_context.options = {"crf": str(crf), "preset": "veryfast", "x264-params": "cpu-independent=1"}
-        for pixels in itertools.chain([first], frames):
+        for pixels in itertools.chain([first_frame], frames):
             container.mux(stream.encode(av.VideoFrame.from_ndarray(np.ascontiguousarray(pixels), format="rgb24")))
         container.mux(stream.encode(None))
     return buffer.getvalue()
