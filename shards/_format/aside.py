@@ -1,4 +1,7 @@
-"""Moves a step that needs much memory off the driver, whose node is often the smallest of its cluster."""
+"""Move a step that needs much memory from the driver to a task on the cluster.
+
+The *driver* is the process that runs a command. Its node is often the smallest of the cluster.
+"""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -9,16 +12,21 @@ from faceloom.shards.dataset import DatasetRecord
 
 _Result = TypeVar("_Result")
 _MAX_DRIVER_BYTES = 4 << 30
+"""A step that is expected to need more memory than this leaves the driver."""
 
 
 def offload_if_large(work: Callable[[Path], _Result], root: Path, record: DatasetRecord, sample_bytes: int) -> _Result:
-    """``work`` of the dataset ``root``, which needs about ``sample_bytes`` for each sample, and may be repeated.
+    """Return ``work(root)``, computed in a Ray task if it needs much memory and this process has joined a cluster.
 
-    If that is much and this process has joined a cluster, it runs in a task that reserves so much.
+    The task reserves the estimated memory. It may be repeated, so ``work`` must be safe to run twice.
+
+    Args:
+        root: The dataset folder.
+        sample_bytes: The approximate memory that ``work`` needs per sample of the dataset.
     """
     nbytes = sample_bytes * sum(shard.samples for shard in record.shards)
     if nbytes <= _MAX_DRIVER_BYTES or not is_connected():
         return work(root)
-    # A list of one item would be done here.
+    # Pass an iterator, because `map_tasks` would process a list of one item in this process.
     (result,) = map_tasks(work, iter([root.absolute()]), None, memory_bytes=nbytes)
     return result

@@ -1,7 +1,14 @@
-"""``catalogue/``: the small tables of many blocks in a few large files, so that nobody opens a file for each block.
+"""Cache the small tables of many blocks in a few large files, so that no reader has to open a file for each block.
 
-A file holds one extract of one volume of blocks. Its name has a hash of all that it was made from. So a reader computes the
-name, never meets an outdated file, and reads the blocks themselves if there is none. The folder may be deleted at any time.
+A *block* is a run of consecutive clips that are committed together; its number is called ``part``. Each block has small
+tables, such as its *fragment* of the ledger (the table of per-clip results). The folder ``catalogue/`` holds:
+
+- *Volumes*. A volume is one kind of table (a :class:`CatalogueTable`, called ``extract`` in the code) for up to
+  :data:`VOLUME_BLOCKS` consecutive blocks. A header in its metadata says how to split it into blocks again.
+- *Indexes*, in large datasets. They hold hashes of the values in key columns, to find the blocks that contain a value.
+
+A file's name includes a hash of all that it was made from. So a reader computes the name, never meets an outdated file,
+and reads the blocks themselves if there is no such file. The folder may be deleted at any time.
 """
 
 import json
@@ -40,38 +47,58 @@ logger = getLogger("faceloom.shards.catalogue")
 
 CATALOGUE_FOLDER = "catalogue"
 VOLUME_BLOCKS = 128
+"""The number of blocks in a full volume."""
 MIN_CATALOGUE_BLOCKS = 64
-"""On a disk, fewer blocks are read quickly enough one by one."""
-_LEAST_SHARE = 1 / 32
-"""Of a volume. Fewer blocks are cheaper to read from their own files."""
-INDEX_BLOCKS, LEAST_INDEXED = 4096, 257
-"""The blocks in one file of an index, and in the smallest dataset that has one."""
+"""A local dataset gets a catalogue from this many blocks on. Fewer are read quickly enough one by one."""
+_MIN_VOLUME_FRACTION = 1 / 32
+"""A volume is read only for at least this fraction of its blocks. Fewer are cheaper to read from their own files."""
+INDEX_BLOCKS = 4096
+"""The number of blocks that one index file covers."""
+LEAST_INDEXED = 257
+"""The number of blocks in the smallest dataset that gets an index."""
 _AT_ONCE = 8
-_STREAMED_ROWS = 4096
+"""How many volumes of a remote dataset are fetched at the same time."""
+_STREAM_BATCH_ROWS = 4096
 _VOLUME_NAME_PATTERN = re.compile(r"(\w+)-(\d+)-[0-9a-f]{24}\.parquet")
-_HEADER = b"faceloom.blocks"
+"""Matches the file name of a volume. The groups are the name of the table and the number of the first block."""
+_HEADER_KEY = b"faceloom.blocks"
+"""The key of a volume's header in the Parquet metadata."""
 
 TaskMapper = Callable[[Callable[[Any], Any], Sequence[Any], str], Iterable[Any]]
-"""Such as :func:`faceloom.runtime._tasks.map_tasks`."""
+"""Maps a function over items, given a unit for the progress display. See :func:`faceloom.runtime._tasks.map_tasks`."""
 
 
 @dataclass(frozen=True)
 class CatalogueTable:
-    """A table that can be made from each block. Raise its ``revision`` when ``make`` gives other rows."""
+    """A kind of table that can be made from each block, and cached in the catalogue.
+
+    Attributes:
+        revision: Increase it whenever ``make`` changes to return other rows.
+    """
 
     name: str
     revision: int
     make: Callable[[Path, int, str], pa.Table]
-    """Gets the dataset, a part and its version. Raises :class:`UserError` for damage. The table's metadata is not kept."""
+    """Makes the table of one block, given the dataset folder, the block's number and its version. It raises
+    :class:`UserError` if the block is damaged. The table's metadata is not kept.
+    """
     versions: Callable[[Path, DatasetRecord], Sequence[str]] | None = None
-    """For each block, a text that changes whenever its table may. By default, the checksum of its ledger fragment."""
+    """Returns a version for each block: a string that changes whenever the block's table may have changed. By default,
+    the version is the checksum of the block's ledger fragment.
+    """
     keys: tuple[str, ...] = ()
-    """Columns of text by which an index finds blocks."""
+    """The string columns whose values are indexed, so that their blocks can be found."""
 
 
 @dataclass(frozen=True)
 class _CatalogueVolume:
-    """The file of ``extract`` for the blocks from ``first`` on, which have these ``versions``."""
+    """One kind of table for a run of consecutive blocks, which is stored in one file.
+
+    Attributes:
+        extract: The kind of table.
+        first: The number of the first block.
+        versions: The version of each block.
+    """
 
     root: Path
     extract: CatalogueTable
@@ -80,19 +107,29 @@ class _CatalogueVolume:
 
     @property
     def parts(self) -> range:
+        """The numbers of the volume's blocks."""
         return range(self.first, self.first + len(self.versions))
 
     @property
     def path(self) -> Path:
-        stamp = fingerprint(revision=self.extract.revision, versions=self.versions)[:24]
-        return self.root / CATALOGUE_FOLDER / f"{self.extract.name}-{self.first:05d}-{stamp}.parquet"
+        """The volume's file, whose name includes a hash of the table's revision and the blocks' versions."""
+        content_hash = fingerprint(revision=self.extract.revision, versions=self.versions)[:24]
+        return self.root / CATALOGUE_FOLDER / f"{self.extract.name}-{self.first:05d}-{content_hash}.parquet"
 
     def make(self, part: int) -> pa.Table:
+        """Make the table of one block from the block's own files."""
         return self.extract.make(self.root, part, self.versions[part - self.first])
 
 
 class Catalogue:
-    """The catalogue of the blocks that ``record`` lists; an incomplete record lists none. Make a new one to see changes."""
+    """Reads and updates the cached tables of a dataset's blocks.
+
+    It covers the blocks that the dataset's record lists, and an incomplete record lists none. Create a new object to
+    see later changes.
+
+    Args:
+        record: The dataset's record. By default it is loaded from ``root``.
+    """
 
     def __init__(self, root: Path, record: DatasetRecord | None = None) -> None:
         self._root = root
@@ -101,39 +138,52 @@ class Catalogue:
 
     @property
     def is_worthwhile(self) -> bool:
-        """Whether :meth:`update` stores anything."""
+        """Whether :meth:`update` does anything: the dataset is large or remote, or already has a catalogue."""
         return len(self._record.ledger) >= MIN_CATALOGUE_BLOCKS or may_have_catalogue(self._root)
 
     def read(self, extract: CatalogueTable, columns: Sequence[str] | None = None) -> Iterator[pa.Table]:
-        """A table for each volume, with the ``columns`` that it has and with ``part``. Raises what ``make`` raises."""
+        """Yield one table for each volume of ``extract``, with each row's block number in the column ``part``.
+
+        A volume that is not stored is made from its blocks, and errors of ``extract.make`` are passed on.
+
+        Args:
+            columns: The columns to read, or None for all. Those that a volume lacks are ignored.
+        """
         volumes = self._list_volumes(extract)
         for volume, table in iter_with_progress(
-            zip(volumes, self._load(volumes, columns), strict=True), len(volumes), "volume"
+            zip(volumes, self._load_volumes(volumes, columns), strict=True), len(volumes), "volume"
         ):
             if table is None:
-                table = _concat_volume(volume, list(self._make(extract, columns, volume.parts)))
+                table = _concat_volume(volume, list(self._make_block_tables(extract, columns, volume.parts)))
             parts = np.repeat(np.array(volume.parts, np.int32), _parse_header(table)["rows"])
-            whole = table if "part" in table.column_names else table.append_column("part", [parts])
-            yield whole.replace_schema_metadata()
+            table_with_parts = table if "part" in table.column_names else table.append_column("part", [parts])
+            yield table_with_parts.replace_schema_metadata()
 
     def stream(self, extract: CatalogueTable) -> Iterator[pa.Table]:
-        """Like :meth:`read`, a few rows at a time. For wide rows, fresh memory would cost more than the reading."""
+        """Yield all rows of ``extract`` in small tables, with each row's block number in the column ``part``.
+
+        Prefer this to :meth:`read` for wide rows, where fresh memory for a whole volume would cost more than the reading.
+        """
         for volume in self._list_volumes(extract):
-            done = 0
-            with suppress(pa.ArrowException, OSError, ValueError, KeyError):  # the blocks have the remaining rows
+            num_yielded = 0
+
+            # If the file is missing or damaged, the remaining rows are read from the blocks below.
+            with suppress(pa.ArrowException, OSError, ValueError, KeyError):
                 options = {"buffer_size": 1 << 16, "pre_buffer": False, "page_checksum_verification": True}
                 with pq.ParquetFile(parquet_source(volume.path), **options) as file:
                     header = _parse_header(file.schema_arrow.empty_table().select([]))
                     parts = np.repeat(np.array(volume.parts, np.int32), header["rows"])
-                    for batch in file.iter_batches(_STREAMED_ROWS, use_threads=False):
-                        table = pa.Table.from_batches([batch])  # with pa.table, one column would keep all in memory
-                        yield table.append_column("part", [parts[done : done + len(batch)]])
-                        done += len(batch)
-                if done == len(parts):
+                    for batch in file.iter_batches(_STREAM_BATCH_ROWS, use_threads=False):
+                        table = pa.Table.from_batches([batch])  # With `pa.table`, one column would keep all in memory.
+                        yield table.append_column("part", [parts[num_yielded : num_yielded + len(batch)]])
+                        num_yielded += len(batch)
+                if num_yielded == len(parts):
                     continue
-            for part, table in zip(volume.parts, self._make(extract, None, volume.parts), strict=True):
-                yield table.append_column("part", [np.full(len(table), part, np.int32)])[done:]
-                done = max(0, done - len(table))
+
+            # Skip the rows that the volume's file has already supplied.
+            for part, table in zip(volume.parts, self._make_block_tables(extract, None, volume.parts), strict=True):
+                yield table.append_column("part", [np.full(len(table), part, np.int32)])[num_yielded:]
+                num_yielded = max(0, num_yielded - len(table))
 
     def read_blocks(
         self,
@@ -142,72 +192,104 @@ class Catalogue:
         columns: Sequence[str] | None = None,
         otherwise: Callable[[Sequence[int]], Iterable[pa.Table]] | None = None,
     ) -> Iterator[pa.Table]:
-        """A table for each of ``parts``. ``otherwise`` gives the ones that are not stored; by default they are made."""
-        otherwise = otherwise or partial(self._make, extract, columns)
+        """Yield the table of each block in ``parts``, in that order.
+
+        Args:
+            columns: The columns to read, or None for all. Those that a block lacks are ignored.
+            otherwise: Returns the tables of the blocks that are not read from a volume, given their numbers. By
+                default, ``extract.make`` makes them.
+        """
+        otherwise = otherwise or partial(self._make_block_tables, extract, columns)
         volumes = self._list_volumes(extract)
-        listed = len(self._record.ledger)
-        runs = [list(run) for _, run in groupby(parts, lambda part: (part // VOLUME_BLOCKS, part < listed))]
-        wanted = [
-            run[0] < listed and len(run) >= _LEAST_SHARE * len(volumes[run[0] // VOLUME_BLOCKS].parts) for run in runs
+        num_listed_blocks = len(self._record.ledger)
+
+        # Group successive blocks of the same volume, and load a volume only if enough of its blocks are needed.
+        runs = [list(run) for _, run in groupby(parts, lambda part: (part // VOLUME_BLOCKS, part < num_listed_blocks))]
+        use_volume_flags = [
+            run[0] < num_listed_blocks
+            and len(run) >= _MIN_VOLUME_FRACTION * len(volumes[run[0] // VOLUME_BLOCKS].parts)
+            for run in runs
         ]
-        tables = self._load([volumes[run[0] // VOLUME_BLOCKS] for run in compress(runs, wanted)], columns)
-        for run, is_wanted in zip(runs, wanted, strict=True):
-            if not is_wanted or (table := next(tables)) is None:
+        tables = self._load_volumes(
+            [volumes[run[0] // VOLUME_BLOCKS] for run in compress(runs, use_volume_flags)], columns
+        )
+        for run, use_volume in zip(runs, use_volume_flags, strict=True):
+            if not use_volume or (table := next(tables)) is None:
                 yield from otherwise(run)
             else:
                 yield from _split_volume(table, [part % VOLUME_BLOCKS for part in run], reorder=columns is None)
 
     def read_index(self, extract: CatalogueTable) -> pa.Table:
-        """The :mod:`key_hashes` of the blocks whose index is up to date, in one request for :data:`INDEX_BLOCKS`."""
+        """Return the hashed keys of the blocks whose index is up to date, as a table of :data:`key_hashes.SCHEMA`.
+
+        This takes one request for every :data:`INDEX_BLOCKS` blocks.
+        """
         paths = list(self._list_indexes(extract))
-        tables = map_parts(self._root, lambda at: _read_index(paths[at]), range(len(paths)))
+        tables = map_parts(self._root, lambda index: _read_index_file(paths[index]), range(len(paths)))
         return pa.concat_tables([key_hashes.SCHEMA.empty_table(), *tables])
 
     def list_stored_parts(self, extract: CatalogueTable) -> set[int]:
-        """The blocks whose volume of ``extract`` is up to date, from one listing."""
+        """Return the blocks whose volume of ``extract`` is stored and up to date. This lists the folder once."""
         names = file_names(self._root / CATALOGUE_FOLDER)
-        return {part for each in self._list_volumes(extract) if each.path.name in names for part in each.parts}
+        return {part for volume in self._list_volumes(extract) if volume.path.name in names for part in volume.parts}
 
     def update(self, extracts: Sequence[CatalogueTable], run: TaskMapper | None = None) -> None:
-        """Store the volumes that are missing, and delete outdated ones. Only new and changed blocks are read.
+        """Store the missing volumes and indexes of ``extracts``, and delete outdated ones.
 
-        The caller holds a lease. A volume with a damaged block is not stored, so that its readers meet the damage.
+        Only new and changed blocks are read. A volume with a damaged block is not stored, so that its readers meet the
+        damage. The caller must hold a lease, the lock that keeps other writers out.
+
+        Args:
+            run: Spreads the work over a cluster. It is used only for large datasets.
         """
         if not self.is_worthwhile:
             return
         folder = self._root.absolute() / CATALOGUE_FOLDER
-        for extract in () if is_remote(folder) else extracts:  # another command may be writing other extracts
+
+        # Remove half-written files of these tables only, because another command may be writing other tables.
+        for extract in () if is_remote(folder) else extracts:
             for path in filter(is_temporary, list(folder.glob(f".{extract.name}-*"))):
                 path.unlink(missing_ok=True)
-        files: dict[tuple[str, int], list[str]] = {}
-        present = file_names(folder)
-        for found in filter(None, map(_VOLUME_NAME_PATTERN.fullmatch, sorted(present))):
-            files.setdefault((found[1], int(found[2])), []).append(found[0])
+
+        # Store each volume unless its current file exists and is its only file.
+        names_by_volume: dict[tuple[str, int], list[str]] = {}
+        stored_names = file_names(folder)
+        for match in filter(None, map(_VOLUME_NAME_PATTERN.fullmatch, sorted(stored_names))):
+            names_by_volume.setdefault((match[1], int(match[2])), []).append(match[0])
         jobs = [
             (_CatalogueVolume(folder.parent, extract, volume.first, volume.versions), [folder / name for name in names])
             for extract in extracts
             for volume in self._list_volumes(extract)
-            if (names := files.get((extract.name, volume.first), [])) != [volume.path.name]
+            if (names := names_by_volume.get((extract.name, volume.first), [])) != [volume.path.name]
         ]
         is_large = len(self._record.ledger) >= MIN_CATALOGUE_BLOCKS
-        list(run(_store, jobs, "volume") if run and is_large else map(_store, jobs))
-        for extract in (each for each in extracts if each.keys):
+        list(run(_store_volume, jobs, "volume") if run and is_large else map(_store_volume, jobs))
+
+        for extract in (table for table in extracts if table.keys):
             indexes = Catalogue(folder.parent, self._record)._list_indexes(extract)
-            if lacking := [each for each in indexes.items() if each[0].name not in present]:
-                list(run(_store_index, lacking, "file") if run else map(_store_index, lacking))
-            own = (folder / name for name in present if name.startswith(f"{extract.name}-index-"))
-            remove_files([path for path in own if path not in indexes])
+            if missing_indexes := [item for item in indexes.items() if item[0].name not in stored_names]:
+                list(run(_store_index, missing_indexes, "file") if run else map(_store_index, missing_indexes))
+            stored_indexes = (folder / name for name in stored_names if name.startswith(f"{extract.name}-index-"))
+            remove_files([path for path in stored_indexes if path not in indexes])
 
     def _list_indexes(self, extract: CatalogueTable) -> dict[Path, list[_CatalogueVolume]]:
-        """Their names are not those of volumes, so whatever removes rows deletes them whole."""
+        """Map the path of each index file that ``extract`` should have to the volumes that it covers.
+
+        An index's name does not match that of a volume, so code that removes rows from the catalogue deletes it whole.
+        """
         indexes = {}
         volumes = self._list_volumes(extract) if len(self._record.ledger) >= LEAST_INDEXED else []
-        for own in (list(run) for _, run in groupby(volumes, lambda volume: volume.first // INDEX_BLOCKS)):
-            stamp = fingerprint(keys=extract.keys, volumes=[volume.path.name for volume in own])[:24]
-            indexes[self._root / CATALOGUE_FOLDER / f"{extract.name}-index-{own[0].first:05d}-{stamp}.parquet"] = own
+        for index_volumes in (list(run) for _, run in groupby(volumes, lambda volume: volume.first // INDEX_BLOCKS)):
+            content_hash = fingerprint(keys=extract.keys, volumes=[volume.path.name for volume in index_volumes])[:24]
+            indexes[
+                self._root
+                / CATALOGUE_FOLDER
+                / f"{extract.name}-index-{index_volumes[0].first:05d}-{content_hash}.parquet"
+            ] = index_volumes
         return indexes
 
     def _list_volumes(self, extract: CatalogueTable) -> list[_CatalogueVolume]:
+        """Return the volumes that ``extract`` should have, whether they are stored or not."""
         if extract not in self._volumes:
             versions = extract.versions(self._root, self._record) if extract.versions else self._record.ledger
             self._volumes[extract] = [
@@ -216,63 +298,93 @@ class Catalogue:
             ]
         return self._volumes[extract]
 
-    def _load(self, volumes: Sequence[_CatalogueVolume], columns: Sequence[str] | None) -> Iterator[pa.Table | None]:
+    def _load_volumes(
+        self, volumes: Sequence[_CatalogueVolume], columns: Sequence[str] | None
+    ) -> Iterator[pa.Table | None]:
+        """Yield the stored table of each volume, or None if its file is missing or damaged."""
         step = _AT_ONCE if is_remote(self._root) else 1
         for start in range(0, len(volumes), step):
-            some = range(len(volumes))[start : start + step]
-            yield from map_parts(self._root, lambda at: _read_file(volumes[at].path, columns), some)
+            indices = range(len(volumes))[start : start + step]
+            yield from map_parts(self._root, lambda index: _read_volume_file(volumes[index].path, columns), indices)
 
-    def _make(self, extract: CatalogueTable, columns: Sequence[str] | None, parts: Sequence[int]) -> Iterator[pa.Table]:
+    def _make_block_tables(
+        self, extract: CatalogueTable, columns: Sequence[str] | None, parts: Sequence[int]
+    ) -> Iterator[pa.Table]:
+        """Yield the tables of ``parts``, made from the blocks' own files. The blocks must belong to one volume."""
         for table in map_parts(self._root, self._list_volumes(extract)[parts[0] // VOLUME_BLOCKS].make, parts):
             yield table if columns is None else table.select([name for name in columns if name in table.column_names])
 
 
 def may_have_catalogue(root: Path) -> bool:
-    """False if it is certain, without a request, that the dataset has none."""
+    """Return whether the dataset has a catalogue folder. For a remote dataset, return True without making a request."""
     return is_remote(root) or (root / CATALOGUE_FOLDER).is_dir()
 
 
 def remove_volumes(root: Path, parts: Iterable[int]) -> None:
-    """Delete every file of the catalogue that may hold something of ``parts``, outdated and half-written ones too."""
-    firsts = {part - part % VOLUME_BLOCKS for part in parts}
-    for name in file_names(root / CATALOGUE_FOLDER) if firsts else ():
-        if (found := _VOLUME_NAME_PATTERN.fullmatch(name)) is None or int(found[2]) in firsts:
+    """Delete every file of the catalogue that may hold data of ``parts``, including outdated and half-written ones."""
+    volume_starts = {part - part % VOLUME_BLOCKS for part in parts}
+    for name in file_names(root / CATALOGUE_FOLDER) if volume_starts else ():
+        if (match := _VOLUME_NAME_PATTERN.fullmatch(name)) is None or int(match[2]) in volume_starts:
             with suppress(IsADirectoryError):
                 (root / CATALOGUE_FOLDER / name).unlink(missing_ok=True)
 
 
-def _store(job: tuple[_CatalogueVolume, list[Path]]) -> None:
-    """Write a volume in place of its earlier files, and take from these what is still true."""
-    volume, earlier = job
+def _store_volume(job: tuple[_CatalogueVolume, list[Path]]) -> None:
+    """Write a volume and delete its earlier files, from which the unchanged blocks are reused.
+
+    If a block is damaged, the volume is not written, but the earlier files are still deleted.
+
+    Args:
+        job: The volume, and the existing files for the same table and first block.
+    """
+    volume, earlier_paths = job
     tables: dict[int, pa.Table] = {}
-    for table in (_read_file(path, None) for path in earlier):
+    for table in (_read_volume_file(path, None) for path in earlier_paths):
         if table is not None and (header := _parse_header(table))["revision"] == volume.extract.revision:
-            same = [at for at, (a, b) in enumerate(zip(header["versions"], volume.versions, strict=False)) if a == b]
-            tables.update(zip((volume.first + at for at in same), _split_volume(table, same), strict=True))
-    new = [part for part in volume.parts if part not in tables]
-    with suppress(UserError, pa.ArrowTypeError, pa.ArrowInvalid):  # a block is damaged, or its types differ
-        tables.update(zip(new, map_parts(volume.root, volume.make, new), strict=True))
+            unchanged_positions = [
+                position
+                for position, (stored_version, current_version) in enumerate(
+                    zip(header["versions"], volume.versions, strict=False)
+                )
+                if stored_version == current_version
+            ]
+            tables.update(
+                zip(
+                    (volume.first + position for position in unchanged_positions),
+                    _split_volume(table, unchanged_positions),
+                    strict=True,
+                )
+            )
+    missing_parts = [part for part in volume.parts if part not in tables]
+    with suppress(UserError, pa.ArrowTypeError, pa.ArrowInvalid):  # A block is damaged, or has other types.
+        tables.update(zip(missing_parts, map_parts(volume.root, volume.make, missing_parts), strict=True))
         table = _concat_volume(volume, [tables[part] for part in volume.parts])
         # Parquet renames the fields of lists. Without this, an extended file would differ from a new one.
         schema = pq.read_schema(pa.BufferReader(_serialise_table(table.schema.empty_table())))
         write_table(volume.path, pa.table(table.columns, schema))
-    for path in earlier:
+    for path in earlier_paths:
         if path != volume.path:
             path.unlink(missing_ok=True)
 
 
 def _store_index(job: tuple[Path, list[_CatalogueVolume]]) -> None:
+    """Write one index file from the key columns of stored volumes. Write nothing if one of them cannot be read.
+
+    Args:
+        job: The path of the index file, and the volumes that it covers.
+    """
     path, volumes = job
-    hashed = []
+    hash_tables = []
     for volume in volumes:
-        if (table := _read_file(volume.path, volume.extract.keys)) is None:
+        if (table := _read_volume_file(volume.path, volume.extract.keys)) is None:
             return
         blocks = _split_volume(table, range(len(volume.parts)), reorder=False)
-        hashed.append(key_hashes.hash_blocks(zip(volume.parts, blocks, strict=True)))
-    write_table(path, pa.concat_tables(hashed))
+        hash_tables.append(key_hashes.hash_blocks(zip(volume.parts, blocks, strict=True)))
+    write_table(path, pa.concat_tables(hash_tables))
 
 
-def _read_index(path: Path) -> pa.Table:
+def _read_index_file(path: Path) -> pa.Table:
+    """Read an index file. Return an empty table if it is missing or damaged, and warn of damage."""
     try:
         with pq.ParquetFile(parquet_source(path), page_checksum_verification=True) as file:
             return file.read(use_threads=False).cast(key_hashes.SCHEMA)
@@ -283,7 +395,8 @@ def _read_index(path: Path) -> pa.Table:
     return key_hashes.SCHEMA.empty_table()
 
 
-def _read_file(path: Path, columns: Sequence[str] | None) -> pa.Table | None:
+def _read_volume_file(path: Path, columns: Sequence[str] | None) -> pa.Table | None:
+    """Read ``columns`` of a volume's file, or all if None. Return None if it is missing or damaged, and warn of damage."""
     try:
         table = read_columns(path, columns)
         _parse_header(table)
@@ -297,32 +410,55 @@ def _read_file(path: Path, columns: Sequence[str] | None) -> pa.Table | None:
 
 @cache
 def _warn_of_damage(path: str, error: str) -> None:
+    """Log a warning about an unreadable catalogue file, once for each path and error."""
     logger.warning("%s cannot be read (%s), which only costs time; delete it, and run `build` again", path, error)
 
 
 def _concat_volume(volume: _CatalogueVolume, tables: Sequence[pa.Table]) -> pa.Table:
-    """One table, whose header says how to split it again. Blocks of an older version may lack columns."""
-    names = [tuple(table.column_names) for table in tables]
-    layouts = list(dict.fromkeys(names))
+    """Concatenate the tables of a volume's blocks, and add a header that says how to split them again.
+
+    Blocks of an older version may lack columns. So the header lists the distinct sets of columns (``layouts``), and
+    which of them each block has (``layout``).
+    """
+    block_columns = [tuple(table.column_names) for table in tables]
+    layouts = list(dict.fromkeys(block_columns))
     header = {"revision": volume.extract.revision, "versions": volume.versions, "rows": list(map(len, tables))}
-    header |= {"layouts": layouts, "layout": list(map(layouts.index, names))}
-    joined = pa.concat_tables(tables, promote_options="default").combine_chunks()
-    return joined.replace_schema_metadata({_HEADER: json.dumps(header | {"checksum": fingerprint(**header)})})
+    header |= {"layouts": layouts, "layout": list(map(layouts.index, block_columns))}
+    volume_table = pa.concat_tables(tables, promote_options="default").combine_chunks()
+    return volume_table.replace_schema_metadata({_HEADER_KEY: json.dumps(header | {"checksum": fingerprint(**header)})})
 
 
 def _parse_header(table: pa.Table) -> dict[str, Any]:
-    """Parquet's checksums cover only the pages, so the header has its own."""
-    header: dict[str, Any] = json.loads((table.schema.metadata or {})[_HEADER])
+    """Return the header of a volume's table, after checking it against its checksum and the number of rows.
+
+    The header has a checksum of its own, because Parquet's checksums cover only the pages.
+
+    Raises:
+        KeyError: If the table has no header.
+        ValueError: If the header was altered.
+    """
+    header: dict[str, Any] = json.loads((table.schema.metadata or {})[_HEADER_KEY])
     if header.pop("checksum") != fingerprint(**header) or (table.num_columns and sum(header["rows"]) != len(table)):
         raise ValueError("its header has changed")
     return header
 
 
 def _split_volume(table: pa.Table, positions: Iterable[int], *, reorder: bool = True) -> Iterator[pa.Table]:
-    """The blocks at these ``positions`` of a volume, each with the columns that it had."""
+    """Return an iterator over the tables of some blocks of a volume, each with only the columns that it originally had.
+
+    Args:
+        positions: The positions of the blocks within the volume, starting at 0.
+        reorder: Restore each block's own column order, which requires that ``table`` has all columns. Otherwise the
+            order of ``table`` is kept.
+    """
     header = _parse_header(table)
     table = table.replace_schema_metadata()
-    read = table.column_names
+    loaded_columns = table.column_names
     starts = np.cumsum([0, *header["rows"]])
-    layouts = [table.select(own if reorder else [name for name in read if name in own]) for own in header["layouts"]]
-    return (layouts[header["layout"][at]].slice(starts[at], header["rows"][at]) for at in positions)
+    layouts = [
+        table.select(layout if reorder else [name for name in loaded_columns if name in layout])
+        for layout in header["layouts"]
+    ]
+    return (
+        layouts[header["layout"][position]].slice(starts[position], header["rows"][position]) for position in positions
+    )

@@ -1,4 +1,10 @@
-"""Checks and erases the files of the catalogue by their own headers, whichever extract they hold."""
+"""Check and erase the files of the catalogue, using only their own headers, whichever table they hold.
+
+The *catalogue* caches the small per-block tables of a dataset. A *block* is a run of clips that are committed together,
+and its number is called ``part``. A *volume* is a file with one kind of table for many consecutive blocks. Its header
+gives each block's *version*, which for the ledger (the table of per-clip results) is the checksum of the block's
+fragment.
+"""
 
 from collections import Counter
 from collections.abc import Collection, Iterator
@@ -25,63 +31,82 @@ from faceloom.shards._format.tar_check import Problem, cannot_read
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import file_names, files_below, parquet_source, remove_files, write_table
 
-_ERASED = "erased"
-"""The version of a block whose rows were taken out. No reader asks for such a file, and the next update fills it."""
-_DAMAGE = pa.ArrowException, OSError, ValueError, KeyError
+_ERASED_VERSION = "erased"
+"""The version of a block whose rows were erased. No reader asks for such a volume, and the next update fills it in."""
+_DAMAGE_ERRORS = pa.ArrowException, OSError, ValueError, KeyError
 
 
 def list_catalogue_tables(root: Path) -> set[str]:
-    """The names of the extracts that have any file."""
-    return {found[1] for name in file_names(root / CATALOGUE_FOLDER) if (found := _VOLUME_NAME_PATTERN.fullmatch(name))}
+    """Return the names of the tables that have at least one volume in the catalogue."""
+    return {match[1] for name in file_names(root / CATALOGUE_FOLDER) if (match := _VOLUME_NAME_PATTERN.fullmatch(name))}
 
 
 def check_catalogue(root: Path, nbytes: int) -> Iterator[Problem]:
-    """Read every page of every volume, of a dataset with ``nbytes``. A missing or outdated volume is no problem."""
+    """Read every page of every volume, and yield a problem for each damaged one. Missing or outdated volumes are fine.
+
+    Args:
+        nbytes: The size of the dataset, which decides whether the work is spread over a cluster.
+    """
     try:
         names = sorted(filter(_VOLUME_NAME_PATTERN.fullmatch, file_names(root / CATALOGUE_FOLDER)))
     except OSError as error:
         yield Problem(CATALOGUE_FOLDER, None, cannot_read(error))
         return
-    yield from filter(None, map_large_parts([root], partial(_check, root), names, len(names), nbytes))
+    yield from filter(None, map_large_parts([root], partial(_check_volume, root), names, len(names), nbytes))
 
 
 def erase_blocks(root: Path, parts: Collection[int]) -> None:
-    """Take the rows of ``parts`` out of all volumes, at once. The other blocks need not be read again for that."""
-    firsts = {part - part % catalogue.VOLUME_BLOCKS for part in parts}
-    files = map(_VOLUME_NAME_PATTERN.fullmatch, sorted(file_names(root / CATALOGUE_FOLDER)) if parts else ())
-    names = [found[0] for found in files if found and int(found[2]) in firsts]
-    list(map_large_parts([root], partial(_erase, root, parts), names, len(names), 0, root))
+    """Erase the rows of ``parts`` from all volumes right away, without reading the other blocks' own files again."""
+    volume_starts = {part - part % catalogue.VOLUME_BLOCKS for part in parts}
+    matches = map(_VOLUME_NAME_PATTERN.fullmatch, sorted(file_names(root / CATALOGUE_FOLDER)) if parts else ())
+    names = [match[0] for match in matches if match and int(match[2]) in volume_starts]
+    list(map_large_parts([root], partial(_erase_from_volume, root, parts), names, len(names), 0, root))
 
 
 def remove_stale_volumes(root: Path, record: DatasetRecord) -> None:
-    """Delete each file that may have rows which its blocks no longer have: half-written, restored or left by old versions.
+    """Delete each catalogue file that may hold rows which its blocks no longer have.
 
-    Every file that is no volume goes too, because nothing says which blocks it covers.
+    Such a file may be half-written, restored from a backup, or left by an old version. A volume is kept only if it is
+    the only file for its table and blocks, and the ledger's volume for these blocks agrees with ``record``. Every file
+    that is not a volume is deleted too, because nothing says which blocks it covers.
     """
     paths = files_below(folder := root / CATALOGUE_FOLDER)
-    files = {path: _VOLUME_NAME_PATTERN.fullmatch(path.name) for path in paths if path.parent == folder}
-    places = {path: (found[1], int(found[2])) for path, found in files.items() if found}
-    times = Counter(places.values())
-    places = {path: place for path, place in places.items() if times[place] == 1}
-    ledgers = {first: path for path, (extract, first) in places.items() if extract == LEDGER_CATALOGUE_TABLE.name}
-    fresh = {first for first, path in ledgers.items() if _is_of(record, root, path, first)}
-    remove_files([path for path in paths if path not in places or places[path][1] not in fresh])
+    matches = {path: _VOLUME_NAME_PATTERN.fullmatch(path.name) for path in paths if path.parent == folder}
+    volume_keys = {path: (match[1], int(match[2])) for path, match in matches.items() if match}
+    key_counts = Counter(volume_keys.values())
+    volume_keys = {path: key for path, key in volume_keys.items() if key_counts[key] == 1}
+    ledger_volumes = {
+        first: path for path, (extract, first) in volume_keys.items() if extract == LEDGER_CATALOGUE_TABLE.name
+    }
+    fresh_starts = {first for first, path in ledger_volumes.items() if _matches_record(record, root, path, first)}
+    remove_files([path for path in paths if path not in volume_keys or volume_keys[path][1] not in fresh_starts])
 
 
-def _is_of(record: DatasetRecord, root: Path, path: Path, first: int) -> bool:
-    """Whether a volume of the ledger has only fragments that ``record`` lists."""
-    listed = record.ledger[first : first + catalogue.VOLUME_BLOCKS]
-    if path == _CatalogueVolume(root, LEDGER_CATALOGUE_TABLE, first, listed).path:
+def _matches_record(record: DatasetRecord, root: Path, path: Path, first: int) -> bool:
+    """Return whether the ledger volume at ``path`` holds only fragments that ``record`` lists, apart from erased ones.
+
+    Args:
+        first: The number of the volume's first block.
+    """
+    listed_versions = record.ledger[first : first + catalogue.VOLUME_BLOCKS]
+    if path == _CatalogueVolume(root, LEDGER_CATALOGUE_TABLE, first, listed_versions).path:
         return True
     try:
-        versions = _read(root, path.name)[0].versions
-        return all(had in (now, _ERASED) for had, now in zip(versions, listed[: len(versions)], strict=True))
-    except _DAMAGE:
+        versions = _read_volume(root, path.name)[0].versions
+        return all(
+            stored_version in (listed_version, _ERASED_VERSION)
+            for stored_version, listed_version in zip(versions, listed_versions[: len(versions)], strict=True)
+        )
+    except _DAMAGE_ERRORS:
         return False
 
 
-def _read(root: Path, name: str) -> tuple[_CatalogueVolume, list[pa.Table]]:
-    """The volume that a file says it is, which cannot make blocks, and the table of each block."""
+def _read_volume(root: Path, name: str) -> tuple[_CatalogueVolume, list[pa.Table]]:
+    """Read the volume file ``name``, and check that its header agrees with that name.
+
+    Returns:
+        The volume that the file describes, and the table of each block. The volume's ``make`` is only a placeholder.
+    """
     with pq.ParquetFile(parquet_source(root / CATALOGUE_FOLDER / name), page_checksum_verification=True) as file:
         table = file.read(use_threads=False)
     header = _parse_header(table)
@@ -94,28 +119,33 @@ def _read(root: Path, name: str) -> tuple[_CatalogueVolume, list[pa.Table]]:
     return volume, list(_split_volume(table, range(len(volume.parts))))
 
 
-def _check(root: Path, name: str) -> Problem | None:
+def _check_volume(root: Path, name: str) -> Problem | None:
+    """Return a problem if the volume file ``name`` is damaged, and None if it is intact or no longer exists."""
     try:
-        with suppress(FileNotFoundError):  # a build has just replaced it
-            _read(root, name)
-    except _DAMAGE as error:
+        with suppress(FileNotFoundError):  # A build may have just replaced it.
+            _read_volume(root, name)
+    except _DAMAGE_ERRORS as error:
         return Problem(f"{CATALOGUE_FOLDER}/{name}", None, f"cannot be read ({error}); delete it: it only saves time")
     return None
 
 
-def _erase(root: Path, parts: Collection[int], name: str) -> None:
+def _erase_from_volume(root: Path, parts: Collection[int], name: str) -> None:
+    """Replace the volume file ``name`` with one that lacks the rows of ``parts``.
+
+    A volume that is damaged or has dictionary-encoded columns is deleted without a replacement.
+    """
     try:
-        volume, tables = _read(root, name)
-    except _DAMAGE:
+        volume, tables = _read_volume(root, name)
+    except _DAMAGE_ERRORS:
         return
     finally:
         remove_files([root / CATALOGUE_FOLDER / name])
-    if any("dictionary" in str(kind) for table in tables for kind in table.schema.types):
-        return  # such a column would keep the values of the rows that go
+    if any("dictionary" in str(column_type) for table in tables for column_type in table.schema.types):
+        return  # A dictionary would keep the values of the erased rows.
     versions = list(volume.versions)
-    for at, part in enumerate(volume.parts):
+    for position, part in enumerate(volume.parts):
         if part in parts:
-            tables[at] = tables[at].schema.empty_table()
-            versions[at] = _ERASED
-    left = _CatalogueVolume(root, volume.extract, volume.first, versions)
-    write_table(left.path, _concat_volume(left, tables))
+            tables[position] = tables[position].schema.empty_table()
+            versions[position] = _ERASED_VERSION
+    erased_volume = _CatalogueVolume(root, volume.extract, volume.first, versions)
+    write_table(erased_volume.path, _concat_volume(erased_volume, tables))

@@ -1,4 +1,7 @@
-"""``shards.json``: the tars of an export for ``webdataset``, and the shape of each sample. Reading it needs no curation."""
+"""Define and read ``shards.json``, which lists the tars of a ``webdataset`` export and the shapes of their samples.
+
+An *export* is a folder of clips for another trainer. Reading this file does not import the curation code.
+"""
 
 from pathlib import Path
 from typing import Annotated
@@ -12,15 +15,21 @@ from faceloom.storage._whole_files import read_bytes
 
 SHARDS_NAME = "shards.json"
 CLIP_LAYER = "clips"
-"""The ``layer`` in the indexes."""
+"""The value of ``layer`` in the indexes of an export's tars."""
 ClipShape = tuple[int, int, int]
-"""Frames, height and width."""
+"""The number of frames, the height and the width of a clip."""
 LicenceCounts = tuple[tuple[str, str, int], ...]
-"""Dataset, licence, and the number of their samples."""
+"""Rows of a source dataset's name, a licence, and the number of samples that have both."""
 
 
 class ClipShard(Record):
-    """One tar, which is never empty. ``file`` is relative to the export."""
+    """One tar of an export, which is never empty.
+
+    Attributes:
+        file: The path of the tar, relative to the export.
+        samples: The number of samples in the tar.
+        bytes: The size of the tar.
+    """
 
     file: Annotated[str, StringConstraints(pattern=r"^[\w-]+/[\w-]+\.tar$")]
     samples: int
@@ -28,16 +37,21 @@ class ClipShard(Record):
     sha256: Sha256
     index_sha256: Sha256
     shapes: tuple[tuple[ClipShape, int], ...]
-    """Each shape with its number of samples. They follow each other in the tar in this order."""
+    """Each clip shape with its number of samples. The samples are grouped in the tar in this order."""
 
     @property
     def index_file(self) -> str:
-        """The file for :func:`faceloom.shards.index.read_index`."""
+        """The path of the tar's index, relative to the export. :func:`faceloom.shards.index.read_index` reads it."""
         return self.file.removesuffix(".tar") + ".parquet"
 
 
 class ClipShardList(SealedRecord):
-    """The ``shards`` hold exactly what training gets. Every sample has the members ``fields``, in this order."""
+    """The content of ``shards.json``.
+
+    Attributes:
+        fields: The members that every sample has, in their order in the tar.
+        shards: The tars, which hold exactly the samples that training gets.
+    """
 
     fps: int
     fields: tuple[str, ...]
@@ -45,13 +59,21 @@ class ClipShardList(SealedRecord):
     complete: bool = True
     """False until the export is first finished, and while tars are rewritten."""
     volumes: dict[str, str] = {}  # noqa: RUF012 - pydantic copies it
-    """For the updater: a hash of what each volume of blocks was packed from."""
+    """For each volume (a group of consecutive blocks of the dataset), a hash of what it was packed from. An update uses
+    it to find what has changed.
+    """
     origins: dict[str, LicenceCounts] = Field({}, exclude_if=lambda origins: not origins)
-    """For the card, by volume. Empty if a released version began the export, whose samples have no licence."""
+    """The licence counts of each volume, for the dataset card. It is empty if a released version began the export,
+    because its samples have no licence.
+    """
 
 
 def find_clip_shards(export: Path) -> ClipShardList | None:
-    """The list, complete or not; None if the folder has none. Raises :class:`UserError` if it is damaged."""
+    """Read the ``shards.json`` of an export, complete or not. Return None if the folder has none.
+
+    Raises:
+        UserError: If the file is damaged.
+    """
     try:
         data = read_bytes(export / SHARDS_NAME)
     except (FileNotFoundError, NotADirectoryError):
@@ -60,9 +82,9 @@ def find_clip_shards(export: Path) -> ClipShardList | None:
 
 
 def read_clip_shards(export: Path) -> ClipShardList:
-    """The list for a reader. Raises :class:`UserError` if it is missing, damaged or not complete."""
-    if (found := find_clip_shards(export)) is None:
+    """Read the ``shards.json`` of a finished export. Raise :class:`UserError` if it is missing, damaged or incomplete."""
+    if (shard_list := find_clip_shards(export)) is None:
         raise UserError(f"{export} has no {SHARDS_NAME}; make or finish an export with --for webdataset")
-    if not found.complete:
+    if not shard_list.complete:
         raise UserError(f"the shards of {export} are unfinished; wait for the export's command, or run it again")
-    return found
+    return shard_list

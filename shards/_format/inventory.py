@@ -1,8 +1,9 @@
-"""``inventory.json``: the files beside the ledger that a dataset must have.
+"""Maintain ``inventory.json``, the list of the additional files that a dataset must have, and open those files.
 
-Without it, a dataset that has lost its decisions would look like one that was never reviewed. ``dataset.json`` cannot list
-these files, because layers and training runs depend on its checksum. A file is listed after it is written, so a kill never
-makes one look lost.
+These are files beside the tars and the ledger (the table of per-clip results), such as captions, people and the
+*decisions* of reviewers. Without the inventory, a dataset that has lost its decisions would look like one that was
+never reviewed. ``dataset.json`` cannot list these files, because layers and training runs depend on its checksum. A
+file is listed after it is written, so a killed process never makes one look lost.
 """
 
 import io
@@ -30,8 +31,10 @@ from faceloom.storage._whole_files import read_bytes, read_range
 from faceloom.storage.location import is_remote
 
 INVENTORY_NAME = "inventory.json"
-_PART = re.compile(r"(\w+)/part-(\d+)\.parquet")
-_RANGE = re.compile(r"(\w+)/part-\{(\d{1,7})\.\.(\d{1,7})\}\.parquet")
+_PART_FILE_PATTERN = re.compile(r"(\w+)/part-(\d+)\.parquet")
+"""Matches the file of one part (block of clips) in a folder, such as ``captions/part-00042.parquet``."""
+_PART_RANGE_PATTERN = re.compile(r"(\w+)/part-\{(\d{1,7})\.\.(\d{1,7})\}\.parquet")
+"""Matches the abbreviation for consecutive parts, such as ``captions/part-{00000..00042}.parquet``."""
 
 
 class LostFile(UserError):
@@ -39,9 +42,18 @@ class LostFile(UserError):
 
     @classmethod
     def of(cls, root: Path, file: str, repair: str = "", advice: str = "", fault: str = "is missing") -> "LostFile":
-        """``repair`` is the command that makes ``file`` again, such as ``people``. ``advice`` is said before it."""
+        """Create the error for ``file`` of the dataset ``root``, with advice on how to recover.
+
+        Args:
+            repair: The subcommand that makes the file again, such as ``people``. Without one, the message says how to
+                accept the loss.
+            advice: Text that is inserted directly before the suggested command.
+            fault: What is wrong with the file.
+        """
         dataset = quote_path(root)
-        if b'"repacked_from"' in (_read(root, RECORD_NAME) or b""):  # it lacks what the repairs start from
+
+        # A repacked dataset lacks the data from which the repair commands start.
+        if b'"repacked_from"' in (_read_if_exists(root, RECORD_NAME) or b""):
             repair = ""
             advice = "repack the original again, or "
         command = f"run: faceloom {repair} {dataset}"
@@ -52,29 +64,40 @@ class LostFile(UserError):
 
 @dataclass(frozen=True)
 class Inventory:
-    """``files`` are relative to the dataset. ``chosen`` says whether ``--person`` has chosen anybody; None if unknown."""
+    """The additional files that a dataset must have, and a few facts about them.
+
+    Attributes:
+        files: Their paths, relative to the dataset.
+        chosen: Whether ``--person`` has chosen anybody, or None if that is unknown.
+    """
 
     files: frozenset[str] = frozenset()
     chosen: bool | None = None
     decisions: int = 0
-    """How many were saved."""
+    """The number of review decisions that were saved."""
     untraced: int | None = None
-    """The first block of new footage into which the decisions are still to be traced."""
+    """The first block of new footage to which the existing decisions have yet to be carried over, or None."""
 
     def list_files_under(self, name: str) -> list[str]:
-        """The file ``name``, or the files in that folder, in order."""
-        return list(self._by_name.get(name, ()))
+        """Return the sorted paths of the listed files in the folder ``name``, or ``[name]`` if it is itself a listed
+        file.
+        """
+        return list(self._files_by_top_name.get(name, ()))
 
     @cached_property
-    def _by_name(self) -> dict[str, list[str]]:
-        """Some callers ask for the receipts once for each part."""
-        found: dict[str, list[str]] = {}
+    def _files_by_top_name(self) -> dict[str, list[str]]:
+        """The sorted files, grouped by the first component of their path. It is cached, because some callers ask once
+        per part.
+        """
+        groups: dict[str, list[str]] = {}
         for file in sorted(self.files):
-            found.setdefault(file.partition("/")[0], []).append(file)
-        return found
+            groups.setdefault(file.partition("/")[0], []).append(file)
+        return groups
 
 
-class _Record(SealedRecord):
+class _InventoryRecord(SealedRecord):
+    """The stored form of an :class:`Inventory`, in which runs of consecutive parts are abbreviated."""
+
     files: tuple[Annotated[str, StringConstraints(pattern=r"^\w[\w.]*(/[^./][^/]*)?$")], ...]
     chosen: bool | None
     decisions: int = Field(0, exclude_if=lambda count: not count)
@@ -82,64 +105,89 @@ class _Record(SealedRecord):
 
 
 def read_inventory(root: Path) -> Inventory:
-    """What the dataset ``root`` must have. Raises :class:`UserError` if that cannot be read."""
-    data = _read(root, INVENTORY_NAME)
-    return _infer(root) if data is None else _parse(data, root / INVENTORY_NAME)
+    """Read the inventory of the dataset ``root``, or infer it if the dataset has none.
+
+    Raises:
+        UserError: If the inventory is damaged or cannot be read.
+    """
+    data = _read_if_exists(root, INVENTORY_NAME)
+    return _infer_inventory(root) if data is None else _parse_inventory(data, root / INVENTORY_NAME)
 
 
 def add_to_inventory(
     root: Path, files: Iterable[str] = (), *, chosen: bool | None = None, decisions: int | None = None
 ) -> None:
-    """Add ``files``, which are written, to the inventory of ``root``, and set what else is given. Raises ``UserError``."""
-    with _locking(root):
-        before = read_inventory(root)
-        chosen, decisions = (
-            before.chosen if chosen is None else chosen,
-            before.decisions if decisions is None else decisions,
-        )
-        now = Inventory(before.files.union(files), chosen, decisions, before.untraced)
-        if now.files and (now != before or not has_file(root, INVENTORY_NAME)):
-            write_inventory(root, now)
+    """Add ``files``, which must already be written, to the inventory of ``root``.
+
+    Nothing is stored if the inventory would list no file.
+
+    Args:
+        chosen: The new value of :attr:`Inventory.chosen`, or None to keep it.
+        decisions: The new value of :attr:`Inventory.decisions`, or None to keep it.
+
+    Raises:
+        UserError: If the inventory cannot be read or written.
+    """
+    with _lock_dataset_folder(root):
+        old_inventory = read_inventory(root)
+        chosen = old_inventory.chosen if chosen is None else chosen
+        decisions = old_inventory.decisions if decisions is None else decisions
+        new_inventory = Inventory(old_inventory.files.union(files), chosen, decisions, old_inventory.untraced)
+        if new_inventory.files and (new_inventory != old_inventory or not has_file(root, INVENTORY_NAME)):
+            write_inventory(root, new_inventory)
 
 
 def remove_from_inventory(root: Path, files: Iterable[str]) -> None:
-    """Take ``files`` out of the inventory of ``root``. Raises :class:`UserError`."""
-    with _locking(root):
-        before = read_inventory(root)
-        if (left := before.files.difference(files)) != before.files:
-            write_inventory(root, replace(before, files=left))
+    """Remove ``files`` from the inventory of ``root``. Raise :class:`UserError` if it cannot be read or written."""
+    with _lock_dataset_folder(root):
+        old_inventory = read_inventory(root)
+        if (remaining_files := old_inventory.files.difference(files)) != old_inventory.files:
+            write_inventory(root, replace(old_inventory, files=remaining_files))
 
 
 def set_first_untraced_block(root: Path, block: int | None) -> None:
-    """Set :attr:`Inventory.untraced`. Raises :class:`UserError`."""
-    with _locking(root):
+    """Store ``block`` as :attr:`Inventory.untraced`. Raise :class:`UserError` if the inventory cannot be read or written."""
+    with _lock_dataset_folder(root):
         write_inventory(root, replace(read_inventory(root), untraced=block))
 
 
 def write_inventory(root: Path, inventory: Inventory) -> None:
-    """Replace the file, whole or not at all. Raises :class:`UserError`."""
-    files = tuple(sorted(_abbreviate(inventory.files)))
-    _Record(files=files, chosen=inventory.chosen, decisions=inventory.decisions, untraced=inventory.untraced).write(
-        root / INVENTORY_NAME
-    )
+    """Replace ``inventory.json`` atomically. Raise :class:`UserError` if it cannot be written."""
+    files = tuple(sorted(_abbreviate_parts(inventory.files)))
+    _InventoryRecord(
+        files=files, chosen=inventory.chosen, decisions=inventory.decisions, untraced=inventory.untraced
+    ).write(root / INVENTORY_NAME)
 
 
 @contextmanager
-def _locking(root: Path) -> Iterator[None]:
-    """The writers hold different leases. Where a folder cannot be locked, the next build lists what a race has left out."""
-    with ExitStack() as held:
+def _lock_dataset_folder(root: Path) -> Iterator[None]:
+    """Lock a local dataset folder while its inventory is read and rewritten.
+
+    The writers hold different leases, so those do not keep them apart. Where a folder cannot be locked, a race may lose
+    an entry, which the next build adds again.
+    """
+    with ExitStack() as stack:
         if not is_remote(root):
             with suppress(OSError):
-                held.callback(os.close, descriptor := os.open(root, os.O_RDONLY))
+                stack.callback(os.close, descriptor := os.open(root, os.O_RDONLY))
                 _locks.lock(descriptor)
-                held.callback(_locks.unlock, descriptor)  # a child that is forked meanwhile would keep it
+                stack.callback(_locks.unlock, descriptor)  # A child that is forked meanwhile would keep the lock.
         yield
 
 
 def open_dataset_file(
     root: Path, file: str, repair: str = "", advice: str = "", columns: list[str] | None = None
 ) -> Path | BinaryIO | None:
-    """Like :func:`open_if_exists`, but raises :class:`LostFile` if the dataset must have ``file``."""
+    """Return a path or stream from which ``file`` can be read, or None if it does not exist and is not in the inventory.
+
+    Args:
+        repair: The subcommand that makes the file again, for the message of :meth:`LostFile.of`.
+        advice: Further text for that message.
+        columns: The only Parquet columns that the caller will read, so that less of a remote file is fetched.
+
+    Raises:
+        LostFile: If the file is missing although the inventory lists it.
+    """
     source = open_if_exists(root, file, columns)
     if source is None and file in read_inventory(root).files:
         # Another command may have written and listed it just now.
@@ -150,16 +198,29 @@ def open_dataset_file(
 
 
 def read_dataset_file(root: Path, file: str, advice: str = "") -> bytes | None:
-    """The content of :func:`open_dataset_file`."""
-    return _content(open_dataset_file(root, file, advice=advice))
+    """Return the bytes of ``file``, or None if it does not exist and is not in the inventory.
+
+    Raises:
+        LostFile: If the file is missing although the inventory lists it. The message includes ``advice``.
+    """
+    return _read_source(open_dataset_file(root, file, advice=advice))
 
 
 def open_if_exists(root: Path, file: str, columns: list[str] | None = None) -> Path | BinaryIO | None:
-    """The :func:`parquet_source` of ``file`` or of its ``columns``, if it exists. Lists no folder. Raises ``OSError``."""
+    """Return the path of a local ``file`` or a stream of a remote one, or None if it does not exist. No folder is listed.
+
+    Args:
+        columns: The only Parquet columns that the caller will read, so that less of a remote file is fetched.
+
+    Raises:
+        OSError: If the storage cannot be read.
+    """
     if not is_remote(root):
         return root / file if has_file(root, file) else None
-    if columns is None or _read_cache.get() is not None:  # readers that share the file need one request in all
-        return None if (data := _fetch(root, file)) is None else io.BytesIO(data)
+
+    # While reads are cached, fetch the whole file, so that one request serves all its readers.
+    if columns is None or _read_cache.get() is not None:
+        return None if (data := _fetch_if_exists(root, file)) is None else io.BytesIO(data)
     try:
         return fetch_columns(root / file, columns)
     except (FileNotFoundError, PermissionError) as error:
@@ -168,7 +229,8 @@ def open_if_exists(root: Path, file: str, columns: list[str] | None = None) -> P
 
 
 @cacheable_read
-def _fetch(root: Path, file: str) -> bytes | None:
+def _fetch_if_exists(root: Path, file: str) -> bytes | None:
+    """Return the bytes of a remote file, or None if it does not exist."""
     try:
         return read_bytes(root / file)
     except (FileNotFoundError, PermissionError) as error:
@@ -178,7 +240,7 @@ def _fetch(root: Path, file: str) -> bytes | None:
 
 @cacheable_read
 def has_file(root: Path, file: str) -> bool:
-    """Whether the dataset ``root`` has ``file``. Lists no folder. Raises ``OSError``."""
+    """Return whether the dataset ``root`` has ``file``, without listing a folder. Raise ``OSError`` if that is unknown."""
     try:
         read_range(root / file, 0, 1) if is_remote(root) else (root / file).stat()
     except (FileNotFoundError, NotADirectoryError, PermissionError) as error:
@@ -187,63 +249,80 @@ def has_file(root: Path, file: str) -> bool:
     except OSError:
         if not is_remote(root):
             raise
-        return open_if_exists(root, file) is not None  # an empty file has no first byte
+        return open_if_exists(root, file) is not None  # An empty file has no first byte to read.
     return True
 
 
 def _confirm_absence(root: Path, error: OSError) -> None:
-    """S3 calls a missing file forbidden if the user may not list the bucket. Bad credentials forbid every file."""
+    """Raise ``OSError`` if ``error`` is a real lack of permission, and return if it only means that a file is missing.
+
+    S3 reports a missing file as forbidden if the user may not list the bucket. Bad credentials forbid every file, so
+    reading ``dataset.json`` tells the two cases apart.
+    """
     if isinstance(error, PermissionError):
         if not is_remote(root):
             raise error
         read_range(root / RECORD_NAME, 0, 1)
 
 
-def _read(root: Path, file: str) -> bytes | None:
+def _read_if_exists(root: Path, file: str) -> bytes | None:
+    """Return the bytes of ``file``, or None if it does not exist. Raise :class:`UserError` if it cannot be read."""
     try:
-        return _content(open_if_exists(root, file))
+        return _read_source(open_if_exists(root, file))
     except OSError as error:
         raise UserError(f"cannot read {root / file}: {error.strerror or error}") from None
 
 
-def _content(source: Path | BinaryIO | None) -> bytes | None:
+def _read_source(source: Path | BinaryIO | None) -> bytes | None:
+    """Return all bytes of a path or stream, or None if ``source`` is None."""
     return None if source is None else source.read_bytes() if isinstance(source, Path) else source.read()
 
 
 @lru_cache(maxsize=2)
-def _parse(data: bytes, path: Path) -> Inventory:
-    record = _Record.from_bytes(data, path, "restore it from a backup, or delete it; the next `build` writes it again")
+def _parse_inventory(data: bytes, path: Path) -> Inventory:
+    """Parse the bytes of ``inventory.json``, and expand its ranges of parts. Raise :class:`UserError` if it is damaged."""
+    record = _InventoryRecord.from_bytes(
+        data, path, "restore it from a backup, or delete it; the next `build` writes it again"
+    )
     files = set[str]()
     for entry in record.files:
-        if run := _RANGE.fullmatch(entry):
-            files.update(f"{run[1]}/{part_name(part)}.parquet" for part in range(int(run[2]), int(run[3]) + 1))
+        if match := _PART_RANGE_PATTERN.fullmatch(entry):
+            files.update(f"{match[1]}/{part_name(part)}.parquet" for part in range(int(match[2]), int(match[3]) + 1))
         else:
             files.add(entry)
     return Inventory(frozenset(files), record.chosen, record.decisions, record.untraced)
 
 
-def _abbreviate(files: frozenset[str]) -> Iterator[str]:
-    """``files``, with each run of parts as a range in braces."""
-    yield from (file for file in files if not _PART.fullmatch(file))
-    parts = sorted((found[1], int(found[2])) for file in files if (found := _PART.fullmatch(file)))
-    for (folder, _), run in groupby(enumerate(parts), lambda each: (each[1][0], each[1][1] - each[0])):
+def _abbreviate_parts(files: frozenset[str]) -> Iterator[str]:
+    """Yield the paths in ``files``, with each run of consecutive parts in a folder written as one range in braces."""
+    yield from (file for file in files if not _PART_FILE_PATTERN.fullmatch(file))
+    parts = sorted((match[1], int(match[2])) for file in files if (match := _PART_FILE_PATTERN.fullmatch(file)))
+
+    # Within a run of consecutive parts, the part number minus the position in the list is constant.
+    for (folder, _), run in groupby(enumerate(parts), lambda item: (item[1][0], item[1][1] - item[0])):
         numbers = [part for _, (_, part) in run]
         yield f"{folder}/part-{{{numbers[0]:05d}..{numbers[-1]:05d}}}.parquet"
 
 
-def _infer(root: Path) -> Inventory:
-    """Builds of version 0.1.0 have no inventory. One that has described its samples has the files of its settings."""
+def _infer_inventory(root: Path) -> Inventory:
+    """Infer the inventory of a dataset that has none, such as a build of version 0.1.0.
+
+    A build whose ``prompts.json`` says that it has described its samples must have the files that its settings produce.
+    Any other dataset gets an empty inventory.
+    """
     try:
-        if not json.loads(_read(root, "prompts.json") or b"{}").get("described"):
+        if not json.loads(_read_if_exists(root, "prompts.json") or b"{}").get("described"):
             return Inventory()
-        record = DatasetRecord.from_bytes(_read(root, RECORD_NAME) or b"", root / RECORD_NAME, "")
-    except (ValueError, AttributeError, UserError):  # the readers of these files report the damage
+        record = DatasetRecord.from_bytes(_read_if_exists(root, RECORD_NAME) or b"", root / RECORD_NAME, "")
+    except (ValueError, AttributeError, UserError):  # The readers of these files report the damage.
         return Inventory()
-    filled = [file.part for file in record.shards if file.samples]
+    nonempty_parts = [file.part for file in record.shards if file.samples]
     # Parts that were added later may be waiting for their captions.
-    files = {f"captions/{part_name(part)}.parquet" for part in (filled[:1] if record.continues else filled)}
-    people = record.config.get("people", {})
-    files |= {"prompts.json", "people.parquet"} if people.get("find") else {"prompts.json"}
+    files = {
+        f"captions/{part_name(part)}.parquet" for part in (nonempty_parts[:1] if record.continues else nonempty_parts)
+    }
+    people_config = record.config.get("people", {})
+    files |= {"prompts.json", "people.parquet"} if people_config.get("find") else {"prompts.json"}
     if record.config.get("copies", {}).get("keep") == "best":
         files.add("copies.parquet")
-    return Inventory(frozenset(files), True if people.get("photos") else None)
+    return Inventory(frozenset(files), True if people_config.get("photos") else None)

@@ -1,7 +1,11 @@
-"""The leases of a dataset. Whatever writes into one holds a lease from :func:`lease_for_writing`, and a takedown holds them all.
+"""Keep the commands that write to a dataset from interfering with each other.
 
-A writer takes its lease, then looks for a takedown. A takedown takes the main lease, then looks for writers. So at least one
-of them sees the other, even if the writer's share is new.
+A *lease* is a lock file that its holder keeps renewing. A dataset has a main lease, and one for each *share*: a
+portion, such as a layer or the captions, that can be written independently. Whatever writes to a dataset holds a lease
+from :func:`lease_for_writing`. A *takedown*, which removes footage or a person from all files, holds every lease.
+
+A writer takes its lease, then looks for a takedown. A takedown takes the main lease, then looks for writers. So at
+least one of them sees the other, even if the writer's share is new.
 """
 
 from collections.abc import Iterator
@@ -13,45 +17,54 @@ from faceloom.runtime.lease_file import lease_path, read_holder
 from faceloom.shards.dataset import TRIAL_FOLDER
 from faceloom.shards.layers import layer_names
 
-_TAKEDOWN = "takedown"
+_TAKEDOWN_COMMAND = "takedown"
 
 
 def lease_for_writing(root: Path, command: str, share: str | None = None) -> Lease:
-    """The lease under which ``command`` writes into the dataset ``root``. Read the dataset after entering it.
+    """Return the lease under which ``command`` may write to the dataset ``root``. Read the dataset only after entering
+    it.
 
-    ``share`` names what is written, such as a layer or ``captions``; None is the base. Different shares can be written at the
-    same time. Entering raises :class:`UserError` if this one is being written, or during a takedown.
+    Entering the lease raises :class:`UserError` if the same share is being written, or during a takedown.
+
+    Args:
+        share: What is written, such as a layer or ``captions``, or None for the base dataset. Different shares can be
+            written at the same time.
     """
     return Lease(lease_path(root), command) if share is None else _ShareLease(lease_path(root, share), command)
 
 
 @contextmanager
 def lease_for_takedown(root: Path) -> Iterator[None]:
-    """Keep all writers away from the dataset during the block. Raises :class:`UserError` if one is at work."""
-    with ExitStack() as held:
-        held.enter_context(lease_for_writing(root, _TAKEDOWN))
+    """Keep all writers away from the dataset during the ``with`` block. Raise :class:`UserError` if one is at work."""
+    with ExitStack() as stack:
+        stack.enter_context(lease_for_writing(root, _TAKEDOWN_COMMAND))
         # Released versions do not look for a takedown, so the leases of layers are held even if they are free.
-        shares = {*root.glob(lease_path(root, "*").name), *(lease_path(root, name) for name in layer_names(root))}
-        for path in sorted(shares):
-            held.enter_context(Lease(path, _TAKEDOWN))
-        if (trial := lease_path(root / TRIAL_FOLDER)).exists():
-            _refuse_held(trial, _TAKEDOWN)
+        share_paths = {*root.glob(lease_path(root, "*").name), *(lease_path(root, name) for name in layer_names(root))}
+        for path in sorted(share_paths):
+            stack.enter_context(Lease(path, _TAKEDOWN_COMMAND))
+        if (trial_lease_path := lease_path(root / TRIAL_FOLDER)).exists():
+            _raise_if_held(trial_lease_path, _TAKEDOWN_COMMAND)
         yield
 
 
 class _ShareLease(Lease):
+    """The lease on one share of a dataset. Entering it also fails while a takedown holds the main lease."""
+
     def __enter__(self) -> Lease:
         super().__enter__()
         with ExitStack() as on_error:
             on_error.push(self)
-            main = lease_path(self.path.parent)
-            if (holder := read_holder(main)) is not None and holder.doing == _TAKEDOWN:
-                _refuse_held(main, self._doing)
+            main_lease_path = lease_path(self.path.parent)
+            if (holder := read_holder(main_lease_path)) is not None and holder.doing == _TAKEDOWN_COMMAND:
+                _raise_if_held(main_lease_path, self._doing)
             on_error.pop_all()
         return self
 
 
-def _refuse_held(path: Path, command: str) -> None:
-    """Only taking a lease tells a driver that is at work from one that has died."""
+def _raise_if_held(path: Path, command: str) -> None:
+    """Raise :class:`UserError` if a live process holds the lease at ``path``.
+
+    The lease is taken and released at once, because only that distinguishes a live holder from one that has died.
+    """
     with Lease(path, command):
         pass

@@ -1,10 +1,16 @@
-"""The columns that the ledgers of older versions lack. Readers see them as null there."""
+"""Define the ledger columns that older versions of Faceloom did not write. Readers see them as null in such ledgers.
+
+The *ledger* is the table of per-clip results. A *lane* is one face tracked through one shot, and a *stretch* is a time
+span of one lane with one outcome. A *cut* is a span that a reviewer has chosen to become a sample.
+"""
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-CUT_COLUMN, TRIED_CUTS_COLUMN = "review_cut", "review_cuts_tried"
-"""The id of the decision that made a sample; and for a piece, as JSON by id, why each of its cuts was refused, or null."""
+CUT_COLUMN = "review_cut"
+"""The column with the id of the review decision that cut a sample, if there is one."""
+TRIED_CUTS_COLUMN = "review_cuts_tried"
+"""The column, in a clip's own row, with a JSON object that maps the id of each cut to why it was refused, or to null."""
 STRETCHES_TYPE = pa.list_(
     pa.struct(
         [
@@ -20,7 +26,8 @@ STRETCHES_TYPE = pa.list_(
         ]
     )
 )
-_STATISTICS = (
+"""The type of the column ``stretches``. ``sample`` is a clip id, and ``face`` is a box in fractions of the frame."""
+_NEWER_STATISTICS = (
     *("audio_only", "people", "photo_distance", "ungraded", "other_in_crop", "silhouette_share", "passer_share"),
     *("overlay_share", "headroom", "off_centre", "face_crop_share", "no_audio", "audio_gain_db", "hand_share"),
     *("speech_share", "still_lips_share", "sync_offset_ms", "sync_gain", "text_share", "face_text_share"),
@@ -35,7 +42,7 @@ _STATISTICS = (
 NEWER_COLUMNS_SCHEMA = pa.schema(
     {
         **dict.fromkeys(("audio_path", "may_show", "audio_unused", "file_checksum", "track"), pa.string()),
-        **dict.fromkeys(_STATISTICS, pa.float64()),
+        **dict.fromkeys(_NEWER_STATISTICS, pa.float64()),
         **dict.fromkeys(("box", "leap_marks"), pa.list_(pa.float64())),
         "text_boxes": pa.list_(pa.float32()),
         **dict.fromkeys(("lane", "revision"), pa.int32()),
@@ -43,12 +50,18 @@ NEWER_COLUMNS_SCHEMA = pa.schema(
         **dict.fromkeys((CUT_COLUMN, TRIED_CUTS_COLUMN, "failed_with"), pa.string()),
     }
 )
+"""The names and types of the columns that older ledgers may lack."""
 
 
 def to_display_rules(rules: pa.Array, faces: pa.Array) -> pa.Array:
-    """The ``rules`` of stretches as people are told them.
+    """Return the rule names of stretches as they are shown to users.
 
-    ``no_face`` also rejects a face that is seen too briefly, but nobody would call that no face.
+    The rule ``no_face`` also rejects a face that is seen too briefly. That would be misleading, so it becomes
+    ``face_lost`` if the stretch has a face box.
+
+    Args:
+        rules: The rule of each stretch.
+        faces: The face box of each stretch, or null.
     """
-    is_seen = pc.and_kleene(pc.equal(rules, "no_face"), pc.is_valid(faces))
-    return pc.if_else(pc.fill_null(is_seen, False), "face_lost", rules)
+    is_brief_face = pc.and_kleene(pc.equal(rules, "no_face"), pc.is_valid(faces))
+    return pc.if_else(pc.fill_null(is_brief_face, False), "face_lost", rules)

@@ -1,4 +1,8 @@
-"""Reads fragments of the ledger, many of them from the catalogue."""
+"""Read the ledger, the table of per-clip results, which is stored as one Parquet *fragment* per block of clips.
+
+A block's number is called ``part``. Where possible, many fragments are read at once from the *catalogue*, a cache that
+merges them into a few large files.
+"""
 
 import hashlib
 from collections.abc import Iterator, Sequence
@@ -17,24 +21,37 @@ from faceloom.storage._whole_files import parquet_sources, read_bytes
 
 
 def read_ledger_parts(root: Path, parts: Sequence[int], columns: list[str] | None, remedy: str) -> Iterator[pa.Table]:
-    """The fragments of ``parts``, like :func:`read_ledger_files`. Tables that come from the catalogue have no metadata."""
+    """Return an iterator over the ledger fragments of ``parts``, and show the progress.
 
-    def read_each(some: Sequence[int]) -> Iterator[pa.Table]:
-        return read_ledger_files([ledger_path(root, part) for part in some], columns, remedy)
+    Fragments come from the catalogue where possible, and then have no metadata.
+
+    Args:
+        columns: The columns to read, or None for all. Those that a fragment lacks are ignored.
+        remedy: The advice that ends the :class:`UserError` for an unreadable fragment.
+    """
+
+    def read_each(block_numbers: Sequence[int]) -> Iterator[pa.Table]:
+        return read_ledger_files([ledger_path(root, part) for part in block_numbers], columns, remedy)
 
     tables = None
     if len(parts) > 1 and may_have_catalogue(root):
-        with suppress(UserError):  # a ledger can be read without its record
+        with suppress(UserError):  # The fragments can be read even if `dataset.json` cannot.
             tables = Catalogue(root).read_blocks(LEDGER_CATALOGUE_TABLE, parts, columns, read_each)
     return iter_with_progress(tables or read_each(parts), len(parts), "block")
 
 
 def read_ledger_files(paths: Sequence[Path], columns: list[str] | None, remedy: str) -> Iterator[pa.Table]:
-    """The fragments at ``paths``, with the ``columns`` that they have. Raises :class:`UserError` with ``remedy``."""
+    """Yield the ledger fragment at each of ``paths``.
+
+    Args:
+        columns: The columns to read, or None for all. Those that a fragment lacks are ignored.
+        remedy: The advice that ends the :class:`UserError` for an unreadable fragment.
+    """
     sources = parquet_sources(paths)
     for path in paths:
         try:
-            # Takes half the time of pq.read_table, which matters with thousands of fragments. Threads only cost.
+            # This takes half the time of `pq.read_table`, which matters with thousands of fragments. Threads would only
+            # slow it down.
             with pq.ParquetFile(next(sources)[1], pre_buffer=False) as file:
                 table = file.read(columns=columns, use_threads=False)
         except (pa.ArrowException, OSError) as error:
@@ -43,7 +60,7 @@ def read_ledger_files(paths: Sequence[Path], columns: list[str] | None, remedy: 
 
 
 def read_verified_fragment(root: Path, part: int, sha256: str, columns: Sequence[str] | None = None) -> pa.Table:
-    """The fragment of ``part``. Raises :class:`UserError` unless it has the checksum ``sha256``."""
+    """Read the ledger fragment of ``part``. Raise :class:`UserError` if it is unreadable or its digest is not ``sha256``."""
     path = ledger_path(root, part)
     remedy = f"see what is damaged: faceloom verify {quote_path(root)}"
     try:
@@ -57,3 +74,4 @@ def read_verified_fragment(root: Path, part: int, sha256: str, columns: Sequence
 
 
 LEDGER_CATALOGUE_TABLE = CatalogueTable("ledger", 1, read_verified_fragment, keys=("clip_id", "of_clip", "source_key"))
+"""Declares how the catalogue caches and indexes the ledger."""

@@ -1,4 +1,7 @@
-"""Results that a step keeps in ``catalogue/`` to save work in the next run. The step must do without them."""
+"""Store *memos*: results that a step keeps in the dataset's cache folder, ``catalogue/``, to save work in the next run.
+
+That folder may be deleted at any time, so a step must also work without its memo.
+"""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -11,7 +14,10 @@ from faceloom.storage._whole_files import parquet_source, write_table
 
 
 def read_memo(root: Path, name: str) -> tuple[pa.Table, dict[str, str]]:
-    """The table and its notes, which say what it was made from. Both are empty if the file is missing or damaged."""
+    """Return the table of the memo ``name``, and its notes, which say what it was made from.
+
+    Both are empty if the file is missing or damaged.
+    """
     try:
         source = parquet_source(root / CATALOGUE_FOLDER / f"{name}.parquet")
         with pq.ParquetFile(source, page_checksum_verification=True) as file:
@@ -22,6 +28,12 @@ def read_memo(root: Path, name: str) -> tuple[pa.Table, dict[str, str]]:
 
 
 def write_memo(root: Path, name: str, table: pa.Table, notes: Mapping[str, str]) -> None:
-    """Store ``table``, if the dataset has a catalogue. The caller holds a lease."""
+    """Store ``table`` as the memo ``name``, unless the dataset is local and has no catalogue folder.
+
+    The caller must hold a lease, the lock that keeps other writers out.
+
+    Args:
+        notes: Says what the table was made from, so that the next run can tell whether it is still valid.
+    """
     if may_have_catalogue(root):
         write_table(root / CATALOGUE_FOLDER / f"{name}.parquet", table.replace_schema_metadata(notes))

@@ -1,14 +1,18 @@
-"""Photos among the sources. Each has one row in the ledger and no sample, and a stretch and a lane for each face."""
+"""Recognise the sources that are photos instead of videos.
+
+A photo has one row in the ledger (the table of per-clip results) and no video sample. Each face in it gets one *lane*
+(a tracked face) and one *stretch* (a time span with one outcome), as if the photo were a very short video.
+"""
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 PHOTO_RULE = "photo"
-"""The rule and the statistic in the row of a photo that shows a face."""
+"""The name of the rule, and of the statistic, in the ledger row of a photo that shows a face."""
 PHOTO_OUTCOME_LABEL = "read for stills"
-"""What users are told in place of the outcome of that row."""
+"""What users are shown in place of the stored outcome of a photo with a face."""
 PHOTO_DURATION_S = 0.001
-"""How long its stretches and lanes last, because a place without any time matches nothing."""
+"""The duration of a photo's stretches and lanes. It is not 0, because an empty time span would match nothing."""
 PHOTO_SUFFIXES = (
     ".jpg",
     ".jpeg",
@@ -27,19 +31,27 @@ PHOTO_SUFFIXES = (
 
 
 def is_photo(path: str) -> bool:
-    """Whether the ``path`` or ``source_key`` of a source names a photo. Numbered frames have ``{n}`` in theirs."""
+    """Return whether a source's ``path`` or ``source_key`` names a photo, by its extension.
+
+    A name with ``{n}`` stands for the numbered frames of a video, and is not a photo.
+    """
     return path.lower().endswith(PHOTO_SUFFIXES) and "{n}" not in path
 
 
 def are_photos(paths: pa.Array | pa.ChunkedArray) -> pa.Array | pa.ChunkedArray:
-    """:func:`is_photo` for a column."""
-    ends = pc.match_substring_regex(paths, rf"\.({'|'.join(each[1:] for each in PHOTO_SUFFIXES)})$", ignore_case=True)
-    return pc.and_not(ends, pc.match_substring(paths, "{n}")).fill_null(False)
+    """Return a boolean column that says which of ``paths`` name photos, as :func:`is_photo` does. Nulls give False."""
+    has_photo_suffix = pc.match_substring_regex(
+        paths, rf"\.({'|'.join(suffix[1:] for suffix in PHOTO_SUFFIXES)})$", ignore_case=True
+    )
+    return pc.and_not(has_photo_suffix, pc.match_substring(paths, "{n}")).fill_null(False)
 
 
 def drop_photo_stretches(stretches: pa.Table) -> pa.Table:
-    """The ``stretches`` of videos, even if these have the name of a photo."""
-    photos = pc.and_(pc.less_equal(stretches["t1_s"], PHOTO_DURATION_S), are_photos(stretches["source_key"])).fill_null(
-        False
-    )
-    return stretches.filter(pc.invert(photos)) if pc.any(photos).as_py() else stretches
+    """Return ``stretches`` without the rows that belong to photos.
+
+    A video that is named like a photo is recognised by its duration, and keeps its rows.
+    """
+    is_photo_stretch = pc.and_(
+        pc.less_equal(stretches["t1_s"], PHOTO_DURATION_S), are_photos(stretches["source_key"])
+    ).fill_null(False)
+    return stretches.filter(pc.invert(is_photo_stretch)) if pc.any(is_photo_stretch).as_py() else stretches

@@ -1,13 +1,21 @@
-"""What a sample that is handed on says of its source."""
+"""Remove the local paths and URLs of source files from the metadata of a sample that is passed on to others."""
 
 import re
 from collections.abc import Mapping
 from typing import Any
 
-_SOURCES = "source", "source_key", "reference_source"
-_PLACE = re.compile(r"(?:[/\\]|[A-Za-z]:[/\\]|\w+://)(?:[^?]*[/\\])?([^?]*)")
+_SOURCE_KEYS = "source", "source_key", "reference_source"
+_ABSOLUTE_PATH_PATTERN = re.compile(r"(?:[/\\]|[A-Za-z]:[/\\]|\w+://)(?:[^?]*[/\\])?([^?]*)")
+"""Matches an absolute POSIX or Windows path, or a URL. The group is the file's name, without a query string."""
 
 
 def redact_source_paths(meta: Mapping[str, Any]) -> dict[str, Any]:
-    """``meta.json`` with only the file's name where a source's key is an absolute path or a URL. Its ``clip_id`` stays."""
-    return {**meta, **{key: found[1] for key in _SOURCES if (found := _PLACE.match(meta.get(key) or ""))}}
+    """Return a copy of a sample's ``meta.json`` in which sources with an absolute path or a URL have only their file
+    name.
+
+    The ``clip_id`` is not changed.
+    """
+    return {
+        **meta,
+        **{key: match[1] for key in _SOURCE_KEYS if (match := _ABSOLUTE_PATH_PATTERN.match(meta.get(key) or ""))},
+    }

@@ -1,4 +1,6 @@
-"""JSON records that detect changes: they are strict, and sealed with a checksum over their own content."""
+"""Base classes for JSON records that detect changes: they are parsed strictly, and sealed with a checksum of their
+content.
+"""
 
 import hashlib
 import json
@@ -13,28 +15,30 @@ from faceloom.storage._whole_files import write_atomic
 
 
 class Record(BaseModel):
-    """A frozen, strict part of a JSON record."""
+    """An immutable JSON object, or a part of one, that allows neither unknown keys nor type conversions."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
 
 
 class SealedRecord(Record):
-    """A record with a file of its own. It has no time stamp, so equal runs write equal bytes."""
+    """A record that is stored in a file of its own, with its checksum. It has no time stamp, so equal runs write equal
+    bytes.
+    """
 
     schema_version: int = SCHEMA_VERSION
 
     @property
     def checksum(self) -> str:
-        """The sha256 of the content. It also identifies all that the content lists by sha256."""
-        return hashlib.sha256(json.dumps(self._tree(), sort_keys=True, allow_nan=False).encode()).hexdigest()
+        """The sha256 of the content. It also identifies every file that the content lists by its sha256."""
+        return hashlib.sha256(json.dumps(self._to_json_dict(), sort_keys=True, allow_nan=False).encode()).hexdigest()
 
     def to_bytes(self) -> bytes:
-        """The bytes of the file: the content and its checksum, with sorted keys."""
-        tree = self._tree() | {"checksum": self.checksum}
+        """Serialise the content and its checksum as JSON with sorted keys."""
+        tree = self._to_json_dict() | {"checksum": self.checksum}
         return json.dumps(tree, sort_keys=True, indent=1, ensure_ascii=False, allow_nan=False).encode() + b"\n"
 
     def write(self, path: Path) -> None:
-        """Create or replace the file, whole or not at all. Raises :class:`UserError` if it cannot be written."""
+        """Create or replace the file atomically. Raise :class:`UserError` if it cannot be written."""
         try:
             write_atomic(path, self.to_bytes())
         except OSError as error:
@@ -45,9 +49,14 @@ class SealedRecord(Record):
 
     @classmethod
     def from_bytes(cls, data: bytes, path: Path, remedy: str) -> Self:
-        """The inverse of :meth:`to_bytes`.
+        """Parse the result of :meth:`to_bytes`, and check that every byte is as it was written.
 
-        Raises :class:`UserError` that names ``path`` and ends with ``remedy`` unless every byte is as it was written.
+        Args:
+            path: The file that ``data`` came from, for messages.
+            remedy: The advice that ends the message about a damaged or changed file.
+
+        Raises:
+            UserError: If the data is damaged, was changed, or has another schema version.
         """
         try:
             tree = json.loads(data)
@@ -60,12 +69,13 @@ class SealedRecord(Record):
         try:
             record = cls.model_validate_json(json.dumps(tree))
         except ValidationError as error:
-            first = error.errors()[0]
-            where = ".".join(str(step) for step in first["loc"])
-            raise UserError(f"{path} is damaged ({where}: {first['msg']}); {remedy}") from None
+            first_error = error.errors()[0]
+            field_path = ".".join(str(step) for step in first_error["loc"])
+            raise UserError(f"{path} is damaged ({field_path}: {first_error['msg']}); {remedy}") from None
         if record.to_bytes() != data:
             raise UserError(f"{path} was changed after it was written (its checksum differs); {remedy}")
         return record
 
-    def _tree(self) -> dict[str, Any]:
+    def _to_json_dict(self) -> dict[str, Any]:
+        """Return the content as plain JSON values, without the checksum."""
         return self.model_dump(mode="json")

@@ -1,6 +1,7 @@
-"""Checks one tar and its index against what a record lists: which bytes differ from what was written, and in which member.
+"""Check one tar and its index against the record that lists them, and find the members whose bytes were altered.
 
-An index is parsed only after its digest was checked. It then determines every byte of its tar: headers, data (by crc32c),
+The *record* is ``dataset.json``, or the JSON file of a further layer (a group of sample fields with its own tars). An
+index is parsed only after its digest was checked. It then determines every byte of its tar: headers, data (by crc32c),
 padding and end. So any altered byte is found and attributed to its member.
 """
 
@@ -18,12 +19,17 @@ from faceloom.shards.index import DamageError, Entry, LayerIndex, _parse_index
 from faceloom.shards.schema import CLIP_ID, SCHEMA_VERSION, decode_field, stored_fields
 from faceloom.storage._whole_files import read_bytes
 
-_CHUNK = 1 << 20
+_CHUNK_BYTES = 1 << 20
 
 
 @dataclass(frozen=True)
 class Problem:
-    """What is wrong with ``file`` (relative to the dataset) or, if known, with its tar member ``member``."""
+    """One defect that verification has found.
+
+    Attributes:
+        file: The affected file, relative to the dataset.
+        member: The affected member of a tar, if it is known.
+    """
 
     file: str
     member: str | None
@@ -34,22 +40,28 @@ class Problem:
 
 
 def check_tar(root: Path, listed: LayerFile, record: str) -> tuple[tuple[str, ...] | None, list[Problem]]:
-    """The clip ids in the tar that ``record`` lists, in order, and all problems of tar and index.
+    """Check a tar and its index byte by byte.
 
-    The ids are ``None`` if the index cannot be trusted. ``record`` is the file's name, for messages.
+    Args:
+        listed: The record's entry for the tar.
+        record: The name of the record's file, for messages.
+
+    Returns:
+        The clip ids in the tar, in order, or None if the index cannot be trusted; and the problems of both files.
     """
     tar = tar_path(root, listed.part, listed.layer)
-    path = index_path(root, listed.part, listed.layer)
-    tar_file, index_file = (f"{file.parent.name}/{file.name}" for file in (tar, path))
+    index_file_path = index_path(root, listed.part, listed.layer)
+    tar_file, index_file = (f"{file.parent.name}/{file.name}" for file in (tar, index_file_path))
     problems = []
     if listed.file != tar_file:
         problems.append(Problem(record, None, f"lists {listed.file!r} instead of {tar_file}"))
+
     index: LayerIndex | None = None
     try:
-        if hashlib.sha256(data := read_bytes(path)).hexdigest() != listed.index_sha256:
+        if hashlib.sha256(data := read_bytes(index_file_path)).hexdigest() != listed.index_sha256:
             problems.append(Problem(index_file, None, f"damaged index: sha256 differs from {record}"))
         else:
-            index = _parse_index(path, data)
+            index = _parse_index(index_file_path, data)
             # An index that contradicts itself cannot determine the bytes of the tar.
             contradictions = list(_check_index(index_file, index, listed, record))
             problems += contradictions
@@ -60,34 +72,39 @@ def check_tar(root: Path, listed: LayerFile, record: str) -> tuple[tuple[str, ..
         problems.append(Problem(index_file, None, str(error)))
     try:
         with tar.open("rb") as stream:
-            problems += _check_bytes(tar_file, stream, listed, index, record)
+            problems += _check_tar_bytes(tar_file, stream, listed, index, record)
     except OSError as error:
         problems.append(Problem(tar_file, None, f"{cannot_read(error)}; its {listed.samples} samples are lost"))
     return index.keys if index else None, problems
 
 
 def cannot_read(error: OSError) -> str:
-    """Why a file could not be read."""
+    """Return a short phrase that says why a file could not be read."""
     return "missing" if isinstance(error, FileNotFoundError) else f"cannot be read: {error.strerror or error}"
 
 
-def _check_index(file: str, index: LayerIndex, layer: LayerFile, record: str) -> Iterator[Problem]:
-    """The index must be the one that the writer makes for these samples; only the crc32c values may differ."""
-    stated = (index.layer, index.schema_version, index.samples, index.tar_bytes, index.tar_sha256)
-    if stated != (layer.layer, SCHEMA_VERSION, layer.samples, layer.bytes, layer.sha256):
-        yield Problem(file, None, f"its metadata contradicts {record}")
+def _check_index(file: str, index: LayerIndex, listed: LayerFile, record_name: str) -> Iterator[Problem]:
+    """Yield the ways in which an index contradicts the record's entry ``listed``, the schema or itself.
+
+    The index must be the one that the writer makes for these samples. Its crc32c values are not checked here.
+    """
+    index_header = (index.layer, index.schema_version, index.samples, index.tar_bytes, index.tar_sha256)
+    if index_header != (listed.layer, SCHEMA_VERSION, listed.samples, listed.bytes, listed.sha256):
+        yield Problem(file, None, f"its metadata contradicts {record_name}")
     try:
-        fields = stored_fields(layer.layer, {entry.field for entry in index.entries})
+        fields = stored_fields(listed.layer, {entry.field for entry in index.entries})
     except ValueError as error:
         yield Problem(file, None, str(error))
         return
-    if len(index.entries) != layer.samples * len(fields) or len(index.keys) != layer.samples:
+    if len(index.entries) != listed.samples * len(fields) or len(index.keys) != listed.samples:
         yield Problem(
             file,
             None,
-            f"has {len(index.entries)} rows of {len(index.keys)} clips, but should have {layer.samples} samples",
+            f"has {len(index.entries)} rows of {len(index.keys)} clips, but should have {listed.samples} samples",
         )
         return
+
+    # Recompute where each member must be. Its data follows a header block, and is padded to a whole block.
     offset = ustar.BLOCK
     for number, entry in enumerate(index.entries):
         field = fields[number % len(fields)]
@@ -101,45 +118,51 @@ def _check_index(file: str, index: LayerIndex, layer: LayerFile, record: str) ->
             yield Problem(file, entry.member, "the key is not a clip id")
             return
         offset += entry.nbytes + len(ustar.padding(entry.nbytes)) + ustar.BLOCK
-    if offset - ustar.BLOCK + len(ustar.END) != layer.bytes:
-        yield Problem(file, None, f"its members do not add up to a tar of {layer.bytes} bytes")
+    if offset - ustar.BLOCK + len(ustar.END) != listed.bytes:
+        yield Problem(file, None, f"its members do not add up to a tar of {listed.bytes} bytes")
 
 
-def _check_bytes(
-    file: str, stream: BinaryIO, layer: LayerFile, index: LayerIndex | None, record: str
+def _check_tar_bytes(
+    file: str, stream: BinaryIO, listed: LayerFile, index: LayerIndex | None, record_name: str
 ) -> Iterator[Problem]:
+    """Read a whole tar, and yield a problem for each member or other region that is not as it was written.
+
+    Args:
+        listed: The record's entry for the tar.
+        index: The trusted index. If None, only the tar's size and sha256 are checked.
+    """
     digest = hashlib.sha256()
-    attributed = False
+    is_damage_located = False
     size = stream.seek(0, 2)
     stream.seek(0)
     for entry in index.entries if index else ():
         member = stream.read(ustar.BLOCK + entry.nbytes + len(ustar.padding(entry.nbytes)))
         digest.update(member)
-        message = _member_message(entry, member)
+        message = _describe_member_damage(entry, member)
         if message:
-            attributed = True
+            is_damage_located = True
             yield Problem(file, entry.member, message)
         if stream.tell() < entry.offset + entry.nbytes:
             yield Problem(
-                file, None, f"cut short: {size} of {layer.bytes} bytes; nothing after {entry.member} can be read"
+                file, None, f"cut short: {size} of {listed.bytes} bytes; nothing after {entry.member} can be read"
             )
             return
     if index:
         end = stream.read(len(ustar.END))
         digest.update(end)
         if end != ustar.END:
-            attributed = True
+            is_damage_located = True
             yield Problem(file, None, "the end of the archive is altered")
-    while chunk := stream.read(_CHUNK):
+    while chunk := stream.read(_CHUNK_BYTES):
         digest.update(chunk)
-    if size != layer.bytes:
-        yield Problem(file, None, f"has {size} bytes, but {record} lists {layer.bytes}")
-    elif digest.hexdigest() != layer.sha256 and not attributed:
-        yield Problem(file, None, f"altered: sha256 differs from {record}, but the altered member is not known")
+    if size != listed.bytes:
+        yield Problem(file, None, f"has {size} bytes, but {record_name} lists {listed.bytes}")
+    elif digest.hexdigest() != listed.sha256 and not is_damage_located:
+        yield Problem(file, None, f"altered: sha256 differs from {record_name}, but the altered member is not known")
 
 
-def _member_message(entry: Entry, member: bytes) -> str | None:
-    """What is wrong with the bytes of one member (header, data, padding); ``None`` if nothing is."""
+def _describe_member_damage(entry: Entry, member: bytes) -> str | None:
+    """Return what is wrong with the bytes of one member (header, data and padding), or None if nothing is."""
     end = ustar.BLOCK + entry.nbytes
     header = member[: ustar.BLOCK]
     data = member[ustar.BLOCK : end]

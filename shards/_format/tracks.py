@@ -1,4 +1,12 @@
-"""Keeps the ledger true when some samples of a clip go and others stay."""
+"""Keep the ledger consistent when some samples of a clip are removed or rejected, and others stay.
+
+The *ledger* is the table of per-clip results, stored as one *fragment* per block of clips. A clip's own row describes
+its first sample. Each further sample has a row with the clip's id in ``of_clip`` and its number in ``window``.
+
+A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. A *stretch* is a time span of
+one lane with one outcome. The clip's own row lists all of the clip's stretches, which name the samples that they
+became.
+"""
 
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -7,96 +15,130 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-TAKEN_DOWN_RULE, TO_RECOMPUTE_RULE = "taken_down", "to_recompute"
-"""Why a stretch that once had a sample is ``unused``."""
+TAKEN_DOWN_RULE = "taken_down"
+"""The rule of a stretch that is ``unused`` because a takedown has removed its footage or its person."""
+TO_RECOMPUTE_RULE = "to_recompute"
+"""The rule of a stretch that is ``unused`` because the outcome of its sample became unknown under new rules."""
 
 Stretches = list[dict[str, Any]]
 Span = Mapping[str, Any]
-"""A stretch or a whole lane: it has ``lane``, ``t0_s`` and ``t1_s``."""
+"""A stretch or a whole lane, with the keys ``lane``, ``t0_s`` and ``t1_s``."""
 
 
 def get_track_ids(rows: pa.Table) -> pa.Array:
-    """For each row of a ledger, the id that it shares with the rows of the same face: its track's, or else its clip's."""
+    """Return, for each ledger row, the id that it shares with the rows of the same face: its track's, or else its clip's."""
     names = [name for name in ("track", "of_clip", "clip_id") if name in rows.column_names]
     return pc.coalesce(*(rows[name].cast(pa.string()) for name in names)).combine_chunks()
 
 
 def is_span_covered(span: Span, others: Iterable[Span]) -> bool:
-    """Whether one of ``others`` has the lane and the middle of ``span``. All are of one clip."""
+    """Return whether one of ``others`` is in the same lane as ``span`` and contains its midpoint. All must be of one
+    clip.
+    """
     middle_s = (span["t0_s"] + span["t1_s"]) / 2
-    return any(each["lane"] == span["lane"] and each["t0_s"] <= middle_s < each["t1_s"] for each in others)
+    return any(other["lane"] == span["lane"] and other["t0_s"] <= middle_s < other["t1_s"] for other in others)
 
 
 def prepare_track_removal(
     fragment: pa.Table, gone: pa.Array, lanes: Mapping[str, Iterable[Span]]
 ) -> tuple[pa.Table, dict[str, str]]:
-    """A fragment of the ledger, prepared for losing the rows ``gone`` and, by the id of their clip, further ``lanes``.
+    """Prepare a ledger fragment for the removal of some rows. The caller removes the rows afterwards.
 
-    Their stretches keep only their time. If a clip's own row goes, the first that stays takes its place; the second result
-    has the id of each such heir, by that of its clip.
+    The stretches of the removed samples are blanked, and keep only their lane and time. So are the stretches without a
+    sample that belong to the same tracks or to ``lanes``. If a clip's own row is removed, the first of its remaining
+    samples becomes its successor, and takes over the list of stretches.
+
+    Args:
+        gone: The ids of the rows that will be removed.
+        lanes: Further lanes to blank, by the id of their clip.
+
+    Returns:
+        The updated fragment, and a mapping from the id of each removed clip that has a successor to the successor's id.
     """
     if "stretches" not in fragment.column_names:
         return fragment, {}
-    lost = set(gone.to_pylist())
+    removed_ids = set(gone.to_pylist())
     ids, of_clip, stretches = (fragment[name].to_pylist() for name in ("clip_id", "of_clip", "stretches"))
-    own = {clip: at for at, clip in enumerate(ids) if stretches[at] is not None}
-    for clip, at in own.items():
-        stretches[at] = list(_blanked(stretches[at], lost, lanes.get(clip, ())))
-    heirs: dict[str, str] = {}
-    for at, clip in enumerate(of_clip):
-        if clip in lost and clip in own and ids[at] not in lost:
-            if clip in heirs:
-                of_clip[at] = heirs[clip]
+    row_by_clip = {clip: row for row, clip in enumerate(ids) if stretches[row] is not None}
+    for clip, row in row_by_clip.items():
+        stretches[row] = list(_blank_stretches(stretches[row], removed_ids, lanes.get(clip, ())))
+
+    # Promote the first remaining sample of each removed clip, and attach the clip's later samples to it.
+    successors: dict[str, str] = {}
+    for row, clip in enumerate(of_clip):
+        if clip in removed_ids and clip in row_by_clip and ids[row] not in removed_ids:
+            if clip in successors:
+                of_clip[row] = successors[clip]
             else:
-                heirs[clip], of_clip[at], stretches[at] = ids[at], None, stretches[own[clip]]
-    windows = [0 if clip is None else at for clip, at in zip(of_clip, fragment["window"].to_pylist(), strict=True)]
+                successors[clip] = ids[row]
+                of_clip[row] = None
+                stretches[row] = stretches[row_by_clip[clip]]
+
+    windows = [
+        0 if clip is None else window for clip, window in zip(of_clip, fragment["window"].to_pylist(), strict=True)
+    ]
     for name, values in (("of_clip", of_clip), ("window", windows), ("stretches", stretches)):
-        fragment = _with(fragment, name, values)
-    return fragment, heirs
+        fragment = _replace_column(fragment, name, values)
+    return fragment, successors
 
 
-def _blanked(stretches: Stretches, lost: set[str], lanes: Iterable[Span]) -> Iterator[dict[str, Any]]:
+def _blank_stretches(stretches: Stretches, removed_ids: set[str], lanes: Iterable[Span]) -> Iterator[dict[str, Any]]:
+    """Yield the stretches of one clip, with those that are taken down reduced to their lane and time.
+
+    A stretch is taken down if its sample is removed. One without a sample is taken down if its track loses a sample, or
+    if it lies in one of ``lanes``.
+    """
     # The stretches of a track follow one another, with one lane and one face.
-    for _, run in itertools.groupby(stretches, lambda each: (each["lane"], each["face"])):
+    for _, run in itertools.groupby(stretches, lambda stretch: (stretch["lane"], stretch["face"])):
         track = list(run)
-        concerned = any(each["sample"] in lost for each in track)
-        for each in track:
-            if each["sample"] in lost or (each["sample"] is None and (concerned or is_span_covered(each, lanes))):
-                when = {name: each[name] for name in ("lane", "t0_s", "t1_s")}
-                yield dict.fromkeys(each) | when | {"outcome": "unused", "rule": TAKEN_DOWN_RULE}
+        loses_sample = any(stretch["sample"] in removed_ids for stretch in track)
+        for stretch in track:
+            if stretch["sample"] in removed_ids or (
+                stretch["sample"] is None and (loses_sample or is_span_covered(stretch, lanes))
+            ):
+                lane_and_time = {name: stretch[name] for name in ("lane", "t0_s", "t1_s")}
+                yield dict.fromkeys(stretch) | lane_and_time | {"outcome": "unused", "rule": TAKEN_DOWN_RULE}
             else:
-                yield each
+                yield stretch
 
 
 def update_stretch_outcomes(ledger: pa.Table) -> pa.Table:
-    """A ledger that was decided again, with the new outcome of each sample in its stretch."""
+    """Copy the new outcomes of samples into their stretches, after a ledger was judged again under other rules.
+
+    The stretch of a sample that is now rejected gets the failed rule. If the outcome is now unknown, it becomes
+    ``unused``.
+    """
     if "stretches" not in ledger.column_names or ledger["stretches"].null_count == len(ledger):
         return ledger
     rows = ledger.select(["clip_id", "outcome", "rule", "value", "threshold"])
     rows = rows.filter(
         pc.and_(pc.is_valid(ledger["track"]), pc.is_in(rows["outcome"], pa.array(["rejected", "unknown"])))
     )
-    unused = {"outcome": "unused", "rule": TO_RECOMPUTE_RULE, "value": None, "threshold": None}
-    now: Mapping[str, dict[str, Any]] = {
-        row.pop("clip_id"): row if row["outcome"] == "rejected" else unused for row in rows.to_pylist()
+    unused_outcome = {"outcome": "unused", "rule": TO_RECOMPUTE_RULE, "value": None, "threshold": None}
+    outcome_by_sample: Mapping[str, dict[str, Any]] = {
+        row.pop("clip_id"): row if row["outcome"] == "rejected" else unused_outcome for row in rows.to_pylist()
     }
-    return _mapped(ledger, lambda stretches: [each | now.get(each["sample"], {}) for each in stretches])
+    return _map_stretches(
+        ledger, lambda stretches: [stretch | outcome_by_sample.get(stretch["sample"], {}) for stretch in stretches]
+    )
 
 
 def clear_stretches(rows: pa.Table) -> pa.Table:
-    """Rows that are taken out of their ledger. Their stretches would name samples that do not come along."""
-    return _with(rows, "stretches", [None] * len(rows)) if "stretches" in rows.column_names else rows
+    """Set the ``stretches`` of rows that are copied out of their ledger to null, as they would name samples left behind."""
+    return _replace_column(rows, "stretches", [None] * len(rows)) if "stretches" in rows.column_names else rows
 
 
-def _mapped(ledger: pa.Table, change: Callable[[Stretches], Stretches]) -> pa.Table:
+def _map_stretches(ledger: pa.Table, change: Callable[[Stretches], Stretches]) -> pa.Table:
+    """Return ``ledger`` with ``change`` applied to each non-empty list in the column ``stretches``."""
     field = ledger.schema.field("stretches")
     chunks = [
-        pa.array([each and change(each) for each in chunk.to_pylist()], field.type)
+        pa.array([stretches and change(stretches) for stretches in chunk.to_pylist()], field.type)
         for chunk in ledger[field.name].chunks
     ]
     return ledger.set_column(ledger.schema.get_field_index(field.name), field, pa.chunked_array(chunks, field.type))
 
 
-def _with(table: pa.Table, name: str, values: list[Any]) -> pa.Table:
+def _replace_column(table: pa.Table, name: str, values: list[Any]) -> pa.Table:
+    """Return ``table`` with new ``values`` in the column ``name``, which keeps its type and position."""
     field = table.schema.field(name)
     return table.set_column(table.schema.get_field_index(name), field, pa.array(values, field.type))

@@ -1,4 +1,10 @@
-"""The jobs that work on a dataset, and the warning for readers of a build whose last steps are missing."""
+"""Record the jobs that work on a dataset, and warn readers of a build whose last steps are missing.
+
+A *job* is a whole command. Its state is in the file ``NAME.unfinished``, which stays unless the command finishes. A
+*build* is a run of ``faceloom build``, which marks its dataset as complete after curation. Its *last steps* then add
+captions, and find the people and the near-duplicates ("copies") that training leaves out. A dataset can be read before
+they have run, so readers get a warning.
+"""
 
 from collections.abc import Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
@@ -22,16 +28,24 @@ from faceloom.storage.storage_errors import scrubbed
 logger = getLogger("faceloom.shards.reader")
 
 BUILD_JOB_NAME = "build"
-_ANY = "any"
-_COPIES, _SOURCES = "copies.parquet", "sources.parquet"
-"""Only a build writes the second."""
+_ANY_CHECKSUM = "any"
+"""The value of ``whole`` in a job's state once the last steps are done, whatever the dataset's checksum is."""
+_COPIES_FILE = "copies.parquet"
+"""Written by the step that looks for near-duplicates."""
+_SOURCES_FILE = "sources.parquet"
+"""Only a build writes this file, so it distinguishes a build's dataset from others."""
 
 
 class BuildJob(JobLease):
-    """The job of a build, or of a review's update. Its work changes some of the ``watched`` files and folders.
+    """The job of a build, or of an update that a review starts.
 
-    Its state has ``whole``: the checksum that the dataset had when it last lacked no step. While clips are added, readers
-    see that dataset, and need no warning.
+    The key ``whole`` of its state holds the checksum that the dataset had when it last lacked no step. While clips are
+    being added, readers still see that version of the dataset, and need no warning.
+
+    Args:
+        doing: The name of the command.
+        watched: The files and folders of which the job's work changes at least one. If the command is refused before
+            any has changed, it leaves no job file.
     """
 
     def __init__(self, dataset: Path, doing: str, watched: Iterable[Path]) -> None:
@@ -42,42 +56,54 @@ class BuildJob(JobLease):
                 self.update_state(whole=record.checksum)
 
     def begin_last_steps(self) -> None:
-        """From now on, readers warn."""
+        """Record that the last steps are pending, so that readers warn from now on."""
         self.save_state(whole=None)
 
     def end_last_steps(self) -> None:
-        """From now on, readers do not warn, because the other steps change nothing that they read."""
-        self.update_state(whole=_ANY)
+        """Record that readers need no longer warn, because the remaining steps change nothing that they read."""
+        self.update_state(whole=_ANY_CHECKSUM)
 
     def _inherit(self, state: Mapping[str, Any]) -> None:
-        if state.get("whole") != _ANY:
+        """Take over ``whole`` from the state of an unfinished earlier job, unless that job had completed its last steps."""
+        if state.get("whole") != _ANY_CHECKSUM:
             self.update_state(whole=state.get("whole"))
 
 
 def make_layer_job(dataset: Path, command: str, name: str, record: Path) -> AbstractContextManager[object]:
-    """The job of the ``command`` that makes the layer or measure ``name``, and begins by writing its ``record``."""
-    if _lacks_file(dataset, RECORD_NAME):  # the command refuses this folder
+    """Return the job for a command that adds the layer or measure ``name`` to a dataset.
+
+    If the folder is not a dataset, the returned context does nothing.
+
+    Args:
+        record: The file that the command writes first. A change to it shows that the work has begun.
+    """
+    if _lacks_file(dataset, RECORD_NAME):  # The command itself will refuse this folder.
         return nullcontext()
     return JobLease(job_path(dataset, name), command, partial(read_change_stamps, [record]))
 
 
 def was_left_unfinished(dataset: Path) -> bool:
-    """Whether an earlier release, which recorded no job, stopped the build of the complete ``dataset`` after curation.
+    """Return whether an earlier release, which recorded no job, stopped the build of a complete dataset after curation.
 
-    Only a first build can be told, and only by the step that looks for copies, which every finished one has taken.
+    This can be detected only for a first build, and only by the missing result of the search for near-duplicates, which
+    every finished build has run.
     """
     with suppress(OSError, UserError):
-        if dataset.name != DATASET_FOLDER or has_file(dataset, _COPIES) or not has_file(dataset, _SOURCES):
+        if dataset.name != DATASET_FOLDER or has_file(dataset, _COPIES_FILE) or not has_file(dataset, _SOURCES_FILE):
             return False
         if DatasetRecord.load(dataset).config.get("copies", {}).get("keep") == "best":
-            return _lacks_file(dataset.parent, AUDIT_NAME) and not read_inventory(dataset).list_files_under(_COPIES)
+            return _lacks_file(dataset.parent, AUDIT_NAME) and not read_inventory(dataset).list_files_under(
+                _COPIES_FILE
+            )
     return False
 
 
 def warn_of_missing_steps(dataset: Path | str, checksum: str) -> None:
-    """Log a warning if the build of ``dataset``, which has this ``checksum`` now, has not taken its last steps.
+    """Log a warning if the build of ``dataset`` has not run its last steps.
 
-    A string may be any URL of fsspec. For a URL, this costs one request, and raises nothing.
+    Args:
+        dataset: A path, or a string with any fsspec URL. For a URL, this costs one request and raises nothing.
+        checksum: The dataset's current checksum.
     """
     data = None
     with suppress(Exception):  # every fsspec backend has its own exceptions; S3 may answer "forbidden" for no file
@@ -87,8 +113,8 @@ def warn_of_missing_steps(dataset: Path | str, checksum: str) -> None:
         else:
             data = read(job_path(Path(dataset) if isinstance(dataset, str) else dataset, BUILD_JOB_NAME))
     if (holder := parse(data)) is not None:
-        is_missing = holder.ended != "complete" and holder.state.get("whole") not in (checksum, _ANY)
-    else:  # a loss of power may leave the file empty, and some web servers send a page for any name
+        is_missing = holder.ended != "complete" and holder.state.get("whole") not in (checksum, _ANY_CHECKSUM)
+    else:  # A power failure may leave the file empty, and some web servers send a page for any name.
         is_missing = data == b"" or ("://" not in str(dataset) and was_left_unfinished(Path(dataset)))
     if is_missing:
         logger.warning(

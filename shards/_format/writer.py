@@ -1,4 +1,7 @@
-"""Writes one layer of one part: a deterministic WebDataset tar, then its index."""
+"""Write a deterministic WebDataset tar, and then its index, which says where each member is.
+
+A dataset has one tar for each *part* (a block of consecutive clips) and *layer* (a group of sample fields).
+"""
 
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -16,7 +19,7 @@ from faceloom.storage._whole_files import make_folder, write_atomic
 
 
 class Member(NamedTuple):
-    """A field of a sample. Only an array has ``dtype`` and ``shape``."""
+    """One encoded field of a sample, which becomes a member of the tar. Only an array has a ``dtype`` and a ``shape``."""
 
     field: str
     data: bytes
@@ -27,29 +30,45 @@ class Member(NamedTuple):
 def write_layer(folder: Path, part: int, layer: str, samples: Iterable[tuple[str, Mapping[str, bytes]]]) -> LayerFile:
     """Write ``folder/shards/part-NNNNN.<layer>.tar`` and its index, replacing any left by an interrupted run.
 
-    ``samples`` yields ``(clip_id, {field: encoded bytes})`` and is consumed one sample at a time. Its order is kept.
-    Without samples the tar is empty, so that every part of a dataset has its file. Equal samples give equal bytes. The
-    first sample determines which optional fields all samples of the tar have.
+    Without samples the tar is empty, so that every part of a dataset has its file. Equal samples give equal bytes.
 
-    Raises ``ValueError`` that names the clip if a key is not a clip id or occurs twice, or if the fields are not exactly
-    those of the layer, encoded by ``faceloom.shards.schema.encode_field``. Nothing is left on disk then.
+    Args:
+        samples: Pairs of ``(clip_id, {field: encoded bytes})``, which are consumed one at a time and written in order.
+            The first determines which optional fields all samples of the tar have.
+
+    Returns:
+        The entry with which the dataset's or layer's record lists the tar.
+
+    Raises:
+        ValueError: If a key is not a clip id or occurs twice, or if the fields are not exactly those of the layer, as
+            :func:`faceloom.shards.schema.encode_field` encodes them. The message names the clip, and nothing is left on
+            disk.
     """
     make_folder(folder / SHARD_FOLDER)
-    paths = tar_path(folder, part, layer), index_path(folder, part, layer)
-    return _describe_tar(part, layer, *write_tar(*paths, layer, _list_members(layer, samples)))
+    index, index_bytes = write_tar(
+        tar_path(folder, part, layer), index_path(folder, part, layer), layer, _iter_checked_samples(layer, samples)
+    )
+    return _describe_tar(part, layer, index, index_bytes)
 
 
 def write_tar(
     tar: Path, index_file: Path, layer: str, samples: Iterable[tuple[str, Sequence[Member]]]
 ) -> tuple[LayerIndex, bytes]:
-    """Write a tar of any ``samples``, and then its index. Returns that, and the bytes of its file."""
+    """Write a tar and then its index, each atomically. The samples are not checked against the schema.
+
+    Args:
+        samples: Pairs of a sample's key and its members.
+
+    Returns:
+        The index, and the bytes of its file.
+    """
     entries: list[Entry] = []
     digest = hashlib.sha256()
     nbytes = 0
 
     def write(stream: BinaryIO) -> None:
         nonlocal nbytes
-        for chunk in _tar_chunks(samples, entries):
+        for chunk in _iter_tar_chunks(samples, entries):
             stream.write(chunk)
             digest.update(chunk)
             nbytes += len(chunk)
@@ -67,8 +86,8 @@ def write_tar(
     return index, data
 
 
-def _tar_chunks(samples: Iterable[tuple[str, Sequence[Member]]], entries: list[Entry]) -> Iterator[bytes]:
-    """The bytes of the tar, in order. One row for each member is appended to ``entries``."""
+def _iter_tar_chunks(samples: Iterable[tuple[str, Sequence[Member]]], entries: list[Entry]) -> Iterator[bytes]:
+    """Yield the bytes of the tar in order, and append the index row of each member to ``entries``."""
     position = 0
     for sample, (key, members) in enumerate(samples):
         for field, data, dtype, shape in members:
@@ -83,7 +102,10 @@ def _tar_chunks(samples: Iterable[tuple[str, Sequence[Member]]], entries: list[E
     yield ustar.END
 
 
-def _list_members(layer: str, samples: Iterable[tuple[str, Mapping[str, bytes]]]) -> Iterator[tuple[str, list[Member]]]:
+def _iter_checked_samples(
+    layer: str, samples: Iterable[tuple[str, Mapping[str, bytes]]]
+) -> Iterator[tuple[str, list[Member]]]:
+    """Check each sample against the schema of ``layer``, and yield its clip id with its members in the schema's order."""
     fields = stored_fields(layer, ())
     seen: set[str] = set()
     for sample, (key, values) in enumerate(samples):
@@ -98,14 +120,19 @@ def _list_members(layer: str, samples: Iterable[tuple[str, Mapping[str, bytes]]]
 
 
 def _check_sample(
-    fields: Sequence[Field], key: str, values: Mapping[str, bytes], seen: set[str]
+    fields: Sequence[Field], key: str, values: Mapping[str, bytes], seen_keys: set[str]
 ) -> dict[str, tuple[int, ...]]:
-    """Raise ``ValueError`` for a sample that the schema does not allow; returns the shapes of its arrays."""
+    """Return the shapes of a sample's arrays by field name. Raise ``ValueError`` if the sample is not valid.
+
+    Args:
+        fields: The fields that the sample must have.
+        seen_keys: The clip ids of the tar's earlier samples. ``key`` is added to it.
+    """
     if not CLIP_ID.fullmatch(key):
         raise ValueError(f"clip {key!r}: a clip id is 16 lower-case hexadecimal digits")
-    if key in seen:
+    if key in seen_keys:
         raise ValueError(f"clip {key}: occurs twice in one shard")
-    seen.add(key)
+    seen_keys.add(key)
     names = {field.name for field in fields}
     if names != set(values):
         raise ValueError(
