@@ -1,1 +1,1 @@
-"""What the reader and the loader are made of."""
+"""The building blocks of :mod:`faceloom.shards.reader` and :mod:`faceloom.shards.loader`."""

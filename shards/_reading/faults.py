@@ -1,4 +1,4 @@
-"""How a run handles damaged samples: it names them, counts them, and stops if there are too many."""
+"""Log and count the damaged samples that a training run replaces with others, and stop the run if there are too many."""
 
 import logging
 import math
@@ -9,30 +9,40 @@ from faceloom.shards.index import DamageError
 logger = logging.getLogger("faceloom.shards.faults")
 
 FEW_SERVED = 10_000
-"""The allowed share is applied to at least this many samples."""
+"""The allowed fraction is applied to at least this many samples, so that a few early failures do not stop a run."""
 
 _NAMED = 5
+"""How many damage messages the final error quotes."""
 
 
 class DamageLimit:
-    """Limits the share of samples that are replaced because they are damaged to ``max_share``.
+    """A limit on the fraction of samples that are replaced because they are damaged.
 
-    ``max_share * max(served, FEW_SERVED)`` replaced samples are allowed, rounded up. With the default, 0.001, this is up
-    to ten early in a run and a thousandth in the long run; with 0, none. Each problem with a file or member is logged
-    once.
+    ``max_share * max(served, FEW_SERVED)`` replaced samples are allowed, rounded up. With the loader's default of
+    0.001, this is up to ten early in a run, and a thousandth in the long run. With 0, it is none. Each problem with a
+    file or a tar member is logged once.
+
+    Attributes:
+        max_share: The allowed fraction.
+        served: The number of samples counted so far.
+        replaced: How many of them replaced a damaged sample.
     """
 
     def __init__(self, max_share: float) -> None:
         self.max_share = max_share
         self.served = 0
         self.replaced = 0
-        self._messages: dict[str, None] = {}  # in the order of their first appearance
+        self._messages: dict[str, None] = {}  # Used as an ordered set.
 
     def count(self, served: int, damages: Iterable[list[str]]) -> None:
-        """Count a batch of ``served`` samples.
+        """Count one batch, and log the damage that is new.
 
-        ``damages`` has one list for each replaced sample: the messages about it and its damaged replacements. Raises
-        :class:`DamageError` that names the first damaged members if too many samples have been replaced.
+        Args:
+            served: The number of samples in the batch.
+            damages: One list for each replaced sample, with the messages about it and about its damaged replacements.
+
+        Raises:
+            DamageError: If too many samples have been replaced. The message names the first damaged members.
         """
         self.served += served
         for messages in damages:

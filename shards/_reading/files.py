@@ -1,4 +1,10 @@
-"""The files of a dataset, wherever it is: in a folder on this machine, or at any fsspec URL through a cache."""
+"""Access the files and records of a dataset, in a local folder or at any fsspec URL through a cache.
+
+A *record* is the JSON file that lists the tars of the dataset, or of one *layer* (a group of sample fields with its own
+tars; the *base* is the one that curation writes). The checksum of the dataset's record changes when clips are added, or
+when a *takedown* removes footage. A resumed run passes the checksums that it began with as ``begun``, to see the
+dataset as it was then.
+"""
 
 import hashlib
 import logging
@@ -32,22 +38,30 @@ from faceloom.storage.storage_errors import scrubbed
 
 logger = logging.getLogger("faceloom.shards.reader")
 
-_FILE = "file://"
+_FILE_SCHEME = "file://"
 UNNAMED = ""
-"""Among the checksums of a run: a dataset that its state does not name had no history when the run began."""
+"""A placeholder among the checksums of a resumed run. It stands for a dataset that the run's state does not name, which
+means that the dataset had no recorded changes when the run began.
+"""
 
 
 class DatasetFiles:
-    """The files of the dataset at ``root``, which may be a build. If there is a ``cache``, all of them are read through it.
+    """The files of one dataset, local or remote.
 
-    Raises :class:`UserError` if the root is not on this machine and there is no cache.
+    Args:
+        root: The folder or URL of the dataset, or of the build that contains it.
+        cache: If given, tars and indexes are opened through it.
+
+    Raises:
+        UserError: If ``root`` is not on this machine and there is no cache.
     """
 
     _record = RECORD_NAME
+    """The name of a file that always exists, with which the server is probed."""
 
     def __init__(self, root: Path | str, cache: ShardCache | None) -> None:
         raise_open_file_limit()
-        self.root = str(root).removeprefix(_FILE)
+        self.root = str(root).removeprefix(_FILE_SCHEME)
         self.cache = cache
         self._connections: dict[int, tuple[Any, str]] = {}
         if cache is None and "://" in self.root:
@@ -60,14 +74,18 @@ class DatasetFiles:
             self.root = self.name(DATASET_FOLDER)
 
     def name(self, file: str) -> str:
-        """The full name of ``file``, for messages."""
+        """Return the full path or URL of ``file``, which is given relative to the dataset."""
         return f"{self.root.rstrip('/')}/{file}"
 
     def open(self, file: str, sha256: str) -> int:
         """Open ``file`` and return a descriptor, which the caller must close.
 
-        Raises :class:`DamageError` if the file is missing, and OSError if the system refuses to open it, for example
-        because no descriptor is left or permission is denied.
+        Args:
+            sha256: The file's digest, by which the cache finds and checks its copy. It is not used without a cache.
+
+        Raises:
+            DamageError: If the file is missing.
+            OSError: If the system refuses to open it, for example because no descriptor is left or permission is denied.
         """
         if self.cache is not None:
             return self.cache.open(self.name(file), sha256)
@@ -78,7 +96,7 @@ class DatasetFiles:
 
     @cached_property
     def has_ranges(self) -> bool:
-        """Whether the storage sends parts of files. Some web servers do not."""
+        """Whether the storage supports range requests. Some web servers do not, which is logged as a warning."""
         system, path = file_system(self.name(self._record))
         if "https" not in system.protocol or len(origin.fetch_bytes(system, path, start=0, end=1)) == 1:
             return True
@@ -90,8 +108,15 @@ class DatasetFiles:
         return False
 
     def read_range(self, file: str, start: int, nbytes: int) -> bytes:
-        """These bytes of ``file`` from its origin, as far as it has them. Raises like :meth:`ShardCache.open`."""
-        # Connections survive no fork. Older versions of fsspec would make new ones for every thread.
+        """Read a byte range of ``file`` from its storage, bypassing the cache. The result is shorter if the file ends
+        early.
+
+        Raises:
+            FetchError: If the file is missing.
+            OSError: If the storage cannot be reached, or refuses the request.
+        """
+        # Keep one file system per process. Connections do not survive a fork, and older versions of fsspec would make
+        # new ones for every thread.
         if (process := os.getpid()) not in self._connections:
             self._connections[process] = file_system(self.root)
         system, folder = self._connections[process]
@@ -103,44 +128,57 @@ class DatasetFiles:
             raise FetchError(f"{url}: missing") from None
         except OSError as error:
             with suppress(Exception):  # every fsspec backend has its own exceptions
-                if system.size(path) <= start:  # servers refuse a range beyond the end
+                if system.size(path) <= start:  # Servers refuse a range beyond the end of the file.
                     return b""
             raise type(error)(error.errno, f"cannot read {scrubbed(url)}: {error.strerror or error}") from error
-        return data if len(data) <= nbytes else data[start : start + nbytes]  # a proxy may ignore a range now and then
+
+        # A proxy may occasionally ignore the range and send the whole file.
+        return data if len(data) <= nbytes else data[start : start + nbytes]
 
     def read_index(self, layer: LayerFile) -> bytes:
-        """The index of a tar. Raises :class:`DamageError` if it is not the one that the record lists."""
+        """Return the bytes of the index of the tar ``layer``. A damaged copy in the cache is fetched once more.
+
+        Raises:
+            DamageError: If the index is missing, or is not the one that the record lists.
+        """
         file = index_of(layer)
-        data = self._read(file, layer.index_sha256)
+        data = self._read_whole_file(file, layer.index_sha256)
         if hashlib.sha256(data).hexdigest() != layer.index_sha256 and self.cache is not None:
             self.cache.discard(layer.index_sha256)
-            data = self._read(file, layer.index_sha256)
+            data = self._read_whole_file(file, layer.index_sha256)
         if hashlib.sha256(data).hexdigest() != layer.index_sha256:
             raise DamageError(f"{self.name(file)}: not the index that the dataset lists (its sha256 differs)")
         return data
 
     def has_layer(self, layer: str) -> bool:
-        """Whether ``layer`` has a record, complete or not. Raises :class:`UserError` if the storage does not say."""
+        """Return whether ``layer`` has a record, complete or not. Raise :class:`UserError` if a remote storage fails."""
         if "://" not in self.root:
             return os.path.exists(layer_record_path(Path(self.root), layer))  # noqa: PTH110 - Path.exists may raise
         return self._has_remote_file(str(layer_record_path(Path(), layer)))
 
     def _has_remote_file(self, file: str) -> bool:
-        """Whether the remote dataset has ``file``."""
+        """Return whether the remote dataset has ``file``, by fetching it. Raise :class:`UserError` if the storage fails."""
         system, path = file_system(self.root)
         try:
             origin.fetch_bytes(system, f"{path}/{file}")
         except (FileNotFoundError, PermissionError):
-            return False  # to those who may not list a bucket, S3 answers "forbidden" for a file that is not there
+            return False  # S3 reports a missing file as forbidden to users who may not list the bucket.
         except Exception as error:  # every fsspec backend has its own exceptions
             raise UserError(f"cannot read {self.name(file)}: {error}") from error
         return True
 
     def left_out(self, *, dropped: bool, others: bool, replaced: bool = False) -> dict[int, str]:
-        """As :func:`group_ids_by_part`, the samples that were ``dropped`` in review, and the ``others`` that training leaves out.
+        """Return the samples to skip, as a mapping from each part to its sorted clip ids with spaces between them.
 
-        If the dataset has ``replaced`` samples, they are always among them.
-        Raises :class:`UserError` if a file is lost or damaged.
+        Args:
+            dropped: Include the samples that were dropped in review.
+            others: Include the other samples that training leaves out, such as worse copies and people who were not
+                chosen.
+            replaced: Whether the dataset has samples that were replaced by processing their clips again. If so, they
+                are included whatever the other flags say.
+
+        Raises:
+            UserError: If a file is lost or damaged.
         """
         if not (others or replaced or (dropped and self._may_be_reviewed())):
             return {}
@@ -148,7 +186,10 @@ class DatasetFiles:
         return group_ids_by_part(rows)
 
     def _may_be_reviewed(self) -> bool:
-        """A remote dataset that was never reviewed is read with fsspec alone, also through chained URLs."""
+        """Return False only for a remote dataset that has no review decisions and lists none in its inventory.
+
+        Such a dataset can then be read with fsspec alone, which also works through chained URLs.
+        """
         if "://" not in self.root or self._has_remote_file(DECISIONS_NAME):
             return True
         system, path = file_system(self.root)
@@ -159,80 +200,107 @@ class DatasetFiles:
     def load_records(
         self, layers: list[str], begun: Collection[str] = ()
     ) -> tuple[DatasetRecord, dict[str, LayerRecord]]:
-        """Load the record of the dataset, and those of ``layers`` other than the base.
+        """Return the record of the dataset, and by name the records of ``layers`` other than the base.
 
-        See :func:`load_records`.
+        Args:
+            begun: The checksums that a resumed run began with. See the function :func:`load_records`.
         """
         return load_records(self.root, layers, begun)[:2]
 
-    def _read(self, file: str, sha256: str) -> bytes:
+    def _read_whole_file(self, file: str, sha256: str) -> bytes:
+        """Return all bytes of ``file``, through the cache if there is one."""
         with os.fdopen(self.open(file, sha256), "rb") as stream:
             return stream.read()
 
 
 def index_of(layer: LayerFile) -> str:
-    """The index beside a tar, relative to the dataset like ``layer.file``."""
+    """Return the path of the index beside the tar ``layer``, relative to the dataset."""
     return layer.file.removesuffix(".tar") + ".parquet"
 
 
 def find_earlier(base: DatasetRecord, begun: Collection[str]) -> str | None:
-    """The checksum among ``begun`` from before growth or takedowns. None if ``begun`` has today's, or no such one."""
-    known = [*begun, base._checksum_before_history] if UNNAMED in begun else begun
-    found = next((checksum for checksum in known if checksum in base.grown_from), None)
-    return None if found is None or base.checksum in begun else found
+    """Return the checksum in ``begun`` that the dataset had before clips were added or taken down.
+
+    Args:
+        base: The dataset's current record.
+        begun: The checksums that a run began with. :data:`UNNAMED` stands for the one before the first recorded change.
+
+    Returns:
+        None if there is no such checksum, or if ``begun`` has the current one.
+    """
+    candidates = [*begun, base._checksum_before_history] if UNNAMED in begun else begun
+    earlier_checksum = next((checksum for checksum in candidates if checksum in base.grown_from), None)
+    return None if earlier_checksum is None or base.checksum in begun else earlier_checksum
 
 
 def load_records(
     root: str, layers: Collection[str] = (), begun: Collection[str] | None = None
 ) -> tuple[DatasetRecord, dict[str, LayerRecord], bool]:
-    """The records of a dataset and of its ``layers``, and whether a takedown is still moving files into place.
+    """Load the records of a dataset and of some of its layers.
 
-    A layer may lack the blocks that were added since the dataset had one of the checksums ``begun``; with None, any.
-    Raises :class:`UserError` if a record is missing, damaged or from another dataset.
+    Args:
+        begun: The checksums that a resumed run began with. If the dataset has grown since it had one of them, a layer
+            may lack the newer blocks. With None, that is always allowed.
+
+    Returns:
+        The dataset's record, the records of ``layers`` other than the base by name, and whether a takedown is still
+        moving files into place.
+
+    Raises:
+        UserError: If a record is missing, damaged or from another dataset.
     """
     layers = [layer for layer in layers if layer != BASE_LAYER]
     try:
-        return *_load_from(root, layers, begun, is_moving=False), False
+        return *_load_from_root(root, layers, begun, is_moving=False), False
     except UserError as error:
-        # This user may not help a takedown to finish, or one has come between two of the reads.
+        # A takedown may explain the error: it may have happened between two of the reads, or it was interrupted and
+        # this user lacks the permission to finish it.
         try:
             record, is_moving = origin.read_record(root)
         except Exception:  # every fsspec backend has its own exceptions
             raise error from None
         if not record.removals or record.has_next:
             raise
-        return *_load_from(root, layers, begun, is_moving=is_moving), is_moving
+        return *_load_from_root(root, layers, begun, is_moving=is_moving), is_moving
 
 
-def _load_from(
+def _load_from_root(
     root: str, layers: list[str], begun: Collection[str] | None, *, is_moving: bool
 ) -> tuple[DatasetRecord, dict[str, LayerRecord]]:
+    """Load the record of a local or remote dataset, and those of ``layers``.
+
+    Remote records, and those that a takedown is still moving, are first copied into a temporary folder.
+
+    Args:
+        is_moving: Prefer the files that a takedown has prepared in ``next/``.
+    """
     if "://" not in root and not is_moving:
         return _load_in_folder(Path(root), layers, begun)
-    with tempfile.TemporaryDirectory() as name:
-        make_folder((folder := Path(name)) / LAYERS_FOLDER)
+    with tempfile.TemporaryDirectory() as temp_dir:
+        make_folder((folder := Path(temp_dir)) / LAYERS_FOLDER)
         for file in (RECORD_NAME, *(layer_record_path(Path(), layer).as_posix() for layer in layers)):
             try:
                 (folder / file).write_bytes(origin.read_file(root, file, is_moving=is_moving))
             except FileNotFoundError:
-                continue  # it is reported below, like that of a local dataset
+                continue  # It is reported below, as for a local dataset.
             except Exception as error:  # every fsspec backend has its own exceptions
                 raise UserError(f"cannot read {root.rstrip('/')}/{file}: {error}") from error
         try:
             return _load_in_folder(folder, layers, begun)
         except UnfinishedReplacement:
             try:
-                DatasetRecord.load(location(root))  # finishes it there
-            except OSError as error:  # the storage refuses a listing
+                DatasetRecord.load(location(root))  # Loading the original finishes the replacement.
+            except OSError as error:  # The storage refuses to list the folder.
                 raise UserError(f"files of {root} are being replaced, and cannot be listed: {error}") from error
-            return _load_from(root, layers, begun, is_moving=False)
+            return _load_from_root(root, layers, begun, is_moving=False)
         except UserError as error:
-            raise UserError(str(error).replace(name, root)) from None
+            raise UserError(str(error).replace(temp_dir, root)) from None
 
 
 def _load_in_folder(
     root: Path, layers: list[str], begun: Collection[str] | None
 ) -> tuple[DatasetRecord, dict[str, LayerRecord]]:
+    """Load the record of the dataset in a local folder, and those of ``layers`` by name."""
     base = DatasetRecord.load(root)
     may_lag = begun is None or find_earlier(base, begun) is not None
     return base, {layer: LayerRecord.load(root, layer, base, may_lag) for layer in layers}

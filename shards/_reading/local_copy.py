@@ -1,6 +1,7 @@
-"""Folders behind URLs, such as exported models, for code that opens files by name.
+"""Make a remote folder, such as an exported model, available locally for code that opens files by name.
 
-The files are in the :class:`ShardCache` that the processes of a node share. A folder of links leads to them.
+The files are downloaded into the :class:`ShardCache` that the processes of a node share. The caller gets a temporary
+folder of symbolic links to them.
 """
 
 import atexit
@@ -23,14 +24,14 @@ from faceloom.storage.scratch import Scratch
 
 logger = logging.getLogger("faceloom.shards.local_copy")
 
-_CONNECTIONS = 4
+_DOWNLOAD_THREADS = 4
 
-_held: list[int] = []
-"""Descriptors of the copies that links of this process lead to. While they are open, no process evicts the copies."""
+_pinned_descriptors: list[int] = []
+"""Descriptors of the cached copies that this process links to. While they are open, no process evicts the copies."""
 
 
 def local_model(model: str) -> str:
-    """``model`` itself, or the local copy of a model's folder if that is given by its URL."""
+    """Return the path of a local copy if ``model`` is the URL of a remote folder, and otherwise its local path or name."""
     if "://" not in model:
         return model
     path = location(model)
@@ -39,64 +40,84 @@ def local_model(model: str) -> str:
 
 @cache
 def local_folder(url: str, wanted: Callable[[str], bool] = bool) -> Path:
-    """A folder with the files below ``url``, or with those whose path in it is ``wanted``.
+    """Return a local folder with the files below ``url``, which exists as long as this process.
 
-    It exists as long as this process. Files that have changed at their origin are fetched anew. Raises :class:`UserError` if
-    there are none, and the errors of :meth:`ShardCache.open`.
+    A cached file is reused unless it has changed at its origin. Repeated calls in one process return the same folder.
+
+    Args:
+        wanted: Selects the files by their path relative to ``url``. By default all are included.
+
+    Raises:
+        UserError: If there are no such files. The errors of :meth:`ShardCache.open` are passed on too.
     """
     names = _files(url, wanted)
-    copies = shared_cache()
-    logger.log(NOTE, "reading %d files of %s, which are kept in %s", len(names), url, copies.folder)
+    file_cache = shared_cache()
+    logger.log(NOTE, "reading %d files of %s, which are kept in %s", len(names), url, file_cache.folder)
     folder = _get_process_scratch().file() / PurePosixPath(url).name
-    _link(url, names, folder, copies, _held)
+    _link_cached_copies(url, names, folder, file_cache, _pinned_descriptors)
     return folder
 
 
 @contextmanager
 def borrowed_folder(url: str, copies: ShardCache) -> Iterator[Path]:
-    """Like :func:`local_folder`, but only in the block, and with the copies in a cache of the caller's choice."""
-    held: list[int] = []
+    """Yield a local folder with all files below ``url``, which exists only during the ``with`` block.
+
+    Args:
+        copies: The cache that stores the files.
+    """
+    descriptors: list[int] = []
     folder = _get_process_scratch().file()
     try:
-        _link(url, _files(url, bool), folder, copies, held)
+        _link_cached_copies(url, _files(url, bool), folder, copies, descriptors)
         yield folder
     finally:
         shutil.rmtree(folder, ignore_errors=True)
-        for descriptor in held:
+        for descriptor in descriptors:
             os.close(descriptor)
 
 
-def _files(url: str, wanted: Callable[[str], bool]) -> list[str]:
-    """The ``wanted`` files below ``url``, by their paths in it."""
+def _files(url: str, is_wanted: Callable[[str], bool]) -> list[str]:
+    """Return the paths, relative to ``url``, of the files below it that ``is_wanted`` accepts.
+
+    Raises:
+        UserError: If there are none, or if a path leads outside the folder.
+    """
     system, root = file_system(url)
-    found = transfers.current().run(f"listing {url}", lambda: system.find(root))
-    names = [name for path in found if wanted(name := path.removeprefix(root).strip("/"))]
-    if any(".." in Path(name).parts for name in names):  # a web server may list anything
+    paths = transfers.current().run(f"listing {url}", lambda: system.find(root))
+    names = [name for path in paths if is_wanted(name := path.removeprefix(root).strip("/"))]
+    if any(".." in Path(name).parts for name in names):  # A web server may list any path.
         raise UserError(f"{url} lists files outside of it; use another server")
     if not names:
         raise UserError(f"there are no files at {url}; check the URL")
     return names
 
 
-def _link(url: str, names: list[str], folder: Path, copies: ShardCache, held: list[int]) -> None:
-    """Fill ``folder`` with links to copies of the files, and ``held`` with descriptors that keep them from being evicted."""
+def _link_cached_copies(
+    url: str, names: list[str], folder: Path, file_cache: ShardCache, descriptors: list[int]
+) -> None:
+    """Download the files ``names`` below ``url`` into the cache, and fill ``folder`` with links to the copies.
+
+    Args:
+        descriptors: An open descriptor of each copy is appended to it, which keeps the copy from being evicted.
+    """
     system, root = file_system(url)
 
     def link(name: str) -> None:
         path = f"{root.rstrip('/')}/{name}"
-        # The properties tell versions apart: their digest is the name of the copy.
+        # The file's properties identify its version, so their hash serves as the name of the copy.
         properties = transfers.current().run(f"reading {url}/{name}", lambda: system.info(path))
         version = hashlib.sha256(f"{url}/{name} {sorted(properties.items())}".encode()).hexdigest()
-        held.append(copies.open(f"{url.rstrip('/')}/{name}", version, checked=False))
+        descriptors.append(file_cache.open(f"{url.rstrip('/')}/{name}", version, checked=False))
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).symlink_to(copies.folder / version)
+        (folder / name).symlink_to(file_cache.folder / version)
 
-    with ThreadPoolExecutor(_CONNECTIONS) as pool:
+    with ThreadPoolExecutor(_DOWNLOAD_THREADS) as pool:
         list(pool.map(link, names))
 
 
 @cache
 def _get_process_scratch() -> Scratch:
+    """Return this process's scratch space, which is removed at exit."""
     scratch = Scratch(None)
     atexit.register(scratch.close)
     return scratch

@@ -1,8 +1,9 @@
-"""The face-aware loss weight (SkyReels-A1 Eq. 7), computed from a sample's stored flow when it is needed.
+"""Compute the face-aware loss weight (SkyReels-A1 Eq. 7) from a sample's stored optical flow.
 
-Eq. 7 weights the loss by clip(F/255 + 0.5, 1, 1.5), where F is the foreground flow of Eq. 6. In px, this is 1 everywhere:
-nothing moves 128 px from one frame to the next. MotionCharacter (Fang et al., 2024) has the same equation, and its later
-version says that the flow is normalised. Neither paper says how, hence the variants.
+Eq. 7 weights the loss by clip(F/255 + 0.5, 1, 1.5), where F is the foreground flow of Eq. 6. If F is in pixels, this is
+1 everywhere, because nothing moves 128 px from one frame to the next. MotionCharacter (Fang et al., 2024) has the same
+equation, and its later version says that the flow is normalised. Neither paper says how, so this module offers several
+variants.
 """
 
 from typing import Literal
@@ -17,13 +18,15 @@ Variant = Literal["norm", "literal", "norm_frame", "delta", "face"]
 Weights = NDArray[np.float32]
 
 DELTAS: dict[Variant, float] = {"norm": 0.5, "literal": 0.5, "norm_frame": 0.5, "delta": 1.0, "face": 1.0}
-"""The default δ of Eq. 7. With δ = 1 there is no dead zone: every motion counts."""
+"""The default δ of Eq. 7 for each variant. With δ = 1 there is no dead zone: every motion counts."""
 
 FACE_GROWTH = 1.3
-"""In the variant ``face``, the face is this many times as wide and high as its landmarks. These end at the brows, and the
-flow of a moving chin or cheek lies on both sides of its outline."""
+"""In the variant ``face``, the face region is this many times as wide and high as the landmarks. They end at the brows,
+and the flow of a moving chin or cheek lies on both sides of its outline.
+"""
 
-_STRIDE = (FRAMES - 1) // (LATENT_FRAMES - 1)
+_FRAMES_PER_LATENT = (FRAMES - 1) // (LATENT_FRAMES - 1)
+"""The number of video frames in each latent frame after the first."""
 
 
 def motion_weight(
@@ -33,20 +36,25 @@ def motion_weight(
     delta: float | None = None,
     face: Weights | None = None,
 ) -> Weights:
-    """Loss weight float32 [13, 60, 90] in [1, 1 + δ] for a stored flow field F (same shape, px).
+    """Return the loss weight of each latent cell, float32 ``[13, 60, 90]`` in [1, 1 + δ].
 
-    The weight is clip(F8/255 + δ, 1, 1 + δ). F8 is the flow scaled to 0 … 255, as the division by 255 presumes. ``delta``
-    is at most 1. By default, it is the value in :data:`DELTAS`, so that the weight is 1 where nothing moves, bars
-    included. The variants scale the flow differently:
+    The weight is clip(F8/255 + δ, 1, 1 + δ). F8 is the flow F scaled to 0 … 255, as the division by 255 presumes. The
+    variants scale it differently:
 
-    - ``norm``: 255 · min(F/s, 1). s is the clip's 99.5th percentile ``p995``, but at least 1 px, so that the noise of a
-      still clip is not amplified;
-    - ``literal``: F in px, as written, which has no effect;
+    - ``norm``: 255 · min(F/s, 1). s is ``p995``, but at least 1 px, so that the noise of a still clip is not amplified.
+    - ``literal``: F in pixels, as the paper writes it, which has no effect.
     - ``norm_frame``: like ``norm``, but s is the maximum of each latent frame, so the noise of still frames counts in
-      full;
-    - ``delta``: like ``norm``, usually with δ = 1;
-    - ``face``: like ``delta``, but the part above 1 is multiplied by ``face`` [13, 60, 90], the share of
-      :func:`face_region` in each cell. Without that, hands, body and camera count like the face.
+      full.
+    - ``delta``: like ``norm``, usually with δ = 1.
+    - ``face``: like ``delta``, but the part above 1 is multiplied by ``face``. Without that, moving hands, body and
+      camera count like the face.
+
+    Args:
+        flow: The stored flow F, ``[13, 60, 90]`` in pixels.
+        p995: The 99.5th percentile of the clip's flow, in pixels.
+        delta: δ, which defaults to the value in :data:`DELTAS`. It is at most 1, so that the weight is 1 where nothing
+            moves, including the bars that pad the frame.
+        face: The result of :func:`face_region`, which the variant ``face`` requires.
     """
     F = flow.astype(np.float32)
     delta = DELTAS[variant] if delta is None else delta
@@ -64,35 +72,41 @@ def motion_weight(
 
 
 def face_region(points_px: NDArray[np.float32]) -> Weights:
-    """Share of each latent cell that belongs to the face: float32 [13, 60, 90], 0 … 1.
+    """Return the fraction of each latent cell that belongs to the face, float32 ``[13, 60, 90]`` in [0, 1].
 
-    ``points_px`` [49, 478, 2] are landmarks in px of the 480×720 frame. The face is the convex hull of a frame's
-    landmarks, enlarged by :data:`FACE_GROWTH` around the middle of its box. A frame with a landmark that is not finite has
-    no face.
+    The face is the convex hull of a frame's landmarks, enlarged by :data:`FACE_GROWTH` around the centre of its
+    bounding box. A frame with a landmark that is not finite has no face.
+
+    Args:
+        points_px: The landmarks ``[49, 478, 2]``, in pixels of the 480×720 frame.
     """
     frames = np.zeros((len(points_px), LATENT_HEIGHT, LATENT_WIDTH), np.float32)
     for frame, points in zip(frames, points_px, strict=True):
         if np.isfinite(points).all():
             hull = cv2.convexHull(points.astype(np.float32))
             middle = (hull.min(axis=0) + hull.max(axis=0)) / 2
-            grown = np.rint(middle + FACE_GROWTH * (hull - middle)).astype(np.int32)
-            pixels = cv2.fillConvexPoly(np.zeros((HEIGHT, WIDTH), np.float32), grown, 1.0)
-            frame[:] = cv2.resize(pixels, (LATENT_WIDTH, LATENT_HEIGHT), interpolation=cv2.INTER_AREA)
+            enlarged_hull = np.rint(middle + FACE_GROWTH * (hull - middle)).astype(np.int32)
+            mask = cv2.fillConvexPoly(np.zeros((HEIGHT, WIDTH), np.float32), enlarged_hull, 1.0)
+            frame[:] = cv2.resize(mask, (LATENT_WIDTH, LATENT_HEIGHT), interpolation=cv2.INTER_AREA)
     return by_latent(frames)
 
 
 def by_latent(frames: Weights) -> Weights:
-    """One map per frame [49, h, w] → one per latent [13, h, w]: frame 0 alone, then the means of four frames."""
-    later = frames[1:].reshape(-1, _STRIDE, *frames.shape[1:]).mean(axis=1)
-    return np.concatenate([frames[:1], later]).astype(np.float32)
+    """Reduce values per frame ``[49, ...]`` to values per latent frame ``[13, ...]``.
+
+    The first latent frame gets frame 0 alone, and each of the others the mean of four frames.
+    """
+    group_means = frames[1:].reshape(-1, _FRAMES_PER_LATENT, *frames.shape[1:]).mean(axis=1)
+    return np.concatenate([frames[:1], group_means]).astype(np.float32)
 
 
 def valid_shares(n_valid: int) -> Weights:
-    """Share of each latent's frames that are the clip's own, float32 [13].
+    """Return the fraction of each latent frame that is real footage instead of padding, float32 ``[13]``.
 
-    From frame ``n_valid`` on, frames only repeat the last one.
+    Args:
+        n_valid: The number of real frames, from 1 to 49. The later frames only repeat the last real one.
     """
     if not 1 <= n_valid <= FRAMES:
         raise ValueError(f"n_valid must be from 1 to {FRAMES}, not {n_valid}")
-    own = (np.arange(FRAMES) < n_valid).astype(np.float32)
-    return by_latent(own)
+    is_real_frame = (np.arange(FRAMES) < n_valid).astype(np.float32)
+    return by_latent(is_real_frame)

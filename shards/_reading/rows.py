@@ -1,7 +1,8 @@
-"""Where the requested fields of one tar are: its index as compact arrays, with a few dozen bytes per sample and field.
+"""Parse the index of one tar into compact arrays that say where the requested fields are.
 
-A dataset of 10⁵ shards has gigabytes of indexes, and an epoch visits each shard once. So a reader parses the index of a
-shard when it gets to it (2 ms for 256 samples of 16 fields) and drops it with the shard.
+The arrays take a few dozen bytes per sample and field. A dataset of 10⁵ tars has gigabytes of indexes, and an epoch
+visits each tar once. So a reader parses the index of a tar when it gets to it (2 ms for 256 samples of 16 fields), and
+drops it with the tar.
 """
 
 import math
@@ -21,10 +22,13 @@ _ITEM_BYTES = {"bool": 1, "uint16": 2, "float16": 2, "bfloat16": 2, "float32": 4
 
 @dataclass(frozen=True)
 class FieldRows:
-    """One field of the n samples of a tar.
+    """The index rows of one field, for the ``n`` samples of a tar.
 
-    ``offset`` and ``nbytes`` (int64 [n]) delimit the members' data, ``crc32c`` is uint32 [n]. ``shape`` is
-    int32 [n, dimensions] for an array and ``None`` for other files.
+    Attributes:
+        offset: The position of each member's data in the tar, int64 ``[n]``.
+        nbytes: The size of each member's data, int64 ``[n]``.
+        crc32c: The checksum of each member's data, uint32 ``[n]``.
+        shape: The shape of each array, int32 ``[n, dimensions]``, or None if the field is not an array.
     """
 
     name: str
@@ -35,36 +39,41 @@ class FieldRows:
     dtype: str | None = None
 
     def array_shape(self, row: int) -> tuple[int, ...] | None:
-        """The shape of the array of sample ``row``; ``None`` for other files."""
+        """Return the shape of the array of sample ``row``, or None if the field is not an array."""
         return None if self.shape is None else tuple(self.shape[row].tolist())
 
     def array_bytes(self, row: int) -> int:
-        """How many bytes at the end of the member are the array's numbers; before them is its header."""
+        """Return the size of the array values of sample ``row``. They are at the end of the member, after the file's
+        header.
+        """
         return math.prod(self.array_shape(row) or (0,)) * _ITEM_BYTES[str(self.dtype or FIELDS[self.name].dtype)]
 
 
 @dataclass(frozen=True)
 class LayerRows:
-    """The clip id of each sample of a tar, in order, and the rows of some of its fields."""
+    """The parsed index of one tar: the clip id of each sample in order, and the rows of the requested fields by name."""
 
     keys: tuple[str, ...]
     fields: dict[str, FieldRows]
 
 
 def parse_rows(index: bytes, fields: Collection[str]) -> LayerRows:
-    """The rows of ``fields``, from the bytes of an index file whose digest the caller has checked.
+    """Parse the clip ids and the rows of ``fields`` from the bytes of an index file, whose digest the caller has checked.
 
-    Raises ``KeyError`` that names a field which the tar does not have.
+    Raises:
+        KeyError: If the tar lacks one of the fields. The argument is the field's name.
     """
     # Use only the caller's thread: many readers parse at the same time, and more threads would only slow them down.
     with pq.ParquetFile(pa.BufferReader(index), read_dictionary=["field"]) as file:
         table = file.read(use_threads=False)
-    names = table.column("field").combine_chunks()
-    first = table.filter(pc.equal(names, names[0])) if len(names) else table
-    found = {}
+    field_names = table.column("field").combine_chunks()
+
+    # Every sample has the first field, so its rows list each sample once.
+    sample_rows = table.filter(pc.equal(field_names, field_names[0])) if len(field_names) else table
+    rows_by_field = {}
     for name in fields:
-        rows = table.filter(pc.equal(names, name)).combine_chunks()
-        if len(rows) != len(first):
+        rows = table.filter(pc.equal(field_names, name)).combine_chunks()
+        if len(rows) != len(sample_rows):
             raise KeyError(name)
         shape = None
         dtype = rows.column("dtype")[0].as_py() if len(rows) else FIELDS[name].dtype
@@ -73,5 +82,5 @@ def parse_rows(index: bytes, fields: Collection[str]) -> LayerRows:
                 rows.column("shape").combine_chunks().flatten().to_numpy().reshape(len(rows), -1 if len(rows) else 0)
             )
         columns = {column: rows.column(column).to_numpy() for column in ("offset", "nbytes", "crc32c")}
-        found[name] = FieldRows(name, shape=shape, dtype=dtype, **columns)
-    return LayerRows(tuple(first.column("key").to_pylist()), found)
+        rows_by_field[name] = FieldRows(name, shape=shape, dtype=dtype, **columns)
+    return LayerRows(tuple(sample_rows.column("key").to_pylist()), rows_by_field)

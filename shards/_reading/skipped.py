@@ -1,4 +1,9 @@
-"""The samples that a reader skips. A run stores them, because the dataset may be reviewed before the run has ended."""
+"""Determine the samples that a reader skips, and store them for resuming.
+
+A reader skips the samples that a reviewer has *dropped*, and those that were *replaced* because their clip was
+processed again. Training also leaves out worse copies of the same footage, and people who were not chosen. A run stores
+the list, because the dataset may be reviewed before the run has ended. A *part* is a block of consecutive clips.
+"""
 
 from collections.abc import Mapping
 from itertools import filterfalse
@@ -7,33 +12,43 @@ from faceloom.shards._reading.files import DatasetFiles
 from faceloom.shards._reading.join import Join
 
 LEFT_OUT_KEY = "left_out"
-"""In the state of a loader and in the record of a run."""
+"""The key of the skipped samples in the state of a loader, and in the record of a training run."""
 SkippedSamples = dict[str, dict[str, str]]
-"""By the checksum of a dataset and then by part: sorted clip ids, with spaces between them. JSON keeps it as it is."""
+"""Maps a dataset's checksum, and then a part, to sorted clip ids with spaces between them. JSON preserves it unchanged."""
 
 
 def find_skipped_samples(join: Join, *, leave_out: bool, begun: SkippedSamples | None) -> dict[int, str]:
-    """By part: the samples that were dropped or replaced, and with ``leave_out`` all that training leaves out.
+    """Return the samples to skip, as a mapping from each part to its sorted clip ids with spaces between them.
 
-    A run that has ``begun`` keeps what it has stored. If that is nothing, it began before the first drop.
+    Args:
+        leave_out: Skip all that training leaves out, and not only the dropped and replaced samples.
+        begun: What a resumed run has stored, or None for a new run. A resumed run keeps its stored list. If it has none
+            for this dataset, it began before the first drop, so dropped samples are not skipped.
     """
     if begun is not None and join.base in begun:
         return {int(part): clips for part, clips in begun[join.base].items()}
     if join.base == join.latest:
         return join.files.left_out(dropped=begun is None, others=leave_out, replaced=join.is_revised)
-    # New blocks, and samples that a takedown has made doubtful, were not left out when it began.
-    now = join.files.left_out(dropped=False, others=leave_out)
+    # The dataset has changed since the run began. Ignore the new blocks, and the samples that are left out only since a
+    # takedown, because the run did not skip those.
+    current_skips = join.files.left_out(dropped=False, others=leave_out)
     parts = (part.base.part for part in join.parts)
-    then = {part: " ".join(filterfalse(join.gaps.is_removed, now.get(part, "").split())) for part in parts}
-    return {part: clips for part, clips in then.items() if clips}
+    original_skips = {
+        part: " ".join(filterfalse(join.gaps.is_removed, current_skips.get(part, "").split())) for part in parts
+    }
+    return {part: clips for part, clips in original_skips.items() if clips}
 
 
 def serialise_skipped(base: str, skipped: Mapping[int, str]) -> SkippedSamples:
-    """What a run stores of the dataset with the checksum ``base``."""
+    """Convert the skipped samples of the dataset with the checksum ``base`` into the form that a run stores."""
     return {base: {str(part): clips for part, clips in sorted(skipped.items()) if clips}}
 
 
 def read_current_left_out(files: DatasetFiles) -> SkippedSamples:
-    """What a new training run leaves out of a dataset. Raises :class:`UserError` if a file cannot be read."""
+    """Return the samples that a new training run would skip in a dataset, in the form that a run stores.
+
+    Raises:
+        UserError: If a file cannot be read.
+    """
     record, _ = files.load_records([])
     return serialise_skipped(record.checksum, files.left_out(dropped=True, others=True))

@@ -1,4 +1,9 @@
-"""Tells an open reader of takedowns, and clears its cache of what they removed."""
+"""Notice takedowns while a dataset is being read, and clear the removed data from the reader's cache.
+
+A *takedown* removes footage or a person from a dataset, by rewriting the affected tars. The removed samples leave
+*gaps* in the reader's numbering. The watcher polls the checksum of ``dataset.json``, and also checks it when a read
+fails.
+"""
 
 import logging
 import os
@@ -20,41 +25,51 @@ from faceloom.storage.storage_errors import scrubbed
 logger = logging.getLogger("faceloom.shards.reader")
 
 LOOK_S = 60.0
-"""A reader returns no sample that was taken down longer ago than this."""
+"""The interval between checks. While they succeed, a reader returns no sample that was taken down longer ago than this."""
 _T = TypeVar("_T")
 
 
 class TakedownWatcher:
-    """Follows the dataset ``root`` for a reader that began at the checksum ``base``.
+    """Keeps the gaps of one open dataset up to date.
 
-    At the time ``looked``, the dataset had the checksum ``seen`` and these ``gaps``. Several threads may use it. It can be
-    pickled and survives a fork.
+    Several threads may use it. It can be pickled and survives a fork.
+
+    Args:
+        base: The checksum that the dataset had when the reader's run began.
+        seen: The checksum that the dataset had at the last check.
+        gaps: The gaps at the last check.
+        looked: The time of the last check, in seconds since the epoch.
+        cache: The cache from which replaced files are deleted.
     """
 
     def __init__(
         self, root: str, base: str, *, seen: str, gaps: TakedownGaps, looked: float, cache: ShardCache | None = None
     ) -> None:
         self.gaps = gaps
-        """Another object whenever anything has changed for the reader."""
+        """The current gaps. It is replaced with a new object whenever anything has changed for the reader."""
         self._root = root
         self._base = base
         self._seen = seen
+        """The dataset's checksum at the last successful check."""
         self._cache = cache
-        self._looked = looked  # by the wall clock, which also runs while a machine is suspended
-        self._locks: dict[int, threading.Lock] = defaultdict(
-            threading.Lock
-        )  # by process: a fork may inherit a held one
+        self._looked = looked
+        """The time of the last check by the wall clock, which also runs while a machine is suspended."""
+        self._locks: dict[int, threading.Lock] = defaultdict(threading.Lock)
+        """One lock per process id, because a forked child may inherit a lock that is held."""
         self._faults: set[str] = set()
-        """The errors that no takedown explains."""
+        """The messages of errors that no takedown explains. They do not trigger another check."""
 
     def poll_gaps(self) -> TakedownGaps:
-        """The gaps as of at most :data:`LOOK_S` ago."""
+        """Return the gaps, after checking the dataset if the last check is at least :data:`LOOK_S` old."""
         if not 0 <= time() - self._looked < LOOK_S:
             self._refresh_if_stale(time() - LOOK_S)
         return self.gaps
 
     def read_with_retry(self, read: Callable[[TakedownGaps], _T]) -> _T:
-        """Call ``read``, and again if it fails because a takedown has replaced its files. Raises its other errors."""
+        """Return ``read(gaps)``, and call it again if it fails because a takedown has replaced its files.
+
+        Errors that no takedown explains are raised.
+        """
         while True:
             gaps = self.poll_gaps()
             try:
@@ -67,35 +82,40 @@ class TakedownWatcher:
                         self._faults.add(str(error))
                         raise
             finally:
-                if self.gaps is not gaps:  # this read may have filled the cache after it was cleared
+                if self.gaps is not gaps:  # This read may have refilled the cache after it was cleared.
                     evict_replaced_files(self._cache, self.gaps.removals[len(gaps.removals) :])
 
-    def _refresh_if_stale(self, moment: float) -> None:
+    def _refresh_if_stale(self, cutoff_time: float) -> None:
+        """Check the dataset for takedowns, unless that was done after ``cutoff_time``. A failed check only logs a
+        warning.
+        """
         with self._locks[os.getpid()]:
-            if moment < self._looked <= time():
+            if cutoff_time < self._looked <= time():
                 return
-            began = time()
+            check_time = time()
             try:
                 self._update()
             except Exception as error:  # every fsspec backend has its own exceptions
-                # A reader that has all its samples in a cache outlasts a storage that is down.
+                # Carry on, because a reader that has all its samples in a cache can outlast an outage of the storage.
                 logger.warning("%s: cannot check for takedowns: %s", scrubbed(self._root), scrubbed(str(error)))
-                began = time()
-            self._looked = began
+                check_time = time()
+            self._looked = check_time
 
     def _update(self) -> None:
+        """Read the dataset's record if it may have changed, add new takedowns to the gaps, and evict the replaced files."""
         if not self.gaps.moving and origin.has_checksum(self._root, self._seen):
             return
         record, is_moving = origin.read_record(self._root)
-        was = self.gaps
-        now = TakedownGaps.find(record, self._base, is_moving=is_moving)
-        # If a backup comes back, what was taken down stays out.
-        new = [each for each in now.removals if each not in was.removals]
-        if new or now.moving != was.moving:
-            self.gaps, self._faults = TakedownGaps([*was.removals, *new], now.moving), set()
-            evict_replaced_files(self._cache, new)
-        if count := len(self.gaps.hashes) - len(was.hashes):
-            samples = pluralize(count, "sample", grouped=True)
+        old_gaps = self.gaps
+        current_gaps = TakedownGaps.find(record, self._base, is_moving=is_moving)
+        # Only ever add takedowns, so that removed samples stay out even if the dataset is restored from a backup.
+        new_removals = [removal for removal in current_gaps.removals if removal not in old_gaps.removals]
+        if new_removals or current_gaps.moving != old_gaps.moving:
+            self.gaps = TakedownGaps([*old_gaps.removals, *new_removals], current_gaps.moving)
+            self._faults = set()
+            evict_replaced_files(self._cache, new_removals)
+        if num_newly_skipped := len(self.gaps.hashes) - len(old_gaps.hashes):
+            samples = pluralize(num_newly_skipped, "sample", grouped=True)
             logger.warning("%s: skipping %s after a takedown", scrubbed(self._root), samples)
         self._seen = record.checksum
 
@@ -107,7 +127,11 @@ class TakedownWatcher:
 
 
 def evict_replaced_files(cache: ShardCache | None, removals: Iterable[_TakedownEntry]) -> None:
-    """Delete the copies of the tars, indexes and ledger fragments that ``removals`` have replaced."""
-    if cache is not None and (rewritten := [each for removal in removals for each in removal.rewritten]):
-        old = {sha256 for each in rewritten for tar in each.tars[:1] for sha256 in (tar.sha256, tar.index_sha256)}
-        cache._erase(old | {each.ledger for each in rewritten})
+    """Delete the cached copies of the tars, indexes and ledger fragments that the takedowns in ``removals`` have
+    replaced.
+    """
+    if cache is not None and (rewrites := [rewrite for removal in removals for rewrite in removal.rewritten]):
+        old_digests = {
+            sha256 for rewrite in rewrites for tar in rewrite.tars[:1] for sha256 in (tar.sha256, tar.index_sha256)
+        }
+        cache._erase(old_digests | {rewrite.ledger for rewrite in rewrites})
