@@ -1,4 +1,8 @@
-"""Outcomes of the samples that were to be encoded: one Parquet fragment per part of the layer, in the base layer's order."""
+"""Write and read the ledger of a derived layer, which says for each sample whether it was encoded or failed.
+
+A *layer* is a group of sample fields, such as latents, that is computed from the dataset's *base* layer. Its *ledger*
+has one Parquet *fragment* per *part* (a block of consecutive clips), with the samples in the order of the base.
+"""
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -23,12 +27,15 @@ SCHEMA = pa.schema(
         pa.field("shard_sample", pa.int32()),  # position in the layer's tar
     ]
 )
+"""One row per sample. ``stage``, ``error`` and ``message`` describe a failure, and are null for an encoded sample."""
 
 
 def write_fragment(root: Path, layer: str, part: int, results: Sequence[Encoded], run: str) -> None:
-    """Write the fragment of ``part``, completely or not at all. It commits the part.
+    """Write the ledger fragment of ``part`` atomically, which commits the part.
 
-    ``run`` identifies the settings of the run and the base layer that it read. A resumed run refuses fragments of another.
+    Args:
+        run: Identifies the settings of the run and the base that it read. A resumed run refuses fragments with another
+            value.
     """
     positions = iter(range(len(results)))
     rows = []
@@ -49,37 +56,45 @@ def write_fragment(root: Path, layer: str, part: int, results: Sequence[Encoded]
 
 
 def fragment_run(root: Path, layer: str, part: int) -> str:
-    """The ``run`` recorded in the fragment of ``part``. Raises :class:`UserError` if the fragment cannot be read."""
+    """Return the ``run`` id that the fragment of ``part`` records. Raise :class:`UserError` if it cannot be read."""
     path = layer_ledger_path(root, layer, part)
     try:
         metadata = pq.read_schema(parquet_source(path)).metadata or {}
     except (pa.ArrowException, OSError) as error:
-        raise UserError(_unreadable(path, error)) from None
+        raise UserError(_describe_unreadable(path, error)) from None
     return str(metadata.get(b"run", b"").decode())
 
 
 def read_outcomes(root: Path, layer: str, parts: int) -> pa.Table:
-    """The fragments of all ``parts``. Raises :class:`UserError` if one is missing or cannot be read."""
+    """Return the layer's whole ledger as one table.
+
+    Args:
+        parts: The number of parts.
+
+    Raises:
+        UserError: If a fragment is missing or cannot be read.
+    """
     tables = [SCHEMA.empty_table()]
     for part in range(parts):
         path = layer_ledger_path(root, layer, part)
         try:
             tables.append(pq.read_table(parquet_source(path)))
         except (pa.ArrowException, OSError) as error:
-            raise UserError(_unreadable(path, error)) from None
+            raise UserError(_describe_unreadable(path, error)) from None
     return pa.concat_tables(tables)
 
 
 def summary_lines(root: Path, layer: str, outcomes: pa.Table) -> Iterator[str]:
-    """How many samples are in the layer, and the first of those that failed."""
-    failed = outcomes.filter(pc.equal(outcomes["outcome"], "failed")).to_pylist()
-    yield f"layer {layer} of {root}: {len(outcomes) - len(failed)} encoded, {len(failed)} failed"
-    yield from failure_lines(failed, "clip_id")
-    if failed:
-        ledger = layer_ledger_path(root, layer, 0).parent
-        yield f"to try these samples again, delete their fragments in {ledger} and run the same command again"
+    """Yield the lines of a report: the numbers of encoded and failed samples, the first failures, and how to retry them."""
+    failed_rows = outcomes.filter(pc.equal(outcomes["outcome"], "failed")).to_pylist()
+    yield f"layer {layer} of {root}: {len(outcomes) - len(failed_rows)} encoded, {len(failed_rows)} failed"
+    yield from failure_lines(failed_rows, "clip_id")
+    if failed_rows:
+        ledger_folder = layer_ledger_path(root, layer, 0).parent
+        yield f"to try these samples again, delete their fragments in {ledger_folder} and run the same command again"
 
 
-def _unreadable(path: Path, error: Exception) -> str:
+def _describe_unreadable(path: Path, error: Exception) -> str:
+    """Return the message for a fragment that cannot be read."""
     reason = (str(error).splitlines() or [type(error).__name__])[0]
     return f"{path} cannot be read ({reason}); delete it and run the same command again to encode its part again"

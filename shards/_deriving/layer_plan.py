@@ -1,4 +1,9 @@
-"""Plans a run that makes a layer from every sample of the base: which parts are done, and which samples are left."""
+"""Plan a run that derives a layer from every sample of a dataset: which parts are done, and which samples are left.
+
+A *layer* is a group of sample fields with its own tars, and the *base* is the layer that curation writes. A *part* is a
+block of consecutive clips, with one tar per layer. It is done once its *ledger fragment*, the table of its samples'
+outcomes, is written. A *record* is the JSON file that lists a layer's tars and the fingerprint of its settings.
+"""
 
 from collections.abc import Collection, Iterator
 from pathlib import Path
@@ -16,7 +21,14 @@ from faceloom.shards.schema import BASE_LAYER
 
 
 class LayerPlan:
-    """What the plans of all layers have in common. Each is a dataclass with at least these fields."""
+    """The base class of the plans of all derived layers. Each subclass is a dataclass with at least these fields.
+
+    Attributes:
+        dataset: The dataset folder.
+        base: The record of the dataset.
+        record: The record of the layer that is being made.
+        done: The numbers of the parts that are already committed.
+    """
 
     dataset: Path
     base: DatasetRecord
@@ -28,17 +40,17 @@ class LayerPlan:
 
     @property
     def parts(self) -> range:
-        """The parts of the base layer. Each becomes a part of the new layer."""
+        """The numbers of the parts of the base layer. Each becomes a part of the new layer."""
         return range(self.base.manifest.blocks)
 
     @property
     def samples(self) -> int:
-        """Number of samples in the base layer."""
+        """The number of samples in the base layer."""
         return sum(file.samples for file in _get_base_files(self.base).values())
 
     @property
     def samples_done(self) -> int:
-        """Number of samples in the parts that are done."""
+        """The number of samples of the base in the parts that are done."""
         files = _get_base_files(self.base)
         return sum(files[part].samples for part in self.done)
 
@@ -48,9 +60,10 @@ class LayerPlan:
         return self.record.complete and len(self.done) == len(self.parts)
 
     def blocks_left(self) -> Iterator[tuple[int, list[BaseSample]]]:
-        """The samples of each part that is not done, from the index of the base layer.
+        """Yield the number and the samples of each part that is not done, from the indexes of the base layer.
 
-        Raises :class:`UserError` if an index is not the one that ``dataset.json`` lists.
+        Raises:
+            UserError: If an index is unreadable, or is not the one that ``dataset.json`` lists.
         """
         files = _get_base_files(self.base)
         for part in self.parts:
@@ -59,7 +72,7 @@ class LayerPlan:
 
 
 def finished_base(dataset: Path) -> DatasetRecord:
-    """The record of the dataset. Raises :class:`UserError` if it is missing or unfinished."""
+    """Load the record of a finished dataset. Raise :class:`UserError` if it is missing or unfinished."""
     base = DatasetRecord.load(dataset)
     if not base.complete:
         raise UserError(
@@ -69,21 +82,34 @@ def finished_base(dataset: Path) -> DatasetRecord:
 
 
 def begun(dataset: Path, layer: str, base: DatasetRecord) -> LayerRecord | None:
-    """The record that an earlier run left of ``layer``; None if there is none."""
+    """Load the record that an earlier run left for ``layer``, or return None if there is none.
+
+    The record may date from before clips were added to the dataset.
+    """
     return LayerRecord.load(dataset, layer, base, may_lag=True) if layer_record_path(dataset, layer).exists() else None
 
 
 def has_parts(dataset: Path, layer: str) -> bool:
-    """Whether any part of ``layer`` is committed."""
+    """Return whether any part of ``layer`` is committed."""
     return any(layer_ledger_path(dataset, layer, 0).parent.glob("part-*.parquet"))
 
 
 def resumed(
     dataset: Path, base: DatasetRecord, before: LayerRecord | None, record: LayerRecord, remedy: str
 ) -> tuple[LayerRecord, frozenset[int]]:
-    """``record`` as that of a run which goes on from ``before``, and the parts that are done.
+    """Check that a run can continue what earlier runs made of a layer, and find the parts that are done.
 
-    Raises :class:`UserError` with ``remedy`` if anything of the layer was made with other settings.
+    Args:
+        before: The record that an earlier run left, if any.
+        record: The record for the current settings.
+        remedy: The advice in the error message.
+
+    Returns:
+        The record, with the state of ``before`` if that was made from the same base, and the numbers of the committed
+        parts.
+
+    Raises:
+        UserError: If anything of the layer was made with other settings.
     """
     layer = record.layer
     if before is not None and before.fingerprint != record.fingerprint:
@@ -97,18 +123,24 @@ def resumed(
         record = record.model_copy(
             update={"complete": before.complete, "shards": before.shards, "ledger": before.ledger}
         )
-    done = frozenset(p for p in range(base.manifest.blocks) if layer_ledger_path(dataset, layer, p).is_file())
+    done_parts = frozenset(
+        part for part in range(base.manifest.blocks) if layer_ledger_path(dataset, layer, part).is_file()
+    )
     # What was made before clips were added to the base is still valid.
-    runs = {record.model_copy(update={"base": checksum}).run for checksum in (base.checksum, *base.continues)}
-    for part in sorted(done):
-        if fragment_run(dataset, layer, part) not in runs:
+    valid_runs = {record.model_copy(update={"base": checksum}).run for checksum in (base.checksum, *base.continues)}
+    for part in sorted(done_parts):
+        if fragment_run(dataset, layer, part) not in valid_runs:
             fragment = layer_ledger_path(dataset, layer, part)
             raise UserError(f"{fragment} belongs to a layer that was encoded with other settings; {remedy}")
-    return record, done
+    return record, done_parts
 
 
 def layer_files(plan: LayerPlan) -> tuple[LayerFile, ...]:
-    """The tars of the layer, as its record lists them. Raises :class:`UserError` if one is missing or damaged."""
+    """Return the entries with which the layer's record must list its tars, made from the indexes on disk.
+
+    Raises:
+        UserError: If an index is unreadable, or a tar is missing or has the wrong size.
+    """
     layer = plan.record.layer
     files = []
     for part in plan.parts:
@@ -124,10 +156,16 @@ def layer_files(plan: LayerPlan) -> tuple[LayerFile, ...]:
 
 
 def _get_base_files(base: DatasetRecord) -> dict[int, LayerFile]:
+    """Return the tars of the base layer, by part."""
     return {file.part: file for file in base.shards if file.layer == BASE_LAYER}
 
 
 def _read_base_samples(dataset: Path, file: LayerFile, fields: Collection[str]) -> list[BaseSample]:
+    """Read the index of one tar of the base, and return its samples with the index entries of ``fields``.
+
+    Raises:
+        UserError: If the index is unreadable, or is not the one that ``dataset.json`` lists.
+    """
     path = index_path(dataset, file.part)
     try:
         if read_layer_file(dataset, file.part) != file:
@@ -135,8 +173,8 @@ def _read_base_samples(dataset: Path, file: LayerFile, fields: Collection[str]) 
         index = read_index(path)
     except (DamageError, OSError) as error:
         raise UserError(f"{error}; to see what else is damaged, run: faceloom verify {quote_path(dataset)}") from None
-    entries: dict[str, list[Entry]] = {}
+    entries_by_clip: dict[str, list[Entry]] = {}
     for entry in index.entries:
         if entry.field in fields:
-            entries.setdefault(entry.key, []).append(entry)
-    return [BaseSample(file.part, key, tuple(found)) for key, found in entries.items()]
+            entries_by_clip.setdefault(entry.key, []).append(entry)
+    return [BaseSample(file.part, key, tuple(clip_entries)) for key, clip_entries in entries_by_clip.items()]

@@ -1,7 +1,12 @@
-"""A run that makes a layer: one pool of workers, and one tar and one ledger fragment per part of the base layer.
+"""Derive a new layer from every sample of a dataset, with one pool of Ray workers.
 
-Each sample goes to a worker. When all samples of a part are done or have failed, the run writes the part's tar and then its
-ledger fragment, which commits the part. :mod:`faceloom.runtime.engine` handles calls, lost workers and memory.
+A *layer* is a group of sample fields with its own tars, and the *base* is the layer that curation writes. A *part* is a
+block of consecutive clips. The *driver* is the process that runs the command, and its *lease* is the lock file that
+keeps other drivers from writing the same layer.
+
+Each sample goes to a worker. When all samples of a part are done or have failed, the run writes the part's tar and then
+its *ledger fragment*, the table of outcomes, which commits the part. :mod:`faceloom.runtime.engine` handles calls, lost
+workers and memory.
 """
 
 import hashlib
@@ -32,13 +37,14 @@ from faceloom.storage.location import location
 PlanT = TypeVar("PlanT", bound=LayerPlan)
 
 AGAIN = "delete the ledger fragment of its part and run the same command again"
+"""The advice for retrying a sample that failed."""
 
 
 class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
     """Carries out a :class:`LayerPlan` on the Ray cluster that this process is connected to."""
 
     _command: str
-    """For lease, log and metrics."""
+    """The name of the command, for the lease, the log and the metrics."""
     _label = "encoded"
 
     def __init__(self, plan: PlanT, workers: int, report: Callable[[Progress], None]) -> None:
@@ -48,87 +54,109 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
         self._workers = workers
 
     def run(self) -> Progress:
-        """Make every part that has no ledger fragment, then seal the layer. Returns the final progress.
+        """Make every part that has no ledger fragment, mark the layer as complete, and return the final progress.
 
-        Raises :class:`UserError` if another driver is writing this layer, if workers cannot start, if the base layer cannot
-        be read, or if this layer cannot be written. What was committed stays, and the same command resumes from there.
+        After an error, what was committed stays, and the same command resumes from there.
+
+        Raises:
+            UserError: If another driver is writing this layer, if workers cannot start, if the base layer cannot be
+                read, or if this layer cannot be written.
         """
         with self._watch:
             self._run()
         return self.progress
 
     def _run(self) -> None:
+        """Check that the plan is still valid, make the missing parts and complete the record. The lease must be held."""
         plan = self._plan
-        # Between plan and lease, there may have been a takedown, or a run with other settings.
+        # Between planning and taking the lease, a takedown may have removed samples, or a run with other settings may
+        # have written parts.
         base = DatasetRecord.load(plan.dataset)
-        stored = begun(plan.dataset, plan.record.layer, base) or plan.record
-        foreign = stored.fingerprint != plan.record.fingerprint and has_parts(plan.dataset, stored.layer)
-        if foreign or base.checksum != plan.base.checksum:
+        stored_record = begun(plan.dataset, plan.record.layer, base) or plan.record
+        has_other_settings = stored_record.fingerprint != plan.record.fingerprint and has_parts(
+            plan.dataset, stored_record.layer
+        )
+        if has_other_settings or base.checksum != plan.base.checksum:
             raise UserError(f"{plan.dataset} has changed since this run was planned; run the same command again")
+
         try:
             self._remove_temporaries()
             plan.record.model_copy(update={"complete": False, "shards": (), "ledger": ()}).save(plan.dataset)
         except OSError as error:
             raise make_write_error(plan.dataset, error) from None
+
         if len(plan.done) < len(plan.parts):
             self._engine().run()
         self._watch.check()
-        self._remove_temporaries()  # a writer may have died with its node
-        self._seal()
+        self._remove_temporaries()  # A writer may have died with its node.
+        self._complete_record()
 
     def identity(self, sample: BaseSample) -> str:
-        """The sample's clip id."""
+        """Return the sample's clip id."""
         return sample.clip_id
 
     def _make_failed_result(self, sample: BaseSample, failure: Failure) -> Encoded:
+        """Return the outcome of a sample that has failed."""
         return Encoded(sample.clip_id, failure)
 
     def _commit(self, part: int, results: list[Encoded], payloads: list[ray.ObjectRef]) -> ray.ObjectRef:
+        """Start the task that writes ``part``, and return a reference to its result, the size of the tar in bytes."""
         root = str(self._output.absolute())
         record = self._plan.record
         return apply_placement(_write_part_task).remote(root, record.layer, part, results, payloads, record.run)
 
     def _make_deputy(self) -> Self:
+        """Return a copy of this runner for another node, with an absolute output path and without the lease."""
         deputy = copy_procedure_for_node(self)
         deputy._output = self._output.absolute()
         return deputy
 
     @abstractmethod
     def _engine(self) -> Engine[BaseSample, Encoded]:
-        """The engine with its one pool, whose workers return an :class:`Encoded` and the encoded fields."""
+        """Create the engine with its one pool, whose workers return an :class:`Encoded` and the encoded fields."""
 
     def _remove_temporaries(self) -> None:
-        """Delete what an interrupted run left of this layer. Another layer may be being written at the same time."""
+        """Delete the half-written files of this layer. Those of other layers stay, because another run may be writing
+        them.
+        """
         plan = self._plan
         layer = plan.record.layer
-        ledger = layer_ledger_path(plan.dataset, layer, 0).parent
-        leftovers = [*(plan.dataset / SHARD_FOLDER).glob(f".part-*.{layer}.*"), *ledger.glob(".part-*")]
+        ledger_folder = layer_ledger_path(plan.dataset, layer, 0).parent
+        leftovers = [*(plan.dataset / SHARD_FOLDER).glob(f".part-*.{layer}.*"), *ledger_folder.glob(".part-*")]
         leftovers += layer_record_path(plan.dataset, layer).parent.glob(f".{layer}.json.*")
         for path in leftovers:
             if is_temporary(path):
                 path.unlink(missing_ok=True)
 
-    def _seal(self) -> None:
+    def _complete_record(self) -> None:
+        """Save the layer's record as complete, with its tars and the checksums of its ledger fragments."""
         plan = self._plan
         files = layer_files(plan)
         fragments = [layer_ledger_path(plan.dataset, plan.record.layer, part) for part in plan.parts]
-        ledger = tuple(hashlib.sha256(read_bytes(fragment)).hexdigest() for fragment in fragments)
-        plan.record.model_copy(update={"complete": True, "shards": files, "ledger": ledger}).save(plan.dataset)
+        fragment_checksums = tuple(hashlib.sha256(read_bytes(fragment)).hexdigest() for fragment in fragments)
+        plan.record.model_copy(update={"complete": True, "shards": files, "ledger": fragment_checksums}).save(
+            plan.dataset
+        )
 
 
 def _write_part(
     root: str, layer: str, part: int, results: list[Encoded], payloads: list[ray.ObjectRef], run: str
 ) -> int:
-    """Write the tar, the index and finally the ledger fragment of one part. Returns the size of the tar in bytes.
+    """Write the tar, the index and finally the ledger fragment of one part. Return the size of the tar in bytes.
 
-    Fields are fetched one sample at a time.
+    Args:
+        results: The outcome of each sample of the part.
+        payloads: A reference to the encoded fields of each sample that did not fail. They are fetched one at a time.
+        run: Identifies the settings and the base, for the fragment's metadata.
     """
     refuse_unchecked_node()
-    encoded = [result.clip_id for result in results if result.failure is None]
+    encoded_ids = [result.clip_id for result in results if result.failure is None]
     folder = location(root)
-    made = write_layer(folder, part, layer, ((key, ray.get(ref)) for key, ref in zip(encoded, payloads, strict=True)))
+    layer_file = write_layer(
+        folder, part, layer, ((key, ray.get(ref)) for key, ref in zip(encoded_ids, payloads, strict=True))
+    )
     write_fragment(folder, layer, part, results, run)
-    return made.bytes
+    return layer_file.bytes
 
 
 _write_part_task: Any = ray.remote(**_WRITER_OPTIONS)(_write_part)

@@ -1,4 +1,8 @@
-"""What a worker that makes a layer is given, how it reads that from the base, and what it reports."""
+"""Define the input and the outcome of a worker that derives a layer, and read that input from the dataset.
+
+A *layer* is a group of sample fields, such as latents. It is computed from the *base* layer, which curation writes with
+one tar per *part* (a block of consecutive clips).
+"""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,7 +20,11 @@ from faceloom.shards.video import decode_video
 
 @dataclass(frozen=True)
 class BaseSample:
-    """A sample of the base layer, and where the fields that the new layer is made from lie in the tar of ``part``."""
+    """One sample of the base layer, as a worker receives it.
+
+    Attributes:
+        entries: The index entries of the fields that the new layer is made from, in the tar of ``part``.
+    """
 
     part: int
     clip_id: str
@@ -25,7 +33,7 @@ class BaseSample:
 
 @dataclass(frozen=True)
 class Encoded:
-    """Outcome of a sample: it is in the new layer, unless there is a failure."""
+    """The outcome of one sample. It is in the new layer unless ``failure`` is set."""
 
     clip_id: str
     failure: Failure | None = None
@@ -34,16 +42,17 @@ class Encoded:
 
 
 def read_source(root: Path, sample: BaseSample) -> dict[str, Any]:
-    """The decoded ``entries`` of a sample.
+    """Read and decode the fields that a sample's ``entries`` list, and return them by name.
 
-    Raises :class:`DamageError` if the tar does not hold what the index lists.
+    Raises:
+        DamageError: If the tar does not hold what the index lists.
     """
     tar = tar_path(root, sample.part)
     return {entry.field: decode_field(entry.field, read_field(tar, entry)) for entry in sample.entries}
 
 
 def whole_video(data: bytes) -> np.ndarray:
-    """The frames of ``video.mp4``, uint8 [49, 480, 720, 3] RGB. Raises ``ValueError`` if it decodes to another shape."""
+    """Decode ``video.mp4`` into uint8 RGB frames ``[49, 480, 720, 3]``. Raise ``ValueError`` if it has another shape."""
     frames = decode_video(data)
     if frames.shape != (FRAMES, HEIGHT, WIDTH, 3):
         raise ValueError(f"video.mp4 decodes to {list(frames.shape)}, not {[FRAMES, HEIGHT, WIDTH, 3]}")
@@ -51,8 +60,12 @@ def whole_video(data: bytes) -> np.ndarray:
 
 
 def failed(root: Path, sample: BaseSample, stage: str, error: Exception) -> Encoded:
-    """The outcome for ``error``, which is raised again if the machine is to blame. Call this in the ``except`` block."""
-    # Without the path of the dataset, which changes when the dataset is copied.
+    """Return the outcome of a sample whose processing raised ``error`` in ``stage``.
+
+    Call this in the ``except`` block, because it records the traceback. If the machine is to blame, the error is raised
+    again, so that another worker tries the sample.
+    """
+    # Leave out the path of the dataset, which changes when the dataset is copied.
     message = message_of(error).replace(f"{root}/", "")
     failure = Failure.of(error, stage, message, of_item=isinstance(error, DamageError | av.FFmpegError))
     return Encoded(sample.clip_id, failure)
