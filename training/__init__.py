@@ -1,6 +1,6 @@
-"""Encodes datasets into latents, trains the portrait model on them, and exports checkpoints for other programs."""
+"""Encode datasets into latents, train the portrait model on them, and export checkpoints for other programs."""
 
-if __name__ == "training":  # its former name
+if __name__ == "training":  # Keep ``import training`` working. It is the former name of ``faceloom.training``.
     from faceloom._compat.names import answer
 
     __path__ = answer(__name__, __file__)

@@ -1,4 +1,4 @@
-"""``torchrun … -m faceloom.training``: runs ``faceloom train`` as one of several ranks."""
+"""The entry point of ``torchrun … -m faceloom.training``, which runs ``faceloom train`` as one of several ranks."""
 
 import sys
 

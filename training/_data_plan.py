@@ -1,4 +1,4 @@
-"""What ``train --plan`` says about the datasets. It reads no sample and no weights."""
+"""Describe the datasets of a training run for ``train --plan``, without reading any sample or model weights."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
@@ -13,11 +13,12 @@ from faceloom.training.batches.datasets import _apply_layer_layout, _check_datas
 from faceloom.training.batches.prepared import Recipe
 from faceloom.training.config import TrainConfig
 
-_MANY_EPOCHS = 100
+_OVERFITTING_EPOCHS = 100
+"""A run with more epochs than this gets a note that the model may memorise its samples."""
 
 
 def list_missing_data(datasets: Iterable[Path | None]) -> Iterator[str]:
-    """Yield a line for each of ``datasets`` that cannot be opened."""
+    """Yield an error message for each dataset that cannot be opened. Entries that are None are skipped."""
     for root in filter(None, datasets):
         try:
             DatasetRecord.load(root)
@@ -26,21 +27,37 @@ def list_missing_data(datasets: Iterable[Path | None]) -> Iterator[str]:
 
 
 def describe_data(
-    config: TrainConfig, data: Sequence[Path], held_out: Path | None, drawn: InPlaceSplit | None = None
+    config: TrainConfig, data: Sequence[Path], held_out: Path | None, new_split: InPlaceSplit | None = None
 ) -> Iterator[str]:
-    """Say how often the run would see each sample. Raises :class:`UserError` where the run would refuse the data."""
-    samples = 0
+    """Yield the lines that report the number of training samples and epochs, with any notes about the data.
+
+    Args:
+        data: The training datasets.
+        held_out: The validation dataset, if there is one.
+        new_split: The split that ``--hold-out-people`` has just made, if any. Its validation samples are not counted.
+
+    Raises:
+        UserError: If there are no samples, or the datasets do not match the configuration or each other.
+    """
+    num_samples = 0
     for table in map(SampleTable, data):
-        skipped = drawn.data.get(table.record.checksum) if drawn else None
-        samples += table.count("stored") - len(" ".join(skipped.values()).split()) if skipped else table.count()
-    yield from drawn.notes if drawn else ()
-    if not samples:
+        skipped_by_part = new_split.data.get(table.record.checksum) if new_split else None
+        num_samples += (
+            table.count("stored") - len(" ".join(skipped_by_part.values()).split())
+            if skipped_by_part
+            else table.count()
+        )
+    yield from new_split.notes if new_split else ()
+    if not num_samples:
         raise UserError("the data holds no samples to train on; curate more footage")
-    epochs = sum(stage.steps for stage in config.stages) * config.batch.size / samples
-    yield f"data: {pluralize(samples, 'sample', grouped=True)}, so {epochs:,.{2 if epochs < 10 else 0}f} epochs"
-    if epochs > _MANY_EPOCHS:
-        steps = f"stages.{config.stages[-1].name}.steps"
-        yield f"note: the model may learn so few samples by heart; add footage, or lower {steps} or batch.size"
+
+    epochs = sum(stage.steps for stage in config.stages) * config.batch.size / num_samples
+    yield f"data: {pluralize(num_samples, 'sample', grouped=True)}, so {epochs:,.{2 if epochs < 10 else 0}f} epochs"
+    if epochs > _OVERFITTING_EPOCHS:
+        steps_setting = f"stages.{config.stages[-1].name}.steps"
+        yield f"note: the model may learn so few samples by heart; add footage, or lower {steps_setting} or batch.size"
+
+    # Check the datasets as the run would. The VAE's weights are not compared, because that could download them.
     recipe = Recipe(config.data, config.codec, config.reference, config.weight)
     origins = [_read_layer_origin(root, recipe, weights=False) for root in data]
     _check_datasets_mixable(data, origins)

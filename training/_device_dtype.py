@@ -1,4 +1,4 @@
-"""Gives modules the ``device`` and ``dtype`` that the pipelines of diffusers expect of their parts."""
+"""A base class that provides the ``device`` and ``dtype`` which diffusers' pipelines expect of their components."""
 
 import torch
 from torch import nn
@@ -9,10 +9,10 @@ class DeviceAndDtype(nn.Module):
 
     @property
     def device(self) -> torch.device:
-        """Device of the first parameter."""
+        """The device of the first parameter."""
         return next(self.parameters()).device
 
     @property
     def dtype(self) -> torch.dtype:
-        """Type of the first parameter."""
+        """The dtype of the first parameter."""
         return next(self.parameters()).dtype

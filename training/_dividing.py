@@ -1,4 +1,8 @@
-"""Which numbers of ranks can share the batch and the model of a run. This needs no torch."""
+"""Check whether a run's batch and model can be divided among a given number of ranks, without importing torch.
+
+A *stage* is a phase of training with its own trained parameters and parallel strategy (DDP or FSDP). A *replica* is a
+group of ranks over which FSDP shards one copy of the model.
+"""
 
 from itertools import accumulate
 
@@ -9,49 +13,49 @@ from faceloom.training.config import TrainConfig
 
 
 def check_batch(config: TrainConfig, ranks: int) -> None:
-    """Raise :class:`UserError` unless all ``ranks`` get the same number of micro-batches."""
-    size = config.batch.size
-    at_once = config.batch.micro * ranks
-    if size % at_once:
-        below = size // at_once * at_once
-        sizes = " or ".join(str(each) for each in (below, below + at_once) if each)
-        fewer = list_rank_counts(config, ranks)
-        other = f"use {pluralize(fewer[-1], 'rank')}" if fewer else "change batch.micro"
+    """Raise :class:`UserError` unless the batch size gives every rank the same whole number of micro-batches."""
+    batch_size = config.batch.size
+    samples_per_pass = config.batch.micro * ranks
+    if batch_size % samples_per_pass:
+        smaller_size = batch_size // samples_per_pass * samples_per_pass
+        valid_sizes = " or ".join(str(size) for size in (smaller_size, smaller_size + samples_per_pass) if size)
+        valid_rank_counts = list_rank_counts(config, ranks)
+        alternative = f"use {pluralize(valid_rank_counts[-1], 'rank')}" if valid_rank_counts else "change batch.micro"
         raise UserError(
-            f"batch.size {size} is not a multiple of batch.micro {config.batch.micro} × {ranks} ranks; set it to {sizes}, "
-            f"or {other}"
+            f"batch.size {batch_size} is not a multiple of batch.micro {config.batch.micro} × {ranks} ranks; "
+            f"set it to {valid_sizes}, or {alternative}"
         )
 
 
 def check_replicas(replicas: int, ranks: int) -> None:
-    """Raise :class:`UserError` unless FSDP can divide ``ranks`` into ``replicas``."""
+    """Raise :class:`UserError` unless the number of ranks is a multiple of the number of FSDP replicas."""
     if ranks % replicas:
         raise UserError(
-            f"parallel.replicas is {replicas}, which does not divide {pluralize(ranks, 'rank')}; set it to 1 or to the number "
-            "of nodes"
+            f"parallel.replicas is {replicas}, which does not divide {pluralize(ranks, 'rank')}; "
+            "set it to 1 or to the number of nodes"
         )
 
 
-def check_rank_count(config: TrainConfig, ranks: int, done: int = 0) -> None:
-    """Raise :class:`UserError` if ``ranks`` cannot share the batch, or the model of a stage after step ``done``."""
+def check_rank_count(config: TrainConfig, ranks: int, num_done_steps: int = 0) -> None:
+    """Raise :class:`UserError` if the ranks cannot divide the batch, or the replicas of an unfinished FSDP stage."""
     check_batch(config, ranks)
-    if any(stage.strategy == "fsdp" for stage in config.stages[count_done_stages(config, done) :]):
+    if any(stage.strategy == "fsdp" for stage in config.stages[count_done_stages(config, num_done_steps) :]):
         check_replicas(config.parallel.replicas, ranks)
 
 
-def count_done_stages(config: TrainConfig, done: int) -> int:
-    """Count the stages that are over after ``done`` steps."""
-    ends = accumulate(stage.steps for stage in config.stages)
-    return sum(end <= done for end in ends)
+def count_done_stages(config: TrainConfig, num_done_steps: int) -> int:
+    """Return how many stages are complete after the given number of optimizer steps."""
+    stage_ends = accumulate(stage.steps for stage in config.stages)
+    return sum(end <= num_done_steps for end in stage_ends)
 
 
-def list_rank_counts(config: TrainConfig, most: int) -> list[int]:
-    """List the numbers of ranks up to ``most`` that every stage accepts, in ascending order."""
+def list_rank_counts(config: TrainConfig, max_ranks: int) -> list[int]:
+    """Return the rank counts up to ``max_ranks`` with which all stages can run, in ascending order."""
     replicas = config.parallel.replicas if any(stage.strategy == "fsdp" for stage in config.stages) else 1
-    return list_usable_ranks(most, config.batch.size, config.batch.micro, replicas)
+    return list_usable_ranks(max_ranks, config.batch.size, config.batch.micro, replicas)
 
 
-def advise_workers(config: TrainConfig, most: int) -> str:
-    """The end of a message that offers as many of ``most`` workers as the run accepts; empty if it accepts none."""
-    counts = list_rank_counts(config, most)
-    return f", or set --workers {counts[-1]}" if counts else ""
+def advise_workers(config: TrainConfig, max_workers: int) -> str:
+    """Return the end of an error message that suggests the largest usable ``--workers``, or ``""`` if none is usable."""
+    rank_counts = list_rank_counts(config, max_workers)
+    return f", or set --workers {rank_counts[-1]}" if rank_counts else ""

@@ -1,4 +1,7 @@
-"""Remembers the latents of a frozen landmark guider, which are the same in every epoch and every validation."""
+"""Cache the output of a frozen landmark guider, which is the same in every epoch and every validation.
+
+The *guider* is the part of the model that encodes drawings of facial landmarks into latents.
+"""
 
 import hashlib
 from collections.abc import Callable
@@ -7,20 +10,28 @@ import torch
 from torch import Tensor
 
 MOST_BYTES = 2**31
-"""Of host memory, on each rank."""
+"""The host memory that the cache may use on each rank."""
 
 _SLAB_BYTES = 2**26
-"""Pinned memory comes in powers of two, so a tensor for each clip would waste nearly half of it."""
+"""The size of one allocation, which many clips share. Pinned memory is allocated in powers of two, so a separate tensor
+for each clip would waste nearly half of it.
+"""
 
-_Key = tuple[object, ...]
+_CacheKey = tuple[object, ...]
+"""The batch's shape and gradient mode, the clip's index in the batch, and the hash of its drawings."""
 
 
 class GuiderCache:
-    """Takes the place of ``encode``, a model's ``landmark_latents``, and returns the same bits.
+    """A caching replacement for a model's ``landmark_latents`` method, with bit-identical results.
 
-    It runs inside the model's forward pass, so FSDP's collectives are the same whatever a rank remembers. Drawings are known
-    by their pixels: an id would miss a reordered clip, or another cut of it in a second dataset. When the memory is full, the
-    first clips stay, because an epoch would push out each clip before it comes again.
+    It runs inside the model's forward pass, so FSDP makes the same collective calls whatever a rank has cached.
+    Drawings are identified by a hash of their pixels. A clip id would not distinguish a clip whose frames were
+    reordered, or another cut of it in a second dataset. A full cache evicts nothing, because an epoch would push out
+    each clip before it is needed again.
+
+    Args:
+        encode: The model's original ``landmark_latents``.
+        device: The device on which the model runs.
     """
 
     def __init__(self, encode: Callable[[Tensor], Tensor], device: torch.device) -> None:
@@ -29,32 +40,39 @@ class GuiderCache:
         self.clear()
 
     def clear(self) -> None:
-        """Forget everything, because the guider's weights may have changed."""
-        self._latents: dict[_Key, Tensor] = {}
-        self._free: list[Tensor] = []
-        self._bytes = 0
+        """Empty the cache. Call this when the guider's weights may have changed."""
+        self._latents: dict[_CacheKey, Tensor] = {}
+        self._free_slots: list[Tensor] = []
+        self._allocated_bytes = 0
 
     def __call__(self, renders: Tensor) -> Tensor:
-        """Drawings uint8 [B, 4F−3, H, W, 3] → latents [B, F, 16, h, w]. Only drawings on a GPU make it wait."""
-        # The last bits may depend on the size of a batch and on the place in it, so a batch is always encoded whole.
-        call = (renders.shape, torch.is_grad_enabled())
+        """Return the latents ``[B, F, 16, h, w]`` of the landmark drawings, uint8 ``[B, 4F−3, H, W, 3]``.
+
+        Pass the drawings on the CPU, where they are hashed. Drawings on a GPU make this call wait for the GPU.
+        """
+        # Rounding may depend on the size of a batch and on a clip's index in it. Both are therefore part of the key,
+        # and the whole batch is encoded if any of its clips is missing.
+        call_key = (renders.shape, torch.is_grad_enabled())
         keys = [
-            (call, place, hashlib.sha256(drawings.contiguous().numpy().data).digest())
-            for place, drawings in enumerate(renders.cpu())
+            (call_key, index, hashlib.sha256(drawings.contiguous().numpy().data).digest())
+            for index, drawings in enumerate(renders.cpu())
         ]
         if all(key in self._latents for key in keys):
             return torch.stack([self._latents[key].to(self._device, non_blocking=True) for key in keys])
+
         latents = self._encode(renders.to(self._device, non_blocking=True))
-        for key, clip in zip(keys, latents, strict=True):
+        for key, clip_latents in zip(keys, latents, strict=True):
             if key not in self._latents:
-                self._keep(key, clip)
+                self._store_latents(key, clip_latents)
         return latents
 
-    def _keep(self, key: _Key, clip: Tensor) -> None:
-        if not self._free and self._bytes + _SLAB_BYTES <= MOST_BYTES:
-            shape = (_SLAB_BYTES // clip.nbytes, *clip.shape)
-            self._free = list(torch.empty(shape, dtype=clip.dtype, pin_memory=clip.is_cuda))
-            self._bytes += _SLAB_BYTES
-        if self._free:
-            # The host must not read this: the copy may be under way. The copy back is on the same stream, and comes after it.
-            self._latents[key] = self._free.pop().copy_(clip, non_blocking=True)
+    def _store_latents(self, key: _CacheKey, clip_latents: Tensor) -> None:
+        """Copy one clip's latents to host memory, or do nothing if the cache is full."""
+        if not self._free_slots and self._allocated_bytes + _SLAB_BYTES <= MOST_BYTES:
+            shape = (_SLAB_BYTES // clip_latents.nbytes, *clip_latents.shape)
+            self._free_slots = list(torch.empty(shape, dtype=clip_latents.dtype, pin_memory=clip_latents.is_cuda))
+            self._allocated_bytes += _SLAB_BYTES
+        if self._free_slots:
+            # The copy is asynchronous, so the host must not read the stored tensor. Copying it back to the GPU is safe,
+            # because that runs later on the same stream.
+            self._latents[key] = self._free_slots.pop().copy_(clip_latents, non_blocking=True)

@@ -1,4 +1,11 @@
-"""The samples that a run leaves out. They are settled when it begins, so that a review changes no run that is under way."""
+"""Determine which samples a training run excludes.
+
+A dataset *leaves out* some of its stored samples, such as those that a reviewer dropped. A run saves this list in its
+``run.json`` when it begins, so that a later review does not change a run that is under way.
+
+Samples are listed by the checksum of their dataset, and then by *part*: the files of one *block*, which is a group of
+clips that were curated together. A *takedown* permanently removes footage from a dataset.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -19,7 +26,13 @@ from faceloom.training.run_folder import RECORD, read_record
 
 @dataclass(frozen=True)
 class LeftOutSamples:
-    """Of the training ``data`` and of the ``held_out`` dataset. A ``note`` says that a new run would leave out more."""
+    """The samples that a run skips.
+
+    Attributes:
+        data: The samples that training skips.
+        held_out: The samples that validation skips.
+        note: A message for the user if the training data has gained or excluded samples since the run began.
+    """
 
     data: SkippedSamples
     held_out: SkippedSamples
@@ -27,53 +40,83 @@ class LeftOutSamples:
 
     @classmethod
     def from_job(cls, job: Job) -> "LeftOutSamples":
-        """What the run in ``job.out`` has stored, or else what its datasets say now. Raises :class:`UserError`."""
-        held_out = [] if job.held_out is None else [job.held_out]
+        """Return the lists that a resumed run has saved, or read the datasets' current lists for a new run.
+
+        Raises:
+            UserError: If a dataset or the run's record cannot be read.
+        """
+        held_out_roots = [] if job.held_out is None else [job.held_out]
         if not job.resume or RECORD not in file_names(job.out):
-            return cls(_now(job, job.data), _now(job, held_out))
-        stored = read_record(job.out).get(LEFT_OUT_KEY, {})
-        data = stored.get("data", {})
-        held = stored.get("held_out", {})
-        # A run may go on with another held-out dataset.
-        records = (load_records(str(root))[0] for root in held_out)
-        is_same = all(each.checksum in held or find_earlier(each, held) for each in records)
-        return cls(data, held if is_same else _now(job, held_out), _note(job, data))
+            return cls(_now(job, job.data), _now(job, held_out_roots))
+
+        stored_lists = read_record(job.out).get(LEFT_OUT_KEY, {})
+        train_skipped = stored_lists.get("data", {})
+        val_skipped = stored_lists.get("held_out", {})
+        # A run may be resumed with another held-out dataset, to which the saved list does not apply.
+        records = (load_records(str(root))[0] for root in held_out_roots)
+        is_same_held_out = all(
+            record.checksum in val_skipped or find_earlier(record, val_skipped) for record in records
+        )
+        return cls(
+            train_skipped,
+            val_skipped if is_same_held_out else _now(job, held_out_roots),
+            _describe_data_changes(job, train_skipped),
+        )
 
     def to_record(self) -> dict[str, dict[str, SkippedSamples]]:
-        """Its part of ``run.json``."""
+        """Return the entry that stores these lists in ``run.json``."""
         return {LEFT_OUT_KEY: {"data": self.data, "held_out": self.held_out}}
 
 
 def _now(job: Job, roots: Sequence[Path]) -> SkippedSamples:
-    found: SkippedSamples = {}
+    """Return the samples that a new run would leave out of the datasets at ``roots``."""
+    left_out: SkippedSamples = {}
     for root in roots:
-        DatasetRecord.load(root)  # says best what is wrong with a folder
+        # This is called only because it gives the clearest error for a folder that is not a dataset.
+        DatasetRecord.load(root)
         cache = shared_cache(job.config.data.cache, job.config.data.cache_mib) if is_remote(root) else None
-        found |= read_current_left_out(DatasetFiles(root, cache))
-    return found
+        left_out |= read_current_left_out(DatasetFiles(root, cache))
+    return left_out
 
 
-def _note(job: Job, begun: SkippedSamples) -> str | None:
+def _describe_data_changes(job: Job, initial_lists: SkippedSamples) -> str | None:
+    """Return a note if samples were added to the training data, or left out of it, since the run began.
+
+    Args:
+        initial_lists: The left-out samples that the run saved when it began.
+
+    Returns:
+        None if there is nothing to report, or if the datasets cannot be read.
+    """
     try:
-        now = _now(job, job.data) if begun else {}
-        since = 0
+        current_lists = _now(job, job.data) if initial_lists else {}
+        num_newly_left_out = 0
         has_grown = False
-        for record in map(DatasetRecord.load, job.data if begun else ()):
-            then = find_earlier(record, begun) or record.checksum
-            blocks = record.grown_from.get(then, record.manifest.blocks)
-            later = _ids(now.get(record.checksum, {}), blocks) - _ids(begun.get(then, {}), blocks)
-            since += len(later) - sum(map(TakedownGaps.find(record, then).is_removed, later))
-            has_grown |= blocks < record.manifest.blocks
-    except UserError:  # the run needs none of these files
+        for record in map(DatasetRecord.load, job.data if initial_lists else ()):
+            initial_checksum = find_earlier(record, initial_lists) or record.checksum
+            num_initial_blocks = record.grown_from.get(initial_checksum, record.manifest.blocks)
+            newly_left_out = _collect_clip_ids(
+                current_lists.get(record.checksum, {}), num_initial_blocks
+            ) - _collect_clip_ids(initial_lists.get(initial_checksum, {}), num_initial_blocks)
+
+            # Samples that were taken down do not count, because the run no longer gets them either.
+            num_newly_left_out += len(newly_left_out) - sum(
+                map(TakedownGaps.find(record, initial_checksum).is_removed, newly_left_out)
+            )
+            has_grown |= num_initial_blocks < record.manifest.blocks
+    except UserError:  # The files are read only for this note, so the run can continue without them.
         return None
     notes = ["note: the run does not get the samples that were added since it began"] if has_grown else []
-    if since:
+    if num_newly_left_out:
         notes.append(
-            f"note: the run keeps {pluralize(since, 'sample', grouped=True)} that the data has left out since it began; "
-            "to train without them, start a new run"
+            f"note: the run keeps {pluralize(num_newly_left_out, 'sample', grouped=True)} that the data has left out "
+            "since it began; to train without them, start a new run"
         )
     return "\n".join(notes) or None
 
 
-def _ids(by_part: dict[str, str], blocks: int) -> set[str]:
-    return {clip for part, clips in by_part.items() if int(part) < blocks for clip in clips.split()}
+def _collect_clip_ids(clip_ids_by_part: dict[str, str], num_blocks: int) -> set[str]:
+    """Return the clip ids listed for the first ``num_blocks`` parts. Each part has one space-separated string of ids."""
+    return {
+        clip_id for part, clip_ids in clip_ids_by_part.items() if int(part) < num_blocks for clip_id in clip_ids.split()
+    }

@@ -1,4 +1,8 @@
-"""Reads the release or an export tensor by tensor, under the same names in either layout."""
+"""Read a saved model tensor by tensor, under the same names in either folder layout.
+
+The model is an export of a training run, or the *release*: SkyReels-A1's published weights. The release's layout keeps
+the face projector among the transformer's tensors, and the diffusers layout keeps it in ``face_projector/``.
+"""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,16 +14,19 @@ from faceloom.training.networks.pretrained import Weights
 
 
 def iter_model_tensors(folder: Path) -> Iterator[tuple[str, Tensor]]:
-    """Every tensor in float32, under its name in ``PortraitModel``. The decoder beside the guider is left out.
+    """Yield each tensor of the model in ``folder`` in float32, with its name in ``PortraitModel``.
 
-    Raises :class:`UserError` if a file is missing or damaged.
+    The landmark guider is the encoder of a VAE. That VAE's decoder is skipped, although it is stored in the same folder.
+
+    Raises:
+        UserError: If a file is missing or damaged.
     """
-    projector = folder / "face_projector"
+    projector_folder = folder / "face_projector"
     for name, tensor in Weights(folder / "transformer"):
         yield from_release(name), tensor
-    if projector.is_dir():
-        for name, tensor in Weights(projector):
+    if projector_folder.is_dir():
+        for name, tensor in Weights(projector_folder):
             yield f"face.{name}", tensor
-    for name, tensor in Weights(folder / ("guider" if projector.is_dir() else "pose_guider")):
+    for name, tensor in Weights(folder / ("guider" if projector_folder.is_dir() else "pose_guider")):
         if not name.startswith("decoder."):
             yield f"guider.{name}", tensor

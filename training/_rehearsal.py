@@ -1,4 +1,7 @@
-"""A rehearsal takes a run through all its stages in minutes: a step, a checkpoint, a resume and another step of each."""
+"""Set up a *rehearsal*: a trial that takes a training run through all its stages in minutes.
+
+Each stage (a phase of training) takes one step, saves a checkpoint, resumes from it and takes another step.
+"""
 
 from dataclasses import replace
 from pathlib import Path
@@ -10,22 +13,22 @@ from faceloom.training.run_folder import CHECKPOINTS, METRICS, RECORD, read_reco
 
 REHEARSAL_PASSED_MESSAGE = "the rehearsal passed: every stage took a step, saved, resumed and took another"
 MARK = "rehearsal"
-"""The key in ``run.json`` by which a rehearsal knows its own folder."""
+"""The key in ``run.json`` that marks a run as a rehearsal. It is also the name of the rehearsal's folder."""
 
 
 def make_rehearsal_job(job: Job) -> Job:
-    """``job`` as a rehearsal, in a folder of its own inside that of the run."""
+    """Return a copy of ``job`` that is marked as a rehearsal, and writes to a subfolder of the run's folder."""
     return replace(job, out=job.out / MARK, resume=True, rehearsal=True)
 
 
 def shorten_job(job: Job, ranks: int) -> Job:
-    """``job`` with as little work as reaches its peak of memory.
+    """Return a copy of ``job`` that does as little work as it takes to reach the run's peak memory.
 
-    That takes two steps, because the first makes the optimizer's state, of two micro-batches, because the first makes the
-    gradients.
+    Each stage takes two steps, because the first one creates the optimizer's state. Each step has up to two
+    micro-batches per rank, because the first one creates the gradients.
     """
     config = job.config
-    changes = {
+    overrides = {
         "stages": tuple(stage.model_copy(update={"steps": 2}) for stage in config.stages),
         "batch": config.batch.model_copy(update={"size": min(config.batch.size, 2 * config.batch.micro * ranks)}),
         "metrics": config.metrics.model_copy(update={"every": 1, "tensorboard": False, "wandb": None}),
@@ -33,11 +36,15 @@ def shorten_job(job: Job, ranks: int) -> Job:
             update={"timesteps": config.validation.timesteps[:1], "video_steps": 1}
         ),
     }
-    return replace(job, config=config.model_copy(update=changes), start=None)
+    return replace(job, config=config.model_copy(update=overrides), start=None)
 
 
 def clear_rehearsal(out: Path) -> None:
-    """Remove what an earlier rehearsal left in ``out``. Raises :class:`UserError` if a real run is there."""
+    """Remove the checkpoints, metrics and record of an earlier rehearsal from ``out``.
+
+    Raises:
+        UserError: If the folder holds a real run.
+    """
     if RECORD not in file_names(out):
         return
     if not read_record(out).get(MARK):

@@ -1,4 +1,9 @@
-"""Keeps a full disk from costing trained steps: a run checks the room at its start, and waits if saves keep failing."""
+"""Keep a full disk from destroying training progress.
+
+A run checks the free space when it starts. If checkpoints later keep failing, it pauses and retries until the user has
+made room. A *stage* is a phase of training with its own trained parameters. All ranks must make a *collective call*
+together.
+"""
 
 import logging
 import math
@@ -26,129 +31,186 @@ logger = logging.getLogger(__name__)
 
 _SAVE_TIMEOUT_S = 7200.0
 """Seconds that a rank may spend on one save before the run is ended."""
-_FIRST_PAUSE_S = 5
+_FIRST_RETRY_PAUSE_S = 5
+"""The pause after the first failed attempt to save. It doubles with each further failure."""
 _LONGEST_PAUSE_S = 120
-_AFTER_SIGNAL_S = 600
-_WAITS = "the run waits and tries again, so make room or fix the storage; if you end it, its unsaved steps are lost"
+_RETRY_AFTER_SIGNAL_S = 600
+"""How long a run keeps trying to save after a signal has asked it to stop."""
+_WAITING_MESSAGE = (
+    "the run waits and tries again, so make room or fix the storage; if you end it, its unsaved steps are lost"
+)
 
 
 def count_checkpoint_bytes(config: TrainConfig, stage: int, model: nn.Module) -> int:
-    """The bytes of the tensors in a checkpoint of ``stage``; with Muon, a lower bound. ``model`` needs no weights."""
-    weights = 2 if config.ema.decay else 1
-    moments = 1 if config.optimizer.muon else 2
+    """Return the size in bytes of the tensors in a checkpoint of one stage. With the Muon optimizer, it is a lower bound.
+
+    Args:
+        stage: The index of the stage.
+        model: Only its parameters' names and shapes are used, so it may be on the meta device.
+    """
+    num_weight_copies = 2 if config.ema.decay else 1
+    num_moments = 1 if config.optimizer.muon else 2
+
+    # A checkpoint holds the float32 weights, and their moving averages if enabled, of all that has been trained so far.
+    # It holds optimizer moments only for what the current stage trains.
     return sum(
-        4 * parameter.numel() * (weights + moments * config.stages[stage].trains(name))
+        4 * parameter.numel() * (num_weight_copies + num_moments * config.stages[stage].trains(name))
         for name, parameter in model.named_parameters()
-        if any(each.trains(name) for each in config.stages[: stage + 1])
+        if any(stage_config.trains(name) for stage_config in config.stages[: stage + 1])
     )
 
 
 def check_disk_space(
-    checkpoints: Checkpoints, config: TrainConfig, sizes: Sequence[int], position: Position, world: World
+    checkpoints: Checkpoints, config: TrainConfig, checkpoint_bytes: Sequence[int], position: Position, world: World
 ) -> None:
-    """Raise :class:`UserError` if the next checkpoint does not fit, and warn if later ones do not. A collective call.
+    """Check that the disk has room for the run's checkpoints. This is a collective call.
 
-    ``sizes`` are the bytes of a checkpoint of each stage.
+    It logs a warning if the next checkpoint fits, but later ones will not.
+
+    Args:
+        checkpoint_bytes: The size of one checkpoint of each stage.
+        position: Where the run starts or resumes.
+
+    Raises:
+        UserError: On all ranks, if the next checkpoint does not fit.
     """
-    ahead = sizes[position.stage + (position.stage_step == config.stages[position.stage].steps) :]
-    if not ahead:
+    remaining_sizes = checkpoint_bytes[position.stage + (position.stage_step == config.stages[position.stage].steps) :]
+    if not remaining_sizes:
         return
+
     hosts = checkpoints._gather_results(socket.gethostname)
     if checkpoints._scratch is None:
         folder = checkpoints._folder
         remedy = "make room"
-        is_asked = world.first
-        first = ahead[0]
-        most = _count_peak_bytes(config, sizes) - (_count_saved_bytes(folder) if is_asked else 0)
-    else:  # a machine holds its ranks' part of one checkpoint, until that is uploaded
+        is_checking_rank = world.first
+        next_bytes = remaining_sizes[0]
+        peak_bytes = _count_peak_bytes(config, checkpoint_bytes) - (
+            _count_saved_bytes(folder) if is_checking_rank else 0
+        )
+    else:
+        # Checkpoints go to remote storage. Each machine holds its ranks' part of one checkpoint until that is uploaded,
+        # and its first rank checks the space.
         folder = checkpoints._scratch.folder
         remedy = "make room or set TMPDIR"
-        is_asked = hosts.index(hosts[world.rank]) == world.rank
-        first, most = (size * hosts.count(hosts[world.rank]) // world.world for size in (ahead[0], max(ahead)))
-    fault = None
-    if is_asked and (free := _measure_free_bytes(folder)) is not None:
-        has = f"has {in_words(free)} free in {folder}"
-        if free < first:
-            fault = f"{has}, but the next checkpoint needs {in_words(first)}; {remedy}, and rerun with --resume"
-        elif free < most:
-            told = "%s %s, but checkpoints will need about %s; make room, or the run will wait for it"
-            logger.warning(told, hosts[world.rank], has, in_words(most))
-    raise_on_all_ranks(world, fault)
+        is_checking_rank = hosts.index(hosts[world.rank]) == world.rank
+        next_bytes, peak_bytes = (
+            size * hosts.count(hosts[world.rank]) // world.world for size in (remaining_sizes[0], max(remaining_sizes))
+        )
+
+    error_message = None
+    if is_checking_rank and (free_bytes := _measure_free_bytes(folder)) is not None:
+        space_phrase = f"has {in_words(free_bytes)} free in {folder}"
+        if free_bytes < next_bytes:
+            error_message = (
+                f"{space_phrase}, but the next checkpoint needs {in_words(next_bytes)}; "
+                f"{remedy}, and rerun with --resume"
+            )
+        elif free_bytes < peak_bytes:
+            message = "%s %s, but checkpoints will need about %s; make room, or the run will wait for it"
+            logger.warning(message, hosts[world.rank], space_phrase, in_words(peak_bytes))
+    raise_on_all_ranks(world, error_message)
 
 
 class CheckpointSaver:
-    """Saves the checkpoints of a stage. With ``waits``, it outlasts a storage that fails; otherwise it gives up at once."""
+    """Saves the checkpoints of a stage, and retries those that the run cannot do without.
+
+    Args:
+        waits: Keep retrying while the storage fails. If False, raise at once when such a save fails.
+    """
 
     def __init__(self, checkpoints: Checkpoints, world: World, heartbeat: Heartbeat, stop: Stop, waits: bool) -> None:
         self._checkpoints = checkpoints
         self._world = world
         self._heartbeat = heartbeat
         self._stop = stop
-        self._waits = waits
+        self._should_retry = waits
 
     def save(self, step: int, tensors: Mapping[str, Any], facts: Mapping[str, Any], is_last: bool) -> bool:
-        """Save a checkpoint. Returns whether a signal came while the ranks waited for room. A collective call.
+        """Save a checkpoint. This is a collective call.
 
-        If it ``is_last`` of this model, or if the save before it has failed, it is repeated until it succeeds. Raises
-        :class:`UserError` if it still fails ten minutes after a signal.
+        An ordinary save may run in the background, and its failure is only logged. If this is the model's last save, or
+        if the previous save failed, the call instead blocks and retries until it succeeds.
+
+        Args:
+            facts: JSON metadata to store with the tensors.
+            is_last: Whether the model is discarded after this save, as at the end of a stage or after a stop signal.
+
+        Returns:
+            Whether the save had to be retried and a signal has asked the run to stop.
+
+        Raises:
+            UserError: If a blocking save fails and retrying is disabled, or if it still fails ten minutes after a signal.
         """
         checkpoints = self._checkpoints
         self._heartbeat.beat(step, "saving", _SAVE_TIMEOUT_S)
-        checkpoints.wait()  # only now do all ranks know how the save before has ended
+        checkpoints.wait()  # Only after waiting do all ranks know whether the previous save succeeded.
         if not is_last and checkpoints._failed is None:
             checkpoints.save(step, tensors, facts)
             return False
+
         pause_s = 0
         deadline = math.inf
         while failure := checkpoints._save_now(step, tensors, facts):
-            if not self._waits:
+            if not self._should_retry:
                 raise UserError(failure)
-            if self._is_past(deadline):
+            if self._is_deadline_past(deadline):
                 raise UserError(f"{failure}. The unsaved steps are lost; fix this, and rerun with --resume")
-            self._say(logging.ERROR, f"{failure}; {_WAITS}")
-            pause_s = min(2 * pause_s or _FIRST_PAUSE_S, _LONGEST_PAUSE_S)
-            deadline = self._pause(step, pause_s, deadline)
+            self._log_on_rank_zero(logging.ERROR, f"{failure}; {_WAITING_MESSAGE}")
+            pause_s = min(2 * pause_s or _FIRST_RETRY_PAUSE_S, _LONGEST_PAUSE_S)
+            deadline = self._wait_before_retry(step, pause_s, deadline)
             self._heartbeat.beat(step, "saving", _SAVE_TIMEOUT_S)
+
         if pause_s:
-            self._say(NOTE, f"the checkpoint of step {step} is written; no step was lost")
+            self._log_on_rank_zero(NOTE, f"the checkpoint of step {step} is written; no step was lost")
         return bool(pause_s) and self._stop.agreed(self._world.device)
 
-    def _pause(self, step: int, seconds: int, deadline: float) -> float:
-        """Wait before the next try. Returns the time at which to give up, which the first signal sets."""
-        # The ranks meet every second, so neither a heartbeat nor a collective call times out.
-        for _ in range(seconds if deadline == math.inf else _FIRST_PAUSE_S):
+    def _wait_before_retry(self, step: int, seconds: int, deadline: float) -> float:
+        """Pause before the next attempt to save, and return the deadline for giving up. This is a collective call.
+
+        The deadline is on the monotonic clock, and is infinite until the first stop signal sets it. That signal ends
+        the pause, and later pauses are short, whatever ``seconds`` is.
+        """
+        # The ranks report and synchronise every second, so that neither the heartbeat nor a collective call times out.
+        for _ in range(seconds if deadline == math.inf else _FIRST_RETRY_PAUSE_S):
             self._heartbeat.beat(step, "waiting for room")
             if self._stop.agreed(self._world.device) and deadline == math.inf:
-                self._say(
-                    NOTE, f"the run stops when it has saved, or in {_AFTER_SIGNAL_S // 60} minutes without saving"
+                self._log_on_rank_zero(
+                    NOTE, f"the run stops when it has saved, or in {_RETRY_AFTER_SIGNAL_S // 60} minutes without saving"
                 )
-                return time.monotonic() + _AFTER_SIGNAL_S
+                return time.monotonic() + _RETRY_AFTER_SIGNAL_S
             time.sleep(1)
         return deadline
 
-    def _is_past(self, deadline: float) -> bool:
+    def _is_deadline_past(self, deadline: float) -> bool:
+        """Return whether the deadline has passed on any rank. This is a collective call."""
         return any(self._checkpoints._gather_results(lambda: time.monotonic() >= deadline))
 
-    def _say(self, level: int, line: str) -> None:
+    def _log_on_rank_zero(self, level: int, line: str) -> None:
+        """Log a line on rank 0 only."""
         if self._world.first:
             logger.log(level, line)
 
 
-def _count_peak_bytes(config: TrainConfig, sizes: Sequence[int]) -> int:
-    """The last checkpoint of each stage stays, and an old one is deleted only when the new one is whole."""
-    every = config.checkpoint.every
-    keep = config.checkpoint.keep
+def _count_peak_bytes(config: TrainConfig, checkpoint_bytes: Sequence[int]) -> int:
+    """Estimate the most disk space that the run's checkpoints take at once, given the size of one in each stage.
+
+    The last checkpoint of each stage is kept, and an old checkpoint is deleted only once the new one is complete.
+    """
+    save_interval = config.checkpoint.every
+    num_kept = config.checkpoint.keep
     return max(
-        sum(sizes[:number]) + sizes[number] * min(math.ceil(stage.steps / every), keep + 1)
-        for number, stage in enumerate(config.stages)
+        sum(checkpoint_bytes[:index])
+        + checkpoint_bytes[index] * min(math.ceil(stage.steps / save_interval), num_kept + 1)
+        for index, stage in enumerate(config.stages)
     )
 
 
 def _count_saved_bytes(folder: Path) -> int:
+    """Return the total size of the complete checkpoints in ``folder``, or 0 if it cannot be read."""
     with suppress(OSError, UserError):
         return sum(
             file["bytes"]
-            for each in filter(None, map(_read_if_complete, _list_checkpoint_folders(folder)))
-            for file in each.files.values()
+            for checkpoint in filter(None, map(_read_if_complete, _list_checkpoint_folders(folder)))
+            for file in checkpoint.files.values()
         )
     return 0

@@ -1,11 +1,15 @@
-"""Checkpoints of a run. Each is whole or absent, and any number of ranks can continue from it.
+"""Save and load the checkpoints of a training run. Saving is atomic, and any number of ranks can resume from the result.
 
-``step-00000200/`` holds what torch's distributed checkpoint writes (``.metadata`` and one ``.distcp`` file per rank) and
-``checkpoint.json``, with the step, the facts of the run, and the size and crc32c of every file. The folder is written under
-a temporary name and renamed when rank 0 sees the files of all ranks. A folder with the final name was therefore complete.
-Behind a URL, where nothing can be renamed, ``checkpoint.json`` is uploaded last, and a folder without it does not count.
+A folder such as ``step-00000200/`` holds what ``torch.distributed.checkpoint`` writes (``.metadata`` and one
+``.distcp`` file per rank) and the *record* ``checkpoint.json``. The record has the step, the size and CRC32C of every
+file, and the *facts*: JSON metadata from the run, such as its stage (phase of training) and its position in the data.
 
-Checkpoints hold no state of random number generators, because all randomness depends only on seed and position.
+The folder is written under a temporary name, and renamed once rank 0 sees the files of all ranks. A folder with the
+final name was therefore complete. Remote storage cannot rename, so there the record is uploaded last, and a folder
+without it does not count.
+
+Checkpoints hold no state of random number generators, because all randomness depends only on the seed and on a sample's
+position in the run. All ranks must make a *collective call* together.
 """
 
 import json
@@ -61,12 +65,14 @@ logger = logging.getLogger(__name__)
 
 RECORD = CHECKPOINT_RECORD
 INTERIM = "interim"
-"""A checkpoint with this fact only limits what a crash costs. The next one replaces it, and it pushes out no other."""
-_FORMAT = 1
-_METADATA = ".metadata"
-_SKIPPING = "skipping a damaged checkpoint: %s"
-_READ_BYTES = 1 << 24
-# Long enough for very slow disks; heartbeats end a run whose rank hangs.
+"""The key in a checkpoint's facts that marks it as interim: it only limits the work that a crash destroys. The next
+checkpoint replaces it, and it does not count towards ``checkpoint.keep``.
+"""
+_FORMAT_VERSION = 1
+_METADATA_FILE = ".metadata"
+_SKIPPING_MESSAGE = "skipping a damaged checkpoint: %s"
+_READ_CHUNK_BYTES = 1 << 24
+# This is long enough for very slow disks. It need not catch a rank that hangs, because the heartbeats do that.
 _WRITE_TIMEOUT = timedelta(hours=2)
 
 T = TypeVar("T")
@@ -74,27 +80,33 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Checkpoint:
-    """A checkpoint on disk. All its files exist and have the right size."""
+    """A stored checkpoint whose files all exist and have the right size. Their checksums may not have been verified."""
 
     path: Path
     step: int
     facts: dict[str, Any]
-    """What the run recorded about itself when it saved, as JSON."""
+    """The JSON metadata that the run saved with the tensors."""
     files: dict[str, dict[str, int]]
-    """``bytes`` and ``crc32c`` of each file, by name."""
+    """Maps each file's name to its ``bytes`` and ``crc32c``."""
 
     def names(self, part: str) -> frozenset[str]:
-        """The names in one part of the checkpoint. Those in ``model`` are the parameters it holds."""
+        """Return the names of the tensors in one section of the checkpoint, without the section's prefix.
+
+        Args:
+            part: The section, such as ``model`` or ``ema``. In these two, the names are those of parameters.
+        """
         prefix = f"{part}."
-        with _metadata_folder(self.path) as folder:
-            stored = FileSystemReader(folder).read_metadata().state_dict_metadata
-        return frozenset(name.removeprefix(prefix) for name in stored if name.startswith(prefix))
+        with _open_metadata_folder(self.path) as folder:
+            tensor_metadata = FileSystemReader(folder).read_metadata().state_dict_metadata
+        return frozenset(name.removeprefix(prefix) for name in tensor_metadata if name.startswith(prefix))
 
 
 def read_checkpoint(path: AnyPath) -> Checkpoint:
-    """The checkpoint in ``path``. Raises :class:`UserError` if its record or a file is missing or cut short.
+    """Read the record of the checkpoint in ``path``, and check that its files exist and have the right size.
 
-    A storage that does not answer says nothing about the checkpoint: its ``OSError`` is raised.
+    Raises:
+        UserError: If the record or a file is missing or truncated, or if a local disk cannot be read.
+        OSError: If remote storage does not answer, which says nothing about the checkpoint itself.
     """
     path = location(path)
     try:
@@ -118,19 +130,21 @@ def read_checkpoint(path: AnyPath) -> Checkpoint:
 
 
 def latest_checkpoint(folder: AnyPath) -> Checkpoint | None:
-    """The newest whole checkpoint in ``folder``. Newer ones that are damaged are named in a warning."""
-    return _find_whole(_list_checkpoint_folders(location(folder)))
+    """Return the newest complete checkpoint in ``folder``, or None. Newer ones that are incomplete are logged."""
+    return _find_first_complete(_list_checkpoint_folders(location(folder)))
 
 
 class Checkpoints:
-    """The checkpoints of a run in ``folder``, written and read by all ranks together.
+    """Writes and reads the checkpoints of a run, on all ranks together.
 
-    Constructing it is a collective call, and so is every method except :meth:`due`, :meth:`overdue` and :meth:`poll`. All
-    ranks must see ``folder``, and nothing else may write to it. What earlier runs left incomplete is removed. After its
-    ``with`` block, no save is running, so the process group can be destroyed.
+    The constructor is a collective call, and so is every public method except :meth:`due`, :meth:`overdue` and
+    :meth:`poll`. The constructor removes the unfinished saves of earlier runs. After the ``with`` block, no save is
+    running, so the process group can be destroyed.
 
-    ``folder`` may be behind a URL. Each rank then writes its files to the scratch folder of its machine and uploads them,
-    and the ranks of a machine read a checkpoint from a copy in the cache that ``copies`` returns.
+    Args:
+        folder: The folder of the checkpoints. All ranks must see it, and nothing else may write to it. If it is a URL,
+            each rank writes its files to its machine's scratch folder and then uploads them.
+        copies: Returns the cache through which the ranks of a machine read a remote checkpoint.
     """
 
     def __init__(
@@ -139,88 +153,106 @@ class Checkpoints:
         self._folder = location(folder)
         self._config = config
         self._copies = copies
+        """Returns the cache that holds local copies of remote checkpoints."""
         self._rank = dist.get_rank()
-        # A separate group, because a save in the background must not take part in the collective calls of training.
+        # Checkpoints use their own process group, so that a background save does not interfere with the collective
+        # calls of training.
         self._group: Any = dist.new_group(backend="gloo", timeout=_WRITE_TIMEOUT)
-        self._pending: _Save | None = None
+        self._pending: _SaveThread | None = None
         self._failed: str | None = None
+        """The error message of the last finished save, or None if it succeeded."""
         self._loaded: Path | None = None
-        self._damaged: set[Path] = set()
+        """The path of the checkpoint that was loaded last, which is exempt from deletion."""
+        self._damaged_paths: set[Path] = set()
         """Checkpoints with a wrong checksum. They count as absent until they are written again."""
-        self._checked: Checkpoint | None = None
-        """The next load need not compare the checksums of this one again."""
+        self._verified_checkpoint: Checkpoint | None = None
+        """A checkpoint whose checksums were just verified, so that the next load can skip them."""
         self._saved_at = time.monotonic()
         self._scratch: Scratch | None = None
-        """Where files are written before they are uploaded."""
+        """Where files are written before they are uploaded. It is None if the checkpoints' folder is local."""
         self._is_quiet = False
-        self._gather_results(self._clean)
-        self._has_any = self._gather_results(lambda: self._rank == 0 and bool(_list_checkpoint_folders(self._folder)))[
-            0
-        ]
+        self._gather_results(self._prepare_folder)
+        self._has_checkpoint = self._gather_results(
+            lambda: self._rank == 0 and bool(_list_checkpoint_folders(self._folder))
+        )[0]
 
     def due(self, step: int) -> bool:
-        """Whether to save after step ``step``."""
+        """Return whether a regular checkpoint is due after ``step`` steps."""
         return step % self._config.every == 0
 
     def overdue(self) -> bool:
-        """Whether it is time to save, by the clock of this rank. Clocks differ, so the ranks must agree before they save."""
+        """Return whether ``checkpoint.every_s`` seconds have passed since the last save, or since the start.
+
+        This uses the rank's own clock, so the ranks must agree on the answer before they save.
+        """
         return time.monotonic() - self._saved_at >= self._config.every_s
 
     def save(self, step: int, tensors: Mapping[str, Any], facts: Mapping[str, Any]) -> None:
-        """Save ``tensors``, nested dictionaries whose leaves are tensors, after ``step`` steps.
+        """Save a checkpoint, after waiting for any save that is still running.
 
-        DTensors are written in their shards. Other tensors must be equal on all ranks, and one rank writes them. ``facts``
-        are JSON, the same on all ranks. With ``asynchronous``, the call returns as soon as ``tensors`` are copied to host
-        memory, but first waits for a save that is still running. A save that fails is logged and raises no error, because
-        training can continue and the next save may succeed.
+        With ``checkpoint.asynchronous``, the call returns as soon as the tensors are copied to host memory. A failure
+        to write is logged instead of raised, because training can continue and the next save may succeed.
+
+        Args:
+            step: The number of optimizer steps done.
+            tensors: Nested dictionaries of tensors. Each rank writes its own shards of DTensors. Other tensors must be
+                equal on all ranks, because only one rank writes them.
+            facts: JSON metadata, which must be the same on all ranks.
         """
         self.wait()
-        flat = dict(_flatten(tensors))
-        said = json.loads(json.dumps(facts, allow_nan=False))
+        flat_tensors = dict(_flatten_tensors(tensors))
+        facts_copy = json.loads(json.dumps(facts, allow_nan=False))
         if self._config.asynchronous:
             stager = DefaultStager(StagingOptions(False, False, False, False))
-            staged = stager.stage(flat)
-            assert isinstance(staged, dict)
+            host_tensors = stager.stage(flat_tensors)
+            assert isinstance(host_tensors, dict)
             stager.close()
-            flat = staged
-        self._pending = _Save(step, lambda: self._write(step, flat, said))
+            flat_tensors = host_tensors
+
+        self._pending = _SaveThread(step, lambda: self._write_checkpoint(step, flat_tensors, facts_copy))
         self._pending.start()
         if not self._config.asynchronous:
             self.wait()
         self._saved_at = time.monotonic()
 
     def poll(self) -> bool:
-        """Whether a save is still running. Logs a save that failed. Cheap enough to call in every step."""
+        """Return whether a save is still running, and log one that has failed. This is cheap enough to call in every
+        step.
+        """
         if self._pending is not None and not self._pending.is_alive():
-            self._harvest(self._pending)
+            self._record_save_result(self._pending)
         return self._pending is not None
 
     def wait(self) -> None:
         """Wait until no save is running."""
         if self._pending is not None:
             self._pending.join()
-            self._harvest(self._pending)
+            self._record_save_result(self._pending)
 
     def latest(self) -> Checkpoint | None:
-        """The newest whole checkpoint, the same on all ranks. Newer ones that are damaged are named in a warning."""
+        """Return the newest complete checkpoint, the same on all ranks, or None. Newer incomplete ones are logged."""
         self.wait()
-        return self._gather_results(lambda: _find_whole(self._list_steps()) if self._rank == 0 else None)[0]
+        return self._gather_results(
+            lambda: _find_first_complete(self._list_undamaged_folders()) if self._rank == 0 else None
+        )[0]
 
     def find_resumable(self) -> Checkpoint | None:
-        """Like :meth:`latest`, but also skips checkpoints with a wrong checksum. None means that none was ever saved.
+        """Return the newest complete checkpoint whose checksums match, or None if none was ever saved.
 
-        Raises :class:`UserError` if all are damaged, or if the storage fails, which says nothing about a checkpoint.
+        Raises:
+            UserError: If all checkpoints are damaged, or if the storage fails, which says nothing about the checkpoints.
         """
         while (checkpoint := self.latest()) is not None:
             try:
-                with self._verified(checkpoint):
-                    # A copy may be evicted and fetched again before it is loaded.
-                    self._checked = None if is_remote(checkpoint.path) else checkpoint
+                with self._open_verified(checkpoint):
+                    # A remote checkpoint must be verified again when it is loaded, because its cached copy may have
+                    # been evicted and downloaded anew by then.
+                    self._verified_checkpoint = None if is_remote(checkpoint.path) else checkpoint
                     return checkpoint
             except _DamagedError as error:
-                self._damaged.add(checkpoint.path)
+                self._damaged_paths.add(checkpoint.path)
                 if self._rank == 0:
-                    logger.warning(_SKIPPING, error)
+                    logger.warning(_SKIPPING_MESSAGE, error)
         if self._gather_results(lambda: self._rank == 0 and bool(_list_checkpoint_folders(self._folder)))[0]:
             raise UserError(
                 f"every checkpoint in {self._folder} is damaged; restore one from a backup, or choose another --out to "
@@ -229,29 +261,39 @@ class Checkpoints:
         return None
 
     def load(self, checkpoint: Checkpoint, tensors: Mapping[str, Any]) -> None:
-        """Overwrite ``tensors``, nested as for :meth:`save`, with what ``checkpoint`` holds under the same names.
+        """Overwrite tensors in place with those that the checkpoint stores under the same names.
 
-        The checkpoint may hold more, and another number of ranks or another strategy may have written it. Raises
-        :class:`UserError` that names a missing tensor, a tensor of another shape, or a file whose checksum does not match. A
-        loaded checkpoint stays on disk as long as this object lives, so that a run which fails later can return to it.
-        ``.metadata`` is a pickle, which can run code. Load only checkpoints that you trust.
+        The checkpoint may hold more tensors, and may come from another number of ranks or another parallel strategy.
+        The checkpoint that was loaded last is exempt from deletion while this object lives, so that a run which fails
+        later can return to it.
+
+        Load only checkpoints that you trust: ``.metadata`` is a pickle, which can run code.
+
+        Args:
+            tensors: Nested dictionaries of tensors, as passed to :meth:`save`.
+
+        Raises:
+            UserError: If a tensor is missing or has another shape, if a checksum does not match, or if a rank cannot
+                read.
         """
         self.wait()
-        flat = dict(_flatten(tensors))
+        flat_tensors = dict(_flatten_tensors(tensors))
         try:
-            with self._verified(checkpoint) as folder:
+            with self._open_verified(checkpoint) as folder:
                 reader = FileSystemReader(folder)
-                _check_fit(checkpoint.path, reader.read_metadata().state_dict_metadata, flat)
-                dcp_load(flat, storage_reader=reader, process_group=self._group)
+                _check_tensors_stored(checkpoint.path, reader.read_metadata().state_dict_metadata, flat_tensors)
+                dcp_load(flat_tensors, storage_reader=reader, process_group=self._group)
         except _DamagedError as error:
             raise UserError(f"{error}; with --resume, its run continues from an earlier checkpoint") from None
         except (_RanksFailedError, CheckpointException) as error:
-            raise UserError(f"{_why(error)}; fix this, and run the same command again with --resume") from None
-        self._checked = None
+            raise UserError(
+                f"{_describe_error(error)}; fix this, and run the same command again with --resume"
+            ) from None
+        self._verified_checkpoint = None
         self._loaded = checkpoint.path
 
     def close(self) -> None:
-        """Wait for the last save. Raises :class:`UserError` if it failed, because the run's result is then not on disk."""
+        """Wait for the last save, and raise :class:`UserError` if it failed, because the run's result is then not stored."""
         self.wait()
         if self._failed is not None:
             raise UserError(f"{self._failed}. Run the same command again with --resume")
@@ -266,116 +308,148 @@ class Checkpoints:
             self.wait()
 
     def _save_now(self, step: int, tensors: Mapping[str, Any], facts: Mapping[str, Any]) -> str | None:
-        """Like :meth:`save`, but waits for the end. Returns why it failed, and does not log that."""
+        """Save a checkpoint and wait until it is written. Return the error message without logging it, or None on
+        success.
+        """
         self._is_quiet = True
         self.save(step, tensors, facts)
         self.wait()
         self._is_quiet = False
         return self._failed
 
-    def _harvest(self, save: "_Save") -> None:
+    def _record_save_result(self, save: "_SaveThread") -> None:
+        """Record the outcome of a finished save. Rank 0 logs a failure, unless the save came from :meth:`_save_now`."""
         self._pending = None
         self._failed = None
         if save.failure is None:
-            self._has_any = True
+            self._has_checkpoint = True
             return
-        told = [f"the checkpoint of step {save.step} could not be written: {save.failure}"]
+
+        message_parts = [f"the checkpoint of step {save.step} could not be written: {save.failure}"]
         if self._scratch is not None:
-            told.append("each rank writes to TMPDIR on its machine before it uploads")
-        elif (free := _measure_free_bytes(self._folder)) is not None:
-            told.append(f"{self._folder} has {free / 2**30:.1f} GiB free")
-        told.append("earlier checkpoints are intact" if self._has_any else "the run has no checkpoint yet")
-        self._failed = "; ".join(told)
+            message_parts.append("each rank writes to TMPDIR on its machine before it uploads")
+        elif (free_bytes := _measure_free_bytes(self._folder)) is not None:
+            message_parts.append(f"{self._folder} has {free_bytes / 2**30:.1f} GiB free")
+        message_parts.append(
+            "earlier checkpoints are intact" if self._has_checkpoint else "the run has no checkpoint yet"
+        )
+        self._failed = "; ".join(message_parts)
         if self._rank == 0 and not self._is_quiet:
             logger.error("%s; training continues and will write the next checkpoint when it is due", self._failed)
 
-    def _write(self, step: int, tensors: dict[str, Tensor], facts: dict[str, Any]) -> str | None:
-        """Write and commit a checkpoint. Returns the error, if any. All ranks succeed or fail together."""
+    def _write_checkpoint(self, step: int, tensors: dict[str, Tensor], facts: dict[str, Any]) -> str | None:
+        """Write and commit a checkpoint. Return the error message, or None on success. All ranks succeed or fail
+        together.
+        """
         target = self._folder / f"step-{step:08d}"
-        written = _temporary(target) if self._scratch is None else self._scratch.file()
+        staging_folder = _get_temporary_path(target) if self._scratch is None else self._scratch.file()
         try:
-            if self._gather_results(lambda: self._prepare_target(written, target, facts))[0]:
+            if self._gather_results(lambda: self._prepare_target(staging_folder, target, facts))[0]:
                 return None
-            # Copying ahead waits for this thread's current GPU, the first one, wherever the tensors are.
+            # Copying ahead is disabled, because it would wait for this thread's current GPU. That is the first GPU,
+            # wherever the tensors are.
             dcp_save(
-                tensors, storage_writer=_CheckpointWriter(written, per_thread_copy_ahead=0), process_group=self._group
+                tensors,
+                storage_writer=_CheckpointWriter(staging_folder, per_thread_copy_ahead=0),
+                process_group=self._group,
             )
+
+            # Commit only once rank 0 can see the files of all ranks.
             files: dict[str, dict[str, int]] = {}
-            writers: dict[str, str] = {}
-            for host, share in self._gather_results(lambda: (socket.gethostname(), self._hand_over(written, target))):
-                files.update(share)
-                writers.update(dict.fromkeys(share, host))
-            folder = target if is_remote(target) else written
-            if missing := self._gather_results(lambda: _wait_for_files(folder, files) if self._rank == 0 else [])[0]:
+            host_by_file: dict[str, str] = {}
+            for host, rank_files in self._gather_results(
+                lambda: (socket.gethostname(), self._publish_rank_files(staging_folder, target))
+            ):
+                files.update(rank_files)
+                host_by_file.update(dict.fromkeys(rank_files, host))
+            folder = target if is_remote(target) else staging_folder
+            if missing_files := self._gather_results(lambda: _wait_for_files(folder, files) if self._rank == 0 else [])[
+                0
+            ]:
                 return (
-                    f"rank 0 does not see all of {missing[0]}, which {writers[missing[0]]} wrote; check that both have "
-                    f"the same {self._folder}"
+                    f"rank 0 does not see all of {missing_files[0]}, which {host_by_file[missing_files[0]]} wrote; "
+                    f"check that both have the same {self._folder}"
                 )
-            self._gather_results(lambda: self._commit(written, target, step, facts, files))
+            self._gather_results(lambda: self._commit(staging_folder, target, step, facts, files))
         except (Exception, CheckpointException) as error:  # CheckpointException is not an Exception
-            # Whatever the error is, the model in memory is worth more than this copy of it.
-            return _why(error)
+            # No error may end the run here, because the model in memory is worth more than this copy of it.
+            return _describe_error(error)
         finally:
             if self._scratch is not None or self._rank == 0:
-                shutil.rmtree(written, ignore_errors=True)
+                shutil.rmtree(staging_folder, ignore_errors=True)
         return None
 
-    def _prepare_target(self, written: Path, target: Path, facts: dict[str, Any]) -> bool:
-        """Make room for ``target``. Returns True if it already exists, as when a run is stopped right after resuming."""
+    def _prepare_target(self, staging_folder: Path, target: Path, facts: dict[str, Any]) -> bool:
+        """Remove the leftovers of an earlier attempt to write the checkpoint ``target``. Only rank 0 acts.
+
+        Returns:
+            True on rank 0 if the checkpoint already exists with the same facts, as when a run is stopped right after
+            resuming. Other ranks return False.
+        """
         if self._rank != 0:
             return False
-        shutil.rmtree(written, ignore_errors=True)
+        shutil.rmtree(staging_folder, ignore_errors=True)
         with suppress(UserError):
-            if target not in self._damaged and read_checkpoint(target).facts == facts:
+            if target not in self._damaged_paths and read_checkpoint(target).facts == facts:
                 return True
-        if is_remote(target):  # whose files are overwritten one by one
-            _discard(target, _temporary(target))
+        # Remote files are overwritten one by one, so an older checkpoint of this name must go first.
+        if is_remote(target):
+            _discard(target, _get_temporary_path(target))
         return False
 
-    def _hand_over(self, written: Path, target: Path) -> dict[str, dict[str, int]]:
-        """Size and checksum of each file that this rank wrote. Files for a URL are uploaded."""
-        files = _describe(written, self._rank)
+    def _publish_rank_files(self, staging_folder: Path, target: Path) -> dict[str, dict[str, int]]:
+        """Return the size and checksum of each file that this rank wrote, and upload the files if ``target`` is remote."""
+        files = _describe(staging_folder, self._rank)
         if is_remote(target):
             for name in files:
-                transfers.upload(written / name, target / name)
+                transfers.upload(staging_folder / name, target / name)
         return files
 
     def _commit(
-        self, written: Path, target: Path, step: int, facts: dict[str, Any], files: dict[str, dict[str, int]]
+        self, staging_folder: Path, target: Path, step: int, facts: dict[str, Any], files: dict[str, dict[str, int]]
     ) -> None:
+        """Write the record, give a local folder its final name, and delete old checkpoints. Only rank 0 acts."""
         if self._rank != 0:
             return
-        record = {"format": _FORMAT, "torch": torch.__version__, "step": step, "facts": facts, "files": files}
-        write_atomic((target if is_remote(target) else written) / RECORD, json.dumps(record, indent=1).encode())
+        record = {"format": _FORMAT_VERSION, "torch": torch.__version__, "step": step, "facts": facts, "files": files}
+        write_atomic((target if is_remote(target) else staging_folder) / RECORD, json.dumps(record, indent=1).encode())
         if not is_remote(target):
             if target.exists():
                 _discard(target, self._folder / f".{target.name}.replaced.tmp")
-            move_folder(written, target)
-        self._damaged.discard(target)
+            move_folder(staging_folder, target)
+        self._damaged_paths.discard(target)
+
         try:
-            self._purge()
+            self._delete_old_checkpoints()
         except (OSError, _UnreadableError) as error:
             logger.warning("an old checkpoint could not be deleted: %s", error)
 
-    def _purge(self) -> None:
-        """Delete all checkpoints but the newest ones, the loaded one, and the last of each stage."""
-        kept = 0
-        replaced = False
-        stages = set()
-        for path in _list_checkpoint_folders(self._folder):
-            whole = None if path in self._damaged else _read_if_complete(path)
-            interim = whole is not None and INTERIM in whole.facts
-            is_last_of_stage = whole is not None and whole.facts.get("stage") not in stages
-            if whole is not None:
-                stages.add(whole.facts.get("stage"))
-            if kept == self._config.keep or (interim and replaced):
-                if path != self._loaded and not is_last_of_stage:
-                    _discard(path, _temporary(path))
-            elif whole is not None:
-                kept += not interim
-                replaced = True
+    def _delete_old_checkpoints(self) -> None:
+        """Delete old checkpoints, except for the one that was loaded and the last one of each stage.
 
-    def _clean(self) -> None:
+        A checkpoint is old if ``checkpoint.keep`` regular ones are newer. An interim one is old as soon as any complete
+        checkpoint is newer.
+        """
+        num_kept = 0
+        has_newer = False
+        seen_stages = set()
+        for path in _list_checkpoint_folders(self._folder):
+            checkpoint = None if path in self._damaged_paths else _read_if_complete(path)
+            is_interim = checkpoint is not None and INTERIM in checkpoint.facts
+            is_last_of_stage = checkpoint is not None and checkpoint.facts.get("stage") not in seen_stages
+            if checkpoint is not None:
+                seen_stages.add(checkpoint.facts.get("stage"))
+            if num_kept == self._config.keep or (is_interim and has_newer):
+                if path != self._loaded and not is_last_of_stage:
+                    _discard(path, _get_temporary_path(path))
+            elif checkpoint is not None:
+                num_kept += not is_interim
+                has_newer = True
+
+    def _prepare_folder(self) -> None:
+        """Set up the scratch folder for uploads. On rank 0, create the folder if it is local, and remove unfinished
+        saves.
+        """
         if is_remote(self._folder):
             self._scratch = transfers.current().scratch
         if self._rank != 0:
@@ -383,55 +457,77 @@ class Checkpoints:
         if is_remote(self._folder):
             for path in _list_checkpoint_folders(self._folder):
                 if RECORD not in file_names(path):
-                    _discard(path, _temporary(path))
+                    _discard(path, _get_temporary_path(path))
             return
         make_folder(self._folder)
         for path in self._folder.glob(".step-*.tmp"):
             shutil.rmtree(path)
 
-    def _list_steps(self) -> list[Path]:
-        return [path for path in _list_checkpoint_folders(self._folder) if path not in self._damaged]
+    def _list_undamaged_folders(self) -> list[Path]:
+        """Return the checkpoint folders that are not known to have a wrong checksum, newest first."""
+        return [path for path in _list_checkpoint_folders(self._folder) if path not in self._damaged_paths]
 
     @contextmanager
-    def _verified(self, checkpoint: Checkpoint) -> Iterator[Path]:
-        """The folder of ``checkpoint``, or a copy of it on this machine, after all ranks have compared its checksums."""
-        is_copied = is_remote(checkpoint.path)
-        names = [] if checkpoint is self._checked else sorted(checkpoint.files)
-        if not is_copied:  # otherwise each machine has a copy of its own
-            names = names[self._rank :: dist.get_world_size()]
-        for _ in range(1 + is_copied):  # perhaps only the first copy is damaged
-            with ExitStack() as reading:
-                folder = self._gather_results(partial(self._open, checkpoint, reading))[self._rank]
-                wrong = self._gather_results(partial(_find_wrong_files, checkpoint, folder, names))
-                if not any(wrong):
+    def _open_verified(self, checkpoint: Checkpoint) -> Iterator[Path]:
+        """Verify a checkpoint's checksums on all ranks, and yield its folder, or a local copy if it is remote.
+
+        The verification is skipped for the checkpoint that :meth:`find_resumable` has just verified locally.
+
+        Raises:
+            _DamagedError: If a checksum does not match.
+        """
+        uses_local_copy = is_remote(checkpoint.path)
+        names_to_verify = [] if checkpoint is self._verified_checkpoint else sorted(checkpoint.files)
+        # The ranks divide the files of a shared folder among them. They cannot do so for a remote checkpoint, because
+        # each machine has its own copy.
+        if not uses_local_copy:
+            names_to_verify = names_to_verify[self._rank :: dist.get_world_size()]
+        # A remote checkpoint gets a second attempt, because perhaps only the cached copy is damaged.
+        for _ in range(1 + uses_local_copy):
+            with ExitStack() as exit_stack:
+                folder = self._gather_results(partial(self._open_folder, checkpoint, exit_stack))[self._rank]
+                damaged_by_rank = self._gather_results(partial(_find_wrong_files, checkpoint, folder, names_to_verify))
+                if not any(damaged_by_rank):
                     yield folder
                     return
-                if is_copied:
-                    self._gather_results(partial(_remove_copies, folder, wrong[self._rank]))
-        raise _DamagedError(f"{checkpoint.path / max(wrong)[0]} is damaged: its checksum does not match")
+                if uses_local_copy:
+                    self._gather_results(partial(_remove_copies, folder, damaged_by_rank[self._rank]))
+        raise _DamagedError(f"{checkpoint.path / max(damaged_by_rank)[0]} is damaged: its checksum does not match")
 
-    def _open(self, checkpoint: Checkpoint, reading: ExitStack) -> Path:
+    def _open_folder(self, checkpoint: Checkpoint, exit_stack: ExitStack) -> Path:
+        """Return the checkpoint's folder. For a remote one, return a local copy that lasts until ``exit_stack`` is
+        closed.
+        """
         if not is_remote(checkpoint.path):
             return checkpoint.path
-        return reading.enter_context(borrowed_folder(str(checkpoint.path), self._copies()))
+        return exit_stack.enter_context(borrowed_folder(str(checkpoint.path), self._copies()))
 
     def _gather_results(self, action: Callable[[], T]) -> list[T]:
-        """Results of ``action`` by rank. An error on any rank is raised on every rank."""
-        mine: tuple[T | None, str | None]
+        """Call ``action`` on every rank, and return the results in rank order. This is a collective call.
+
+        Raises:
+            _RanksFailedError: On all ranks, if the action raised on any of them.
+        """
+        local_outcome: tuple[T | None, str | None]
         try:
-            mine = (action(), None)
+            local_outcome = (action(), None)
         except Exception as error:
-            mine = (None, f"{socket.gethostname()}: {_why(error)}")
-        results: list[Any] = [None] * dist.get_world_size()
-        dist.all_gather_object(results, mine, group=self._group)
-        failures = [f"rank {rank} on {why}" for rank, (_, why) in enumerate(results) if why is not None]
+            local_outcome = (None, f"{socket.gethostname()}: {_describe_error(error)}")
+
+        outcomes: list[Any] = [None] * dist.get_world_size()
+        dist.all_gather_object(outcomes, local_outcome, group=self._group)
+        failures = [f"rank {rank} on {reason}" for rank, (_, reason) in enumerate(outcomes) if reason is not None]
         if failures:
             raise _RanksFailedError("; ".join(failures))
-        return [value for value, _ in results]
+        return [value for value, _ in outcomes]
 
 
-class _Save(threading.Thread):
-    """A save in the background. It is a daemon thread, so that a rank that has lost its peers can exit without them."""
+class _SaveThread(threading.Thread):
+    """A save that runs in the background. It is a daemon thread, so that a rank which has lost its peers can still exit.
+
+    Attributes:
+        failure: Once the thread has ended, the error message, or None if the save succeeded.
+    """
 
     def __init__(self, step: int, write: Callable[[], str | None]) -> None:
         super().__init__(name=f"checkpoint-{step}", daemon=True)
@@ -440,13 +536,15 @@ class _Save(threading.Thread):
         self._write = write
 
     def run(self) -> None:
+        """Write the checkpoint, and store the outcome in :attr:`failure`."""
         self.failure = self._write()
 
 
 class _CheckpointWriter(FileSystemWriter):
-    """Torch's writer, but with the disk's own error (no space, quota) in place of ``unexpected pos 704 vs 598``."""
+    """A writer that raises the disk's own error (no space, quota) instead of torch's ``unexpected pos 704 vs 598``."""
 
     def write_data(self, plan: SavePlan, planner: SavePlanner) -> Future[list[WriteResult]]:
+        """Write this rank's tensors, and unwrap an ``OSError`` that torch has hidden behind a ``RuntimeError``."""
         try:
             return super().write_data(plan, planner)
         except RuntimeError as error:
@@ -456,48 +554,54 @@ class _CheckpointWriter(FileSystemWriter):
 
 
 class _RanksFailedError(UserError):
-    """Errors of ranks, with the ranks' numbers."""
+    """An action failed on one or more ranks. The message names each rank, with its host and its error."""
 
 
 class _DamagedError(UserError):
-    """A file was read, and its checksum is wrong."""
+    """A file of a checkpoint could be read, but its checksum is wrong."""
 
 
 class _UnreadableError(UserError):
-    """The disk fails or refuses, so nobody knows whether the checkpoint is whole."""
+    """A local disk failed or denied access, so it is unknown whether the checkpoint is complete."""
 
 
-def _flatten(tree: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Tensor]]:
+def _flatten_tensors(tree: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Tensor]]:
+    """Yield the tensors of nested dictionaries with dot-separated names. Any other leaf raises ``TypeError``."""
     for key, value in tree.items():
         if isinstance(value, Tensor):
             yield f"{prefix}{key}", value
         elif isinstance(value, Mapping):
-            yield from _flatten(value, f"{prefix}{key}.")
+            yield from _flatten_tensors(value, f"{prefix}{key}.")
         else:
             raise TypeError(f"{prefix}{key} is a {type(value).__name__}, not a tensor; put it into the facts")
 
 
 def _describe(folder: Path, rank: int) -> dict[str, dict[str, int]]:
-    """Size and checksum of each file that this rank wrote."""
+    """Return the ``bytes`` and ``crc32c`` of each file that ``rank`` wrote to ``folder``, by file name."""
     paths = [*folder.glob(f"__{rank}_*.distcp"), *([folder / ".metadata"] if rank == 0 else [])]
     return {path.name: {"bytes": path.stat().st_size, "crc32c": _crc32c(path)} for path in paths}
 
 
 def _wait_for_files(folder: Path, files: Mapping[str, Mapping[str, int]]) -> list[str]:
-    """The ``files`` that ``folder`` lacks or has with another size. A network folder gets time to show them."""
+    """Return the names of the expected files that are missing from ``folder`` or have the wrong size.
+
+    A network file system may show other machines' files late, so it is polled for up to ``NFS_CACHE_S`` seconds. Remote
+    storage and the machine's own disks are checked only once.
+    """
     if is_remote(folder):
         sizes = file_sizes(folder)
         return [name for name in files if sizes.get(name) != files[name]["bytes"]]
-    until = time.monotonic() + NFS_CACHE_S
-    while missing := [name for name in files if _read_size(folder / name) != files[name]["bytes"]]:
-        if time.monotonic() >= until or _identify_disk(folder):
+
+    deadline = time.monotonic() + NFS_CACHE_S
+    while missing_files := [name for name in files if _read_size(folder / name) != files[name]["bytes"]]:
+        if time.monotonic() >= deadline or _identify_disk(folder):
             break
         time.sleep(1)
-    return missing
+    return missing_files
 
 
 def _measure_free_bytes(folder: Path) -> int | None:
-    """None if the file system does not tell."""
+    """Return the free space of the file system that holds ``folder``, or None if it reports none."""
     with suppress(OSError):
         usage = shutil.disk_usage(folder)
         return usage.free if usage.total else None
@@ -505,6 +609,7 @@ def _measure_free_bytes(folder: Path) -> int | None:
 
 
 def _read_size(path: Path) -> int | None:
+    """Return the size of a file in bytes, or None if it does not exist."""
     # Opening makes NFS ask its server, whereas stat may answer from the cache.
     with suppress(FileNotFoundError), path.open("rb") as stream:
         return stream.seek(0, 2)
@@ -512,52 +617,56 @@ def _read_size(path: Path) -> int | None:
 
 
 def _find_wrong_files(checkpoint: Checkpoint, folder: Path, names: Iterable[str]) -> list[str]:
-    """Those of ``names`` whose checksum is wrong in ``folder``, which holds ``checkpoint`` or a copy of it."""
+    """Return the names of the given files whose checksum is wrong in ``folder``, which holds the checkpoint or a copy."""
     return [name for name in names if _crc32c(folder / name) != checkpoint.files[name]["crc32c"]]
 
 
 def _remove_copies(folder: Path, names: Iterable[str]) -> None:
+    """Delete the cached files to which the named links in ``folder`` point, so that they are downloaded again."""
     for name in names:
         (folder / name).resolve().unlink(missing_ok=True)
 
 
 def _crc32c(path: Path) -> int:
+    """Return the CRC32C checksum of a file."""
     checksum = 0
     with path.open("rb", buffering=0) as stream:
-        while data := stream.read(_READ_BYTES):
+        while data := stream.read(_READ_CHUNK_BYTES):
             checksum = google_crc32c.extend(checksum, data)
     return checksum
 
 
-def _check_fit(path: Path, stored: Mapping[str, Any], tensors: Mapping[str, Tensor]) -> None:
-    """Raise :class:`UserError` unless the checkpoint in ``path``, which holds ``stored``, has all ``tensors``."""
+def _check_tensors_stored(path: Path, tensor_metadata: Mapping[str, Any], tensors: Mapping[str, Tensor]) -> None:
+    """Raise :class:`UserError` unless the checkpoint in ``path`` has each of the tensors, in the same shape."""
     for name, tensor in tensors.items():
-        found = stored.get(name)
-        if not isinstance(found, TensorStorageMetadata):
-            missing = [other for other in tensors if other not in stored]
+        metadata = tensor_metadata.get(name)
+        if not isinstance(metadata, TensorStorageMetadata):
+            missing_names = [other_name for other_name in tensors if other_name not in tensor_metadata]
             raise UserError(
-                f"{path} lacks {name} and {len(missing) - 1} more, because its run trained other parameters; "
+                f"{path} lacks {name} and {len(missing_names) - 1} more, because its run trained other parameters; "
                 "resume with the configuration of that run"
             )
-        if found.size != tensor.shape:
+        if metadata.size != tensor.shape:
             raise UserError(
-                f"{path}: {name} has shape {list(found.size)}, but {list(tensor.shape)} in this model; resume "
+                f"{path}: {name} has shape {list(metadata.size)}, but {list(tensor.shape)} in this model; resume "
                 "with the configuration of that run"
             )
 
 
-def _find_whole(paths: Iterable[Path]) -> Checkpoint | None:
+def _find_first_complete(paths: Iterable[Path]) -> Checkpoint | None:
+    """Return the first complete checkpoint among ``paths``, or None. Incomplete ones before it are logged."""
     for path in paths:
         try:
             return read_checkpoint(path)
         except _UnreadableError:
             raise
         except UserError as error:
-            logger.warning(_SKIPPING, error)
+            logger.warning(_SKIPPING_MESSAGE, error)
     return None
 
 
 def _read_if_complete(path: Path) -> Checkpoint | None:
+    """Return the checkpoint in ``path``, or None if it is incomplete. A failure of the storage is still raised."""
     try:
         return read_checkpoint(path)
     except _UnreadableError:
@@ -567,43 +676,49 @@ def _read_if_complete(path: Path) -> Checkpoint | None:
 
 
 def _list_checkpoint_folders(folder: Path) -> list[Path]:
-    """The folders of checkpoints, the newest first."""
+    """Return the ``step-*`` folders in ``folder``, newest first. They may be incomplete."""
     return [folder / name for name in sorted(file_names(folder), reverse=True) if name.startswith("step-")]
 
 
 @contextmanager
-def _metadata_folder(path: Path) -> Iterator[Path]:
-    """A folder on this machine with the metadata of the checkpoint in ``path``."""
+def _open_metadata_folder(path: Path) -> Iterator[Path]:
+    """Yield a local folder that holds the ``.metadata`` of the checkpoint in ``path``, downloading it if necessary."""
     if not is_remote(path):
         yield path
         return
     with TemporaryDirectory() as folder:
-        (Path(folder) / _METADATA).write_bytes(read_bytes(path / _METADATA))
+        (Path(folder) / _METADATA_FILE).write_bytes(read_bytes(path / _METADATA_FILE))
         yield Path(folder)
 
 
-def _discard(path: Path, temporary: Path) -> None:
-    # Nobody may find a half-deleted checkpoint.
+def _discard(path: Path, temporary_path: Path) -> None:
+    """Delete a checkpoint in such a way that nobody can find a half-deleted one.
+
+    A local folder is first renamed to ``temporary_path``. A remote one loses its record first.
+    """
     if is_remote(path):
-        transfers.current().run(f"deleting {path}", lambda: _remove_remote(path))
+        transfers.current().run(f"deleting {path}", lambda: _delete_remote_checkpoint(path))
         return
-    shutil.rmtree(temporary, ignore_errors=True)
-    path.rename(temporary)
-    shutil.rmtree(temporary, ignore_errors=True)
+    shutil.rmtree(temporary_path, ignore_errors=True)
+    path.rename(temporary_path)
+    shutil.rmtree(temporary_path, ignore_errors=True)
 
 
-def _remove_remote(path: Path) -> None:
+def _delete_remote_checkpoint(path: Path) -> None:
+    """Delete a remote checkpoint, starting with the record, without which the folder no longer counts."""
     (path / RECORD).unlink(missing_ok=True)
     remove_folder(path)
 
 
-def _temporary(target: Path) -> Path:
+def _get_temporary_path(target: Path) -> Path:
+    """Return the hidden path that a checkpoint's folder has while it is being written or deleted."""
     return target.with_name(f".{target.name}.tmp")
 
 
-def _why(error: BaseException) -> str:
+def _describe_error(error: BaseException) -> str:
+    """Return a short description of an error. For a distributed checkpoint's error, list each failed rank."""
     if isinstance(error, CheckpointException):
-        return "; ".join(f"rank {rank}: {_why(failure)}" for rank, (failure, _) in error.failures.items())
+        return "; ".join(f"rank {rank}: {_describe_error(failure)}" for rank, (failure, _) in error.failures.items())
     if isinstance(error, _RanksFailedError | _UnreadableError):
         return str(error)
     return f"{type(error).__name__}: {str(error).splitlines()[0] if str(error) else 'no message'}"

@@ -1,6 +1,18 @@
-"""Configuration of ``faceloom encode`` and ``faceloom train``, one section per concern.
+"""The configuration of ``faceloom encode`` and ``faceloom train``, with one section per concern.
 
-The stages of a training run are a list in the configuration, not code.
+``encode`` computes the latents of a dataset's samples, and ``train`` trains on them. The settings use these terms:
+
+- A *codec* turns frames into latents and back. It is CogVideoX's VAE, or the model-free ``pixels``.
+- A *layer* of a dataset is a group of fields with its own tar files, such as the latents. A *part* is the files of one
+  group of clips.
+- A *cell* is one spatial position of a latent frame, and *moments* are the stored mean and, for a VAE, log-variance of
+  latents.
+- The *guider* is the part of the model that encodes drawings of facial landmarks.
+- *Face tokens* are the embedding of the face, which replaces CogVideoX's text embedding.
+- A *stage* is a phase of training with its own trained parameters. Stages are listed in the configuration, not in code.
+- The *release* is SkyReels-A1's published weights and inference code.
+- A *stand-in* is a small model for trying out training on CPUs. The *preview* is one that learns only how lips and eyes
+  move.
 """
 
 import re
@@ -16,6 +28,7 @@ from faceloom.shards.cache import CACHE_MIB
 from faceloom.shards.schema import LATENT_HEIGHT, LATENT_WIDTH
 
 SCRATCH = "scratch"
+"""The value of ``model.init`` that asks for random initial weights."""
 
 FaceTokens = Literal[729, 81, 9, 1]
 """Number of face tokens that a model sees: all 729, or the means over squares of 3×3, 9×9 or 27×27 patches."""
@@ -65,7 +78,8 @@ class ModelConfig(Section):
     a new adapter, and all weights with ``scratch``."""
 
     @model_validator(mode="after")
-    def _named(self) -> "ModelConfig":
+    def _check_init(self) -> "ModelConfig":
+        """Reject an empty ``init``."""
         if not self.init:
             raise ValueError("init must name a folder, a model in the Hugging Face cache, or scratch")
         return self
@@ -121,10 +135,12 @@ class RenderConfig(Section):
 
     @property
     def _starts_at_reference(self) -> bool:
+        """Whether frame 0 serves as the reference, instead of the frame that curation chose."""
         return self.mode in ("first", "animate")
 
     @property
     def _has_head_translation(self) -> bool:
+        """Whether the drawn head moves across the frame, instead of keeping the reference's position and size."""
         return self.mode in ("self", "first")
 
 
@@ -150,18 +166,18 @@ class EncodeConfig(Section):
 
     @property
     def deciding(self) -> dict[str, object]:
-        """The settings that decide the latents: all except those that say where, and on how many workers, they are made."""
+        """The settings that determine the latents, without those that only affect where and how fast they are computed."""
         codec = self.codec.model_dump(mode="json", exclude={"device", "slicing"})
         if self.codec.codec == "pixels":
             codec = {"codec": "pixels"}
-        deciding: dict[str, object] = {
+        settings: dict[str, object] = {
             "codec": codec,
             "landmarks": self.landmarks.model_dump(mode="json"),
             "layout": self.layout,
         }
         if self.codec.codec == "vae":
-            deciding["run"] = {"threads": self.run.threads}
-        return deciding
+            settings["run"] = {"threads": self.run.threads}
+        return settings
 
 
 class DataConfig(Section):
@@ -203,6 +219,7 @@ class DataConfig(Section):
 
     @property
     def _is_for_preview(self) -> bool:
+        """Whether the data is read for the preview model, which uses no face tokens."""
         return self.face_tokens == "none"
 
 
@@ -240,6 +257,7 @@ class WeightConfig(Section):
 
     @model_validator(mode="after")
     def _check_delta(self) -> "WeightConfig":
+        """Reject a ``delta`` for the variant ``landmarks``, which does not use it."""
         if self.variant == "landmarks" and self.delta is not None:
             raise ValueError("the variant landmarks has no delta; leave it out")
         return self
@@ -314,7 +332,8 @@ class ValidationConfig(Section):
 
     @field_validator("timesteps")
     @classmethod
-    def _in_schedule(cls, timesteps: tuple[int, ...]) -> tuple[int, ...]:
+    def _check_timesteps(cls, timesteps: tuple[int, ...]) -> tuple[int, ...]:
+        """Require at least one timestep, all distinct and from 0 to 999."""
         if not timesteps or min(timesteps) < 0 or max(timesteps) > 999 or len(set(timesteps)) < len(timesteps):
             raise ValueError(f"must be different numbers from 0 to 999, not {list(timesteps)}")
         return timesteps
@@ -356,7 +375,8 @@ class StageConfig(Section):
 
     @field_validator("trainable")
     @classmethod
-    def _compiles(cls, patterns: tuple[str, ...]) -> tuple[str, ...]:
+    def _check_patterns(cls, patterns: tuple[str, ...]) -> tuple[str, ...]:
+        """Reject a pattern that is not a valid regular expression."""
         for pattern in patterns:
             try:
                 re.compile(pattern)
@@ -365,7 +385,7 @@ class StageConfig(Section):
         return patterns
 
     def trains(self, parameter: str) -> bool:
-        """Whether this stage trains the parameter ``parameter``."""
+        """Return whether this stage trains the parameter with the given name."""
         return any(re.match(pattern, parameter) for pattern in self.trainable)
 
 
@@ -420,7 +440,8 @@ class TrainConfig(Section):
     ema: EmaConfig = EmaConfig()
 
     @model_validator(mode="after")
-    def _stages_fit(self) -> "TrainConfig":
+    def _check_compatible_settings(self) -> "TrainConfig":
+        """Reject duplicate stage names, ``data.reorder`` without the codec ``pixels``, and Muon together with FSDP."""
         names = [stage.name for stage in self.stages]
         if len(set(names)) < len(names):
             raise ValueError(f"two stages have the same name: {', '.join(names)}")
@@ -432,7 +453,8 @@ class TrainConfig(Section):
 
     @model_validator(mode="after")
     def _check_preview(self) -> "TrainConfig":
-        needs = {
+        """Require all the settings that the preview needs, if either the model or the data is set up for it."""
+        requirements = {
             "model.scratch.preview=true": self.model.scratch.preview,
             "data.face_tokens=none": self.data._is_for_preview,
             "codec.codec=pixels": self.codec.codec == "pixels",
@@ -443,14 +465,14 @@ class TrainConfig(Section):
                 stage.landmarks == "rendered" and not stage.landmark_dropout for stage in self.stages
             ),
         }
-        if (self.model.scratch.preview or self.data._is_for_preview) and not all(needs.values()):
-            lacking = ", ".join(need for need, is_met in needs.items() if not is_met)
-            raise ValueError(f"the preview needs {lacking}, as in --config preview")
+        if (self.model.scratch.preview or self.data._is_for_preview) and not all(requirements.values()):
+            unmet_requirements = ", ".join(requirement for requirement, is_met in requirements.items() if not is_met)
+            raise ValueError(f"the preview needs {unmet_requirements}, as in --config preview")
         return self
 
     @property
     def deciding(self) -> dict[str, object]:
-        """The settings that decide the trained weights: all except those that say how the work is done and monitored."""
+        """The settings that determine the trained weights, without those that only affect execution and monitoring."""
         return self.model_dump(
             mode="json",
             exclude={

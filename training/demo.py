@@ -1,4 +1,4 @@
-"""Reports what the demo's run through the paper's stages has learned."""
+"""Summarise the result of the demo's training run, which goes through the paper's training stages."""
 
 import json
 from pathlib import Path
@@ -8,15 +8,20 @@ from faceloom.storage.location import AnyPath, location
 
 
 def loss_line(run: AnyPath) -> str:
-    """How many steps the run in ``run`` took, and how the loss changed in its first stage."""
+    """Return a line that says how many steps a run took, and how the loss changed in its first stage.
+
+    Args:
+        run: The folder of the run.
+    """
     run = location(run)
-    told = [line for line in _read_metrics(run) if "loss" in line]
-    losses = [line["loss"] for line in told if line["stage"] == told[0]["stage"]]
+    reports = [report for report in _read_metrics(run) if "loss" in report]
+    losses = [report["loss"] for report in reports if report["stage"] == reports[0]["stage"]]
     return (
-        f"trained for {told[-1]['step']} steps on these samples; in the first stage, the loss went from {losses[0]:.2f} to "
-        f"{losses[-1]:.2f}"
+        f"trained for {reports[-1]['step']} steps on these samples; in the first stage, "
+        f"the loss went from {losses[0]:.2f} to {losses[-1]:.2f}"
     )
 
 
 def _read_metrics(run: Path) -> list[dict[str, Any]]:
+    """Return the parsed lines of the ``metrics.jsonl`` in a run's folder."""
     return [json.loads(line) for line in (run / "metrics.jsonl").read_text().splitlines()]

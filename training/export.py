@@ -1,9 +1,17 @@
-"""Exports a checkpoint of a run to folders that other programs load.
+"""Export a training checkpoint as a model folder that other programs can load.
 
-``release`` is what the code of SkyReels-A1 loads, with the face projector among the transformer's tensors and the whole
-guider in ``pose_guider/``. ``diffusers`` has a stock ``CogVideoXTransformer3DModel``, with ``face_projector/`` and
-``guider/`` beside it. Both are float32, and ``model.init`` accepts both. If the run trained an adapter, both have it merged
-into the weights, and ``adapter`` holds it alone.
+There are three layouts:
+
+- ``release`` is what SkyReels-A1's published inference code (the *release*) loads. The face projector is among the
+  transformer's tensors, and the guider's whole VAE is in ``pose_guider/``.
+- ``diffusers`` has a stock ``CogVideoXTransformer3DModel``, with ``face_projector/`` and ``guider/`` beside it.
+- ``adapter`` holds only the LoRA adapter of a run that trained one.
+
+The first two are float32, have any adapter merged into the weights, and are accepted by ``model.init``.
+
+The *guider* encodes *drawings* of facial landmarks. The *face projector* maps *face tokens*, which a SigLIP vision
+model (a *tower*) computes from the face, to the transformer's text input. The *codec* turns frames into latents. A
+*record* is the JSON file that describes a run or an export.
 """
 
 import contextlib
@@ -65,54 +73,65 @@ from faceloom.training.run_folder import RECORD as RUN_RECORD
 Layout = Literal["release", "diffusers", "adapter"]
 
 RECORD = EXPORT_RECORD
-"""Describes the export: step, configuration, and whether it holds the moving average. ``drawings`` says how the landmarks
-were drawn in training (:attr:`faceloom.training.batches.datasets.TrainingData.drawings`), ``fps`` is the frame rate. The
-layout of the frames is in ``config``, as ``data.layout``. ``siglip`` lists the towers that made the face tokens."""
+"""The name of the file that describes an export. It has the step, the configuration, and whether the weights are the
+moving average. ``drawings`` says how the landmarks were drawn in training
+(:attr:`faceloom.training.batches.datasets.TrainingData.drawings`), ``fps`` is the frame rate, and ``siglip`` lists the
+towers that made the face tokens. The order of the frames is in ``config``, as ``data.layout``.
+"""
 
 _FILE_SIZE = "5GB"
-"""Largest size of one file of tensors."""
+"""The maximum size of one safetensors file."""
 
 _SMALL = 50_000_000
-"""Largest number of parameters of a model that is run twice to verify its export."""
+"""Verification also compares the predictions of the model and its export, unless it has more parameters than this."""
 
 
 @dataclass(frozen=True)
 class Export:
-    """What an export wrote."""
+    """A summary of a finished export."""
 
     path: Path
     step: int
     parameters: int
+    """The number of exported parameter values."""
     trained: int
-    """Number of parameters that come from the checkpoint. The others have their initial values."""
+    """How many of these values come from the checkpoint. The others still have their initial values."""
     drawings: Mapping[str, str]
-    """The landmarks that the model was trained on: their ``backend``, ``mode``, ``style`` and ``layout``."""
+    """How the landmarks were drawn in training: their ``backend``, ``mode``, ``style`` and ``layout``."""
     notes: tuple[str, ...]
-    """What users of the folder should know."""
+    """Messages for the users of the exported model."""
     verified: str | None
-    """What was compared, if verification was requested."""
+    """A description of what verification compared, or None if it was not requested."""
 
 
 def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = False, verify: bool = False) -> Export:
-    """Write the model of ``checkpoint`` (``RUN/checkpoints/step-N``, or a run's last) to ``out``, completely or not at all.
+    """Export the model of a checkpoint to a new folder, which is written completely or not at all.
 
-    ``ema`` exports the moving average of the trained parameters. ``verify`` reads everything back before the folder gets its
-    name. Raises :class:`UserError` for a checkpoint that is not whole, for a folder ``out`` that is not empty, for a layout
-    that cannot hold the model, and if an adapter is to be merged into a base that has changed. Raises :class:`CheckFailed` if
-    the files differ from the model when they are read back.
+    Args:
+        checkpoint: A checkpoint (``RUN/checkpoints/step-N``), or a run's folder to export its latest checkpoint.
+        layout: The format of the folder: ``release`` for SkyReels-A1's code, ``diffusers``, or the LoRA ``adapter``
+            alone.
+        ema: Export the moving average of the trained parameters.
+        verify: Read the weights back and compare them before the folder gets its final name.
+
+    Raises:
+        UserError: If the checkpoint is incomplete, ``out`` is not empty or cannot be written, the layout cannot hold
+            the model, or an adapter is to be merged into a base model that has changed.
+        CheckFailed: If verification finds that the files differ from the model.
     """
     checkpoint = location(checkpoint)
     out = location(out)
     if (checkpoint / CHECKPOINTS).is_dir():
-        if (newest := latest_checkpoint(checkpoint / CHECKPOINTS)) is None:
+        if (newest_checkpoint := latest_checkpoint(checkpoint / CHECKPOINTS)) is None:
             raise UserError(f"{checkpoint} is a run that has no checkpoint yet")
-        checkpoint = newest.path
+        checkpoint = newest_checkpoint.path
     if is_remote(checkpoint):
-        checkpoint = _fetched(checkpoint)
-    read = _read(checkpoint)
+        checkpoint = _download_checkpoint(checkpoint)
+    stored_checkpoint = _read_local_checkpoint(checkpoint)
     run = checkpoint.absolute().parent.parent
-    config, drawings = _made_by(run)
-    seen = {**drawings, "layout": config.data.layout}
+    config, drawings = _read_run_settings(run)
+    drawing_settings = {**drawings, "layout": config.data.layout}
+
     if layout == "release" and config.codec.codec != "vae":
         raise UserError(
             f"{checkpoint} was trained with the codec {config.codec.codec}, whose guider stands in for the release's VAE "
@@ -122,64 +141,93 @@ def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = Fal
         raise UserError(f"{checkpoint} holds no adapter, because lora.rank was 0; export it with --layout diffusers")
     if out.exists() and (not out.is_dir() or any(out.iterdir())):
         raise UserError(f"{out} already exists and is not an empty folder; choose another --out")
-    weights = trained_weights(read, ema=ema)
-    trained = sum(weight.numel() for weight in weights.values())
-    record: dict[str, Any] = {"faceloom": faceloom.__version__, "layout": layout, "step": read.step, "ema": ema}
+
+    weights = trained_weights(stored_checkpoint, ema=ema)
+    num_trained = sum(weight.numel() for weight in weights.values())
+    record: dict[str, Any] = {
+        "faceloom": faceloom.__version__,
+        "layout": layout,
+        "step": stored_checkpoint.step,
+        "ema": ema,
+    }
     record |= {"drawings": drawings, "fps": FPS, "config": config.model_dump(mode="json")}
     towers = find_run_towers(run)
     record |= serialise_towers(towers)
     notes: tuple[str, ...] = (f"note: {PREVIEW_NOTE}",) if config.model.scratch.preview else ()
     if len({tower.fingerprint for tower in towers}) > 1:
         notes += (f"warning: the run mixed the face tokens of {describe_towers(towers)}; `animate` takes any of them",)
+
     if layout == "adapter":
-        with _whole_folder(out) as folder:
+        with _create_folder_atomically(out) as folder:
             write_adapter(folder, config.lora, weights)
             _write_json(folder / RECORD, record | {BASE: read_record(run)["deciding"][BASE]})
-            verified = _compare(read_adapter(folder).items(), weights) if verify else None
-        use = format_command("animate", "--checkpoint", config.model.init, "--adapter", out)
-        return Export(out, read.step, trained, trained, seen, (f"use it with its base: {use} …", *notes), verified)
+            verification = _compare(read_adapter(folder).items(), weights) if verify else None
+        animate_command = format_command("animate", "--checkpoint", config.model.init, "--adapter", out)
+        return Export(
+            out,
+            stored_checkpoint.step,
+            num_trained,
+            num_trained,
+            drawing_settings,
+            (f"use it with its base: {animate_command} …", *notes),
+            verification,
+        )
 
     if config.lora.rank:
-        base = find_base_model(config)
-        check_base_model(base, read_record(run)["deciding"][BASE], config.model.init, checkpoint)
-        record[_FROM_RELEASE_KEY] = is_based_on_release(base)
+        base_folder = find_base_model(config)
+        check_base_model(base_folder, read_record(run)["deciding"][BASE], config.model.init, checkpoint)
+        record[_FROM_RELEASE_KEY] = is_based_on_release(base_folder)
+
+    # A checkpoint holds only the trained parameters, so the rest comes from the run's initial model.
     model = build_model(config.model, config.codec, config.data.grid, guider=True)
     if config.lora.rank:
         merge_adapter(model, config.lora, weights, str(checkpoint))
     else:
-        _overwrite(model, weights, read)
-    with _whole_folder(out) as folder:
+        _assign_trained_weights(model, weights, stored_checkpoint)
+    with _create_folder_atomically(out) as folder:
         _write_export(folder, layout, model, config)
-        notes += _release_notes(folder, out, config, run, seen, towers) if layout == "release" else ()
+        notes += (
+            _copy_siglip_and_list_notes(folder, out, config, run, drawing_settings, towers)
+            if layout == "release"
+            else ()
+        )
         _write_json(folder / RECORD, record)
-        verified = _verify(folder, model, config) if verify else None
-    parameters = sum(parameter.numel() for parameter in model.parameters())
-    return Export(out, read.step, parameters, trained, seen, notes, verified)
+        verification = _verify_export(folder, model, config) if verify else None
+    num_parameters = sum(parameter.numel() for parameter in model.parameters())
+    return Export(out, stored_checkpoint.step, num_parameters, num_trained, drawing_settings, notes, verification)
 
 
 @contextlib.contextmanager
-def _whole_folder(out: Path) -> Iterator[Path]:
-    """A folder to write to, which becomes ``out`` if the block succeeds. Raises :class:`UserError` if writing fails."""
-    unfinished = out.absolute().with_name(f".{out.name}.{secrets.token_hex(4)}.faceloom-tmp")
+def _create_folder_atomically(out: Path) -> Iterator[Path]:
+    """Yield a temporary folder, which is renamed to ``out`` if the ``with`` block succeeds and is removed otherwise.
+
+    Raises:
+        UserError: If writing fails.
+    """
+    staging_folder = out.absolute().with_name(f".{out.name}.{secrets.token_hex(4)}.faceloom-tmp")
     try:
-        make_folder(unfinished)
-        yield unfinished
-        _flush(unfinished)
-        move_folder(unfinished, out.absolute())
+        make_folder(staging_folder)
+        yield staging_folder
+        _flush_folder(staging_folder)
+        move_folder(staging_folder, out.absolute())
     except (OSError, SafetensorError) as error:
         reason = error.strerror if isinstance(error, OSError) else error
         raise UserError(f"cannot write {out}: {reason}; choose another --out, or free some space") from None
     finally:
-        shutil.rmtree(unfinished, ignore_errors=True)
+        shutil.rmtree(staging_folder, ignore_errors=True)
 
 
 def trained_weights(checkpoint: Checkpoint, *, ema: bool) -> dict[str, Tensor]:
-    """All parameters that the run has trained so far, by name, on the CPU. With ``ema``, their moving averages.
+    """Load the parameters that the run has trained so far onto the CPU, by name. This needs no process group.
 
-    Needs no process group. Raises :class:`UserError` if the run kept no average, or if the checksum of a file does not match.
+    Args:
+        ema: Load their moving averages instead.
+
+    Raises:
+        UserError: If the run kept no such average, or if the checksum of a file does not match.
     """
-    part = "ema" if ema else "model"
-    names = checkpoint.names(part)
+    section = "ema" if ema else "model"
+    names = checkpoint.names(section)
     if not names:
         raise UserError(f"{checkpoint.path} holds no moving average, because ema.decay was 0; export without --ema")
     for name, file in checkpoint.files.items():
@@ -187,36 +235,45 @@ def trained_weights(checkpoint: Checkpoint, *, ema: bool) -> dict[str, Tensor]:
             raise UserError(
                 f"{checkpoint.path / name} is damaged: its checksum does not match; export the checkpoint of another step"
             )
+
     reader = FileSystemReader(checkpoint.path)
-    stored = reader.read_metadata().state_dict_metadata
+    tensor_metadata = reader.read_metadata().state_dict_metadata
     tensors: dict[str, Any] = {}
     for name in names:
-        found = stored[f"{part}.{name}"]
-        assert isinstance(found, TensorStorageMetadata)
-        tensors[f"{part}.{name}"] = torch.empty(found.size, dtype=found.properties.dtype)
+        metadata = tensor_metadata[f"{section}.{name}"]
+        assert isinstance(metadata, TensorStorageMetadata)
+        tensors[f"{section}.{name}"] = torch.empty(metadata.size, dtype=metadata.properties.dtype)
     with warnings.catch_warnings():
-        warnings.filterwarnings("ignore", "torch.distributed is disabled", UserWarning)  # as intended
+        # Loading without a process group is intended, so the warning about it is noise.
+        warnings.filterwarnings("ignore", "torch.distributed is disabled", UserWarning)
         dcp_load(tensors, storage_reader=reader, no_dist=True)
-    return {name: tensors[f"{part}.{name}"] for name in sorted(names)}
+    return {name: tensors[f"{section}.{name}"] for name in sorted(names)}
 
 
-def _fetched(checkpoint: Path) -> Path:
-    """A local copy of a remote checkpoint, in a folder with the record of its run."""
-    part = f"{CHECKPOINTS}/{checkpoint.name}/"
+def _download_checkpoint(checkpoint: Path) -> Path:
+    """Download a remote checkpoint together with its run's ``run.json``, and return the checkpoint's local path."""
+    relative_path = f"{CHECKPOINTS}/{checkpoint.name}/"
     if checkpoint.parent.name != CHECKPOINTS or not (checkpoint / CHECKPOINT_RECORD).is_file():
         raise UserError(f"{checkpoint} is not a checkpoint; name one of a run, RUN/checkpoints/step-…")
-    run = local_folder(str(checkpoint.parent.parent), lambda name: name == RUN_RECORD or name.startswith(part))
-    return run / part
+    local_run = local_folder(
+        str(checkpoint.parent.parent), lambda name: name == RUN_RECORD or name.startswith(relative_path)
+    )
+    return local_run / relative_path
 
 
-def _read(checkpoint: Path) -> Checkpoint:
+def _read_local_checkpoint(checkpoint: Path) -> Checkpoint:
+    """Read the checkpoint in a local folder. Raise :class:`UserError` if there is none, or if it is incomplete."""
     if not checkpoint.is_dir():
         raise UserError(f"{checkpoint} is not a folder; name a checkpoint of a run, RUN/checkpoints/step-…")
     return read_checkpoint(checkpoint)
 
 
-def _made_by(run: Path) -> tuple[TrainConfig, dict[str, str]]:
-    """The configuration of a run, and how the landmarks of its data were drawn."""
+def _read_run_settings(run: Path) -> tuple[TrainConfig, dict[str, str]]:
+    """Return a run's configuration, and the settings with which the landmarks of its data were drawn.
+
+    Raises:
+        UserError: If the run's record cannot be read, or was written by an incompatible version.
+    """
     record = read_record(run)
     if "drawings" not in record:
         raise UserError(
@@ -226,14 +283,15 @@ def _made_by(run: Path) -> tuple[TrainConfig, dict[str, str]]:
     try:
         return TrainConfig.model_validate(record["config"]), record["drawings"]
     except ValidationError as error:
-        first = error.errors()[0]
-        key = ".".join(str(part) for part in first["loc"])
+        first_error = error.errors()[0]
+        key = ".".join(str(part) for part in first_error["loc"])
         raise UserError(
-            f"{run / RUN_RECORD} was written by another version of Faceloom: {key}: {first['msg']}; export with that version"
+            f"{run / RUN_RECORD} was written by another version of Faceloom: {key}: {first_error['msg']}; "
+            "export with that version"
         ) from None
 
 
-def _release_notes(
+def _copy_siglip_and_list_notes(
     folder: Path,
     out: Path,
     config: TrainConfig,
@@ -241,18 +299,26 @@ def _release_notes(
     drawings: Mapping[str, str],
     towers: Sequence[TowerIdentity],
 ) -> tuple[str, ...]:
-    """Copy SigLIP into ``folder``. Returns what users of the release's inference should know of this export."""
+    """Copy SigLIP into an export in the release's layout, and return notes for users of SkyReels-A1's inference code.
+
+    Args:
+        folder: The temporary folder that is being written.
+        out: The export's final path, which the notes mention.
+        towers: The SigLIP models that made the run's face tokens. It is empty if they are unknown.
+    """
     init = config.model.init
     notes = []
-    if not (_copy_tower(folder, init, towers) if towers else copy_siglip(folder, init, _siglip_of_data(run))):
+    if not (
+        _copy_tower(folder, init, towers) if towers else copy_siglip(folder, init, _list_dataset_siglip_models(run))
+    ):
         notes.append(_describe_tower_remedy(out, towers))
     if note := drawings_note(drawings):
         notes.append(f"warning: {note}")
     return tuple(notes)
 
 
-def _siglip_of_data(run: Path) -> list[str]:
-    """The SigLIP models that the face tokens of a run's datasets were made with, as far as these are still there."""
+def _list_dataset_siglip_models(run: Path) -> list[str]:
+    """Return the SigLIP models named in the configurations of a run's datasets. Unreadable datasets are skipped."""
     models = []
     for root in read_record(run).get("data", []):
         with contextlib.suppress(UserError):
@@ -260,7 +326,8 @@ def _siglip_of_data(run: Path) -> list[str]:
     return [str(model) for model in models if model]
 
 
-def _overwrite(model: PortraitModel, weights: Mapping[str, Tensor], checkpoint: Checkpoint) -> None:
+def _assign_trained_weights(model: PortraitModel, weights: Mapping[str, Tensor], checkpoint: Checkpoint) -> None:
+    """Replace the model's parameters with the trained ones. Raise :class:`UserError` if a name or a shape does not match."""
     parameters = dict(model.named_parameters())
     for name, weight in weights.items():
         if name not in parameters or parameters[name].shape != weight.shape:
@@ -272,39 +339,50 @@ def _overwrite(model: PortraitModel, weights: Mapping[str, Tensor], checkpoint: 
 
 
 def _write_export(folder: Path, layout: Layout, model: PortraitModel, config: TrainConfig) -> None:
+    """Write the model's components, its scheduler and any VAE to ``folder``, in the ``release`` or ``diffusers`` layout."""
     components = {
         "transformer": ["diffusers", "CogVideoXTransformer3DModel"],
         "scheduler": ["diffusers", "CogVideoXDDIMScheduler"],
     }
-    transformer = model.transformer.state_dict()
+    transformer_state = model.transformer.state_dict()
     if layout == "release":
-        transformer.update((to_release(f"face.{name}"), tensor) for name, tensor in model.face.state_dict().items())
+        transformer_state.update(
+            (to_release(f"face.{name}"), tensor) for name, tensor in model.face.state_dict().items()
+        )
     else:
-        face = {"text_embed_dim": model.transformer.config.text_embed_dim}
-        _write_model(folder / "face_projector", "FaceProjector", face, model.face.state_dict())
+        projector_config = {"text_embed_dim": model.transformer.config.text_embed_dim}
+        _write_model(folder / "face_projector", "FaceProjector", projector_config, model.face.state_dict())
     # The release's class does not know these arguments. In CogVideoX 1.0, they have their defaults.
-    absent = ("patch_size_t", "ofs_embed_dim", "patch_bias")
-    sizes = {
+    omitted_arguments = ("patch_size_t", "ofs_embed_dim", "patch_bias")
+    transformer_config = {
         name: value
         for name, value in model.transformer.config.items()
-        if not name.startswith("_") and name not in absent
+        if not name.startswith("_") and name not in omitted_arguments
     }
-    _write_model(folder / "transformer", "CogVideoXTransformer3DModel", sizes, transformer)
+    _write_model(folder / "transformer", "CogVideoXTransformer3DModel", transformer_config, transformer_state)
+
     _write_guider(folder / ("pose_guider" if layout == "release" else "guider"), model, config)
     if config.codec.codec == "vae":
         _copy_vae(config.codec.vae_model, folder / "vae")
         components["vae"] = ["diffusers", "AutoencoderKLCogVideoX"]
-    schedule = load_schedule_config(config.model) | {"_class_name": "CogVideoXDDIMScheduler"}
+    scheduler_config = load_schedule_config(config.model) | {"_class_name": "CogVideoXDDIMScheduler"}
     (folder / "scheduler").mkdir()
-    _write_json(folder / "scheduler" / "scheduler_config.json", schedule)
+    _write_json(folder / "scheduler" / "scheduler_config.json", scheduler_config)
     if layout == "release":
         components |= write_text_parts(folder)
-        versions = {"_class_name": "SkyReelsA1ImagePoseToVideoPipeline", "_diffusers_version": diffusers.__version__}
-        _write_json(folder / "model_index.json", versions | components)
+        pipeline_header = {
+            "_class_name": "SkyReelsA1ImagePoseToVideoPipeline",
+            "_diffusers_version": diffusers.__version__,
+        }
+        _write_json(folder / "model_index.json", pipeline_header | components)
 
 
 def _write_guider(folder: Path, model: PortraitModel, config: TrainConfig) -> None:
-    """Write the whole autoencoder around the trained encoder, as the release has it, or else the stand-in."""
+    """Write the landmark guider to ``folder``.
+
+    A guider that is a VAE encoder is saved inside its whole VAE, as in the release. The guider of a small CPU model is
+    saved on its own.
+    """
     guider = model.guider
     if isinstance(guider, LandmarkGuider):
         vae = load_vae(guider_source(config.model, config.codec), "fp32", "model.guider")
@@ -312,19 +390,23 @@ def _write_guider(folder: Path, model: PortraitModel, config: TrainConfig) -> No
         vae.save_pretrained(folder)
     else:
         assert guider is not None
-        sizes = {"grid": list(config.data.grid), **({"channels": guider.channels} if guider.channels else {})}
-        _write_model(folder, type(guider).__name__, sizes, guider.state_dict())
+        guider_config = {"grid": list(config.data.grid), **({"channels": guider.channels} if guider.channels else {})}
+        _write_model(folder, type(guider).__name__, guider_config, guider.state_dict())
 
 
-def _write_model(folder: Path, kind: str, sizes: Mapping[str, Any], tensors: Mapping[str, Tensor]) -> None:
+def _write_model(folder: Path, class_name: str, model_config: Mapping[str, Any], tensors: Mapping[str, Tensor]) -> None:
+    """Create ``folder``, and write one component to it in diffusers' format: safetensors files and a ``config.json``."""
     folder.mkdir()
     save_torch_state_dict(
         dict(tensors), folder, filename_pattern=WEIGHTS.replace(".", "{suffix}.", 1), max_shard_size=_FILE_SIZE
     )
-    _write_json(folder / CONFIG, {"_class_name": kind, "_diffusers_version": diffusers.__version__, **sizes})
+    _write_json(
+        folder / CONFIG, {"_class_name": class_name, "_diffusers_version": diffusers.__version__, **model_config}
+    )
 
 
 def _copy_vae(model: str, folder: Path) -> None:
+    """Copy the files of the VAE that ``model`` names to a new folder. Raise :class:`UserError` if it holds no VAE."""
     model = local_model(model)
     source = Path(model) if (Path(model) / CONFIG).is_file() else find_part(model, "vae")
     if source is None:
@@ -336,35 +418,49 @@ def _copy_vae(model: str, folder: Path) -> None:
         shutil.copy(file, folder / file.name)
 
 
-def _compare(stored: Iterable[tuple[str, Tensor]], written: Mapping[str, Tensor]) -> str:
-    """Says that ``stored`` are the tensors that were ``written``, or raises :class:`CheckFailed`."""
-    expected = dict(written)
-    for name, tensor in stored:
-        if name not in expected or not torch.equal(expected.pop(name), tensor):
+def _compare(reloaded_tensors: Iterable[tuple[str, Tensor]], original_tensors: Mapping[str, Tensor]) -> str:
+    """Check that the tensors read back from disk equal the originals, and return a phrase that says so.
+
+    Raises:
+        CheckFailed: If a tensor differs, is missing, or was not expected.
+    """
+    unmatched_tensors = dict(original_tensors)
+    for name, tensor in reloaded_tensors:
+        if name not in unmatched_tensors or not torch.equal(unmatched_tensors.pop(name), tensor):
             raise CheckFailed(
                 f"{name} differs from what was written when it is read back; check the disk, and export again"
             )
-    if expected:
-        raise CheckFailed(f"{min(expected)} was not written (and {len(expected) - 1} more)")
-    return f"{len(written)} tensors are identical to those in memory"
+    if unmatched_tensors:
+        raise CheckFailed(f"{min(unmatched_tensors)} was not written (and {len(unmatched_tensors) - 1} more)")
+    return f"{len(original_tensors)} tensors are identical to those in memory"
 
 
-def _verify(folder: Path, model: PortraitModel, config: TrainConfig) -> str:
-    """Compare ``folder`` with ``model``. Returns what was compared. Raises :class:`CheckFailed` if they differ."""
-    compared = _compare(iter_model_tensors(folder), model.state_dict())
+def _verify_export(folder: Path, model: PortraitModel, config: TrainConfig) -> str:
+    """Compare the export in ``folder`` with the model, and return a description of what was compared.
+
+    The tensors must be identical. A small model is also reloaded, and must then make identical predictions.
+
+    Raises:
+        CheckFailed: If they differ.
+    """
+    summary = _compare(iter_model_tensors(folder), model.state_dict())
     if sum(parameter.numel() for parameter in model.parameters()) > _SMALL:
-        return f"{compared}; the model is too large to run it here"
-    source = config.model.model_copy(update={"init": str(folder), "guider": None})
-    again = build_model(ModelConfig.model_validate(source.model_dump()), config.codec, config.data.grid, guider=True)
-    inputs = _any_inputs(model)
+        return f"{summary}; the model is too large to run it here"
+
+    reload_config = config.model.model_copy(update={"init": str(folder), "guider": None})
+    reloaded_model = build_model(
+        ModelConfig.model_validate(reload_config.model_dump()), config.codec, config.data.grid, guider=True
+    )
+    inputs = _make_random_inputs(model)
     with torch.inference_mode():
-        difference = float((model(**inputs) - again(**inputs)).abs().max())
+        difference = float((model(**inputs) - reloaded_model(**inputs)).abs().max())
     if difference != 0:
         raise CheckFailed(f"the reloaded model predicts other velocities; they differ by up to {difference:.3g}")
-    return f"{compared}; the reloaded model predicts the same velocities (max|Δ| = 0)"
+    return f"{summary}; the reloaded model predicts the same velocities (max|Δ| = 0)"
 
 
-def _any_inputs(model: PortraitModel) -> dict[str, Tensor]:
+def _make_random_inputs(model: PortraitModel) -> dict[str, Tensor]:
+    """Return reproducible random arguments for one forward pass of the model, with a batch size of 1."""
     generator = torch.Generator().manual_seed(0)
     noisy, reference = torch.randn(2, 1, *model.latent_shape, generator=generator)
     return {
@@ -377,10 +473,12 @@ def _any_inputs(model: PortraitModel) -> dict[str, Tensor]:
 
 
 def _write_json(path: Path, value: Mapping[str, Any]) -> None:
+    """Write a mapping to a file as indented JSON."""
     path.write_text(json.dumps(value, indent=2) + "\n", "utf-8")
 
 
 def _crc32c(path: Path) -> int:
+    """Return the CRC32C checksum of a file."""
     checksum = 0
     with path.open("rb", buffering=0) as stream:
         while data := stream.read(1 << 24):
@@ -388,8 +486,8 @@ def _crc32c(path: Path) -> int:
     return checksum
 
 
-def _flush(folder: Path) -> None:
-    """Flush every file and folder below ``folder`` to the disk."""
+def _flush_folder(folder: Path) -> None:
+    """Flush ``folder`` and every file and folder below it to the disk."""
     for path in (*folder.rglob("*"), folder):
         descriptor = os.open(path, os.O_RDONLY)
         try:

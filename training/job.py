@@ -1,4 +1,4 @@
-"""One training run, as the user requests it."""
+"""The description of one training run, as the user requests it."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -16,19 +16,26 @@ class Job:
 
     config: TrainConfig
     data: tuple[Path, ...]
-    """Datasets with a layer of latents. Here and in ``held_out``, a build stands for its dataset."""
+    """The training datasets, with their latents encoded. Here and in ``held_out``, the output folder of
+    ``faceloom build`` is resolved to the dataset inside it.
+    """
     out: Path
-    """Folder of the run, which all ranks must see."""
+    """The folder of the run, which all ranks must see."""
     held_out: Path | None = None
+    """The validation dataset, if there is one."""
     resume: bool = False
+    """Whether to continue the run that ``out`` already holds, if any."""
     rehearsal: bool = False
-    """Only try every stage, and keep no checkpoint."""
+    """Whether to only try a few steps of every training stage, and keep no checkpoint."""
     start: Path | None = None
     """A checkpoint of another run, whose weights, optimizer and step this run starts with."""
     hold_out_people: float | None = None
-    """Share of the first dataset to validate on, in place of ``held_out``. None: as in the run that this one continues."""
+    """The fraction of the first dataset to validate on, instead of ``held_out``. With None, the run uses the split of
+    the run that it continues, if that has one.
+    """
     _launcher: RankLauncher | None = None
-    """Set where Faceloom starts the ranks on Ray, which they cannot tell."""
+    """How the ranks were started. It is set when Faceloom starts them on Ray, because they cannot detect that themselves.
+    """
 
     def __init__(
         self,

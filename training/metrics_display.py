@@ -1,4 +1,7 @@
-"""Display of a training run: a live bar on a terminal, otherwise a plain line at intervals."""
+"""Show the progress of a training run: as a live bar on a terminal, and otherwise as occasional plain lines.
+
+A *stage* is a phase of training with its own number of steps.
+"""
 
 import time
 from contextlib import suppress
@@ -15,12 +18,12 @@ from rich.progress import (
 )
 
 _PLAIN_EVERY_S = 10.0
-_PLAIN_COLUMNS = 100
+_PLAIN_LINE_COLUMNS = 100
 _BAR_COLUMNS = 10
 
 
 class Display:
-    """One bar per stage. Without a terminal, a line every 10 s and one for the last step of a stage."""
+    """Shows one progress bar per stage. Without a terminal, it prints a line every 10 s and at the end of a stage."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
@@ -32,7 +35,7 @@ class Display:
         self._task: TaskID | None = None
 
     def begin(self, stage: str, steps: int) -> None:
-        """Begin the next stage, which has ``steps`` steps."""
+        """Begin a stage with the given name and number of steps."""
         self._stage = stage
         self._steps = steps
         if not self._has_bar:
@@ -51,22 +54,34 @@ class Display:
         self._task = self._bar.add_task("", total=steps, stage=stage)
 
     def progress(self, done: int, details: str) -> None:
-        """Show that ``done`` steps of the stage are done, with as many comma-separated ``details`` as fit the line."""
+        """Show the progress of the current stage.
+
+        Args:
+            done: The number of the stage's steps that are done.
+            details: Comma-separated figures. Those at the end are dropped if the line is too long.
+        """
         if self._bar is not None and self._task is not None:
-            taken = _BAR_COLUMNS + len(f"{self._stage}  {self._steps}/{self._steps} 00:00:00 00:00:00 ")
-            self._bar.update(self._task, completed=done, description=_shorten(details, self._console.width - taken))
+            used_columns = _BAR_COLUMNS + len(f"{self._stage}  {self._steps}/{self._steps} 00:00:00 00:00:00 ")
+            self._bar.update(
+                self._task,
+                completed=done,
+                description=_drop_details_to_fit(details, self._console.width - used_columns),
+            )
         elif done == self._steps or time.monotonic() - self._shown_at >= _PLAIN_EVERY_S:
             self._shown_at = time.monotonic()
             self.line(
-                _shorten(f"{self._stage}: {done} of {self._steps} steps; {details}".removesuffix("; "), _PLAIN_COLUMNS)
+                _drop_details_to_fit(
+                    f"{self._stage}: {done} of {self._steps} steps; {details}".removesuffix("; "), _PLAIN_LINE_COLUMNS
+                )
             )
 
     def line(self, text: str) -> None:
         """Print a line, above the bar if there is one."""
         try:
             self._console.print(text, highlight=False, markup=False, emoji=False, soft_wrap=True)
-        except OSError:  # the output goes to a file on a full disk
-            with suppress(OSError), self._console.capture():  # empties Rich's buffer, which would repeat the line
+        except OSError:  # This happens if the output goes to a file on a full disk.
+            # An empty capture clears Rich's buffer, which would otherwise repeat the line.
+            with suppress(OSError), self._console.capture():
                 pass
 
     def close(self) -> None:
@@ -76,7 +91,8 @@ class Display:
             self._bar = self._task = None
 
 
-def _shorten(text: str, columns: int) -> str:
+def _drop_details_to_fit(text: str, columns: int) -> str:
+    """Drop comma-separated items from the end of ``text`` until it fits into ``columns``, or only one is left."""
     while len(text) > columns and ", " in text:
         text = text.rpartition(", ")[0]
     return text

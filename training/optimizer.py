@@ -1,4 +1,4 @@
-"""The optimizer of a stage and its learning rate."""
+"""Create the optimizer of a training stage (one phase of a run), and schedule its learning rate."""
 
 from collections.abc import Iterable
 
@@ -10,7 +10,10 @@ from faceloom.training.config import OptimizerConfig, StageConfig
 
 
 def adamw(parameters: Iterable[nn.Parameter], config: OptimizerConfig) -> torch.optim.AdamW:
-    """AdamW over ``parameters``. Set its learning rate before every step with :func:`set_learning_rate`."""
+    """Create an AdamW optimizer, or its Muon subclass if ``config.muon`` is set.
+
+    Set the learning rate before every step with :func:`set_learning_rate`.
+    """
     if config.muon:
         return Muon(parameters, config)
     return torch.optim.AdamW(
@@ -24,10 +27,14 @@ def adamw(parameters: Iterable[nn.Parameter], config: OptimizerConfig) -> torch.
 
 
 def learning_rate(stage: StageConfig, step: int) -> float:
-    """Learning rate of step ``step`` (from 0): it rises linearly to ``lr``, stays constant, and falls linearly at the end."""
-    rising = (step + 1) / (stage.warmup_steps + 1)
-    falling = (stage.steps - step) / max(1.0, stage.decay_share * stage.steps)
-    return stage.lr * min(1.0, rising, falling)
+    """Return the learning rate for a step of the stage, counted from 0.
+
+    It rises linearly to ``stage.lr`` during the warm-up, stays constant, and falls linearly in the last
+    ``stage.decay_share`` of the steps.
+    """
+    warmup_factor = (step + 1) / (stage.warmup_steps + 1)
+    decay_factor = (stage.steps - step) / max(1.0, stage.decay_share * stage.steps)
+    return stage.lr * min(1.0, warmup_factor, decay_factor)
 
 
 def set_learning_rate(optimizer: torch.optim.Optimizer, rate: float) -> None:

@@ -1,4 +1,8 @@
-"""Training on a Ray cluster. Ray Train places and starts the ranks, which then do the same as under torchrun."""
+"""Launch a training run on a Ray cluster.
+
+Ray Train places and starts the ranks, which then run the same code as under torchrun. The launching process waits until
+the cluster has room for all ranks, and restarts them from the last checkpoint if one is lost.
+"""
 
 import logging
 import os
@@ -36,76 +40,96 @@ from faceloom.training.run_folder import CHECKPOINTS, refuse_second_start
 logger = logging.getLogger(__name__)
 
 RESTARTS = 3
-"""How often in a row a run that lost a rank is restarted from its last checkpoint. A new checkpoint starts the count anew."""
+"""How many times in a row a run that lost a rank is restarted from its last checkpoint. A new checkpoint resets the
+count.
+"""
 
 
 def launch(job: Job, address: str | None, workers: int | None) -> bool:
-    """Train on the cluster at ``address``, or on one started on this machine, and wait for the end. Returns True.
+    """Train on a Ray cluster, and wait until the run is complete.
 
-    ``workers`` is the number of ranks. By default, there is one per GPU of the cluster, or one if it has no GPU. Only nodes
-    that see the folders of ``job`` get ranks. These start together, as soon as there is room for all. A run that loses a
-    rank (a lost node, a crash, no host memory) resumes from its last checkpoint, at most ``RESTARTS`` times without a new
-    one. Bad input and a full GPU are not tried again.
+    Only nodes that see the job's folders get ranks. The ranks start together, as soon as there is room for all. A run
+    that loses a rank (through a lost node, a crash, or a lack of host memory) resumes from its last checkpoint, at most
+    :data:`RESTARTS` times without a new checkpoint. Bad input and running out of GPU memory are not retried.
 
-    Relative paths in ``job`` are relative to this process's folder, on other nodes too. A signal to this process ends the run
-    at once, without another checkpoint.
+    A signal to this process ends the run at once, without another checkpoint.
 
-    Raises :class:`UserError` and :class:`CheckFailed` as :func:`faceloom.training.run.train` does, and :class:`UserError` if
-    the cluster is too small, or has no room for ``parallel.wait_s`` seconds.
+    Args:
+        job: The run. Its relative paths refer to this process's working directory, on other nodes too.
+        address: The cluster's address. Without one, a cluster is started on this machine, unless ``RAY_ADDRESS`` names
+            one.
+        workers: The number of ranks. The default is one per GPU of the cluster, or one if it has no GPU.
+
+    Returns:
+        True, since a run that does not complete raises an error.
+
+    Raises:
+        UserError: If :func:`faceloom.training.run.train` raises it, if the cluster is too small, or if it has no room
+            for ``parallel.wait_s`` seconds.
+        CheckFailed: If :func:`faceloom.training.run.train` raises it, or if the restarts are used up.
     """
     if not job.resume:
-        refuse_second_start(job.out)  # a restart, which resumes, would not refuse it
+        # Check this here, because a restarted rank resumes, and so would not refuse the folder of an earlier run.
+        refuse_second_start(job.out)
     with RunStateWriter(job.out, leads=True).recording(job.resume):
         _launch(job, address, workers)
     return True
 
 
 def _launch(job: Job, address: str | None, workers: int | None) -> None:
-    if (split := resolve_run_split(job)) and split.drawn:  # rank 0 draws the same, but what it prints stays on its node
+    """Connect to the cluster, check that it can run the job, train to the end, and disconnect."""
+    # Rank 0 makes the same split into training and validation data, but what it prints stays on its node.
+    if (split := resolve_run_split(job)) and split.drawn:
         for line in split.drawn.notes:
             logger.log(NOTE, line.removeprefix("note: "))
+
     resources = connect(address)
-    gpus = int(resources.get("GPU", 0))
+    num_gpus = int(resources.get("GPU", 0))
     try:
-        ranks = count_ranks(job.config, workers, resources)
-        job = replace(job, _launcher=RankLauncher("ray", ranks, address or os.environ.get("RAY_ADDRESS") or None))
-        check_rank_count(job.config, ranks, count_done_steps(job))  # the ranks may first wait an hour for room
-        if not gpus:  # what the ranks print stays on their nodes
-            warn_if_large_for_cpu(job.config, cores=ranks)
-        sources = list_required_records([*job.data, job.held_out], find_start_checkpoint(job))
+        num_ranks = count_ranks(job.config, workers, resources)
+        job = replace(job, _launcher=RankLauncher("ray", num_ranks, address or os.environ.get("RAY_ADDRESS") or None))
+        # Check this now, because the ranks may wait an hour for room before they can check it themselves.
+        check_rank_count(job.config, num_ranks, count_done_steps(job))
+        if not num_gpus:  # Warn here, because the ranks' own warning is printed on their nodes.
+            warn_if_large_for_cpu(job.config, cores=num_ranks)
+        input_requirements = list_required_records([*job.data, job.held_out], find_start_checkpoint(job))
         with (
             provisional_folder(job.out),
-            requirement_scope(NodeRequirement.from_path("output", job.out), *sources.values()),
+            requirement_scope(NodeRequirement.from_path("output", job.out), *input_requirements.values()),
             show_worker_warnings(),
         ):
-            _run_to_the_end(job, ranks, "GPU" if gpus else "CPU")
+            _run_to_the_end(job, num_ranks, "GPU" if num_gpus else "CPU")
     finally:
         ray.shutdown()
 
 
-def _run_to_the_end(job: Job, ranks: int, device: Literal["CPU", "GPU"]) -> None:
-    """Start the ranks until they have finished, or have failed too often."""
-    losses = 0
-    saved = _saved_step(job)
+def _run_to_the_end(job: Job, num_ranks: int, device: Literal["CPU", "GPU"]) -> None:
+    """Start the ranks, and restart them after a failure, until they have finished or have failed too often."""
+    num_failures = 0
+    saved_step = _saved_step(job)
     while True:
-        least = 0 if losses else ranks  # a lost node may be replaced
-        nodes = select_nodes(job.config, device, least)
-        wait_for_room({device: 1.0}, ranks, job.config.parallel.wait_s, nodes)
-        if select_nodes(job.config, device, least) != nodes:  # the room may be on an unfit node that has just joined
+        # After a failure, too few nodes are no error, because a lost node may be replaced.
+        min_ranks = 0 if num_failures else num_ranks
+        node_selector = select_nodes(job.config, device, min_ranks)
+        wait_for_room({device: 1.0}, num_ranks, job.config.parallel.wait_s, node_selector)
+        # Select again, because the room may be on an unsuitable node that has just joined.
+        if select_nodes(job.config, device, min_ranks) != node_selector:
             continue
+
         try:
-            _build_trainer(job, ranks, device, nodes).fit()
+            _build_trainer(job, num_ranks, device, node_selector).fit()
             return
         except TrainingFailedError as error:
             if isinstance(getattr(error, "controller_failure", None), WorkerGroupStartupTimeoutError):
                 logger.log(NOTE, "another job took the room; waiting again")
                 continue
-            before, saved = saved, _saved_step(job)
-            losses = 1 if saved != before else losses + 1
-            _raise_if_final(error, last=losses > RESTARTS)
+            previous_step = saved_step
+            saved_step = _saved_step(job)
+            num_failures = 1 if saved_step != previous_step else num_failures + 1
+            _raise_if_final(error, is_last_attempt=num_failures > RESTARTS)
             logger.warning(
                 "the run lost a rank and resumes from its last checkpoint (restart %d of %d): %s",
-                losses,
+                num_failures,
                 RESTARTS,
                 error,
             )
@@ -113,11 +137,14 @@ def _run_to_the_end(job: Job, ranks: int, device: Literal["CPU", "GPU"]) -> None
 
 
 def _saved_step(job: Job) -> int | None:
+    """Return the step of the run's latest checkpoint, or None if it has none."""
     checkpoint = latest_checkpoint(job.out / CHECKPOINTS)
     return checkpoint.step if checkpoint else None
 
 
 class _RayTrainer(TorchTrainer):  # type: ignore[misc]
+    """A ``TorchTrainer`` that installs no handler for Ctrl-C."""
+
     def _register_sigint_handler(self, controller: Any) -> None:
         """Leave Ctrl-C to the command. Ray Train would end the process with exit code 0, as if the run were complete."""
 
@@ -125,36 +152,44 @@ class _RayTrainer(TorchTrainer):  # type: ignore[misc]
 def _build_trainer(
     job: Job, ranks: int, device: Literal["CPU", "GPU"], nodes: dict[str, str] | None = None
 ) -> TorchTrainer:
-    # Left to itself, Ray Train starts the same job again, without `resume`, for ever after some failures. Older versions
-    # lack one of these settings, and with it the restarts that it limits.
-    failures = FailureConfig(max_failures=0)
-    failures.controller_failure_limit = 0
-    failures.max_preemption_failures = 0
-    where: dict[str, Any] = {"label_selector": nodes} if nodes else {}
+    """Create a trainer that runs the job once on ``ranks`` workers, without Ray Train's own restarts.
+
+    Args:
+        nodes: Ray's label selector for the allowed nodes. If it is None or empty, any node may be used.
+    """
+    # After some failures, Ray Train would by default restart the job for ever, and without `resume`. Older versions
+    # lack one of these settings, but also the kind of restart that it limits.
+    failure_config = FailureConfig(max_failures=0)
+    failure_config.controller_failure_limit = 0
+    failure_config.max_preemption_failures = 0
+    placement_options: dict[str, Any] = {"label_selector": nodes} if nodes else {}
     return _RayTrainer(
         _run_rank,
         train_loop_config={"job": job, "folder": Path.cwd()},
         scaling_config=ScalingConfig(
-            num_workers=ranks, use_gpu=device == "GPU", resources_per_worker={device: 1.0}, **where
+            num_workers=ranks, use_gpu=device == "GPU", resources_per_worker={device: 1.0}, **placement_options
         ),
         torch_config=TorchConfig(
             backend="cpu:gloo,cuda:nccl" if device == "GPU" else "gloo",
             timeout_s=int(job.config.parallel.init_timeout_s),
         ),
-        run_config=RunConfig(name="ray", **_storage(job.out), failure_config=failures),
+        run_config=RunConfig(name="ray", **_get_storage_options(job.out), failure_config=failure_config),
     )
 
 
-def _storage(out: Path) -> dict[str, Any]:
-    """Where Ray Train keeps its own few files: in the folder of the run, through the same file system."""
+def _get_storage_options(out: Path) -> dict[str, Any]:
+    """Return the ``RunConfig`` arguments with which Ray Train keeps its own few files in the run's folder.
+
+    For a remote folder, Ray Train gets the same file system object that Faceloom uses.
+    """
     if not is_remote(out):
         return {"storage_path": str(out.absolute())}
-    system, path = file_system(str(out))
-    return {"storage_path": path, "storage_filesystem": PyFileSystem(FSSpecHandler(system))}
+    filesystem, path = file_system(str(out))
+    return {"storage_path": path, "storage_filesystem": PyFileSystem(FSSpecHandler(filesystem))}
 
 
 def _run_rank(config: dict[str, Any]) -> None:
-    """What each worker of Ray Train runs."""
+    """Train as one rank, in the launching process's working directory if this node has it. Each Ray worker runs this."""
     folder: Path = config["folder"]
     if folder.is_dir():
         os.chdir(folder)  # Ray Train has changed to a folder of its own
@@ -163,12 +198,16 @@ def _run_rank(config: dict[str, Any]) -> None:
     train(config["job"])
 
 
-def _raise_if_final(error: TrainingFailedError, last: bool) -> None:
-    """Raise the cause of ``error``, unless a restart may help."""
+def _raise_if_final(error: TrainingFailedError, is_last_attempt: bool) -> None:
+    """Raise the cause of a failed attempt, or return if a restart may help.
+
+    A rank's :class:`UserError` or :class:`CheckFailed` is raised again. Any other failure raises :class:`CheckFailed`
+    only on the last attempt.
+    """
     failures = error.worker_failures if isinstance(error, WorkerGroupError) else {}
     for failure in failures.values():
-        # The other ranks failed only because they lost this one.
+        # Such an error is the real cause. The other ranks failed only because they lost this one.
         if isinstance(failure, UserError | CheckFailed):
             raise failure from None
-    if last:
+    if is_last_attempt:
         raise CheckFailed(f"the run failed {RESTARTS + 1} times without a new checkpoint: {error}") from None

@@ -1,24 +1,32 @@
-"""Compares the drawings that a model was trained on with those that the code of SkyReels-A1's release would give it."""
+"""Check whether a model was trained on the same landmark drawings that SkyReels-A1's inference code would give it.
+
+*Drawings* are the images of facial landmarks that drive the model. The *release* is SkyReels-A1's published weights and
+inference code.
+"""
 
 from collections.abc import Mapping
 
 _RELEASE_DRAWING_SETTINGS = {"backend": "smirk", "style": "a1_3d", "layout": "ref1+48"}
-"""Their mode is ``relative``: a head that turns but stays in its place. Models trained in mode ``self`` know that, too."""
+"""How the release draws landmarks. Its mode is ``relative``, in which the head turns but stays in place. The mode is
+not compared, because models trained in the mode ``self`` can follow such drawings too.
+"""
 
 
 def drawings_note(drawings: Mapping[str, str]) -> str | None:
-    """What a model that is trained on ``drawings`` will do in the release's code; None if that code makes the same ones.
+    """Return a warning if SkyReels-A1's code draws landmarks differently from a model's training, and otherwise None.
 
-    ``drawings`` has the ``backend``, ``style`` and ``layout`` of the landmarks.
+    Args:
+        drawings: The ``backend``, ``style`` and ``layout`` of the landmarks in training.
     """
-    other = [
-        f"{name} {drawings[name]}, not {there}"
-        for name, there in _RELEASE_DRAWING_SETTINGS.items()
-        if drawings[name] != there
+    mismatches = [
+        f"{name} {drawings[name]}, not {release_value}"
+        for name, release_value in _RELEASE_DRAWING_SETTINGS.items()
+        if drawings[name] != release_value
     ]
-    if not other:
+    if not mismatches:
         return None
     return (
-        f"the code of SkyReels-A1 draws landmarks differently from this model's training ({'; '.join(other)}), so that its "
-        "videos will not follow the motion as they should; `faceloom animate` draws what the model was trained on"
+        f"the code of SkyReels-A1 draws landmarks differently from this model's training ({'; '.join(mismatches)}), "
+        "so that its videos will not follow the motion as they should; "
+        "`faceloom animate` draws what the model was trained on"
     )

@@ -1,4 +1,8 @@
-"""What the release's own inference loads beside the trained model: SigLIP, and a text encoder that it never uses."""
+"""Add to an exported model the other components that SkyReels-A1's inference code (the *release*) loads.
+
+These are SigLIP, which turns the face into the tokens that replace the text prompt, and a text encoder that the code
+never uses. A *tower* is one particular SigLIP vision model, identified by a hash of its weights.
+"""
 
 import json
 import shutil
@@ -21,25 +25,27 @@ from faceloom.training.networks.pretrained import CONFIG, find_part
 from faceloom.weights import hub
 
 SIGLIP = "siglip-so400m-patch14-384"
+"""The name of SigLIP's folder in an export."""
 _HUB_ID = f"google/{SIGLIP}"
-_SPECIAL = {"pad_token": "<pad>", "eos_token": "</s>", "unk_token": "<unk>"}
+_SPECIAL_TOKENS = {"pad_token": "<pad>", "eos_token": "</s>", "unk_token": "<unk>"}
 
 
 def write_text_parts(folder: AnyPath) -> dict[str, list[str]]:
-    """Write ``text_encoder/`` and ``tokenizer/``; returns their entries for ``model_index.json``.
+    """Write a placeholder ``text_encoder/`` and ``tokenizer/``, and return their entries for ``model_index.json``.
 
-    The release's pipeline cannot be loaded without them, although faces replace the text. So they are as small as can be.
+    SkyReels-A1's pipeline cannot be loaded without them. They are as small as possible, because faces replace the text.
     """
     folder = location(folder)
-    words = {word: number for number, word in enumerate(_SPECIAL.values())}
+    vocabulary = {token: token_id for token_id, token in enumerate(_SPECIAL_TOKENS.values())}
     sizes = {"d_model": 2, "d_kv": 1, "d_ff": 2, "num_layers": 1, "num_heads": 1}
-    T5EncoderModel(T5Config(vocab_size=len(words), **sizes)).save_pretrained(folder / "text_encoder")
-    tokenizer = Tokenizer(WordLevel(words, _SPECIAL["unk_token"]))
-    PreTrainedTokenizerFast(tokenizer_object=tokenizer, **_SPECIAL).save_pretrained(folder / "tokenizer")
-    # transformers 5 writes a name that the release's transformers 4 does not know, and would warn about.
-    settings = folder / "tokenizer" / "tokenizer_config.json"
-    named = json.loads(settings.read_text("utf-8")) | {"tokenizer_class": "PreTrainedTokenizerFast"}
-    settings.write_text(json.dumps(named, indent=2) + "\n", "utf-8")
+    T5EncoderModel(T5Config(vocab_size=len(vocabulary), **sizes)).save_pretrained(folder / "text_encoder")
+    tokenizer = Tokenizer(WordLevel(vocabulary, _SPECIAL_TOKENS["unk_token"]))
+    PreTrainedTokenizerFast(tokenizer_object=tokenizer, **_SPECIAL_TOKENS).save_pretrained(folder / "tokenizer")
+
+    # transformers 5 writes a class name that the release's transformers 4 does not know, and would warn about.
+    config_path = folder / "tokenizer" / "tokenizer_config.json"
+    tokenizer_config = json.loads(config_path.read_text("utf-8")) | {"tokenizer_class": "PreTrainedTokenizerFast"}
+    config_path.write_text(json.dumps(tokenizer_config, indent=2) + "\n", "utf-8")
     return {
         "text_encoder": ["transformers", "T5EncoderModel"],
         "tokenizer": ["transformers", "PreTrainedTokenizerFast"],
@@ -47,36 +53,47 @@ def write_text_parts(folder: AnyPath) -> dict[str, list[str]]:
 
 
 def copy_siglip(folder: AnyPath, init: str, others: Iterable[str] = ()) -> bool:
-    """Copy SigLIP into ``folder``: from beside the model ``init``, from ``others``, or from the Hugging Face cache.
+    """Copy the first complete SigLIP that is found into ``folder``, and return whether there was one.
 
-    ``others`` are folders of SigLIP. Returns False if none of these places has it whole.
+    Args:
+        init: The model that training started from. The search begins beside its transformer.
+        others: Folders of SigLIP models, which are tried next. The Hugging Face cache comes last.
     """
-    return _copy_first(location(folder), _list_places(init, map(Path, others)))
+    return _copy_first_complete(location(folder), _list_siglip_candidates(init, map(Path, others)))
 
 
 def _copy_tower(folder: Path, init: str, towers: Sequence[TowerIdentity]) -> bool:
-    """Like :func:`copy_siglip`, but only a SigLIP with the weights of one of ``towers``."""
-    places = _list_places(init, find_tower_folders(towers))
-    return _copy_first(folder, (place for place in places if is_tower_among(probe_tower(place), towers)))
+    """Copy a SigLIP that has the weights of one of ``towers`` into ``folder``, and return whether one was found.
+
+    The search covers the folder of the initial model ``init``, the towers' recorded locations and the Hugging Face cache.
+    """
+    candidates = _list_siglip_candidates(init, find_tower_folders(towers))
+    return _copy_first_complete(
+        folder, (candidate for candidate in candidates if is_tower_among(probe_tower(candidate), towers))
+    )
 
 
-def _list_places(init: str, others: Iterable[Path]) -> list[Path]:
+def _list_siglip_candidates(init: str, other_folders: Iterable[Path]) -> list[Path]:
+    """Return the folders that may hold SigLIP: those beside the model ``init``, the given ones, and the hub's cached
+    ones.
+    """
     transformer = find_part(init, "transformer")
-    beside = [] if transformer is None else sorted(transformer.parent.glob("siglip*"))
-    return [*beside, *others, *hub.snapshots(_HUB_ID)]
+    sibling_folders = [] if transformer is None else sorted(transformer.parent.glob("siglip*"))
+    return [*sibling_folders, *other_folders, *hub.snapshots(_HUB_ID)]
 
 
-def _copy_first(folder: Path, places: Iterable[Path]) -> bool:
-    for place in places:
-        # The cache lacks the second if only the network was ever loaded.
-        if all((place / name).is_file() for name in (CONFIG, "preprocessor_config.json")):
-            shutil.copytree(place, folder / SIGLIP, ignore=shutil.ignore_patterns(".*"))
+def _copy_first_complete(folder: Path, candidates: Iterable[Path]) -> bool:
+    """Copy the first candidate that has both of SigLIP's configuration files into ``folder``. Return False if none has."""
+    for candidate in candidates:
+        # The Hugging Face cache lacks the preprocessor's file if only the model itself was ever loaded.
+        if all((candidate / name).is_file() for name in (CONFIG, "preprocessor_config.json")):
+            shutil.copytree(candidate, folder / SIGLIP, ignore=shutil.ignore_patterns(".*"))
             return True
     return False
 
 
 def siglip_remedy(folder: AnyPath) -> str:
-    """What to do with an export in ``folder`` that lacks SigLIP."""
+    """Return a message that says how to download SigLIP into the export in ``folder``, which lacks it."""
     folder = location(folder)
     return (
         f"{SIGLIP}/ is not included, because it is not on this machine. The code of SkyReels-A1 needs it there: "
@@ -85,7 +102,11 @@ def siglip_remedy(folder: AnyPath) -> str:
 
 
 def _describe_tower_remedy(folder: Path, towers: Sequence[TowerIdentity]) -> str:
-    """Like :func:`siglip_remedy`, for a model that was trained with ``towers``, if these are known."""
+    """Return a message that says how to add the missing SigLIP to the export in ``folder``.
+
+    It gives a download command if the towers used in training are unknown or include the paper's. Otherwise it names
+    them.
+    """
     if not towers or is_tower_among(probe_tower(_HUB_ID), towers):
         return siglip_remedy(folder)
     return (

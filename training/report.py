@@ -1,4 +1,7 @@
-"""Combines the steps of all ranks for :mod:`faceloom.training.metrics`, and lets them agree when to stop and to save."""
+"""Aggregate the results of training steps over all ranks, and pass them to :mod:`faceloom.training.metrics`.
+
+The same all-reduce lets the ranks agree on when to stop and when to save a checkpoint. A *stage* is a phase of training.
+"""
 
 import math
 import time
@@ -15,83 +18,110 @@ from faceloom.training.stage import StepResult
 
 
 class Reporter:
-    """Reduces each step over the ranks. Reports after ``every`` steps or ``every_s`` seconds, and after the last step."""
+    """Reduces the results of each step over the ranks, and periodically reports them.
+
+    It reports every ``every`` steps of a stage, after ``every_s`` seconds without a report, and when the stage ends or
+    the run stops.
+    """
 
     def __init__(self, metrics: Metrics, every: int, world: World, every_s: float = math.inf) -> None:
         self.saving = False
-        """Whether any rank wanted to save after the last step."""
+        """Whether any rank asked for a checkpoint in the latest call of :meth:`step`."""
         self._metrics = metrics
         self._every = every
         self._every_s = every_s
         self._world = world
         self._began = time.monotonic()
+        """When the current report's interval began, on the monotonic clock. :meth:`paused` moves it forward."""
         self._waited_s = 0.0
         self._steps = 0
         self._sums = torch.zeros(4, dtype=torch.float64)
+        """The totals since the last report: loss, number of samples, mean loss weight, and fraction of weights above 1."""
         self._loss_max = 0.0
 
     @contextmanager
     def waiting(self) -> Iterator[None]:
-        """Counts the time spent inside as waiting for a batch."""
-        began = time.monotonic()
+        """Count the time spent in this context as waiting for a batch."""
+        start_time = time.monotonic()
         yield
-        self._waited_s += time.monotonic() - began
+        self._waited_s += time.monotonic() - start_time
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        """Excludes the time spent inside from the training speed, for validation and checkpoints."""
-        began = time.monotonic()
+        """Exclude the time spent in this context, as for validation and checkpoints, from the training speed."""
+        start_time = time.monotonic()
         yield
-        self._began += time.monotonic() - began
+        self._began += time.monotonic() - start_time
 
     def step(
         self, position: Position, result: StepResult, damaged: int, stop: bool, last: bool, save: bool = False
     ) -> bool:
-        """Add the step that led to ``position``. Returns whether any rank was asked to stop. A collective call.
+        """Add the results of one step, and report if that is due. All ranks must call this together.
 
-        ``damaged`` is the number of samples that this rank has replaced so far, ``last`` whether the stage ends here, and
-        ``save`` whether this rank wants a checkpoint; :attr:`saving` then has the answer of all.
+        Args:
+            position: The run's position after the step.
+            damaged: The number of unreadable samples that this rank has replaced so far.
+            stop: Whether this rank was asked to stop.
+            last: Whether this step ends the stage.
+            save: Whether this rank wants a checkpoint. :attr:`saving` then says whether any rank does.
+
+        Returns:
+            Whether any rank was asked to stop.
         """
-        count = len(result.losses)
-        mine = [sum(result.losses), count, result.mean_weight * count, result.above_1 * count, damaged]
-        wishes = [stop, save, time.monotonic() - self._began >= self._every_s]
-        sums = torch.tensor([*mine, *wishes], dtype=torch.float64, device=self._world.device)
+        # One all-reduce carries both the statistics and the flags. The sum of a flag is non-zero if any rank has set
+        # it.
+        num_samples = len(result.losses)
+        local_sums = [
+            sum(result.losses),
+            num_samples,
+            result.mean_weight * num_samples,
+            result.above_1 * num_samples,
+            damaged,
+        ]
+        local_flags = [stop, save, time.monotonic() - self._began >= self._every_s]
+        sums = torch.tensor([*local_sums, *local_flags], dtype=torch.float64, device=self._world.device)
         dist.all_reduce(sums)
         sums = sums.cpu()
+
         self._sums += sums[:4]
         self._steps += 1
-        self._loss_max = max(self._loss_max, sum(result.losses) / count)
-        stopping, self.saving, late = map(bool, sums[5:])
-        if last or stopping or late or position.stage_step % self._every == 0:
+        self._loss_max = max(self._loss_max, sum(result.losses) / num_samples)
+        should_stop, self.saving, is_report_due = map(bool, sums[5:])
+        if last or should_stop or is_report_due or position.stage_step % self._every == 0:
             self._report(position, result, int(sums[4]))
-        return stopping
+        return should_stop
 
-    def _report(self, position: Position, result: StepResult, damaged: int) -> None:
+    def _report(self, position: Position, result: StepResult, num_damaged: int) -> None:
+        """Log the statistics since the last report, and reset them. All ranks must call this together."""
         seconds = time.monotonic() - self._began
-        most = torch.tensor(
+        maxima = torch.tensor(
             [self._loss_max, self._waited_s, seconds, *peak_memory_gib(self._world.device)],
             dtype=torch.float64,
             device=self._world.device,
         )
-        dist.all_reduce(most, dist.ReduceOp.MAX)
-        loss_max, waited_s, longest_s, memory, reserved = most.tolist()
-        loss, samples, weight, above_1 = self._sums.tolist()
+        dist.all_reduce(maxima, dist.ReduceOp.MAX)
+        loss_max, waited_s, longest_s, memory_gib, reserved_gib = maxima.tolist()
+        loss_sum, num_samples, weight_sum, above_1_sum = self._sums.tolist()
+
         interval = Interval(
             steps=self._steps,
-            loss=loss / samples,
+            loss=loss_sum / num_samples,
             loss_max=loss_max,
             grad_norm=result.grad_norm,
             lr=result.lr,
-            samples=int(samples),
+            samples=int(num_samples),
             seconds=longest_s,
             data_wait_s=waited_s,
-            memory_gib=memory,
-            memory_reserved_gib=reserved,
-            damaged=damaged,
+            memory_gib=memory_gib,
+            memory_reserved_gib=reserved_gib,
+            damaged=num_damaged,
         )
         self._metrics.log(
-            position.step, interval, {"weight/mean": weight / samples, "weight/above_1": above_1 / samples}
+            position.step,
+            interval,
+            {"weight/mean": weight_sum / num_samples, "weight/above_1": above_1_sum / num_samples},
         )
+
         self._began = time.monotonic()
         self._waited_s = 0.0
         self._steps = 0

@@ -1,7 +1,19 @@
-"""A training run from its configuration to its last checkpoint, as every rank carries it out.
+"""Carry out a training run on one rank, from its configuration to its last checkpoint.
 
-Each stage starts from the checkpoint that ends the stage before it. An uninterrupted run and a resumed one thus follow the
-same path.
+A run is a sequence of *stages*, each with its own trained parameters, optimizer and parallel strategy. Each stage
+builds its model anew and loads the checkpoint that ended the stage before it. An uninterrupted run and a resumed one
+thus follow the same path.
+
+Terms used here:
+
+- The *data plan* is the deterministic order of the samples, and its *digest* is a hash that identifies it.
+- The run's *record* is its ``run.json``. A checkpoint's *facts* are its JSON metadata.
+- *Held-out* clips are the validation data. A *split* takes them from a training dataset. *Left-out* samples are stored
+  but skipped.
+- *Drawings* are images of facial landmarks, which the model's *guider* encodes. A *tower* is the SigLIP model that made
+  the face tokens.
+- A *rehearsal* is a trial run with two steps per stage. The *preview* is a small model for CPUs.
+- All ranks must make a *collective call* together.
 """
 
 import gc
@@ -88,100 +100,134 @@ from faceloom.training.validation import Validation
 
 logger = logging.getLogger(__name__)
 
-_VALIDATING_S = 7200.0
+_VALIDATION_TIMEOUT_S = 7200.0
 """Seconds that a rank may spend on a validation before the run is ended."""
 
-_OTHER_SAMPLES = "finds other samples in --data than rank 0; give all nodes the same settings and the whole dataset"
-_UNCHECKED = (
+_SAMPLE_MISMATCH_MESSAGE = (
+    "finds other samples in --data than rank 0; give all nodes the same settings and the whole dataset"
+)
+_NO_VALIDATION_NOTE = (
     "note: this run is unchecked: nothing tells whether the model learns to use its inputs; to validate, start a run with "
     "--hold-out-people 0.1"
 )
 
 
 def train(job: Job) -> bool:
-    """Train together with all other ranks. Returns whether the run is complete; False means that a signal stopped it.
+    """Run the training job together with all other ranks.
 
-    Raises :class:`UserError` for bad input, or if a signal ends the wait for room, and :class:`CheckFailed` if the
-    gradients are not finite in too many consecutive steps.
+    Returns:
+        True if the run is complete, or False if a signal stopped it.
+
+    Raises:
+        UserError: For bad input, if the GPU runs out of memory, or if a signal ends the wait for disk space.
+        CheckFailed: If the gradients are not finite in too many consecutive steps.
     """
     world = start(job.config.parallel)
     with ExitStack() as cleanup:
         cleanup.callback(finish)
-        state = RunStateWriter(job.out, leads=world.first)
-        if job._launcher is None:  # on Ray, the driver knows whether a failure is final
-            cleanup.enter_context(state.recording(job.resume))
+        state_writer = RunStateWriter(job.out, leads=world.first)
+        # On Ray, the launching process records the run's state instead, because it knows whether a failure is final.
+        if job._launcher is None:
+            cleanup.enter_context(state_writer.recording(job.resume))
         if world.device.type == "cpu" and job.config.model.init != "scratch" and (fault := gpu_fault()):
             raise UserError(f"{fault}; or, to train on CPUs anyway, set CUDA_VISIBLE_DEVICES=''")
-        check_batch(job.config, world.world)  # before a rehearsal shortens it
+        check_batch(job.config, world.world)  # Check the real batch size, before a rehearsal reduces it.
         if world.device.type == "cpu" and world.rank == 0:
             warn_if_large_for_cpu(job.config)
         if job.rehearsal:
             job = _rehearsal.shorten_job(job, world.world)
             run_on_rank_zero(world, partial(_rehearsal.clear_rehearsal, job.out))
         check_ranks(job, world, cleanup)
-        run = _Run(_fit_to_gpus(job, world), world, state.record_failure)
-        state.renew()  # a new run has its folder only now
+
+        run = _TrainingRun(_fit_to_gpus(job, world), world, state_writer.record_failure)
+        state_writer.renew()  # Write the state again, because a new run's folder has only just been created.
         return run.run_stages()
 
 
-class _Run:
-    """One rank of a run."""
+class _TrainingRun:
+    """One rank's part in a training run.
+
+    The constructor checks the settings and the data, and claims the run's folder. It is a collective call.
+
+    Args:
+        on_hang: Called with a description of the hang just before the heartbeat watchdog ends the process.
+    """
 
     def __init__(self, job: Job, world: World, on_hang: Callable[[str], None]) -> None:
         self._on_hang = on_hang
+
+        # Decide on the validation split, and keep the settings with which a resumed run began.
         self._split = split = run_on_rank_zero(world, partial(resolve_run_split, job))
         self._job = job = replace(job, held_out=job.data[split.dataset]) if split else job
-        weight = run_on_rank_zero(world, partial(resolve_loss_weight, job))
+        weight_config = run_on_rank_zero(world, partial(resolve_loss_weight, job))
         record = run_on_rank_zero(world, partial(find_run_record, job.out)) if job.resume else {}
-        parallel = restore_activation_settings(job.config.parallel, record)
-        self._config = job.config.model_copy(update={"weight": weight, "parallel": parallel})
+        parallel_config = restore_activation_settings(job.config.parallel, record)
+        self._config = job.config.model_copy(update={"weight": weight_config, "parallel": parallel_config})
         self._world = world
         self._launcher = job._launcher or detect_launcher(world.world)
-        # One rank decides, since a reviewer may drop a clip while the ranks start.
+
+        # Rank 0 decides for all which samples are left out, because a reviewer may drop a clip while the ranks start.
         self._left_out = run_on_rank_zero(world, partial(LeftOutSamples.from_job, job))
-        if drawn := split.drawn if split else None:
-            self._left_out = replace(self._left_out, data=drawn.data, held_out=drawn.held_out)
-        self._begun = run_on_rank_zero(world, partial(_find_begun_order, job))
+        if new_split := split.drawn if split else None:
+            self._left_out = replace(self._left_out, data=new_split.data, held_out=new_split.held_out)
+
+        # Check all stages, and that every rank sees the same samples.
+        self._resumed_digest = run_on_rank_zero(world, partial(_read_resumed_digest, job))
         self._base = run_on_all_ranks(world, partial(find_base_model, job.config)) if job.config.lora.rank else None
+        """The folder of the base model if the run trains a LoRA adapter, and otherwise None."""
         self._checkpoint_bytes: list[int] = []
         data = run_on_all_ranks(world, self._check_stages)
-        is_same = run_on_rank_zero(world, lambda: data.plan.digest) == data.plan.digest
-        raise_on_all_ranks(world, None if is_same else _OTHER_SAMPLES)
+        has_same_plan = run_on_rank_zero(world, lambda: data.plan.digest) == data.plan.digest
+        raise_on_all_ranks(world, None if has_same_plan else _SAMPLE_MISMATCH_MESSAGE)
         self._config = self._config.model_copy(update={"data": data.recipe.data})
         self._digest = data.plan.digest
         self._drawings = data.drawings
         self._tokens = run_on_rank_zero(world, partial(check_towers, job))
+        """The SigLIP models that made the data's face tokens, with notes on any mismatch."""
+
+        # Claim the run's folder, and record which datasets the run uses.
         self._course = run_on_rank_zero(world, lambda: claim_run_folder(job, self._build_record(), data.plan))
+        """The checkpoint of another run to start from, if any, and notes on the start and on changed stages."""
         run_on_rank_zero(world, partial(record_run, job.out, job.data, is_new=job.rehearsal or not job.resume))
-        self._split_notes = drawn.notes if drawn else ()
-        if drawn and job.held_out and not job.rehearsal:
-            self._split_notes += run_on_rank_zero(world, partial(drawn.split.store, job.held_out, "train"))
-        copies = partial(shared_cache, job.config.data.cache, job.config.data.cache_mib)
-        self._checkpoints = Checkpoints(job.out / CHECKPOINTS, job.config.checkpoint, copies)
+        self._split_notes = new_split.notes if new_split else ()
+        if new_split and job.held_out and not job.rehearsal:
+            self._split_notes += run_on_rank_zero(world, partial(new_split.split.store, job.held_out, "train"))
+        get_cache = partial(shared_cache, job.config.data.cache, job.config.data.cache_mib)
+        self._checkpoints = Checkpoints(job.out / CHECKPOINTS, job.config.checkpoint, get_cache)
         self._sharding_note = _describe_sharding(job.config, world)
-        self._upload: Callable[[], None] = lambda: None
+        self._upload_metrics: Callable[[], None] = lambda: None
 
     def run_stages(self) -> bool:
-        """Train the remaining stages. Returns whether the run is complete."""
-        if not self._world.first:  # which alone writes files that grow
+        """Train the remaining stages. Return True if the run is complete, or False if a signal stopped it."""
+        # Only rank 0 writes the metrics, which need a local folder and periodic uploads if the run's folder is remote.
+        if not self._world.first:
             return self._train(self._job.out)
-        with growing_files(self._job.out, CONTINUED) as (folder, self._upload):
+        with growing_files(self._job.out, CONTINUED) as (folder, self._upload_metrics):
             return self._train(folder)
 
-    def _train(self, folder: Path) -> bool:
+    def _train(self, metrics_folder: Path) -> bool:
+        """Resume from the latest checkpoint, print the run's notes, and train stage after stage.
+
+        Args:
+            metrics_folder: Where metrics are written. On rank 0, it is a local folder if the run's own is remote.
+
+        Returns:
+            True if the run is complete, or False if a signal stopped it.
+        """
         config = self._config
         world = self._world
         out = self._job.out
-        steps = sum(stage.steps for stage in config.stages)
+        total_steps = sum(stage.steps for stage in config.stages)
         checkpoint = self._checkpoints.find_resumable() or self._course.start
         position = Position() if checkpoint is None else Position.of(checkpoint.facts)
         check_disk_space(self._checkpoints, config, self._checkpoint_bytes, position, world)
+
         metrics = Metrics(
             config.metrics,
-            folder,
+            metrics_folder,
             rank=world.rank,
             world=world.world,
-            peak=peak_flops(_device_name(world), config.dtype),
+            peak=peak_flops(_get_device_name(world), config.dtype),
             resumed_at=position.step,
             run_config=config.model_dump(mode="json"),
         )
@@ -196,35 +242,39 @@ class _Run:
                 metrics.say(f"note: {PREVIEW_NOTE}")
             for line in self._split_notes:
                 metrics.say(line)
-            if world.rank == 0 and position.step < steps:
+            if world.rank == 0 and position.step < total_steps:
                 for note in _list_lineage_notes(out, self._job.data, self._job.held_out):
                     metrics.say(note)
-            if self._job.held_out is None and position.step < steps:
-                metrics.say(_UNCHECKED)
-            if self._job.held_out is not None and config.validation.videos and position.step < steps:
+            if self._job.held_out is None and position.step < total_steps:
+                metrics.say(_NO_VALIDATION_NOTE)
+            if self._job.held_out is not None and config.validation.videos and position.step < total_steps:
                 metrics.say(f"validation videos: {out / 'validation'}")
-            if self._left_out.note is not None and position.step < steps:
+            if self._left_out.note is not None and position.step < total_steps:
                 metrics.say(self._left_out.note)
-            if config.weight.variant != self._job.config.weight.variant and position.step < steps:
+            if config.weight.variant != self._job.config.weight.variant and position.step < total_steps:
                 metrics.say(f"note: this run keeps weight.variant={config.weight.variant}, with which it began")
-            is_new = checkpoint is self._course.start
-            drawings = self._describe_drawings() if is_new else ()
-            for note in filter(None, [*self._course.notes, *self._tokens.notes, self._sharding_note, *drawings]):
+            is_fresh_start = checkpoint is self._course.start
+            drawing_notes = self._describe_drawings() if is_fresh_start else ()
+            for note in filter(None, [*self._course.notes, *self._tokens.notes, self._sharding_note, *drawing_notes]):
                 metrics.say(f"note: {note}")
-            if position.step == steps:
-                metrics.say(f"nothing to do: all {steps} steps of {out} are done")
-            while position.step < steps:
+            if position.step == total_steps:
+                metrics.say(f"nothing to do: all {total_steps} steps of {out} are done")
+
+            # Each pass trains one stage. In a rehearsal it takes only one step, so that resuming is tested too.
+            while position.step < total_steps:
                 if position.stage_step == config.stages[position.stage].steps:
                     position = position.next_stage()
-                position, stopped = self._take_stage(position, checkpoint, metrics, heartbeat, stop)
-                # A model is in reference cycles, and would share the GPU with the next one until Python collects them.
+                position, was_stopped = self._train_stage(position, checkpoint, metrics, heartbeat, stop)
+                # The old model has reference cycles, and would share the GPU with the next one until Python collects
+                # them.
                 gc.collect()
-                if stopped and position.step < steps:
+                if was_stopped and position.step < total_steps:
                     metrics.say(f"stopped by a signal after step {position.step}; {self._describe_resume()}")
                     return False
                 checkpoint = self._checkpoints.latest()
                 if checkpoint is None or checkpoint.step != position.step:
                     raise UserError(f"the checkpoint of step {position.step} is damaged; {self._describe_resume()}")
+
             if self._job.rehearsal:
                 dist.barrier()
                 run_on_rank_zero(world, partial(remove_folder, out / CHECKPOINTS))
@@ -234,95 +284,114 @@ class _Run:
         return True
 
     def _describe_resume(self) -> str:
+        """Return the end of a message that tells the user how to continue an interrupted run."""
         if self._job.rehearsal:
             return "rehearse again"
         return f"continue with: {suggest_resume(self._job.out, launcher=self._launcher)}"
 
     def _describe_drawings(self) -> list[str | None]:
+        """Return notes on how the run's landmark drawings differ from what an adapter's base or SkyReels-A1's code
+        expects.
+
+        An entry is None if its check found nothing.
+        """
         drawings = {**self._drawings, "layout": self._config.data.layout}
         if self._base is not None:
             return [describe_drawing_mismatch(self._base, drawings), describe_mode_problem(drawings["mode"])]
         return [drawings_note(drawings)] if self._config.codec.codec == "vae" else []
 
-    def _take_stage(
+    def _train_stage(
         self, position: Position, checkpoint: Checkpoint | None, metrics: Metrics, heartbeat: Heartbeat, stop: Stop
     ) -> tuple[Position, bool]:
-        """Train to the end of the stage of ``position``, or until a signal. Returns the new position and whether one came."""
+        """Build the current stage, and train it until it ends or a signal arrives. A rehearsal takes only one step.
+
+        Args:
+            checkpoint: The checkpoint to load first, or None to start from the initial weights.
+
+        Returns:
+            The new position, and whether a signal has asked the run to stop.
+        """
         config = self._config
         world = self._world
-        at = config.stages[position.stage]
-        heartbeat.begin(position.step, f"building stage {at.name}")
-        data = self._stage_data(position.stage)
+        stage_config = config.stages[position.stage]
+        heartbeat.begin(position.step, f"building stage {stage_config.name}")
+        data = self._open_stage_data(position.stage)
         if checkpoint is not None and position.consumed:
             resume(checkpoint.facts["data"], data.plan)
-        schedule = load_schedule_config(config.model)
-        choice = choose_activations(config, position.stage, world)
-        stage = self._build_stage(position, data, schedule, metrics, choice)
+
+        schedule_config = load_schedule_config(config.model)
+        activation_choice = choose_activations(config, position.stage, world)
+        stage = self._build_stage(position, data, schedule_config, metrics, activation_choice)
         if checkpoint is not None:
             stage.load(self._checkpoints, checkpoint)
-        validator = self._validator(stage, data, schedule, metrics, heartbeat)
-        validated = list_validation_steps(config.validation, at, position.step - position.stage_step)
+        validate = self._make_validator(stage, data, schedule_config, metrics, heartbeat)
+        validation_steps = list_validation_steps(config.validation, stage_config, position.step - position.stage_step)
         reporter = Reporter(metrics, config.metrics.every, world, config.metrics.every_s)
         saver = CheckpointSaver(self._checkpoints, world, heartbeat, stop, waits=not self._job.rehearsal)
+
         with data.batches(config.batch.micro, world.rank, world.world, position.consumed) as batches:
             with reporter.paused():
                 if position.step == 0:
-                    validator(position)
-            stopping = False
-            until = position.stage_step + 1 if self._job.rehearsal else at.steps
-            while position.stage_step < until and not stopping:
-                watched = self._iter_timed_batches(batches, reporter, metrics, heartbeat, position.step)
-                with self._telling_remedy(position.stage, choice):
-                    result = stage.step(watched, position.stage_step)
+                    validate(position)
+
+            should_stop = False
+            stop_step = position.stage_step + 1 if self._job.rehearsal else stage_config.steps
+            while position.stage_step < stop_step and not should_stop:
+                timed_batches = self._iter_timed_batches(batches, reporter, metrics, heartbeat, position.step)
+                with self._explain_out_of_memory(position.stage, activation_choice):
+                    result = stage.step(timed_batches, position.stage_step)
                 position = position.after_step(config.batch.size)
-                last = position.stage_step == at.steps
-                overdue = self._checkpoints.overdue()
-                stopping = reporter.step(position, result, batches.replaced, stop.requested, last, overdue)
+                is_stage_end = position.stage_step == stage_config.steps
+                is_save_overdue = self._checkpoints.overdue()
+                should_stop = reporter.step(
+                    position, result, batches.replaced, stop.requested, is_stage_end, is_save_overdue
+                )
                 with reporter.paused():
-                    due = position.stage_step == until or self._checkpoints.due(position.step)
-                    if due or stopping or reporter.saving:
+                    is_save_due = position.stage_step == stop_step or self._checkpoints.due(position.step)
+                    if is_save_due or should_stop or reporter.saving:
                         heartbeat.beat(position.step, "uploading metrics", _SAVE_TIMEOUT_S)
                         facts = {
                             **position.facts(),
-                            "data": _data_state(data, position),
+                            "data": _make_loader_state(data, position),
                             "ema_updates": stage.ema_updates,
-                            **({} if due else {INTERIM: True}),
+                            **({} if is_save_due else {INTERIM: True}),
                         }
-                        # Whoever resumes from a checkpoint must find the metrics of the steps before it.
-                        self._upload()
+                        # Upload the metrics first, because a run that resumes from this checkpoint must find those of
+                        # the steps before it.
+                        self._upload_metrics()
                         release_memory(world.device)
-                        is_last = stopping or position.stage_step == until
-                        stopping |= saver.save(position.step, stage.state(), facts, is_last)
+                        is_last_save = should_stop or position.stage_step == stop_step
+                        should_stop |= saver.save(position.step, stage.state(), facts, is_last_save)
                     self._checkpoints.poll()
-                    if not stopping and position.stage_step in validated:
-                        validator(position)
-        return position, stopping
+                    if not should_stop and position.stage_step in validation_steps:
+                        validate(position)
+        return position, should_stop
 
     @contextmanager
-    def _telling_remedy(self, number: int, choice: ActivationChoice | None) -> Iterator[None]:
-        """If the GPU runs out of memory in stage ``number``, raise :class:`UserError` with the command that needs less."""
+    def _explain_out_of_memory(self, stage_index: int, activation_choice: ActivationChoice | None) -> Iterator[None]:
+        """Turn a GPU out-of-memory error in this context into a :class:`UserError` that says how to use less memory."""
         try:
             yield
         except RuntimeError as error:
             if not is_gpu_full(error):
                 raise
-            where = f"{socket.gethostname()} (rank {self._world.rank})"
-            told = f"the GPU of {where} ran out of memory in stage {self._config.stages[number].name}"
-            less = suggest_memory_override(self._config, number, choice)
-            if less is None:
+            rank_label = f"{socket.gethostname()} (rank {self._world.rank})"
+            problem = f"the GPU of {rank_label} ran out of memory in stage {self._config.stages[stage_index].name}"
+            override = suggest_memory_override(self._config, stage_index, activation_choice)
+            if override is None:
                 remedy = "it keeps no activations, so end other programs on the GPU, or use larger GPUs"
             elif self._job.rehearsal:
-                remedy = f"add --set {less} to the rehearsal and to the run"
+                remedy = f"add --set {override} to the rehearsal and to the run"
             else:
-                remedy = f"resume with less: {suggest_resume(self._job.out, less, launcher=self._launcher)}"
-            raise UserError(f"{told}; {remedy}") from error
+                remedy = f"resume with less: {suggest_resume(self._job.out, override, launcher=self._launcher)}"
+            raise UserError(f"{problem}; {remedy}") from error
 
     def _iter_timed_batches(
         self, batches: Batches, reporter: Reporter, metrics: Metrics, heartbeat: Heartbeat, step: int
     ) -> Iterator[Prepared]:
-        """Yields the ``batches`` of a step, measures how long each one is waited for, and reports progress."""
-        for samples in itertools.count(0, self._config.batch.micro * self._world.world):
-            metrics.advance(step, samples, self._config.batch.size)
+        """Yield the micro-batches of one step, while timing the wait for each and reporting progress."""
+        for num_done_samples in itertools.count(0, self._config.batch.micro * self._world.world):
+            metrics.advance(step, num_done_samples, self._config.batch.size)
             heartbeat.beat(step, "waiting for data")
             with reporter.waiting():
                 batch = next(batches)
@@ -333,93 +402,145 @@ class _Run:
         self,
         position: Position,
         data: TrainingData,
-        schedule: Mapping[str, Any],
+        schedule_config: Mapping[str, Any],
         metrics: Metrics,
-        choice: ActivationChoice | None,
+        activation_choice: ActivationChoice | None,
     ) -> Stage:
+        """Build the model and the optimizer of the current stage, and begin the stage in the metrics.
+
+        Args:
+            activation_choice: The activations that fit into GPU memory, or None to follow the configuration.
+        """
         config = self._config
         world = self._world
-        at = config.stages[position.stage]
+        stage_config = config.stages[position.stage]
         model = self._build_model(position.stage, data.sample_grid)
-        flops = _count_model_flops(model, config.data.shrink, guided=at.landmarks == "rendered")
+        flops = _count_model_flops(model, config.data.shrink, guided=stage_config.landmarks == "rendered")
         metrics.begin_stage(
-            at.name, position.step - position.stage_step, at.steps, flops.training(at.trains), flops.tokens
+            stage_config.name,
+            position.step - position.stage_step,
+            stage_config.steps,
+            flops.training(stage_config.trains),
+            flops.tokens,
         )
+
+        # The reference image needs an encoder if it is noised, or is not the frame whose latents the dataset stores.
         encoder = None
         if config.reference.noise or config.reference.frame != "stored":
             encoder = PictureEncoder(config.codec).to(world.device)
-        kept = None if choice is None else choice.planned.kept
-        return Stage(config, position.stage, model, NoiseSchedule(schedule, world.device), encoder, world, kept)
+        kept_activations = None if activation_choice is None else activation_choice.planned.kept
+        return Stage(
+            config,
+            position.stage,
+            model,
+            NoiseSchedule(schedule_config, world.device),
+            encoder,
+            world,
+            kept_activations,
+        )
 
-    def _validator(
-        self, stage: Stage, data: TrainingData, schedule: Mapping[str, Any], metrics: Metrics, heartbeat: Heartbeat
+    def _make_validator(
+        self,
+        stage: Stage,
+        data: TrainingData,
+        schedule_config: Mapping[str, Any],
+        metrics: Metrics,
+        heartbeat: Heartbeat,
     ) -> Callable[[Position], None]:
-        """Returns a function that validates the model of ``stage``, or does nothing if there are no held-out clips."""
+        """Return a function that validates the stage's model and logs the results, or does nothing without held-out
+        clips.
+
+        The function also warns if the model makes no use of an input that the stage should have taught it.
+        """
         if self._job.held_out is None:
             return lambda _: None
         config = self._config.validation
         root = self._job.held_out
         guard = ValidationGuard(self._world, strict=self._job.rehearsal)
-        taught = list_trained_inputs(stage.config, stage.trained)
-        opened: tuple[Validation, dict[int, int]] | None = None
+        trained_inputs = list_trained_inputs(stage.config, stage.trained)
+        cached_validation: tuple[Validation, dict[int, int]] | None = None
 
         def open_clips() -> tuple[Validation, dict[int, int]]:
+            """Open the held-out clips, and map the index of each validated clip to a clip of another person, if it has
+            one.
+            """
             held_out = (ShuffledHeldOut if self._split else HeldOut)(root, data.recipe, self._left_out.held_out)
-            found = pair_with_other_people(root, held_out, config.samples) if self._world.first else {}
+            local_pairs = pair_with_other_people(root, held_out, config.samples) if self._world.first else {}
             guard.sync_failures()
-            strangers = run_on_rank_zero(self._world, lambda: found)
-            if "face" in taught and not strangers:
+            other_person_clips = run_on_rank_zero(self._world, lambda: local_pairs)
+            if "face" in trained_inputs and not other_person_clips:
                 metrics.say("note: the held-out data seems to show one person, so the use of face tokens is unchecked")
-            return Validation(config, held_out, schedule, self._world, stage.dtype, self._job.out, guard), strangers
+            return Validation(
+                config, held_out, schedule_config, self._world, stage.dtype, self._job.out, guard
+            ), other_person_clips
 
         def validate(position: Position) -> None:
-            nonlocal opened
-            heartbeat.beat(position.step, "validating", _VALIDATING_S)
-            if not (opened := opened or guard.attempt(f"the validation of step {position.step}", open_clips)):
+            """Validate the model, with its averaged weights if it has any. The clips are opened on first use."""
+            nonlocal cached_validation
+            heartbeat.beat(position.step, "validating", _VALIDATION_TIMEOUT_S)
+            if not (
+                cached_validation := cached_validation
+                or guard.attempt(f"the validation of step {position.step}", open_clips)
+            ):
                 return
-            validation, strangers = opened
-            average = nullcontext() if stage.ema is None else stage.ema.swapped(stage.model)
+            validation, other_person_clips = cached_validation
+            averaged_weights = nullcontext() if stage.ema is None else stage.ema.swapped(stage.model)
             release_memory(self._world.device)
-            with average:
-                values = validation._measure_all(stage.model, position.step, strangers)
+            with averaged_weights:
+                values = validation._measure_all(stage.model, position.step, other_person_clips)
             release_memory(self._world.device)
             metrics.log_validation(position.step, values)
             if position.stage_step >= find_first_verdict_step(stage.config) and not self._job.rehearsal:
-                when = f"after {position.stage_step} of {stage.config.steps} steps of stage {stage.config.name}"
-                for sentence in describe_unused_inputs(values, taught, position.stage_step == stage.config.steps):
-                    metrics.say(f"warning: {when}, {sentence}")
+                progress_phrase = (
+                    f"after {position.stage_step} of {stage.config.steps} steps of stage {stage.config.name}"
+                )
+                for sentence in describe_unused_inputs(
+                    values, trained_inputs, position.stage_step == stage.config.steps
+                ):
+                    metrics.say(f"warning: {progress_phrase}, {sentence}")
 
         return validate
 
     def _check_stages(self) -> TrainingData:
-        """Refuse settings that do not fit any one stage before the run's folder is created, not days later at that stage.
+        """Check the settings of every stage, so that a mistake is found before the run starts, and not days later.
 
-        Returns the data of the last stage. Their plan, their layout and their drawings are the same for all stages.
+        This also records the size of each stage's checkpoints, and downloads the initial model if necessary.
+
+        Returns:
+            The data of the last stage. Its plan, its frame layout and its drawing settings are the same in all stages.
         """
-        for number, stage in enumerate(self._config.stages):
-            data = self._stage_data(number)
-            if self._job.held_out is not None and self._begun is None:  # a begun run goes on without validation
+        for stage_index, stage in enumerate(self._config.stages):
+            data = self._open_stage_data(stage_index)
+            # Only a new run checks its held-out data here. A resumed run continues even if it cannot validate.
+            if self._job.held_out is not None and self._resumed_digest is None:
                 HeldOut(self._job.held_out, data.recipe, self._left_out.held_out)
-            model = self._build_model(number, data.sample_grid, "meta")
-            self._checkpoint_bytes.append(count_checkpoint_bytes(self._config, number, model))
-            names = [name for name, _ in model.named_parameters()]
-            check_patterns(stage, names)
+            model = self._build_model(stage_index, data.sample_grid, "meta")
+            self._checkpoint_bytes.append(count_checkpoint_bytes(self._config, stage_index, model))
+            parameter_names = [name for name, _ in model.named_parameters()]
+            check_patterns(stage, parameter_names)
             if self._config.lora.rank:
-                check_trainable(stage, names)
-        fetch_pipeline(self._config.model.init, "model.init")  # last, so that a mistake costs no download
+                check_trainable(stage, parameter_names)
+        # Download last, so that a mistake in the settings costs no download.
+        fetch_pipeline(self._config.model.init, "model.init")
         load_schedule_config(self._config.model)
         return data
 
-    def _build_model(self, stage: int, grid: tuple[int, int], device: Literal["cpu", "meta"] = "cpu") -> PortraitModel:
-        """The model of ``stage``; it has a landmark guider if this stage or an earlier one renders landmarks."""
+    def _build_model(
+        self, stage_index: int, grid: tuple[int, int], device: Literal["cpu", "meta"] = "cpu"
+    ) -> PortraitModel:
+        """Build a stage's model with its initial weights and any LoRA adapter, for latents of size ``grid`` (h, w).
+
+        The model has a landmark guider if this stage or an earlier one draws its landmarks during training.
+        """
         config = self._config
-        guider = any(each.landmarks == "rendered" for each in config.stages[: stage + 1])
-        model = build_model(config.model, config.codec, grid, guider=guider, device=device)
+        has_guider = any(stage.landmarks == "rendered" for stage in config.stages[: stage_index + 1])
+        model = build_model(config.model, config.codec, grid, guider=has_guider, device=device)
         return add_adapter(model, config.lora, config.model.seed)
 
-    def _stage_data(self, number: int) -> TrainingData:
+    def _open_stage_data(self, stage_index: int) -> TrainingData:
+        """Open the training datasets with one stage's settings for landmarks and dropout."""
         config = self._config
-        stage = self._config.stages[number]
+        stage = self._config.stages[stage_index]
         recipe = Recipe(
             data=config.data,
             codec=config.codec,
@@ -431,17 +552,19 @@ class _Run:
             seed=config.seed,
         )
         data = TrainingData(self._job.data, recipe, self._left_out.data)
-        data.plan._adopt_window_mode(self._begun)
+
+        # The plan has two ways of shuffling, and a resumed run must keep the one with which it began.
+        data.plan._adopt_window_mode(self._resumed_digest)
         return data
 
     def _build_record(self) -> dict[str, Any]:
-        """The record that :func:`faceloom.training.run_folder.claim` takes."""
+        """Return the contents of ``run.json``, in the form that :func:`faceloom.training.run_folder.claim` takes."""
         job = self._job
         config = self._config
-        base = {} if self._base is None else {BASE: hash_base_model(self._base)}
+        base_entry = {} if self._base is None else {BASE: hash_base_model(self._base)}
         return {
             "config": config.model_dump(mode="json"),
-            "deciding": {**config.deciding, "samples": self._digest, **base},
+            "deciding": {**config.deciding, "samples": self._digest, **base_entry},
             "drawings": self._drawings,
             **serialise_towers(self._tokens.towers),
             LAUNCHER_KEY: asdict(self._launcher),
@@ -454,52 +577,56 @@ class _Run:
 
 
 def _fit_to_gpus(job: Job, world: World) -> Job:
-    """``job`` in a precision that suits the GPUs of all ranks, once its stages are checked. A collective call."""
-    found: list[Any] = [None] * world.world
-    dist.all_gather_object(found, _read_gpu_spec(world.device))
-    card = find_limiting_gpu(found)
-    chosen = run_on_rank_zero(world, partial(resolve_train_config, job, card))
-    # Ranks may differ in other settings, such as the folder of their cache.
-    codec = job.config.codec.model_copy(update={"dtype": chosen.codec.dtype})
-    config = job.config.model_copy(update={"dtype": chosen.dtype, "codec": codec})
-    run_on_rank_zero(world, partial(check_stages_fit, job, chosen, world.world, card))
+    """Return the job in a precision that suits all ranks' GPUs, after checking that its stages fit. A collective call."""
+    gpu_specs: list[Any] = [None] * world.world
+    dist.all_gather_object(gpu_specs, _read_gpu_spec(world.device))
+    limiting_gpu = find_limiting_gpu(gpu_specs)
+    resolved_config = run_on_rank_zero(world, partial(resolve_train_config, job, limiting_gpu))
+    # Take only the dtypes from rank 0, because ranks may differ in other settings, such as the folder of their cache.
+    codec = job.config.codec.model_copy(update={"dtype": resolved_config.codec.dtype})
+    config = job.config.model_copy(update={"dtype": resolved_config.dtype, "codec": codec})
+    run_on_rank_zero(world, partial(check_stages_fit, job, resolved_config, world.world, limiting_gpu))
     return replace(job, config=config)
 
 
 def _read_gpu_spec(device: torch.device) -> GpuSpec | None:
+    """Return the name and memory of a GPU and whether it is an old model, or None if the device is not a GPU."""
     if device.type != "cuda":
         return None
     properties = torch.cuda.get_device_properties(device)
     return GpuSpec(properties.name, properties.total_memory, is_old_gpu(device))
 
 
-def _find_begun_order(job: Job) -> str | None:
-    """The digest of the plan of the run that ``job`` resumes, if there is one."""
+def _read_resumed_digest(job: Job) -> str | None:
+    """Return the digest of the data plan of the run that ``job`` resumes, or None if it starts a new run."""
     if not job.resume or RECORD not in file_names(job.out):
         return None
     return str(read_record(job.out)["deciding"].get("samples"))
 
 
-def _data_state(data: TrainingData, position: Position) -> dict[str, Any]:
-    """The state that :func:`faceloom.shards.loader.resume` takes."""
+def _make_loader_state(data: TrainingData, position: Position) -> dict[str, Any]:
+    """Return the data loader's state for a checkpoint, in the form that :func:`faceloom.shards.loader.resume` takes."""
     return {"digest": data.plan.digest, "seed": data.plan.seed, "consumed": position.consumed}
 
 
 def _describe_sharding(config: TrainConfig, world: World) -> str | None:
-    """A note if a stage would shard the model across nodes only because that is the default. A collective call."""
-    sharded = [stage.name for stage in config.stages if stage.strategy == "fsdp"]
-    if not sharded or config.parallel.replicas > 1 or "replicas" in config.parallel.model_fields_set:
+    """Return a note if a stage would shard the model across nodes only because that is the default. A collective call."""
+    sharded_stages = [stage.name for stage in config.stages if stage.strategy == "fsdp"]
+    if not sharded_stages or config.parallel.replicas > 1 or "replicas" in config.parallel.model_fields_set:
         return None
-    firsts = torch.tensor(int(world.local_rank == 0), device=world.device)
-    dist.all_reduce(firsts)
-    nodes = int(firsts)
-    if nodes < 2 or world.world % nodes:
+
+    # Count the nodes, each of which has exactly one local rank 0.
+    first_rank_count = torch.tensor(int(world.local_rank == 0), device=world.device)
+    dist.all_reduce(first_rank_count)
+    num_nodes = int(first_rank_count)
+    if num_nodes < 2 or world.world % num_nodes:
         return None
     return (
-        f"stage {sharded[0]} sends the weights between {nodes} nodes for every micro-batch; if --plan says that it fits, "
-        f"keep them inside each node with --set parallel.replicas={nodes}"
+        f"stage {sharded_stages[0]} sends the weights between {num_nodes} nodes for every micro-batch; "
+        f"if --plan says that it fits, keep them inside each node with --set parallel.replicas={num_nodes}"
     )
 
 
-def _device_name(world: World) -> str:
+def _get_device_name(world: World) -> str:
+    """Return the name of this rank's GPU, or ``"cpu"``."""
     return torch.cuda.get_device_name(world.device) if world.device.type == "cuda" else "cpu"

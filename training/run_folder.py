@@ -1,13 +1,16 @@
-"""The folder of a run: which run it belongs to, and what it contains.
+"""The layout of a training run's folder, and the check that it belongs to the run that writes to it.
+
+The *record*, ``run.json``, identifies the run. A *takedown* removes footage from a dataset, and has to find the runs
+that used it.
 
 ::
 
-    run.json              configuration, data, left-out samples, initial weights and launcher; another run is refused
-    lineage.parquet       the samples of the run and of the runs before it, for takedowns
-    checkpoints/          step-00000200 … (faceloom.training.checkpoint)
-    metrics.jsonl         one line per report; tensorboard/ holds the same
-    validation/           videos of held-out clips
-    heartbeats/           what each rank is doing (faceloom.training.ranks.heartbeat), and whether the run is running
+    run.json          configuration, datasets, skipped samples, initial weights and launcher
+    lineage.parquet   the samples of this run and of the runs that it started from, for takedowns
+    checkpoints/      step-00000200 … (see faceloom.training.checkpoint)
+    metrics.jsonl     one line per report; tensorboard/ holds the same
+    validation/       videos of held-out clips
+    heartbeats/       what each rank is doing (see faceloom.training.ranks.heartbeat), and whether the run is running
 """
 
 import json
@@ -30,11 +33,15 @@ HEARTBEATS = "heartbeats"
 METRICS = "metrics.jsonl"
 CHECKPOINT_RECORD = "checkpoint.json"
 EXPORT_RECORD = "faceloom.json"
-"""The records of a checkpoint and of an export are named here, where they can be looked for without importing torch."""
+"""The file that describes an exported model. It and :data:`CHECKPOINT_RECORD` are named here, so that they can be
+looked for without importing torch.
+"""
 _FROM_RELEASE_KEY = "from_release"
-"""In the record of an export: it is the release with merged adapters, and is animated with the release's smoothing."""
+"""The key in an export's record that says whether the model is SkyReels-A1's published one with merged adapters. Such a
+model is animated with the smoothing of SkyReels-A1's code.
+"""
 BASE = "base_weights"
-"""Key of the digest of an adapter's base: in ``deciding`` of its run, and in the record of its export."""
+"""The key of the hash of an adapter's base model, both under ``deciding`` in ``run.json`` and in the export's record."""
 
 
 def refuse_second_start(out: AnyPath) -> None:
@@ -45,37 +52,46 @@ def refuse_second_start(out: AnyPath) -> None:
 
 
 def claim(out: AnyPath, record: Mapping[str, Any], resume: bool, position: Position | None = None) -> None:
-    """Make ``out`` the folder of the run that ``record`` describes, or check that it already is.
+    """Write ``run.json`` to ``out``, after checking that the folder is unused or already belongs to this run.
 
-    ``record`` has the keys ``deciding`` (everything that decides the trained weights, which must be equal on resume),
-    ``config`` (the whole configuration, whose other settings may change) and ``drawings`` (see
-    :mod:`faceloom.training.export`). Raises :class:`UserError` if the folder belongs to another run, if it belongs to this
-    run and ``resume`` is false, or if it cannot be written. With the ``position`` of its newest checkpoint, the stages may
-    differ in what comes after it.
+    Args:
+        record: The description of the run. Its key ``deciding`` has everything that determines the trained weights, and
+            must be unchanged on resuming. ``config`` is the whole configuration, whose other settings may change.
+            ``drawings`` says how the landmarks were drawn (see :mod:`faceloom.training.export`).
+        resume: Whether the folder may already hold this run.
+        position: The position of the run's newest checkpoint. If given, the stages may differ in what comes after it.
+
+    Raises:
+        UserError: If the folder belongs to another run, holds a run although ``resume`` is False, or cannot be written.
     """
     out = location(out)
     path = out / RECORD
-    there = file_names(out)
-    if RECORD not in there:
-        # A run deletes lines of the former and folders of the latter, so both must be its own.
-        taken = [out / name for name in there if name == METRICS]
-        taken += [out / CHECKPOINTS / name for name in file_names(out / CHECKPOINTS) if name.startswith("step-")]
-        if taken:
-            raise UserError(f"{taken[0]} exists, but was not written by a run of Faceloom; choose another --out")
+    existing_names = file_names(out)
+    if RECORD not in existing_names:
+        # A run deletes lines of the metrics file and old checkpoint folders, so it must not take over anybody else's.
+        foreign_paths = [out / name for name in existing_names if name == METRICS]
+        foreign_paths += [
+            out / CHECKPOINTS / name for name in file_names(out / CHECKPOINTS) if name.startswith("step-")
+        ]
+        if foreign_paths:
+            raise UserError(
+                f"{foreign_paths[0]} exists, but was not written by a run of Faceloom; choose another --out"
+            )
     else:
         if not resume:
             refuse_second_start(out)
-        before = read_record(out)
+        stored_record = read_record(out)
         compare = differences if position is None else partial(find_conflicts, position=position)
-        changed = compare(before["deciding"], record["deciding"])
-        if before["deciding"].get("samples") != record["deciding"].get("samples"):
-            changed += told_of(map(location, record["data"])) if "data" in record else []
-        if changed:
+        conflicts = compare(stored_record["deciding"], record["deciding"])
+        if stored_record["deciding"].get("samples") != record["deciding"].get("samples"):
+            conflicts += told_of(map(location, record["data"])) if "data" in record else []
+        if conflicts:
             raise UserError(
                 f"{out} holds another run; the differences are:\n"
-                + "\n".join(f"  {line}" for line in changed)
+                + "\n".join(f"  {line}" for line in conflicts)
                 + "\nresume with the original settings, or choose another --out (--from takes a checkpoint of this run)"
             )
+
     try:
         make_folder(out.absolute())
         text = json.dumps({"faceloom": faceloom.__version__, **record}, indent=2, sort_keys=True)
@@ -85,7 +101,7 @@ def claim(out: AnyPath, record: Mapping[str, Any], resume: bool, position: Posit
 
 
 def read_record(out: AnyPath) -> dict[str, Any]:
-    """``run.json`` of the run in ``out``. Raises :class:`UserError` if it is missing or cannot be read."""
+    """Return the contents of ``run.json`` in ``out``. Raise :class:`UserError` if it is missing, unreadable or invalid."""
     path = location(out) / RECORD
     try:
         record: dict[str, Any] = json.loads(read_bytes(path))

@@ -1,4 +1,9 @@
-"""One stage of training: its model, its optimizer, and its steps."""
+"""Train one stage of a run: set up its model and optimizer, and take its steps.
+
+A *stage* is a phase of training with its own trained parameters and parallel strategy. The *guider* is the part of the
+model that encodes drawings of facial landmarks. A *cell* is one spatial position of a latent frame. A checkpoint's
+*facts* are its JSON metadata.
+"""
 
 import logging
 import math
@@ -27,30 +32,35 @@ from faceloom.training.ranks.state import optimizer_state, parameter_name, train
 
 logger = logging.getLogger(__name__)
 
-_MOST_SKIPPED = 10
-"""Consecutive steps without a finite gradient after which the run ends."""
+_MAX_SKIPPED_STEPS = 10
+"""The number of consecutive steps without a finite gradient after which the run ends."""
 
 
 @dataclass(frozen=True)
 class StepResult:
-    """The figures of one step. They are those of this rank, except for the gradient norm."""
+    """The statistics of one optimizer step. They cover only this rank's samples, except for the gradient norm."""
 
     losses: list[float]
-    """One per sample."""
+    """The loss of each sample."""
     mean_weight: float
-    """Mean loss weight over samples and cells."""
+    """The mean loss weight over samples and latent cells."""
     above_1: float
-    """Share of the cells whose loss weight exceeds 1."""
+    """The fraction of the latent cells whose loss weight exceeds 1."""
     grad_norm: float
-    """Norm of the whole gradient, over all ranks, before clipping."""
+    """The norm of the whole gradient, over all ranks, before clipping."""
     lr: float
 
 
 class Stage:
-    """The model of a stage on all ranks, and the optimizer of the parameters that the stage trains.
+    """The distributed model of one training stage, with the optimizer of the parameters that the stage trains.
 
-    ``model`` has its initial weights, which are the same on all ranks. ``number`` is the index of the stage in ``settings``.
-    ``encoder`` is needed only if references come as pixels. Constructing a stage is a collective call.
+    All ranks must construct it together.
+
+    Args:
+        number: The index of the stage in ``settings.stages``.
+        model: The model with its initial weights, which must be the same on all ranks.
+        encoder: Encodes reference images. It is needed only if batches hold them as pixels instead of latents.
+        kept: Which activations to keep for the backward pass. With None, ``parallel.activation_checkpointing`` decides.
     """
 
     def __init__(
@@ -70,30 +80,36 @@ class Stage:
         self._encoder = encoder
         self._world = world
         self._skipped = 0
+        """The number of consecutive steps that were skipped because their gradient was not finite."""
         self._share = settings.batch.size // world.world
+        """The number of samples that this rank processes in each optimizer step."""
+
         names = [name for name, _ in model.named_parameters()]
         self.trained = frozenset(
             name for name in names if any(stage.trains(name) for stage in settings.stages[: number + 1])
         )
-        """Names of the parameters that this stage or an earlier one trains. A checkpoint holds these parameters."""
+        """The names of the parameters that this stage or an earlier one trains. A checkpoint holds these parameters."""
         for name, parameter in model.named_parameters():
             parameter.requires_grad_(self.config.trains(name))
+
         self.dtype = {"fp32": torch.float32, "bf16": torch.bfloat16}[settings.dtype]
         self.model = parallelize(model, settings.parallel, self.config.strategy, world, self.dtype, self.trained, kept)
         self.model.train()
         self._parameters = [parameter for parameter in self.model.parameters() if parameter.requires_grad]
         self._optimizer = adamw(self._parameters, settings.optimizer)
-        self.ema = self._new_ema()
+        self.ema = self._create_ema()
+
+        # A frozen guider always gives the same latents for the same drawings, so they can be cached.
         self._guider_cache: GuiderCache | None = None
-        if model.guider is not None and not any(each.requires_grad for each in model.guider.parameters()):
+        if model.guider is not None and not any(parameter.requires_grad for parameter in model.guider.parameters()):
             self._guider_cache = GuiderCache(model.landmark_latents, world.device)
             model.landmark_latents = self._guider_cache  # type: ignore[method-assign]
 
     def load(self, checkpoints: Checkpoints, checkpoint: Checkpoint) -> None:
-        """Continue from ``checkpoint``, which belongs to this stage or to the end of an earlier one.
+        """Load a checkpoint of this stage, or the one that ended an earlier stage.
 
-        If moving averages are kept, a stage starts from those of the stage before, because they are what was validated. It
-        then starts a new average.
+        From an earlier stage, only the weights are loaded. If the run keeps moving averages, those become the weights,
+        because they are what was validated, and a new average starts.
         """
         if self._guider_cache is not None:
             self._guider_cache.clear()
@@ -102,17 +118,20 @@ class Stage:
             if self.ema is not None:
                 self.ema.resume(checkpoint.facts["ema_updates"])
             return
-        part = "model" if self.ema is None else "ema"
-        checkpoints.load(checkpoint, {part: trainable_state(self.model, checkpoint.names(part) & self.trained)})
-        self.ema = self._new_ema()
+
+        section = "model" if self.ema is None else "ema"
+        checkpoints.load(checkpoint, {section: trainable_state(self.model, checkpoint.names(section) & self.trained)})
+        self.ema = self._create_ema()
 
     @property
     def ema_updates(self) -> int:
-        """Number of updates of the moving average, to be saved among the facts of a checkpoint."""
+        """The number of updates of the moving average, which a checkpoint must save in its metadata."""
         return 0 if self.ema is None else self.ema.updates
 
     def state(self) -> dict[str, object]:
-        """The tensors that a checkpoint saves (:mod:`faceloom.training.checkpoint`) and that :meth:`load` overwrites."""
+        """Return the tensors that a checkpoint saves and :meth:`load` overwrites: weights, optimizer state and any
+        averages.
+        """
         state: dict[str, object] = {
             "model": trainable_state(self.model, self.trained),
             "optimizer": optimizer_state(self.model, self._optimizer),
@@ -122,72 +141,94 @@ class Stage:
         return state
 
     def step(self, batches: Iterator[Prepared], number: int) -> StepResult:
-        """Take step ``number`` of the stage (counted from 0), on this rank's share of a global batch.
+        """Take one optimizer step on this rank's part of a global batch.
 
-        The gradient is that of the mean over the global batch, no matter how ranks and micro-batches divide it. A step whose
-        gradient is not finite changes nothing. Ten of them in a row raise :class:`CheckFailed`.
+        The gradient is that of the mean loss over the global batch, however ranks and micro-batches divide it. A step
+        whose gradient is not finite changes nothing.
 
-        Raises :class:`UserError` if the stage trains what its loss does not depend on.
+        Args:
+            batches: This rank's micro-batches. The step consumes as many as it needs.
+            number: The index of the step within the stage, counted from 0.
+
+        Raises:
+            CheckFailed: If the gradient is not finite in ten steps in a row.
+            UserError: If a DDP stage trains a parameter on which its loss does not depend.
         """
-        micro_batches = self._share // self._settings.batch.micro
+        num_micro_batches = self._share // self._settings.batch.micro
         losses: list[Tensor] = []
-        weights: list[tuple[float, float]] = []
-        suspects: list[tuple[str, ...]] = []
-        for micro in range(micro_batches):
+        weight_stats: list[tuple[float, float]] = []
+        batch_clip_ids: list[tuple[str, ...]] = []
+        for micro_index in range(num_micro_batches):
             prepared = self._move_to_device(next(batches))
             inputs, target, weight = model_inputs(prepared, self._schedule, self._encoder, self.dtype)
-            with accumulation(self.model, last=micro == micro_batches - 1):
-                of_samples = velocity_loss(self.model(**inputs), target, weight)
-                # DDP and FSDP average the gradients over the ranks.
-                torch.autograd.backward(of_samples.sum() / self._share)
-            losses.append(of_samples.detach())
-            weights.append((prepared.mean_weight, prepared.above_1))
-            suspects.append(prepared.clip_ids)
-        self._check_used()
+            with accumulation(self.model, last=micro_index == num_micro_batches - 1):
+                sample_losses = velocity_loss(self.model(**inputs), target, weight)
+                # Divide by this rank's number of samples only, because DDP and FSDP average the gradients over the
+                # ranks.
+                torch.autograd.backward(sample_losses.sum() / self._share)
+            losses.append(sample_losses.detach())
+            weight_stats.append((prepared.mean_weight, prepared.above_1))
+            batch_clip_ids.append(prepared.clip_ids)
+
+        self._check_all_have_gradients()
         norm = clip_grad_norm(self._parameters, self._settings.optimizer.clip_grad_norm)
-        rate = learning_rate(self.config, number)
-        found = torch.cat(losses).tolist()
+        lr = learning_rate(self.config, number)
+        loss_values = torch.cat(losses).tolist()
         grad_norm = float(norm)
         if math.isfinite(grad_norm):
-            set_learning_rate(self._optimizer, rate)
+            set_learning_rate(self._optimizer, lr)
             self._optimizer.step()
             self._skipped = 0
             if self.ema is not None:
                 self.ema.update()
         else:
-            self._record_skipped_step(number, found, [clip for clips in suspects for clip in clips])
+            self._record_skipped_step(
+                number, loss_values, [clip_id for clip_ids in batch_clip_ids for clip_id in clip_ids]
+            )
         self._optimizer.zero_grad(set_to_none=True)
-        mean_weight, above_1 = (sum(values) / micro_batches for values in zip(*weights, strict=True))
-        return StepResult(found, mean_weight, above_1, grad_norm, rate)
+
+        mean_weight, above_1 = (sum(values) / num_micro_batches for values in zip(*weight_stats, strict=True))
+        return StepResult(loss_values, mean_weight, above_1, grad_norm, lr)
 
     def _move_to_device(self, batch: Prepared) -> Prepared:
-        """Move ``batch`` to the device. Drawings for a frozen guider stay on the host, where its cache compares them."""
+        """Move a batch to the device. Drawings for a frozen guider stay on the host, where its cache hashes them."""
         if self._guider_cache is None:
             return batch.to(self._world.device)
         return replace(replace(batch, renders=None).to(self._world.device), renders=batch.renders)
 
-    def _check_used(self) -> None:
-        """Raise :class:`UserError` if the loss does not depend on a parameter that DDP would wait for in the next step."""
+    def _check_all_have_gradients(self) -> None:
+        """Raise :class:`UserError` if a trained parameter got no gradient, since DDP would wait for it in the next step."""
         if self.config.strategy == "fsdp" or all(parameter.grad is not None for parameter in self._parameters):
             return
-        unused = next(name for name, p in self.model.named_parameters() if p.requires_grad and p.grad is None)
+        unused_name = next(
+            name
+            for name, parameter in self.model.named_parameters()
+            if parameter.requires_grad and parameter.grad is None
+        )
         raise UserError(
-            f"stage {self.config.name} trains {parameter_name(unused)}, but its loss does not depend on that; leave it out "
-            "of trainable, or, for the guider, set landmarks: rendered"
+            f"stage {self.config.name} trains {parameter_name(unused_name)}, but its loss does not depend on that; "
+            "leave it out of trainable, or, for the guider, set landmarks: rendered"
         )
 
-    def _record_skipped_step(self, number: int, losses: list[float], clips: list[str]) -> None:
+    def _record_skipped_step(self, step_index: int, losses: list[float], clip_ids: list[str]) -> None:
+        """Log a step whose gradient is not finite, and raise :class:`CheckFailed` after too many of them in a row."""
         self._skipped += 1
-        bad = [clip for clip, loss in zip(clips, losses, strict=True) if not math.isfinite(loss)]
-        of = f"the loss of {', '.join(bad)}" if bad else "the gradient, though not the loss of any clip on this rank,"
-        logger.warning("step %d of stage %s is skipped: %s is not finite", number, self.config.name, of)
-        if self._skipped == _MOST_SKIPPED:
+        bad_clip_ids = [clip_id for clip_id, loss in zip(clip_ids, losses, strict=True) if not math.isfinite(loss)]
+        culprit = (
+            f"the loss of {', '.join(bad_clip_ids)}"
+            if bad_clip_ids
+            else "the gradient, though not the loss of any clip on this rank,"
+        )
+        logger.warning("step %d of stage %s is skipped: %s is not finite", step_index, self.config.name, culprit)
+        if self._skipped == _MAX_SKIPPED_STEPS:
             raise CheckFailed(
-                f"the gradient was not finite in {_MOST_SKIPPED} steps in a row (stage {self.config.name}, step {number}); "
+                f"the gradient was not finite in {_MAX_SKIPPED_STEPS} steps in a row "
+                f"(stage {self.config.name}, step {step_index}); "
                 "lower the stage's lr, or check the clips that the warnings name"
             )
 
-    def _new_ema(self) -> Ema | None:
+    def _create_ema(self) -> Ema | None:
+        """Start a moving average from the current values of the trained parameters, or return None if it is disabled."""
         if not self._settings.ema.decay:
             return None
         return Ema(trainable_state(self.model, self.trained), self._settings.ema.decay)
@@ -197,7 +238,8 @@ def check_patterns(stage: StageConfig, names: Sequence[str]) -> None:
     """Raise :class:`UserError` if a pattern of ``stage.trainable`` matches none of the parameter ``names``."""
     for pattern in stage.trainable:
         if not any(re.match(pattern, name) for name in names):
-            known = sorted({".".join(name.split(".")[:2]) for name in names})
+            known_prefixes = sorted({".".join(name.split(".")[:2]) for name in names})
             raise UserError(
-                f"stage {stage.name}: trainable {pattern!r} matches no parameter; parameters begin with: {', '.join(known)}"
+                f"stage {stage.name}: trainable {pattern!r} matches no parameter; "
+                f"parameters begin with: {', '.join(known_prefixes)}"
             )

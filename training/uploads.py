@@ -1,4 +1,7 @@
-"""Files that grow while a run goes on. For a run behind a URL, they are on this machine and are uploaded now and then."""
+"""Support files that a training run appends to, such as its metrics, when the run's folder is in remote storage.
+
+These files are written on the local machine, and a background thread uploads them periodically.
+"""
 
 import logging
 import shutil
@@ -13,39 +16,44 @@ from faceloom.storage.location import AnyPath, is_remote, location
 
 logger = logging.getLogger(__name__)
 
-_EVERY_S = 60.0
+_UPLOAD_INTERVAL_S = 60.0
 
 
 @contextmanager
 def growing_files(
-    out: AnyPath, continued: Collection[str], every_s: float = _EVERY_S
+    out: AnyPath, continued: Collection[str], every_s: float = _UPLOAD_INTERVAL_S
 ) -> Iterator[tuple[Path, Callable[[], None]]]:
-    """Yield the folder for files that grow, and a function that uploads what has changed in it.
+    """Yield a local folder for files that grow, and a function that uploads what has changed in it.
 
-    The folder is ``out`` itself, unless that is behind a URL. Then it is a temporary one on this machine, which begins with
-    the files of ``out`` that are named in ``continued``. What changes there is uploaded every ``every_s`` seconds, whenever
-    the function is called, and at the end. A failed upload does not end the run. It is logged once, and repeated later.
+    If ``out`` is local, it is itself that folder, and the function does nothing. Otherwise the folder is temporary, and
+    its changes are uploaded every ``every_s`` seconds, whenever the function is called, and at the end. A failed upload
+    does not end the run: the first failure is logged, and the upload is retried later.
+
+    Args:
+        out: The run's folder.
+        continued: The names of the files to download from a remote ``out`` first, so that they can be continued.
     """
     out = location(out)
     if not is_remote(out):
         yield out, lambda: None
         return
+
     scratch = transfers.current().scratch.file()
     folder = scratch / out.name
     make_folder(folder)
     for name in file_names(out).intersection(continued):
         transfers.download(out / name, folder / name)
-    uploads = _Uploads(folder, out, every_s)
-    uploads.start()
+    uploader = _UploadThread(folder, out, every_s)
+    uploader.start()
     try:
-        yield folder, uploads.upload_changes
+        yield folder, uploader.upload_changes
     finally:
-        uploads.finish()
+        uploader.finish()
         shutil.rmtree(scratch, ignore_errors=True)
 
 
-class _Uploads(threading.Thread):
-    """Uploads the files of ``folder`` that have changed since the last time to ``out``."""
+class _UploadThread(threading.Thread):
+    """A thread that periodically uploads the changed files of the local ``folder`` to the remote ``out``."""
 
     def __init__(self, folder: Path, out: Path, every_s: float) -> None:
         super().__init__(name="uploads", daemon=True)
@@ -53,17 +61,21 @@ class _Uploads(threading.Thread):
         self._out = out
         self._every_s = every_s
         self._ended = threading.Event()
-        self._one_at_a_time = threading.Lock()
+        self._upload_lock = threading.Lock()
         self._uploaded: dict[Path, tuple[int, int]] = {}
-        self._failed = False
+        """The size and modification time (ns) that each file had at its last upload."""
+        self._has_logged_failure = False
 
     def run(self) -> None:
+        """Upload the changes at regular intervals, until :meth:`finish` is called."""
         while not self._ended.wait(self._every_s):
             self.upload_changes()
 
     def upload_changes(self) -> None:
-        """Upload what has changed."""
-        with self._one_at_a_time:
+        """Upload each file whose size or modification time has changed. After a failure, leave the rest for the next
+        call.
+        """
+        with self._upload_lock:
             for path in files_below(self._folder):
                 try:
                     status = path.stat()
@@ -72,15 +84,15 @@ class _Uploads(threading.Thread):
                         transfers.upload(path, self._out / path.relative_to(self._folder).as_posix())
                         self._uploaded[path] = version
                 except FileNotFoundError:
-                    continue  # a temporary file
+                    continue  # It was a temporary file, and is already gone.
                 except OSError as error:
-                    if not self._failed:
-                        self._failed = True
+                    if not self._has_logged_failure:
+                        self._has_logged_failure = True
                         logger.warning("%s cannot be uploaded: %s; training continues", path.name, error)
                     return
 
     def finish(self) -> None:
-        """Upload the rest."""
+        """Stop the thread, and upload the remaining changes."""
         self._ended.set()
         self.join()
         self.upload_changes()

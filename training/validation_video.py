@@ -1,4 +1,8 @@
-"""A video that shows a generated clip beside the model's input and the true clip."""
+"""Write a validation video, which shows a generated clip beside the model's inputs and the true clip.
+
+The *reference* is the portrait to animate, and the *driver* is the clip whose landmarks supply the motion. The *codec*
+decodes latents into frames.
+"""
 
 import cv2
 import numpy as np
@@ -13,47 +17,66 @@ from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.encoding.codec import Codec
 from faceloom.training.encoding.decoding import whole_frames
 
-_CAPTION_PX = 32
+_CAPTION_HEIGHT_PX = 32
 
 
 def write_comparison(
     path: AnyPath, codec: Codec, held_out: HeldOut, number: int, landmarks: Tensor, latents: Tensor, scale: float
 ) -> None:
-    """Write ``path``: reference | landmarks | truth | generated, each 480×720 below a caption.
+    """Write a video with four captioned 480×720 panels: the reference, the landmarks, the true and the generated clip.
 
-    ``number`` is the clip's number in ``held_out``. ``landmarks`` are the model's input: scaled latents [1, F, 16, h, w], or
-    drawings uint8 [1, 49, 480, 720, 3]. ``latents`` float32 [1, F, 16, h, w] are its output, ``scale`` times those of
-    ``codec``. Shrunk latents are enlarged.
+    Latents that were downscaled with ``data.shrink`` are enlarged again.
+
+    Args:
+        number: The index of the clip in ``held_out``.
+        landmarks: The model's input: scaled latents ``[1, F, 16, h, w]``, or drawings as uint8 ``[1, 49, 480, 720, 3]``.
+        latents: The model's output, float32 ``[1, F, 16, h, w]``.
+        scale: The factor by which the model's latents are larger than the codec's.
     """
     _write_panels(path, _make_panels(codec, held_out, number, number, landmarks, latents, scale))
 
 
 def _make_panels(
-    codec: Codec, held_out: HeldOut, number: int, driver: int, landmarks: Tensor, latents: Tensor, scale: float
+    codec: Codec,
+    held_out: HeldOut,
+    clip_index: int,
+    driver_index: int,
+    landmarks: Tensor,
+    latents: Tensor,
+    scale: float,
 ) -> dict[str, np.ndarray]:
-    """The four videos by caption. ``driver`` is the clip whose motion the landmarks have."""
-    truth = held_out.frames(driver)
-    drawn = (
+    """Return the frames of the four panels by caption: the reference, the landmarks, the driving clip and the output.
+
+    Args:
+        clip_index: The held-out clip that supplies the reference.
+        driver_index: The clip whose motion the landmarks show. Its caption is ``truth`` if it is the same clip, and
+            ``driver`` otherwise.
+    """
+    driver_frames = held_out.frames(driver_index)
+    landmark_frames = (
         np.stack([cv2.resize(frame, (WIDTH, HEIGHT)) for frame in landmarks[0].cpu().numpy()])
         if landmarks.dtype == torch.uint8
         else whole_frames(codec.decode_landmarks, landmarks, scale)
     )
     return {
-        "reference": np.broadcast_to(held_out.reference(number), truth.shape),
-        "landmarks": drawn,
-        "truth" if driver == number else "driver": truth,
+        "reference": np.broadcast_to(held_out.reference(clip_index), driver_frames.shape),
+        "landmarks": landmark_frames,
+        "truth" if driver_index == clip_index else "driver": driver_frames,
         "generated": whole_frames(codec.decode, latents, scale),
     }
 
 
 def _write_panels(path: AnyPath, panels: dict[str, np.ndarray]) -> None:
+    """Write the panels side by side as one video, each below its caption."""
     heading = np.concatenate([_make_caption(name, WIDTH) for name in panels], axis=1)
     frames = (
-        np.concatenate([heading, np.concatenate(pictures, axis=1)]) for pictures in zip(*panels.values(), strict=True)
+        np.concatenate([heading, np.concatenate(panel_frames, axis=1)])
+        for panel_frames in zip(*panels.values(), strict=True)
     )
     write_atomic(location(path), encode_video(frames, FPS))
 
 
 def _make_caption(text: str, width: int) -> np.ndarray:
-    bar = np.zeros((_CAPTION_PX, width, 3), np.uint8)
+    """Return a black bar with white text, as uint8 ``[height, width, 3]``."""
+    bar = np.zeros((_CAPTION_HEIGHT_PX, width, 3), np.uint8)
     return np.asarray(cv2.putText(bar, text, (8, 22), cv2.FONT_HERSHEY_SIMPLEX, 0.7, (255, 255, 255), 1, cv2.LINE_AA))
