@@ -1,1 +1,1 @@
-"""The arithmetic of diffusion: noise schedule, inputs and targets, loss, and sampling."""
+"""The mathematics of diffusion: the noise schedule, the model's inputs and targets, the loss, and sampling."""

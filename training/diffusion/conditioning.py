@@ -1,4 +1,9 @@
-"""Turns a prepared batch into the input and the target of the model, on the device that holds the batch."""
+"""Turn a batch into the model's inputs and its training target, on the device that holds the batch.
+
+The *reference* is the portrait to animate, and *face tokens* are the embedding of its face. *Moments* are the stored
+form of latents: their mean and, from a VAE, their log-variance. In shapes, B is the batch size, F the number of latent
+frames, and h × w the latent grid.
+"""
 
 from typing import NamedTuple
 
@@ -14,10 +19,12 @@ from faceloom.training.networks.guider import PictureEncoder
 
 
 class Inputs(NamedTuple):
-    """One call of the model, with the target and the weights of its loss."""
+    """The arguments for one call of the model, with the target and the weights of its loss."""
 
     arguments: dict[str, Tensor]
-    """For :meth:`faceloom.training.networks.model.PortraitModel.forward`, with latents and tokens in the requested dtype."""
+    """The keyword arguments of :meth:`faceloom.training.networks.model.PortraitModel.forward`, with latents and tokens
+    in the requested dtype.
+    """
     target: Tensor
     """The true velocity, float32 [B, F, 16, h, w]."""
     weight: Tensor
@@ -27,22 +34,30 @@ class Inputs(NamedTuple):
 def model_inputs(
     batch: Prepared, schedule: NoiseSchedule, encoder: PictureEncoder | None, dtype: torch.dtype
 ) -> Inputs:
-    """Add noise to the clip, make its reference and zero what is dropped, all in float32. The result is cast to ``dtype``.
+    """Build the model's inputs and target: add noise to the clip, prepare its reference, and apply dropout.
 
-    ``encoder`` is needed only for references that come as pixels; without it, they raise ``ValueError``. The reference is in
-    frame 0 and followed by zeros, as in CogVideoX's image-to-video training. A dropped reference is all zeros, and so are
-    dropped face tokens, before their projector. Dropped landmarks are left to the model, which may have to encode them first.
+    The reference occupies latent frame 0 and is followed by zeros, as in CogVideoX's image-to-video training. A dropped
+    reference is all zeros, and so are dropped face tokens, before their projector. Dropping landmarks is left to the
+    model, which may have to encode them first.
+
+    Args:
+        encoder: Encodes references that the batch holds as pixels. It may be None if the batch holds their latents.
+        dtype: The dtype to which the input latents and tokens are cast. The latents are computed in float32.
+
+    Raises:
+        ValueError: If the references are pixels and there is no encoder.
     """
     draws = batch.draws
-    clean = batch.scale * _sampled(batch.video, draws.video_noise)
-    reference = batch.scale * _sampled(_reference_moments(batch, encoder), draws.reference_noise)
+    clean = batch.scale * _sample_latents(batch.video, draws.video_noise)
+    reference = batch.scale * _sample_latents(_get_reference_moments(batch, encoder), draws.reference_noise)
     reference = functional.pad(reference, (0, 0, 0, 0, 0, 0, 0, clean.shape[1] - 1))
     noisy = schedule.noisy(clean, draws.noise, draws.timestep)
+
     arguments = {
         "noisy": noisy.to(dtype),
         "timestep": draws.timestep,
-        "reference": _without(reference, draws.drop_reference).to(dtype),
-        "face_tokens": _without(batch.face_tokens, draws.drop_face).to(dtype),
+        "reference": _zero_dropped_samples(reference, draws.drop_reference).to(dtype),
+        "face_tokens": _zero_dropped_samples(batch.face_tokens, draws.drop_face).to(dtype),
         "drop_landmarks": draws.drop_landmarks,
     }
     if batch.landmarks is not None:
@@ -52,10 +67,11 @@ def model_inputs(
     return Inputs(arguments, schedule.velocity(clean, draws.noise, draws.timestep), batch.weight)
 
 
-def _sampled(moments: Tensor, noise: Tensor | None) -> Tensor:
-    """Latents float32 [B, F, 16, h, w] from ``moments`` [B, 16 or 32, F, h, w]: a mean, or a mean and a log-variance.
+def _sample_latents(moments: Tensor, noise: Tensor | None) -> Tensor:
+    """Sample float32 latents ``[B, F, 16, h, w]`` from a mean and an optional log-variance, ``[B, 16 or 32, F, h, w]``.
 
-    Like diffusers' ``DiagonalGaussianDistribution.sample``, which clamps the log-variance, but in float32.
+    This matches diffusers' ``DiagonalGaussianDistribution.sample``, which clamps the log-variance, but works in
+    float32. If ``noise`` is None, the mean is returned.
     """
     moments = moments.float().transpose(1, 2)
     mean = moments[:, :, :CHANNELS]
@@ -65,21 +81,27 @@ def _sampled(moments: Tensor, noise: Tensor | None) -> Tensor:
     return mean + torch.exp(0.5 * log_variance.clamp(-30.0, 20.0)) * noise
 
 
-def _reference_moments(batch: Prepared, encoder: PictureEncoder | None) -> Tensor:
+def _get_reference_moments(batch: Prepared, encoder: PictureEncoder | None) -> Tensor:
+    """Return the moments of the references, ``[B, 16 or 32, 1, h, w]``: the stored ones, or else those of the pixels.
+
+    Pixels first get the batch's pixel noise, if it has any.
+    """
     if batch.reference is not None:
         return batch.reference
     if batch.reference_pixels is None or encoder is None:
         raise ValueError("references that come as pixels need an encoder")
+
     pixels = batch.reference_pixels.permute(0, 3, 1, 2).float() / 127.5 - 1
     if batch.draws.pixel_noise is not None and batch.draws.pixel_sigma is not None:
         pixels = pixels + batch.draws.pixel_sigma.view(-1, 1, 1, 1) * batch.draws.pixel_noise
     moments: Tensor = encoder(pixels.unsqueeze(2))
-    # Shrunk like the stored latents.
+    # Downscale to the grid of the video's latents, which `data.shrink` may have reduced.
     return shrunk(moments, moments.shape[-2] // batch.video.shape[-2])
 
 
-def _without(values: Tensor, dropped: Tensor) -> Tensor:
-    """``values`` with zeros for the samples that are ``dropped``, bool [B]: ``values`` itself if there are none."""
-    if dropped.device.type == "cpu" and not dropped.any():  # asking a GPU would wait for it
+def _zero_dropped_samples(values: Tensor, is_dropped: Tensor) -> Tensor:
+    """Return ``values`` with zeros for the samples marked in the bool mask ``[B]``. The result may be ``values`` itself."""
+    # This shortcut is only for the CPU, because reading a mask on a GPU would wait for the GPU.
+    if is_dropped.device.type == "cpu" and not is_dropped.any():
         return values
-    return values.masked_fill(dropped.view(-1, *[1] * (values.dim() - 1)), 0)
+    return values.masked_fill(is_dropped.view(-1, *[1] * (values.dim() - 1)), 0)

@@ -1,4 +1,8 @@
-"""Generates latents from noise, with the checkpoint's scheduler and classifier-free guidance of the face."""
+"""Generate latents from noise, with the model's own scheduler and classifier-free guidance on the face.
+
+*Face tokens* are the embedding of the face, which takes the place of a text prompt. The *guider* is the part of the
+model that encodes drawings of facial landmarks. In shapes, F is the number of latent frames, and h × w the latent grid.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -26,62 +30,79 @@ def sample(
     generator: torch.Generator | None = None,
     on_step: Callable[[int, Tensor], Tensor] | None = None,
 ) -> Tensor:
-    """Latents float32 [B, F, 16, h, w] that ``model`` generates from ``noise`` in ``steps`` steps.
+    """Denoise ``noise`` into video latents, float32 ``[B, F, 16, h, w]``.
 
-    ``model`` takes the arguments of :class:`faceloom.training.networks.model.PortraitModel` and returns a velocity.
-    ``reference`` and ``landmarks`` are scaled latents [B, F, 16, h, w]. ``landmarks`` may also be drawings, uint8
-    [B, 4F−3, H, W, 3], which the model's guider then encodes at every step. ``face_tokens`` are [B, 729, 1152], and ``noise``
-    is [B, F, 16, h, w]. The model gets noisy latents in the dtype of ``reference``.
+    The guided velocity is null + guidance · (face − null). As in SkyReels-A1's inference code, the null branch gets
+    zeros as face tokens, before their projector, but the same landmarks and reference. Both branches go through the
+    model as one batch. The scheduler's steps are computed in float32, whatever the model's precision.
 
-    ``schedule_config`` is the checkpoint's ``scheduler_config.json``, because its SNR shift is not the class's default. Its
-    ``_class_name`` says whether the steps are those of DDIM or of DPM-Solver++ (2M, SDE), which add noise from ``generator``.
-    ``on_step`` gets the number of steps done and the latents, and returns the latents to continue with.
+    Args:
+        model: Takes the arguments of :class:`faceloom.training.networks.model.PortraitModel`, and returns a velocity.
+        schedule_config: The model's ``scheduler_config.json``, which is needed because its SNR shift is not the
+            scheduler's default. Its ``_class_name`` selects DDIM or DPM-Solver++ (2M, SDE).
+        reference: The scaled latents of the portrait, ``[B, F, 16, h, w]``. The model gets the noisy latents in this
+            dtype.
+        landmarks: Scaled latents ``[B, F, 16, h, w]``, or uint8 drawings ``[B, 4F−3, H, W, 3]``, which the model's
+            guider then encodes at every step.
+        face_tokens: The embedding of the face, ``[B, 729, 1152]``.
+        noise: The initial noise, ``[B, F, 16, h, w]``.
+        steps: The number of steps, up to the length of the schedule. If it does not divide that length, some steps end
+            one timestep away from where the next one begins.
+        guidance: The guidance scale. With 1, only the face branch is computed.
+        generator: The source of the noise that DPM-Solver++ adds at each step.
+        on_step: Called after each step with the number of steps done and the latents. It returns the latents to
+            continue with.
 
-    The velocity is null + guidance · (face − null). The null branch gets zeros as face tokens, before the projector, and the
-    same landmarks and reference, as in SkyReels-A1's inference code. Both branches go through the model as one batch. With
-    ``guidance`` 1, only the face branch is computed. All steps are taken in float32, whatever the model computes in.
-
-    ``steps`` may be any number up to the length of the schedule. If it does not divide the length, some steps end one
-    timestep beside the one that the next begins with. Raises ``ValueError`` if a scheduler that adds noise gets no
-    ``generator``. Raises :class:`UserError` for a scheduler of another class.
+    Raises:
+        ValueError: If the scheduler adds noise and there is no generator.
+        UserError: If the scheduler's class is not supported.
     """
     scheduler = load_scheduler(schedule_config)
     if isinstance(scheduler, CogVideoXDPMScheduler) and generator is None:
         raise ValueError("CogVideoXDPMScheduler adds noise at every step; give a generator")
     scheduler.set_timesteps(steps, device=noise.device)
-    guided = guidance != 1
-    if guided:
+
+    is_guided = guidance != 1
+    if is_guided:
         reference = reference.repeat(2, 1, 1, 1, 1)
         landmarks = landmarks.repeat(2, 1, 1, 1, 1)
         face_tokens = torch.cat([torch.zeros_like(face_tokens), face_tokens])
-    motion = {"renders" if landmarks.dtype == torch.uint8 else "landmarks": landmarks}
+    landmark_argument = {"renders" if landmarks.dtype == torch.uint8 else "landmarks": landmarks}
+
     latents: Tensor = noise.float() * scheduler.init_noise_sigma
-    clean_before = None
-    timestep_before = None
-    for done, timestep in enumerate(scheduler.timesteps, start=1):
-        noisy = latents.repeat(2, 1, 1, 1, 1) if guided else latents
+    previous_clean = None
+    previous_timestep = None
+    for num_done, timestep in enumerate(scheduler.timesteps, start=1):
+        noisy = latents.repeat(2, 1, 1, 1, 1) if is_guided else latents
         timesteps = timestep.expand(len(noisy))
-        velocity = model(noisy.to(reference.dtype), timesteps, reference, face_tokens, **motion).float()
-        if guided:
-            null, face = velocity.chunk(2)
-            velocity = null + guidance * (face - null)
-        if done == steps:
-            # The schedulers step by 1000 // num_inference_steps, which can end before the noise does. This goes past the end.
+        velocity = model(noisy.to(reference.dtype), timesteps, reference, face_tokens, **landmark_argument).float()
+        if is_guided:
+            null_velocity, face_velocity = velocity.chunk(2)
+            velocity = null_velocity + guidance * (face_velocity - null_velocity)
+        if num_done == steps:
+            # The schedulers step back by 1000 // num_inference_steps, which can stop short of the clean latents. Make
+            # the last step so long that it goes past the end of the schedule.
             scheduler.num_inference_steps = 1
         if isinstance(scheduler, CogVideoXDPMScheduler):
-            latents, clean_before = scheduler.step(
-                velocity, clean_before, int(timestep), timestep_before, latents, generator=generator, return_dict=False
+            latents, previous_clean = scheduler.step(
+                velocity,
+                previous_clean,
+                int(timestep),
+                previous_timestep,
+                latents,
+                generator=generator,
+                return_dict=False,
             )
-            timestep_before = int(timestep)
+            previous_timestep = int(timestep)
         else:
             latents = scheduler.step(velocity, int(timestep), latents, return_dict=False)[0]
         if on_step is not None:
-            latents = on_step(done, latents)
+            latents = on_step(num_done, latents)
     return latents
 
 
 def load_scheduler(config: Mapping[str, Any]) -> CogVideoXDDIMScheduler | CogVideoXDPMScheduler:
-    """The scheduler that a ``scheduler_config.json`` names. Raises :class:`UserError` if its class is not supported."""
+    """Create the scheduler that a ``scheduler_config.json`` names. Raise :class:`UserError` if its class is unsupported."""
     name = config.get("_class_name")
     if name not in _SCHEDULERS:
         raise UserError(
