@@ -1,1 +1,1 @@
-"""From datasets to batches: fields of samples, their loss weights, and everything that is drawn at random for them."""
+"""Turn datasets into training batches: read the samples, compute their loss weights, and draw their random values."""

@@ -1,4 +1,8 @@
-"""Batches for the preview (:mod:`faceloom.training._stand_ins.preview`)."""
+"""Prepare batches for the *preview*, a small model that learns only how lips and eyes move.
+
+The preview (:mod:`faceloom.training._stand_ins.preview`) trains on *views*: small, upright crops of the face from a few
+frames of a sample.
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -12,24 +16,30 @@ from faceloom.training.encoding.drawings import _place_points
 
 
 class ViewPreparer(Preparer):
-    """Gives views to training, and whole samples to validation. Frame 0 is always the portrait."""
+    """Prepares face crops for training the preview, and whole samples for validating it. Frame 0 is always the portrait."""
 
     def __call__(self, raw: Mapping[str, Any], draws: Draws) -> Prepared:
+        """Prepare a batch from the samples' decoded fields. The preview uses no face tokens, so these are empty."""
         layer = self._recipe.data.layer
         latents = raw[f"{layer}/video_moments.safetensors"]
         tokens = torch.zeros(len(latents), 0)
+
+        # Only training samples have a position in the run's order. Held-out samples are passed on whole.
         if "__position__" not in raw:
-            more = {f"{layer}/reference_moments.safetensors": latents[:, :, :1], "face_tokens.npy": tokens}
-            return super().__call__({**raw, **more}, draws)
+            extra_fields = {f"{layer}/reference_moments.safetensors": latents[:, :, :1], "face_tokens.npy": tokens}
+            return super().__call__({**raw, **extra_fields}, draws)
+
         assert self._backend is not None
-        samples = []
+        sample_views = []
         for row, position in enumerate(raw["__position__"].tolist()):
             points_px = _place_points(_get_batch_sample(raw, row), self._backend, self._render)
-            samples.append(
+            sample_views.append(
                 make_sample_views(latents[row], points_px, _make_rng("views", (self._recipe.seed, position)))
             )
-        video, renders, weight = map(torch.stack, zip(*samples, strict=True))
-        keys = tuple(raw["__key__"])
-        mean = float(weight.mean())
+        video, renders, weight = map(torch.stack, zip(*sample_views, strict=True))
+        clip_ids = tuple(raw["__key__"])
+        mean_weight = float(weight.mean())
         above_1 = float((weight > 1).float().mean())
-        return Prepared(keys, video, video[:, :, :1], None, None, renders, tokens, weight, draws, 1.0, mean, above_1)
+        return Prepared(
+            clip_ids, video, video[:, :, :1], None, None, renders, tokens, weight, draws, 1.0, mean_weight, above_1
+        )

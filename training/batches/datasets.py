@@ -1,4 +1,18 @@
-"""The data for training: datasets that fit the configuration, as endless prepared batches or, if held out, by number."""
+"""Open datasets for training and validation, and check that they match the configuration.
+
+:class:`TrainingData` gives an endless stream of batches, and :class:`HeldOut` gives validation samples by index.
+
+Terms used here:
+
+- A *layer* is a group of a dataset's fields with its own tar files, such as the latents. Its *record* says how it was
+  made.
+- The *codec* encoded the frames into latents. The *layout* says whether frame 0 is the clip's own (``contiguous49``) or
+  the *reference*, the portrait to animate (``ref1+48``).
+- A *recipe* holds the settings that turn samples into the model's input.
+- The *plan* is the deterministic, endless order of the samples, and a *position* is an index into it.
+- *Left-out* samples are stored, but skipped. A *takedown* removes samples from a dataset, even while a run reads it.
+- The *preview* is a small model for CPUs, which trains on face crops.
+"""
 
 import contextlib
 import dataclasses
@@ -43,52 +57,68 @@ from faceloom.training.encoding.latents import CHANNELS
 from faceloom.training.encoding.vae import fetch_vae
 from faceloom.training.networks.guider import latent_scale
 
-_AHEAD = 2
+_NUM_PREFETCHED_BATCHES = 2
 
 
 class TrainingData:
-    """One or more datasets to train on, mixed in proportion to their sizes. A run gives what was ``left_out`` at its start.
+    """One or more datasets to train on, mixed in proportion to their sizes.
 
-    Raises :class:`UserError` that names both sides and the remedy if a dataset or its layer is missing or unfinished, if it
-    was made with another codec, layout or face encoder than ``recipe`` names, or if the datasets differ from each other.
+    Args:
+        roots: The datasets' folders or URLs.
+        left_out: The samples to skip, as a run stored them when it began. With None, the datasets' current lists apply.
+
+    Raises:
+        UserError: If a dataset is empty, if it or its layer of latents is missing or unfinished, if it was made with
+            another codec, layout or face encoder than ``recipe`` names, or if the datasets' landmarks were drawn
+            differently.
     """
 
     def __init__(self, roots: Sequence[AnyPath], recipe: Recipe, left_out: SkippedSamples | None = None) -> None:
         _check_shrink(recipe)
-        made = [_read_layer_origin(location(root), recipe) for root in roots]
-        _check_datasets_mixable(roots, made)
-        recipe = _apply_layer_layout(recipe, made[0])
+        origins = [_read_layer_origin(location(root), recipe) for root in roots]
+        _check_datasets_mixable(roots, origins)
+        recipe = _apply_layer_layout(recipe, origins[0])
         self.recipe = recipe
-        """The given recipe, with the layout of the layer."""
-        self.datasets = open_datasets(roots, needed_fields(recipe, made[0].backend), recipe.data, left_out)
-        shapes = [DatasetShape(each.digest, each.shard_sizes, len(each)) for each in self.datasets if len(each)]
-        if len(shapes) < len(roots):
-            empty = next(str(root) for root, each in zip(roots, self.datasets, strict=True) if not len(each))
-            raise UserError(f"{empty} holds no samples to train on; curate more footage, or leave this dataset out")
-        self.plan = Plan(shapes, recipe.seed, fixed_windows=False)
+        """The given recipe, adapted to the layout of the layer of latents."""
+        self.datasets = open_datasets(roots, needed_fields(recipe, origins[0].backend), recipe.data, left_out)
+        dataset_shapes = [
+            DatasetShape(dataset.digest, dataset.shard_sizes, len(dataset)) for dataset in self.datasets if len(dataset)
+        ]
+        if len(dataset_shapes) < len(roots):
+            empty_root = next(str(root) for root, dataset in zip(roots, self.datasets, strict=True) if not len(dataset))
+            raise UserError(
+                f"{empty_root} holds no samples to train on; curate more footage, or leave this dataset out"
+            )
+        self.plan = Plan(dataset_shapes, recipe.seed, fixed_windows=False)
         """The order of the samples. Resuming needs its digest and seed (:func:`faceloom.shards.loader.resume`)."""
-        self.drawings = {"backend": made[0].backend, **made[0].landmarks.model_dump(mode="json")}
+        self.drawings = {"backend": origins[0].backend, **origins[0].landmarks.model_dump(mode="json")}
         """How the landmarks were drawn: the ``backend``, and the ``mode`` and ``style`` of a :class:`RenderConfig`."""
-        self._preparer = _preparer(recipe, made[0])
-        shapes_of_noise = _shapes(_list_nonempty_datasets(self.datasets)[0], recipe)
-        self._shapes = replace(shapes_of_noise, latents=SHAPE) if recipe.data._is_for_preview else shapes_of_noise
+        self._preparer = _make_preparer(recipe, origins[0])
+        noise_shapes = _get_noise_shapes(_list_nonempty_datasets(self.datasets)[0], recipe)
+        self._noise_shapes = replace(noise_shapes, latents=SHAPE) if recipe.data._is_for_preview else noise_shapes
 
     def __len__(self) -> int:
-        """The number of samples."""
+        """Return the number of samples in all datasets together."""
         return sum(map(len, self.datasets))
 
     @property
     def sample_grid(self) -> tuple[int, int]:
-        """(h, w) of the latents."""
+        """The height and width of the latents that the model sees."""
         return self.recipe.data.grid
 
     def batches(self, micro_batch: int, rank: int, world: int, consumed: int) -> "Batches":
-        """The batches of ``rank``, with ``micro_batch`` samples each, after the ``consumed`` positions that ranks have read.
+        """Start reading this rank's micro-batches.
 
-        All ranks together take ``world * micro_batch`` consecutive positions at a time. If ``torch.distributed`` is
-        initialised, this is a collective call, in which the ranks check that they follow the same plan.
+        All ranks together take ``world * micro_batch`` consecutive samples of the plan at a time. If
+        ``torch.distributed`` is initialised, all ranks must call this together, and they check that they follow the
+        same plan.
+
+        Args:
+            micro_batch: The number of samples in each batch of this rank.
+            world: The number of ranks.
+            consumed: The number of samples that all ranks together have already read, and which are skipped.
         """
-        data = self.recipe.data
+        data_config = self.recipe.data
         loader = Loader(
             self.datasets,
             self.plan,
@@ -96,27 +126,32 @@ class TrainingData:
             rank=rank,
             world=world,
             consumed=consumed,
-            threads=data.threads,
-            prefetch_mib=data.prefetch_mib,
-            max_damaged_share=data.max_damaged_share,
+            threads=data_config.threads,
+            prefetch_mib=data_config.prefetch_mib,
+            max_damaged_share=data_config.max_damaged_share,
         )
         return Batches(loader, self._prepare, InertWatch(self.recipe.weight) if rank == 0 else None)
 
     def _prepare(self, raw: dict[str, Any]) -> Prepared:
+        """Turn the loader's raw batch into a prepared one, with random draws that depend on the samples' positions."""
         recipe = self.recipe
-        chances = Chances(recipe.face_dropout, recipe.landmark_dropout, recipe.reference.dropout)
+        dropout_rates = Chances(recipe.face_dropout, recipe.landmark_dropout, recipe.reference.dropout)
         positions = raw["__position__"].tolist()
-        batch = self._preparer(raw, draw(recipe.seed, positions, self._shapes, chances))
+        batch = self._preparer(raw, draw(recipe.seed, positions, self._noise_shapes, dropout_rates))
         return (
             reorder_frames(batch, functools.partial(choose, recipe.seed), positions) if recipe.data.reorder else batch
         )
 
 
 class Batches:
-    """An endless iterator over prepared batches, which a thread prepares in advance. Use it with ``with``, or close it.
+    """An endless iterator over batches, which a thread prepares in advance. Use it in a ``with`` block, or close it.
 
-    An error while reading or preparing a batch is raised when that batch is due, and again by every later call.
-    After a takedown, the waiting batches are prepared again.
+    An error in reading or preparing a batch is raised when that batch is due, and again by every later call. If samples
+    are removed from a dataset during the run (a takedown), the waiting batches are discarded and prepared again.
+
+    Args:
+        prepare: Turns one of the loader's batches into a :class:`Prepared` batch.
+        watch: If given, it sees every batch, and warns if the loss weight has no effect.
     """
 
     def __init__(self, loader: Loader, prepare: Callable[[dict[str, Any]], Prepared], watch: InertWatch | None) -> None:
@@ -124,8 +159,9 @@ class Batches:
         self._prepare = prepare
         self._watch = watch
         self._failure: BaseException | None = None
+        """The error that has been raised to the consumer, and that every later call raises again."""
         self._consumed = loader._consumed
-        self._start()
+        self._start_prefetching()
 
     def __iter__(self) -> Iterator[Prepared]:
         return self
@@ -135,42 +171,51 @@ class Batches:
             raise RuntimeError("these batches are closed")
         if self._failure is not None:
             raise self._failure
-        while not isinstance(ready := self._ready.get(), BaseException):
+
+        while not isinstance(next_item := self._ready.get(), BaseException):
             if self._gaps == self._loader._poll_gaps():
                 self._consumed += self._loader._global_batch
-                return ready
-            self._stop()
-            if self._error is not None:  # it may have closed the loader
+                return next_item
+
+            # A takedown has removed samples since prefetching began. Discard the waiting batches, and read them again.
+            self._stop_prefetching()
+            # The thread's error may have closed the loader, so it cannot be rewound. Raise that error instead.
+            if self._error is not None:
                 self._closing.clear()
-                ready = self._error
+                next_item = self._error
                 break
             self._loader._rewind(self._consumed)
-            self._start()
-        self._failure = ready
-        raise ready
+            self._start_prefetching()
+        self._failure = next_item
+        raise next_item
 
     @property
     def replaced(self) -> int:
-        """Number of damaged samples that were replaced, including those in batches that are still to come."""
+        """The number of damaged samples that were replaced by others, including those in prefetched batches."""
         return self._loader.replaced
 
     def close(self) -> None:
         """End the threads, and discard the batches that were prepared in advance."""
-        self._stop()
+        self._stop_prefetching()
         self._loader.close()
 
-    def _start(self) -> None:
+    def _start_prefetching(self) -> None:
+        """Start the prefetch thread with an empty queue."""
         self._gaps = self._loader._gaps
+        """The takedowns that each dataset had seen when the prefetch thread was started."""
         self._error: BaseException | None = None
-        self._ready: queue.Queue[Prepared | BaseException] = queue.Queue(maxsize=_AHEAD)
+        """The error that ended the prefetch thread, which the consumer may not have reached yet."""
+        self._ready: queue.Queue[Prepared | BaseException] = queue.Queue(maxsize=_NUM_PREFETCHED_BATCHES)
         self._closing = threading.Event()
         self._thread = threading.Thread(target=self._prefetch_loop, name="prepare-batches", daemon=True)
         self._thread.start()
 
-    def _stop(self) -> None:
+    def _stop_prefetching(self) -> None:
+        """Make the prefetch thread end, and wait for it."""
         self._closing.set()
         while self._thread.is_alive():
-            with contextlib.suppress(queue.Empty):  # makes room for a waiting thread, which then sees that it must end
+            # Make room in the queue, so that a blocked thread wakes up and sees that it must end.
+            with contextlib.suppress(queue.Empty):
                 self._ready.get_nowait()
             self._thread.join(timeout=0.01)
 
@@ -181,6 +226,7 @@ class Batches:
         self.close()
 
     def _prefetch_loop(self) -> None:
+        """Prepare batches and queue them until asked to stop. An error ends the loop, and is queued in place of a batch."""
         try:
             for raw in self._loader:
                 batch = self._prepare(raw)
@@ -195,11 +241,18 @@ class Batches:
 
 
 class HeldOut:
-    """A held-out dataset, read by sample number: for losses and videos that can be compared within and between runs.
+    """A validation dataset that is read by sample index, for losses and videos that are comparable within and between
+    runs.
 
-    Nothing is dropped, and the reference is the stored frame without noise, whatever ``recipe`` says for training.
-    Another sample stands in for one that was taken down.
-    Raises :class:`UserError` as :class:`TrainingData` does.
+    There is no dropout, and the reference is the stored frame without noise, whatever ``recipe`` says for training. If
+    a sample has been removed by a takedown, another one takes its place.
+
+    Args:
+        left_out: The samples to skip, as a run stored them when it began. With None, the dataset's current list applies.
+
+    Raises:
+        UserError: If the dataset is empty, if it or its layer of latents is missing or unfinished, or if it was made
+            with another codec, layout or face encoder than ``recipe`` names.
     """
 
     def __init__(self, root: AnyPath, recipe: Recipe, left_out: SkippedSamples | None = None) -> None:
@@ -208,49 +261,53 @@ class HeldOut:
         origin = _read_layer_origin(root, recipe)
         recipe = _apply_layer_layout(recipe, origin)
         self.recipe = replace(recipe, reference=ReferenceConfig(), face_dropout=0.0, landmark_dropout=0.0)
+
+        # Validation also needs the landmarks and the video, to redraw the former and show the latter.
         self._fields = needed_fields(self.recipe, origin.backend)
         fields = dict.fromkeys([*self._fields, *_list_landmark_fields(origin.backend), "video.mp4"])
         (self._dataset,) = open_datasets([root], tuple(fields), recipe.data, left_out)
         if not len(self._dataset):
             raise UserError(f"{root} holds no samples to validate on; curate more footage, or leave this dataset out")
-        self._preparer = _preparer(self.recipe, origin)
+        self._preparer = _make_preparer(self.recipe, origin)
         self._origin = origin
-        self._shapes = _shapes(_list_nonempty_datasets([self._dataset])[0], self.recipe)
+        self._noise_shapes = _get_noise_shapes(_list_nonempty_datasets([self._dataset])[0], self.recipe)
 
     def __len__(self) -> int:
-        """The number of samples."""
+        """Return the number of samples."""
         return len(self._dataset)
 
     def prepared(self, numbers: Sequence[int], timestep: int) -> Prepared:
-        """These samples, with noise that depends on clip and ``timestep`` and is the same in every run with the same seed."""
-        samples = [self._dataset._read_with_fallback(number, self._read) for number in numbers]
-        raw: dict[str, Any] = {name: [each[name] for each in samples] for name in ("__key__", *self._fields)}
+        """Return the samples at the indices ``numbers`` as a batch. Their noise depends only on seed, clip and timestep."""
+        samples = [self._dataset._read_with_fallback(number, self._read_sample) for number in numbers]
+        raw: dict[str, Any] = {name: [sample[name] for sample in samples] for name in ("__key__", *self._fields)}
         raw |= {name: torch.stack(raw[name]) for name in self._fields if name in self._dataset.arrays}
-        draws = draw_held_out(self.recipe.seed, raw["__key__"], timestep, self._shapes)
+        draws = draw_held_out(self.recipe.seed, raw["__key__"], timestep, self._noise_shapes)
         return self._preparer(raw, draws)
 
     def frames(self, number: int) -> np.ndarray:
-        """The pictures that a sample's latents were encoded from, uint8 [49, 480, 720, 3] RGB."""
+        """Return the frames from which the latents of sample ``number`` were encoded, as uint8 RGB ``[49, 480, 720, 3]``."""
         frames = decode_video(self._dataset.read_file(number, "video.mp4"))
         if self.recipe.data.layout == "ref1+48":
-            frames[0] = frames[self._reference_frame(number)]
+            frames[0] = frames[self._read_reference_index(number)]
         return frames
 
     def reference(self, number: int) -> np.ndarray:
-        """The reference frame of a sample, uint8 [480, 720, 3] RGB."""
+        """Return the reference frame of sample ``number``, as uint8 RGB ``[480, 720, 3]``."""
         frames = decode_video(self._dataset.read_file(number, "video.mp4"))
-        return np.asarray(frames[self._reference_frame(number)])
+        return np.asarray(frames[self._read_reference_index(number)])
 
-    def _reference_frame(self, number: int) -> int:
+    def _read_reference_index(self, number: int) -> int:
+        """Return the index of the frame that serves as the reference of sample ``number``."""
         return _get_reference_frame(self._dataset.read_file(number, "meta.json"), self._origin.landmarks)
 
     def _read_landmarks(self, number: int) -> dict[str, Any]:
-        """The fields that a sample's drawings are made from."""
-        read = functools.partial(self._read, fields=_list_landmark_fields(self._origin.backend))
-        sample = self._dataset._read_with_fallback(number, read)
+        """Return the fields from which the landmarks of sample ``number`` are drawn, with arrays in NumPy."""
+        read_fields = functools.partial(self._read_sample, fields=_list_landmark_fields(self._origin.backend))
+        sample = self._dataset._read_with_fallback(number, read_fields)
         return {name: value.numpy() if torch.is_tensor(value) else value for name, value in sample.items()}
 
-    def _read(self, number: int, fields: Sequence[str] = ()) -> dict[str, Any]:
+    def _read_sample(self, number: int, fields: Sequence[str] = ()) -> dict[str, Any]:
+        """Read the clip id (``__key__``) and the given fields of sample ``number``. The default is the fields of a batch."""
         sample: dict[str, Any] = {"__key__": self._dataset.key(number)}
         for field in fields or self._fields:
             if field in self._dataset.arrays:
@@ -264,7 +321,14 @@ class HeldOut:
 
 @dataclass(frozen=True)
 class _LayerOrigin:
-    """How the landmarks of a dataset's layer were drawn."""
+    """How a dataset's layer of latents was made. Datasets can be mixed only if their origins are equal.
+
+    Attributes:
+        backend: The model that found the landmarks.
+        landmarks: How the landmarks were drawn.
+        layout: Which frames were encoded.
+        codec: The codec's recorded settings. They are ignored when origins are compared.
+    """
 
     backend: BackendName
     landmarks: RenderConfig
@@ -275,21 +339,27 @@ class _LayerOrigin:
         return f"{self.backend}, {self.landmarks.mode}, {self.landmarks.style}, {self.layout}"
 
 
-def _check_datasets_mixable(roots: Sequence[AnyPath], made: Sequence[_LayerOrigin]) -> None:
-    for root, other in zip(roots, made, strict=True):
-        if other != made[0]:
+def _check_datasets_mixable(roots: Sequence[AnyPath], origins: Sequence[_LayerOrigin]) -> None:
+    """Raise :class:`UserError` unless all datasets have the same landmark backend, drawing settings and frame layout."""
+    for root, origin in zip(roots, origins, strict=True):
+        if origin != origins[0]:
             raise UserError(
                 f"{roots[0]} and {root} cannot be mixed, because their landmarks were drawn differently: "
-                f"{made[0]} and {other}"
+                f"{origins[0]} and {origin}"
             )
 
 
 def _read_layer_origin(root: Path, recipe: Recipe, *, weights: bool = True) -> _LayerOrigin:
-    """Read the records of a dataset. Raises :class:`UserError` unless its layer and face tokens match ``recipe``.
+    """Check that a dataset suits ``recipe``, and return how its layer of latents was made.
 
-    Comparing the codec's ``weights`` may download them.
+    Args:
+        weights: Also compare the codec's weights with those that encoded the layer. This may download them.
+
+    Raises:
+        UserError: If the layer's codec or layout does not match, or the dataset lacks the required flow or face tokens.
     """
-    base, layers, _ = load_records(str(root), [recipe.data.layer])  # the reader knows whether the layer may lag
+    # Whether the layer may lag behind the dataset is not checked here. The reader decides that.
+    dataset_record, layers, _ = load_records(str(root), [recipe.data.layer])
     layer = layers[recipe.data.layer]
     if not {"layout", "codec_fingerprint"} <= layer.config.keys():
         raise UserError(
@@ -304,74 +374,87 @@ def _read_layer_origin(root: Path, recipe: Recipe, *, weights: bool = True) -> _
             f"layer {layer.layer!r} of {root} has the layout {layout}, but data.layout is {recipe.data.layout}; set it to "
             f"{layout}, or encode another layer with --set layout={recipe.data.layout} and name it in data.layer"
         )
-    render = RenderConfig.model_validate(layer.config["landmarks"])
+
+    render_config = RenderConfig.model_validate(layer.config["landmarks"])
     if recipe.data._is_for_preview:
-        render = resolve_render_config(root, layer.layer, render, layout)
+        render_config = resolve_render_config(root, layer.layer, render_config, layout)
     else:
-        _check_flow_and_tokens(root, base, recipe.data.face_tokens, recipe.weight.variant != "landmarks")
+        _check_flow_and_tokens(root, dataset_record, recipe.data.face_tokens, recipe.weight.variant != "landmarks")
     return _LayerOrigin(
-        backend=base.config.get("landmarks", {}).get("backend", "mediapipe"),
-        landmarks=render,
+        backend=dataset_record.config.get("landmarks", {}).get("backend", "mediapipe"),
+        landmarks=render_config,
         layout=layout,
         codec=layer.config["codec"],
     )
 
 
-def _check_flow_and_tokens(root: Path, base: DatasetRecord, wanted: str, needs_flow: bool) -> None:
-    """Raise :class:`UserError` unless the dataset has flow and the ``wanted`` tokens. It names one command for both."""
+def _check_flow_and_tokens(root: Path, dataset_record: DatasetRecord, wanted_encoder: str, needs_flow: bool) -> None:
+    """Raise :class:`UserError` unless the dataset has face tokens from the wanted encoder, and optical flow if needed.
 
-    def added(layer: str) -> bool:
+    If both flow and SigLIP tokens are missing, the message gives one command that adds both.
+    """
+
+    def has_layer(layer: str) -> bool:
         return layer_record_path(root, layer).exists()
 
-    no_flow = needs_flow and base.config.get("flow", {}).get("model") == "none" and not added(FLOW_LAYER)
-    encoder = base.config.get("face", {}).get("encoder")
-    if encoder != wanted and added(TOKENS_LAYER):
+    is_flow_missing = (
+        needs_flow and dataset_record.config.get("flow", {}).get("model") == "none" and not has_layer(FLOW_LAYER)
+    )
+    encoder = dataset_record.config.get("face", {}).get("encoder")
+    if encoder != wanted_encoder and has_layer(TOKENS_LAYER):
         encoder = "siglip"
-    command = f"faceloom add {quote_path(root)} {FLOW_LAYER}" if no_flow else f"faceloom add {quote_path(root)}"
-    if encoder != wanted:
-        remedy = f"run: {command} {TOKENS_LAYER}" if wanted == "siglip" else f"curate with face.encoder={wanted}"
+    command = f"faceloom add {quote_path(root)} {FLOW_LAYER}" if is_flow_missing else f"faceloom add {quote_path(root)}"
+    if encoder != wanted_encoder:
+        remedy = (
+            f"run: {command} {TOKENS_LAYER}"
+            if wanted_encoder == "siglip"
+            else f"curate with face.encoder={wanted_encoder}"
+        )
         if encoder not in ("siglip", "patches"):
-            raise UserError(f"{root} has no face tokens, but data.face_tokens is {wanted}; {remedy}")
+            raise UserError(f"{root} has no face tokens, but data.face_tokens is {wanted_encoder}; {remedy}")
         raise UserError(
-            f"the face tokens of {root} come from {encoder}, but data.face_tokens is {wanted}; "
+            f"the face tokens of {root} come from {encoder}, but data.face_tokens is {wanted_encoder}; "
             f"set data.face_tokens={encoder}, or {remedy}"
         )
-    if no_flow:
+    if is_flow_missing:
         raise UserError(f"{root} has no optical flow, which weights the loss; run: {command}")
 
 
 def _check_codec(root: Path, layer: LayerRecord, codec: CodecConfig) -> None:
-    made = layer.config["codec"]
-    if made["codec"] != codec.codec:
+    """Raise :class:`UserError` unless the layer was encoded with the configured kind of codec, ``vae`` or ``pixels``."""
+    layer_codec = layer.config["codec"]
+    if layer_codec["codec"] != codec.codec:
         raise UserError(
-            f"layer {layer.layer!r} of {root} was encoded with the codec {made['codec']}, but codec.codec is {codec.codec}; "
-            f"set codec.codec={made['codec']}, or encode another layer with --set codec.codec={codec.codec} and name it in "
-            "data.layer"
+            f"layer {layer.layer!r} of {root} was encoded with the codec {layer_codec['codec']}, "
+            f"but codec.codec is {codec.codec}; set codec.codec={layer_codec['codec']}, "
+            f"or encode another layer with --set codec.codec={codec.codec} and name it in data.layer"
         )
 
 
 def _check_codec_weights(root: Path, layer: LayerRecord, codec: CodecConfig) -> None:
-    made = layer.config["codec"]
+    """Raise :class:`UserError` unless the configured codec has the weights that encoded the layer. It may download them."""
+    layer_codec = layer.config["codec"]
     fetch_vae(codec)
-    # The weights may lie elsewhere than when the layer was encoded. All other options are the layer's. Those that it does not
-    # record had their defaults.
-    as_made = CodecConfig.model_validate({**made, "vae_model": codec.vae_model, "device": "cpu"})
-    fingerprint = _fingerprint(as_made)
+    # The weights may have moved since the layer was encoded, so take their location from the configuration. All other
+    # options are the layer's. Those that it does not record had their defaults.
+    layer_codec_config = CodecConfig.model_validate({**layer_codec, "vae_model": codec.vae_model, "device": "cpu"})
+    fingerprint = _compute_codec_fingerprint(layer_codec_config)
     if fingerprint != layer.config["codec_fingerprint"]:
         raise UserError(
             f"layer {layer.layer!r} of {root} was encoded with other weights (fingerprint "
-            f"{layer.config['codec_fingerprint'][:12]}, from {made.get('vae_model')}) than those of codec.vae_model "
+            f"{layer.config['codec_fingerprint'][:12]}, from {layer_codec.get('vae_model')}) than those of codec.vae_model "
             f"{codec.vae_model} ({fingerprint[:12]}); use the same weights, or encode another layer"
         )
 
 
 @functools.cache
-def _fingerprint(codec: CodecConfig) -> str:
-    """Fingerprint of a codec. Cached, because loading the codec takes seconds, and each stage asks for each dataset."""
+def _compute_codec_fingerprint(codec: CodecConfig) -> str:
+    """Return a codec's fingerprint. It is cached, because loading takes seconds, and each stage asks for each dataset."""
     return load_codec(codec).fingerprint
 
 
 def _check_shrink(recipe: Recipe) -> None:
+    """Raise :class:`UserError` if ``data.shrink`` asks to downscale latents of a codec other than ``pixels``."""
     if recipe.data.shrink > 1 and recipe.codec.codec != "pixels":
         raise UserError(
             f"data.shrink is {recipe.data.shrink}, but latents of the codec {recipe.codec.codec} cannot be shrunk; set it to "
@@ -380,14 +463,20 @@ def _check_shrink(recipe: Recipe) -> None:
 
 
 def _apply_layer_layout(recipe: Recipe, origin: _LayerOrigin) -> Recipe:
-    """``recipe`` with the layout of the layer. Raises :class:`UserError` if its reference frame is not in that layout."""
+    """Return the recipe with the layer's frame layout, and with a reference frame that suits the layer.
+
+    Raises:
+        UserError: If ``reference.frame`` conflicts with the layer's layout or with its landmark mode.
+    """
     if origin.landmarks._starts_at_reference:
         if recipe.reference.frame == "random_in_clip":
             raise UserError(
                 f"the landmarks of layer {recipe.data.layer!r} start at the reference, because its mode is "
                 f"{origin.landmarks.mode}, but reference.frame is random_in_clip; leave reference.frame out"
             )
-        if recipe.reference.noise:  # reference.jpg is another frame
+        # Adding noise needs the reference's pixels. Here they are frame 0 of the video, whereas `reference.jpg` is
+        # another frame.
+        if recipe.reference.noise:
             recipe = replace(recipe, reference=recipe.reference.model_copy(update={"frame": "first"}))
     elif origin.layout == "ref1+48" and recipe.reference.frame != "stored":
         raise UserError(
@@ -398,19 +487,24 @@ def _apply_layer_layout(recipe: Recipe, origin: _LayerOrigin) -> Recipe:
     return replace(recipe, data=recipe.data.model_copy(update={"layout": origin.layout}))
 
 
-def _preparer(recipe: Recipe, origin: _LayerOrigin) -> PrepareBatchFn:
+def _make_preparer(recipe: Recipe, origin: _LayerOrigin) -> PrepareBatchFn:
+    """Create the function that turns raw samples into batches. It loads the landmark backend if landmarks must be drawn."""
     backend: Backend | None = None
     if recipe.landmarks == "rendered":
         backend = load_backend(origin.backend, "landmarks: rendered, in a stage")
-    kind = ViewPreparer if recipe.data._is_for_preview else Preparer
-    preparer = kind(recipe, latent_scale(recipe.codec), origin.landmarks, backend)
+    preparer_class = ViewPreparer if recipe.data._is_for_preview else Preparer
+    preparer = preparer_class(recipe, latent_scale(recipe.codec), origin.landmarks, backend)
     return cache_shrunk_batches(preparer, recipe) if recipe.data.keep_shrunk else preparer
 
 
-def _shapes(dataset: ShardedDataset, recipe: Recipe) -> Shapes:
-    channels = dataset.arrays[f"{recipe.data.layer}/video_moments.safetensors"][1][0]
+def _get_noise_shapes(dataset: ShardedDataset, recipe: Recipe) -> Shapes:
+    """Return the shapes of the noise that a sample of this dataset needs.
+
+    Latents that are stored with a log-variance have extra channels, and need noise to be sampled.
+    """
+    num_stored_channels = dataset.arrays[f"{recipe.data.layer}/video_moments.safetensors"][1][0]
     return Shapes(
         latents=(LATENT_FRAMES, CHANNELS, *recipe.data.grid),
-        posterior=channels > CHANNELS,
+        posterior=num_stored_channels > CHANNELS,
         pixels=(HEIGHT, WIDTH) if recipe.reference.noise else None,
     )

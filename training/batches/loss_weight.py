@@ -1,4 +1,8 @@
-"""The loss weight of a sample on the latent grid, by Eq. 7 or by landmarks. Padding weighs nothing."""
+"""Compute the loss weight of a sample on the latent grid, from optical flow (SkyReels-A1 Eq. 7) or from landmarks.
+
+A *cell* is one spatial position of a latent frame. A sample has 49 frames, and a shorter clip is *padded* by repeating
+its last frame. Padding has the weight 0.
+"""
 
 import logging
 from collections.abc import Mapping
@@ -17,96 +21,124 @@ from faceloom.training.encoding.drawings import _move_into_crop
 logger = logging.getLogger(__name__)
 
 _WATCHED = 200
+"""How many samples without any weight above 1 make :class:`InertWatch` warn."""
 
-_FEATURES = ([*MOUTH_CORNERS, *(lip[0] for pair in LIPS for lip in pair)], *(list(eye.contour) for eye in EYES))
+_FEATURE_LANDMARKS = (
+    [*MOUTH_CORNERS, *(lip[0] for pair in LIPS for lip in pair)],
+    *(list(eye.contour) for eye in EYES),
+)
+"""The indices of the landmarks that outline the mouth and each eye."""
 _FEATURE_WEIGHT = 20
-"""Mouth and eyes fill little more than 1 % of a picture, so a small factor would hardly change the loss."""
+"""The weight of the mouth and eyes. They fill little more than 1 % of a frame, so a small factor would hardly change
+the loss.
+"""
 _MASK_PX = 2
-"""Side of a pixel of their mask."""
+"""The side of one pixel of the mask of mouth and eyes, in pixels of the frame."""
 _OUTLINE_PX = 8
-"""Width of the line around each, without which a closed eye would have no area."""
+"""The width of the line around the mouth and each eye. Without it, a closed eye would have no area."""
 
 
 class SampleWeight(NamedTuple):
-    """The weight of one sample, and its statistics."""
+    """The loss weight of one sample, and its statistics."""
 
-    weight: Weights  # float32 [13, 60, 90]
-    mean: float  # over the clip's own latents, before the corrections for padding and bars
-    above_1: float  # share of their cells whose weight exceeds 1
+    weight: Weights
+    """The weight of each cell, float32 ``[13, 60, 90]``."""
+    mean: float
+    """The mean weight of the latent frames that are not pure padding, before the corrections for padding and black bars."""
+    above_1: float
+    """The fraction of those frames' cells whose uncorrected weight exceeds 1."""
 
 
 def sample_weight(fields: Mapping[str, Any], config: WeightConfig, layout: Layout) -> SampleWeight:
-    """The factor for each squared error of a sample, before the plain mean over all cells is taken.
+    """Return the factors by which a sample's squared errors are multiplied, before the plain mean over all cells is
+    taken.
 
-    ``fields`` hold ``flow.npy`` and ``meta.json``, decoded, and for the variant ``face`` also ``landmarks.u16.npy``. In the
-    layout ``ref1+48``, latent 0 shows the reference, which has no flow, so its weight is 1. Latents that are only padding
-    have weight 0, and partly padded ones count by their valid share. All weights are then scaled up, so that the mean over
-    all cells equals Eq. 8's mean over the valid ones, which are the cells that its factor 1 / (N·H'·W') counts.
+    Latent frames that are only padding get the weight 0, and partly padded ones count by their valid fraction. The
+    weights are then scaled up, so that the mean over all cells equals Eq. 8's mean over the valid cells, which are
+    those that its factor 1 / (N·H'·W') counts.
 
-    The variant ``landmarks`` needs ``landmarks.u16.npy`` in place of the flow. It gives black bars the weight 0, and scales
-    the weights to a mean of 1, so that a close-up counts no more than another sample.
+    The variant ``landmarks`` also gives black bars the weight 0, and scales the weights to a mean of 1, so that a
+    close-up counts no more than any other sample.
+
+    Args:
+        fields: The sample's decoded ``meta.json`` and ``flow.npy``. The variant ``face`` also needs
+            ``landmarks.u16.npy``, and the variant ``landmarks`` needs that instead of the flow.
+        layout: With ``ref1+48``, latent frame 0 shows the reference image. It has no flow, so its weight before scaling
+            is 1.
     """
     meta = fields["meta.json"]
-    shares = valid_shares(meta["n_valid"])
+    valid_fractions = valid_shares(meta["n_valid"])
     if config.variant == "landmarks":
         weights = 1 + (_FEATURE_WEIGHT - 1) * _mask_mouth_and_eyes(_read_points_px(fields))
     else:
-        face = face_region(_read_points_px(fields)) if config.variant == "face" else None
-        weights = motion_weight(fields["flow.npy"], meta["flow"]["p995"], config.variant, config.delta, face)
+        face_mask = face_region(_read_points_px(fields)) if config.variant == "face" else None
+        weights = motion_weight(fields["flow.npy"], meta["flow"]["p995"], config.variant, config.delta, face_mask)
     if layout == "ref1+48":
         weights[0] = 1
-    own = weights[shares > 0]
-    padded = weights * (shares / shares.mean(dtype=np.float64))[:, None, None].astype(np.float32)
+
+    valid_weights = weights[valid_fractions > 0]
+    corrected_weights = weights * (valid_fractions / valid_fractions.mean(dtype=np.float64))[:, None, None].astype(
+        np.float32
+    )
     if config.variant == "landmarks":
-        padded *= _mask_columns(*meta["valid_x0x1"])
-        padded /= padded.mean()
-    return SampleWeight(padded, float(own.mean(dtype=np.float64)), float((own > 1).mean()))
+        corrected_weights *= _mask_columns(*meta["valid_x0x1"])
+        corrected_weights /= corrected_weights.mean()
+    return SampleWeight(
+        corrected_weights, float(valid_weights.mean(dtype=np.float64)), float((valid_weights > 1).mean())
+    )
 
 
 def _read_points_px(fields: Mapping[str, Any]) -> np.ndarray:
+    """Return a sample's landmarks ``[frames, 478, 2]``, in pixels of its crop."""
     return _move_into_crop(dequantise(fields["landmarks.u16.npy"]), fields["meta.json"])
 
 
 def _mask_mouth_and_eyes(points_px: np.ndarray) -> Weights:
-    """Share of each cell [13, 60, 90] that shows mouth or eyes, by the landmarks ``points_px`` [49, 478, 2]."""
-    frames = np.zeros((len(points_px), LATENT_HEIGHT, LATENT_WIDTH), np.float32)
-    for frame, points in zip(frames, points_px, strict=True):
+    """Return the fraction of each cell ``[13, 60, 90]`` that shows the mouth or eyes, given landmarks ``[49, 478, 2]``."""
+    frame_masks = np.zeros((len(points_px), LATENT_HEIGHT, LATENT_WIDTH), np.float32)
+    for frame_mask, points in zip(frame_masks, points_px, strict=True):
         if np.isfinite(points).all():
             mask = np.zeros((HEIGHT // _MASK_PX, WIDTH // _MASK_PX), np.uint8)
-            for feature in _FEATURES:
+            for feature in _FEATURE_LANDMARKS:
                 hull = cv2.convexHull((points[feature] // _MASK_PX).astype(np.int32))
                 cv2.fillConvexPoly(mask, hull, 255)
                 cv2.polylines(mask, [hull], True, 255, _OUTLINE_PX // _MASK_PX)
-            frame[:] = cv2.resize(mask, (LATENT_WIDTH, LATENT_HEIGHT), interpolation=cv2.INTER_AREA) / 255
-    return by_latent(frames)
+            frame_mask[:] = cv2.resize(mask, (LATENT_WIDTH, LATENT_HEIGHT), interpolation=cv2.INTER_AREA) / 255
+    return by_latent(frame_masks)
 
 
 def _mask_columns(x0: int, x1: int) -> Weights:
-    """Share of each column of cells [90] that lies between ``x0`` and ``x1`` px."""
+    """Return the fraction of each column of cells, ``[90]``, that lies between the pixel columns ``x0`` and ``x1``."""
     columns = np.zeros(WIDTH, np.float32)
     columns[x0:x1] = 1
     return np.asarray(columns.reshape(LATENT_WIDTH, -1).mean(axis=1))
 
 
 class InertWatch:
-    """Warns once if none of the first 200 samples or so has a weight above 1, because the loss is then not weighted at all.
+    """Warns once if none of the first 200 or so samples has a loss weight above 1, because the weighting then has no
+    effect.
 
-    It is normal that only few cells have such a weight: 4 % in ordinary footage.
+    It is normal for only a few cells to have such a weight: 4 % in ordinary footage.
     """
 
     def __init__(self, config: WeightConfig) -> None:
         self._variant = config.variant
-        self._left = _WATCHED
+        self._num_samples_left = _WATCHED
 
     def see(self, samples: int, above_1: float) -> None:
-        """Add a batch of ``samples`` samples, in which the share ``above_1`` of the cells has a weight above 1."""
-        if self._left <= 0:
+        """Count a batch, and log the warning if enough samples have passed without any weight above 1.
+
+        Args:
+            samples: The number of samples in the batch.
+            above_1: The fraction of the batch's latent cells whose weight exceeds 1.
+        """
+        if self._num_samples_left <= 0:
             return
-        self._left = 0 if above_1 else self._left - samples
-        if self._left <= 0 and not above_1:
+        self._num_samples_left = 0 if above_1 else self._num_samples_left - samples
+        if self._num_samples_left <= 0 and not above_1:
             logger.warning(
                 "the loss weight has no effect: no cell of %d samples has more than 1, so faces count like the background; "
                 "weight.variant is %s: try norm or delta, or look at the flow with `faceloom inspect`",
-                _WATCHED - self._left,
+                _WATCHED - self._num_samples_left,
                 self._variant,
             )

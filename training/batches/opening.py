@@ -1,4 +1,8 @@
-"""Opens datasets for training: those in folders as they are, those behind URLs through a cache that a node's ranks share."""
+"""Open datasets for training. Local ones are read directly, and remote ones through a cache that a node's ranks share.
+
+A dataset *leaves out* some of its stored samples from training, such as those that a reviewer dropped. A *layer* is a
+group of fields that can be added to a dataset later.
+"""
 
 from collections.abc import Sequence
 from functools import partial
@@ -14,17 +18,22 @@ from faceloom.training.config import DataConfig
 def open_datasets(
     roots: Sequence[AnyPath], fields: Sequence[str], config: DataConfig, left_out: skipped.SkippedSamples | None = None
 ) -> tuple[ShardedDataset, ...]:
-    """The datasets at ``roots``, each of which is a folder or a URL, without the samples that they leave out.
+    """Open the datasets at the given folders or URLs, without the samples that are excluded from training.
 
-    A run gives what was ``left_out`` when it began. Raises :class:`UserError` if the cache cannot be created, and like
-    :class:`ShardedDataset`.
+    Args:
+        fields: The fields to read of each sample.
+        left_out: The samples to skip, as a run stored them when it began. With None, the datasets' current lists apply.
+
+    Raises:
+        UserError: If the cache cannot be created, or if :class:`ShardedDataset` cannot open a dataset.
     """
     folders = [location(root) for root in roots]
-    # A model that began on the pixels in the base goes on with them after SigLIP's tokens were added.
-    ignore = [TOKENS_LAYER] if config.face_tokens != "siglip" else []
-    resuming = None if left_out is None else {skipped.LEFT_OUT_KEY: left_out}
-    opened = partial(ShardedDataset, fields=fields, ignore=ignore, leave_out=True, resuming=resuming)
+    # A model that began with a dataset's original tokens (raw pixel patches) keeps them, even after a layer of SigLIP
+    # tokens was added.
+    ignored_layers = [TOKENS_LAYER] if config.face_tokens != "siglip" else []
+    resume_state = None if left_out is None else {skipped.LEFT_OUT_KEY: left_out}
+    open_dataset = partial(ShardedDataset, fields=fields, ignore=ignored_layers, leave_out=True, resuming=resume_state)
     if not any(map(is_remote, folders)):
-        return tuple(map(opened, folders))
-    copies = shared_cache(config.cache, config.cache_mib)
-    return tuple(opened(str(root), cache=copies if is_remote(root) else None) for root in folders)
+        return tuple(map(open_dataset, folders))
+    cache = shared_cache(config.cache, config.cache_mib)
+    return tuple(open_dataset(str(root), cache=cache if is_remote(root) else None) for root in folders)

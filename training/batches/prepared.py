@@ -1,4 +1,14 @@
-"""A batch as a training step takes it: fields of samples, their loss weights, and what was drawn at random for them."""
+"""Assemble the batch that a training step takes: the samples' fields, their loss weights and their random draws.
+
+Terms used here:
+
+- The latents are stored in a *layer* of the dataset, and their fields are named ``LAYER/FIELD``. The *codec* encoded
+  them.
+- *Moments* are the stored form of latents: 16 channels of the mean and, from a VAE, 16 of the log-variance.
+- The *reference* is the portrait to animate, and *face tokens* are the embedding of the face.
+- Landmarks are either *cached* as latents in the layer, or *rendered*: drawn during training, for the model to encode.
+- In shapes, B is the batch size, F the number of latent frames, and h × w the grid of latent *cells*.
+"""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields, replace
@@ -23,7 +33,9 @@ Landmarks = Literal["cached", "rendered"]
 
 @dataclass(frozen=True)
 class Recipe:
-    """How samples become the model's input: the sections of the configuration that decide this, and the stage's settings."""
+    """The settings that turn samples into the model's input: sections of the configuration, and those of the current
+    stage.
+    """
 
     data: DataConfig
     codec: CodecConfig
@@ -37,44 +49,56 @@ class Recipe:
 
 @dataclass(frozen=True, eq=False)
 class Prepared:
-    """B samples. Latents are as stored, unscaled. Tensors are on the CPU until :meth:`to` moves them."""
+    """A batch of B samples. Its latents are not yet scaled, and its tensors are on the CPU until :meth:`to` moves them."""
 
     clip_ids: tuple[str, ...]
-    video: Tensor  # bfloat16 [B, 16 or 32, F, h, w]: moments
-    reference: Tensor | None  # bfloat16 [B, 16 or 32, 1, h, w]: moments; None if there are pixels
-    reference_pixels: Tensor | None  # uint8 [B, 480, 720, 3] RGB, to be encoded
-    landmarks: Tensor | None  # bfloat16 [B, 16, F, h, w]; None if there are renders
-    renders: Tensor | None  # uint8 [B, 49, 480, 720, 3] RGB
-    face_tokens: Tensor  # float16 [B, 729, 1152]
-    weight: Tensor  # float32 [B, F, h, w]
+    video: Tensor
+    """The moments of the clips, bfloat16 ``[B, 16 or 32, F, h, w]``."""
+    reference: Tensor | None
+    """The moments of the references, bfloat16 ``[B, 16 or 32, 1, h, w]``, or None if ``reference_pixels`` is set."""
+    reference_pixels: Tensor | None
+    """The references as uint8 RGB ``[B, 480, 720, 3]``, if they are to be encoded during training."""
+    landmarks: Tensor | None
+    """The latents of the landmark drawings, bfloat16 ``[B, 16, F, h, w]``, or None if ``renders`` is set."""
+    renders: Tensor | None
+    """The landmark drawings as uint8 RGB ``[B, 49, 480, 720, 3]``, if the model is to encode them."""
+    face_tokens: Tensor
+    """The embeddings of the faces, float16 ``[B, 729, 1152]``."""
+    weight: Tensor
+    """The loss weight of each latent cell, float32 ``[B, F, h, w]``."""
     draws: Draws
     scale: float
-    """Factor between the codec's latents and those that the model sees."""
+    """The factor by which the codec's latents are multiplied before the model sees them."""
     mean_weight: float
+    """The mean loss weight, for the metrics."""
     above_1: float
-    """Share of the cells whose loss weight exceeds 1."""
+    """The fraction of the latent cells whose loss weight exceeds 1."""
 
     def __len__(self) -> int:
-        """B."""
+        """Return the number of samples."""
         return len(self.clip_ids)
 
     def to(self, device: torch.device | str) -> Self:
-        """The same batch on ``device``. From pinned memory, this does not wait for the copy."""
-        return self._each(lambda tensor: tensor.to(device, non_blocking=True))
+        """Return the batch on ``device``. From pinned memory, this does not wait for the copy."""
+        return self._map_tensors(lambda tensor: tensor.to(device, non_blocking=True))
 
     def pinned(self) -> Self:
-        """The same batch in pinned memory, from which a GPU can copy while it computes."""
-        return self._each(lambda tensor: tensor if tensor.is_pinned() else tensor.pin_memory())
+        """Return the batch in pinned memory, from which a GPU can copy while it computes."""
+        return self._map_tensors(lambda tensor: tensor if tensor.is_pinned() else tensor.pin_memory())
 
-    def _each(self, change: Callable[[Tensor], Tensor]) -> Self:
-        moved: Self = replace(_changed(self, change), draws=_changed(self.draws, change))
-        return moved
+    def _map_tensors(self, transform: Callable[[Tensor], Tensor]) -> Self:
+        """Return a copy of the batch with ``transform`` applied to each tensor, including those of its random draws."""
+        new_batch: Self = replace(_map_tensor_fields(self, transform), draws=_map_tensor_fields(self.draws, transform))
+        return new_batch
 
 
 class Preparer:
-    """Makes :class:`Prepared` batches from decoded fields. ``render`` says how the landmarks of their layer were drawn.
+    """Makes :class:`Prepared` batches from decoded fields. Only one thread at a time may use it.
 
-    ``backend`` is needed only if landmarks are rendered. Only one thread at a time may use a preparer.
+    Args:
+        scale: The factor by which the codec's latents are multiplied before the model sees them.
+        render: How the landmarks were drawn when the dataset's latents were encoded.
+        backend: The landmark backend, which is needed only if landmarks are drawn during training.
     """
 
     def __init__(self, recipe: Recipe, scale: float, render: RenderConfig, backend: Backend | None) -> None:
@@ -84,24 +108,26 @@ class Preparer:
         self._backend = backend
 
     def __call__(self, raw: Mapping[str, Any], draws: Draws) -> Prepared:
-        """Prepare B samples. ``raw`` has their fields as :class:`faceloom.shards.loader.Loader` returns them."""
+        """Prepare a batch from the samples' fields, in the form that :class:`faceloom.shards.loader.Loader` returns."""
         recipe = self._recipe
-        layer = f"{self._recipe.data.layer}/"
+        layer_prefix = f"{self._recipe.data.layer}/"
         samples = [_get_batch_sample(raw, row) for row in range(len(raw["__key__"]))]
         weights = [sample_weight(sample, recipe.weight, recipe.data.layout) for sample in samples]
-        rendered = recipe.landmarks == "rendered"
-        pixels = (
+        is_rendered = recipe.landmarks == "rendered"
+        reference_images = (
             np.stack([self._load_reference_image(sample) for sample in samples]) if recipe.reference.of_pixels else None
         )
         return Prepared(
             clip_ids=tuple(raw["__key__"]),
-            video=self._shrink_latents(raw[layer + "video_moments.safetensors"]),
+            video=self._shrink_latents(raw[layer_prefix + "video_moments.safetensors"]),
             reference=None
-            if pixels is not None
-            else self._shrink_latents(raw[layer + "reference_moments.safetensors"]),
-            reference_pixels=None if pixels is None else torch.from_numpy(pixels),
-            landmarks=None if rendered else self._shrink_latents(raw[layer + "landmark_latents.safetensors"]),
-            renders=torch.from_numpy(np.stack([self._draw(sample) for sample in samples])) if rendered else None,
+            if reference_images is not None
+            else self._shrink_latents(raw[layer_prefix + "reference_moments.safetensors"]),
+            reference_pixels=None if reference_images is None else torch.from_numpy(reference_images),
+            landmarks=None if is_rendered else self._shrink_latents(raw[layer_prefix + "landmark_latents.safetensors"]),
+            renders=torch.from_numpy(np.stack([self._draw_landmarks(sample) for sample in samples]))
+            if is_rendered
+            else None,
             face_tokens=raw["face_tokens.npy"],
             weight=functional.avg_pool2d(
                 torch.from_numpy(np.stack([weight.weight for weight in weights])), self._recipe.data.shrink
@@ -112,50 +138,59 @@ class Preparer:
             above_1=float(np.mean([weight.above_1 for weight in weights])),
         )
 
-    def _shrink_latents(self, stored: Tensor) -> Tensor:
-        """[B, C, F, 60, 90] → [B, C, F, h, w]."""
-        return shrunk(stored, self._recipe.data.shrink)
+    def _shrink_latents(self, latents: Tensor) -> Tensor:
+        """Downscale latents ``[B, C, F, 60, 90]`` by the factor ``data.shrink``, to ``[B, C, F, h, w]``."""
+        return shrunk(latents, self._recipe.data.shrink)
 
-    def _draw(self, sample: Mapping[str, Any]) -> np.ndarray:
+    def _draw_landmarks(self, sample: Mapping[str, Any]) -> np.ndarray:
+        """Draw a sample's landmarks, as uint8 RGB ``[49, 480, 720, 3]``."""
         assert self._backend is not None
         return draw_landmarks(sample, self._backend, self._render, self._recipe.data.layout)
 
     def _load_reference_image(self, sample: Mapping[str, Any]) -> np.ndarray:
-        """The reference before it is encoded, uint8 [480, 720, 3] RGB."""
+        """Return the reference image that ``reference.frame`` selects, as uint8 RGB ``[480, 720, 3]``."""
         if self._recipe.reference.frame == "stored":
-            picture = cv2.imdecode(np.frombuffer(sample["reference.jpg"], np.uint8), cv2.IMREAD_COLOR_RGB)
-            return np.asarray(picture, np.uint8)
-        frame = 0
+            image = cv2.imdecode(np.frombuffer(sample["reference.jpg"], np.uint8), cv2.IMREAD_COLOR_RGB)
+            return np.asarray(image, np.uint8)
+        frame_index = 0
         if self._recipe.reference.frame == "random_in_clip":
-            own = sample["meta.json"]["n_valid"]
-            frame = choose(self._recipe.seed, int(sample["__position__"]), own, "reference frame")
-        return np.asarray(decode_video(sample["video.mp4"])[frame])
+            num_valid_frames = sample["meta.json"]["n_valid"]
+            frame_index = choose(self._recipe.seed, int(sample["__position__"]), num_valid_frames, "reference frame")
+        return np.asarray(decode_video(sample["video.mp4"])[frame_index])
 
 
 def needed_fields(recipe: Recipe, backend: str) -> tuple[str, ...]:
-    """The fields to open a dataset with, if its landmarks were recorded for ``backend``."""
+    """Return the names of the fields that must be read of each sample to follow ``recipe``.
+
+    Args:
+        backend: The name of the landmark backend for which the dataset's landmarks were recorded.
+    """
     if recipe.data._is_for_preview:
         return f"{recipe.data.layer}/video_moments.safetensors", *_list_landmark_fields(backend)
-    latents = ["video_moments"]
-    base = ["meta.json", "landmarks.u16.npy" if recipe.weight.variant == "landmarks" else "flow.npy", "face_tokens.npy"]
+    latent_fields = ["video_moments"]
+    base_fields = [
+        "meta.json",
+        "landmarks.u16.npy" if recipe.weight.variant == "landmarks" else "flow.npy",
+        "face_tokens.npy",
+    ]
     if recipe.landmarks == "cached":
-        latents.append("landmark_latents")
+        latent_fields.append("landmark_latents")
     else:
-        base += _list_landmark_fields(backend)
+        base_fields += _list_landmark_fields(backend)
     if recipe.weight.variant == "face":
-        base.append("landmarks.u16.npy")
+        base_fields.append("landmarks.u16.npy")
     if recipe.reference.frame != "stored":
-        base.append("video.mp4")
+        base_fields.append("video.mp4")
     elif recipe.reference.noise:
-        base.append("reference.jpg")
+        base_fields.append("reference.jpg")
     else:
-        latents.append("reference_moments")
-    names = [f"{recipe.data.layer}/{name}.safetensors" for name in latents]
-    return tuple(dict.fromkeys([*names, *base]))
+        latent_fields.append("reference_moments")
+    layer_fields = [f"{recipe.data.layer}/{name}.safetensors" for name in latent_fields]
+    return tuple(dict.fromkeys([*layer_fields, *base_fields]))
 
 
 def _get_batch_sample(raw: Mapping[str, Any], row: int) -> dict[str, Any]:
-    """One sample of a batch, without the arrays of the layer, because numpy has no bfloat16."""
+    """Return one sample of a raw batch, with tensors in NumPy. The latents are omitted, because NumPy has no bfloat16."""
     return {
         name: values[row].numpy() if isinstance(values, Tensor) else values[row]
         for name, values in raw.items()
@@ -163,7 +198,7 @@ def _get_batch_sample(raw: Mapping[str, Any], row: int) -> dict[str, Any]:
     }
 
 
-def _changed(record: Any, change: Callable[[Tensor], Tensor]) -> Any:
-    """A copy of a dataclass, with ``change`` applied to each of its tensors."""
-    values = {field.name: getattr(record, field.name) for field in fields(record)}
-    return replace(record, **{name: change(value) for name, value in values.items() if isinstance(value, Tensor)})
+def _map_tensor_fields(instance: Any, transform: Callable[[Tensor], Tensor]) -> Any:
+    """Return a copy of a dataclass instance, with ``transform`` applied to each field that is a tensor."""
+    values = {field.name: getattr(instance, field.name) for field in fields(instance)}
+    return replace(instance, **{name: transform(value) for name, value in values.items() if isinstance(value, Tensor)})

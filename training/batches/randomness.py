@@ -1,11 +1,15 @@
-"""Random draws for a sample. They depend on the seed and on the sample's position in the run, and on nothing else.
+"""Draw the random values of a training sample: its timestep, its noise, and which of its inputs are dropped.
 
-Rank, world size, batch size and earlier draws have no influence. The same global batch thus gives the same loss on any number
-of ranks, and a resumed run needs no state of a generator.
+The draws depend only on the seed and on the sample's *position*, its index in the endless sequence of samples that a
+run reads. Rank, world size, batch size and earlier draws have no influence. The same global batch thus gives the same
+loss on any number of ranks, and a resumed run needs no generator state.
 
-Each quantity has its own stream: numpy's Philox with a 128-bit key, the blake2b hash of (purpose, seed, position). A
-``torch.Generator`` on the CPU would not do. It uses only 32 bits of its seed, so among three million positions, a thousand
-pairs would share their noise. Besides, the last bits of its normal numbers depend on the processor.
+Each quantity has its own stream: NumPy's Philox with a 128-bit key, the BLAKE2b hash of (purpose, seed, position). A
+``torch.Generator`` on the CPU would not do. It uses only 32 bits of its seed, so among three million positions, a
+thousand pairs would share their noise. Besides, the last bits of its normal numbers depend on the processor.
+
+The *reference* is the portrait to animate. The *posterior* is the VAE's Gaussian distribution, from which latents are
+sampled.
 """
 
 import hashlib
@@ -20,15 +24,17 @@ from torch import Tensor
 TIMESTEPS = 1000
 """Timesteps are drawn from 0 … 999. All schedules of CogVideoX have this many."""
 
-SIGMA_LOG_MEAN, SIGMA_LOG_STD = -3.0, 0.5
-"""Mean and standard deviation of ln σ for the pixel noise of references (CogVideoX, §3.2 and its fine-tuning scripts)."""
+SIGMA_LOG_MEAN = -3.0
+"""The mean of ln σ for the pixel noise of references (CogVideoX, §3.2 and its fine-tuning scripts)."""
+SIGMA_LOG_STD = 0.5
+"""The standard deviation of ln σ for the pixel noise of references."""
 
 _HELD_OUT = "held out"
 
 
 @dataclass(frozen=True)
 class Chances:
-    """Probabilities with which the parts of a sample's input are set to zero."""
+    """The dropout probabilities, with which each of a sample's conditioning inputs is set to zero."""
 
     face: float = 0.0
     landmarks: float = 0.0
@@ -37,68 +43,83 @@ class Chances:
 
 @dataclass(frozen=True)
 class Shapes:
-    """Which noise a sample needs, and in which shape."""
+    """The kinds of noise that a sample needs, and their shapes."""
 
     latents: tuple[int, int, int, int]
-    """[F, C, h, w]."""
+    """The shape ``[F, C, h, w]`` of one sample's latents."""
     posterior: bool
-    """Whether latents are sampled from a distribution, which needs noise of its own."""
+    """Whether latents are sampled from the VAE's posterior, which needs noise of its own."""
     pixels: tuple[int, int] | None = None
-    """Height and width of a reference whose pixels get noise; ``None`` if they get none."""
+    """The height and width of the reference image if its pixels get noise, and otherwise None."""
 
 
 @dataclass(frozen=True, eq=False)
 class Draws:
-    """What was drawn at random for B samples."""
+    """The random values of a batch of B samples. All noise is standard normal, and is None where it is not needed."""
 
-    timestep: Tensor  # int64 [B], 0 … 999
-    noise: Tensor  # float32 [B, F, C, h, w], with unit variance like all noise
-    video_noise: Tensor | None  # float32 [B, F, C, h, w], for the posterior
-    reference_noise: Tensor | None  # float32 [B, 1, C, h, w], for the posterior
-    pixel_noise: Tensor | None  # float32 [B, 3, H, W]
-    pixel_sigma: Tensor | None  # float32 [B]
+    timestep: Tensor
+    """The diffusion timesteps, int64 ``[B]``, from 0 to 999."""
+    noise: Tensor
+    """The diffusion noise, float32 ``[B, F, C, h, w]``."""
+    video_noise: Tensor | None
+    """The noise for sampling the clip's latents from their posterior, float32 ``[B, F, C, h, w]``."""
+    reference_noise: Tensor | None
+    """The noise for sampling the reference's latents from their posterior, float32 ``[B, 1, C, h, w]``."""
+    pixel_noise: Tensor | None
+    """The noise for the pixels of the reference image, float32 ``[B, 3, H, W]``."""
+    pixel_sigma: Tensor | None
+    """The factor by which ``pixel_noise`` is multiplied, float32 ``[B]``."""
     drop_face: Tensor  # bool [B]
     drop_landmarks: Tensor  # bool [B]
     drop_reference: Tensor  # bool [B]
 
 
 def draw(seed: int, positions: Sequence[int], shapes: Shapes, chances: Chances) -> Draws:
-    """The draws for the samples at ``positions`` of a training run."""
-    return _stacked([_Sample((seed, position)) for position in positions], shapes, chances, timestep=None)
+    """Draw the random values for the samples at the given positions of a training run."""
+    return _draw_batch([_SampleStreams((seed, position)) for position in positions], shapes, chances, timestep=None)
 
 
 def draw_held_out(seed: int, clip_ids: Sequence[str], timestep: int, shapes: Shapes) -> Draws:
-    """The draws for held-out samples at a fixed timestep. They depend on clip and timestep only. Nothing is dropped."""
-    samples = [_Sample((seed, _HELD_OUT, clip_id, timestep)) for clip_id in clip_ids]
-    return _stacked(samples, shapes, Chances(), timestep)
+    """Draw the random values for validation samples. They depend only on seed, clip and timestep, and nothing is dropped."""
+    samples = [_SampleStreams((seed, _HELD_OUT, clip_id, timestep)) for clip_id in clip_ids]
+    return _draw_batch(samples, shapes, Chances(), timestep)
 
 
 def choose(seed: int, position: int, count: int, purpose: str) -> int:
-    """One of ``count`` equally likely choices for the sample at ``position``."""
+    """Return a uniformly random integer below ``count`` for the sample at ``position``.
+
+    Args:
+        purpose: The name of the random stream. Choices for different purposes are independent.
+    """
     return int(_make_rng(purpose, (seed, position)).integers(count))
 
 
-class _Sample:
-    """The random streams of one sample."""
+class _SampleStreams:
+    """The random streams of one sample, each derived from the sample's key and from the name of its purpose."""
 
     def __init__(self, key: tuple[int | str, ...]) -> None:
         self._key = key
 
     def normal(self, purpose: str, shape: tuple[int, ...]) -> Tensor:
+        """Draw standard normal float32 noise of the given shape."""
         return torch.from_numpy(_make_rng(purpose, self._key).standard_normal(shape, dtype=np.float32))
 
     def timestep(self) -> int:
+        """Draw a diffusion timestep uniformly."""
         return int(_make_rng("timestep", self._key).integers(TIMESTEPS))
 
-    def happens(self, purpose: str, chance: float) -> bool:
-        return bool(_make_rng(purpose, self._key).random() < chance)
+    def happens(self, purpose: str, probability: float) -> bool:
+        """Return True with the given probability."""
+        return bool(_make_rng(purpose, self._key).random() < probability)
 
     def sigma(self) -> float:
+        """Draw the standard deviation of the reference's pixel noise from a log-normal distribution."""
         return float(np.exp(_make_rng("pixel sigma", self._key).normal(SIGMA_LOG_MEAN, SIGMA_LOG_STD)))
 
 
-def _stacked(samples: Sequence[_Sample], shapes: Shapes, chances: Chances, timestep: int | None) -> Draws:
-    frames, *cell = shapes.latents
+def _draw_batch(samples: Sequence[_SampleStreams], shapes: Shapes, chances: Chances, timestep: int | None) -> Draws:
+    """Draw the random values of each sample, and stack them. A ``timestep`` of None draws a random one per sample."""
+    num_frames, *frame_shape = shapes.latents
 
     def normal(purpose: str, shape: Sequence[int]) -> Tensor:
         return torch.stack([sample.normal(purpose, tuple(shape)) for sample in samples])
@@ -106,12 +127,12 @@ def _stacked(samples: Sequence[_Sample], shapes: Shapes, chances: Chances, times
     def dropped(purpose: str, chance: float) -> Tensor:
         return torch.tensor([sample.happens(purpose, chance) for sample in samples])
 
-    steps = [sample.timestep() if timestep is None else timestep for sample in samples]
+    timesteps = [sample.timestep() if timestep is None else timestep for sample in samples]
     return Draws(
-        timestep=torch.tensor(steps),
+        timestep=torch.tensor(timesteps),
         noise=normal("noise", shapes.latents),
-        video_noise=normal("video posterior", (frames, *cell)) if shapes.posterior else None,
-        reference_noise=normal("reference posterior", (1, *cell)) if shapes.posterior else None,
+        video_noise=normal("video posterior", (num_frames, *frame_shape)) if shapes.posterior else None,
+        reference_noise=normal("reference posterior", (1, *frame_shape)) if shapes.posterior else None,
         pixel_noise=None if shapes.pixels is None else normal("pixel noise", (3, *shapes.pixels)),
         pixel_sigma=None if shapes.pixels is None else torch.tensor([sample.sigma() for sample in samples]),
         drop_face=dropped("drop face", chances.face),
@@ -121,6 +142,6 @@ def _stacked(samples: Sequence[_Sample], shapes: Shapes, chances: Chances, times
 
 
 def _make_rng(purpose: str, key: tuple[int | str, ...]) -> np.random.Generator:
-    """The random numbers for ``purpose`` and ``key``, always the same ones."""
+    """Return a new generator whose stream is determined by ``purpose`` and ``key`` alone."""
     digest = hashlib.blake2b(json.dumps([purpose, *key]).encode(), digest_size=16).digest()
     return np.random.Generator(np.random.Philox(key=np.frombuffer(digest, "<u8").astype(np.uint64)))
