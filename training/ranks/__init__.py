@@ -1,1 +1,1 @@
-"""The processes of a training run: starting, synchronising, watching and stopping them."""
+"""Start, synchronise, watch and stop the processes (ranks) of a training run."""

@@ -1,11 +1,12 @@
-"""Ends a run in which a rank hangs, and names that rank.
+"""End a run in which a rank hangs, and name that rank.
 
-Ranks meet in collective calls. When one of them hangs, all others soon wait for it, and neither gloo nor NCCL says which one
-it is. Each rank therefore records what its main loop is doing. A rank that makes no progress reads the records of all ranks
-to find the one that is furthest behind.
+Ranks synchronise in collective calls. When one of them hangs, all others soon wait for it, and neither gloo nor NCCL
+says which one it is. Each rank therefore writes a *heartbeat*: a small file that records the step and the *phase* (such
+as "computing") of its main loop. A rank that makes no progress reads the heartbeats of all ranks to find the one that
+is furthest behind.
 
-Clocks of different machines differ, and any of them may be set while the run goes on. So the records hold seconds since the
-ranks met, which each rank counts on its monotonic clock.
+Clocks of different machines differ, and any of them may be adjusted during the run. All times are therefore seconds
+since a barrier at the start, which each rank counts on its monotonic clock.
 """
 
 import faulthandler
@@ -33,18 +34,18 @@ from faceloom.storage.storage_errors import reason
 logger = logging.getLogger(__name__)
 
 HUNG_EXIT_CODE = 75
-"""Exit code of every rank that ends a hanging run: ``EX_TEMPFAIL``, a failure that may not occur at the next try."""
+"""The exit code of a rank that ends a hanging run. It is ``EX_TEMPFAIL``: a failure that may not recur at the next try."""
 
 _FIRST_STEP_TIMEOUT_S = 3600.0
 _WRITE_INTERVAL_S = 5.0
 _UPLOAD_INTERVAL_S = 60.0
-_DONE = "done"
-_UNWRITTEN = "%s (rank %d) cannot write its heartbeat: %s; check --out there, or checkpoints will fail, too"
+_DONE_PHASE = "done"
+_WRITE_FAILED_MESSAGE = "%s (rank %d) cannot write its heartbeat: %s; check --out there, or checkpoints will fail, too"
 
 
 @dataclass(frozen=True)
 class Beat:
-    """What a rank's main loop last reported, and when its process last wrote. Times are seconds since the ranks met."""
+    """One rank's heartbeat: what its main loop last reported. Times are seconds since the ranks' common start."""
 
     rank: int
     host: str
@@ -52,36 +53,40 @@ class Beat:
     step: int
     phase: str
     since: float
-    """When the main loop reported this."""
+    """When the main loop reported this phase."""
     allowance_s: float
-    """Seconds that may pass until its next report."""
+    """How long the main loop may take until its next report."""
     written: float
-    """When the process wrote this record."""
+    """When the process wrote this heartbeat, which it keeps doing while the main loop hangs."""
     reports: int = 0
     """How many reports the main loop has made in this step."""
 
     def overdue(self, now: float) -> bool:
-        """Whether the main loop has exceeded its time."""
-        return self.phase != _DONE and now - self.since > self.allowance_s
+        """Return whether the main loop has exceeded its allowance at the time ``now``. A finished rank is never overdue."""
+        return self.phase != _DONE_PHASE and now - self.since > self.allowance_s
 
     def progress(self) -> tuple[int, int, float]:
-        """Orders ranks by how far they have come.
+        """Return a sort key that orders ranks by how far they have come.
 
-        All make the same reports. Their times say less: the rank that hangs may have entered the step last.
+        All ranks make the same reports, so their count shows the progress within a step. The time only breaks ties,
+        because the rank that hangs may have entered the step last.
         """
         return self.step, self.reports, self.since
 
 
 class Heartbeat:
-    """Watches this rank's main loop and, if it makes no progress, those of all ranks.
+    """A watchdog that ends the process if the run hangs. All ranks must construct it together.
 
-    In its ``with`` block, ``folder/rank-NNNNN.json`` is written every few seconds, or every minute behind a URL, and holds
-    what :meth:`beat` last reported. When all ranks have exceeded their time in a phase, this process prints which one is
-    furthest behind and exits with :data:`HUNG_EXIT_CODE`. The launcher ends the others.
+    In its ``with`` block, a thread writes what :meth:`beat` last reported to ``folder/rank-NNNNN.json``, every few
+    seconds, or every minute in remote storage. When all running ranks have exceeded their time in a phase, this process
+    prints which one is furthest behind, and exits with :data:`HUNG_EXIT_CODE`. The launcher ends the others.
 
-    A phase may take ``timeout_s``, or as long as :meth:`beat` allows. The very first step and the first step after
-    :meth:`begin` compile, so their phases may take ``first_step_timeout_s``. All ranks must see ``folder``. Constructing a
-    heartbeat is a collective call.
+    Args:
+        folder: The folder of the heartbeat files, which all ranks must see.
+        timeout_s: How long a phase may take, unless :meth:`beat` gives another allowance.
+        first_step_timeout_s: How long a phase may take in the very first step, and in the first step after
+            :meth:`begin`. These steps compile the model.
+        _on_hang: Called with a description of the hang just before the process exits.
     """
 
     def __init__(
@@ -98,143 +103,169 @@ class Heartbeat:
         self._rank = rank
         self._on_hang = _on_hang
         self._timeout_s = timeout_s
-        self._first_s = max(first_step_timeout_s, timeout_s)
+        self._first_step_timeout_s = max(first_step_timeout_s, timeout_s)
         self._first_step: int | None = None
         self._world = dist.get_world_size()
         self._every_s = min(_UPLOAD_INTERVAL_S if is_remote(folder) else _WRITE_INTERVAL_S, timeout_s / 4)
         self._is_failing = False
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="heartbeat", daemon=True)
+
         if rank == 0:
             make_folder(folder)
-            for stale in _records(folder):
-                stale.unlink()
+            for stale_path in _list_beat_files(folder):
+                stale_path.unlink()
         dist.barrier()
-        self._met = time.monotonic()
-        self._told = (0, "starting", 0.0, self._first_s, 0)
+        self._start_time = time.monotonic()
+        self._last_report = (0, "starting", 0.0, self._first_step_timeout_s, 0)
+        """The step, the phase, the time of the report, its allowance in seconds, and the number of reports in this step."""
 
     def begin(self, step: int, phase: str) -> None:
-        """Like :meth:`beat`, at the start of a stage: until the next step, phases may take as long as in the first step."""
+        """Report the first phase of a new training stage. Until the next step, phases get the first step's longer
+        timeout.
+        """
         self._first_step = step
         self.beat(step, phase)
 
     def beat(self, step: int, phase: str, allowance_s: float | None = None) -> None:
-        """Report that the main loop has reached ``phase`` of ``step``, and may stay there for ``allowance_s``. Costs nothing.
+        """Report that the main loop has reached ``phase`` of ``step``. This only updates memory, so it is cheap.
 
-        Call it whenever something is finished, such as a micro-batch or one of many files. Only progress keeps a run alive.
+        Call it whenever something is finished, such as a micro-batch or one of many files. Only progress keeps a run
+        alive.
+
+        Args:
+            allowance_s: How long the phase may take, instead of the default timeout.
         """
         if self._first_step is None:
             self._first_step = step
-        within = allowance_s or self._timeout_s
-        allowed = max(within, self._first_s) if step == self._first_step else within
-        earlier = self._told[4] if step == self._told[0] else 0
-        self._told = (step, phase, self._elapsed_s(), allowed, earlier + 1)
+        timeout_s = allowance_s or self._timeout_s
+        allowed_s = max(timeout_s, self._first_step_timeout_s) if step == self._first_step else timeout_s
+        num_earlier_reports = self._last_report[4] if step == self._last_report[0] else 0
+        self._last_report = (step, phase, self._elapsed_s(), allowed_s, num_earlier_reports + 1)
 
     def __enter__(self) -> "Heartbeat":
-        self._write()
+        self._write_beat()
         self._thread.start()
         return self
 
     def __exit__(self, kind: type[BaseException] | None, _: BaseException | None, __: TracebackType | None) -> None:
         self._ended.set()
         self._thread.join()
-        # If this rank failed, it is the one that the others wait for.
-        phase = _DONE if kind is None else f"{self._told[1]} (ended by {kind.__name__})"
-        self._told = (self._told[0], phase, *self._told[2:])
-        self._write()
+        # A rank that failed must not report that it is done, because it is the one that the others wait for.
+        phase = _DONE_PHASE if kind is None else f"{self._last_report[1]} (ended by {kind.__name__})"
+        self._last_report = (self._last_report[0], phase, *self._last_report[2:])
+        self._write_beat()
 
     def _watch(self) -> None:
+        """Write this rank's heartbeat periodically, and abort the run once all running ranks are stuck."""
         while not self._ended.wait(self._every_s):
-            # Taken first, so that a rank ends the run only after its record has told the others that it is overdue.
+            # Read the time before writing, so that a rank ends the run only after its heartbeat has shown the others
+            # that it is overdue.
             now = self._elapsed_s()
-            self._write()
-            if self._beat().overdue(now):
-                # What this rank itself wrote may still be on its way.
-                others = [b for b in read_beats(self._folder) if b.rank != self._rank and b.rank < self._world]
-                running = [self._beat(), *(b for b in others if b.phase != _DONE)]
-                # A rank that is still within its time may be the one that the others wait for, wherever it is in the step.
-                if all(self._is_stuck(beat) for beat in running):
-                    self._abort_hung_run(min(running, key=lambda b: (not self._is_silent(b), b.progress())), running)
+            self._write_beat()
+            if self._make_beat().overdue(now):
+                # This rank's own state comes from memory, because its file may not be visible yet.
+                other_beats = [
+                    beat for beat in read_beats(self._folder) if beat.rank != self._rank and beat.rank < self._world
+                ]
+                running_beats = [self._make_beat(), *(beat for beat in other_beats if beat.phase != _DONE_PHASE)]
+                # A rank that is still within its time may be the one that the others wait for, wherever it is in the
+                # step. Once all are stuck, blame a silent rank first, and otherwise the one that is furthest behind.
+                if all(self._is_stuck(beat) for beat in running_beats):
+                    self._abort_hung_run(
+                        min(running_beats, key=lambda beat: (not self._is_silent(beat), beat.progress())), running_beats
+                    )
 
     def _elapsed_s(self) -> float:
-        """Seconds since the ranks met."""
-        return time.monotonic() - self._met
+        """Return the seconds since the ranks' common start."""
+        return time.monotonic() - self._start_time
 
-    def _beat(self) -> Beat:
-        step, phase, since, allowance_s, reports = self._told
+    def _make_beat(self) -> Beat:
+        """Return this rank's current heartbeat."""
+        step, phase, since, allowance_s, reports = self._last_report
         return Beat(
             self._rank, socket.gethostname(), os.getpid(), step, phase, since, allowance_s, self._elapsed_s(), reports
         )
 
-    def _write(self) -> None:
+    def _write_beat(self) -> None:
+        """Write this rank's heartbeat file. A failure is logged once, until a write succeeds again."""
         path = self._folder / f"rank-{self._rank:05d}.json"
-        record = json.dumps(asdict(self._beat()))
+        record = json.dumps(asdict(self._make_beat()))
         try:
             if is_remote(path):
                 write_atomic(path, record.encode())
             else:
-                # Not flushed to the disk: such a small file is worth nothing after a crash, and a disk that is busy with a
-                # checkpoint would block the watch.
+                # The file is not flushed to the disk. It is worthless after a crash, and a disk that is busy with a
+                # checkpoint would block the watchdog.
                 temporary = path.with_suffix(".tmp")
                 temporary.write_text(record)
                 temporary.replace(path)
             self._is_failing = False
-        except OSError as error:  # a full disk does not end the run
+        except OSError as error:  # A full disk must not end the run.
             if not self._is_failing:
-                logger.warning(_UNWRITTEN, socket.gethostname(), self._rank, reason(error))
+                logger.warning(_WRITE_FAILED_MESSAGE, socket.gethostname(), self._rank, reason(error))
             self._is_failing = True
 
     def _is_stuck(self, beat: Beat) -> bool:
-        """Whether a rank was overdue when it last wrote, or has been silent since. A mere record may be out of date."""
+        """Return whether a rank was overdue when it last wrote, or has fallen silent and is overdue by now.
+
+        A live rank is judged at the time of its heartbeat, because it may have made progress since.
+        """
         return beat.overdue(self._elapsed_s() if self._is_silent(beat) else beat.written)
 
     def _is_silent(self, beat: Beat) -> bool:
+        """Return whether a rank's heartbeat is more than three write intervals old."""
         return self._elapsed_s() - beat.written > 3 * self._every_s
 
-    def _abort_hung_run(self, behind: Beat, running: list[Beat]) -> NoReturn:
+    def _abort_hung_run(self, culprit: Beat, running_beats: list[Beat]) -> NoReturn:
+        """Print which rank hangs and where the others are, and exit the process with :data:`HUNG_EXIT_CODE`."""
         now = self._elapsed_s()
-        if behind.rank == self._rank:
-            state = "its stack traces follow:"
-        elif self._is_silent(behind):
-            state = (
-                f"its process has been silent for {now - behind.written:.0f} s; it or its machine is stopped or dead"
+        if culprit.rank == self._rank:
+            diagnosis = "its stack traces follow:"
+        elif self._is_silent(culprit):
+            diagnosis = (
+                f"its process has been silent for {now - culprit.written:.0f} s; it or its machine is stopped or dead"
             )
         else:
-            state = "its process is alive, and its own output shows where it hangs"
-        told = (
-            f"the run hangs and waits for rank {behind.rank} (host {behind.host}, pid {behind.pid}), "
-            f"which has been in step {behind.step}, {behind.phase}, for {now - behind.since:.0f} s"
+            diagnosis = "its process is alive, and its own output shows where it hangs"
+
+        message = (
+            f"the run hangs and waits for rank {culprit.rank} (host {culprit.host}, pid {culprit.pid}), "
+            f"which has been in step {culprit.step}, {culprit.phase}, for {now - culprit.since:.0f} s"
         )
-        sys.stderr.write(f"rank {self._rank}: {told}; {state}\nwhere the ranks are: {_whereabouts(running)}\n")
-        if behind.rank == self._rank:
+        sys.stderr.write(
+            f"rank {self._rank}: {message}; {diagnosis}\nwhere the ranks are: {_describe_rank_phases(running_beats)}\n"
+        )
+        if culprit.rank == self._rank:
             faulthandler.dump_traceback(all_threads=True)
         sys.stderr.flush()
-        self._on_hang(told)
-        # The main thread is inside a collective call or a read, where no exception can reach it.
+        self._on_hang(message)
+        # Exit directly, because the main thread is inside a collective call or a read, where no exception can reach it.
         os._exit(HUNG_EXIT_CODE)
 
 
 def read_beats(folder: AnyPath) -> list[Beat]:
-    """The last records of the ranks in ``folder``, by rank. Ranks that have not written any are left out."""
+    """Return the latest heartbeat of each rank, in rank order. Missing and unreadable ones are skipped."""
     folder = location(folder)
     beats = []
     with suppress(OSError):
-        for path in _records(folder):
+        for path in _list_beat_files(folder):
             with suppress(OSError, ValueError, TypeError):
                 beats.append(Beat(**json.loads(read_bytes(path))))
     return beats
 
 
-def _records(folder: Path) -> list[Path]:
+def _list_beat_files(folder: Path) -> list[Path]:
+    """Return the heartbeat files in ``folder``, in rank order."""
     return [folder / name for name in sorted(file_names(folder)) if re.fullmatch(r"rank-\d+\.json", name)]
 
 
-def _whereabouts(running: list[Beat]) -> str:
-    """How many ranks are in which phase, those furthest behind first, with the numbers of the first few."""
-    places: dict[tuple[int, str], list[int]] = {}
-    for beat in sorted(running, key=Beat.progress):
-        places.setdefault((beat.step, beat.phase), []).append(beat.rank)
+def _describe_rank_phases(running_beats: list[Beat]) -> str:
+    """Describe how many ranks are in each step and phase, furthest behind first, and name up to eight ranks of each."""
+    ranks_by_phase: dict[tuple[int, str], list[int]] = {}
+    for beat in sorted(running_beats, key=Beat.progress):
+        ranks_by_phase.setdefault((beat.step, beat.phase), []).append(beat.rank)
     return "; ".join(
         f"step {step}, {phase}: {len(ranks)} ({', '.join(map(str, sorted(ranks)[:8]))}{', …' if len(ranks) > 8 else ''})"
-        for (step, phase), ranks in places.items()
+        for (step, phase), ranks in ranks_by_phase.items()
     )

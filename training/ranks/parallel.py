@@ -1,7 +1,10 @@
-"""The processes of a run, and how the model is spread over them.
+"""Connect the processes (ranks) of a training run, and distribute the model over them with DDP or FSDP.
 
-All collective calls of training go through the default process group. It also exists for a single process, so there is one
-code path for 1 rank and for 256.
+Training uses the default process group, which is created even for a single process. There is thus one code path for 1
+rank and for 256. All ranks must make a *collective call* together.
+
+A *stage* is a phase of training with its own trained parameters. A *replica* is a group of ranks over which FSDP shards
+one copy of the model.
 """
 
 import os
@@ -33,55 +36,61 @@ from faceloom.training.ranks.state import parameter_name
 
 Strategy = Literal["ddp", "fsdp"]
 
-# Only for what heartbeats cannot see; they name a hanging rank long before.
+# This is only a last resort. The heartbeat watchdog names a hanging rank long before.
 _COLLECTIVE_TIMEOUT = timedelta(hours=2)
 _VERSION_CHECK_SUFFIX = " checks"
-"""Follows the host's name in a rank's greeting. A release without it does not compare versions, and would hang the others."""
+"""Follows the host name in the greeting that each rank posts at the start. A rank that omits it has an older Faceloom,
+which does not take part in the comparison of versions, and would make the others hang there.
+"""
 
 
 @dataclass(frozen=True)
 class World:
-    """One of the processes that train together."""
+    """The place of this process among the ranks that train together."""
 
     rank: int
     world: int
-    """Number of ranks."""
+    """The number of ranks."""
     local_rank: int
-    """Number of this rank among those of its machine, which is also the index of its GPU."""
+    """The index of this rank among those of its machine, which is also the index of its GPU."""
     device: torch.device
 
     @property
     def first(self) -> bool:
-        """Whether this rank writes and prints for all."""
+        """Whether this is rank 0, which writes and prints for all."""
         return self.rank == 0
 
 
 def start(config: ParallelConfig) -> World:
-    """Connect to the other ranks, and check that they can communicate. A collective call; :func:`finish` ends it.
+    """Connect to the other ranks, and check that they can communicate. This is a collective call, undone by
+    :func:`finish`.
 
-    The ranks come from the environment of ``torchrun`` or from an existing process group (Ray Train's). Without either, this
-    process is the only rank. GPU memory is exchanged through NCCL, host memory through gloo.
+    The ranks come from the environment of ``torchrun``, or from an existing process group such as Ray Train's. Without
+    either, this process is the only rank. GPU tensors are exchanged through NCCL, and CPU tensors through gloo.
 
-    Raises :class:`UserError` if ranks are missing after ``init_timeout_s``, naming them, if the port at which they
-    meet is in use, and if a machine has fewer GPUs than ranks.
+    Raises:
+        UserError: If ranks are missing after ``init_timeout_s`` or cannot communicate, if the rendezvous port is in
+            use, or if a machine has fewer GPUs than ranks.
     """
     local_rank = int(os.environ.get("LOCAL_RANK", "0"))
-    device = _device(local_rank)
+    device = _select_device(local_rank)
     if not dist.is_initialized():
-        _meet(device, config.init_timeout_s)
+        _init_process_group(device, config.init_timeout_s)
     rank = dist.get_rank()
-    world = dist.get_world_size()
+    num_ranks = dist.get_world_size()
+
+    # Test the connection with a sum whose result is known.
     total = torch.tensor(rank + 1, device=device)
     try:
         dist.all_reduce(total)
     except RuntimeError as error:
-        raise UserError(_unreachable(rank, world, config.init_timeout_s, error)) from error
-    if total != world * (world + 1) // 2:
+        raise UserError(_describe_connection_error(rank, num_ranks, config.init_timeout_s, error)) from error
+    if total != num_ranks * (num_ranks + 1) // 2:
         raise UserError(
-            f"the numbers 1 to {world}, summed over the ranks, give {total}: the network or the GPUs corrupt data"
+            f"the numbers 1 to {num_ranks}, summed over the ranks, give {total}: the network or the GPUs corrupt data"
         )
-    _give_time(None)
-    return World(rank, world, local_rank, device)
+    _extend_group_timeout(None)
+    return World(rank, num_ranks, local_rank, device)
 
 
 def finish() -> None:
@@ -99,47 +108,60 @@ def parallelize(
     trained: Collection[str] = (),
     kept: KeptActivations | None = None,
 ) -> nn.Module:
-    """Put ``model`` on the device of each rank of ``world``. Its blocks are ``model.transformer.transformer_blocks``.
+    """Move the model to this rank's device, and distribute it over the ranks. This is a collective call.
 
-    Its parameters must be fp32 and the same on all ranks; those to train have ``requires_grad``. ``trained`` names the
-    parameters that earlier stages trained. They stay in fp32, because bf16 could round away what they learned.
-    ``kept`` takes the place of ``config.activation_checkpointing``, whose ``auto`` otherwise keeps nothing.
+    - ``ddp`` holds the whole model on each rank, and computes under autocast. Frozen parameters that are not in
+      ``trained`` are cast to ``dtype``, and the others stay in fp32. A single rank gets the model without a wrapper.
+    - ``fsdp`` shards all parameters in fp32 over the ranks (or over each of ``config.replicas`` groups of ranks),
+      gathers them block by block in ``dtype``, and reduces gradients in fp32.
 
-    - ``ddp`` holds the whole model on each rank and computes under autocast. Frozen parameters that are not in ``trained``
-      are in ``dtype``, the others in fp32. A single rank gets ``model`` itself.
-    - ``fsdp`` shards all parameters in fp32 over the ranks (or over each of ``config.replicas`` groups of ranks), gathers
-      them block by block in ``dtype``, and reduces gradients in fp32.
+    The changes are applied in torchtitan's order (``torchtitan/models/flux/parallelize.py``): activation checkpointing,
+    compilation and sharding of each block, and then the rest of the model.
 
-    With ``dtype`` float32, everything is computed in fp32. The order of the changes is torchtitan's
-    (``torchtitan/models/flux/parallelize.py``): activation checkpointing, compilation and sharding of each block, then the
-    rest of the model.
+    Args:
+        model: Its blocks must be in ``model.transformer.transformer_blocks``. Its parameters must be fp32 and the same
+            on all ranks, and those to train must have ``requires_grad``.
+        dtype: The precision of the computation. With float32, everything is computed in fp32.
+        trained: The names of the parameters that earlier stages trained. They stay in fp32, because bf16 could round
+            away what they learned.
+        kept: Which activations to keep for the backward pass. It overrides ``config.activation_checkpointing``, whose
+            ``auto`` otherwise recomputes everything.
 
-    Raises :class:`UserError` if the ranks' weights differ, or if the ranks cannot be divided into ``config.replicas``.
+    Raises:
+        UserError: If the ranks' weights differ, or if FSDP cannot divide the ranks into ``config.replicas`` groups.
     """
     _check_equal_weights(model, world)
     transformer = model.get_submodule("transformer")
     blocks = list(transformer.get_submodule("transformer_blocks").children())
+
     if kept is None:
         kept = KeptActivations.from_setting(config.activation_checkpointing, len(blocks))
     if kept.attention:
         apply_activation_checkpointing(blocks, kept)
     elif blocks:
         transformer.enable_gradient_checkpointing()  # type: ignore[operator]
+
     if config.compile:
-        # torch compiles at most eight graphs of a function, and counts those of earlier stages.
+        # Reset the compiler, because it compiles at most eight graphs of a function, and counts those of earlier
+        # stages.
         torch.compiler.reset()
         for block in blocks:
             block.compile(dynamic=False)
+
     if strategy == "ddp":
-        return _replicate(model, world, dtype, trained)
-    return _shard(model, blocks, config.replicas, world, dtype)
+        return _apply_ddp(model, world, dtype, trained)
+    return _apply_fsdp(model, blocks, config.replicas, world, dtype)
 
 
 def accumulation(model: nn.Module, last: bool) -> AbstractContextManager[None]:
-    """Context for the forward and backward pass of a micro-batch. ``last``: whether it is the last one of its step.
+    """Return the context for the forward and backward pass of one micro-batch in gradient accumulation.
 
-    DDP reduces gradients only with the last micro-batch, and so do the replicas of FSDP. Within a replica, FSDP reduces them
-    with each one, because keeping them would take a whole model's gradients on every rank. All end with the mean over ranks.
+    DDP reduces gradients only with the last micro-batch, and so does FSDP across replicas. Within a replica, FSDP
+    reduces them with every micro-batch, because keeping them would take a whole model's gradients on every rank. In all
+    cases, the result is the mean over the ranks.
+
+    Args:
+        last: Whether this is the last micro-batch of its optimizer step.
     """
     if isinstance(model, FSDPModule):
         model.set_requires_all_reduce(last)
@@ -149,19 +171,24 @@ def accumulation(model: nn.Module, last: bool) -> AbstractContextManager[None]:
 
 
 def clip_grad_norm(parameters: Iterable[nn.Parameter], max_norm: float) -> Tensor:
-    """Scale the gradients of ``parameters`` down to a norm of at most ``max_norm``. Returns the norm before, fp32 ``[]``.
+    """Scale the gradients down to a norm of at most ``max_norm``, and return their norm before that as an fp32 scalar.
 
-    It is the norm of the whole gradient, even if each rank has only a shard. With ``fsdp``, this is a collective call.
+    It is the norm of the whole gradient, even if each rank has only a shard. With FSDP, this is a collective call.
     """
-    parameters = [p for p in parameters if p.grad is not None]
-    norm = nn.utils.get_total_norm([p.grad for p in parameters if p.grad is not None])
+    parameters = [parameter for parameter in parameters if parameter.grad is not None]
+    norm = nn.utils.get_total_norm([parameter.grad for parameter in parameters if parameter.grad is not None])
     if isinstance(norm, DTensor):
         norm = norm.full_tensor()
     nn.utils.clip_grads_with_norm_(parameters, max_norm, norm)
     return norm
 
 
-def _device(local_rank: int) -> torch.device:
+def _select_device(local_rank: int) -> torch.device:
+    """Make this rank's GPU the current one and return it, or return the CPU if there is no GPU.
+
+    Raises:
+        UserError: If the machine has GPUs, but none for this local rank.
+    """
     if torch_device("auto", "").type == "cpu":
         return torch.device("cpu")
     if local_rank >= torch.cuda.device_count():
@@ -173,67 +200,83 @@ def _device(local_rank: int) -> torch.device:
     return torch.device("cuda", local_rank)
 
 
-def _meet(device: torch.device, timeout_s: float) -> None:
+def _init_process_group(device: torch.device, timeout_s: float) -> None:
+    """Create the default process group from torchrun's environment variables, or for a single rank if there are none.
+
+    Raises:
+        UserError: If the ranks cannot meet within the timeout, or if one has an older version of Faceloom.
+    """
     backend = "cpu:gloo,cuda:nccl" if device.type == "cuda" else "gloo"
     timeout = timedelta(seconds=timeout_s)
     if "RANK" not in os.environ:
         dist.init_process_group(backend, store=HashStore(), rank=0, world_size=1, timeout=timeout)
         return
+
     rank = int(os.environ["RANK"])
-    world = int(os.environ["WORLD_SIZE"])
+    num_ranks = int(os.environ["WORLD_SIZE"])
     host = os.environ["MASTER_ADDR"]
     port = int(os.environ["MASTER_PORT"])
-    # torchrun may already serve the store for its workers.
-    serves = rank == 0 and os.environ.get("TORCHELASTIC_USE_AGENT_STORE") != "True"
+    # Rank 0 serves the rendezvous store, unless torchrun already serves one for its workers.
+    is_store_server = rank == 0 and os.environ.get("TORCHELASTIC_USE_AGENT_STORE") != "True"
     try:
-        # torch's own rendezvous cannot say which ranks are missing.
-        store: Store = TCPStore(host, port, world, serves, timeout, wait_for_workers=False)
+        # Open the store directly, because torch's own rendezvous cannot say which ranks are missing.
+        store: Store = TCPStore(host, port, num_ranks, is_store_server, timeout, wait_for_workers=False)
     except RuntimeError as error:
-        if serves:
-            raise UserError(_cannot_serve(host, port, error)) from error
+        if is_store_server:
+            raise UserError(_describe_server_error(host, port, error)) from error
         raise UserError(
             f"rank {rank} found no other rank at {host}:{port} within {timeout_s:g} s: {error}; see the output of rank 0, "
             "and check MASTER_ADDR and MASTER_PORT"
         ) from error
-    # When torchrun restarts its workers, they find the store of their predecessors.
+
+    # Prefix the keys with the restart count, because workers that torchrun restarts find the store of their
+    # predecessors.
     store = PrefixStore(f"faceloom/{os.environ.get('TORCHELASTIC_RESTART_COUNT', 0)}", store)
     try:
-        greetings = _wait_for_all(store, rank, world, timeout_s)
-        dist.init_process_group(backend, store=store, rank=rank, world_size=world, timeout=timeout)
+        greetings = _exchange_greetings(store, rank, num_ranks, timeout_s)
+        dist.init_process_group(backend, store=store, rank=rank, world_size=num_ranks, timeout=timeout)
     except RuntimeError as error:
-        raise UserError(_unreachable(rank, world, timeout_s, error)) from error
-    # Only now, because the store may end with rank 0.
-    for other, greeting in enumerate(greetings):
+        raise UserError(_describe_connection_error(rank, num_ranks, timeout_s, error)) from error
+
+    # Check the greetings only now. If rank 0 failed earlier, the store might end with it before the others had read
+    # them.
+    for other_rank, greeting in enumerate(greetings):
         if not greeting.endswith(_VERSION_CHECK_SUFFIX):
             finish()
-            raise UserError(f"{greeting} (rank {other}) has an older Faceloom; install one version on all nodes")
+            raise UserError(f"{greeting} (rank {other_rank}) has an older Faceloom; install one version on all nodes")
 
 
-def _give_time(group: dist.ProcessGroup | None) -> None:
-    """Let communication in ``group`` take two hours; None is the group of all ranks."""
-    # The private function is that of older releases of torch, and newer ones may drop it.
+def _extend_group_timeout(group: dist.ProcessGroup | None) -> None:
+    """Raise the timeout of a process group to two hours. None stands for the default group."""
+    # Older releases of torch have only the private function, and newer ones may drop it.
     set_timeout = getattr(dist, "set_timeout", None) or dist.distributed_c10d._set_pg_timeout
     set_timeout(_COLLECTIVE_TIMEOUT, group)
 
 
-def _wait_for_all(store: Store, rank: int, world: int, timeout_s: float) -> list[str]:
-    """Wait for the greeting of each rank, and return them."""
+def _exchange_greetings(store: Store, rank: int, num_ranks: int, timeout_s: float) -> list[str]:
+    """Post this rank's greeting to the store, wait for those of all ranks, and return them in rank order.
+
+    Raises:
+        UserError: If ranks are still missing after the timeout. The message names the first 20.
+    """
     store.set(f"here/{rank}", socket.gethostname() + _VERSION_CHECK_SUFFIX)
-    keys = [f"here/{other}" for other in range(world)]
+    keys = [f"here/{other_rank}" for other_rank in range(num_ranks)]
     deadline = time.monotonic() + timeout_s
     while not store.check(keys):
         if time.monotonic() > deadline:
-            missing = [str(other) for other, key in enumerate(keys) if not store.check([key])]
-            names = ", ".join(missing[:20]) + (" …" if len(missing) > 20 else "")
+            missing_ranks = [str(other_rank) for other_rank, key in enumerate(keys) if not store.check([key])]
+            missing_list = ", ".join(missing_ranks[:20]) + (" …" if len(missing_ranks) > 20 else "")
             raise UserError(
-                f"{len(missing)} of {world} ranks did not start within {timeout_s:g} s: {names}; see their own output, and "
+                f"{len(missing_ranks)} of {num_ranks} ranks did not start within {timeout_s:g} s: {missing_list}; "
+                "see their own output, and "
                 "start every node with the same --nnodes and --nproc-per-node (parallel.init_timeout_s sets the wait)"
             )
         time.sleep(0.1)
     return [greeting.decode() for greeting in store.multi_get(keys)]
 
 
-def _cannot_serve(host: str, port: int, error: Exception) -> str:
+def _describe_server_error(host: str, port: int, error: Exception) -> str:
+    """Return the error message for rank 0 when it cannot open the rendezvous port."""
     # torch gives the reason only as text.
     if "address already in use" in str(error).lower():
         return (
@@ -246,37 +289,50 @@ def _cannot_serve(host: str, port: int, error: Exception) -> str:
     )
 
 
-def _unreachable(rank: int, world: int, timeout_s: float, error: Exception) -> str:
+def _describe_connection_error(rank: int, num_ranks: int, timeout_s: float, error: Exception) -> str:
+    """Return the error message for a rank that cannot communicate with the others."""
     return (
-        f"rank {rank} of {world}, on {socket.gethostname()}, cannot reach the others within {timeout_s:g} s: {error}; check "
-        "for a firewall between the nodes, and set NCCL_SOCKET_IFNAME and GLOO_SOCKET_IFNAME to the network to use"
+        f"rank {rank} of {num_ranks}, on {socket.gethostname()}, cannot reach the others within {timeout_s:g} s: {error}; "
+        "check for a firewall between the nodes, and set NCCL_SOCKET_IFNAME and GLOO_SOCKET_IFNAME to the network to use"
     )
 
 
 def _check_equal_weights(model: nn.Module, world: World) -> None:
-    """Compare the sums of the bits of each parameter. Neither strategy notices different weights, which ruin the training."""
+    """Raise :class:`UserError` if a checksum of any parameter differs between the ranks. This is a collective call.
+
+    Different initial weights would ruin the training, and neither DDP nor FSDP notices them here.
+    """
     names = [name for name, _ in model.named_parameters()]
-    sums = torch.stack([_sum_of_bits(p.detach()).to(world.device) for p in model.parameters()])
-    least = sums.clone()
-    most = sums.clone()
-    dist.all_reduce(least, dist.ReduceOp.MIN)
-    dist.all_reduce(most, dist.ReduceOp.MAX)
-    different = [name for name, same in zip(names, (least == most).tolist(), strict=True) if not same]
-    if different:
+    checksums = torch.stack(
+        [_compute_checksum(parameter.detach()).to(world.device) for parameter in model.parameters()]
+    )
+    min_checksums = checksums.clone()
+    max_checksums = checksums.clone()
+    dist.all_reduce(min_checksums, dist.ReduceOp.MIN)
+    dist.all_reduce(max_checksums, dist.ReduceOp.MAX)
+    differing_names = [
+        name for name, is_same in zip(names, (min_checksums == max_checksums).tolist(), strict=True) if not is_same
+    ]
+    if differing_names:
         raise UserError(
-            f"the ranks start from different weights ({different[0]} and {len(different) - 1} more); "
+            f"the ranks start from different weights ({differing_names[0]} and {len(differing_names) - 1} more); "
             "give all nodes the same files in model.init, or a folder that they share"
         )
 
 
-def _sum_of_bits(tensor: Tensor) -> Tensor:
-    bits = tensor.reshape(-1)
-    eights = bits.nbytes % 8 == 0 and bits.storage_offset() * bits.element_size() % 8 == 0
-    # Summing 8 bytes at a time converts no element and is 25 times as fast. There are 22 GB to sum.
-    return bits.view(torch.int64 if eights else torch.uint8).sum(dtype=torch.int64)
+def _compute_checksum(tensor: Tensor) -> Tensor:
+    """Return a cheap checksum of a tensor: the int64 sum of its raw memory, read as integers."""
+    flat = tensor.reshape(-1)
+    is_aligned = flat.nbytes % 8 == 0 and flat.storage_offset() * flat.element_size() % 8 == 0
+    # Summing 8 bytes at a time converts no element, and is 25 times as fast. That matters, because the model has 22 GB.
+    return flat.view(torch.int64 if is_aligned else torch.uint8).sum(dtype=torch.int64)
 
 
-def _replicate(model: nn.Module, world: World, dtype: torch.dtype, trained: Collection[str]) -> nn.Module:
+def _apply_ddp(model: nn.Module, world: World, dtype: torch.dtype, trained: Collection[str]) -> nn.Module:
+    """Cast the frozen parameters that no stage has trained to ``dtype``, enable autocast, and wrap the model in DDP.
+
+    In float32 there is no autocast, and a single rank gets no wrapper.
+    """
     for name, parameter in model.named_parameters():
         if not parameter.requires_grad and parameter_name(name) not in trained:
             parameter.data = parameter.data.to(dtype)
@@ -285,28 +341,34 @@ def _replicate(model: nn.Module, world: World, dtype: torch.dtype, trained: Coll
         model.forward = torch.autocast(world.device.type, dtype)(model.forward)
     model.to(world.device)
     if world.world == 1:
-        return model  # DDP would copy every gradient to its buckets, which go to no other rank
-    # The weights are already equal, and sending the frozen ones would move gigabytes.
-    replicated = DistributedDataParallel(model, init_sync=False, gradient_as_bucket_view=True)
-    replicated.broadcast_buffers = False  # the constructor's argument has different names in different releases
-    return replicated
+        return model  # DDP would needlessly copy every gradient into its buckets, which go to no other rank.
+    # Skip the initial broadcast. The weights are already equal, and sending the frozen ones would move gigabytes.
+    ddp_model = DistributedDataParallel(model, init_sync=False, gradient_as_bucket_view=True)
+    # This is set afterwards, because the constructor's argument has different names in different releases of torch.
+    ddp_model.broadcast_buffers = False
+    return ddp_model
 
 
-def _shard(model: nn.Module, blocks: list[nn.Module], replicas: int, world: World, dtype: torch.dtype) -> nn.Module:
+def _apply_fsdp(
+    model: nn.Module, blocks: list[nn.Module], replicas: int, world: World, dtype: torch.dtype
+) -> nn.Module:
+    """Shard each block and then the rest of the model with FSDP, within each of ``replicas`` equal groups of ranks."""
     check_replicas(replicas, world.world)
     if replicas == 1:
         mesh = init_device_mesh(world.device.type, (world.world,), mesh_dim_names=("shard",))
     else:
         shape = (replicas, world.world // replicas)
         mesh = init_device_mesh(world.device.type, shape, mesh_dim_names=("replicate", "shard"))
-        for group in mesh.get_all_groups():  # new ones, with torch's default of 30 minutes
-            _give_time(group)
-    # Only the root casts its inputs. In the blocks, the rotary embedding's positions would be rounded to bf16.
-    precision = MixedPrecisionPolicy(param_dtype=dtype, reduce_dtype=torch.float32, cast_forward_inputs=False)
+        for group in mesh.get_all_groups():  # These groups are new, and so have torch's default timeout of 30 minutes.
+            _extend_group_timeout(group)
+
+    # Only the root casts its inputs. If the blocks did so too, the rotary position embedding would be rounded to bf16.
+    block_precision = MixedPrecisionPolicy(param_dtype=dtype, reduce_dtype=torch.float32, cast_forward_inputs=False)
     for block in blocks:
-        fully_shard(block, mesh=mesh, mp_policy=precision)
+        fully_shard(block, mesh=mesh, mp_policy=block_precision)
     fully_shard(model, mesh=mesh, mp_policy=MixedPrecisionPolicy(param_dtype=dtype, reduce_dtype=torch.float32))
     model.to(world.device)
-    # The model's last operation folds tokens into a video, which is a view. The loss does not write to it.
+    # The model's last operation folds tokens into a video, which is a view. That is harmless, because the loss does not
+    # modify it.
     warnings.filterwarnings("ignore", message="FSDP2-wrapped module .* returned a view tensor")
     return model

@@ -1,62 +1,71 @@
-"""Parameters and optimizer state under the names of the bare model, whatever wraps it."""
+"""Access parameters and optimizer state under the names of the bare model, whatever wrappers it is in."""
 
 from collections.abc import Set as AbstractSet
 
 import torch
 from torch import Tensor, nn
 
-_WRAPPERS = {"module", "_orig_mod", "_checkpoint_wrapped_module"}
+_WRAPPER_NAMES = {"module", "_orig_mod", "_checkpoint_wrapped_module"}
+"""The components that DDP, ``torch.compile`` and activation checkpointing insert into parameter names."""
 
 
 def trainable_state(model: nn.Module, names: AbstractSet[str]) -> dict[str, Tensor]:
-    """The parameters of ``model`` whose :func:`parameter_name` is one of ``names``, for saving and loading.
+    """Return the parameters with the given unwrapped names (see :func:`parameter_name`), for saving and loading.
 
-    They are the parameters themselves, including shards, so loading into them changes the model. Raises ``KeyError`` for a
-    name that the model does not have.
+    The tensors share memory with the parameters or their shards, so loading into them changes the model.
+
+    Raises:
+        KeyError: If the model has no parameter of one of the names.
     """
     state = {}
-    for wrapped, parameter in model.named_parameters():
-        if (name := parameter_name(wrapped)) in names:
+    for wrapped_name, parameter in model.named_parameters():
+        if (name := parameter_name(wrapped_name)) in names:
             state[name] = parameter.data
-    if missing := sorted(set(names) - state.keys()):
-        raise KeyError(f"the model has no parameters {missing}")
+    if missing_names := sorted(set(names) - state.keys()):
+        raise KeyError(f"the model has no parameters {missing_names}")
     return state
 
 
 def optimizer_state(model: nn.Module, optimizer: torch.optim.Optimizer) -> dict[str, dict[str, Tensor]]:
-    """The state of ``optimizer`` by parameter name, for saving and loading. Learning rates are configuration, not state.
+    """Return the optimizer's state tensors by parameter name, for saving and loading.
 
-    ``optimizer`` must have been created from the current parameters of ``model``. If it has not taken a step yet, its state
-    is created first, with the zeros that Adam starts from.
+    Learning rates are not included, because they come from the configuration. If the optimizer has not taken a step
+    yet, its state is first created, with the zeros that Adam starts from.
+
+    Args:
+        optimizer: It must have been created from the current parameters of ``model``.
     """
     names = {parameter: parameter_name(name) for name, parameter in model.named_parameters()}
-    parameters = [p for group in optimizer.param_groups for p in group["params"]]
+    parameters = [parameter for group in optimizer.param_groups for parameter in group["params"]]
     if not optimizer.state:
-        _make_state(optimizer, parameters)
+        _init_optimizer_state(optimizer, parameters)
     return {
-        names[p]: {key: value for key, value in optimizer.state[p].items() if isinstance(value, Tensor)}
-        for p in parameters
+        names[parameter]: {key: value for key, value in optimizer.state[parameter].items() if isinstance(value, Tensor)}
+        for parameter in parameters
     }
 
 
 def parameter_name(wrapped: str) -> str:
-    """Name of a parameter in the bare model, without what DDP, ``torch.compile`` and checkpoint wrappers add to it."""
-    return ".".join(part for part in wrapped.split(".") if part not in _WRAPPERS)
+    """Return a parameter's name in the bare model, without what DDP, ``torch.compile`` and checkpoint wrappers add to it."""
+    return ".".join(part for part in wrapped.split(".") if part not in _WRAPPER_NAMES)
 
 
-def _make_state(optimizer: torch.optim.Optimizer, parameters: list[nn.Parameter]) -> None:
-    # Only a step creates the state. With learning rate 0 it does not change the parameters. Its traces are removed below.
+def _init_optimizer_state(optimizer: torch.optim.Optimizer, parameters: list[nn.Parameter]) -> None:
+    """Create the optimizer's state and fill it with zeros, without changing the parameters or their gradients."""
+    # Only a step creates the state, so take one with zero gradients and a learning rate of 0.
     rates = [group["lr"] for group in optimizer.param_groups]
-    gradients = [p.grad for p in parameters]
-    for p in parameters:
-        p.grad = torch.zeros_like(p)
+    gradients = [parameter.grad for parameter in parameters]
+    for parameter in parameters:
+        parameter.grad = torch.zeros_like(parameter)
     for group in optimizer.param_groups:
         group["lr"] = 0.0
     optimizer.step()
+
+    # Remove the traces of that step, including the step count.
     for group, rate in zip(optimizer.param_groups, rates, strict=True):
         group["lr"] = rate
-    for p, gradient in zip(parameters, gradients, strict=True):
-        p.grad = gradient
-        for value in optimizer.state[p].values():
+    for parameter, gradient in zip(parameters, gradients, strict=True):
+        parameter.grad = gradient
+        for value in optimizer.state[parameter].values():
             if isinstance(value, Tensor):
                 value.zero_()

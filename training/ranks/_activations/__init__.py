@@ -1,1 +1,1 @@
-"""What a model keeps for the backward pass, and in which precision."""
+"""Control which activations a model keeps for the backward pass, and in which precision."""

@@ -1,7 +1,8 @@
-"""Takes frozen norms out of autocast.
+"""Exempt frozen normalisation layers from autocast, to save activation memory.
 
-CUDA's autocast gives a norm a float32 copy of its input, which the backward pass keeps, and what follows the norm stays in
-float32 until the next product. The kernel sums in float32 anyway. FSDP, the CPU's autocast and inference make no such copy.
+CUDA's autocast gives a norm a float32 copy of its input, which is kept for the backward pass. What follows the norm
+then stays in float32 until the next matrix product. This gains nothing, because the kernel accumulates in float32
+anyway. FSDP, the CPU's autocast and inference make no such copy.
 """
 
 import torch
@@ -9,22 +10,29 @@ from torch import Tensor, nn
 
 
 class _LayerNorm(nn.LayerNorm):
+    """A ``LayerNorm`` that runs in the dtype of its weights, even under autocast."""
+
     def forward(self, values: Tensor) -> Tensor:
+        """Cast the input to the weights' dtype, and normalise it with autocast disabled."""
         with torch.autocast(values.device.type, enabled=False):
             return super().forward(values.to(self.weight.dtype))
 
 
 class _GroupNorm(nn.GroupNorm):
+    """A ``GroupNorm`` that runs in the dtype of its weights, even under autocast."""
+
     def forward(self, values: Tensor) -> Tensor:
+        """Cast the input to the weights' dtype, and normalise it with autocast disabled."""
         with torch.autocast(values.device.type, enabled=False):
             return super().forward(values.to(self.weight.dtype))
 
 
-_EXEMPT: dict[type[nn.Module], type[nn.Module]] = {nn.LayerNorm: _LayerNorm, nn.GroupNorm: _GroupNorm}
+_EXEMPT_CLASSES: dict[type[nn.Module], type[nn.Module]] = {nn.LayerNorm: _LayerNorm, nn.GroupNorm: _GroupNorm}
 
 
 def exempt_norms_from_autocast(model: nn.Module, dtype: torch.dtype) -> None:
-    """Make each norm whose parameters are in ``dtype`` take and return that type, even under autocast."""
+    """Make each ``LayerNorm`` and ``GroupNorm`` whose parameters are in ``dtype`` run in that dtype, even under autocast."""
     for module in model.modules():
-        if type(module) in _EXEMPT and {each.dtype for each in module.parameters()} == {dtype}:
-            module.__class__ = _EXEMPT[type(module)]  # a wrapper would rename the parameters
+        if type(module) in _EXEMPT_CLASSES and {parameter.dtype for parameter in module.parameters()} == {dtype}:
+            # Change the class in place, because a wrapper module would rename the parameters.
+            module.__class__ = _EXEMPT_CLASSES[type(module)]
