@@ -1,9 +1,13 @@
-"""Step 1: single-character detection (SkyReels-A1 §5.1).
+"""Step 1 of the paper's data pipeline: single-character detection (SkyReels-A1 §5.1).
 
-In: a few RGB frames of a shot. Out: who is in it, and the frames in which a person is alone and stays the same.
-A build calls ``people_of`` in ``curation/_analyse/people.py``, which gives every person a lane. It joins this package's
-parts: ``_faces.py`` finds faces, ``_rejoining.py`` links them, and ``_bystanders.py`` tells posters and mirrors.
-``find_cast`` and ``contested`` decide only with ``character.each=false``, as in plain ``curate``.
+The input is the *census* of a shot: a few RGB frames, two per second by default, in which all faces are detected. The
+output says who is in the shot, and in which frames a person is alone and remains the same person. A *character* is a
+person whose face is large enough to count.
+
+A build calls ``people_of`` in ``curation/_analyse/people.py``, which gives every person a *lane* (one face tracked
+through one shot). It combines the parts of this package: ``_faces.py`` detects faces, ``_rejoining.py`` links them
+across frames, and ``_bystanders.py`` recognises faces on posters and in mirrors. :func:`find_cast` and
+:func:`contested` decide the outcome only with ``character.each=false``, as in the plain ``curate`` command.
 """
 
 from faceloom.curation.character._character import Cast as Cast

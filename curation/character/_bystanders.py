@@ -1,6 +1,8 @@
-"""Second faces that do not count as second characters: pictures on a wall or screen, and the main character's mirror image.
+"""Recognise bystanders: faces that are not a second person, but a still image or the main person's mirror image.
 
-They do not count against the clip, but no crop may show them.
+A bystander does not count as a second character, so it does not count against the clip. Crops are expected to leave it
+out, however. Bystanders are found in the *census frames*, the sparse frames (two per second by default) in which all
+faces are detected. The *cast* is the result of that detection: the main face and all other faces of each census frame.
 """
 
 from collections.abc import Mapping, Sequence
@@ -49,69 +51,95 @@ class BystanderConfig(Section):
 
 @dataclass(frozen=True)
 class Bystander:
-    """A picture or mirror image, with its face in each census frame that shows it (by position in the census)."""
+    """A face on a still image or in a mirror.
+
+    Attributes:
+        kind: ``"poster"`` for any still image, or ``"mirror"``.
+        faces: The face in each census frame that shows it, by the index of that frame.
+    """
 
     kind: Kind
     faces: Mapping[int, Face]
 
     def boxes(self, times_s: np.ndarray, start_s: float, stop_s: float) -> list[Box]:
-        """Boxes of its face in the census frames between two times, and in the nearest one on either side.
+        """Return the face's boxes in the census frames between two times, and in its nearest census frame on either side.
 
-        ``times_s[N]`` are the times of the census frames.
+        Args:
+            times_s: The times of all census frames, ``[N]``.
         """
-        looks = np.array(sorted(self.faces))
-        return [self.faces[int(look)].box for look in looks[_find_enclosing_range(times_s[looks], start_s, stop_s)]]
+        census_indices = np.array(sorted(self.faces))
+        return [
+            self.faces[int(index)].box
+            for index in census_indices[_find_enclosing_range(times_s[census_indices], start_s, stop_s)]
+        ]
 
 
 def bystanders(cast: Cast, size: tuple[int, int], canonical: CanonicalFace, config: BystanderConfig) -> list[Bystander]:
-    """The pictures and mirror images among the ``cast`` of a video of ``size`` (width, height) px."""
-    found: list[Bystander] = []
+    """Return the still images and mirror images among the other faces of ``cast``.
+
+    Args:
+        size: The width and height of the video in px.
+        canonical: MediaPipe's canonical face mesh, which gives the pairs of left and right landmarks.
+    """
+    detected: list[Bystander] = []
     for track in cast.tracks:
         if len(track) < config.min_looks:
             continue
         if _is_still(list(track.values()), size, config):
-            found.append(Bystander("poster", track))
+            detected.append(Bystander("poster", track))
         elif _is_mirror(cast, track, size, canonical, config):
-            found.append(Bystander("mirror", track))
-    return found
+            detected.append(Bystander("mirror", track))
+    return detected
 
 
 def without(cast: Cast, aside: Sequence[Bystander]) -> Cast:
-    """The cast without the faces in ``aside``."""
-    ignored = {id(face) for bystander in aside for face in bystander.faces.values()}
-    others = [[face for face in present if id(face) not in ignored] for present in cast.others]
-    tracks = [track for track in cast.tracks if not any(id(face) in ignored for face in track.values())]
+    """Return a copy of ``cast`` without the faces and tracks of some bystanders.
+
+    Args:
+        aside: The bystanders to remove.
+    """
+    excluded_ids = {id(face) for bystander in aside for face in bystander.faces.values()}
+    others = [[face for face in frame_faces if id(face) not in excluded_ids] for frame_faces in cast.others]
+    tracks = [track for track in cast.tracks if not any(id(face) in excluded_ids for face in track.values())]
     return Cast(cast.times_s, cast.main, others, tracks)
 
 
 def flipped_residual(main: np.ndarray, other: np.ndarray, mirrored: np.ndarray) -> float:
-    """How far ``other`` is from the mirror image of ``main``: both ``[468, 2]`` px, in widths of the main face.
+    """Return how far one face mesh is from the mirror image of another, in widths of the main face.
 
-    ``mirrored[468]`` gives for each point the one on the other side of the face, see :func:`opposite_points`.
+    The result is the mean distance between the landmarks after the best similarity transform.
+
+    Args:
+        main: The landmarks of the main face in px, ``[468, 2]``.
+        other: The landmarks of the possible mirror image in px, ``[468, 2]``.
+        mirrored: The result of :func:`opposite_points`, ``[468]``.
     """
-    a = main - main.mean(axis=0)
-    b = (other * [-1, 1])[mirrored]
-    b = b - b.mean(axis=0)
-    u, scales, vt = np.linalg.svd(b.T @ a)
+    main_centred = main - main.mean(axis=0)
+    other_flipped = (other * [-1, 1])[mirrored]
+    other_flipped = other_flipped - other_flipped.mean(axis=0)
+
+    # Fit a rotation and a scale by Procrustes analysis. The sign rules out a second reflection.
+    u, singular_values, vt = np.linalg.svd(other_flipped.T @ main_centred)
     sign = np.array([1.0, np.sign(np.linalg.det(u @ vt))])
-    fitted = (scales * sign).sum() / (b**2).sum() * b @ (u * sign) @ vt
-    return float(np.linalg.norm(a - fitted, axis=1).mean() / np.ptp(a[:, 0]))
+    other_aligned = (singular_values * sign).sum() / (other_flipped**2).sum() * other_flipped @ (u * sign) @ vt
+    return float(np.linalg.norm(main_centred - other_aligned, axis=1).mean() / np.ptp(main_centred[:, 0]))
 
 
 def opposite_points(canonical: CanonicalFace) -> np.ndarray:
-    """For each of the 468 points of the mesh, the one on the other side of the face."""
+    """Return, for each of the mesh's 468 points, the index of its counterpart on the other side of the face."""
     flipped = canonical.vertices * [-1, 1, 1]
     return np.asarray(np.linalg.norm(flipped[:, None] - canonical.vertices[None], axis=2).argmin(axis=1))
 
 
-_opposite_points_once = lru_cache(maxsize=1)(opposite_points)
+_get_cached_opposite_points = lru_cache(maxsize=1)(opposite_points)
 
 
 def _is_still(faces: list[Face], size: tuple[int, int], config: BystanderConfig) -> bool:
+    """Return whether a face hardly changes its position and its expression, like a face on a poster."""
     centres = np.array([face.box.centre for face in faces]) / size[0]
     expressions = np.stack([face.blendshapes[1:] for face in faces])
-    still = centres.std(axis=0).max() < config.max_still_move
-    return bool(still and expressions.std(axis=0).mean() < config.max_still_activity)
+    is_stationary = centres.std(axis=0).max() < config.max_still_move
+    return bool(is_stationary and expressions.std(axis=0).mean() < config.max_still_activity)
 
 
 def _is_mirror(
@@ -121,17 +149,25 @@ def _is_mirror(
     canonical: CanonicalFace,
     config: BystanderConfig,
 ) -> bool:
-    pairs = [(main, face) for look, face in track.items() if (main := cast.main[look]) is not None]
+    """Return whether the faces of ``track`` are the mirror image of the main face.
+
+    They are if the flipped landmarks match closely. A looser match is enough if both faces also move like mirror
+    images: together vertically, and in opposite directions horizontally.
+    """
+    pairs = [(main, face) for index, face in track.items() if (main := cast.main[index]) is not None]
     if len(pairs) < config.min_looks:
         return False
-    mirrored = _opposite_points_once(canonical)
+
+    opposite_indices = _get_cached_opposite_points(canonical)
     meshes = ([face.points[:MESH_POINTS, :2] * size for face in pair] for pair in pairs)
-    residual = float(np.median([flipped_residual(main, other, mirrored) for main, other in meshes]))
+    residual = float(np.median([flipped_residual(main, other, opposite_indices) for main, other in meshes]))
     if residual < config.max_mirror_residual:
         return True
+
+    # `x` and `y` are [2, K]: the centres of the main face and of the other face in the K frames that show both.
     x, y = np.array([[face.box.centre for face in pair] for pair in pairs]).transpose(2, 1, 0)
-    # If either face hardly moves, the correlation is only one of noise.
+    # If either face hardly moves, the correlation would only measure noise.
     if residual >= config.max_moving_residual or x.std(axis=1).min() <= config.max_still_move * size[0]:
         return False
-    alike = min(-float(np.corrcoef(x)[0, 1]), float(np.corrcoef(y)[0, 1]) if y.std(axis=1).min() > 0 else 0.0)
-    return alike > config.min_mirror_correlation
+    correlation = min(-float(np.corrcoef(x)[0, 1]), float(np.corrcoef(y)[0, 1]) if y.std(axis=1).min() > 0 else 0.0)
+    return correlation > config.min_mirror_correlation

@@ -1,4 +1,12 @@
-"""Single-character footage (SkyReels-A1 §5.1): who the main character is, who else is in the picture, and for how long."""
+"""Find the main person of a shot, who else is visible, and for how long (SkyReels-A1 §5.1: single-character footage).
+
+Terms:
+
+- *Census frames* are the sparse frames, two per second by default, in which all faces are detected.
+- A *character* is a person whose face is large enough to count.
+- The *cast* holds the main character's face and all other faces of each census frame.
+- A census frame is *contested* if it shows a second character.
+"""
 
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
@@ -59,9 +67,14 @@ class CharacterConfig(Section):
 
 @dataclass(frozen=True)
 class Cast:
-    """Who is in the census frames at ``times_s[N]``: for each frame, the main character's face or None, and all other faces.
+    """The faces in the census frames, divided into the main character's and all others.
 
-    ``tracks`` holds the other faces again, linked over the frames: one dictionary per person, from census frame to face.
+    Attributes:
+        times_s: The times of the census frames, ``[N]``.
+        main: For each frame, the main character's face, or None if it was not found.
+        others: For each frame, all other faces.
+        tracks: The other faces again, linked across frames. Each dictionary belongs to one person, and maps the index
+            of a census frame to the face.
     """
 
     times_s: np.ndarray
@@ -70,102 +83,145 @@ class Cast:
     tracks: list[dict[int, Face]] = field(default_factory=list)
 
     def at(self, time_s: float) -> Face | None:
-        """The main face in the census frame at exactly ``time_s``; None if there is no such frame or face."""
+        """Return the main face in the census frame at exactly ``time_s``, or None if there is no such frame or face."""
         frame = int(np.searchsorted(self.times_s, time_s))
         return self.main[frame] if frame < len(self.main) and self.times_s[frame] == time_s else None
 
     def expected(self, time_s: float) -> Box | None:
-        """Where the main face should be at ``time_s``, interpolated between census frames that show it; None if none does."""
-        times_s, boxes = self._seen
+        """Estimate the box of the main face at ``time_s`` by interpolating between the census frames that show it.
+
+        Before the first and after the last of these frames, the nearest box is used. Returns None if no frame shows the
+        face.
+        """
+        times_s, boxes = self._main_detections
         if not len(times_s):
             return None
-        at = int(np.searchsorted(times_s, time_s))
-        before = max(0, at - 1)
-        after = min(at, len(times_s) - 1)
-        start = times_s[before]
-        end = times_s[after]
-        share = float(np.clip((time_s - start) / (end - start), 0, 1)) if end > start else 0.0
-        return Box(*((1 - share) * boxes[before] + share * boxes[after]).tolist())
+        index = int(np.searchsorted(times_s, time_s))
+        before = max(0, index - 1)
+        after = min(index, len(times_s) - 1)
+        start_s = times_s[before]
+        end_s = times_s[after]
+        weight = float(np.clip((time_s - start_s) / (end_s - start_s), 0, 1)) if end_s > start_s else 0.0
+        return Box(*((1 - weight) * boxes[before] + weight * boxes[after]).tolist())
 
     @cached_property
-    def _seen(self) -> tuple[np.ndarray, np.ndarray]:
-        """The times ``[K]`` of the census frames that show the main face, and its boxes ``[K, 4]``."""
-        seen = [i for i, face in enumerate(self.main) if face is not None]
+    def _main_detections(self) -> tuple[np.ndarray, np.ndarray]:
+        """The times ``[K]`` of the census frames that show the main face, and its boxes ``[K, 4]`` in these frames."""
+        indices = [i for i, face in enumerate(self.main) if face is not None]
         boxes = [(face.box.x0, face.box.y0, face.box.x1, face.box.y1) for face in self.main if face is not None]
-        return self.times_s[seen], np.array(boxes, np.float64).reshape(-1, 4)
+        return self.times_s[indices], np.array(boxes, np.float64).reshape(-1, 4)
 
 
 def find_cast(times_s: np.ndarray, faces: Sequence[Sequence[Face]]) -> Cast:
-    """Link faces over the census frames into tracks, and choose the main one: that with the largest sum of area times score.
+    """Link the faces of the census frames into tracks, and choose the main character.
 
-    ``faces[N]`` are the verified faces of the frames at ``times_s[N]``. Linking is greedy, takes the best overlap first, and
-    bridges one missed census frame. A main character who leaves and returns stays the main one. A track that never coexists
-    with the main one joins it; the checks for shots and continuity must find out whether it is the same person.
+    The main track is the one with the largest sum of box area times detection score. Linking is greedy, takes the best
+    overlap first, and bridges one missed census frame.
+
+    A track that never shares a frame with the main track is merged into it, so a main character who leaves and returns
+    remains the main one. The later checks for cuts and continuity must find out whether that is really the same person.
+
+    Args:
+        times_s: The times of the census frames, ``[N]``.
+        faces: The verified faces of each census frame.
     """
-    ranked = sorted(_link_face_tracks(faces), key=lambda t: -sum(f.box.area * f.score for f in t.values()))
-    return _assign_roles(times_s, faces, ranked, lambda track, main: any(frame in main for frame in track))
+    ranked_tracks = sorted(
+        _link_face_tracks(faces), key=lambda track: -sum(face.box.area * face.score for face in track.values())
+    )
+    return _assign_roles(times_s, faces, ranked_tracks, lambda track, main: any(frame in main for frame in track))
 
 
 def _assign_roles(
     times_s: np.ndarray,
     faces: Sequence[Sequence[Face]],
-    ranked: Sequence[dict[int, Face]],
-    clash: Callable[[Collection[int], Collection[int]], bool],
+    ranked_tracks: Sequence[dict[int, Face]],
+    conflicts: Callable[[Collection[int], Collection[int]], bool],
 ) -> Cast:
-    """Each track in turn joins the main one, unless their frames ``clash``. This follows it through cuts and absences."""
+    """Build a cast by merging each track into the main track unless the two conflict.
+
+    Merging lets the main track continue through cuts and absences.
+
+    Args:
+        times_s: The times of the census frames, ``[N]``.
+        faces: All faces of each census frame.
+        ranked_tracks: The tracks, with the main one first. Each maps the index of a census frame to a face.
+        conflicts: Takes the frame indices of a track and of the main track so far, and returns whether they must stay
+            apart.
+    """
     main: dict[int, Face] = {}
-    rest = []
-    for track in ranked:
-        if main and clash(track, main):
-            rest.append(track)
+    other_tracks = []
+    for track in ranked_tracks:
+        if main and conflicts(track, main):
+            other_tracks.append(track)
         else:
             main |= track
-    others = [[face for face in present if face is not main.get(i)] for i, present in enumerate(faces)]
-    return Cast(np.asarray(times_s, np.float64), [main.get(i) for i in range(len(faces))], others, rest)
+    others = [[face for face in frame_faces if face is not main.get(i)] for i, frame_faces in enumerate(faces)]
+    return Cast(np.asarray(times_s, np.float64), [main.get(i) for i in range(len(faces))], others, other_tracks)
 
 
 def _link_face_tracks(faces: Sequence[Sequence[Face]]) -> list[dict[int, Face]]:
-    """The tracks of ``faces[N]``, each from census frame to face, in the order of their first frames."""
+    """Link the faces of consecutive census frames into tracks, greedily and by the overlap of their boxes.
+
+    Returns:
+        The tracks in the order of their first frames. Each maps the index of a census frame to a face.
+    """
     tracks: list[dict[int, Face]] = []
-    for frame, present in enumerate(faces):
-        open_tracks = [(track, track[last]) for track in tracks if frame - (last := next(reversed(track))) <= 2]
-        pairs = [
-            (before.box.iou(face.box), -i, track, face)
-            for track, before in open_tracks
-            for i, face in enumerate(present)
-            if before.box.continues(face.box)
+    for frame, frame_faces in enumerate(faces):
+        # A track can be continued if it has missed at most one frame.
+        open_tracks = [
+            (track, track[last_frame]) for track in tracks if frame - (last_frame := next(reversed(track))) <= 2
         ]
-        taken: set[int] = set()
-        for _, _, track, face in sorted(pairs, key=lambda pair: pair[:2], reverse=True):
-            if frame not in track and id(face) not in taken:
+        matches = [
+            (last_face.box.iou(face.box), -i, track, face)
+            for track, last_face in open_tracks
+            for i, face in enumerate(frame_faces)
+            if last_face.box.continues(face.box)
+        ]
+        linked_ids: set[int] = set()
+        for _, _, track, face in sorted(matches, key=lambda match: match[:2], reverse=True):
+            if frame not in track and id(face) not in linked_ids:
                 track[frame] = face
-                taken.add(id(face))
-        tracks.extend({frame: face} for face in present if id(face) not in taken)
+                linked_ids.add(id(face))
+        tracks.extend({frame: face} for face in frame_faces if id(face) not in linked_ids)
     return tracks
 
 
 def contested(cast: Cast, frame_area: float, config: CharacterConfig) -> np.ndarray:
-    """For each census frame, whether a second face is large enough to be a second character; bool ``[N]``."""
-    result = np.zeros(len(cast.main), bool)
+    """Return for each census frame whether another face is large enough to be a second character, as bool ``[N]``.
+
+    Args:
+        frame_area: The area of a frame in px².
+    """
+    is_contested = np.zeros(len(cast.main), bool)
     for i, (main, others) in enumerate(zip(cast.main, cast.others, strict=True)):
-        limit = config.second_face_frame_share * frame_area
+        min_area = config.second_face_frame_share * frame_area
         if main is not None:
-            limit = min(limit, config.second_face_area * main.box.area)
-        result[i] = any(face.box.area >= limit for face in others)
-    return result
+            min_area = min(min_area, config.second_face_area * main.box.area)
+        is_contested[i] = any(face.box.area >= min_area for face in others)
+    return is_contested
 
 
 def tolerated(contest: np.ndarray, config: CharacterConfig) -> bool:
-    """Whether contested frames are so few and brief that they only show a passer-by."""
-    runs = [stop - start for start, stop in runs_of(contest)]
-    return float(contest.mean()) <= config.max_contested_share and max(runs, default=0) <= config.max_contested_run
+    """Return whether a second character appears so rarely and briefly that it is only a passer-by.
+
+    Args:
+        contest: The result of :func:`contested`, bool ``[N]``.
+    """
+    run_lengths = [stop - start for start, stop in runs_of(contest)]
+    return (
+        float(contest.mean()) <= config.max_contested_share and max(run_lengths, default=0) <= config.max_contested_run
+    )
 
 
 def clear_frames(times_s: np.ndarray, cast: Cast, contest: np.ndarray) -> np.ndarray:
-    """Which of the frames at ``times_s[T]`` lie between two uncontested census frames; bool ``[T]``.
+    """Return for each of the frames at ``times_s`` whether it lies between two uncontested census frames, as bool
+    ``[T]``.
 
-    A census frame next to a contested one counts as contested, too: a person who enters is often missed at first, half turned
-    or half in the picture.
+    A census frame next to a contested one counts as contested too. A person who enters is often missed at first,
+    because they are half turned away or half outside the frame.
+
+    Args:
+        contest: The result of :func:`contested`, bool ``[N]``.
     """
     contest = contest | np.append(contest[1:], False) | np.append(False, contest[:-1])
     after = np.clip(np.searchsorted(cast.times_s, times_s, side="left"), 0, len(contest) - 1)
@@ -174,6 +230,10 @@ def clear_frames(times_s: np.ndarray, cast: Cast, contest: np.ndarray) -> np.nda
 
 
 def face_height_px(points: np.ndarray, width: int, height: int) -> np.ndarray:
-    """Distance from forehead (10) to chin (152) in source px, for ``points[..., 478, 3]`` normalised to the source frame."""
+    """Return the distance from the forehead (landmark 10) to the chin (landmark 152) in source px.
+
+    Args:
+        points: Landmarks ``[..., 478, 3]``, normalised to a source frame of ``width`` × ``height`` px.
+    """
     span = (points[..., 10, :2] - points[..., 152, :2]) * np.array([width, height])
     return np.asarray(np.linalg.norm(span, axis=-1))

@@ -1,4 +1,10 @@
-"""Whether a face continues from frame to frame like a single one: without leaps in pose, expression or head shape."""
+"""Detect cuts from the tracked face, by finding changes between two frames that a single face cannot make.
+
+A *leap* is such a jump in head pose, expression or head shape between two consecutive analysed frames. Motion blur also
+makes lively faces leap, so a leap ends a shot only at a *break*, where the image changes more than it does nearby. The
+change is compared over one frame, which finds cuts, and over 11 frames, which finds wipes and flashes. A *view* is a
+tiny grey thumbnail of a frame, used for the second comparison.
+"""
 
 from collections.abc import Sequence
 
@@ -38,90 +44,132 @@ class ContinuityConfig(Section):
 
 
 VIEW_SHAPE = (18, 32)
-_SPAN = 11
+"""The height and width of a view in px."""
+_LASTING_FRAMES = 11
+"""The number of frames over which a lasting change, such as a wipe or a flash, is measured."""
 
 
 def view(grey: np.ndarray) -> np.ndarray:
-    """A grey thumbnail (float32 ``[h, w]``), small enough to keep for every frame: uint8 ``[18, 32]``."""
+    """Shrink a grey thumbnail (float32 ``[h, w]``) to uint8 ``[18, 32]``, which is small enough to keep for every frame."""
     return np.asarray(cv2.resize(grey, VIEW_SHAPE[::-1], interpolation=cv2.INTER_AREA)).round().astype(np.uint8)
 
 
 def at_breaks(
     leapt: np.ndarray, change: np.ndarray, views: np.ndarray, cuts: Sequence[int], config: ContinuityConfig
 ) -> np.ndarray:
-    """Those frames of ``leapt[T]`` at which the picture changes more than around them; bool ``[T]``.
+    """Return which leaps coincide with an unusually large change of the image, as bool ``[T]``.
 
-    ``change[T]`` is the change from the previous frame, as :func:`faceloom.curation._quality.quality.picture_change` measures
-    it; the first is ignored. ``views[T, 18, 32]`` are those of :func:`view`. ``cuts`` are known already, so their change says
-    nothing about a leap nearby.
+    Args:
+        leapt: Whether the face leaps in each frame, bool ``[T]``.
+        change: The change of each frame from the previous one, ``[T]``, as measured by
+            :func:`faceloom.curation._quality.quality.picture_change`. The first value is ignored.
+        views: The result of :func:`view` for each frame, ``[T, 18, 32]``.
+        cuts: The frames of the cuts that are already known. Their change says nothing about a leap nearby.
     """
-    result = np.zeros(len(leapt), bool)
-    for at in np.flatnonzero(leapt):
-        sudden, lasting = break_ratios(int(at), change, views, cuts)
-        result[at] = sudden > config.min_sudden_ratio or lasting > config.min_lasting_ratio
-    return result
+    is_break = np.zeros(len(leapt), bool)
+    for frame in np.flatnonzero(leapt):
+        sudden_ratio, lasting_ratio = break_ratios(int(frame), change, views, cuts)
+        is_break[frame] = sudden_ratio > config.min_sudden_ratio or lasting_ratio > config.min_lasting_ratio
+    return is_break
 
 
 def break_ratios(at: int, change: np.ndarray, views: np.ndarray, cuts: Sequence[int]) -> tuple[float, float]:
-    """How much more the picture changes at frame ``at`` than around it: suddenly, and over 11 frames; 0 where not known.
+    """Measure how much more the image changes at one frame than around it.
 
-    The other arguments are those of :func:`at_breaks`.
+    Args:
+        at: The index of the frame.
+        change: The change of each frame from the previous one, ``[T]``. The first value is ignored.
+        views: The result of :func:`view` for each frame, ``[T, 18, 32]``.
+        cuts: The frames of the cuts that are already known.
+
+    Returns:
+        The ratio for a sudden change within one frame, and the ratio for a lasting change over 11 frames. A ratio is 0
+        if it cannot be measured. The second one is also 0 if the 11 frames contain a known cut.
     """
-    around = [change[i] for i in (at - 2, at - 1, at + 1, at + 2) if 0 < i < len(change)]
-    start = at - (_SPAN + 1) // 2
-    known = any(start < cut <= start + _SPAN for cut in cuts)
-    return _ratio(change[at], around), 0.0 if known else _lasting_ratio(views, start)
+    nearby_changes = [change[i] for i in (at - 2, at - 1, at + 1, at + 2) if 0 < i < len(change)]
+    start = at - (_LASTING_FRAMES + 1) // 2
+    spans_known_cut = any(start < cut <= start + _LASTING_FRAMES for cut in cuts)
+    return _divide_by_mean(change[at], nearby_changes), 0.0 if spans_known_cut else _measure_lasting_ratio(views, start)
 
 
-def _lasting_ratio(views: np.ndarray, start: int) -> float:
-    """The change of the picture in the 11 frames from ``start`` on, as a multiple of its usual one in 11 frames nearby."""
-    # Several spans, because a head that nods may be where it was after any one of them.
-    offsets = (side * (_SPAN + more) for side in (-1, 1) for more in range(6))
-    nearby = [change for offset in offsets if (change := _changed(views, start + offset)) is not None]
-    across = _changed(views, start)
-    return 0.0 if across is None else _ratio(across, nearby)
+def _measure_lasting_ratio(views: np.ndarray, start: int) -> float:
+    """Return the image's change over the 11 frames from ``start``, as a multiple of its mean change over nearby spans.
+
+    The result is 0 if the span does not fit into the clip.
+    """
+    # Compare with several spans, because a nodding head may happen to be back in its place after any single one.
+    offsets = (side * (_LASTING_FRAMES + extra) for side in (-1, 1) for extra in range(6))
+    nearby_changes = [
+        change for offset in offsets if (change := _measure_span_change(views, start + offset)) is not None
+    ]
+    span_change = _measure_span_change(views, start)
+    return 0.0 if span_change is None else _divide_by_mean(span_change, nearby_changes)
 
 
-def _ratio(value: float, others: Sequence[float]) -> float:
-    usual = float(np.mean(others)) if others else 0.0
-    if usual == 0:
+def _divide_by_mean(value: float, others: Sequence[float]) -> float:
+    """Return ``value`` divided by the mean of ``others``.
+
+    The result is 0 if ``others`` is empty. If their mean is 0, it is infinite for a positive value, and otherwise 0.
+    """
+    mean = float(np.mean(others)) if others else 0.0
+    if mean == 0:
         return float("inf") if value > 0 and others else 0.0
-    return float(value / usual)
+    return float(value / mean)
 
 
-def _changed(views: np.ndarray, start: int) -> float | None:
-    """Mean change of the picture from frame ``start`` until 11 frames later; None if the clip lacks one of them."""
-    if start < 0 or start + _SPAN >= len(views):
+def _measure_span_change(views: np.ndarray, start: int) -> float | None:
+    """Return the mean absolute difference between view ``start`` and the view 11 frames later, or None if either is
+    missing.
+    """
+    if start < 0 or start + _LASTING_FRAMES >= len(views):
         return None
-    return float(np.abs(views[start + _SPAN].astype(np.float32) - views[start]).mean())
+    return float(np.abs(views[start + _LASTING_FRAMES].astype(np.float32) - views[start]).mean())
 
 
 def leaps(record: LandmarkRecord, metric: np.ndarray, rigid: np.ndarray, config: ContinuityConfig) -> np.ndarray:
-    """Which frames do not continue the previous one; bool ``[T]``. The other arguments are those of :func:`movements`."""
+    """Return for each frame whether the face jumps there from the previous frame, as bool ``[T]``.
+
+    Args:
+        metric: The landmarks in canonical space, in cm, ``[T, 478, 3]``.
+        rigid: The indices of the landmarks that no expression moves, ``[B]``.
+    """
     return leaping(movements(record, metric, rigid), config)
 
 
 def leaping(moved: np.ndarray, config: ContinuityConfig) -> np.ndarray:
-    """Which of the :func:`movements` ``[..., 4]`` no single face makes; bool ``[...]``."""
-    turn, ratio, step, shape = np.moveaxis(moved, -1, 0)
-    expression = (ratio > config.max_expression_ratio) & (step > config.min_expression_leap)
-    return np.asarray((turn > config.max_turn_deg) | expression | (shape > config.max_shape_leap_cm))
+    """Return which movements are too large for a single face, as bool ``[...]``.
+
+    Args:
+        moved: Rows of the result of :func:`movements`, ``[..., 4]``.
+    """
+    turn_deg, expression_ratio, expression_step, shape_change_cm = np.moveaxis(moved, -1, 0)
+    is_expression_leap = (expression_ratio > config.max_expression_ratio) & (
+        expression_step > config.min_expression_leap
+    )
+    return np.asarray(
+        (turn_deg > config.max_turn_deg) | is_expression_leap | (shape_change_cm > config.max_shape_leap_cm)
+    )
 
 
 def movements(record: LandmarkRecord, metric: np.ndarray, rigid: np.ndarray) -> np.ndarray:
-    """What the face does from each frame to the next, ``[T, 4]``; 0 unless both frames show it.
+    """Measure how the face changes from the previous frame to each frame.
 
-    That is the head's turn in degrees, the step of the expression as a multiple of the usual one, that step itself, and the
-    change of the head's shape in cm. ``metric[T, 478, 3]`` are the points in canonical space (cm), and ``rigid[B]`` those
-    that no expression moves.
+    Args:
+        metric: The landmarks in canonical space, in cm, ``[T, 478, 3]``.
+        rigid: The indices of the landmarks that no expression moves, ``[B]``.
+
+    Returns:
+        An array ``[T, 4]``. Its columns are the head's turn in degrees, the expression step as a multiple of the median
+        step, the expression step itself (the summed change of the blendshapes), and the change of the head's shape in
+        cm. A row is 0 unless both frames show the face.
     """
-    turns = angular_speed_deg_s(record.pose, 1.0)
+    turns_deg = angular_speed_deg_s(record.pose, 1.0)
     # Blendshape 0 is "neutral", which no expression changes.
-    steps = np.abs(np.diff(record.blendshapes[:, 1:], axis=0)).sum(axis=1)
-    seen = steps[np.isfinite(steps)]
-    usual = float(np.median(seen)) if len(seen) else 0.0
+    expression_steps = np.abs(np.diff(record.blendshapes[:, 1:], axis=0)).sum(axis=1)
+    finite_steps = expression_steps[np.isfinite(expression_steps)]
+    median_step = float(np.median(finite_steps)) if len(finite_steps) else 0.0
     with np.errstate(divide="ignore", invalid="ignore"):
-        ratios = steps / usual
-    shape = np.linalg.norm(np.diff(metric[:, rigid], axis=0), axis=2).mean(axis=1)
-    moved = np.column_stack([turns, ratios, steps, shape])
-    return np.concatenate([np.zeros((1, 4)), np.where(np.isnan(moved), 0.0, moved)])
+        expression_ratios = expression_steps / median_step
+    shape_changes_cm = np.linalg.norm(np.diff(metric[:, rigid], axis=0), axis=2).mean(axis=1)
+    measurements = np.column_stack([turns_deg, expression_ratios, expression_steps, shape_changes_cm])
+    return np.concatenate([np.zeros((1, 4)), np.where(np.isnan(measurements), 0.0, measurements)])

@@ -1,6 +1,7 @@
-"""dlib's face recognition network, a ResNet of 29 layers, read from its own file and run with NumPy.
+"""Run dlib's face recognition model, a ResNet of 29 layers, with NumPy. The weights are read from dlib's own file format.
 
-Face workers do not import PyTorch, and dlib itself would need a compiler. Each convolution is one product of matrices.
+NumPy is used because the worker processes that analyse faces do not import PyTorch, and dlib itself would need a
+compiler. Each convolution is computed as one matrix product.
 """
 
 import math
@@ -11,78 +12,92 @@ import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
 DLIB_FILE = "dlib-resnet"
-"""Its name in ``faceloom/weights/models.toml``."""
+"""The model's name in ``faceloom/weights/models.toml``."""
 
-_BLOCKS = 14
+_NUM_RESIDUAL_BLOCKS = 14
 
 
 class DlibResnet:
-    """The network in ``file``, which must be the pinned one."""
+    """dlib's face recognition model. ``file`` must be the version that is pinned in ``faceloom/weights/models.toml``."""
 
     def __init__(self, file: Path) -> None:
-        stream = _Stream(file.read_bytes())
+        stream = _DlibFileReader(file.read_bytes())
         stream.go_to("input_rgb_image_sized")
         self._mean = np.array([stream.real() for _ in "rgb"], np.float32)
         self._stem = _Convolution.read(stream)
-        self._blocks = [(_Convolution.read(stream), _Convolution.read(stream)) for _ in range(_BLOCKS)]
+        self._blocks = [(_Convolution.read(stream), _Convolution.read(stream)) for _ in range(_NUM_RESIDUAL_BLOCKS)]
         stream.go_to("fc_2")
-        outputs, inputs = stream.integers(2)
-        self._last = stream.tensor().reshape(inputs, outputs)
+        num_outputs, num_inputs = stream.integers(2)
+        self._projection = stream.tensor().reshape(num_inputs, num_outputs)
 
     def __call__(self, chip: np.ndarray) -> np.ndarray:
-        """The embedding of an aligned face (uint8 RGB ``[150, 150, 3]``): float32 ``[128]``. Its length is not 1."""
+        """Return the embedding of an aligned face (uint8 RGB ``[150, 150, 3]``) as float32 ``[128]``. It is not
+        normalised.
+        """
         x = np.maximum(self._stem((chip - self._mean) / np.float32(256)), 0)
+
+        # Apply 3 × 3 max pooling with stride 2, first over the rows and then over the columns.
         x = np.maximum(np.maximum(x[:-2:2], x[1:-1:2]), x[2::2])
         x = np.maximum(np.maximum(x[:, :-2:2], x[:, 1:-1:2]), x[:, 2::2])
-        for first, second in self._blocks:
-            y = second(np.maximum(first(x), 0))
-            if first.stride == 2:
+
+        for conv1, conv2 in self._blocks:
+            y = conv2(np.maximum(conv1(x), 0))
+            if conv1.stride == 2:
                 x = (x[:-1:2, :-1:2] + x[:-1:2, 1::2] + x[1::2, :-1:2] + x[1::2, 1::2]) / np.float32(4)
-                # The shortcut may have more cells than the branch, and fewer channels. dlib pads both with zeros.
+                # The average-pooled shortcut may have more rows and columns than the branch, and fewer channels. dlib
+                # pads both with zeros.
                 shape = np.maximum(x.shape, y.shape)
-                x, y = (np.pad(each, [(0, more) for more in shape - each.shape]) for each in (x, y))
+                x, y = (np.pad(features, [(0, padding) for padding in shape - features.shape]) for features in (x, y))
             x = np.maximum(x + y, 0)
-        return np.asarray(x.mean(axis=(0, 1)) @ self._last, np.float32)
+        return np.asarray(x.mean(axis=(0, 1)) @ self._projection, np.float32)
 
 
-class _Stream:
-    """Reads what dlib has serialised. Each layer begins with its name, and they come in the order of computing."""
+class _DlibFileReader:
+    """A reader of dlib's serialisation format. Each layer begins with its name, and layers are stored in execution order."""
 
     def __init__(self, data: bytes) -> None:
         self._data = data
-        self._at = 0
+        self._offset = 0
 
     def go_to(self, name: str) -> None:
-        """Skip to the fields of the next layer with this ``name``."""
-        mark = bytes([1, len(name)]) + name.encode()
-        self._at = self._data.index(mark, self._at) + len(mark)
+        """Skip to the fields of the next layer that is called ``name``."""
+        marker = bytes([1, len(name)]) + name.encode()
+        self._offset = self._data.index(marker, self._offset) + len(marker)
 
     def integers(self, count: int) -> list[int]:
-        """Each has a byte with its sign and its number of bytes, and then those, the lowest first."""
-        found = []
+        """Read ``count`` integers. Each is a control byte with the sign and the number of bytes, then the little-endian
+        bytes.
+        """
+        values = []
         for _ in range(count):
-            control = self._data[self._at]
-            start = self._at + 1
-            self._at = start + (control & 0x0F)
-            size = int.from_bytes(self._data[start : self._at], "little")
-            found.append(-size if control & 0x80 else size)
-        return found
+            control = self._data[self._offset]
+            start = self._offset + 1
+            self._offset = start + (control & 0x0F)
+            magnitude = int.from_bytes(self._data[start : self._offset], "little")
+            values.append(-magnitude if control & 0x80 else magnitude)
+        return values
 
     def real(self) -> float:
+        """Read a floating-point number, which is stored as an integer mantissa and a binary exponent."""
         mantissa, exponent = self.integers(2)
         return math.ldexp(mantissa, exponent)
 
     def tensor(self) -> np.ndarray:
-        """Flat float32."""
+        """Read a tensor, and return it as a flat float32 array."""
         _version, *shape = self.integers(5)
-        values = np.frombuffer(self._data, "<f4", math.prod(shape), self._at)
-        self._at += values.nbytes
+        values = np.frombuffer(self._data, "<f4", math.prod(shape), self._offset)
+        self._offset += values.nbytes
         return values.astype(np.float32)
 
 
 @dataclass(frozen=True)
 class _Convolution:
-    """With the affine layer after it folded in. ``weights`` is ``[side · side · inputs, outputs]``."""
+    """A convolution layer, with the affine layer that follows it folded in.
+
+    Attributes:
+        weights: The filters, ``[side · side · input channels, output channels]``.
+        side: The width and height of the kernel.
+    """
 
     weights: np.ndarray
     bias: np.ndarray
@@ -91,17 +106,20 @@ class _Convolution:
     padding: int
 
     @classmethod
-    def read(cls, stream: _Stream) -> "_Convolution":
+    def read(cls, stream: _DlibFileReader) -> "_Convolution":
+        """Read the next convolution layer and the affine layer after it."""
         stream.go_to("con_4")
         values = stream.tensor()
-        outputs, side, _, stride, _, padding, _ = stream.integers(7)
+        num_outputs, side, _, stride, _, padding, _ = stream.integers(7)
         stream.go_to("affine_")
-        scale, shift = stream.tensor().reshape(2, outputs)
-        filters = values[:-outputs].reshape(outputs, -1, side, side).transpose(2, 3, 1, 0).reshape(-1, outputs)
-        return cls(np.ascontiguousarray(filters * scale), values[-outputs:] * scale + shift, side, stride, padding)
+        scale, shift = stream.tensor().reshape(2, num_outputs)
+        filters = (
+            values[:-num_outputs].reshape(num_outputs, -1, side, side).transpose(2, 3, 1, 0).reshape(-1, num_outputs)
+        )
+        return cls(np.ascontiguousarray(filters * scale), values[-num_outputs:] * scale + shift, side, stride, padding)
 
     def __call__(self, x: np.ndarray) -> np.ndarray:
-        """From float32 ``[H, W, inputs]`` to ``[h, w, outputs]``."""
+        """Convolve float32 ``[H, W, input channels]``, and return ``[h, w, output channels]``."""
         if pad := self.padding:
             padded = np.zeros((x.shape[0] + 2 * pad, x.shape[1] + 2 * pad, x.shape[2]), np.float32)
             padded[pad:-pad, pad:-pad] = x

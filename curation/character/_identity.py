@@ -1,4 +1,10 @@
-"""Whether footage shows one person throughout, by head shape and, if there is a recognition network, by the face."""
+"""Check whether footage shows the same person throughout.
+
+One check compares the shape of the head in the first and second half of the frames, and needs only landmarks. The other
+compares face embeddings, if a recognition model is configured. A *window* is a range of frames that can become a
+training sample. The *rigid* landmarks are those that no expression moves. A frame's *manner* is a vector that describes
+how it shows the head: the pose, the distance from the camera and the expression.
+"""
 
 from collections.abc import Mapping
 from typing import Literal
@@ -27,84 +33,135 @@ class IdentityCheckConfig(Section):
     person's from 0.363. For ArcFace within one video, 0.5 is usual. Neither was measured here."""
 
 
-_EXPRESSION_DEG = 5.0  # one unit of blendshapes counts like this many degrees when frames are matched
-_DISTANCE_DEG = 50.0  # so does one unit of the logarithm of the distance to the camera: a tenth nearer is 5 degrees
-_ALIKE_DEG = 5.0
-_PAIRS = 60
-_LEAST_PAIRS = 10
-_MOST = 60  # most frames per half, evenly chosen from a long shot, because matching takes their product
-_LEAST = 12  # fewest frames per half, 1 s: fewer show only one expression
+_DEG_PER_BLENDSHAPE_UNIT = 5.0
+"""When frames are matched, a difference of 1 in a blendshape counts as much as this many degrees of head pose."""
+_DEG_PER_LOG_DISTANCE = 50.0
+"""The weight in degrees of the logarithm of the distance from the camera. Being a tenth nearer counts as 5 degrees."""
+_MAX_PAIR_DISTANCE_DEG = 5.0
+"""Two frames are compared only if their manners are at most this far apart."""
+_MAX_PAIRS = 60
+"""At most this many pairs of frames are compared."""
+_MIN_PAIRS = 10
+"""With fewer matching pairs of frames, the result is NaN."""
+_MAX_FRAMES_PER_HALF = 60
+"""A longer half is subsampled evenly to this many frames, because the cost of matching is the product of both counts."""
+_MIN_FRAMES_PER_HALF = 12
+"""Each half needs this many frames, which is 1 s. Fewer frames show only one expression."""
 
 
 def identity_shift_cm(metric: np.ndarray, record: LandmarkRecord, rigid: np.ndarray) -> float:
-    """How much the shape of the head differs between the two halves of the frames, in cm; NaN if they do not show it alike.
+    """Return how much the shape of the head differs between the first and second half of the frames, in cm.
 
-    ``metric[T, 478, 3]`` are the points in canonical space (cm). ``rigid[B]`` are those that no expression moves, to which
-    poses are fitted (:class:`faceloom.landmarks.geometry.CanonicalFace`). The shape that MediaPipe finds for one head changes
-    with its pose, with its distance (by 1 cm when someone leans towards the camera) and a little with its expression. So the
-    halves are compared through pairs of frames, one from each half, that are most alike in all three. The result is the
-    median of the pairs' differences, with its length averaged over the points. It is NaN if there are fewer than ten such
-    pairs.
+    The shape that MediaPipe estimates for one head changes with its pose, with its distance (by 1 cm when somebody
+    leans towards the camera), and a little with its expression. The halves are therefore compared through pairs of
+    frames, one from each half, that are most alike in all three. The result is the median difference over the pairs,
+    with its length averaged over the points.
+
+    Args:
+        metric: The landmarks in canonical space, in cm, ``[T, 478, 3]``.
+        rigid: The indices ``[B]`` of the landmarks that no expression moves, to which poses are fitted (see
+            :class:`faceloom.landmarks.geometry.CanonicalFace`).
+
+    Returns:
+        The difference, or NaN if there are fewer than ten such pairs, or if a half has fewer than 12 frames with a face.
     """
     return shift_between_halves_cm(metric[:, rigid], manners(record), record.found)
 
 
 def shift_between_halves_cm(rigid: np.ndarray, manner: np.ndarray, found: np.ndarray) -> float:
-    """As :func:`identity_shift_cm`, of the points ``rigid[T, B, 3]`` and ``manner[T, 54]`` from :func:`manners`."""
+    """Return how much the shape of the head differs between the two halves of the frames in cm, or NaN if that is
+    unknown.
+
+    :func:`identity_shift_cm` describes the method. This function takes precomputed inputs.
+
+    Args:
+        rigid: The rigid landmarks in canonical space, in cm, ``[T, B, 3]``.
+        manner: The result of :func:`manners`, ``[T, 54]``.
+        found: Whether each frame shows the face, bool ``[T]``.
+    """
     frames = np.flatnonzero(found)
     half = (len(frames) + 1) // 2
-    before = _spread(frames[:half])
-    after = _spread(frames[half:])
-    if min(len(before), len(after)) < _LEAST:
+    first_half = _subsample_evenly(frames[:half])
+    second_half = _subsample_evenly(frames[half:])
+    if min(len(first_half), len(second_half)) < _MIN_FRAMES_PER_HALF:
         return float("nan")
-    apart = np.sqrt(np.square(manner[before, None] - manner[after]).sum(axis=2))
-    # A stable sort, because the choice among equals must not depend on the machine.
-    nearest = np.argsort(apart, axis=None, kind="stable")[:_PAIRS]
-    nearest = nearest[apart.ravel()[nearest] <= _ALIKE_DEG]
-    if len(nearest) < _LEAST_PAIRS:
+
+    distances = np.sqrt(np.square(manner[first_half, None] - manner[second_half]).sum(axis=2))
+    # The sort is stable, because the choice among equal distances must not depend on the machine.
+    best_pairs = np.argsort(distances, axis=None, kind="stable")[:_MAX_PAIRS]
+    best_pairs = best_pairs[distances.ravel()[best_pairs] <= _MAX_PAIR_DISTANCE_DEG]
+    if len(best_pairs) < _MIN_PAIRS:
         return float("nan")
-    i, j = np.unravel_index(nearest, apart.shape)
-    difference = column_medians(rigid[before[i]] - rigid[after[j]])
+
+    i, j = np.unravel_index(best_pairs, distances.shape)
+    difference = column_medians(rigid[first_half[i]] - rigid[second_half[j]])
     return float(np.linalg.norm(difference, axis=1).mean())
 
 
 def least_similarity(embeddings: Mapping[int, np.ndarray], window: tuple[int, int], shot: tuple[int, int]) -> float:
-    """The lowest similarity between a face in the window and the median of its shot: cosine, -1 to 1.
+    """Return the lowest cosine similarity between a face in the window and the median face of its shot.
 
-    ``embeddings`` have length 1 and are given by frame. ``window`` and ``shot`` are spans ``(start, stop)``. NaN if the
-    window has no embedding.
+    Args:
+        embeddings: Face embeddings of length 1, by frame index.
+        window: The frames ``(start, stop)`` to check.
+        shot: The frames ``(start, stop)`` of the shot.
+
+    Returns:
+        A value from -1 to 1, or NaN if the window has no embedding.
     """
     return similarity_to(usual_embedding(embeddings, shot), embeddings, window)
 
 
 def usual_embedding(embeddings: Mapping[int, np.ndarray], shot: tuple[int, int]) -> np.ndarray | None:
-    """The median ``[D]`` of the embeddings in ``shot``; None if it has none."""
-    looks = _within(embeddings, shot)
-    return np.median(looks, axis=0) if looks else None
+    """Return the median ``[D]`` of the embeddings in the frames ``shot``, or None if there are none."""
+    shot_embeddings = _list_embeddings_in(embeddings, shot)
+    return np.median(shot_embeddings, axis=0) if shot_embeddings else None
 
 
 def similarity_to(usual: np.ndarray | None, embeddings: Mapping[int, np.ndarray], window: tuple[int, int]) -> float:
-    """As :func:`least_similarity`, with the ``usual`` embedding of the shot."""
-    if usual is None or not (looks := _within(embeddings, window)):
+    """Return the lowest cosine similarity between a face in the window and a reference embedding.
+
+    The result is NaN if the reference is None or the window has no embedding.
+
+    Args:
+        usual: The reference, which is the result of :func:`usual_embedding` for the shot.
+        embeddings: Face embeddings of length 1, by frame index.
+    """
+    if usual is None or not (window_embeddings := _list_embeddings_in(embeddings, window)):
         return float("nan")
-    return float(min(np.stack(looks) @ usual) / max(float(np.linalg.norm(usual)), 1e-9))
+    return float(min(np.stack(window_embeddings) @ usual) / max(float(np.linalg.norm(usual)), 1e-9))
 
 
 def manners(record: LandmarkRecord) -> np.ndarray:
-    """How each frame shows a head, whoever's it is: pose, distance and expression on one scale, ``[T, 54]`` degrees."""
+    """Describe how each frame shows the head, regardless of whose head it is.
+
+    Returns:
+        An array ``[T, 54]`` with the yaw, the pitch, the logarithm of the distance from the camera, and 51 blendshapes.
+        All are scaled to be comparable with degrees.
+    """
     pose = np.where(record.found[:, None, None], record.pose, np.nan)
-    distance = np.log(-pose[:, 2, 3])[:, None]
+    log_distance = np.log(-pose[:, 2, 3])[:, None]
     return np.concatenate(
-        [head_pose_deg(pose)[:, :2], _DISTANCE_DEG * distance, _EXPRESSION_DEG * record.blendshapes[:, 1:]], axis=1
+        [
+            head_pose_deg(pose)[:, :2],
+            _DEG_PER_LOG_DISTANCE * log_distance,
+            _DEG_PER_BLENDSHAPE_UNIT * record.blendshapes[:, 1:],
+        ],
+        axis=1,
     )
 
 
-def _within(embeddings: Mapping[int, np.ndarray], span: tuple[int, int]) -> list[np.ndarray]:
-    return [each for frame, each in embeddings.items() if span[0] <= frame < span[1] and np.isfinite(each).all()]
+def _list_embeddings_in(embeddings: Mapping[int, np.ndarray], span: tuple[int, int]) -> list[np.ndarray]:
+    """Return the finite embeddings of the frames in the half-open range ``span``."""
+    return [
+        embedding
+        for frame, embedding in embeddings.items()
+        if span[0] <= frame < span[1] and np.isfinite(embedding).all()
+    ]
 
 
-def _spread(frames: np.ndarray) -> np.ndarray:
-    """At most ``_MOST`` of ``frames``, evenly chosen."""
-    if len(frames) <= _MOST:
+def _subsample_evenly(frames: np.ndarray) -> np.ndarray:
+    """Return at most :data:`_MAX_FRAMES_PER_HALF` evenly spaced elements of ``frames``."""
+    if len(frames) <= _MAX_FRAMES_PER_HALF:
         return frames
-    return np.asarray(frames[np.linspace(0, len(frames) - 1, _MOST).round().astype(int)])
+    return np.asarray(frames[np.linspace(0, len(frames) - 1, _MAX_FRAMES_PER_HALF).round().astype(int)])

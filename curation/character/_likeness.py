@@ -1,7 +1,8 @@
-"""What is stored of a face to find copies of a clip: hashes of the upright face, and how it moves.
+"""Compute a clip's signature, the fingerprint by which copies of the same footage are found.
 
-Both describe the face alone. So they hardly change when footage is re-encoded, scaled, cropped or framed by bars, and change
-in a known way when it is mirrored.
+A signature consists of perceptual hashes of the aligned face, and of the face's motion. Both describe the face alone,
+so they hardly change when footage is re-encoded, scaled, cropped or letterboxed, and they change in a known way when it
+is mirrored. Both are stored once per *look*, an interval of ``1 / LOOKS_PER_S`` seconds.
 """
 
 from collections.abc import Mapping
@@ -17,89 +18,115 @@ from faceloom.landmarks.landmarker import Box, Face
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.shards._side_tables.signatures import FREQUENCIES, LOOKS_PER_S, LOST, Signature
 
-_SIDE = 32
-# The same for a face and its mirror image. A wider view would also show where the picture was cropped.
-_PLACES = (
-    0.9 * ((TEMPLATE + [SIDE, 0] + TEMPLATE[[1, 0, 2, 4, 3]] * [-1, 1]) / 2 / SIDE - 0.5) * _SIDE + (_SIDE - 1) / 2
+_HASH_SIDE = 32
+"""The width and height in px of the aligned face that is hashed."""
+_HASH_TEMPLATE = (
+    0.9 * ((TEMPLATE + [SIDE, 0] + TEMPLATE[[1, 0, 2, 4, 3]] * [-1, 1]) / 2 / SIDE - 0.5) * _HASH_SIDE
+    + (_HASH_SIDE - 1) / 2
 )
-_FADE = np.minimum(1, np.minimum(np.arange(0.5, _SIDE), np.arange(0.5, _SIDE)[::-1]) / (0.2 * _SIDE))
-_WINDOW = np.outer(_FADE, _FADE)
-"""How much each pixel counts: little at the edge, where hair and background are."""
-_EXPRESSIONS = ((25, 25), (38, 38), (44, 45), (34, 35), (9, 10), (3, 3))
-"""Blendshapes, left and right: jaw open, pucker, smile, lower lip down, blink, brows up."""
+"""The target positions of the five alignment points in px, ``[5, 2]``.
+
+They are symmetric, so that a face and its mirror image are aligned alike. The crop is tight, because a wider one would
+also show where the footage was cropped.
+"""
+_FADE = np.minimum(1, np.minimum(np.arange(0.5, _HASH_SIDE), np.arange(0.5, _HASH_SIDE)[::-1]) / (0.2 * _HASH_SIDE))
+"""The weights along one axis, which fall linearly over the outer fifth at each end."""
+_PIXEL_WEIGHTS = np.outer(_FADE, _FADE)
+"""The weight of each pixel in the hash. It is low near the edge, where hair and background are."""
+_BLENDSHAPE_PAIRS = ((25, 25), (38, 38), (44, 45), (34, 35), (9, 10), (3, 3))
+"""The left and right blendshape index of each stored expression: jaw open, pucker, smile, lower lip down, blink, brows
+up.
+"""
 _STEPS_PER_DEG = 2
+"""The number of int8 steps per degree of head pose in the stored motion."""
 _STEPS_PER_EXPRESSION = 100
+"""The number of int8 steps for a blendshape value of 1 in the stored motion."""
 
 
 def face_hash(frame: np.ndarray, face: Face) -> int:
-    """64 bits that are alike for pictures of one moment: the signs of the face's lowest spatial frequencies.
+    """Return a 64-bit perceptual hash of the face, which is similar for images of the same moment.
 
-    ``frame`` is uint8 RGB ``[H, W, 3]``. 0 if the five points that align a face coincide.
+    The bits are the signs of the aligned face's lowest spatial frequencies. ``frame`` is uint8 RGB ``[H, W, 3]``. The
+    hash is 0 if the five alignment points coincide.
     """
     height, width = frame.shape[:2]
     upright = upright_face(frame, face.points[:, :2] * [width, height], face.box)
     if upright is None:
         return 0
-    waves = cv2.dct((upright - np.average(upright, weights=_WINDOW)) * _WINDOW)
-    return int(np.packbits(waves[tuple(FREQUENCIES.T)] > 0, bitorder="little").view(np.uint64)[0])
+    coefficients = cv2.dct((upright - np.average(upright, weights=_PIXEL_WEIGHTS)) * _PIXEL_WEIGHTS)
+    return int(np.packbits(coefficients[tuple(FREQUENCIES.T)] > 0, bitorder="little").view(np.uint64)[0])
 
 
 def upright_face(frame: np.ndarray, points_px: np.ndarray, box: Box) -> np.ndarray | None:
-    """The luma of a face, upright and always in the same place: float32 ``[32, 32]``, 0 to 255.
+    """Return the luma of a face, aligned to a fixed position, as float32 ``[32, 32]`` from 0 to 255.
 
-    ``frame`` is uint8 ``[H, W, 3]`` (RGB) or ``[H, W]``, and ``points_px[478, 2]`` are the landmarks of the face in ``box``.
-    None if the five points that align a face coincide.
+    Returns None if the five alignment points coincide.
+
+    Args:
+        frame: uint8 RGB ``[H, W, 3]``, or grey ``[H, W]``.
+        points_px: The face's landmarks in px, ``[478, 2]``.
+        box: The face's box.
     """
     height, width = frame.shape[:2]
     x, y, w, h = box.square(1.5, width, height)
-    # Shrinks before it turns, because the turned picture takes single pixels. Sides that can be halved shrink fastest.
+    # Shrink before rotating, because the warp samples single pixels and would alias. Sides that can be halved shrink
+    # fastest.
     w, h = (side - side % 8 or side for side in (w, h))
-    part = np.ascontiguousarray(frame[y : y + h, x : x + w])
-    small = shrunk(part if frame.ndim == 2 else cv2.cvtColor(part, cv2.COLOR_RGB2GRAY), 2 * _SIDE)
-    in_small = (points_px - [x, y]) * np.divide(small.shape[::-1], (w, h))
-    # The rotation, scale and shift that bring the points nearest to their places, as complex numbers. Positions of pixels are
-    # those of their centres, so that nothing is shifted in a mirror.
-    points = (five_points(in_small) - 0.5) @ [1, 1j]
-    places = _PLACES @ [1, 1j]
-    spread = points - points.mean()
-    size = float(np.abs(spread) @ np.abs(spread))
-    if size < 1e-6:
+    crop = np.ascontiguousarray(frame[y : y + h, x : x + w])
+    small_crop = shrunk(crop if frame.ndim == 2 else cv2.cvtColor(crop, cv2.COLOR_RGB2GRAY), 2 * _HASH_SIDE)
+    points_in_crop = (points_px - [x, y]) * np.divide(small_crop.shape[::-1], (w, h))
+
+    # Fit the rotation, scale and shift that bring the points nearest to their targets, using complex numbers.
+    # Coordinates refer to pixel centres, so that a mirrored face is not shifted.
+    points = (five_points(points_in_crop) - 0.5) @ [1, 1j]
+    targets = _HASH_TEMPLATE @ [1, 1j]
+    centred_points = points - points.mean()
+    squared_norm = float(np.abs(centred_points) @ np.abs(centred_points))
+    if squared_norm < 1e-6:
         return None
-    turn = (spread.conj() @ places) / size
-    shift = places.mean() - turn * points.mean()
-    matrix = np.array([[turn.real, -turn.imag, shift.real], [turn.imag, turn.real, shift.imag]])
-    upright = cv2.warpAffine(small, matrix, (_SIDE, _SIDE), borderMode=cv2.BORDER_REPLICATE)
+    similarity = (centred_points.conj() @ targets) / squared_norm
+    shift = targets.mean() - similarity * points.mean()
+    matrix = np.array([[similarity.real, -similarity.imag, shift.real], [similarity.imag, similarity.real, shift.imag]])
+    upright = cv2.warpAffine(small_crop, matrix, (_HASH_SIDE, _HASH_SIDE), borderMode=cv2.BORDER_REPLICATE)
     return np.asarray(upright, np.float32)
 
 
 def signature(
     hashes: Mapping[int, int], record: LandmarkRecord, times_s: np.ndarray, embeddings: Mapping[int, np.ndarray]
 ) -> Signature:
-    """The signature of a clip whose face was followed in the frames at ``times_s[T]``.
+    """Return the signature of a clip from its tracked face.
 
-    ``hashes`` are those of :func:`face_hash`, by the number of the look, and ``embeddings`` those of a recognition network.
+    Args:
+        hashes: The results of :func:`face_hash`, by the index of the look.
+        times_s: The times of the frames of ``record``, ``[T]``.
+        embeddings: The face embeddings from a recognition model, if any. Their normalised median is stored.
     """
-    look = ((times_s - times_s[0]) * LOOKS_PER_S).astype(int)
-    faces = np.zeros(look[-1] + 1, np.uint64)
-    faces[list(hashes)] = list(hashes.values())
-    known = [each for each in embeddings.values() if np.isfinite(each).all()]
-    person = None
-    if known:
-        median = np.median(known, axis=0)
-        person = (median / max(float(np.linalg.norm(median)), 1e-9)).astype(np.float16)
-    return Signature(faces, _motion(record, look), person)
+    look_indices = ((times_s - times_s[0]) * LOOKS_PER_S).astype(int)
+    face_hashes = np.zeros(look_indices[-1] + 1, np.uint64)
+    face_hashes[list(hashes)] = list(hashes.values())
+    finite_embeddings = [embedding for embedding in embeddings.values() if np.isfinite(embedding).all()]
+    person_embedding = None
+    if finite_embeddings:
+        median = np.median(finite_embeddings, axis=0)
+        person_embedding = (median / max(float(np.linalg.norm(median)), 1e-9)).astype(np.float16)
+    return Signature(face_hashes, _quantise_motion(record, look_indices), person_embedding)
 
 
-def _motion(record: LandmarkRecord, look: np.ndarray) -> np.ndarray:
-    """The motion as :class:`Signature` has it, from frames that belong to its looks ``look[T]``."""
-    expressions = [record.blendshapes[:, pair].mean(axis=1) for pair in map(list, _EXPRESSIONS)]
+def _quantise_motion(record: LandmarkRecord, look_indices: np.ndarray) -> np.ndarray:
+    """Return the mean head pose and expressions of each look as int8 ``[looks, 9]``, with ``LOST`` where there is no
+    face.
+
+    Args:
+        look_indices: The look to which each frame belongs, ``[T]``.
+    """
+    expressions = [record.blendshapes[:, pair].mean(axis=1) for pair in map(list, _BLENDSHAPE_PAIRS)]
     values = np.column_stack(
         [head_pose_deg(record.pose) * _STEPS_PER_DEG, np.stack(expressions, 1) * _STEPS_PER_EXPRESSION]
     )
-    motion = np.full((look[-1] + 1, values.shape[1]), LOST, np.int8)
-    frames = np.bincount(look[record.found], minlength=len(motion))
-    seen = frames > 0
-    for column, of_frames in enumerate(values.T):
-        sums = np.bincount(look[record.found], of_frames[record.found], minlength=len(motion))
-        motion[seen, column] = np.clip(np.rint(sums[seen] / frames[seen]), -127, 127)
+    motion = np.full((look_indices[-1] + 1, values.shape[1]), LOST, np.int8)
+    num_frames = np.bincount(look_indices[record.found], minlength=len(motion))
+    has_face = num_frames > 0
+    for column, frame_values in enumerate(values.T):
+        sums = np.bincount(look_indices[record.found], frame_values[record.found], minlength=len(motion))
+        motion[has_face, column] = np.clip(np.rint(sums[has_face] / num_frames[has_face]), -127, 127)
     return motion

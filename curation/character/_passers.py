@@ -1,6 +1,11 @@
-"""Finds people who walk past, by the change that they leave in every frame. The census sees them once or never.
+"""Find passers, people who walk past the tracked person, from the change that they cause in every frame.
 
-This needs a camera that stands still, and room beside the person.
+Sparse face detection sees such people once or never. This module instead uses the differences between consecutive
+frames in a grid of cells. It ignores the area that the tracked person occupies, and groups the remaining changed cells
+into patches that are connected in space and time. A *sweep* is a large patch that moves steadily sideways. It counts as
+a passer if it is too long to be the person's arm, or if another sweep continues it on the person's other side.
+
+This needs a static camera, and room beside the person.
 """
 
 from typing import NamedTuple
@@ -12,50 +17,78 @@ from faceloom.curation._frames.changes import FrameChanges, to_grey_levels
 from faceloom.curation._frames.timed_boxes import TimedBox, enclose_boxes
 from faceloom.landmarks.landmarker import Box
 
-_MOVING, _CAMERA = 6.0, 2.0  # levels per frame at 30 fps: of a cell, and of half of all cells
-_OWN = np.array([-1.0, -0.7, 1.0, 1000.0])  # the person's own place beyond the face's box, in its widths and heights
-_LEAST_AREA, _LEAST_WAY, _ARM = 2.0, 2.0, 3.5  # in faces. The person's own arm is smaller, and nearer.
-_STEADY, _BRIEF = (
-    0.9,
-    0.6,
-)  # correlation of place and time, since neighbours sway back and forth; and within a few frames
+_MIN_CELL_CHANGE = 6.0
+"""A cell counts as moving from this change, in grey levels per frame at 30 fps."""
+_MIN_CAMERA_CHANGE = 2.0
+"""If half of all cells change this much, in grey levels per frame at 30 fps, the camera moves and the frame is ignored."""
+_BODY_MARGINS = np.array([-1.0, -0.7, 1.0, 1000.0])
+"""The offsets from the face's box to the area that the person occupies: x0, y0, x1, y1 in face widths and heights."""
+_MIN_AREA_IN_FACES = 2.0
+"""The minimum area of a passer, as a multiple of the face's area. The person's own arm is smaller."""
+_MIN_TRAVEL_IN_FACES = 2.0
+"""The horizontal distance that a long sweep must travel, in face widths."""
+_ARM_REACH_IN_FACES = 3.5
+"""How far from the face's centre a long sweep must reach, in face widths. The person's own arm stays nearer."""
+_MIN_CORRELATION = 0.9
+"""The minimum correlation between a sweep's position and time. It excludes neighbours, who sway back and forth."""
+_MIN_BRIEF_CORRELATION = 0.6
+"""The minimum correlation between position and time for a sweep that lasts only a few frames."""
 _LEAST_S = 0.2
-_MOST_S = 6.0
-_LEAST_FRAMES = 2  # on one side of a close-up
+"""A sweep is brief if it lasts less than this many seconds."""
+_MAX_SWEEP_S = 6.0
+"""A patch that lasts longer than this many seconds is not a sweep."""
+_MIN_SWEEP_FRAMES = 2
+"""The minimum number of frames of a sweep. In a close-up, a passer may be visible on one side for no longer."""
 _STEP_S = 0.25
-_BEHIND_S = 0.75  # for so long, somebody is hidden by the person, or cannot be told from them
+"""A passer's path is described by one box for each interval of this many seconds."""
+_HIDDEN_S = 0.75
+"""For this many seconds, a passer may be hidden behind the person, or be indistinguishable from them."""
 
 
 def find_passers(changes: FrameChanges, times_s: np.ndarray, faces: np.ndarray) -> list[TimedBox]:
-    """Where others pass a person, whose face is at ``faces[T, 4]`` (source px; NaN without it) at ``times_s[T]``."""
+    """Return where and when other people walk past the tracked person.
+
+    Args:
+        times_s: The times of the analysed frames, ``[T]``.
+        faces: The boxes of the person's face at these times in source px, ``[T, 4]``, with NaN where it was not found.
+    """
     changes = changes.between(times_s[0], times_s[-1])
-    seen = np.isfinite(faces[:, 0])
-    if not (seen.any() and changes.fps):
+    has_face = np.isfinite(faces[:, 0])
+    if not (has_face.any() and changes.fps):
         return []
-    faces = np.column_stack([np.interp(changes.times_s, times_s[seen], side) for side in faces[seen].T])
-    per_step = to_grey_levels(np.ones(1))[0] * max(1.0, changes.fps / 30)
-    moving = changes.change >= _MOVING / per_step
-    moving[np.median(changes.change, axis=(1, 2)) >= _CAMERA / per_step] = False
-    sizes = faces[:, 2:] - faces[:, :2]
-    own = faces + np.tile(sizes, 2) * _OWN
-    for at in np.flatnonzero(moving.any(axis=(1, 2))):
-        moving[at][changes.box_to_cells(Box(*own[at]))] = False
-    moving[1:] |= moving[:-1].copy()  # over frames that repeat
-    labels, _ = scipy.ndimage.label(moving, np.ones((3, 3, 3)))
+    faces = np.column_stack(
+        [np.interp(changes.times_s, times_s[has_face], coordinate) for coordinate in faces[has_face].T]
+    )
+
+    # Mark the cells that change, except while the camera moves, and except where the person is.
+    levels_per_unit = to_grey_levels(np.ones(1))[0] * max(1.0, changes.fps / 30)
+    is_moving = changes.change >= _MIN_CELL_CHANGE / levels_per_unit
+    is_moving[np.median(changes.change, axis=(1, 2)) >= _MIN_CAMERA_CHANGE / levels_per_unit] = False
+    face_sizes = faces[:, 2:] - faces[:, :2]
+    body_boxes = faces + np.tile(face_sizes, 2) * _BODY_MARGINS
+    for frame in np.flatnonzero(is_moving.any(axis=(1, 2))):
+        is_moving[frame][changes.box_to_cells(Box(*body_boxes[frame]))] = False
+    is_moving[1:] |= is_moving[:-1].copy()  # bridge repeated frames, which show no change
+
+    labels, _ = scipy.ndimage.label(is_moving, np.ones((3, 3, 3)))
     sweeps = []
-    for number, (frames, *_) in enumerate(scipy.ndimage.find_objects(labels), 1):
-        if frames.stop - frames.start >= _LEAST_FRAMES:
-            face, place = (Box(*np.median(boxes[frames], axis=0).tolist()) for boxes in (faces, own))
-            if sweep := _sweep(labels[frames] == number, changes.times_s[frames], face, place, changes):
+    for label, (frames, *_) in enumerate(scipy.ndimage.find_objects(labels), 1):
+        if frames.stop - frames.start >= _MIN_SWEEP_FRAMES:
+            face, body = (Box(*np.median(boxes[frames], axis=0).tolist()) for boxes in (faces, body_boxes))
+            if sweep := _classify_patch(labels[frames] == label, changes.times_s[frames], face, body, changes):
                 sweeps.append(sweep)
-    passing = (each for each in sweeps if each.is_long or any(each.goes_with(other) for other in sweeps))
-    return [box for each in passing for box in each.way]
+    passer_sweeps = (sweep for sweep in sweeps if sweep.is_long or any(sweep.pairs_with(other) for other in sweeps))
+    return [box for sweep in passer_sweeps for box in sweep.way]
 
 
 class _Sweep(NamedTuple):
-    """A large patch of change that moves steadily in a ``direction`` (1 to the right) on one ``side`` of the person.
+    """A large patch of change that moves steadily sideways, on one side of the person.
 
-    It ``is_long`` if no arm of the person can have made it.
+    Attributes:
+        way: The boxes along its path.
+        side: 1 if it is to the right of the face, and -1 if it is to the left.
+        direction: 1 if it moves to the right, and -1 if it moves to the left.
+        is_long: Whether it lasts and reaches so far that the person's own arm cannot have caused it.
     """
 
     way: list[TimedBox]
@@ -65,51 +98,77 @@ class _Sweep(NamedTuple):
     stop_s: float
     is_long: bool
 
-    def goes_with(self, other: "_Sweep") -> bool:
-        """Whether one comes up to the person and the other goes on beyond them, as in a close-up, where each is short."""
-        first, second = sorted((self, other), key=lambda each: each.start_s)
-        in_line = first.direction == second.direction == second.side == -first.side
-        return in_line and -_STEP_S <= second.start_s - first.stop_s <= 2 * _BEHIND_S
+    def pairs_with(self, other: "_Sweep") -> bool:
+        """Return whether one of the two sweeps approaches the person, and the other soon continues on the far side.
+
+        This finds passers in a close-up, where each of the two sweeps is short.
+        """
+        first, second = sorted((self, other), key=lambda sweep: sweep.start_s)
+        is_continuation = first.direction == second.direction == second.side == -first.side
+        return is_continuation and -_STEP_S <= second.start_s - first.stop_s <= 2 * _HIDDEN_S
 
 
-def _sweep(cells: np.ndarray, times_s: np.ndarray, face: Box, own: Box, changes: FrameChanges) -> _Sweep | None:
-    """What moves in ``cells[n, R, C]`` beside ``face``, if that may be somebody who walks past."""
+def _classify_patch(
+    cells: np.ndarray, times_s: np.ndarray, face: Box, body: Box, changes: FrameChanges
+) -> _Sweep | None:
+    """Return the sweep that a patch of change forms, or None if it cannot be somebody who walks past.
+
+    Args:
+        cells: The patch's cells in each of its frames, bool ``[n, R, C]``.
+        times_s: The times of these frames, ``[n]``.
+        body: The area that the tracked person occupies.
+    """
     areas = cells.sum(axis=(1, 2)) * np.prod(changes.cell_px) / face.area
-    large = areas >= _LEAST_AREA
-    if large.sum() < _LEAST_FRAMES or np.ptp(times_s[large]) > _MOST_S:
+    is_large = areas >= _MIN_AREA_IN_FACES
+    if is_large.sum() < _MIN_SWEEP_FRAMES or np.ptp(times_s[is_large]) > _MAX_SWEEP_S:
         return None
-    # When each column is crossed. The middle of the patch stands still while the passer is wider than the room for them.
-    weights = cells.sum(axis=1) * (areas >= _LEAST_AREA / 4)[:, None]
+
+    # Compute when each column is crossed. The patch's centre would not do, because it stands still while the passer is
+    # wider than the room beside the person.
+    weights = cells.sum(axis=1) * (areas >= _MIN_AREA_IN_FACES / 4)[:, None]
     columns = np.flatnonzero(weights.any(axis=0))
     crossed_s = times_s @ weights[:, columns] / weights[:, columns].sum(axis=0)
-    steady = float(np.corrcoef(columns, crossed_s)[0, 1]) if len(columns) > 2 and np.ptp(crossed_s) else 0.0
-    boxes = [changes.cells_to_box(frame) for frame in cells[large]]
-    is_brief = large.sum() < _LEAST_S * changes.fps
-    if abs(steady) < (_BRIEF if is_brief else _STEADY) or np.median([box.y0 for box in boxes]) > face.y1:
+    correlation = float(np.corrcoef(columns, crossed_s)[0, 1]) if len(columns) > 2 and np.ptp(crossed_s) else 0.0
+    boxes = [changes.cells_to_box(frame) for frame in cells[is_large]]
+    is_brief = is_large.sum() < _LEAST_S * changes.fps
+    if (
+        abs(correlation) < (_MIN_BRIEF_CORRELATION if is_brief else _MIN_CORRELATION)
+        or np.median([box.y0 for box in boxes]) > face.y1
+    ):
         return None
-    whole = enclose_boxes(boxes)
-    middle = face.centre[0]
+
+    extent = enclose_boxes(boxes)
+    face_x = face.centre[0]
     is_long = (
         not is_brief
-        and abs(boxes[-1].centre[0] - boxes[0].centre[0]) >= _LEAST_WAY * face.width
-        and max(middle - whole.x0, whole.x1 - middle) >= _ARM * face.width
+        and abs(boxes[-1].centre[0] - boxes[0].centre[0]) >= _MIN_TRAVEL_IN_FACES * face.width
+        and max(face_x - extent.x0, extent.x1 - face_x) >= _ARM_REACH_IN_FACES * face.width
     )
-    way = _way(cells, large, times_s, face, own, changes)
-    (start_s, stop_s) = times_s[large][[0, -1]].tolist()
-    return _Sweep(way, np.sign(whole.centre[0] - middle), np.sign(steady), start_s, stop_s, bool(is_long))
+    path = _trace_path(cells, is_large, times_s, face, body, changes)
+    (start_s, stop_s) = times_s[is_large][[0, -1]].tolist()
+    return _Sweep(path, np.sign(extent.centre[0] - face_x), np.sign(correlation), start_s, stop_s, bool(is_long))
 
 
-def _way(
-    cells: np.ndarray, large: np.ndarray, times_s: np.ndarray, face: Box, own: Box, changes: FrameChanges
+def _trace_path(
+    cells: np.ndarray, is_large: np.ndarray, times_s: np.ndarray, face: Box, body: Box, changes: FrameChanges
 ) -> list[TimedBox]:
-    """Where ``cells[n, R, C]`` are when, and the face for as long as they may be behind it."""
-    found = []
-    step = max(1, round(_STEP_S * changes.fps))
-    for first in range(0, len(cells), step):
-        box = changes.cells_to_box(cells[first : first + step].max(axis=0))
-        (t0_s, t1_s) = times_s[first:][:step][[0, -1]]
-        found.append(TimedBox(box, float(t0_s) - _STEP_S, float(t1_s) + _STEP_S))
-        gap = max(box.x0 - own.x1, own.x0 - box.x1)
-        if large[first : first + step].any() and gap <= 2 * changes.cell_px[0]:  # the own place was rounded to cells
-            found.append(TimedBox(face, float(t0_s) - _BEHIND_S, float(t1_s) + _BEHIND_S))
-    return found
+    """Return timed boxes along the path of a patch. While it is next to the person, the face's box is added, as it may
+    be behind it.
+
+    Args:
+        cells: The patch's cells in each of its frames, bool ``[n, R, C]``.
+        is_large: Whether the patch is large enough to be a person in each frame, bool ``[n]``.
+        body: The area that the tracked person occupies.
+    """
+    path = []
+    frames_per_box = max(1, round(_STEP_S * changes.fps))
+    for start in range(0, len(cells), frames_per_box):
+        box = changes.cells_to_box(cells[start : start + frames_per_box].max(axis=0))
+        (t0_s, t1_s) = times_s[start:][:frames_per_box][[0, -1]]
+        path.append(TimedBox(box, float(t0_s) - _STEP_S, float(t1_s) + _STEP_S))
+        gap = max(box.x0 - body.x1, body.x0 - box.x1)
+        if (
+            is_large[start : start + frames_per_box].any() and gap <= 2 * changes.cell_px[0]
+        ):  # `body` was rounded to cells
+            path.append(TimedBox(face, float(t0_s) - _HIDDEN_S, float(t1_s) + _HIDDEN_S))
+    return path

@@ -1,4 +1,4 @@
-"""Whose face it is, by a recognition network: dlib's, or one that the user supplies."""
+"""Compute face embeddings that identify a person, with dlib's recognition model or with one that the user supplies."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,18 +15,29 @@ from faceloom.weights.node_models import bring_to_node
 from faceloom.weights.onnx import read_network
 
 MODEL_KEY = "identity_check.model"
+"""The setting that selects the model for checking that a shot shows one person. Error messages name it."""
 PEOPLE_KEY = "people.model"
+"""The setting that selects the model for clustering faces by identity. Error messages name it."""
 
 SIDE = 112
-# Eyes, nose and mouth corners in a crop of 112 px: the template of both ArcFace (InsightFace) and SFace (OpenCV).
+"""The width and height in px of the aligned face that SFace and ArcFace take."""
 TEMPLATE = np.array(
     [[38.2946, 51.6963], [73.5318, 51.5014], [56.0252, 71.7366], [41.5493, 92.3655], [70.7299, 92.2041]]
 )
+"""The positions of the eyes, the nose and the mouth corners in the aligned face, in px.
+
+This is the template of both ArcFace (InsightFace) and SFace (OpenCV).
+"""
 
 
 @dataclass(frozen=True)
 class Network:
-    """A network: its name in ``faceloom/weights/models.toml``, and how it scales RGB pixels, ``(p - mean) · scale``."""
+    """The description of an ONNX recognition model, whose input is ``(pixel - mean) · scale`` for RGB values from 0 to
+    255.
+
+    Attributes:
+        file: The model's name in ``faceloom/weights/models.toml``.
+    """
 
     file: str
     mean: float
@@ -37,28 +48,35 @@ NETWORKS = {
     "sface": Network("sface", 0.0, 1.0),
     "arcface": Network("arcface", 127.5, 1 / 127.5),
 }
+"""The models that a user can supply, by the value of the setting that selects them."""
 
 
 class Recogniser:
-    """A network from :data:`NETWORKS`, on the CPU, loaded from its ONNX ``file``.
+    """An ONNX face recognition model that OpenCV runs on the CPU.
 
-    Raises :class:`UserError` if OpenCV cannot read the file. ``wanted_by`` says in that error who needs it.
+    Args:
+        name: A key of :data:`NETWORKS`.
+        file: The ONNX file.
+        wanted_by: The setting or command that needs the model, for the error message.
+
+    Raises:
+        UserError: If OpenCV cannot read the file.
     """
 
     def __init__(self, name: str, file: Path, wanted_by: str = MODEL_KEY) -> None:
         self._network = NETWORKS[name]
         self._net = read_network(file, wanted_by)
-        self._input = ""
+        self._input_name = ""
         try:
             self._net.setInput(np.zeros((1, 3, SIDE, SIDE), np.float32))
         except cv2.error:
-            # The quantized SFace lists weights among its inputs that nothing uses. OpenCV 5 then asks which input is meant.
-            self._input = "data"
+            # The quantised SFace lists unused weights among its inputs, so OpenCV 5 needs the name of the real input.
+            self._input_name = "data"
 
     def embed(self, frame: np.ndarray, face: Face) -> np.ndarray:
-        """The embedding of ``face`` in ``frame`` (uint8 RGB ``[H, W, 3]``): float32 ``[D]``, of length 1.
+        """Return the embedding of ``face`` in ``frame`` (uint8 RGB ``[H, W, 3]``) as float32 ``[D]`` of length 1.
 
-        Its direction identifies the person. NaN if the five points that align a face coincide.
+        Its direction identifies the person. It is NaN if the five alignment points coincide.
         """
         height, width = frame.shape[:2]
         aligned = align(frame, face.points[:, :2] * [width, height])
@@ -66,17 +84,27 @@ class Recogniser:
         return embedding if aligned is not None else np.full_like(embedding, np.nan)
 
     def embed_aligned(self, aligned: np.ndarray) -> np.ndarray:
-        """Like :meth:`embed`, for a face that is already aligned, by :func:`align` or otherwise."""
+        """Return the embedding (float32 ``[D]`` of length 1) of a face that is already aligned, for example by
+        :func:`align`.
+        """
         mean = self._network.mean
-        self._net.setInput(cv2.dnn.blobFromImage(aligned, self._network.scale, mean=(mean, mean, mean)), self._input)
+        self._net.setInput(
+            cv2.dnn.blobFromImage(aligned, self._network.scale, mean=(mean, mean, mean)), self._input_name
+        )
         embedding = np.asarray(self._net.forward(), np.float32).ravel()
         return embedding / np.linalg.norm(embedding)
 
 
 class Embedder:
-    """The network ``name`` of ``people.model``, on the CPU. People are compared by the Euclidean distance of embeddings.
+    """The recognition model that ``people.model`` selects, on the CPU. People are compared by the distance of embeddings.
 
-    dlib's is fetched if this machine lacks it. Raises :class:`UserError` if the file cannot be had or read.
+    Distances are Euclidean. dlib's model is fetched if this machine does not have it.
+
+    Args:
+        name: ``"dlib"``, or a key of :data:`NETWORKS`.
+
+    Raises:
+        UserError: If the model's file cannot be obtained or read.
     """
 
     def __init__(self, name: str = "dlib") -> None:
@@ -89,7 +117,7 @@ class Embedder:
 
     @staticmethod
     def sha256_of(name: str) -> str | None:
-        """Of the file of a network; None if the user has not supplied it."""
+        """Return the SHA-256 of the file of the model ``name``, or None if the user has to supply it and has not."""
         if name not in NETWORKS:
             return sha256_of(DLIB_FILE)
         path = locate_user_file(NETWORKS[name].file)
@@ -97,16 +125,18 @@ class Embedder:
 
     @property
     def stranger_distance(self) -> float:
-        """Two single pictures that are further apart show two people.
+        """The distance between the embeddings of two single images above which they show different people.
 
-        dlib's network was trained for its limit. That of the others is OpenCV's for SFace, a cosine of 0.363.
+        dlib's model was trained for its threshold. The other models use OpenCV's threshold for SFace, a cosine of 0.363.
         """
         return 1.128 if isinstance(self._network, Recogniser) else 0.6
 
     def embed(self, picture: np.ndarray, face: Face) -> np.ndarray:
-        """The embedding of ``face``, as ``FaceFinder.census`` finds it in ``picture`` (uint8 RGB ``[H, W, 3]``).
+        """Return the embedding of ``face`` as float32 ``[D]``, which is NaN if the face cannot be aligned.
 
-        Float32 ``[D]``; NaN if the face cannot be aligned.
+        Args:
+            picture: uint8 RGB ``[H, W, 3]``.
+            face: A face that ``FaceFinder.census`` has found in this image.
         """
         if isinstance(self._network, Recogniser):
             return self._network.embed(picture, face)
@@ -114,15 +144,17 @@ class Embedder:
         return np.full(128, np.nan, np.float32) if chip is None else self._network(chip)
 
     def mean(self, embeddings: np.ndarray) -> np.ndarray:
-        """One embedding for those of several pictures, ``[N, D]``. It has the length 1 if they have."""
+        """Average the embeddings ``[N, D]`` of several images. The mean is normalised if the model's embeddings have
+        length 1.
+        """
         mean = np.asarray(embeddings.mean(axis=0), np.float32)
         return mean / np.linalg.norm(mean) if isinstance(self._network, Recogniser) else mean
 
 
 def align(frame: np.ndarray, points_px: np.ndarray) -> np.ndarray | None:
-    """The face with landmarks ``points_px`` [478, 2] where recognition networks expect it: uint8 RGB ``[112, 112, 3]``.
+    """Warp a face to the position that SFace and ArcFace expect, and return it as uint8 RGB ``[112, 112, 3]``.
 
-    None if the five points that align a face coincide.
+    ``points_px`` are the face's landmarks in px, ``[478, 2]``. Returns None if the five alignment points coincide.
     """
-    placed, _ = cv2.estimateAffinePartial2D(five_points(points_px), TEMPLATE, method=cv2.LMEDS)
-    return None if placed is None else np.asarray(cv2.warpAffine(frame, placed, (SIDE, SIDE)), np.uint8)
+    transform, _ = cv2.estimateAffinePartial2D(five_points(points_px), TEMPLATE, method=cv2.LMEDS)
+    return None if transform is None else np.asarray(cv2.warpAffine(frame, transform, (SIDE, SIDE)), np.uint8)
