@@ -1,7 +1,8 @@
-"""Step 2: the head-angle and mouth-motion filters (SkyReels-A1 §5.1).
+"""Step 2 of the paper's data pipeline: the head-angle and mouth-motion filters (SkyReels-A1 §5.1).
 
-In: the landmarks of a window. Out: statistics of head and mouth, which ``curation/rules/table.py`` judges.
-A build calls ``statistics_of_motion`` in ``_motion.py``, from ``curation/_select/trial.py``.
+The input is the landmarks of a *window*, a range of frames that can become a training sample. The output is statistics
+of head and mouth motion, which the filters in ``curation/rules/table.py`` compare with their thresholds. A build calls
+:func:`statistics_of_motion` from ``curation/_select/trial.py``.
 """
 
 from faceloom.curation.motion._motion import MOTION_STATISTICS as MOTION_STATISTICS

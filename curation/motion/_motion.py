@@ -1,6 +1,9 @@
-"""Motion of head, mouth and expression in a window (SkyReels-A1 §5.1: "significant facial expressions and head movements").
+"""Measure the motion of the head, the mouth and the expression in a window, a range of frames that can become a sample.
 
-Ranges are p95 - p5, because a variance halves when the action is short, and max - min may come from one bad frame.
+This implements the selection of "significant facial expressions and head movements" in SkyReels-A1 §5.1. A *range* is
+the 95th minus the 5th percentile. A variance would halve when the action is short, and the maximum minus the minimum
+may come from one bad frame. A person's *own motion* is what remains without the camera's motion and the noise of the
+landmarks.
 """
 
 from collections.abc import Mapping
@@ -60,21 +63,31 @@ class MotionConfig(Section):
 
 
 _DEFAULTS = MotionConfig()
-_MOST_TILT = 3.0
-"""A head that tilts also turns or nods, by at least a third as much. Beyond that, it is the camera that tilts."""
-_CLEAR_PX, _CLEAR_LEVEL = 160.0, 80.0
-"""The landmarks of a smaller or darker face drift, the more the less there is to see: a guard who stands still, with a face
-of 75 px, seems to turn by up to 14°. The level is that of the skin's brightest channel."""
+_MAX_ROLL_PER_TURN = 3.0
+"""The largest ratio of the head's roll range to its yaw or pitch range.
+
+A head that tilts also turns or nods by at least a third as much. Any further roll is attributed to the camera.
+"""
+_RELIABLE_FACE_PX = 160.0
+"""The face height below which landmarks drift, and the more so the smaller the face is.
+
+For example, a guard who stands still, with a face of 75 px, seems to turn by up to 14°.
+"""
+_RELIABLE_SKIN_LEVEL = 80.0
+"""The level of the skin's brightest channel below which landmarks drift, and the more so the darker the face is."""
 _NOISE_PER_CM = {"head_range_deg": 90.0, "expression_activity": 0.45}
-"""The most that noise makes of these statistics, for each cm of :func:`measure_jitter_cm`. See bench.skin."""
+"""The largest value that noise alone gives these statistics, per cm of :func:`measure_jitter_cm`. See ``bench.skin``."""
 _STILL_LIPS_CM = 0.4
-"""Twice the noise. If the lips move more, the person is not motionless, however small."""
+"""A person whose lip gap has at least this range is not motionless, however small the face is. It is twice the noise."""
 _STILL_EXPRESSION = 0.022
-"""Half as much again as the noise. A face that neither blinks nor speaks may be a photo, which tilts with the camera."""
+"""The expression activity below which a face with still lips may be a photo, which tilts with the camera.
+
+It is 1.5 times the noise.
+"""
 _STRENGTH_WEIGHTS = np.ones(52)
-"""How much each of MediaPipe's blendshapes counts for the strength of an expression. See bench.strength."""
+"""The weight of each of MediaPipe's blendshapes in the strength of an expression. See ``bench.strength``."""
 _STRENGTH_WEIGHTS[np.r_[0, 9:19]] = 0  # _neutral, blinks and gaze
-# Full lips, high brows and narrow eyes give the following to a face at rest.
+# Full lips, high brows and narrow eyes activate the following blendshapes even in a face at rest.
 _STRENGTH_WEIGHTS[np.r_[36:39, 40:44]] = 0  # lips that press, pucker, roll or shrug
 _STRENGTH_WEIGHTS[np.r_[3:6, 19:21]] = 0.5  # raised brows and squints
 
@@ -96,7 +109,7 @@ MOTION_STATISTICS = (
     "head_range_deg",
     "motion_score",
 )
-"""The names that :func:`motion_statistics` gives."""
+"""The keys of the result of :func:`motion_statistics`."""
 
 
 def motion_statistics(
@@ -108,11 +121,17 @@ def motion_statistics(
     height: int,
     fps: float,
 ) -> dict[str, float]:
-    """Every motion statistic of one window, by its name in the ledger.
+    """Compute the motion statistics of one window, keyed by their column names in the ledger (the table of per-clip
+    results).
 
-    ``points[T, 478, 3]`` are normalised to the ``width`` × ``height`` source frame, ``metric[T, 478, 3]`` are in cm in
-    canonical space. The others are ``blendshapes[T, 52]`` and ``pose[T, 4, 4]``. Frames without a face are NaN and are
-    ignored. ``fps`` is the rate of the T frames.
+    Frames without a face are NaN in the inputs, and are ignored.
+
+    Args:
+        points: The landmarks ``[T, 478, 3]``, normalised to the source frame of ``width`` × ``height`` px.
+        metric: The landmarks in canonical space, in cm, ``[T, 478, 3]``.
+        blendshapes: ``[T, 52]``.
+        pose: The head's pose matrices, ``[T, 4, 4]``.
+        fps: The rate of the T frames.
     """
     return statistics_of_motion(pose, mouth_aspect_ratio(points, width, height), lip_gap_cm(metric), blendshapes, fps)
 
@@ -120,25 +139,35 @@ def motion_statistics(
 def statistics_of_motion(
     pose: np.ndarray, aspect: np.ndarray, lip_gap: np.ndarray, blendshapes: np.ndarray, fps: float
 ) -> dict[str, float]:
-    """As :func:`motion_statistics`, if the mouth's ``aspect[T]`` and ``lip_gap[T]`` in cm are known."""
+    """Compute the statistics in :data:`MOTION_STATISTICS` for one window, from precomputed measurements of the mouth.
+
+    Frames without a face are NaN in the inputs, and are ignored.
+
+    Args:
+        pose: The head's pose matrices, ``[T, 4, 4]``.
+        aspect: The height of the inner lips over their width, ``[T]``.
+        lip_gap: The gap between the lips in cm, ``[T]``.
+        blendshapes: ``[T, 52]``.
+        fps: The rate of the T frames.
+    """
     yaw, pitch, roll = head_pose_deg(pose).T
     # Absolute pitch depends on the height of the camera, so movement is measured from the median.
-    level = median(pitch)
-    pitched = pitch - level
+    median_pitch = median(pitch)
+    relative_pitch = pitch - median_pitch
     statistics = {
-        "yaw_range_deg": _range(yaw),
-        "pitch_range_deg": _range(pitch),
-        "roll_range_deg": _range(roll),
+        "yaw_range_deg": _percentile_range(yaw),
+        "pitch_range_deg": _percentile_range(pitch),
+        "roll_range_deg": _percentile_range(roll),
         "head_geodesic_range_deg": geodesic_range_deg(pose),
-        "mouth_aspect_range": _range(aspect),
-        "lip_gap_range_cm": _range(lip_gap),
-        "jaw_open_range": _range(jaw_open(blendshapes)),
+        "mouth_aspect_range": _percentile_range(aspect),
+        "lip_gap_range_cm": _percentile_range(lip_gap),
+        "jaw_open_range": _percentile_range(jaw_open(blendshapes)),
         "expression_activity": expression_activity(blendshapes),
         "yaw_p95_deg": _p95(np.abs(yaw)),
-        "pitch_median_deg": level,
-        "pitch_p95_deg": _p95(np.abs(pitched)),
+        "pitch_median_deg": median_pitch,
+        "pitch_p95_deg": _p95(np.abs(relative_pitch)),
         "roll_p95_deg": _p95(np.abs(roll)),
-        "pose_p95": _p95(_over_limits(yaw, pitched, roll)),
+        "pose_p95": _p95(_compute_limit_ratio(yaw, relative_pitch, roll)),
         "speed_p95_deg_s": _p95(angular_speed_deg_s(pose, fps)),
     }
     statistics["head_range_deg"] = max(statistics[f"{axis}_range_deg"] for axis in ("yaw", "pitch", "roll"))
@@ -147,94 +176,130 @@ def statistics_of_motion(
 
 
 def own_motion(statistics: Mapping[str, float], pose: np.ndarray, face_px: float, skin: np.ndarray) -> dict[str, float]:
-    """As :func:`keep_own_motion`, with noise that is guessed.
+    """Return the motion statistics without the camera's motion, and with a guess of the landmarks' noise subtracted.
 
-    The face is ``face_px`` high in the source, and its ``skin[T, P, 3]`` is RGB, NaN without a face.
+    The noise is guessed from the face's size and brightness, and is subtracted from the head range and the expression
+    activity only if the lips are still. :func:`keep_own_motion` uses measured noise instead.
+
+    Args:
+        statistics: The result of :func:`statistics_of_motion`.
+        pose: The head's pose matrices, ``[T, 4, 4]``.
+        face_px: The height of the face in source px.
+        skin: RGB samples of the skin, ``[T, P, 3]``, with NaN in frames without a face.
     """
-    own = _remove_camera(statistics, pose)
-    if own["lip_gap_range_cm"] < _STILL_LIPS_CM:
-        light = median(skin.max(axis=2).astype(np.float32).mean(axis=1))
-        error = max(0.0, _CLEAR_PX / max(1.0, face_px * min(1.0, light / _CLEAR_LEVEL)) - 1)
-        own |= {name: max(0.0, own[name] - error * getattr(_DEFAULTS, f"min_{name}")) for name in _NOISE_PER_CM}
-    return own | {"motion_score": motion_score(own)}
+    corrected = _remove_camera_motion(statistics, pose)
+    if corrected["lip_gap_range_cm"] < _STILL_LIPS_CM:
+        skin_level = median(skin.max(axis=2).astype(np.float32).mean(axis=1))
+        noise_factor = max(0.0, _RELIABLE_FACE_PX / max(1.0, face_px * min(1.0, skin_level / _RELIABLE_SKIN_LEVEL)) - 1)
+        corrected |= {
+            name: max(0.0, corrected[name] - noise_factor * getattr(_DEFAULTS, f"min_{name}")) for name in _NOISE_PER_CM
+        }
+    return corrected | {"motion_score": motion_score(corrected)}
 
 
 def keep_own_motion(statistics: Mapping[str, float], pose: np.ndarray, jitter_cm: float) -> dict[str, float]:
-    """The motion ``statistics`` of ``pose[T, 4, 4]``, without the camera's motion. What noise alone explains becomes 0.
+    """Return the motion statistics without the camera's motion, and with 0 for motion that noise alone explains.
 
-    Motion above the noise counts in full. Subtracting the noise would cost dark faces more, because they have more of it.
+    The head range and the expression activity are set to 0 only if the lips are still. Motion above the noise counts in
+    full. Subtracting the noise would penalise dark faces, because they have more of it.
+
+    Args:
+        statistics: The result of :func:`statistics_of_motion`.
+        pose: The head's pose matrices, ``[T, 4, 4]``.
+        jitter_cm: The result of :func:`measure_jitter_cm`.
     """
-    own = _remove_camera(statistics, pose)
-    if own["lip_gap_range_cm"] < _STILL_LIPS_CM:
-        own |= {name: 0.0 for name, per_cm in _NOISE_PER_CM.items() if own[name] <= per_cm * jitter_cm}
-    return own | {"motion_score": motion_score(own)}
+    corrected = _remove_camera_motion(statistics, pose)
+    if corrected["lip_gap_range_cm"] < _STILL_LIPS_CM:
+        corrected |= {
+            name: 0.0 for name, noise_per_cm in _NOISE_PER_CM.items() if corrected[name] <= noise_per_cm * jitter_cm
+        }
+    return corrected | {"motion_score": motion_score(corrected)}
 
 
 def measure_held_yaw_deg(pose: np.ndarray) -> float:
-    """The turn to the side to which the head comes back in ``pose[T, 4, 4]``, which is NaN without a face."""
+    """Return how far the head stays turned to the side: the 10th percentile of the absolute yaw, in degrees.
+
+    ``pose`` is ``[T, 4, 4]``, with NaN in frames without a face.
+    """
     return percentile(np.abs(head_pose_deg(pose)[:, 0]), 10)
 
 
 def measure_expression_strength(blendshapes: np.ndarray) -> float:
-    """How far the face is from a blank one: the mean length of the weighted ``blendshapes[T, 52]``, without blinks and gaze.
+    """Return how far the face is from a blank one: the mean norm of the weighted ``blendshapes`` ``[T, 52]``.
 
-    Frames without a face are NaN and are left out. The result is NaN if there are no others.
+    Blinks and gaze do not count. Frames without a face are NaN and are ignored. The result is NaN if no frame has a face.
     """
-    found = blendshapes[np.isfinite(blendshapes).all(axis=1)] * _STRENGTH_WEIGHTS
-    return float(np.linalg.norm(found, axis=1).mean()) if len(found) else float("nan")
+    weighted = blendshapes[np.isfinite(blendshapes).all(axis=1)] * _STRENGTH_WEIGHTS
+    return float(np.linalg.norm(weighted, axis=1).mean()) if len(weighted) else float("nan")
 
 
 def measure_jitter_cm(rigid: np.ndarray) -> float:
-    """The noise of the points ``rigid[T, P, 3]`` (cm, NaN without a face), which neither pose nor expression should move.
+    """Return the noise of the landmarks in cm, as the median length of their second difference over time.
 
-    It is their median second difference, because a turn of the head does deform them, but smoothly.
+    The second difference is used because a turn of the head does deform the points, but smoothly.
+
+    Args:
+        rigid: The landmarks that neither pose nor expression should move, in cm, ``[T, P, 3]``, with NaN without a face.
     """
     return median(np.linalg.norm(np.diff(rigid, 2, axis=0), axis=2).ravel())
 
 
-def _remove_camera(statistics: Mapping[str, float], pose: np.ndarray) -> dict[str, float]:
-    turn = max(map(_range, head_pose_deg(_as_seen(pose)).T[:2]))
-    tilt = min(statistics["roll_range_deg"], _MOST_TILT * turn)
+def _remove_camera_motion(statistics: Mapping[str, float], pose: np.ndarray) -> dict[str, float]:
+    """Return a copy of ``statistics`` whose ``head_range_deg`` excludes what a pan or a roll of the camera explains."""
+    turn_deg = max(map(_percentile_range, head_pose_deg(_to_face_centred_camera(pose)).T[:2]))
+    tilt_deg = min(statistics["roll_range_deg"], _MAX_ROLL_PER_TURN * turn_deg)
+
+    # A face that neither speaks nor blinks may be a photo, so its tilt does not count at all.
     if statistics["lip_gap_range_cm"] < _STILL_LIPS_CM:
-        tilt *= statistics["expression_activity"] >= _STILL_EXPRESSION
-    return {**statistics, "head_range_deg": max(0.0, turn, tilt)}
+        tilt_deg *= statistics["expression_activity"] >= _STILL_EXPRESSION
+    return {**statistics, "head_range_deg": max(0.0, turn_deg, tilt_deg)}
 
 
-def _as_seen(pose: np.ndarray) -> np.ndarray:
-    """``pose[T, 4, 4]`` for a camera that always looks at the face. To a fixed one, a face seems to turn in a pan."""
+def _to_face_centred_camera(pose: np.ndarray) -> np.ndarray:
+    """Return ``pose`` ``[T, 4, 4]`` with its rotations relative to a camera that always points at the face.
+
+    Relative to the real camera's axis, a face seems to turn during a pan.
+    """
     back = -pose[:, :3, 3] / np.linalg.norm(pose[:, :3, 3], axis=1, keepdims=True)
     right = np.cross([0.0, 1.0, 0.0], back)
     right /= np.linalg.norm(right, axis=1, keepdims=True)
-    seen = pose.astype(np.float64)
-    seen[:, :3, :3] = np.stack([right, np.cross(back, right), back], axis=1) @ pose[:, :3, :3]
-    return seen
+    centred_pose = pose.astype(np.float64)
+    centred_pose[:, :3, :3] = np.stack([right, np.cross(back, right), back], axis=1) @ pose[:, :3, :3]
+    return centred_pose
 
 
 def pose_ratio(pose: np.ndarray) -> np.ndarray:
-    """The largest angle in each frame of ``pose[T, 4, 4]`` over its default limit, ``[T]``, with pitch from its median."""
+    """Return for each frame of ``pose`` ``[T, 4, 4]`` the largest ratio of yaw, pitch or roll to its default limit,
+    ``[T]``.
+
+    Pitch is measured from its median.
+    """
     yaw, pitch, roll = head_pose_deg(pose).T
-    return _over_limits(yaw, pitch - median(pitch), roll)
+    return _compute_limit_ratio(yaw, pitch - median(pitch), roll)
 
 
-def _over_limits(yaw: np.ndarray, pitched: np.ndarray, roll: np.ndarray) -> np.ndarray:
-    angles = yaw / _DEFAULTS.max_yaw_deg, pitched / _DEFAULTS.max_pitch_deg, roll / _DEFAULTS.max_roll_deg
-    return np.asarray(np.abs(angles).max(axis=0))
+def _compute_limit_ratio(yaw: np.ndarray, relative_pitch: np.ndarray, roll: np.ndarray) -> np.ndarray:
+    """Return for each frame the largest absolute ratio of the three angles (in degrees) to their default limits."""
+    ratios = yaw / _DEFAULTS.max_yaw_deg, relative_pitch / _DEFAULTS.max_pitch_deg, roll / _DEFAULTS.max_roll_deg
+    return np.asarray(np.abs(ratios).max(axis=0))
 
 
 def beyond_limits(pose: np.ndarray, fps: float, config: MotionConfig) -> np.ndarray:
-    """In which frames of one shot the head is turned too far or moves too fast; bool ``[T]``.
+    """Return in which frames of one shot the head is turned too far or moves too fast, as bool ``[T]``.
 
-    ``pose[T, 4, 4]`` is NaN without a face.
+    ``pose`` is ``[T, 4, 4]``, with NaN in frames without a face. A fast step marks the frames on both sides of it.
     """
     yaw, pitch, roll = head_pose_deg(pose).T
-    far = (np.abs(yaw) > config.max_yaw_deg) | (np.abs(roll) > config.max_roll_deg)
-    far |= np.abs(pitch - median(pitch)) > config.max_pitch_deg
-    fast = angular_speed_deg_s(pose, fps) > config.max_speed_deg_s
-    return np.asarray(far | np.append(fast, False) | np.append(False, fast))
+    is_too_far = (np.abs(yaw) > config.max_yaw_deg) | (np.abs(roll) > config.max_roll_deg)
+    is_too_far |= np.abs(pitch - median(pitch)) > config.max_pitch_deg
+    is_too_fast = angular_speed_deg_s(pose, fps) > config.max_speed_deg_s
+    return np.asarray(is_too_far | np.append(is_too_fast, False) | np.append(False, is_too_fast))
 
 
 def motion_score(statistics: Mapping[str, float]) -> float:
-    """How much moves, 0 to 3. Windows of one track are ranked by it."""
+    """Return a score from 0 to 3 for how much the head, the mouth and the expression move. It ranks the windows of a
+    track.
+    """
     return (
         min(1.0, statistics["head_range_deg"] / 25)
         + min(1.0, statistics["mouth_aspect_range"] / 0.6)
@@ -242,9 +307,11 @@ def motion_score(statistics: Mapping[str, float]) -> float:
     )
 
 
-def _range(values: np.ndarray) -> float:
+def _percentile_range(values: np.ndarray) -> float:
+    """Return the 95th minus the 5th percentile of ``values``, ignoring NaN."""
     return percentile(values, 95) - percentile(values, 5)
 
 
 def _p95(values: np.ndarray) -> float:
+    """Return the 95th percentile of ``values``, ignoring NaN."""
     return percentile(values, 95)
