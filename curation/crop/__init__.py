@@ -1,9 +1,12 @@
-"""Step 3: the crop to 480 × 720 (SkyReels-A1 §5.1).
+"""Step 3 of the paper's data pipeline: the crop to 480 × 720 (SkyReels-A1 §5.1).
 
-In: the landmarks and frames of a window. Out: one fixed crop, and the frames in it.
-A build calls ``sample_crop`` in ``_neighbours.py``, or ``search_crop`` in ``_search.py`` for another trainer, and scales
-the frames with ``_planes.py``. ``_crop.py`` has the geometry, and ``choose_window`` for plain ``curate``.
-``_upright.py`` tightens a close-up that would be mostly bars.
+The input is the landmarks and frames of a *window*, a range of frames that can become a training sample. The output is
+one fixed crop, and the cropped frames. In this package's names, "window" usually means the crop rectangle instead.
+
+A build calls ``choose_sample_crop`` in ``_neighbours.py``, or ``search_crop`` in ``_search.py`` when it exports clips
+for another trainer. It scales the frames with ``_planes.py``. ``_crop.py`` has the basic geometry, and
+:func:`choose_window` for the plain ``curate`` command. ``_upright.py`` tightens the crop of a close-up that would be
+mostly black bars.
 """
 
 from faceloom.curation.crop._crop import CropConfig as CropConfig

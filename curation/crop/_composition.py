@@ -1,4 +1,7 @@
-"""What makes a crop of a person good: the whole head with room above it, the face near the middle, and the body below."""
+"""Measure the composition of a crop.
+
+A good crop shows the whole head with some room above it, the face near the middle, and the body below.
+"""
 
 import numpy as np
 
@@ -6,26 +9,49 @@ from faceloom.curation.crop._crop import CropConfig, CropWindow
 from faceloom.landmarks._ranks import percentile
 from faceloom.landmarks.landmarker import Box, Region
 
-_OFF_CENTRE_TOLERANCE = 0.08  # of the crop's width, which looks as good as the very middle
-_MAX_ABOVE_HEAD_FRACTION = 0.12  # of the crop's height, at most, above the box of the head
-_LEVEL_SHARE, _UPRIGHT_SHARE = 0.24, 0.18
-"""The face's share of the height in a medium shot, which ends near the waist: in a level crop, and in an upright one."""
+_OFF_CENTRE_TOLERANCE = 0.08
+"""A head that is off centre by at most this fraction of the crop's width looks as good as a centred one."""
+_MAX_ABOVE_HEAD_FRACTION = 0.12
+"""The largest fraction of a well-composed crop's height that lies above the box of the head."""
+_LANDSCAPE_FACE_FRACTION = 0.24
+"""The face's fraction of the height of a landscape or square medium shot, which ends near the waist."""
+_PORTRAIT_FACE_FRACTION = 0.18
+"""The face's fraction of the height of a medium shot that is taller than it is wide."""
 
 
 def medium_shot_height_px(face_px: float, aspect: float) -> float:
-    """The height of a medium shot of a face, in a crop whose width is ``aspect`` times that."""
-    return face_px / (_UPRIGHT_SHARE if aspect < 1 else _LEVEL_SHARE)
+    """Return the height of a crop that shows a person down to about the waist.
+
+    Args:
+        face_px: The height of the face in px.
+        aspect: The crop's width divided by its height.
+    """
+    return face_px / (_PORTRAIT_FACE_FRACTION if aspect < 1 else _LANDSCAPE_FACE_FRACTION)
 
 
 def balanced_crop_height_px(head: Box, region: Region, aspect: float) -> float:
-    """The height of the largest crop in ``region`` that has ``head`` near its middle and near its top."""
+    """Return the height of the largest crop in ``region`` that has ``head`` near its horizontal centre and near its top.
+
+    Args:
+        aspect: The crop's width divided by its height.
+    """
     x, y, width, height = region
-    beside = min(head.centre[0] - x, x + width - head.centre[0])
-    return min(beside / (0.5 - _OFF_CENTRE_TOLERANCE) / aspect, (y + height - head.y0) / (1 - _MAX_ABOVE_HEAD_FRACTION))
+    min_side_room = min(head.centre[0] - x, x + width - head.centre[0])
+    return min(
+        min_side_room / (0.5 - _OFF_CENTRE_TOLERANCE) / aspect, (y + height - head.y0) / (1 - _MAX_ABOVE_HEAD_FRACTION)
+    )
 
 
 def measure_composition(crop: CropWindow, faces: np.ndarray) -> dict[str, float]:
-    """The statistics of where the face is in ``crop``. ``faces[T, 4]`` are its boxes in source px: x0, y0, x1, y1."""
+    """Measure where the face is in ``crop``.
+
+    Args:
+        faces: The face's boxes in source px, ``[T, 4]``: x0, y0, x1, y1.
+
+    Returns:
+        ``headroom``, the median room above the face in face heights, and ``off_centre``, the 90th percentile of the
+        face's horizontal distance from the centre, as a fraction of the crop's width without bars.
+    """
     left, right = crop.shown
     x0, y0, x1, y1 = faces.T
     return {
@@ -35,6 +61,9 @@ def measure_composition(crop: CropWindow, faces: np.ndarray) -> dict[str, float]
 
 
 def count_composition_faults(crop: CropWindow, faces: np.ndarray, limits: CropConfig) -> int:
-    """How many of the ``limits`` on its :func:`measure_composition` the crop breaks."""
-    found = measure_composition(crop, faces)
-    return (found["headroom"] < limits.min_headroom) + (found["off_centre"] > limits.max_off_centre)
+    """Return how many of the two limits ``min_headroom`` and ``max_off_centre`` the crop violates.
+
+    ``faces`` are the face's boxes in source px, ``[T, 4]``.
+    """
+    composition = measure_composition(crop, faces)
+    return (composition["headroom"] < limits.min_headroom) + (composition["off_centre"] > limits.max_off_centre)

@@ -1,6 +1,9 @@
-"""One fixed crop per sample, resized to 480 × 720: the framing of SkyReels-A1 §5.1.
+"""Choose one fixed crop per sample and resize it to 480 × 720, which is the framing of SkyReels-A1 §5.1.
 
-A crop that followed the face would add its own motion to landmarks and flow, so it stands still.
+The crop is static, because one that tracked the face would add its own motion to the landmarks and the optical flow. In
+this module, a *window* is the crop rectangle, and the *content* is the part of the frame that may be shown: all of it,
+unless the source has bars. *The release* is SkyReels-A1's published inference code. Arrays of boxes hold x0, y0, x1 and
+y1, whereas a ``Region`` is x, y, width and height.
 """
 
 import hashlib
@@ -20,6 +23,7 @@ from faceloom.landmarks.landmarker import Box, Region
 from faceloom.shards.schema import HEIGHT, WIDTH
 
 _ASPECT = WIDTH / HEIGHT
+"""A sample's width divided by its height, which is 3:2."""
 
 
 class CropConfig(Section):
@@ -57,9 +61,12 @@ class CropConfig(Section):
 
 @dataclass(frozen=True)
 class CropWindow:
-    """A crop of the source frame in px. Whatever lies outside ``columns`` ``[x0, x1)`` of the source becomes black bars.
+    """A crop rectangle in px of the source frame.
 
-    ``size`` is the width and height that it is resized to.
+    Attributes:
+        mode: The ``crop.mode`` or ``export.framing`` by which the crop was chosen.
+        columns: The source columns ``[x0, x1)`` that may be shown. Any part of the crop outside them becomes a black bar.
+        size: The width and height to which the crop is resized.
     """
 
     x: int
@@ -72,36 +79,36 @@ class CropWindow:
 
     @property
     def upscale(self) -> float:
-        """Output px per source px, vertically."""
+        """The vertical enlargement, in output px per source px."""
         return self.size[1] / self.h
 
     @property
     def shown(self) -> tuple[int, int]:
-        """Columns ``[x0, x1)`` of the source that the crop shows."""
+        """The source columns ``[x0, x1)`` that the crop shows."""
         return max(self.x, self.columns[0]), min(self.x + self.w, self.columns[1])
 
     @property
     def _region(self) -> Region:
-        """The part of the source that the crop shows."""
+        """The part of the source that the crop shows, without its bars."""
         x0, x1 = self.shown
         return x0, self.y, x1 - x0, self.h
 
     @property
     def pad_share(self) -> float:
-        """Share of the crop's width that black bars fill."""
+        """The fraction of the crop's width that black bars fill."""
         x0, x1 = self.shown
         return 1 - (x1 - x0) / self.w
 
     @property
     def valid_x0x1(self) -> tuple[int, int]:
-        """Columns ``[x0, x1)`` of the output that show the source, not a bar."""
-        # In integers, because w * (WIDTH / w) is slightly less than WIDTH for some w, which would cost a column of the
-        # picture.
+        """The output columns ``[x0, x1)`` that show the source rather than a bar."""
+        # Compute in integers. In floats, w * (WIDTH / w) is slightly less than WIDTH for some w, which would lose a
+        # column.
         x0, x1 = self.shown
         return -(-(x0 - self.x) * self.size[0] // self.w), (x1 - self.x) * self.size[0] // self.w
 
     def part_inside(self, box: Box) -> float:
-        """Share of ``box`` (source px) that the crop shows."""
+        """Return the fraction of the area of ``box`` (in source px) that the crop shows, or 0 for an empty box."""
         x0, x1 = self.shown
         width = min(x1, box.x1) - max(x0, box.x0)
         height = min(self.y + self.h, box.y1) - max(self.y, box.y0)
@@ -116,14 +123,20 @@ def choose_window(
     config: CropConfig,
     tallest: float | None = None,
 ) -> CropWindow:
-    """The crop for a face that lies at ``boxes[T, 4]`` (bounding boxes of the landmarks: x0, y0, x1, y1, source px).
+    """Choose a 3:2 crop around a face.
 
-    ``face_height_px`` is its median height from forehead to chin. ``content`` is the part of the frame that may be shown: all
-    of it, unless the source has bars. The crop contains the head (hair, chin, ears) in all frames but 2 % of outliers. Where
-    the frame allows, the face's centre is at 0.42 of the crop's height. Sources that are too tall or too close for 3:2 get
-    black bars at the sides. Heights are multiples of 4, so that 3:2 is exact.
+    If the frame allows it, the crop contains the head (hair, chin and ears) in all frames but 2 % of outliers, and has
+    the face's centre at 0.42 of its height. A source that is too tall or too close for 3:2 gets black bars at the
+    sides. The height is a multiple of 4, so that 3:2 is exact. The mode ``release`` instead crops or pads the centre,
+    wherever the face is.
 
-    With ``tallest``, the crop is no higher than that, and a narrow picture gets bars where it would be enlarged too much.
+    Args:
+        boxes: The bounding boxes of the landmarks in source px, ``[T, 4]``.
+        face_height_px: The face's median height from forehead to chin.
+        content: The part of the frame that may be shown.
+        clip_id: The seed of the random choices.
+        tallest: The crop's maximum height in px. If it is given, a narrow source also gets bars where it would
+            otherwise be enlarged too much.
     """
     return _choose_crop_around(
         usual_box(head_boxes(boxes)), middle_y(boxes), face_height_px, content, clip_id, config, tallest
@@ -139,34 +152,50 @@ def _choose_crop_around(
     config: CropConfig,
     tallest: float | None,
 ) -> CropWindow:
-    """As :func:`choose_window`, for the :func:`usual_box` of the head and the :func:`middle_y` of the face."""
-    lowest = HEIGHT / config.max_upscale - 1e-6
-    barred_below, tallest = (0.0, np.inf) if tallest is None else (4 * ceil(lowest / 4), tallest)
+    """Choose a 3:2 crop around a head whose position is already known. :func:`choose_window` describes the result.
+
+    Args:
+        head: The :func:`usual_box` of the head's boxes.
+        face_y: The :func:`middle_y` of the face's boxes.
+        face_height_px: The face's median height from forehead to chin.
+        clip_id: The seed of the random choices.
+        tallest: The crop's maximum height in px, or None. With a maximum, a narrow source gets bars where it would
+            otherwise be enlarged too much.
+    """
+    min_upscale_height = HEIGHT / config.max_upscale - 1e-6
+    min_padded_height = 0.0 if tallest is None else 4 * ceil(min_upscale_height / 4)
+    tallest = np.inf if tallest is None else tallest
     mode = config.mode
     left_edge, top_edge, width, height = content
     columns = (left_edge, left_edge + width)
     if mode == "release":
-        if (release := _release_window(content)).h <= tallest:
-            return release
+        if (release_crop := _make_release_crop(content)).h <= tallest:
+            return release_crop
         mode = "wide"
     if mode == "mix":
-        mode = "wide" if _draw(clip_id, "mode") < 0.5 else "portrait"
+        mode = "wide" if _draw_uniform(clip_id, "mode") < 0.5 else "portrait"
     left = head.x0
     top = head.y0
     right = head.x1
     bottom = head.y1
-    least = max(_min_crop_height_px(head, face_height_px), barred_below)
-    fit = min(height, width / _ASPECT)
-    low = config.portrait_min_share
-    high = config.portrait_max_share
-    wanted = face_height_px / (low + (high - low) * _draw(clip_id, "share")) if mode == "portrait" else fit
+    min_height = max(_min_crop_height_px(head, face_height_px), min_padded_height)
+    max_unpadded_height = min(height, width / _ASPECT)
+    min_face_fraction = config.portrait_min_share
+    max_face_fraction = config.portrait_max_share
+    wanted_height = (
+        face_height_px / (min_face_fraction + (max_face_fraction - min_face_fraction) * _draw_uniform(clip_id, "share"))
+        if mode == "portrait"
+        else max_unpadded_height
+    )
     # If bars cannot be avoided, the crop is as small as possible, because a larger one would only have more of them.
-    tall = least if least > fit else max(wanted, least)
-    limit = min(height if least > fit else fit, tallest)
-    # Never smaller than the upscale limit allows, if the source has that many lines.
-    tall = max(tall, lowest)
-    window_h = max(4, int(min(ceil(tall / 4), limit // 4)) * 4)
+    crop_height = min_height if min_height > max_unpadded_height else max(wanted_height, min_height)
+    height_limit = min(height if min_height > max_unpadded_height else max_unpadded_height, tallest)
+    # The crop is never so small that it exceeds the limit on enlargement, provided that the source has enough lines.
+    crop_height = max(crop_height, min_upscale_height)
+    window_h = max(4, int(min(ceil(crop_height / 4), height_limit // 4)) * 4)
     window_w = window_h * WIDTH // HEIGHT
+
+    # Place the face at 0.42 of the height, but keep the whole head inside if it fits.
     y = face_y - 0.42 * window_h
     if window_h >= bottom - top:
         y = _clamp(y, bottom - window_h, top)
@@ -181,12 +210,14 @@ def _choose_crop_around(
 
 
 def _min_crop_height_px(head: Box, face_height_px: float) -> float:
-    """The height of the smallest 3:2 crop that holds ``head`` and is not filled by its face."""
+    """Return the height of the smallest 3:2 crop that holds ``head`` with a margin, and that the face fills to at most
+    65 %.
+    """
     return max(1.05 * head.height, 1.05 * head.width / _ASPECT, face_height_px / 0.65)
 
 
 def usual_box(boxes: np.ndarray) -> Box:
-    """The box around all but 2 % of ``boxes[T, 4]`` on each side."""
+    """Return the box around ``boxes`` ``[T, 4]``, ignoring the outermost 2 % on each side."""
     ascending = np.sort(boxes, axis=0)
     return Box(
         *interpolate_percentile(ascending[:, :2], 2).tolist(), *interpolate_percentile(ascending[:, 2:], 98).tolist()
@@ -194,12 +225,12 @@ def usual_box(boxes: np.ndarray) -> Box:
 
 
 def middle_y(boxes: np.ndarray) -> float:
-    """The median height of the centres of ``boxes[T, 4]``."""
+    """Return the median y coordinate of the centres of ``boxes`` ``[T, 4]``."""
     return median((boxes[:, 1] + boxes[:, 3]) / 2)
 
 
 def head_boxes(faces: np.ndarray) -> np.ndarray:
-    """Boxes ``[T, 4]`` (x0, y0, x1, y1) that hold hair, ears and chin of the landmark bounding boxes ``faces[T, 4]``."""
+    """Expand the bounding boxes of landmarks, ``[T, 4]``, so that they also hold the hair, the ears and the chin."""
     size = faces[:, 2:] - faces[:, :2]
     return np.asarray(faces + np.concatenate([size, size], axis=1) * [-0.25, -0.45, 0.25, 0.20])
 
@@ -212,57 +243,72 @@ def choose_window_without(
     clip_id: str,
     config: CropConfig,
 ) -> CropWindow:
-    """Like :func:`choose_window`, but shows nothing of ``avoid`` (boxes, source px) if limits and faces allow that.
+    """Choose a 3:2 crop around a face that shows none of the boxes in ``avoid``, if that is possible.
 
-    If the crop from the whole ``content`` shows some of these boxes, the parts of the picture on each side of them are tried,
-    the largest first, if they contain all of ``boxes``. If each would need more enlargement or bars than ``config`` allows,
-    the first crop stays.
+    If the crop from :func:`choose_window` shows some of them, the parts of the frame on each side of those boxes are
+    tried, largest first, provided that they contain the face throughout. If none gives a crop that avoids all boxes
+    within the limits on enlargement and bars, the first crop is returned.
+
+    Args:
+        boxes: The bounding boxes of the landmarks in source px, ``[T, 4]``.
+        face_height_px: The face's median height from forehead to chin.
+        content: The part of the frame that may be shown.
+        avoid: Boxes in source px.
+        clip_id: The seed of the random choices.
     """
-    first = window = choose_window(boxes, face_height_px, content, clip_id, config)
-    shown = [box for box in avoid if window.part_inside(box) > 0]
-    if not shown:
-        return first
-    keep = Box(*boxes[:, :2].min(axis=0).tolist(), *boxes[:, 2:].max(axis=0).tolist())
-    corners = np.array([[box.x0, box.y0, box.x1, box.y1] for box in shown])
-    around = Box(*corners[:, :2].min(axis=0).tolist(), *corners[:, 2:].max(axis=0).tolist())
-    for side in _list_regions_beside(around, content, keep):
-        window = choose_window(boxes, face_height_px, side, clip_id, config)
-        allowed = window.upscale <= config.max_upscale and window.pad_share <= config.max_pad_share
-        if allowed and not any(window.part_inside(box) > 0 for box in avoid):
+    default_crop = window = choose_window(boxes, face_height_px, content, clip_id, config)
+    visible_boxes = [box for box in avoid if window.part_inside(box) > 0]
+    if not visible_boxes:
+        return default_crop
+    face_extent = Box(*boxes[:, :2].min(axis=0).tolist(), *boxes[:, 2:].max(axis=0).tolist())
+    corners = np.array([[box.x0, box.y0, box.x1, box.y1] for box in visible_boxes])
+    avoided_extent = Box(*corners[:, :2].min(axis=0).tolist(), *corners[:, 2:].max(axis=0).tolist())
+    for region in _list_regions_beside(avoided_extent, content, face_extent):
+        window = choose_window(boxes, face_height_px, region, clip_id, config)
+        is_allowed = window.upscale <= config.max_upscale and window.pad_share <= config.max_pad_share
+        if is_allowed and not any(window.part_inside(box) > 0 for box in avoid):
             return window
-    return first
+    return default_crop
 
 
 def render_window(frame: np.ndarray, window: CropWindow, quick: bool = False) -> np.ndarray:
-    """Cut the crop ``window`` out of ``frame`` (uint8 RGB ``[H, W, 3]``) and resize it to its size.
+    """Cut the crop out of ``frame`` (uint8 RGB ``[H, W, 3]``, or one plane), add its bars, and resize it to
+    ``window.size``.
 
-    Shrinking averages areas, and enlarging is bicubic. Mode ``release`` uses Pillow's bicubic filter, like the published
-    code. With ``quick``, shrinking is bicubic to twice the size and then averages 2 × 2 px, which is also a little sharper.
+    Shrinking averages areas, and enlarging is bicubic. The mode ``release`` uses Pillow's bicubic filter, like
+    SkyReels-A1's published code.
+
+    Args:
+        quick: Shrink bicubically to twice the size, and then average 2 × 2 px. This is faster, and a little sharper.
     """
     x0, x1 = window.shown
-    inside = frame[window.y : window.y + window.h, x0:x1]
-    left = x0 - window.x
-    right = window.x + window.w - x1
-    if left or right:
-        inside = cv2.copyMakeBorder(inside, 0, 0, left, right, cv2.BORDER_CONSTANT, value=(0, 0, 0))
+    pixels = frame[window.y : window.y + window.h, x0:x1]
+    left_bar = x0 - window.x
+    right_bar = window.x + window.w - x1
+    if left_bar or right_bar:
+        pixels = cv2.copyMakeBorder(pixels, 0, 0, left_bar, right_bar, cv2.BORDER_CONSTANT, value=(0, 0, 0))
     if window.mode == "release":
-        return np.asarray(Image.fromarray(inside).resize(window.size))
+        return np.asarray(Image.fromarray(pixels).resize(window.size))
     if quick and window.h > window.size[1]:
-        # Bicubic reads 4 × 4 px, so it must not shrink by more than two.
-        while len(inside) > 4 * window.size[1]:
-            inside = cv2.resize(inside, (inside.shape[1] // 2, len(inside) // 2), interpolation=cv2.INTER_LINEAR)
-        inside = cv2.resize(inside, (2 * window.size[0], 2 * window.size[1]), interpolation=cv2.INTER_CUBIC)
-    method = cv2.INTER_AREA if window.h > window.size[1] else cv2.INTER_CUBIC
-    return np.asarray(cv2.resize(inside, window.size, interpolation=method))
+        # Bicubic interpolation reads 4 × 4 px, so it must not shrink by more than a factor of two.
+        while len(pixels) > 4 * window.size[1]:
+            pixels = cv2.resize(pixels, (pixels.shape[1] // 2, len(pixels) // 2), interpolation=cv2.INTER_LINEAR)
+        pixels = cv2.resize(pixels, (2 * window.size[0], 2 * window.size[1]), interpolation=cv2.INTER_CUBIC)
+    interpolation = cv2.INTER_AREA if window.h > window.size[1] else cv2.INTER_CUBIC
+    return np.asarray(cv2.resize(pixels, window.size, interpolation=interpolation))
 
 
 def outside_share(boxes: np.ndarray, content: Region) -> float:
-    """Share of ``boxes[T, 4]`` (source px) with more than 15 % of their area outside the picture ``content``."""
+    """Return the fraction of ``boxes`` (``[T, 4]``, source px) that have more than 15 % of their area outside
+    ``content``.
+    """
     return float(outside(boxes, content).mean())
 
 
 def outside(boxes: np.ndarray, content: Region) -> np.ndarray:
-    """Which ``boxes[T, 4]`` (source px) have more than 15 % of their area outside the picture ``content``; bool ``[T]``."""
+    """Return which ``boxes`` (``[T, 4]``, source px) have more than 15 % of their area outside ``content``, as bool
+    ``[T]``.
+    """
     x0, y0, x1, y1 = boxes.T
     left, top, width, height = content
     inside_w = np.maximum(np.minimum(x1, left + width) - np.maximum(x0, left), 0)
@@ -271,19 +317,23 @@ def outside(boxes: np.ndarray, content: Region) -> np.ndarray:
     return np.asarray(inside_w * inside_h < 0.85 * area)
 
 
-def _release_window(content: Region) -> CropWindow:
-    """``crop_and_resize`` of SkyReels-A1's ``inference.py``, rounding included."""
+def _make_release_crop(content: Region) -> CropWindow:
+    """Return the crop that ``crop_and_resize`` in SkyReels-A1's ``inference.py`` makes, with the same rounding."""
     x, y, width, height = content
     columns = (x, x + width)
     if height / width < HEIGHT / WIDTH:
-        crop = int(height / HEIGHT * WIDTH)
-        return CropWindow(x + (width - crop) // 2, y, crop, height, "release", columns)
+        crop_width = int(height / HEIGHT * WIDTH)
+        return CropWindow(x + (width - crop_width) // 2, y, crop_width, height, "release", columns)
     pad = int((height * WIDTH / HEIGHT - width) / 2)
     return CropWindow(x - pad, y, width + 2 * pad, height, "release", columns)
 
 
 def _list_regions_beside(avoid: Box, content: Region, keep: Box) -> list[Region]:
-    """The parts of ``content`` left, right, above and below ``avoid`` that contain all of ``keep``, the largest first."""
+    """List the parts of ``content`` to the left, right, top and bottom of the box ``avoid``, largest first.
+
+    Args:
+        keep: Only the sides on which this box lies entirely are listed.
+    """
     x0, y0, w, h = content
     x1 = x0 + w
     y1 = y0 + h
@@ -291,29 +341,34 @@ def _list_regions_beside(avoid: Box, content: Region, keep: Box) -> list[Region]
     right = ceil(_clamp(avoid.x1, x0, x1))
     above = floor(_clamp(avoid.y0, y0, y1))
     below = ceil(_clamp(avoid.y1, y0, y1))
-    sides = []
+    regions = []
     if keep.x1 <= left:
-        sides.append((x0, y0, left - x0, h))
+        regions.append((x0, y0, left - x0, h))
     if keep.x0 >= right:
-        sides.append((right, y0, x1 - right, h))
+        regions.append((right, y0, x1 - right, h))
     if keep.y1 <= above:
-        sides.append((x0, y0, w, above - y0))
+        regions.append((x0, y0, w, above - y0))
     if keep.y0 >= below:
-        sides.append((x0, below, w, y1 - below))
-    return sorted(sides, key=lambda side: -side[2] * side[3])
+        regions.append((x0, below, w, y1 - below))
+    return sorted(regions, key=lambda region: -region[2] * region[3])
 
 
 def _shift_span_inside(start: float, length: int, low: int, extent: int) -> int:
-    """Shift a span back inside ``[low, low + extent]``. A span that is longer covers all of it."""
+    """Return the rounded start of a span after shifting it into ``[low, low + extent]``. A longer span covers that
+    whole range.
+    """
     spare = extent - length
     return round(_clamp(start, low + min(0, spare), low + max(0, spare)))
 
 
 def _clamp(value: float, low: float, high: float) -> float:
+    """Limit ``value`` to the range from ``low`` to ``high``."""
     return float(min(max(value, low), high))
 
 
-def _draw(clip_id: str, purpose: str) -> float:
-    """A number in [0, 1) that depends only on the clip id and ``purpose``, not on the machine or the order of processing."""
+def _draw_uniform(clip_id: str, purpose: str) -> float:
+    """Return a pseudo-random number in [0, 1) that depends only on the arguments, not on the machine or the processing
+    order.
+    """
     digest = hashlib.sha256(f"{clip_id}:{purpose}".encode()).digest()
     return int.from_bytes(digest[:8], "big") / 2**64

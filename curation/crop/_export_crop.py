@@ -1,4 +1,9 @@
-"""The crop of an exported clip: one of a model's sizes, without bars or distortion, and without other faces."""
+"""Choose the crop of a clip that is exported for another trainer.
+
+The crop has one of the sizes of that trainer's model, has no bars or distortion, and leaves out other faces where it
+can. The *subject* is the tracked face that the crop must show. The *content* is the part of the frame that may be
+shown. A *usual box* encloses the boxes of all frames, except for 2 % of outliers on each side.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -28,16 +33,22 @@ from faceloom.shards.schema import HEIGHT, WIDTH
 Framing = Literal["auto", "close", "upper", "wide"]
 _Side = Annotated[int, Field(ge=16, le=8192)]
 
-_FACE_SHARES = {"close": 0.5, "upper": 0.25, "wide": 0.0}
-"""The face's height as a share of the crop's, as far as the picture and the limits allow."""
-_FACE_Y_FRACTION = 0.42  # of the crop's height, for the centre of a large face
-_HEADROOM_FRACTION = 0.1  # of the crop's height, above a small head
-_CORE = (-0.15, -0.3, 0.15, 0.1)  # beyond the face, in its widths and heights
+_FACE_FRACTIONS = {"close": 0.5, "upper": 0.25, "wide": 0.0}
+"""The face's wanted fraction of the crop's height for each framing, as far as the frame and the limits allow. 0 is the
+widest crop.
+"""
+_FACE_Y_FRACTION = 0.42
+"""The position of a large face's centre, as a fraction of the crop's height from the top."""
+_HEADROOM_FRACTION = 0.1
+"""The room above a small head, as a fraction of the crop's height."""
+_CORE_MARGINS = (-0.15, -0.3, 0.15, 0.1)
+"""The offsets from the face's box to the box that no crop should cut: x0, y0, x1, y1 in face widths and heights."""
 _MIN_WHOLE_FRACTION = 0.98
-"""Share of a face or head from which a crop counts as showing it whole."""
+"""A crop counts as showing a face or head whole if it shows at least this fraction of it."""
 
 
-def _ascending(numbers: tuple[int, ...]) -> tuple[int, ...]:
+def _sort_unique(numbers: tuple[int, ...]) -> tuple[int, ...]:
+    """Return the numbers in ascending order, without duplicates."""
     return tuple(sorted(set(numbers)))
 
 
@@ -56,8 +67,8 @@ class ExportConfig(Section):
     wide as the source and the size of the face allow."""
     seconds: float = Field(0.0, ge=0, le=10)
     """Duration of an exported clip. If words are transcribed, windows are moved so that it begins and ends in a pause."""
-    frames: Annotated[tuple[PositiveInt, ...], AfterValidator(_ascending)] = Field(
-        (), exclude_if=lambda given: not given
+    frames: Annotated[tuple[PositiveInt, ...], AfterValidator(_sort_unique)] = Field(
+        (), exclude_if=lambda frames: not frames
     )
     """The numbers of frames that an exported clip may have. Each shot is filled with the longest, and one that is just long
     enough is taken whole. ``seconds`` and ``window.frames`` are those of the longest. Without any, only ``window`` counts."""
@@ -70,16 +81,23 @@ class ExportConfig(Section):
 
     @property
     def all_sizes(self) -> tuple[tuple[int, int], ...]:
-        """With the small size last."""
+        """The ``sizes`` followed by ``small_size``, if both are set. Otherwise only ``sizes``."""
         return (*self.sizes, self.small_size) if self.sizes and self.small_size else self.sizes
 
     def with_sizes(self, *sizes: tuple[int, int]) -> "ExportConfig":
-        """The same with only these sizes."""
+        """Return a copy of these settings with the given sizes, and without ``small_size``."""
         return self.model_copy(update={"sizes": sizes, "small_size": None})
 
 
 class SubjectPosition(NamedTuple):
-    """The usual boxes of ``face`` and ``head`` as far as they are in the picture, and the median ``face_y`` of its centre."""
+    """Where a face is over all frames, in source px.
+
+    Attributes:
+        face: The usual box of the face, clipped to the content.
+        head: The usual box of the head, with hair and ears, clipped to the content.
+        whole_head: The usual box of the head, not clipped.
+        face_y: The median y coordinate of the face's centre.
+    """
 
     face: Box
     head: Box
@@ -89,9 +107,13 @@ class SubjectPosition(NamedTuple):
 
 @dataclass(frozen=True)
 class CropSubject:
-    """A face at ``boxes[T, 4]`` (x0, y0, x1, y1) with a median height of ``face_px``, in the picture ``content``.
+    """The face that a crop must show. All values are in source px.
 
-    ``avoid`` are the heads of others. All are in source px.
+    Attributes:
+        boxes: The face's box in each frame, ``[T, 4]``: x0, y0, x1, y1.
+        face_px: The face's median height.
+        content: The part of the frame that may be shown.
+        avoid: The boxes that the crop should leave out, such as the heads of other people.
     """
 
     boxes: np.ndarray
@@ -100,71 +122,86 @@ class CropSubject:
     avoid: Sequence[Box] = ()
 
     def with_avoided_heads(self, avoid: Sequence[Box]) -> "CropSubject":
-        """The same face, with other heads to ``avoid``. Its place is not computed again."""
-        other = replace(self, avoid=avoid)
-        vars(other)["place"] = self.place
-        return other
+        """Return a copy in which ``avoid`` is replaced. It shares the cached :attr:`place`."""
+        subject = replace(self, avoid=avoid)
+        vars(subject)["place"] = self.place
+        return subject
 
     @cached_property
     def place(self) -> SubjectPosition:
-        """Where face and head are over all frames."""
+        """The position of the face and the head over all frames."""
         head = usual_box(head_boxes(self.boxes))
-        face = _within(usual_box(self.boxes), self.content)
-        return SubjectPosition(face, _within(head, self.content), head, middle_y(self.boxes))
+        face = _clip_to_region(usual_box(self.boxes), self.content)
+        return SubjectPosition(face, _clip_to_region(head, self.content), head, middle_y(self.boxes))
 
     @cached_property
     def _core_box(self) -> Box:
-        """What no crop should cut, as far as it is in the picture: the face, and the usual place of hair, ears and chin."""
-        usual = np.median(self.boxes, axis=0)
-        head = Box(*(usual + np.tile(usual[2:] - usual[:2], 2) * _CORE).tolist())
-        return _within(enclose_boxes([head, self.place.face]), self.content)
+        """The box that no crop should cut: the face, and the median position of hair, ears and chin, clipped to the
+        content.
+        """
+        median_box = np.median(self.boxes, axis=0)
+        head = Box(*(median_box + np.tile(median_box[2:] - median_box[:2], 2) * _CORE_MARGINS).tolist())
+        return _clip_to_region(enclose_boxes([head, self.place.face]), self.content)
 
 
 def choose_export_crop(
     subject: CropSubject, config: ExportConfig, max_upscale: float, min_face_share: float
 ) -> CropWindow:
-    """The best crop in one of ``config.sizes``. It lies within the picture, and the face has ``min_face_share`` of its
-    height.
+    """Choose the best crop in one of ``config.sizes``. It lies within the subject's content.
 
-    In order of importance, it shows the whole face, is enlarged no more than allowed, shows no other head, shows the whole
-    own head, has the shape of the usable picture, and has most pixels. The caller's rules judge what it lacks. With the
-    framing ``auto``, the usable picture is what a medium shot with the face near the middle can show.
+    In order of importance, the best crop shows the whole face, is enlarged no more than allowed, shows nothing of
+    ``subject.avoid``, shows the subject's whole head, has the orientation that covers most of the usable area, and has
+    the most output pixels. With the framing ``auto``, a well-centred head comes before the orientation, and the usable
+    area is what a medium shot with the face near the middle can show. The crop may still have faults, which the
+    caller's filters judge.
+
+    Args:
+        max_upscale: The largest allowed enlargement, in output px per source px.
+        min_face_share: The face fills at least this fraction of the crop's height. 0 means no limit.
     """
     face = subject.place.face
     head = subject.place.head
-    ranked = []
+    candidates = []
     for region in dict.fromkeys([*find_free_regions(subject.content, subject.avoid, face), subject.content]):
         for size in config.sizes:
-            least = max(size[1] / max_upscale, 1.05 * head.height, 1.05 * head.width * size[1] / size[0])
+            min_height = max(size[1] / max_upscale, 1.05 * head.height, 1.05 * head.width * size[1] / size[0])
             aspect = size[0] / size[1]
-            auto = config.framing == "auto"
-            fit = min(region[3], region[2] * size[1] / size[0])
-            if auto:
-                wanted = max(
-                    least + 1,
+            is_auto = config.framing == "auto"
+            max_height = min(region[3], region[2] * size[1] / size[0])
+            if is_auto:
+                wanted_height = max(
+                    min_height + 1,
                     min(medium_shot_height_px(subject.face_px, aspect), balanced_crop_height_px(head, region, aspect)),
                 )
             else:
-                share = _FACE_SHARES[config.framing]
-                wanted = max(least + 1, subject.face_px / share) if share else fit
-            tall = min(wanted, fit, subject.face_px / min_face_share if min_face_share > 0 else fit)
-            crop = _placed(max(2, int(tall)), size, region, face, head, config.framing)
+                face_fraction = _FACE_FRACTIONS[config.framing]
+                wanted_height = max(min_height + 1, subject.face_px / face_fraction) if face_fraction else max_height
+            height = min(
+                wanted_height, max_height, subject.face_px / min_face_share if min_face_share > 0 else max_height
+            )
+            crop = _place_crop(max(2, int(height)), size, region, face, head, config.framing)
             merits = (
                 crop.part_inside(face) >= _MIN_WHOLE_FRACTION,
                 -max(crop.upscale, max_upscale),
                 not any(crop.part_inside(box) for box in subject.avoid),
                 round(min(crop.part_inside(head), _MIN_WHOLE_FRACTION), 1),
-                -_imbalance(crop, head) if auto else 0,
+                -_measure_imbalance(crop, head) if is_auto else 0,
             )
-            usable = tall if auto else fit
-            ranked.append((merits, usable * usable * size[0] / size[1], crop))
-    merits, _, best = max(ranked, key=lambda each: each[:2])
-    alike = [each for each in ranked if each[0] == merits and _orientation(each[2]) == _orientation(best)]
-    return max(alike, key=lambda each: (each[2].size[0] * each[2].size[1], each[1]))[2]
+            usable_height = height if is_auto else max_height
+            candidates.append((merits, usable_height * usable_height * size[0] / size[1], crop))
+
+    # Among equally good crops with the best orientation, take the largest output size.
+    merits, _, best_crop = max(candidates, key=lambda candidate: candidate[:2])
+    finalists = [
+        candidate
+        for candidate in candidates
+        if candidate[0] == merits and _get_orientation(candidate[2]) == _get_orientation(best_crop)
+    ]
+    return max(finalists, key=lambda candidate: (candidate[2].size[0] * candidate[2].size[1], candidate[1]))[2]
 
 
 def measure_face_in_crop(crop: CropWindow, subject: CropSubject) -> dict[str, float]:
-    """The statistics of the face's size and place, with ``crop`` as the picture."""
+    """Return the statistics of the face's size and position, treating ``crop`` as the whole frame."""
     return {
         "face_height_px": subject.face_px,
         "face_frame_share": subject.face_px / crop.h,
@@ -173,63 +210,84 @@ def measure_face_in_crop(crop: CropWindow, subject: CropSubject) -> dict[str, fl
 
 
 def find_free_regions(content: Region, avoid: Sequence[Box], keep: Box) -> list[Region]:
-    """The largest parts of ``content`` that hold ``keep`` and nothing of ``avoid``."""
+    """Return the maximal rectangles in ``content`` that contain the box ``keep`` and overlap none of the boxes in
+    ``avoid``.
+    """
     regions = [content]
     for box in avoid:
-        split = {
-            side
+        pieces = {
+            piece
             for region in regions
-            for side in (_list_regions_beside(box, region, keep) if _overlaps_region(box, region) else [region])
+            for piece in (_list_regions_beside(box, region, keep) if _overlaps_region(box, region) else [region])
         }
-        regions = sorted(one for one in split if not any(one != other and _holds(other, one) for other in split))
+        regions = sorted(
+            piece for piece in pieces if not any(piece != other and _contains_region(other, piece) for other in pieces)
+        )
     return regions
 
 
 def to_sample_crop(crop: CropWindow, face_x: float) -> CropWindow:
-    """The 3:2 crop of the same height that shows nothing but ``crop``. ``face_x`` is the centre of the face, in source px."""
+    """Derive a sample's 3:2 crop from an export's crop. It has the same height, and shows nothing outside ``crop``.
+
+    A wider crop is cut around the face, and a narrower one gets bars.
+
+    Args:
+        face_x: The x coordinate of the face's centre, in source px.
+    """
     width = round(crop.h * WIDTH / HEIGHT)
-    centre = face_x if width < crop.w else crop.x + crop.w / 2
-    x = _shift_span_inside(centre - width / 2, width, crop.x, crop.w)
+    centre_x = face_x if width < crop.w else crop.x + crop.w / 2
+    x = _shift_span_inside(centre_x - width / 2, width, crop.x, crop.w)
     return CropWindow(x, crop.y, width, crop.h, crop.mode, (crop.x, crop.x + crop.w))
 
 
-def _placed(tall: int, size: tuple[int, int], region: Region, face: Box, head: Box, mode: str) -> CropWindow:
-    wide = max(1, min(round(tall * size[0] / size[1]), region[2]))
+def _place_crop(height: int, size: tuple[int, int], region: Region, face: Box, head: Box, mode: str) -> CropWindow:
+    """Position a crop of the given height in ``region``, keeping the head and the face inside it where they fit.
+
+    Args:
+        size: The output width and height, which give the crop's aspect ratio.
+    """
+    width = max(1, min(round(height * size[0] / size[1]), region[2]))
     centre_y = face.centre[1]
-    y = centre_y - min(_FACE_Y_FRACTION * tall, _HEADROOM_FRACTION * tall + centre_y - head.y0)
-    x = head.centre[0] - wide / 2
+    y = centre_y - min(_FACE_Y_FRACTION * height, _HEADROOM_FRACTION * height + centre_y - head.y0)
+    x = head.centre[0] - width / 2
     for box in (head, face):  # the face comes last, because it matters more
-        if tall >= box.height:
-            y = _clamp(y, box.y1 - tall, box.y0)
-        if wide >= box.width:
-            x = _clamp(x, box.x1 - wide, box.x0)
-    left = _shift_span_inside(x, wide, region[0], region[2])
-    top = _shift_span_inside(y, tall, region[1], region[3])
-    return CropWindow(left, top, wide, tall, mode, (left, left + wide), size)
+        if height >= box.height:
+            y = _clamp(y, box.y1 - height, box.y0)
+        if width >= box.width:
+            x = _clamp(x, box.x1 - width, box.x0)
+    left = _shift_span_inside(x, width, region[0], region[2])
+    top = _shift_span_inside(y, height, region[1], region[3])
+    return CropWindow(left, top, width, height, mode, (left, left + width), size)
 
 
-def _imbalance(crop: CropWindow, head: Box) -> int:
-    """0 for a ``head`` near the middle and the top of ``crop``, and one more for each tenth of the crop that it is off."""
-    aside = abs(head.centre[0] - crop.x - crop.w / 2) / crop.w
-    return int(10 * max(aside, (head.y0 - crop.y) / crop.h - _HEADROOM_FRACTION))
+def _measure_imbalance(crop: CropWindow, head: Box) -> int:
+    """Return 0 if ``head`` is near the top centre of ``crop``, and one more for each tenth of the crop by which it is
+    off.
+    """
+    off_centre = abs(head.centre[0] - crop.x - crop.w / 2) / crop.w
+    return int(10 * max(off_centre, (head.y0 - crop.y) / crop.h - _HEADROOM_FRACTION))
 
 
-def _within(box: Box, content: Region) -> Box:
+def _clip_to_region(box: Box, content: Region) -> Box:
+    """Clip ``box`` to the region ``content``."""
     x, y, width, height = content
     x0 = _clamp(box.x0, x, x + width)
     x1 = _clamp(box.x1, x, x + width)
     return Box(x0, _clamp(box.y0, y, y + height), x1, _clamp(box.y1, y, y + height))
 
 
-def _orientation(crop: CropWindow) -> int:
+def _get_orientation(crop: CropWindow) -> int:
+    """Return 1 if the crop's output is landscape, -1 if it is portrait, and 0 if it is square."""
     width, height = crop.size
     return (width > height) - (width < height)
 
 
 def _overlaps_region(box: Box, region: Region) -> bool:
+    """Return whether ``box`` overlaps ``region``. Touching edges do not count."""
     x, y, width, height = region
     return box.x0 < x + width and x < box.x1 and box.y0 < y + height and y < box.y1
 
 
-def _holds(outer: Region, inner: Region) -> bool:
+def _contains_region(outer: Region, inner: Region) -> bool:
+    """Return whether the region ``inner`` lies entirely within the region ``outer``."""
     return all(outer[i] <= inner[i] and inner[i] + inner[i + 2] <= outer[i] + outer[i + 2] for i in (0, 1))

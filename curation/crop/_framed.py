@@ -1,4 +1,7 @@
-"""A crop with what it was chosen for, and the statistics that depend on it: the same for samples and exports."""
+"""Bundle a crop with the face that it was chosen for, and compute the statistics that depend on the crop.
+
+Training samples and exported clips share this code, so the filters judge both in the same way.
+"""
 
 from dataclasses import dataclass
 from functools import cached_property
@@ -11,10 +14,15 @@ from faceloom.curation.crop._surroundings import Surroundings
 
 @dataclass(frozen=True)
 class SubjectCrop:
-    """The ``crop`` of a ``subject`` with what is ``around`` it.
+    """A crop, together with the face and the surroundings for which it was chosen.
 
-    Rules judge the source around the default crop, and not the picture ``in_crop``, because that decides what begun datasets
-    keep. They judge the composition of a crop that is ``composed``.
+    Attributes:
+        subject: The face that the crop must show.
+        around: What the crop should leave out.
+        in_crop: Measure the face's size and position within the crop. If False, as for the default crop, the position
+            is measured within the source frame. That must stay so, because it decides which clips the datasets that are
+            already begun keep.
+        composed: Also measure the crop's composition, so that the filters judge it.
     """
 
     crop: CropWindow
@@ -25,16 +33,16 @@ class SubjectCrop:
 
     @cached_property
     def statistics(self) -> dict[str, float]:
-        """Those of the face's size and place, and of what else the crop shows."""
+        """The statistics of the face's size and position, and of what else the crop shows."""
         crop = self.crop
         subject = self.subject
-        face = (
+        face_statistics = (
             measure_face_in_crop(crop, subject)
             if self.in_crop
             else {"outside_share": outside_share(subject.boxes, subject.content)}
         )
         return (
-            face
+            face_statistics
             | self.around.statistics(crop, subject)
             | (measure_composition(crop, subject.boxes) if self.composed else {})
         )

@@ -1,6 +1,7 @@
-"""Crops and scales decoded frames for an encoder, without the way through RGB where that is possible.
+"""Crop and scale decoded frames for a video encoder, directly on their YUV planes where possible instead of through RGB.
 
-The result is always BT.601 in limited range, because some trainers' decoders assume that whatever the file says.
+A YUV result is always BT.601 in limited range, because some trainers' decoders assume that regardless of the file's
+metadata. A *window* is the crop rectangle.
 """
 
 from collections.abc import Iterator, Sequence
@@ -16,24 +17,38 @@ from faceloom.curation.footage._exact_rgb import ExactRgbReader
 from faceloom.curation.footage.colours import _get_colour_matrix, _is_hdr_or_wide_gamut
 from faceloom.curation.footage.video import FrameReader
 
-_FORMATS = frozenset(f"yuv{full}{layout}p" for full in ("", "j") for layout in (420, 422, 444))
+_PLANAR_FORMATS = frozenset(f"yuv{full}{layout}p" for full in ("", "j") for layout in (420, 422, 444))
+"""The 8-bit planar pixel formats that can be cropped without a conversion to RGB."""
 _BT601 = 0.299, 0.114
-_WEIGHTS = {1: (0.2126, 0.0722), 2: _BT601, 5: _BT601, 6: _BT601}
-"""The shares of red and blue in luma, by the number of the matrix in ITU-T H.273."""
+"""The weights of red and blue in BT.601's luma."""
+_LUMA_WEIGHTS = {1: (0.2126, 0.0722), 2: _BT601, 5: _BT601, 6: _BT601}
+"""The weights of red and blue in luma, by the number of the colour matrix in ITU-T H.273."""
 _FULL_RANGE = 2
+"""The value of a frame's ``color_range`` that means full range."""
 _BLACK = 16
+"""The luma of black in limited range."""
 _GREY = 128
-_CENTRED = ("mjpeg", "mpeg1video")
-"""In other codecs, chroma belongs to the left one of two pixels. A file may say otherwise, but PyAV does not tell."""
-_LEFT = {0: (-0.5, 0.0), 90: (0.0, 0.5), 180: (0.5, 0.0), 270: (0.0, -0.5)}
-"""By rotation: where that is, in px from the middle of the pixels that share it."""
+"""The chroma value that means no colour."""
+_CENTRED_CHROMA_CODECS = ("mjpeg", "mpeg1video")
+"""The codecs whose chroma samples lie midway between two pixels.
+
+In other codecs, they belong to the left pixel. A file may declare otherwise, but PyAV does not expose that.
+"""
+_LEFT_CHROMA_OFFSETS = {0: (-0.5, 0.0), 90: (0.0, 0.5), 180: (0.5, 0.0), 270: (0.0, -0.5)}
+"""The x and y offset in px of a left-sited chroma sample from the middle of its pixels, by the video's rotation in
+degrees.
+"""
 
 Picture = av.VideoFrame | np.ndarray
-"""In ``yuv420p``, or uint8 RGB ``[H, W, 3]``."""
+"""A cropped frame: a ``yuv420p`` video frame, or a uint8 RGB array ``[H, W, 3]``."""
 
 
 class FrameCropper:
-    """Does what :func:`render_window` does, with the frames of ``reader`` as they are decoded."""
+    """Crops and resizes the frames of a video as they come from the decoder, with the geometry of :func:`render_window`.
+
+    Args:
+        quick: Use the faster shrinking of :func:`render_window`.
+    """
 
     def __init__(self, reader: FrameReader, window: CropWindow, quick: bool) -> None:
         self._reader = reader
@@ -43,25 +58,35 @@ class FrameCropper:
         self._rgb = ExactRgbReader(reader)
 
     def read(self, indices: Sequence[int] | np.ndarray) -> Iterator[Picture]:
-        """The crops of the frames at ascending ``indices``, which may repeat. Raises like :meth:`FrameReader.frames`."""
+        """Return an iterator over the crops of the frames at ``indices``, which must be ascending and may repeat.
+
+        The iterator raises the errors of :meth:`FrameReader.frames` if a frame cannot be decoded.
+        """
         return (self.render(frame, index) for index, frame in self._reader._iter_raw_frames(indices))
 
     def render(self, frame: av.VideoFrame, index: int) -> Picture:
-        """The crop of the source's frame with this ``index``."""
+        """Crop and resize one decoded frame. The result is ``yuv420p`` if the frame's format allows it, and otherwise
+        RGB.
+
+        Args:
+            index: The frame's index in the source.
+        """
         window = self._window
-        if not self._is_plain(frame):
+        if not self._can_crop_planes(frame):
             return render_window(self._rgb.convert(frame, index), window, self._quick)
-        luma, *colours = (self._reader._orient_upright(_as_array(plane)) for plane in frame.planes)
-        moved = _LEFT[self._probed.rotation_deg]
-        if self._probed.codec in _CENTRED or frame.planes[1].width == frame.width:
-            moved = 0.0, 0.0
-        step = luma.shape[1] // colours[0].shape[1], len(luma) // len(colours[0])
+        luma, *chroma_planes = (self._reader._orient_upright(_as_array(plane)) for plane in frame.planes)
+        chroma_offset = _LEFT_CHROMA_OFFSETS[self._probed.rotation_deg]
+        if self._probed.codec in _CENTRED_CHROMA_CODECS or frame.planes[1].width == frame.width:
+            chroma_offset = 0.0, 0.0
+        subsampling = luma.shape[1] // chroma_planes[0].shape[1], len(luma) // len(chroma_planes[0])
         converted = _convert_to_bt601(
             render_window(luma, window, self._quick),
-            [_render_chroma(each, window, step, moved) for each in colours],
-            _WEIGHTS[_get_colour_matrix(frame)],
-            full=frame.color_range == _FULL_RANGE or "j" in frame.format.name,
+            [_render_chroma(plane, window, subsampling, chroma_offset) for plane in chroma_planes],
+            _LUMA_WEIGHTS[_get_colour_matrix(frame)],
+            is_full_range=frame.color_range == _FULL_RANGE or "j" in frame.format.name,
         )
+
+        # Copy the planes into a new frame, and paint the bars black.
         crop = av.VideoFrame(*window.size, "yuv420p")
         (x0, x1) = window.valid_x0x1
         y, u, v = map(_as_array, crop.planes)
@@ -71,15 +96,19 @@ class FrameCropper:
             chroma[:, : x0 // 2] = chroma[:, (x1 + 1) // 2 :] = _GREY
         return crop
 
-    def _is_plain(self, frame: av.VideoFrame) -> bool:
-        """Whether the frame has three planes of bytes, the colours of SDR, and its displayed size with even sides."""
+    def _can_crop_planes(self, frame: av.VideoFrame) -> bool:
+        """Return whether the frame can be cropped in YUV.
+
+        It needs three 8-bit planes, SDR colours, its displayed size, square pixels, and even sides in both input and
+        output.
+        """
         probed = self._probed
         size = (frame.width, frame.height)
         return (
-            frame.format.name in _FORMATS
-            and _get_colour_matrix(frame) in _WEIGHTS
+            frame.format.name in _PLANAR_FORMATS
+            and _get_colour_matrix(frame) in _LUMA_WEIGHTS
             and not _is_hdr_or_wide_gamut(frame)
-            and probed.rotation_deg in _LEFT
+            and probed.rotation_deg in _LEFT_CHROMA_OFFSETS
             and (size[::-1] if probed.rotation_deg % 180 else size) == (probed.width, probed.height)
             and all(part.aspect == 1 for part in probed.parts)
             and not any(side % 2 for side in (*size, *self._window.size))
@@ -88,59 +117,80 @@ class FrameCropper:
 
 
 def _as_array(plane: Any) -> np.ndarray:
+    """Return a view of a PyAV plane as uint8 ``[height, width]``, without the padding of its rows."""
     return np.frombuffer(plane, np.uint8).reshape(-1, plane.line_size)[: plane.height, : plane.width]
 
 
 def _render_chroma(
-    plane: np.ndarray, window: CropWindow, step: tuple[int, int], moved: tuple[float, float]
+    plane: np.ndarray, window: CropWindow, subsampling: tuple[int, int], chroma_offset: tuple[float, float]
 ) -> np.ndarray:
-    """The crop of a ``plane`` with one value for ``step`` px in x and y, at half the window's size.
+    """Crop a chroma plane and scale it to half of ``window.size``, as float32.
 
-    A crop may begin between two values, so it is warped, not resized.
+    A crop may begin between two chroma samples, so the plane is warped rather than resized.
+
+    Args:
+        subsampling: The number of px per chroma sample, in x and y.
+        chroma_offset: The x and y offset in px of each sample from the middle of its pixels.
     """
     x, y, w, h = window._region
-    first = x // step[0], y // step[1]
-    inside = plane[first[1] : -(-(y + h) // step[1]), first[0] : -(-(x + w) // step[0])].astype(np.float32)
+    first_sample = x // subsampling[0], y // subsampling[1]
+    samples = plane[
+        first_sample[1] : -(-(y + h) // subsampling[1]), first_sample[0] : -(-(x + w) // subsampling[0])
+    ].astype(np.float32)
     scale = np.divide((window.w, window.h), window.size)
-    stride = 2 * scale / step
-    # Where the first value of the result lies: in source px from the frame's corner, then among the values inside.
-    start = (window.x, window.y) + scale * np.add(1, _LEFT[0])
-    start = (start - moved) / step - 0.5 - first
-    if (box := np.maximum(1, (stride + 0.25).astype(int))).max() > 1:  # against aliasing
-        inside = cv2.blur(inside, box.tolist(), borderType=cv2.BORDER_REPLICATE)
-        start += (1 - box % 2) / 2
+    stride = 2 * scale / subsampling
+    # Locate the first sample of the result: first in source px from the frame's corner, and then as an index into
+    # `samples`.
+    start = (window.x, window.y) + scale * np.add(1, _LEFT_CHROMA_OFFSETS[0])
+    start = (start - chroma_offset) / subsampling - 0.5 - first_sample
+    if (kernel_size := np.maximum(1, (stride + 0.25).astype(int))).max() > 1:  # blur to prevent aliasing
+        samples = cv2.blur(samples, kernel_size.tolist(), borderType=cv2.BORDER_REPLICATE)
+        start += (1 - kernel_size % 2) / 2
     warp = np.column_stack([np.diag(stride), start])
     size = (window.size[0] // 2, window.size[1] // 2)
     flags = cv2.INTER_LINEAR | cv2.WARP_INVERSE_MAP
-    return np.asarray(cv2.warpAffine(inside, warp, size, flags=flags, borderMode=cv2.BORDER_REPLICATE))
+    return np.asarray(cv2.warpAffine(samples, warp, size, flags=flags, borderMode=cv2.BORDER_REPLICATE))
 
 
 def _convert_to_bt601(
-    luma: np.ndarray, chroma: list[np.ndarray], weights: tuple[float, float], *, full: bool
+    luma: np.ndarray, chroma: list[np.ndarray], weights: tuple[float, float], *, is_full_range: bool
 ) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
-    """The uint8 planes for ``luma`` uint8 ``[H, W]`` and twice ``chroma`` float32 ``[H / 2, W / 2]``."""
-    to_y, to_u, to_v = _find_conversion(weights, full)
+    """Convert YUV planes to BT.601 in limited range, and return Y, U and V as uint8.
 
-    def mix(row: list[float], depth: int) -> np.ndarray:
+    Args:
+        luma: uint8 ``[H, W]``.
+        chroma: The U and V planes, each float32 ``[H / 2, W / 2]``.
+        weights: The weights of red and blue in the source's luma.
+    """
+    to_y, to_u, to_v = _compute_conversion_matrix(weights, is_full_range)
+
+    def mix_chroma(row: list[float], depth: int) -> np.ndarray:
         return np.asarray(cv2.addWeighted(chroma[0], row[1], chroma[1], row[2], row[3], dtype=depth))
 
-    if full or weights != _BT601:
-        added = cv2.resize(mix(to_y, cv2.CV_32F), luma.shape[::-1], interpolation=cv2.INTER_LINEAR)
-        luma = cv2.addWeighted(luma, to_y[0], added, 1, 0, dtype=cv2.CV_8U)
-    return luma, mix(to_u, cv2.CV_8U), mix(to_v, cv2.CV_8U)
+    if is_full_range or weights != _BT601:
+        chroma_term = cv2.resize(mix_chroma(to_y, cv2.CV_32F), luma.shape[::-1], interpolation=cv2.INTER_LINEAR)
+        luma = cv2.addWeighted(luma, to_y[0], chroma_term, 1, 0, dtype=cv2.CV_8U)
+    return luma, mix_chroma(to_u, cv2.CV_8U), mix_chroma(to_v, cv2.CV_8U)
 
 
 @cache
-def _find_conversion(weights: tuple[float, float], full: bool) -> list[list[float]]:
-    """The matrix ``[3, 4]`` from Y, U, V and 1 to BT.601. It is rounded, so that it is the same on all machines."""
-    return list((_from_rgb(_BT601, False) @ np.linalg.inv(_from_rgb(weights, full)))[:3].round(6).tolist())
+def _compute_conversion_matrix(weights: tuple[float, float], is_full_range: bool) -> list[list[float]]:
+    """Return the matrix ``[3, 4]`` that maps a source's (Y, U, V, 1) to BT.601 in limited range.
+
+    It is rounded, so that it is the same on all machines. ``weights`` are those of red and blue in the source's luma.
+    """
+    return list(
+        (_make_rgb_to_yuv_matrix(_BT601, False) @ np.linalg.inv(_make_rgb_to_yuv_matrix(weights, is_full_range)))[:3]
+        .round(6)
+        .tolist()
+    )
 
 
-def _from_rgb(weights: tuple[float, float], full: bool) -> np.ndarray:
-    """The affine matrix ``[4, 4]`` from red, green and blue in [0, 1] to the stored Y, U and V."""
+def _make_rgb_to_yuv_matrix(weights: tuple[float, float], is_full_range: bool) -> np.ndarray:
+    """Return the affine matrix ``[4, 4]`` from RGB in [0, 1] to 8-bit YUV, for the given luma weights of red and blue."""
     red, blue = weights
     y = np.array([red, 1 - red - blue, blue])
     u = (np.eye(3)[2] - y) / (2 - 2 * blue)
     v = (np.eye(3)[0] - y) / (2 - 2 * red)
-    black, of_luma, of_chroma = (0, 255, 255) if full else (_BLACK, 219, 224)
-    return np.array([[*of_luma * y, black], [*of_chroma * u, _GREY], [*of_chroma * v, _GREY], [0, 0, 0, 1]])
+    black, luma_range, chroma_range = (0, 255, 255) if is_full_range else (_BLACK, 219, 224)
+    return np.array([[*luma_range * y, black], [*chroma_range * u, _GREY], [*chroma_range * v, _GREY], [0, 0, 0, 1]])

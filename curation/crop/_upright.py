@@ -1,4 +1,6 @@
-"""A sample's crop of a close-up in an upright picture, where the whole head would leave mostly black bars."""
+"""Tighten a sample's 3:2 crop of a close-up in a vertical video, where showing the whole head would leave mostly black
+bars.
+"""
 
 from dataclasses import replace
 
@@ -6,22 +8,28 @@ from faceloom.curation.crop._crop import _ASPECT, CropConfig, CropWindow, _clamp
 from faceloom.curation.crop._export_crop import CropSubject
 from faceloom.shards.schema import HEIGHT, WIDTH
 
-_MOST_BARS = 0.5
-"""The default of ``crop.max_pad_share``. The setting itself stays a limit, so that ``what-if`` can judge it by the ledger."""
-_ROOM = 0.05  # of the face's height, above the forehead and below the chin
+_MAX_BAR_FRACTION = 0.5
+"""The fraction of a crop's width that bars may fill, which equals the default of ``crop.max_pad_share``.
+
+The setting itself is not used here. It remains a pure filter threshold, so that the ``what-if`` command can evaluate
+other values from the stored statistics.
+"""
+_FACE_MARGIN = 0.05
+"""The room that is kept above the forehead and below the chin, as a fraction of the face's height."""
 
 
 def narrow_bars(crop: CropWindow, subject: CropSubject, config: CropConfig) -> CropWindow:
-    """Take rows off ``crop`` until bars fill half of it: first the room around the head, then hair.
+    """Reduce the height of ``crop`` until bars fill only half of its width. The room around the head goes first, then
+    hair.
 
-    The crop stays if it has fewer bars, if they hide part of the picture, or if the smaller one would cut the face or be
-    enlarged too much.
+    The crop is returned unchanged if its bars are narrow enough, if they hide part of the source, if its mode is
+    ``release``, or if the smaller crop would cut the face or be enlarged too much.
     """
     left, _, width, _ = subject.content
-    if crop.pad_share <= _MOST_BARS or crop.mode == "release" or crop.shown != (left, left + width):
+    if crop.pad_share <= _MAX_BAR_FRACTION or crop.mode == "release" or crop.shown != (left, left + width):
         return crop
-    height = int(width / (1 - _MOST_BARS) / _ASPECT) // 4 * 4
-    room = _ROOM * subject.face_px
+    height = int(width / (1 - _MAX_BAR_FRACTION) / _ASPECT) // 4 * 4
+    room = _FACE_MARGIN * subject.face_px
     top = subject.place.face.y0 - room
     bottom = subject.place.face.y1 + room
     if height < max(bottom - top, HEIGHT / config.max_upscale):
