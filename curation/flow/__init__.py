@@ -1,7 +1,8 @@
-"""Step 5: RAFT flow masks, for the face-aware loss (SkyReels-A1 §4.2, Eq. 6 and 7).
+"""Step 5 of the paper's data pipeline: RAFT flow masks for the face-aware loss (SkyReels-A1 §4.2, Eq. 6 and 7).
 
-In: a sample's frames. Out: the foreground's motion on the grid of the latents, ``[13, 60, 90]``.
-A build calls ``clip_flow`` in ``_flow.py``; ``training/batches/loss_weight.py`` turns the result into a weight.
+The input is a sample's frames. The output is the foreground's motion on the grid of the VAE's latents,
+``[13, 60, 90]``. A build calls :func:`clip_flow`, and ``training/batches/loss_weight.py`` turns the result into a loss
+weight.
 """
 
 from faceloom.curation.flow._flow import CELL as CELL

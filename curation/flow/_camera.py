@@ -1,86 +1,133 @@
-"""Finds the camera's motion between two frames, from corners in the background.
+"""Estimate the camera's motion between two frames by tracking corners in the background.
 
-The flow itself cannot tell it: on a plain wall, RAFT continues the motion of the person in front.
+The optical flow cannot be used for this, because on a plain wall RAFT continues the motion of the person in front.
+Corners outside the person's head and shoulders are tracked with Lucas-Kanade, and a similarity transform is fitted to
+them with RANSAC.
 """
 
 import cv2
 import numpy as np
 
-_LINES = 144
-"""Corners are followed in frames of this height. The lengths below are px of those."""
-_CORNERS = 80
-_APART_PX = 6
+_TRACKING_HEIGHT = 144
+"""The height to which frames are resized for tracking. The lengths in the following constants are px at this size."""
+_MAX_CORNERS = 80
+_MIN_CORNER_DISTANCE_PX = 6
 _WINDOW_PX = 11
-_RIM_PX = 2
-_LEAST_TEXTURE = 2e-5  # of cornerMinEigenVal; noise on a plain wall stays below it
-_LEAST_CORNERS, _LEAST_SHARE = 6, 0.5  # that agree
-_LEAST_SPREAD_PX = 20.0  # corners that are closer together may be one hand
-_AGREE_PX, _AGREE_SHARE = 0.25, 0.15  # the share is of the motion, because near and far things move differently
+"""The side of Lucas-Kanade's search window."""
+_BORDER_PX = 2
+"""Corners that are this close to the edge of either frame are discarded."""
+_MIN_TEXTURE = 2e-5
+"""The value of ``cv2.cornerMinEigenVal`` that a corner must exceed. Noise on a plain wall stays below it."""
+_MIN_INLIERS = 6
+"""The minimum number of corners that must agree on the motion."""
+_MIN_INLIER_FRACTION = 0.5
+"""The minimum fraction of the tracked corners that must agree on the motion."""
+_MIN_SPREAD_PX = 20.0
+"""The minimum standard deviation of the agreeing corners' positions. Corners that are closer together may be one hand."""
+_MIN_TOLERANCE_PX = 0.25
+"""A corner agrees with a motion if it deviates by at most this much, however small the motion is."""
+_RELATIVE_TOLERANCE = 0.15
+"""The allowed deviation as a fraction of the median motion, because near and far objects move differently."""
 _STILL_PX = 0.06
-_HEAD, _SHOULDERS = 0.85, 1.7  # from the middle of the face to each side, in its widths
-_HAIR = 0.45  # above the landmarks, in the face's heights
+"""The camera counts as static if the corners' median motion is below this."""
+_HEAD_HALF_WIDTH = 0.85
+"""How far the head is masked to each side of the face's centre, in face widths."""
+_SHOULDERS_HALF_WIDTH = 1.7
+"""How far the shoulders are masked to each side of the face's centre, in face widths."""
+_HAIR_HEIGHT = 0.45
+"""How far the hair is masked above the landmarks, in face heights."""
 
 
 def estimate_camera_flow(before: np.ndarray, after: np.ndarray, face: np.ndarray | None) -> np.ndarray | None:
-    """Find the flow that the camera's shift, roll and zoom cause: float32 ``[H, W, 2]``, in px.
+    """Estimate the optical flow that the camera's shift, roll and zoom cause between two frames.
 
-    ``before`` and ``after`` are uint8 ``[H, W]``. ``face`` ``[N, 2]`` are landmarks in ``before``, as shares of its sides;
-    without them, the person is taken to be in the middle. Returns None if the camera stands still, or if the background
-    does not show its motion reliably.
+    Args:
+        before: The earlier grey frame, uint8 ``[H, W]``.
+        after: The later grey frame.
+        face: The landmarks in the earlier frame, ``[N, 2]``, as fractions of its width and height. If None, the person
+            is assumed to be in the middle.
+
+    Returns:
+        The flow in px, float32 ``[H, W, 2]``. None if the camera is static, or if the background does not show its
+        motion reliably.
     """
     height, width = before.shape
-    size = max(1, round(width * _LINES / height)), _LINES
+    size = max(1, round(width * _TRACKING_HEIGHT / height)), _TRACKING_HEIGHT
     before, after = (cv2.resize(grey, size, interpolation=cv2.INTER_AREA) for grey in (before, after))
-    usable = _mask_background(face, *size) & (cv2.cornerMinEigenVal(before, 3) > _LEAST_TEXTURE)
-    corners = cv2.goodFeaturesToTrack(before, _CORNERS, 1e-4, _APART_PX, mask=usable.view(np.uint8))
+    is_usable = _mask_background(face, *size) & (cv2.cornerMinEigenVal(before, 3) > _MIN_TEXTURE)
+    corners = cv2.goodFeaturesToTrack(
+        before, _MAX_CORNERS, 1e-4, _MIN_CORNER_DISTANCE_PX, mask=is_usable.view(np.uint8)
+    )
     if corners is None:
         return None
-    moved, found, _ = cv2.calcOpticalFlowPyrLK(before, after, corners, corners.copy(), winSize=(_WINDOW_PX,) * 2)
-    inside = (np.minimum(corners, moved) >= _RIM_PX) & (np.maximum(corners, moved) < np.subtract(size, _RIM_PX))
-    followed = (found == 1) & inside.all(axis=2)
-    motion = _fit_motion(corners[followed], moved[followed])
+    moved_corners, status, _ = cv2.calcOpticalFlowPyrLK(
+        before, after, corners, corners.copy(), winSize=(_WINDOW_PX,) * 2
+    )
+    is_inside = (np.minimum(corners, moved_corners) >= _BORDER_PX) & (
+        np.maximum(corners, moved_corners) < np.subtract(size, _BORDER_PX)
+    )
+    is_tracked = (status == 1) & is_inside.all(axis=2)
+    motion = _fit_motion(corners[is_tracked], moved_corners[is_tracked])
     if motion is None:
         return None
-    motion[:, 2] *= height / _LINES
+
+    # Scale the translation back to the frame's size, and evaluate the motion at every pixel.
+    motion[:, 2] *= height / _TRACKING_HEIGHT
     rows, columns = np.indices((height, width), np.float32)
     return np.asarray(cv2.transform(cv2.merge([columns, rows]), motion))
 
 
-def undo_camera_motion(before: np.ndarray, after: np.ndarray, camera: np.ndarray) -> np.ndarray:
-    """Move ``after`` back by the flow ``camera``. What has left the picture is taken from ``before``."""
+def undo_camera_motion(before: np.ndarray, after: np.ndarray, camera_flow: np.ndarray) -> np.ndarray:
+    """Warp the frame ``after`` back by the camera's flow. Pixels that have left the frame are taken from ``before``."""
     rows, columns = np.indices((len(before), before.shape[1]), np.float32)
-    places = columns + camera[..., 0], rows + camera[..., 1]
-    return np.asarray(cv2.remap(after, *places, cv2.INTER_CUBIC, before.copy(), cv2.BORDER_TRANSPARENT))
+    map_x = columns + camera_flow[..., 0]
+    map_y = rows + camera_flow[..., 1]
+    return np.asarray(cv2.remap(after, map_x, map_y, cv2.INTER_CUBIC, before.copy(), cv2.BORDER_TRANSPARENT))
 
 
-def zero_border_flow(flow: np.ndarray, camera: np.ndarray) -> np.ndarray:
-    """Zero ``flow`` in the rim that ``camera`` moves into or out of the picture, where it is a guess."""
-    rim = min(round(2 * float(np.abs(camera).max())), min(flow.shape[:2]) // 16)
-    inner = np.s_[rim : len(flow) - rim, rim : flow.shape[1] - rim]
+def zero_border_flow(flow: np.ndarray, camera_flow: np.ndarray) -> np.ndarray:
+    """Return a copy of ``flow`` that is 0 in the border that the camera moves into or out of the frame, where flow is a
+    guess.
+    """
+    border_px = min(round(2 * float(np.abs(camera_flow).max())), min(flow.shape[:2]) // 16)
+    inner = np.s_[border_px : len(flow) - border_px, border_px : flow.shape[1] - border_px]
     cleared = np.zeros(flow.shape, np.float32)
     cleared[inner] = flow[inner]
     return cleared
 
 
-def _fit_motion(corners: np.ndarray, moved: np.ndarray) -> np.ndarray | None:
-    """Fit the matrix ``[2, 3]`` that gives the step at (x, y, 1), if enough of the ``corners`` ``[N, 2]`` agree on one."""
-    if len(corners) < _LEAST_CORNERS:
+def _fit_motion(corners: np.ndarray, moved_corners: np.ndarray) -> np.ndarray | None:
+    """Fit a similarity transform to tracked corners, and return the matrix ``[2, 3]`` that maps (x, y, 1) to its
+    displacement.
+
+    Returns None if the corners hardly move, if too few of them agree, or if the agreeing ones are too close together.
+    """
+    if len(corners) < _MIN_INLIERS:
         return None
-    step_px = float(np.median(np.linalg.norm(moved - corners, axis=1)))
+    step_px = float(np.median(np.linalg.norm(moved_corners - corners, axis=1)))
     if step_px < _STILL_PX:
         return None
-    limit_px = max(_AGREE_PX, _AGREE_SHARE * step_px)
-    similarity, agrees = cv2.estimateAffinePartial2D(corners, moved, ransacReprojThreshold=limit_px)
-    agreeing = corners[agrees.ravel() == 1]
-    if len(agreeing) < max(_LEAST_CORNERS, _LEAST_SHARE * len(corners)):
+    tolerance_px = max(_MIN_TOLERANCE_PX, _RELATIVE_TOLERANCE * step_px)
+    similarity, inlier_mask = cv2.estimateAffinePartial2D(corners, moved_corners, ransacReprojThreshold=tolerance_px)
+    inliers = corners[inlier_mask.ravel() == 1]
+    if len(inliers) < max(_MIN_INLIERS, _MIN_INLIER_FRACTION * len(corners)):
         return None
-    return similarity - np.eye(2, 3) if np.linalg.norm(agreeing.std(axis=0)) >= _LEAST_SPREAD_PX else None
+    return similarity - np.eye(2, 3) if np.linalg.norm(inliers.std(axis=0)) >= _MIN_SPREAD_PX else None
 
 
 def _mask_background(face: np.ndarray | None, width: int, height: int) -> np.ndarray:
-    """Mark what is beside the head and the shoulders: bool ``[height, width]``."""
+    """Return a bool mask ``[height, width]`` of the pixels beside and above the person's head and shoulders.
+
+    Args:
+        face: The landmarks ``[N, 2]`` as fractions of the frame's width and height, or None for a face in the middle.
+    """
     points = (np.array([[0.35, 0.2], [0.65, 0.65]]) if face is None else face) * (width, height)
-    (left, top), (right, chin) = points.min(axis=0), points.max(axis=0)
+    left, top = points.min(axis=0)
+    right, chin = points.max(axis=0)
     rows = np.arange(height)[:, None]
-    reach = (right - left) * np.interp(rows, [chin - (chin - top) / 4, chin + (chin - top) / 8], [_HEAD, _SHOULDERS])
-    return np.asarray((np.abs(np.arange(width) - (left + right) / 2) > reach) | (rows < top - _HAIR * (chin - top)))
+    half_width = (right - left) * np.interp(
+        rows, [chin - (chin - top) / 4, chin + (chin - top) / 8], [_HEAD_HALF_WIDTH, _SHOULDERS_HALF_WIDTH]
+    )
+    return np.asarray(
+        (np.abs(np.arange(width) - (left + right) / 2) > half_width) | (rows < top - _HAIR_HEIGHT * (chin - top))
+    )

@@ -1,8 +1,9 @@
-"""Divides RAFT's flow over several frames among the pairs of frames in between.
+"""Divide RAFT's flow across several frames among the pairs of consecutive frames in between.
 
-Even shares are right where motion is steady. Where it turns or stops, as in a nod or a blink, OpenCV's DIS says how each pair
-differs from the mean. DIS is noisy on a still face, so it counts only where it explains the frames better. A variational
-refinement (Brox et al. 2004) then adds the motion that is too fine for RAFT on small frames.
+Equal parts are right where the motion is steady. Where it turns or stops, as in a nod or a blink, OpenCV's DIS optical
+flow estimates how each pair differs from the mean. DIS is noisy on a still face, so it is used only where it explains
+the frames better. A variational refinement (Brox et al. 2004) then adds the motion that is too fine for RAFT on small
+frames.
 """
 
 from collections.abc import Iterator, Sequence
@@ -11,19 +12,35 @@ import cv2
 import numpy as np
 
 _SMOOTHNESS = 10.0
+"""The weight of the smoothness term in the variational refinement."""
 _REFINEMENTS = 6
-_COARSE_SMOOTHNESS, _COARSE_REFINEMENTS = 5.0, 2  # bench.flow_quality shows what they cost
-_MOVES, _NEAR_PX = 1.0, 2.0  # grey levels that RAFT's flow must explain in one of the pairs, around a pixel
-_BETTER, _AROUND_PX, _EDGE_PX = 0.5, 4.0, 3.0  # in grey levels, on average around a pixel; and how soft the change is
+"""The number of fixed-point iterations of the variational refinement."""
+_COARSE_SMOOTHNESS = 5.0
+"""The weight of the smoothness term in coarse mode."""
+_COARSE_REFINEMENTS = 2
+"""The number of iterations in coarse mode. ``bench.flow_quality`` shows what the coarse settings cost."""
+_MIN_RAFT_GAIN = 1.0
+"""In coarse mode, RAFT's flow is kept only where it explains more than this many grey levels in one of the pairs."""
+_RAFT_GAIN_SIGMA_PX = 2.0
+"""The sigma of the Gaussian over which the gain of RAFT's flow is averaged."""
+_MIN_DIS_GAIN = 0.5
+"""DIS's correction is kept only where it reduces the error by more than this many grey levels."""
+_DIS_GAIN_SIGMA_PX = 4.0
+"""The sigma of the Gaussian over which the gain of DIS's correction is averaged."""
+_MASK_SIGMA_PX = 3.0
+"""The sigma of the Gaussian that softens the edge between kept and discarded flow."""
 
 
 def iter_pair_flows(
-    flow: np.ndarray, greys: Sequence[np.ndarray], steadied: Sequence[np.ndarray] = (), *, coarse: bool = False
+    flow: np.ndarray, greys: Sequence[np.ndarray], stabilised: Sequence[np.ndarray] = (), *, coarse: bool = False
 ) -> Iterator[np.ndarray]:
-    """The flow of each pair of ``greys`` (uint8 ``[H, W]``), given the ``flow`` from the first of them to the last.
+    """Yield the flow of each pair of consecutive frames, as float32 ``[H, W, 2]`` in px.
 
-    ``steadied`` replace the later frame of each pair. Flows are float32 ``[H, W, 2]``, in px. Both sides must have at least
-    64 px. ``coarse`` takes fewer steps.
+    Args:
+        flow: The flow from the first frame to the last, float32 ``[H, W, 2]`` in px.
+        greys: The frames, each uint8 ``[H, W]``. Both sides must have at least 64 px.
+        stabilised: If given, these replace the later frame of each pair, for example with the camera's motion removed.
+        coarse: Take fewer steps, which is faster.
     """
     dis = cv2.DISOpticalFlow.create(cv2.DISOPTICAL_FLOW_PRESET_FAST)
     dis.setFinestScale(1)
@@ -32,27 +49,35 @@ def iter_pair_flows(
     refiner.setFixedPointIterations(_COARSE_REFINEMENTS if coarse else _REFINEMENTS)
     if coarse:
         dis.setVariationalRefinementIterations(0)
-    pairs = list(zip(greys[:-1], steadied or greys[1:], strict=True))
-    rough = np.stack([dis.calc(before, after, None) for before, after in pairs])
-    even = flow / len(rough)
-    errors = [_error(before, after, even) for before, after in pairs]
-    if coarse:  # the small RAFT sees motion in still backgrounds, and the few refinements would leave it there
+    pairs = list(zip(greys[:-1], stabilised or greys[1:], strict=True))
+    dis_flows = np.stack([dis.calc(before, after, None) for before, after in pairs])
+    mean_flow = flow / len(dis_flows)
+    errors = [_measure_warp_error(before, after, mean_flow) for before, after in pairs]
+    if coarse:  # the small RAFT sees motion in static backgrounds, and the few refinements would not remove it
         changes = [cv2.absdiff(before, after) for before, after in pairs]
-        gain = cv2.GaussianBlur(np.subtract(changes, errors).max(axis=0), (0, 0), _NEAR_PX)
-        even = _keep_where(gain > _MOVES, even)
-    for (before, after), error, turn in zip(pairs, errors, rough - rough.mean(axis=0), strict=True):
-        gain = cv2.GaussianBlur(error - _error(before, after, even + turn), (0, 0), _AROUND_PX)
-        yield refiner.calc(before, after, np.ascontiguousarray(even + _keep_where(gain > _BETTER, turn)))
+        gain = cv2.GaussianBlur(np.subtract(changes, errors).max(axis=0), (0, 0), _RAFT_GAIN_SIGMA_PX)
+        mean_flow = _keep_where(gain > _MIN_RAFT_GAIN, mean_flow)
+    for (before, after), error, correction in zip(pairs, errors, dis_flows - dis_flows.mean(axis=0), strict=True):
+        gain = cv2.GaussianBlur(
+            error - _measure_warp_error(before, after, mean_flow + correction), (0, 0), _DIS_GAIN_SIGMA_PX
+        )
+        yield refiner.calc(
+            before, after, np.ascontiguousarray(mean_flow + _keep_where(gain > _MIN_DIS_GAIN, correction))
+        )
 
 
 def _keep_where(mask: np.ndarray, flow: np.ndarray) -> np.ndarray:
-    trust = cv2.GaussianBlur(mask.astype(np.float32), (0, 0), _EDGE_PX)
-    return np.asarray(cv2.merge([trust, trust]) * flow)
+    """Return ``flow`` where ``mask`` is True and 0 elsewhere, with a soft transition."""
+    weight = cv2.GaussianBlur(mask.astype(np.float32), (0, 0), _MASK_SIGMA_PX)
+    return np.asarray(cv2.merge([weight, weight]) * flow)
 
 
-def _error(before: np.ndarray, after: np.ndarray, flow: np.ndarray) -> np.ndarray:
-    """By how many grey levels each pixel of ``before`` differs from where ``flow`` says that it went: float32 ``[H, W]``."""
+def _measure_warp_error(before: np.ndarray, after: np.ndarray, flow: np.ndarray) -> np.ndarray:
+    """Return by how many grey levels each pixel of ``before`` differs from its target under ``flow``, as float32
+    ``[H, W]``.
+    """
     rows, columns = np.indices((len(before), before.shape[1]), np.float32)
-    places = columns + flow[..., 0], rows + flow[..., 1]
-    moved = cv2.remap(after.astype(np.float32), *places, cv2.INTER_LINEAR, borderMode=cv2.BORDER_REPLICATE)
-    return np.asarray(np.abs(moved - before))
+    map_x = columns + flow[..., 0]
+    map_y = rows + flow[..., 1]
+    warped = cv2.remap(after.astype(np.float32), map_x, map_y, cv2.INTER_LINEAR, borderMode=cv2.BORDER_REPLICATE)
+    return np.asarray(np.abs(warped - before))

@@ -1,4 +1,4 @@
-"""Loads RAFT's published weights into torchvision's modules, and fits these to the processor."""
+"""Load RAFT's published weights into torchvision's modules, and adapt these modules to run faster on the processor."""
 
 import re
 import sys
@@ -11,7 +11,6 @@ from typing import Any
 
 from faceloom.errors import UserError
 
-# princeton-vl/RAFT's parameter names → torchvision's, applied top to bottom. Both sizes use the same names.
 _RENAMES = (
     (r"^module\.", ""),  # the checkpoints were saved from DataParallel
     (r"^fnet\.", "feature_encoder."),
@@ -29,19 +28,24 @@ _RENAMES = (
     (r"^update_block\.mask\.0\.", "mask_predictor.convrelu.0."),
     (r"^update_block\.mask\.2\.", "mask_predictor.conv."),
 )
+"""Patterns that turn princeton-vl/RAFT's parameter names into torchvision's, applied in order. Both model sizes use them.
+"""
 
-# A residual block registers the norm of its shortcut twice, as norm3 and as downsample.1: the same tensors.
 _DUPLICATE = re.compile(r"\.norm3\.")
+"""Matches duplicate tensors. A residual block registers the norm of its shortcut twice, as ``norm3`` and
+``downsample.1``.
+"""
 
-_COMPILER = "torch._dynamo.utils"
+_COMPILER_MODULE = "torch._dynamo.utils"
+"""The module of torch's compiler that torchvision imports."""
 _DEFERRABLE = ("0.29.",)
 """The versions of torchvision that are known to import only ``is_compile_supported`` from torch's compiler."""
 
 
 def torchvision_name(name: str) -> str | None:
-    """The name that a parameter of princeton-vl/RAFT has in torchvision's model; None for a stored duplicate.
+    """Translate a parameter name of princeton-vl/RAFT to torchvision's, or return None for a stored duplicate.
 
-    torchvision's own names stay as they are.
+    torchvision's own names are returned unchanged.
     """
     if _DUPLICATE.search(name):
         return None
@@ -51,66 +55,81 @@ def torchvision_name(name: str) -> str | None:
 
 
 def load_raft(model: str, weights: Path) -> Any:
-    """A torchvision RAFT in evaluation mode, with a checkpoint of princeton-vl/RAFT or torchvision's port of it.
+    """Build a torchvision RAFT in evaluation mode, and load a checkpoint of princeton-vl/RAFT or torchvision's port of
+    it.
 
-    Every parameter must match by name and shape; otherwise :class:`UserError` names the first that does not.
+    Args:
+        model: ``raft-small`` or ``raft-large``, optionally followed by ``-torchvision``.
+
+    Raises:
+        UserError: If any parameter does not match by name and shape. The message names the first one.
     """
     with _defer_compiler():
         from torchvision.models import optical_flow
 
     from faceloom.weights._state_dicts import load_state_dict
 
-    size = model.removesuffix("-torchvision")
-    builder = {"raft-small": optical_flow.raft_small, "raft-large": optical_flow.raft_large}[size]
+    architecture = model.removesuffix("-torchvision")
+    builder = {"raft-small": optical_flow.raft_small, "raft-large": optical_flow.raft_large}[architecture]
     raft = builder(weights=None, progress=False).eval()
-    stored = load_state_dict(weights)
-    renamed = {new: value for old, value in stored.items() if (new := torchvision_name(old)) is not None}
-    wanted_shapes = {name: tuple(value.shape) for name, value in raft.state_dict().items()}
-    found_shapes = {name: tuple(value.shape) for name, value in renamed.items()}
-    wrong = sorted(dict(wanted_shapes.items() ^ found_shapes.items()))
-    if wrong:
-        name = wrong[0]
+    checkpoint = load_state_dict(weights)
+    state_dict = {
+        new_name: value
+        for old_name, value in checkpoint.items()
+        if (new_name := torchvision_name(old_name)) is not None
+    }
+    expected_shapes = {name: tuple(value.shape) for name, value in raft.state_dict().items()}
+    actual_shapes = {name: tuple(value.shape) for name, value in state_dict.items()}
+    mismatches = sorted(dict(expected_shapes.items() ^ actual_shapes.items()))
+    if mismatches:
+        name = mismatches[0]
         raise UserError(
             f"{weights} is not the {model} checkpoint that flow.model asks for: {name} should be "
-            f"{wanted_shapes.get(name, 'absent')} and is {found_shapes.get(name, 'absent')} (and {len(wrong) - 1} more)"
+            f"{expected_shapes.get(name, 'absent')} and is {actual_shapes.get(name, 'absent')} "
+            f"(and {len(mismatches) - 1} more)"
             f"; get the right file with: faceloom models fetch {model}"
         )
-    raft.load_state_dict(renamed)
+    raft.load_state_dict(state_dict)
     return raft
 
 
 @contextmanager
 def _defer_compiler() -> Iterator[None]:
-    """Let torchvision import torch's compiler only when ``roi_align`` needs it. That takes as long as importing torch."""
+    """Keep torchvision from importing torch's compiler until ``roi_align`` needs it, by installing a stub for the
+    duration.
+
+    Importing the compiler takes as long as importing torch.
+    """
     import_module("torch")
-    if _COMPILER in sys.modules or not metadata.version("torchvision").startswith(_DEFERRABLE):
+    if _COMPILER_MODULE in sys.modules or not metadata.version("torchvision").startswith(_DEFERRABLE):
         yield
         return
-    stand_in = sys.modules[_COMPILER] = ModuleType(_COMPILER)
-    vars(stand_in)["is_compile_supported"] = lambda device: import_module(_COMPILER).is_compile_supported(device)
+    stub = sys.modules[_COMPILER_MODULE] = ModuleType(_COMPILER_MODULE)
+    vars(stub)["is_compile_supported"] = lambda device: import_module(_COMPILER_MODULE).is_compile_supported(device)
     try:
         yield
     finally:
-        del sys.modules[_COMPILER]
+        del sys.modules[_COMPILER_MODULE]
 
 
 def _convolve_in_bfloat16(raft: Any) -> None:
-    """Let the convolutions of ``raft`` compute in bfloat16.
+    """Make the convolutions of ``raft`` compute in bfloat16.
 
-    What is between them stays in float32: places and correlations need more bits, and so does the state that is carried from
-    one iteration to the next if a face hardly moves.
+    Everything between them stays in float32. Coordinates and correlations need more bits, and so does the state that is
+    carried from one iteration to the next if a face hardly moves.
     """
     import torch
 
     for module in raft.modules():
         if isinstance(module, torch.nn.Conv2d):
-            _in_bfloat16(module)
+            _wrap_in_bfloat16(module)
 
 
 def _optimise_raft_layers(raft: Any, bfloat16: bool) -> None:
-    """Make ``raft`` compute the same in less time: with channels last throughout, and with its batch norms folded away.
+    """Speed up ``raft`` in place, by using the channels-last layout throughout and folding batch norms into convolutions.
 
-    With ``bfloat16``, each encoder stays in that format from end to end; the rest is as in :func:`_convolve_in_bfloat16`.
+    Args:
+        bfloat16: Run each encoder in bfloat16 from end to end. In the other parts, only the convolutions use bfloat16.
     """
     import torch
     from torch import nn
@@ -119,19 +138,20 @@ def _optimise_raft_layers(raft: Any, bfloat16: bool) -> None:
         convolution = block[0]
         norm = block[1]
         if isinstance(convolution, nn.Conv2d) and isinstance(norm, nn.BatchNorm2d):
-            block[0], block[1] = nn.utils.fuse_conv_bn_eval(convolution, norm), nn.Identity()
-        elif isinstance(norm, nn.InstanceNorm2d):  # it would copy its input to channels first
+            block[0] = nn.utils.fuse_conv_bn_eval(convolution, norm)
+            block[1] = nn.Identity()
+        elif isinstance(norm, nn.InstanceNorm2d):  # InstanceNorm2d would copy its input to channels first
             block[1] = nn.GroupNorm(norm.num_features, norm.num_features, norm.eps, affine=False)
     raft.to(memory_format=torch.channels_last)
-    for name, part in raft.named_children() if bfloat16 else ():
+    for name, child in raft.named_children() if bfloat16 else ():
         if name.endswith("_encoder"):
-            _in_bfloat16(part)
+            _wrap_in_bfloat16(child)
         else:
-            _convolve_in_bfloat16(part)
+            _convolve_in_bfloat16(child)
 
 
-def _in_bfloat16(module: Any) -> None:
-    """Let ``module`` compute in bfloat16, but take and return float32."""
+def _wrap_in_bfloat16(module: Any) -> None:
+    """Make ``module`` compute in bfloat16, but take and return float32."""
     module.bfloat16()
-    module.register_forward_pre_hook(lambda _module, given: (given[0].bfloat16(),))
-    module.register_forward_hook(lambda _module, _given, result: result.float())
+    module.register_forward_pre_hook(lambda _module, inputs: (inputs[0].bfloat16(),))
+    module.register_forward_hook(lambda _module, _inputs, output: output.float())
