@@ -1,7 +1,7 @@
-"""Step 6: SigLIP face tokens, which carry the identity (SkyReels-A1 §3.2).
+"""Step 6 of the paper's data pipeline: SigLIP face tokens, which carry a person's identity (SkyReels-A1 §3.2).
 
-In: a sample's frames and landmarks. Out: one aligned face, and its tokens, ``[729, 1152]``.
-A build calls ``align_face`` and ``SiglipTokens`` in ``_face_tokens.py``, from ``curation/_cut/finish.py``.
+The input is a sample's frames and landmarks. The output is one aligned face, and its tokens ``[729, 1152]``. A build
+uses :func:`align_face` and :class:`SiglipTokens`, from ``curation/_cut/finish.py``.
 """
 
 from faceloom.curation.face_tokens._face_tokens import BORDER_RGB as BORDER_RGB

@@ -1,7 +1,11 @@
-"""Who the person is: chooses a frame for the face, aligns the face to a template, and computes its tokens.
+"""Encode a person's identity: choose a frame, align the face in it to a template, and compute the face's tokens.
 
-The alignment is that of the release: facexlib's 512 px template for five points. The points come from the 478 landmarks that
-the clip already has, not from another detector.
+The alignment is that of SkyReels-A1's published code, which uses facexlib's 512 px template for five points. The points
+come from the 478 landmarks that the clip already has, not from another detector.
+
+An encoder's *fingerprint* is a hash of everything that determines its tokens. The *driver*, the process that plans a
+run, computes it without loading the model, and each worker process checks its own model against it. *The paper's model*
+is ``google/siglip-so400m-patch14-384``.
 """
 
 import hashlib
@@ -33,7 +37,7 @@ if TYPE_CHECKING:
     from torch import Tensor
 
 MAX_YAW_DEG = 30.0
-"""A face that is turned further hides too much of itself to represent the person."""
+"""A face that is turned further than this hides too much of itself to represent the person."""
 
 TEMPLATE = np.array(
     [
@@ -45,22 +49,32 @@ TEMPLATE = np.array(
     ],
     np.float64,
 )
-"""Where the five points go, in px of the 512×512 face: eye, eye, nose, mouth corner, mouth corner, the image's left first.
-Source: facexlib `FaceRestoreHelper`, which has it from FFHQ."""
+"""The target positions of the five points, in px of the 512×512 face.
 
-# Not landmark 4, the tip itself, because the template's nose lies lower. In the release's eight driving videos, landmark 1 is
-# a median 1 px from the template's height after alignment, and landmark 4 is 10 px above it.
+The order is eye, eye, nose, mouth corner, mouth corner, with the image's left first. The source is facexlib's
+``FaceRestoreHelper``, which took it from FFHQ.
+"""
+
 NOSE = 1
-BORDER_RGB = (132, 133, 135)
-"""Colour of everything outside the frame. facexlib writes (135, 133, 132) into a BGR image."""
+"""The landmark that is aligned with the template's nose.
 
-_KEY = "face.siglip_model"
-_PAPERS_MODEL = "google/siglip-so400m-patch14-384"
-_PAPERS_SIZE = 384
+It is not landmark 4, the tip itself, because the template's nose lies lower. In SkyReels-A1's eight published driving
+videos, landmark 1 is a median 1 px from the template's height after alignment, and landmark 4 is 10 px above it.
+"""
+BORDER_RGB = (132, 133, 135)
+"""The colour of everything outside the frame. facexlib writes (135, 133, 132) into a BGR image."""
+
+_MODEL_KEY = "face.siglip_model"
+"""The setting that selects the SigLIP model. Error messages name it."""
+_PAPER_MODEL = "google/siglip-so400m-patch14-384"
+_PAPER_IMAGE_SIZE = 384
 _PAPER_WEIGHTS_DIGEST = "2c04a1468c0b03452b76c1c2b9f0af16acdfd8be7e4cdd1fbdce94b0becdd39b"
-"""The digest of its vision tower at the revision in ``models.toml``. With it, a run can be planned before the download."""
+"""The digest of the vision tower of the paper's model, at the revision in ``models.toml``.
+
+With it, a run can be planned before the model is downloaded.
+"""
 _PAPERS_CHECKSUM = "d646944bc1223641397a1adc7cd29d31648865d30271dba81c1111ccab19f0c3"
-"""The quick digest of the same tensors. It spares each worker the sha256 of 1.7 GB."""
+"""The quick, CRC-based digest of the paper's vision tower. It spares each worker the SHA-256 of 1.7 GB."""
 
 
 class FaceConfig(Section):
@@ -69,7 +83,7 @@ class FaceConfig(Section):
     encoder: Literal["patches", "siglip", "none"] = "patches"
     """``patches``: the pixels themselves, without a network. ``siglip``: the tokens that SkyReels-A1 is trained on. ``none``:
     no tokens."""
-    siglip_model: str = _PAPERS_MODEL
+    siglip_model: str = _PAPER_MODEL
     """A folder, or the id of a model on the Hugging Face hub, which every node fetches at first use."""
     device: Device = "auto"
     """``auto`` uses a GPU if torch finds one."""
@@ -82,22 +96,23 @@ class FaceConfig(Section):
 
 
 class FaceEncoder(Protocol):
-    """Turns an aligned face into tokens for the identity projector."""
+    """An encoder that turns an aligned face into tokens for the identity projector."""
 
     name: str
-    shape: tuple[int, int]  # tokens, values per token
+    shape: tuple[int, int]
+    """The number of tokens, and the number of values per token."""
 
     @property
     def fingerprint(self) -> str:
-        """Sha256 over everything that determines the tokens of a given face."""
+        """A SHA-256 over everything that determines the tokens of a given face."""
 
     def __call__(self, face: np.ndarray) -> np.ndarray:
-        """``face`` uint8 [512, 512, 3] RGB → float16 ``[*shape]``."""
+        """Encode an aligned face (uint8 RGB ``[512, 512, 3]``), and return float16 tokens of :attr:`shape`."""
 
 
 @dataclass(frozen=True)
 class EncoderDescription:
-    """The attributes of a :class:`FaceEncoder`, without its network."""
+    """The name, token shape and fingerprint of a :class:`FaceEncoder`, without its model."""
 
     name: str
     shape: tuple[int, int]
@@ -105,29 +120,37 @@ class EncoderDescription:
 
 
 def face_encoder(config: FaceConfig, planned: str | None = None) -> FaceEncoder | None:
-    """The encoder that ``config`` names; None for ``none``. Fetches its model if this machine lacks it.
+    """Create the encoder that ``config`` selects, or return None for ``none``. Its model is fetched if this machine
+    lacks it.
 
-    Raises :class:`UserError` if the model is not available, or if its fingerprint is not the ``planned`` one, which the
-    driver got from :func:`describe_encoder`.
+    Args:
+        planned: The fingerprint that a SigLIP encoder must have, from :func:`describe_encoder`. For the paper's model,
+            it defaults to the known one.
+
+    Raises:
+        UserError: If the model is not available, or if its fingerprint is not the planned one.
     """
     if config.encoder != "siglip":
         return PatchTokens() if config.encoder == "patches" else None
     model = config.siglip_model
     encoder = SiglipTokens(model, config.device)
     if planned is None and _is_paper_model(model):
-        planned = _siglip_fingerprint(_PAPERS_SIZE, _PAPER_WEIGHTS_DIGEST)
+        planned = _siglip_fingerprint(_PAPER_IMAGE_SIZE, _PAPER_WEIGHTS_DIGEST)
     if planned is not None and encoder.fingerprint != planned:
         raise UserError(
-            f"{_KEY}: {_find_model_folder(model)} on {socket.gethostname()} holds other weights than the run was planned with; "
-            "delete that copy of the model and get it again"
+            f"{_MODEL_KEY}: {_find_model_folder(model)} on {socket.gethostname()} holds other weights than the run "
+            "was planned with; delete that copy of the model and get it again"
         )
     return encoder
 
 
 def describe_encoder(config: FaceConfig) -> EncoderDescription | None:
-    """Name, shape and fingerprint of :func:`face_encoder`. Loads no network, and asks the hub for nothing.
+    """Describe the encoder that :func:`face_encoder` would create, or return None for ``none``.
 
-    The paper's SigLIP need not be on this machine. Raises :class:`UserError` if another model is missing or incomplete.
+    This builds no model, and asks the Hugging Face hub for nothing. The paper's SigLIP need not be on this machine.
+
+    Raises:
+        UserError: If another model is missing or incomplete.
     """
     if config.encoder == "none":
         return None
@@ -135,73 +158,97 @@ def describe_encoder(config: FaceConfig) -> EncoderDescription | None:
         return EncoderDescription(PatchTokens.name, PatchTokens.shape, PatchTokens.fingerprint)
     model = config.siglip_model
     if _is_paper_model(model):
-        size = _PAPERS_SIZE
+        size = _PAPER_IMAGE_SIZE
         shape = (FACE_TOKENS, FACE_DIM)
-        weights = _PAPER_WEIGHTS_DIGEST
+        weights_digest = _PAPER_WEIGHTS_DIGEST
     else:
         folder = _find_model_folder(model)
         with _loading(model):
             size, shape = _get_sizes(siglip_weights.vision_settings(folder))
-            weights = _digest(lambda: siglip_weights.vision_tensors(folder))
-    return EncoderDescription(SiglipTokens.name, shape, _siglip_fingerprint(size, weights))
+            weights_digest = _digest_weights(lambda: siglip_weights.vision_tensors(folder))
+    return EncoderDescription(SiglipTokens.name, shape, _siglip_fingerprint(size, weights_digest))
 
 
 def fetch_encoder(config: FaceConfig) -> None:
-    """Fetch the encoder's model if it is one of the hub that this machine lacks.
+    """Download the encoder's model if it is on the Hugging Face hub and this machine lacks it.
 
-    Raises :class:`UserError` if that fails: within seconds if the hub cannot be reached. Its first line is the reason.
+    Raises:
+        UserError: If that fails, which takes only seconds if the hub cannot be reached. The message's first line is the
+            reason.
     """
     if config.encoder == "siglip":
-        _fetch(config.siglip_model)
+        _fetch_model(config.siglip_model)
 
 
 def choose_frame(clip_id: str, purpose: str, found: np.ndarray, yaw_deg: np.ndarray) -> int:
-    """A frame of the clip that shows the person, drawn uniformly from the suitable ones (SkyReels-A1 §5.1).
+    """Draw a frame that represents the person uniformly from the suitable ones (SkyReels-A1 §5.1), and return its index.
 
-    In a suitable frame, a face was ``found`` [T] bool, and is turned by at most 30° (``yaw_deg`` [T], any value where not
-    found). If there is none, this is the most frontal frame with a face. The draw depends only on ``clip_id`` and
-    ``purpose``. So a clip gets the same frame in every run, and different purposes (face, reference) draw independently.
-    Raises ``ValueError`` if no frame has a face.
+    A frame is suitable if it shows the face, turned by at most 30°. If there is none, the most frontal frame with a
+    face is returned. The draw is seeded by ``clip_id`` and ``purpose`` alone, so a clip gets the same frame in every
+    run.
+
+    Args:
+        purpose: What the frame is for, such as the aligned face or a reference image. Different purposes draw
+            independently.
+        found: Whether each frame shows the face, bool ``[T]``.
+        yaw_deg: The head's yaw, ``[T]``. It may have any value in frames without a face.
+
+    Raises:
+        ValueError: If no frame has a face.
     """
     if not found.any():
         raise ValueError(f"clip {clip_id}: no frame with a face to choose from")
-    turned = np.where(found, np.abs(yaw_deg), np.inf)
-    candidates = np.flatnonzero(turned <= MAX_YAW_DEG)
+    abs_yaw_deg = np.where(found, np.abs(yaw_deg), np.inf)
+    candidates = np.flatnonzero(abs_yaw_deg <= MAX_YAW_DEG)
     if len(candidates) == 0:
-        return int(turned.argmin())
+        return int(abs_yaw_deg.argmin())
     draw = int.from_bytes(hashlib.sha256(f"{clip_id}:{purpose}".encode()).digest(), "big")
     return int(candidates[draw % len(candidates)])
 
 
 def _choose_open_eyes_frame(
-    clip_id: str, purpose: str, found: np.ndarray, yaw_deg: np.ndarray, opening: np.ndarray
+    clip_id: str, purpose: str, is_candidate: np.ndarray, yaw_deg: np.ndarray, opening: np.ndarray
 ) -> int:
-    """As :func:`choose_frame`, among the frames with open eyes. ``opening`` [T] is that of ``measure_opening``.
+    """Draw a frame with :func:`choose_frame`, but from the frames with open eyes if there are any.
 
     A turned face with open eyes is preferred to a frontal one with shut eyes.
+
+    Args:
+        is_candidate: Whether each frame shows the face, bool ``[T]``.
+        opening: The result of :func:`faceloom.landmarks._eyes.measure_eye_opening`, ``[T]``.
     """
-    first = choose_frame(clip_id, purpose, found, yaw_deg)
-    for wanted in (opening >= SHUT_EYE_THRESHOLD, np.abs(yaw_deg) <= MAX_YAW_DEG):
-        if (found & wanted).any():
-            found = found & wanted
-    suitable = select_open_eye_frames(found, opening)
-    # A good first draw stands, so that an earlier build's tokens can be reused. Both draws together are still uniform.
-    return first if suitable[first] else choose_frame(clip_id, f"{purpose} again", suitable, yaw_deg)
+    first_draw = choose_frame(clip_id, purpose, is_candidate, yaw_deg)
+    for is_preferred in (opening >= SHUT_EYE_THRESHOLD, np.abs(yaw_deg) <= MAX_YAW_DEG):
+        if (is_candidate & is_preferred).any():
+            is_candidate = is_candidate & is_preferred
+    is_suitable = select_open_eye_frames(is_candidate, opening)
+    # Keep the first draw if it is suitable, so that an earlier build's tokens can be reused. The result is still
+    # uniform.
+    return first_draw if is_suitable[first_draw] else choose_frame(clip_id, f"{purpose} again", is_suitable, yaw_deg)
 
 
 def five_points(points_px: np.ndarray) -> np.ndarray:
-    """Eye centres, nose and mouth corners float64 [5, 2], in the template's order, from ``points_px`` [478, 2]."""
+    """Return the eye centres, the nose and the mouth corners as float64 ``[5, 2]``, in the order of :data:`TEMPLATE`.
+
+    ``points_px`` are the face's landmarks in px, ``[478, 2]``.
+    """
     points = points_px.astype(np.float64)
     eyes = [points[list(eye.contour)].mean(axis=0) for eye in EYES]
     return np.stack([*eyes, points[NOSE], *points[list(MOUTH_CORNERS)]])
 
 
 def align_face(frame: np.ndarray, points_px: np.ndarray) -> np.ndarray:
-    """The face in the template's position: uint8 [512, 512, 3] RGB.
+    """Warp a face to the position of :data:`TEMPLATE`, and return it as uint8 RGB ``[512, 512, 3]``.
 
-    ``frame`` is uint8 [H, W, 3] RGB, and ``points_px`` [478, 2] are the landmarks in px of it. The map is the similarity
-    (rotation, one scale and shift, never a mirror image) that brings the five points closest to the template by the least
-    median of squares, as in facexlib. Raises ``ValueError`` if the points do not determine one.
+    The warp is the similarity transform (rotation, one scale and shift, never a reflection) that brings the five points
+    closest to the template by the least median of squares, as in facexlib.
+
+    Args:
+        frame: uint8 RGB ``[H, W, 3]``.
+        points_px: The face's landmarks in px of the frame, ``[478, 2]``.
+
+    Raises:
+        ValueError: If the points do not determine a transform.
     """
     matrix, _ = cv2.estimateAffinePartial2D(five_points(points_px), TEMPLATE, method=cv2.LMEDS)
     if matrix is None:
@@ -215,10 +262,11 @@ def align_face(frame: np.ndarray, points_px: np.ndarray) -> np.ndarray:
 
 
 class PatchTokens:
-    """The pixels of the face as tokens. It has no weights, and the tokens say nothing more than the pixels do.
+    """An encoder without weights, whose tokens are simply the pixels of the face.
 
     The face is shrunk to 378 px and cut into 27×27 patches of 14 px, row by row. A token holds one patch in [−1, 1] as
-    [3, 14, 14], which is what SigLIP's first layer multiplies by its weights. Zeros fill it up to SigLIP's width.
+    ``[3, 14, 14]``, which is what SigLIP's first layer multiplies by its weights. It is padded with zeros to SigLIP's
+    width.
     """
 
     PATCH = 14
@@ -229,7 +277,7 @@ class PatchTokens:
     fingerprint = fingerprint(encoder="patches", version=1, patch=PATCH, grid=GRID, resize="area")
 
     def __call__(self, face: np.ndarray) -> np.ndarray:
-        """``face`` uint8 [512, 512, 3] RGB → float16 [729, 1152]."""
+        """Encode an aligned face (uint8 RGB ``[512, 512, 3]``), and return float16 tokens ``[729, 1152]``."""
         side = self.GRID * self.PATCH
         pixels = cv2.resize(face, (side, side), interpolation=cv2.INTER_AREA).astype(np.float32) / 127.5 - 1
         patches = pixels.reshape(self.GRID, self.PATCH, self.GRID, self.PATCH, 3).transpose(0, 2, 4, 1, 3)
@@ -239,11 +287,18 @@ class PatchTokens:
 
 
 class SiglipTokens:
-    """SigLIP's last hidden state, which the released identity projector was trained on.
+    """An encoder that returns SigLIP's last hidden state, on which SkyReels-A1's published identity projector was
+    trained.
 
-    The face is resized to the model's own input size with antialiased bicubic interpolation and scaled to [−1, 1], as in
-    SigLIP's image processor. ``shape`` follows from the model; the paper's gives [729, 1152]. The network runs in float32. On
-    a CPU, its last bits depend on torch's number of threads.
+    The face is resized to the model's own input size with antialiased bicubic interpolation and scaled to [−1, 1], as
+    in SigLIP's image processor. The model runs in float32. On a CPU, the last bits depend on torch's number of threads.
+
+    Args:
+        model: A folder, a URL, or the id of a model on the Hugging Face hub, which is fetched at first use.
+
+    Attributes:
+        size: The side of the model's input in px.
+        shape: The shape of the tokens, which is ``(729, 1152)`` for the paper's model.
     """
 
     name = "siglip"
@@ -257,14 +312,18 @@ class SiglipTokens:
 
     @property
     def fingerprint(self) -> str:
-        """Over the weights themselves, wherever they were loaded from. May take seconds at first use."""
+        """A hash of the input size and of the weights themselves, wherever they were loaded from. The first use may
+        take seconds.
+        """
         if self._fingerprint is None:
-            weights = _digest(lambda: ((name, value.cpu().numpy()) for name, value in self._weights.items()))
-            self._fingerprint = _siglip_fingerprint(self.size, weights)
+            weights_digest = _digest_weights(
+                lambda: ((name, value.cpu().numpy()) for name, value in self._weights.items())
+            )
+            self._fingerprint = _siglip_fingerprint(self.size, weights_digest)
         return self._fingerprint
 
     def __call__(self, face: np.ndarray) -> np.ndarray:
-        """``face`` uint8 [512, 512, 3] RGB → float16 ``[*shape]``."""
+        """Encode an aligned face (uint8 RGB ``[512, 512, 3]``), and return float16 tokens of :attr:`shape`."""
         import torch
 
         from faceloom.curation.face_tokens._siglip_tower import run_tower
@@ -276,76 +335,94 @@ class SiglipTokens:
         return tokens
 
     def pixels(self, face: np.ndarray) -> np.ndarray:
-        """The model's input float32 [3, size, size] in [−1, 1]."""
+        """Convert an aligned face to the model's input, float32 ``[3, size, size]`` in [−1, 1]."""
         return siglip_pixels(face, self.size)
 
 
 def siglip_pixels(face: np.ndarray, size: int) -> np.ndarray:
-    """``face`` uint8 [512, 512, 3] RGB as SigLIP's image processor prepares it: float32 [3, size, size] in [−1, 1]."""
+    """Preprocess a face (uint8 RGB ``[512, 512, 3]``) like SigLIP's image processor, to float32 ``[3, size, size]`` in
+    [−1, 1].
+    """
     resized = Image.fromarray(face).resize((size, size), Image.Resampling.BICUBIC)
     return np.ascontiguousarray((np.asarray(resized, np.float32) / 127.5 - 1).transpose(2, 0, 1))
 
 
 def load_siglip(model: str) -> Any:
-    """The vision tower of a SigLIP checkpoint (vision-only or with text), in float32 and evaluation mode.
+    """Load the vision tower of a SigLIP checkpoint with transformers, in float32 and evaluation mode.
 
-    ``model`` is a folder, a URL, or the id of a model on the Hugging Face hub, which is fetched at first use. Raises
-    :class:`UserError` if it is not there, or if any parameter would keep its random initial value.
+    Args:
+        model: A folder, a URL, or the id of a model on the Hugging Face hub, which is fetched at first use. The
+            checkpoint may also have a text tower.
+
+    Raises:
+        UserError: If the model is not available, or if any parameter would keep its random initial value.
     """
-    _fetch(model)  # in front of the imports, which take seconds
+    _fetch_model(model)  # before the imports, which take seconds
     folder = _find_model_folder(model)
 
     import torch
     from transformers import SiglipVisionModel
 
     with _loading(model), _suppress_load_warnings():
-        tower, report = SiglipVisionModel.from_pretrained(
+        tower, loading_info = SiglipVisionModel.from_pretrained(
             folder, dtype=torch.float32, local_files_only=True, use_safetensors=True, output_loading_info=True
         )
-    if report["missing_keys"]:
-        absent = sorted(report["missing_keys"])
+    if loading_info["missing_keys"]:
+        missing = sorted(loading_info["missing_keys"])
         raise UserError(
-            f"{_KEY}: {model!r} is not a SigLIP checkpoint: it lacks {absent[0]} (and {len(absent) - 1} more)\n"
-            + _remedy(model)
+            f"{_MODEL_KEY}: {model!r} is not a SigLIP checkpoint: it lacks {missing[0]} (and {len(missing) - 1} more)\n"
+            + _format_advice(model)
         )
     return tower.eval()
 
 
 def _load_weights(model: str) -> tuple[dict[str, Any], dict[str, "Tensor"]]:
-    """The settings and the tensors of the vision tower. Fetches and raises like :func:`load_siglip`."""
-    _fetch(model)
+    """Return the settings and the tensors of the vision tower of ``model``, which is fetched if necessary.
+
+    Raises:
+        UserError: If the model is not available or is incomplete.
+    """
+    _fetch_model(model)
     folder = _find_model_folder(model)
     with _loading(model):
         return siglip_weights.vision_settings(folder), siglip_weights.map_tensors(folder)
 
 
 def _get_sizes(settings: Mapping[str, Any]) -> tuple[int, tuple[int, int]]:
-    """The side of the input in px, and the shape of the tokens."""
+    """Return the side of the model's input in px, and the shape of its tokens."""
     size = settings["image_size"]
     return size, ((size // settings["patch_size"]) ** 2, settings["hidden_size"])
 
 
-def _digest(read_tensors: Callable[[], Iterator[tuple[str, np.ndarray]]]) -> str:
-    is_papers = siglip_weights.digest(read_tensors(), quick=True) == _PAPERS_CHECKSUM
-    return _PAPER_WEIGHTS_DIGEST if is_papers else siglip_weights.digest(read_tensors())
+def _digest_weights(read_tensors: Callable[[], Iterator[tuple[str, np.ndarray]]]) -> str:
+    """Return the SHA-256 digest of a vision tower. For the paper's weights, a quick checksum spares computing it.
+
+    Args:
+        read_tensors: Returns a new iterator over the names and tensors, sorted by name.
+    """
+    is_paper_weights = siglip_weights.digest(read_tensors(), quick=True) == _PAPERS_CHECKSUM
+    return _PAPER_WEIGHTS_DIGEST if is_paper_weights else siglip_weights.digest(read_tensors())
 
 
-def _siglip_fingerprint(size: int, weights: str) -> str:
-    return fingerprint(encoder="siglip", version=1, size=size, weights=weights)
+def _siglip_fingerprint(size: int, weights_digest: str) -> str:
+    """Return the fingerprint of a SigLIP encoder from the side of its input in px and the digest of its weights."""
+    return fingerprint(encoder="siglip", version=1, size=size, weights=weights_digest)
 
 
 def _is_paper_model(model: str) -> bool:
-    """Whether ``model`` is the paper's at its recorded revision, or will be once it is fetched."""
-    row = hub.recorded(model)
-    if row is None or model != _PAPERS_MODEL or not hub.is_id(model):
+    """Return whether ``model`` is the paper's at the revision in ``models.toml``, or will be once it is fetched."""
+    entry = hub.recorded(model)
+    if entry is None or model != _PAPER_MODEL or not hub.is_id(model):
         return False
     folder = hub.cached(model)
-    return folder is None or folder.name == row.revision
+    return folder is None or folder.name == entry.revision
 
 
 def _is_memory_mapped(model: str) -> bool:
-    """Whether workers on CPUs share the weights of ``model``. False if that cannot be known without a download."""
-    if model == _PAPERS_MODEL and hub.is_id(model):
+    """Return whether CPU workers share the memory of the weights of ``model``. False if that cannot be known without a
+    download.
+    """
+    if model == _PAPER_MODEL and hub.is_id(model):
         return True
     folder = Path(model) if Path(model).is_dir() else hub.cached(model)
     try:
@@ -355,29 +432,34 @@ def _is_memory_mapped(model: str) -> bool:
         return False
 
 
-def _fetch(model: str) -> None:
+def _fetch_model(model: str) -> None:
+    """Download ``model`` if it is a hub id that this machine lacks, and add advice to a :class:`UserError` if that fails."""
     try:
-        hub.fetch(model, wanted_by=_KEY)
+        hub.fetch(model, wanted_by=_MODEL_KEY)
     except UserError as error:
-        raise UserError(f"{error}\n{_remedy(model)}") from None
+        raise UserError(f"{error}\n{_format_advice(model)}") from None
 
 
 def _find_model_folder(model: str) -> Path:
+    """Return the local folder of ``model``, which is a folder, a URL or a cached hub id. Raise :class:`UserError` if it
+    has none.
+    """
     path = Path(local_model(model))
     folder = path if path.is_dir() else hub.cached(model)
     if folder is None or not (folder / "config.json").is_file():
         reason = "neither a folder that holds a model nor the id of one in the local Hugging Face cache"
-        raise UserError(f"{_KEY}: {model!r} is {reason}\n{_remedy(model)}")
+        raise UserError(f"{_MODEL_KEY}: {model!r} is {reason}\n{_format_advice(model)}")
     return folder
 
 
 @contextmanager
 def _loading(model: str) -> Iterator[None]:
+    """Turn the errors of reading a checkpoint into a :class:`UserError` with advice."""
     try:
         yield
     except (OSError, RuntimeError, ValueError, SafetensorError) as error:
         reason = str(error).strip().splitlines()[0]
-        raise UserError(f"{_KEY}: cannot load {model!r}: {reason}\n{_remedy(model)}") from error
+        raise UserError(f"{_MODEL_KEY}: cannot load {model!r}: {reason}\n{_format_advice(model)}") from error
 
 
 @contextmanager
@@ -385,17 +467,18 @@ def _suppress_load_warnings() -> Iterator[None]:
     """Keep transformers from listing all tensors of the published SigLIP's text tower, which are left out on purpose."""
     from transformers.utils import logging
 
-    before = logging.get_verbosity()
+    previous_verbosity = logging.get_verbosity()
     logging.set_verbosity_error()
     try:
         yield
     finally:
-        logging.set_verbosity(before)
+        logging.set_verbosity(previous_verbosity)
 
 
-def _remedy(model: str) -> str:
-    source = model if hub.is_id(model) else _PAPERS_MODEL
+def _format_advice(model: str) -> str:
+    """Return the lines of an error message that say how to get the model, or how to continue without it."""
+    source = model if hub.is_id(model) else _PAPER_MODEL
     return (
-        f"to use a copy in a folder: hf download {source} --local-dir DIR, then --set {_KEY}=DIR\n"
+        f"to use a copy in a folder: hf download {source} --local-dir DIR, then --set {_MODEL_KEY}=DIR\n"
         "to go on without tokens, which can be added later: --set face.encoder=none"
     )
