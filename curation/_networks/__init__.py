@@ -1,1 +1,1 @@
-"""What the networks of several steps share: DINOv2, and writing models for LiteRT."""
+"""Model code that several curation steps share: DINOv2, and a writer of LiteRT (TensorFlow Lite) models."""
