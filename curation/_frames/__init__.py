@@ -1,1 +1,1 @@
-"""What all searches in frames share: changes, small pictures, and spans of time."""
+"""Helpers that the analyses of frames share: frame differences, thumbnails, regions, and spans of frames or time."""

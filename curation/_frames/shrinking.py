@@ -1,4 +1,4 @@
-"""Shrinks pictures quickly, for statistics that need few pixels."""
+"""Shrink images quickly, for statistics that need few pixels."""
 
 from collections.abc import Sequence
 from functools import lru_cache
@@ -7,51 +7,62 @@ import cv2
 import numpy as np
 import scipy
 
-_STRIP_ROWS = 120  # so many stay in the processor's cache
-_SLIVER_PX = 1e-3  # OpenCV leaves out a pixel of which an area covers no more
+_STRIP_ROWS = 120
+"""The number of rows that are processed at once, so that they stay in the processor's cache."""
+_SLIVER_PX = 1e-3
+"""OpenCV ignores a source pixel of which an output pixel covers no more than this."""
 
 
 def shrunk(picture: np.ndarray, width: int) -> np.ndarray:
-    """``picture`` (uint8 ``[H, W]`` or ``[H, W, 3]``) at a width of ``width`` px; a narrower one is returned as it is.
+    """Shrink an image (uint8 ``[H, W]`` or ``[H, W, 3]``) to a width of ``width`` px. A narrower image is returned
+    unchanged.
 
-    Its sides are halved as often as they can be, because OpenCV averages 2 × 2 px many times as fast as areas that end within
-    a pixel. This blurs edges a little.
+    The sides are first halved as often as possible, because OpenCV averages 2 × 2 px many times faster than areas that
+    end within a pixel. This blurs edges a little.
     """
     if picture.shape[1] <= width:
         return picture
     height = max(1, round(picture.shape[0] * width / picture.shape[1]))
     while (
-        picture.shape[0] >= 2 * height and picture.shape[1] >= 2 * width and not any(n % 2 for n in picture.shape[:2])
+        picture.shape[0] >= 2 * height
+        and picture.shape[1] >= 2 * width
+        and not any(side % 2 for side in picture.shape[:2])
     ):
         picture = average_areas(picture, (picture.shape[1] // 2, picture.shape[0] // 2))
     return picture if picture.shape[:2] == (height, width) else average_areas(picture, (width, height))
 
 
 def average_areas(picture: np.ndarray, size: Sequence[int]) -> np.ndarray:
-    """``cv2.resize`` with ``INTER_AREA`` to ``size`` (width, height). It pays off for RGB in sizes that repeat.
+    """Resize an image to ``size`` (width, height) like ``cv2.resize`` with ``INTER_AREA``, but faster for RGB in
+    recurring sizes.
 
-    Where areas end within a pixel, OpenCV adds value by value. Here the same sums are made in the same order, but for many
-    rows at once.
+    Where areas end within a pixel, OpenCV adds one value at a time. This function computes the same sums in the same
+    order, but for many rows at once. Other cases are passed on to OpenCV.
     """
-    (width, height), (rows, columns) = size, picture.shape[:2]
+    width, height = size
+    rows, columns = picture.shape[:2]
     is_rgb = picture.dtype == np.uint8 and picture.shape[2:] == (3,)
     if not is_rgb or rows < height or columns < width or not (rows % height or columns % width):
         return np.asarray(cv2.resize(picture, size, interpolation=cv2.INTER_AREA))
-    narrow = np.empty((rows, width, 3), np.float32)
+    narrowed = np.empty((rows, width, 3), np.float32)
     for top in range(0, rows, _STRIP_ROWS):
         strip = cv2.transpose(picture[top : top + _STRIP_ROWS]).reshape(columns, -1).astype(np.float32)
-        cv2.transpose((_weigh_areas(columns, width) @ strip).reshape(width, -1, 3), narrow[top : top + _STRIP_ROWS])
-    means = _weigh_areas(rows, height) @ narrow.reshape(rows, -1)
+        cv2.transpose(
+            (_make_area_weights(columns, width) @ strip).reshape(width, -1, 3), narrowed[top : top + _STRIP_ROWS]
+        )
+    means = _make_area_weights(rows, height) @ narrowed.reshape(rows, -1)
     return np.asarray(cv2.convertScaleAbs(means)).reshape(height, width, 3)
 
 
 @lru_cache(maxsize=256)
-def _weigh_areas(pixels: int, areas: int) -> "scipy.sparse.csr_array":
-    """The share of each of a line's ``pixels`` in each of its ``areas``; float32 ``[areas, pixels]``."""
-    side = 1 / (areas / pixels)  # rounded as in OpenCV
-    starts = np.arange(areas)[:, None] * side
-    near = starts.astype(int) + np.arange(int(side) + 2)
-    covered = np.minimum(starts + side, near + 1) - np.maximum(starts, near)
-    counts = covered > _SLIVER_PX
-    shares = (covered / np.minimum(side, pixels - starts)).astype(np.float32)
-    return scipy.sparse.csr_array((shares[counts], (counts.nonzero()[0], near[counts])), shape=(areas, pixels))
+def _make_area_weights(num_pixels: int, num_areas: int) -> "scipy.sparse.csr_array":
+    """Return the sparse float32 matrix ``[num_areas, num_pixels]`` that averages a line of pixels into equal areas."""
+    area_length = 1 / (num_areas / num_pixels)  # rounded as in OpenCV
+    starts = np.arange(num_areas)[:, None] * area_length
+    pixel_indices = starts.astype(int) + np.arange(int(area_length) + 2)
+    coverage = np.minimum(starts + area_length, pixel_indices + 1) - np.maximum(starts, pixel_indices)
+    is_counted = coverage > _SLIVER_PX
+    weights = (coverage / np.minimum(area_length, num_pixels - starts)).astype(np.float32)
+    return scipy.sparse.csr_array(
+        (weights[is_counted], (is_counted.nonzero()[0], pixel_indices[is_counted])), shape=(num_areas, num_pixels)
+    )

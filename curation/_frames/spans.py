@@ -1,4 +1,7 @@
-"""Spans of frames: runs of a flag, and stretches in which a face is followed."""
+"""Find spans of frames: runs of a flag, and stretches in which a face is tracked without interruption.
+
+A span is a half-open ``(start, stop)`` pair of indices.
+"""
 
 import itertools
 
@@ -6,29 +9,36 @@ import numpy as np
 
 
 def runs_of(flags: np.ndarray) -> list[tuple[int, int]]:
-    """Maximal runs of True as ``(start, stop)``."""
+    """Return the maximal runs of True in ``flags``, as half-open ``(start, stop)`` pairs."""
     edges = np.flatnonzero(np.diff(np.concatenate([[0], np.asarray(flags, np.int8), [0]])))
-    return [(int(a), int(b)) for a, b in zip(edges[::2], edges[1::2], strict=True)]
+    return [(int(start), int(stop)) for start, stop in zip(edges[::2], edges[1::2], strict=True)]
 
 
 def stretches(found: np.ndarray, starts: np.ndarray, max_gap: int) -> list[tuple[int, int]]:
-    """Stretches ``(start, stop)`` of frames that show the face without a gap longer than ``max_gap``.
+    """Return the ``(start, stop)`` spans in which the face is tracked. Each begins and ends with a frame that shows the
+    face.
 
-    ``found[T]`` says where the face was followed. A True in ``starts[T]`` begins a new stretch, at a cut or a leap. Every
-    stretch begins and ends with a frame in which the face was found.
+    Args:
+        found: Whether the face was found in each frame, bool ``[T]``.
+        starts: Whether each frame must begin a new span, as after a cut or a jump of the face, bool ``[T]``.
+        max_gap: The longest run of frames without the face that a span may contain.
     """
-    result: list[tuple[int, int]] = []
+    spans: list[tuple[int, int]] = []
     edges = [0, *[int(i) for i in np.flatnonzero(starts) if i > 0], len(found)]
-    for low, high in itertools.pairwise(edges):
-        seen = np.flatnonzero(found[low:high]) + low
-        if not len(seen):
+    for start, stop in itertools.pairwise(edges):
+        face_frames = np.flatnonzero(found[start:stop]) + start
+        if not len(face_frames):
             continue
-        groups = np.split(seen, np.flatnonzero(np.diff(seen) > max_gap + 1) + 1)
-        result.extend((int(group[0]), int(group[-1]) + 1) for group in groups)
-    return result
+        groups = np.split(face_frames, np.flatnonzero(np.diff(face_frames) > max_gap + 1) + 1)
+        spans.extend((int(group[0]), int(group[-1]) + 1) for group in groups)
+    return spans
 
 
 def _find_enclosing_range(times_s: np.ndarray, start_s: float, stop_s: float) -> range:
-    """The positions of the ascending ``times_s`` between two times, and of the nearest one on either side."""
+    """Return the smallest range of indices into the ascending ``times_s`` that encloses two times, as far as that is
+    possible.
+
+    It covers the times in between, and the nearest one at or beyond each end.
+    """
     first = max(0, int(times_s.searchsorted(start_s, side="right")) - 1)
     return range(first, min(int(times_s.searchsorted(stop_s, side="left")) + 1, len(times_s)))
