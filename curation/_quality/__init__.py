@@ -1,1 +1,1 @@
-"""How good the picture of a face is: sharpness, light, compression and what covers it."""
+"""Measure the image quality of a face: sharpness, lighting, compression, and whether something covers it."""

@@ -1,7 +1,8 @@
-"""Estimates how much of mouth and eyes is hidden in one picture.
+"""Estimate how much of the mouth and the eyes is occluded in one image. A *cover* is whatever occludes them.
 
-The landmarker guesses the points behind a cover. DINOv2 describes what the picture really shows there, and a logistic
-regression says whether that is a lip or an eye. ``python -m bench.covers --fit`` makes its weights.
+The landmark model guesses the points behind a cover. DINOv2 describes what the image really shows at those points, and
+a logistic regression predicts whether that is a lip or an eye. ``python -m bench.covers --fit`` fits the regression's
+weights.
 """
 
 import json
@@ -12,60 +13,94 @@ import numpy as np
 import scipy
 
 DINO_FILE = "dinov2-small"
+"""The name of the DINOv2 model in ``faceloom/weights/models.toml``."""
 PARTS = {"mouth": [61, 291, 0, 17, 13, 14, 40, 270, 91, 321], "eyes": [33, 133, 468, 263, 362, 473]}
-"""The landmarks that are judged."""
+"""The indices of the landmarks that are checked for each part of the face."""
 
-_TURNED = 0.3  # the tip of the nose is so far from the middle, as a share of the span of the eyes
+_TURNED_NOSE_OFFSET = 0.3
+"""A face counts as turned if the tip of the nose is further than this from the middle, as a fraction of the eyes' span."""
 _SIDE_PX = 98
-_BLOCKS = 6
-_SHOWN, _CENTRE = 0.95, (0.5, 0.44)  # of the face's box: less of the forehead, and all of the chin
+"""The width and height of the face crop that DINOv2 sees."""
+_NUM_DINO_BLOCKS = 6
+_CROP_FRACTION = 0.95
+"""The side of the crop, as a fraction of the longer side of the face's box."""
+_FACE_CENTRE = (0.5, 0.44)
+"""The position of the face's centre in the crop, as fractions of its side. This shows less forehead, and all of the chin.
+"""
 
 
 class CoverFinder:
-    """The network in ``file``, with the weights in ``fitted``."""
+    """Estimates the occlusion of the mouth and the eyes.
+
+    Args:
+        file: The weights of DINOv2-small.
+        fitted: A JSON file with the weights of the logistic regressions.
+    """
 
     def __init__(self, file: Path, fitted: Path) -> None:
-        from faceloom.curation._networks.dino import Dino  # settings are read without LiteRT
+        from faceloom.curation._networks.dino import Dino  # so that settings can be read without importing LiteRT
 
-        self._network = Dino(file, (_SIDE_PX, _SIDE_PX), _BLOCKS)
+        self._network = Dino(file, (_SIDE_PX, _SIDE_PX), _NUM_DINO_BLOCKS)
         self._fit = {part: np.array(weights) for part, weights in json.loads(fitted.read_bytes()).items()}
 
-    def estimate(self, picture: np.ndarray, points: np.ndarray) -> dict[str, float]:
-        """The hidden share of each of :data:`PARTS`. ``picture`` is uint8 RGB ``[H, W, 3]``, ``points[478, 2]`` are in px."""
-        described = self.extract_landmark_features(picture, points)
-        hidden = {part: scipy.special.expit(described[part] @ self._fit[part]) for part in PARTS}
-        spots = np.minimum(self._fit.get("spots", 0) * _measure_spots(points, **hidden), 1)
-        return {part: float(max(hidden[part].mean(), spot)) for part, spot in zip(PARTS, spots, strict=True)}
+    def estimate(self, image: np.ndarray, points: np.ndarray) -> dict[str, float]:
+        """Return the estimated hidden fraction, from 0 to 1, of each part in :data:`PARTS`.
 
-    def extract_landmark_features(self, picture: np.ndarray, points: np.ndarray) -> dict[str, np.ndarray]:
-        """What :meth:`estimate` sees at the P landmarks of each part: ``[P, 385]``. The last number is 1, for the bias."""
-        face, places = _cut_upright(picture, points)
-        patches = self._network.extract_patch_features(face)
-        cells = np.clip(places * len(patches) - 0.5, 0, len(patches) - 1)
-        nearness = np.maximum(1 - np.abs(cells.T[..., None] - np.arange(len(patches))), 0)  # bilinear
+        Args:
+            image: uint8 RGB ``[H, W, 3]``.
+            points: The face's landmarks in px, ``[478, 2]``.
+        """
+        features = self.extract_landmark_features(image, points)
+        hidden_probabilities = {part: scipy.special.expit(features[part] @ self._fit[part]) for part in PARTS}
+        spot_scores = np.minimum(self._fit.get("spots", 0) * _measure_spots(points, **hidden_probabilities), 1)
+        return {
+            part: float(max(hidden_probabilities[part].mean(), spot_score))
+            for part, spot_score in zip(PARTS, spot_scores, strict=True)
+        }
+
+    def extract_landmark_features(self, image: np.ndarray, points: np.ndarray) -> dict[str, np.ndarray]:
+        """Return the regression's inputs for each part: DINOv2's features at its P landmarks, ``[P, 385]``.
+
+        The last of the 385 values is 1, for the bias. ``points`` are the face's landmarks in px, ``[478, 2]``.
+        """
+        face_crop, relative_points = _crop_upright_face(image, points)
+        patches = self._network.extract_patch_features(face_crop)
+        grid_positions = np.clip(relative_points * len(patches) - 0.5, 0, len(patches) - 1)
+        bilinear_weights = np.maximum(1 - np.abs(grid_positions.T[..., None] - np.arange(len(patches))), 0)
         patches = np.dstack([patches, np.ones(patches.shape[:2])])
-        return {part: np.einsum("px,py,yxd->pd", *nearness[:, at], patches) for part, at in PARTS.items()}
+        return {
+            part: np.einsum("px,py,yxd->pd", *bilinear_weights[:, indices], patches) for part, indices in PARTS.items()
+        }
 
 
 def _measure_spots(points: np.ndarray, mouth: np.ndarray, eyes: np.ndarray) -> np.ndarray:
-    """What a mean dilutes: how hidden the middle of the lips is, and how much more one eye than the other; ``[2]``."""
-    across = points[263] - points[33]
-    aside = (points[4] - points[33]) @ across / (across @ across) - 0.5
-    uneven = eyes[:3].mean() - eyes[3:].mean()
-    if abs(aside) > _TURNED:  # the nose hides the far eye, and the lips border on the background
-        return np.array([0, np.sign(aside) * uneven])
-    return np.array([mouth[3:6].mean(), abs(uneven)])
+    """Score the small covers that a mean over all landmarks would dilute.
+
+    Args:
+        mouth: The probability that each of the mouth's landmarks is hidden.
+        eyes: The probability that each of the eyes' landmarks is hidden.
+
+    Returns:
+        An array ``[2]``: how hidden the middle of the lips is, and how much more hidden one eye is than the other. In a
+        turned face, the first is 0, and the second is negative if the far eye is the more hidden one.
+    """
+    eye_axis = points[263] - points[33]
+    nose_offset = (points[4] - points[33]) @ eye_axis / (eye_axis @ eye_axis) - 0.5
+    eye_difference = eyes[:3].mean() - eyes[3:].mean()
+    if abs(nose_offset) > _TURNED_NOSE_OFFSET:  # the nose hides the far eye, and the lips border on the background
+        return np.array([0, np.sign(nose_offset) * eye_difference])
+    return np.array([mouth[3:6].mean(), abs(eye_difference)])
 
 
-def _cut_upright(picture: np.ndarray, points: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
-    """The square that the network sees, and the ``points`` as shares of it."""
-    across = points[263] - points[33]  # the outer corners of the eyes
-    turn = np.array([across, [-across[1], across[0]]], np.float64)
-    turn /= _SHOWN * np.ptp(points @ turn.T, axis=0).max()
-    places = points @ turn.T
-    shift = np.subtract(_CENTRE, (places.min(axis=0) + places.max(axis=0)) / 2)
-    side = 3 * _SIDE_PX  # a warp does not average, so the beard of a large face would turn into noise
-    large = cv2.warpAffine(
-        picture, side * np.column_stack([turn, shift]), (side, side), borderMode=cv2.BORDER_REPLICATE
+def _crop_upright_face(image: np.ndarray, points: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    """Return the upright square crop of the face that the model sees, and the landmarks as fractions of its side."""
+    eye_axis = points[263] - points[33]  # the outer corners of the eyes
+    linear_map = np.array([eye_axis, [-eye_axis[1], eye_axis[0]]], np.float64)
+    linear_map /= _CROP_FRACTION * np.ptp(points @ linear_map.T, axis=0).max()
+    mapped_points = points @ linear_map.T
+    shift = np.subtract(_FACE_CENTRE, (mapped_points.min(axis=0) + mapped_points.max(axis=0)) / 2)
+    side = 3 * _SIDE_PX  # oversample, because a warp does not average and would turn a large face's beard into noise
+    oversampled = cv2.warpAffine(
+        image, side * np.column_stack([linear_map, shift]), (side, side), borderMode=cv2.BORDER_REPLICATE
     )
-    return cv2.resize(large, (_SIDE_PX, _SIDE_PX), interpolation=cv2.INTER_AREA), places + shift
+    return cv2.resize(oversampled, (_SIDE_PX, _SIDE_PX), interpolation=cv2.INTER_AREA), mapped_points + shift

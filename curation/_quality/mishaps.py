@@ -1,4 +1,8 @@
-"""What a wrong conversion does to every frame: the picture lies on its side or head, or has red and blue swapped."""
+"""Detect wrong conversions that affect every frame: the image is sideways or upside down, or has red and blue swapped.
+
+The checks run on a few *looks*, which are sampled from the *census frames*, the sparse frames in which all faces are
+detected.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -10,32 +14,52 @@ from faceloom.curation.character._faces import FaceFinder, _detect_in_regions
 from faceloom.landmarks.landmarker import Face
 
 CONVERSION_ERROR_NAMES = ("sideways", "swapped_colours")
-_LOOKS = 5
+"""The keys of the result of :func:`find_conversion_errors`. ``sideways`` includes upside down."""
+_NUM_LOOKS = 5
+"""The number of frames that are checked in a shot."""
 _SIDE_PX = 192
-_AROUND = 2.2
-_SURELY_UPRIGHT, _MARGIN = 0.88, 0.04  # scores of the detector
-# Outlines in the face mesh.
+"""The width and height of the crop in which the orientation of a face is scored."""
+_CROP_SCALE = 2.2
+"""The side of the crop around a face, as a multiple of the longer side of its box."""
+_SURELY_UPRIGHT_SCORE = 0.88
+"""From this detector score, a face counts as upright without trying rotations."""
+_MIN_SCORE_GAIN = 0.04
+"""A rotation must raise the detector's score by more than this."""
+# The following regions of the face are given by their outlines in the face mesh.
 _SKIN = (117, 101, 205, 187), (346, 330, 425, 411), (109, 338, 336, 107)
 _EYES = (33, 160, 158, 133, 153, 144), (263, 387, 385, 362, 380, 373)
 _MOUTH = (61, 37, 267, 291, 314, 84)
 _NOSTRILS = (98, 327, 1, 2)
 _MIDDLE = (117, 346, 425, 205, 2)
-_BLUE, _BLUER = 0.12, 0.04  # logarithms of blue over red
-_DARK = np.log(40)
+_MIN_SKIN_BLUENESS = 0.12
+"""The minimum logarithm of blue over red in skin whose channels are swapped."""
+_MIN_BLUENESS_LEAD = 0.04
+"""The minimum difference, in logarithms of colour ratios, by which one colour counts as bluer than another."""
+_MIN_LOG_BLUE = np.log(40)
+"""The logarithm of the blue level below which skin is too dark to judge."""
 
 
 def choose_looks(faces: Sequence[Sequence[Face]]) -> list[int]:
-    """A few census frames from all over a shot; those with ``faces``, if there are several."""
-    looks = [at for at, present in enumerate(faces) if present]
-    looks = looks if len(looks) >= _LOOKS else [*range(len(faces))]
-    return [int(part[len(part) // 2]) for part in np.array_split(looks, min(_LOOKS, len(looks)))]
+    """Return the indices of up to five census frames that are spread over a shot, given the faces of each census frame.
+
+    If at least five frames show a face, the choice is limited to those.
+    """
+    indices = [index for index, frame_faces in enumerate(faces) if frame_faces]
+    indices = indices if len(indices) >= _NUM_LOOKS else [*range(len(faces))]
+    return [int(group[len(group) // 2]) for group in np.array_split(indices, min(_NUM_LOOKS, len(indices)))]
 
 
 def find_conversion_errors(looks: Iterable[tuple[np.ndarray, Sequence[Face]]], finder: FaceFinder) -> dict[str, float]:
-    """1 for the mishap that all ``looks`` but one show. Each is a frame (uint8 RGB ``[H, W, 3]``) with its faces."""
+    """Return, for each kind of conversion error, 1.0 if the frames show it and 0.0 otherwise.
+
+    At least two frames must show the error, and at most one may fail to.
+
+    Args:
+        looks: Pairs of a frame (uint8 RGB ``[H, W, 3]``) and its faces.
+    """
     votes = Counter[str | None]()
     for frame, faces in looks:
-        if _is_turned(frame, faces, finder):
+        if _is_rotated(frame, faces, finder):
             votes["sideways"] += 1
         else:
             votes["swapped_colours" if faces and is_swapped(frame, faces[0]) else None] += 1
@@ -44,69 +68,80 @@ def find_conversion_errors(looks: Iterable[tuple[np.ndarray, Sequence[Face]]], f
     return {name: float(votes[name] >= max(2, votes.total() - 1)) for name in CONVERSION_ERROR_NAMES}
 
 
-def _is_turned(frame: np.ndarray, faces: Sequence[Face], finder: FaceFinder) -> bool:
-    """Whether the detector is surer of the faces after a turn. Landmarks cannot tell: they fit an inverted face upright."""
-    turned = 0
-    shown = frame
+def _is_rotated(frame: np.ndarray, faces: Sequence[Face], finder: FaceFinder) -> bool:
+    """Return whether the face detector is more confident after the frame is rotated by a multiple of 90°.
+
+    Landmarks cannot decide this, because they fit an upside-down face as an upright one.
+    """
+    num_turns = 0
+    rotated = frame
+
+    # Without faces, rotate the frame until some are found.
     while not faces:
-        if (turned := turned + 1) == 4:
+        if (num_turns := num_turns + 1) == 4:
             return False
-        shown = cv2.rotate(shown, cv2.ROTATE_90_COUNTERCLOCKWISE)
-        faces = finder.census(shown) if turned == 2 else finder._detect_large_faces(shown)
-    squares = (face.box.square(_AROUND, shown.shape[1], shown.shape[0]) for face in faces[:2])
-    crops = [cv2.resize(shown[y : y + h, x : x + w], (_SIDE_PX,) * 2) for x, y, w, h in squares]
+        rotated = cv2.rotate(rotated, cv2.ROTATE_90_COUNTERCLOCKWISE)
+        faces = finder.census(rotated) if num_turns == 2 else finder._detect_large_faces(rotated)
+    squares = (face.box.square(_CROP_SCALE, rotated.shape[1], rotated.shape[0]) for face in faces[:2])
+    crops = [cv2.resize(rotated[y : y + h, x : x + w], (_SIDE_PX,) * 2) for x, y, w, h in squares]
 
-    def score(turns: int) -> float:
-        pictures = (np.ascontiguousarray(np.rot90(crop, turns - turned)) for crop in crops)
-        found = (
-            _detect_in_regions(finder._landmarker.detector, each, [(0, 0, _SIDE_PX, _SIDE_PX)], 0.5)
-            for each in pictures
+    def score_rotation(turns: int) -> float:
+        images = (np.ascontiguousarray(np.rot90(crop, turns - num_turns)) for crop in crops)
+        detections_per_image = (
+            _detect_in_regions(finder._landmarker.detector, image, [(0, 0, _SIDE_PX, _SIDE_PX)], 0.5)
+            for image in images
         )
-        return max((sure for each in found for sure, _ in each), default=0.5)
+        return max((score for detections in detections_per_image for score, _ in detections), default=0.5)
 
-    upright = score(0)
-    return upright < _SURELY_UPRIGHT and any(score(turns) > upright + _MARGIN for turns in (1, 2, 3))
+    upright_score = score_rotation(0)
+    return upright_score < _SURELY_UPRIGHT_SCORE and any(
+        score_rotation(turns) > upright_score + _MIN_SCORE_GAIN for turns in (1, 2, 3)
+    )
 
 
 def is_swapped(frame: np.ndarray, face: Face) -> bool:
-    """Whether the skin is blue, and bluest where blood makes a face reddest.
+    """Return whether red and blue are swapped: the skin is blue, and bluest where blood makes a real face reddest.
 
-    Blue light scales all colours alike. So mouth, nostrils and shadows stay redder than eyes and highlights.
+    This tells a swap from blue light, which scales all colours alike. In blue light, the mouth, the nostrils and
+    shadows stay redder than the eyes and highlights.
     """
     points = (face.points[:, :2] * frame.shape[1::-1]).round().clip(0, np.subtract(frame.shape[1::-1], 1))
 
-    def read(*outlines: Sequence[int]) -> np.ndarray:
-        return np.log(np.concatenate([_read_inside(frame, points[[*each]]) for each in outlines]) + 4.0)
+    def read_log_colours(*outlines: Sequence[int]) -> np.ndarray:
+        return np.log(np.concatenate([_read_pixels_in_hull(frame, points[[*outline]]) for outline in outlines]) + 4.0)
 
-    red, green, blue = np.median(read(*_SKIN), axis=0)
-    if (skin := blue - red) < _BLUE or blue < max(green + _BLUER, _DARK):
+    red, green, blue = np.median(read_log_colours(*_SKIN), axis=0)
+    if (skin_blueness := blue - red) < _MIN_SKIN_BLUENESS or blue < max(green + _MIN_BLUENESS_LEAD, _MIN_LOG_BLUE):
         return False
-    eyes = read(*_EYES)
-    mouth = read(_MOUTH)
-    nostrils = read(_NOSTRILS)
-    middle = read(_MIDDLE)
-    blood = mouth @ [1, -2, 1]  # the same after a swap
-    lips = _blueness(mouth, blood) - _blueness(mouth, -blood)
+    eyes = read_log_colours(*_EYES)
+    mouth = read_log_colours(_MOUTH)
+    nostrils = read_log_colours(_NOSTRILS)
+    middle = read_log_colours(_MIDDLE)
+    blood_index = mouth @ [1, -2, 1]  # red plus blue over green, which a swap does not change
+    lip_cue = _measure_blueness(mouth, blood_index) - _measure_blueness(mouth, -blood_index)
     cues = (
-        lips,
-        _blueness(mouth, mouth @ [-1, 0, 1]) - skin,
-        _blueness(nostrils) - skin,
-        _blueness(nostrils) - _blueness(eyes, eyes[:, 1]),
-        _blueness(middle) - _blueness(middle, middle[:, 1]),
+        lip_cue,
+        _measure_blueness(mouth, mouth @ [-1, 0, 1]) - skin_blueness,
+        _measure_blueness(nostrils) - skin_blueness,
+        _measure_blueness(nostrils) - _measure_blueness(eyes, eyes[:, 1]),
+        _measure_blueness(middle) - _measure_blueness(middle, middle[:, 1]),
     )
-    # A tint may make shadows bluest too, but it leaves little of the picture less blue than skin.
-    scene = frame[::8, ::8].astype(int) @ [-1, 0, 1]
-    stands_out = np.percentile(scene, 20) < 0.6 * (np.exp(blue) - np.exp(red))
-    return bool(stands_out and lips > 0 and np.median(cues) > _BLUER)
+    # A tint may also make shadows bluest, but it leaves little of the image less blue than the skin.
+    scene_blueness = frame[::8, ::8].astype(int) @ [-1, 0, 1]
+    stands_out = np.percentile(scene_blueness, 20) < 0.6 * (np.exp(blue) - np.exp(red))
+    return bool(stands_out and lip_cue > 0 and np.median(cues) > _MIN_BLUENESS_LEAD)
 
 
-def _blueness(colours: np.ndarray, rank: np.ndarray | None = None) -> float:
-    """The mean of blue less red in ``colours[N, 3]``, or in the quarter with the highest ``rank[N]``."""
-    chosen = colours if rank is None else colours[rank >= np.percentile(rank, 75)]
-    return float(np.mean(chosen[:, 2] - chosen[:, 0]))
+def _measure_blueness(colours: np.ndarray, rank: np.ndarray | None = None) -> float:
+    """Return the mean of blue minus red in ``colours`` ``[N, 3]``, or only in the quarter with the highest ``rank``
+    ``[N]``.
+    """
+    selected = colours if rank is None else colours[rank >= np.percentile(rank, 75)]
+    return float(np.mean(selected[:, 2] - selected[:, 0]))
 
 
-def _read_inside(frame: np.ndarray, points: np.ndarray) -> np.ndarray:
+def _read_pixels_in_hull(frame: np.ndarray, points: np.ndarray) -> np.ndarray:
+    """Return the pixels ``[N, 3]`` of ``frame`` that lie in the convex hull of ``points``, which are in px."""
     hull = cv2.convexHull(points.astype(np.int32))
     x, y, w, h = cv2.boundingRect(hull)
     mask = cv2.fillConvexPoly(np.zeros((h, w), np.uint8), hull - np.array([x, y], np.int32), (1,))

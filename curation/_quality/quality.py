@@ -1,4 +1,8 @@
-"""Whether a picture is new, and whether the face in it is sharp."""
+"""Measure whether a frame differs from the previous one, and whether the face in it is sharp.
+
+This module also holds the settings of the filters for frozen, badly exposed and blurred footage. A *window* is a range
+of frames that can become a training sample.
+"""
 
 import cv2
 import numpy as np
@@ -41,29 +45,37 @@ class QualityConfig(Section):
 
 THUMBNAIL_WIDTH = 256
 _GRID = (16, 9)
-_EVEN = (64, 36)  # grain and compression noise average out before changes are measured
+"""The columns and rows of the cells whose changes are compared."""
+_DENOISE_SIZE = (64, 36)
+"""The width and height to which a difference image is shrunk first, so that grain and compression noise average out."""
 _FACE_PX = 112
-_FACE_SCALE = 1.2  # relative to the landmarks' box, so that the whole face is inside
+"""The size to which a face is scaled before its sharpness is measured."""
+_FACE_SCALE = 1.2
+"""The side of the crop for sharpness, as a multiple of the landmarks' box, so that the whole face is inside."""
 _HEAD_SCALE = 1.5
+"""The side of the crop in which the head's change is measured, as a multiple of the landmarks' box."""
 
 
 def thumbnail(frame: np.ndarray) -> np.ndarray:
-    """``frame`` (uint8 RGB ``[H, W, 3]``) shrunk to a width of 256 px; a narrower one is returned as it is."""
+    """Shrink ``frame`` (uint8 RGB ``[H, W, 3]``) to a width of 256 px. A narrower frame is returned unchanged."""
     return shrunk(frame, THUMBNAIL_WIDTH)
 
 
 def picture_change(before: np.ndarray, after: np.ndarray) -> float:
-    """The largest change of any part of the picture, 0 to 255, between two grey thumbnails, float32 ``[h, w]``.
+    """Return the largest mean change, from 0 to 255, in any cell of a 16 × 9 grid between two float32 grey thumbnails.
 
-    Parts are compared because a person who sits still in front of a fixed camera changes the whole picture little more than
-    noise does.
+    Cells are compared because a person who sits still in front of a fixed camera changes the whole image little more
+    than noise does.
     """
-    change = cv2.resize(after - before, _EVEN, interpolation=cv2.INTER_AREA)
+    change = cv2.resize(after - before, _DENOISE_SIZE, interpolation=cv2.INTER_AREA)
     return float(cv2.resize(np.abs(change), _GRID, interpolation=cv2.INTER_AREA).max())
 
 
 def _measure_head_change(face: Box, before: np.ndarray, after: np.ndarray) -> float:
-    """:func:`picture_change` of the head in two frames (uint8 RGB), which may stall while the rest of the picture goes on."""
+    """Return the :func:`picture_change` of the head alone between two uint8 RGB frames, measured in the green channel.
+
+    The head may freeze while the rest of the image keeps moving.
+    """
     x, y, w, h = face.square(_HEAD_SCALE, after.shape[1], after.shape[0])
     step = max(1, min(w, h) // _FACE_PX)
     green = np.s_[y : y + h : step, x : x + w : step, 1]
@@ -71,12 +83,13 @@ def _measure_head_change(face: Box, before: np.ndarray, after: np.ndarray) -> fl
 
 
 def face_sharpness(frame: np.ndarray, face: Box) -> float:
-    """Variance of the Laplacian of the ``face`` in ``frame`` (uint8 RGB ``[H, W, 3]``), scaled to 112 px.
+    """Return the sharpness of the face in ``frame`` (uint8 RGB ``[H, W, 3]``): the variance of its Laplacian at a size
+    of 112 px.
 
-    All faces are compared at one size, so that a large one does not count as sharp because of its pores. A face below 112 px
-    is enlarged, which adds no detail.
+    All faces are compared at one size, so that a large one does not count as sharp because of its pores. A face below
+    112 px is enlarged, which adds no detail.
     """
     x, y, w, h = face.square(_FACE_SCALE, frame.shape[1], frame.shape[0])
     grey = cv2.cvtColor(np.ascontiguousarray(frame[y : y + h, x : x + w]), cv2.COLOR_RGB2GRAY)
-    method = cv2.INTER_AREA if min(w, h) >= _FACE_PX else cv2.INTER_CUBIC
-    return float(cv2.Laplacian(cv2.resize(grey, (_FACE_PX, _FACE_PX), interpolation=method), cv2.CV_64F).var())
+    interpolation = cv2.INTER_AREA if min(w, h) >= _FACE_PX else cv2.INTER_CUBIC
+    return float(cv2.Laplacian(cv2.resize(grey, (_FACE_PX, _FACE_PX), interpolation=interpolation), cv2.CV_64F).var())
