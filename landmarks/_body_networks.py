@@ -1,4 +1,8 @@
-"""MediaPipe's networks for the landmarks of a body and of a hand, run with LiteRT on a square that the caller chooses."""
+"""Run MediaPipe's body and hand landmark models with LiteRT, on a square region that the caller chooses.
+
+Each landmark model sees a rotated square of the frame, in which the body or the hand should be upright. Each result
+includes the square that fits the landmarks found, so that a tracker can use it in the next frame.
+"""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -10,64 +14,94 @@ import scipy
 from faceloom.landmarks.litert import Detector, load, warp
 
 _BODY_PX = 256
+"""The side of the body model's input."""
 _HAND_PX = 224
+"""The side of the hand model's input."""
 _PALMS_PX = 192
-_BODY_POINTS = 33  # two more follow: the centre of the hips, and a point on the circle around the whole body
-_HEAT_CELLS = 64
-_HEAT_REACH = 3
+"""The side of the palm detector's input."""
+_NUM_BODY_POINTS = 33
+"""The number of body landmarks. The model outputs two more after them: the centre of the hips, and a point on the
+circle around the whole body.
+"""
+_HEATMAP_SIZE = 64
+"""The side of the body model's heatmaps, in cells."""
+_HEATMAP_RADIUS = 3
+"""How many heatmap cells on each side of a landmark are used to refine it."""
 
 
 class ImagePyramid:
-    """A frame, uint8 RGB ``[H, W, 3]``, and its halvings. Sampling a large frame directly would skip most of its pixels."""
+    """A frame, uint8 RGB ``[H, W, 3]``, with repeatedly halved copies that are made on demand.
+
+    Sampling a small crop directly from a large frame would skip most of its pixels.
+    """
 
     def __init__(self, frame: np.ndarray) -> None:
         self.size = np.array(frame.shape[1::-1])
+        """The frame's width and height in px."""
         self._levels = [frame]
 
-    def downscale(self, most: float) -> tuple[np.ndarray, int]:
-        """The frame, shrunk by the largest power of two up to ``most``, and that factor."""
-        level = int(np.log2(max(min(most, self.size.min()), 1)))
+    def downscale(self, max_factor: float) -> tuple[np.ndarray, int]:
+        """Return the frame shrunk by the largest power of two that does not exceed ``max_factor``, and that power.
+
+        The frame is never enlarged, and never shrunk below one pixel.
+        """
+        level = int(np.log2(max(min(max_factor, self.size.min()), 1)))
         while len(self._levels) <= level:
-            last = self._levels[-1]
-            height = last.shape[0] // 2
-            width = last.shape[1] // 2
+            smallest = self._levels[-1]
+            height = smallest.shape[0] // 2
+            width = smallest.shape[1] // 2
             self._levels.append(
-                cv2.resize(last[: 2 * height, : 2 * width], (width, height), interpolation=cv2.INTER_AREA)
+                cv2.resize(smallest[: 2 * height, : 2 * width], (width, height), interpolation=cv2.INTER_AREA)
             )
         return self._levels[level], 2**level
 
 
 @dataclass(frozen=True)
 class RotatedSquare:
-    """What a network sees, in px of the frame: its ``centre[2]``, and ``up[2]`` from there to the middle of its top edge."""
+    """The square region of a frame that a model sees.
+
+    Attributes:
+        centre: The centre of the square, ``[2]``, in px of the frame.
+        up: The vector from the centre to the middle of the top edge, ``[2]``, in px. It sets both size and rotation.
+    """
 
     centre: np.ndarray
     up: np.ndarray
 
     @property
     def side(self) -> float:
-        """Its side in px."""
+        """The side length in px."""
         return 2 * float(np.hypot(*self.up))
 
-    def crop(self, frame: ImagePyramid, px: int, border: int) -> np.ndarray:
-        """Its pixels, float32 ``[px, px, 3]`` from 0 to 1."""
-        picture, factor = frame.downscale(self.side / px)
-        first = self.to_frame_coordinates(np.full(2, 0.5), px)
-        to_picture = np.column_stack([self._turn(px) / factor, first / factor - 0.5])
-        return np.asarray(warp(picture, to_picture, px, border) / np.float32(255))
+    def crop(self, frame: ImagePyramid, side_px: int, border_mode: int) -> np.ndarray:
+        """Resample the square to an upright image, float32 ``[side_px, side_px, 3]`` with values from 0 to 1.
 
-    def to_frame_coordinates(self, points: np.ndarray, px: int) -> np.ndarray:
-        """``points[..., 2]`` of :meth:`crop`, in px of the frame."""
-        return np.asarray((points - px / 2) @ self._turn(px).T + self.centre)
+        ``border_mode`` is OpenCV's rule for pixels outside the frame, such as ``cv2.BORDER_CONSTANT``.
+        """
+        image, factor = frame.downscale(self.side / side_px)
+        first_pixel = self.to_frame_coordinates(np.full(2, 0.5), side_px)
+        crop_to_image = np.column_stack([self._compute_crop_to_frame(side_px) / factor, first_pixel / factor - 0.5])
+        return np.asarray(warp(image, crop_to_image, side_px, border_mode) / np.float32(255))
 
-    def _turn(self, px: int) -> np.ndarray:
+    def to_frame_coordinates(self, points: np.ndarray, side_px: int) -> np.ndarray:
+        """Convert ``points[..., 2]`` from px of a :meth:`crop` of size ``side_px`` to px of the frame."""
+        return np.asarray((points - side_px / 2) @ self._compute_crop_to_frame(side_px).T + self.centre)
+
+    def _compute_crop_to_frame(self, side_px: int) -> np.ndarray:
+        """Return the ``[2, 2]`` matrix that rotates and scales an offset in the crop to an offset in the frame."""
         x, y = self.up
-        return np.array([[-y, -x], [x, -y]]) * 2 / px
+        return np.array([[-y, -x], [x, -y]]) * 2 / side_px
 
 
 @dataclass(frozen=True)
 class BodyLandmarks:
-    """``points[33, 2]`` in px of the frame, the probability ``seen[33]`` of each, and the square that fits this body."""
+    """The landmarks of one body.
+
+    Attributes:
+        points: MediaPipe's body landmarks, ``[33, 2]``, in px of the frame.
+        seen: The probability that each landmark is visible, ``[33]``.
+        square: The square that fits this body.
+    """
 
     points: np.ndarray
     seen: np.ndarray
@@ -76,7 +110,14 @@ class BodyLandmarks:
 
 @dataclass(frozen=True)
 class HandLandmarks:
-    """``points[21, 2]`` in px of the frame, and the probabilities that this is a hand and that it is a right one."""
+    """The landmarks of one hand.
+
+    Attributes:
+        points: MediaPipe's hand landmarks, ``[21, 2]``, in px of the frame. The first is the wrist.
+        presence: The probability that this is a hand at all.
+        right: The probability that it is a right hand.
+        seen_in: The square on which the model was run.
+    """
 
     points: np.ndarray
     presence: float
@@ -85,22 +126,26 @@ class HandLandmarks:
 
     @property
     def side(self) -> int:
-        """0 if it looks like a left hand, 1 if like a right one."""
+        """The predicted handedness: 0 for a left hand, 1 for a right hand."""
         return int(self.right > 0.5)
 
     @property
     def square(self) -> RotatedSquare:
-        """The square that fits this hand: fingers up, and twice as large as its box."""
-        up = _unit(self.points[[5, 9, 9, 13]].mean(axis=0) - self.points[0])
+        """The square that fits this hand, with the fingers pointing up.
+
+        It is twice as large as the bounding box of the palm and the lower finger joints.
+        """
+        up = _normalise_vector(self.points[[5, 9, 9, 13]].mean(axis=0) - self.points[0])
         axes = np.array([[-up[1], up[0]], up])
-        along = self.points[[0, 1, 2, 3, 5, 6, 9, 10, 13, 14, 17, 18]] @ axes.T  # fingertips move too fast to count
-        extent = np.ptp(along, axis=0)
-        centre = (along.min(axis=0) + extent / 2) @ axes + 0.1 * extent[1] * up
+        # Fingertips move too fast to be included.
+        projected = self.points[[0, 1, 2, 3, 5, 6, 9, 10, 13, 14, 17, 18]] @ axes.T
+        extent = np.ptp(projected, axis=0)
+        centre = (projected.min(axis=0) + extent / 2) @ axes + 0.1 * extent[1] * up
         return RotatedSquare(centre, up * max(extent.max(), 1))
 
 
 class BodyModels:
-    """The networks of one process."""
+    """The body, hand and palm models, which a process loads once."""
 
     def __init__(self, body_file: Path, palm_file: Path, hand_file: Path) -> None:
         self._body = load(body_file.read_bytes())
@@ -108,51 +153,74 @@ class BodyModels:
         self._palms = Detector(palm_file.read_bytes(), side=_PALMS_PX, grids=[(24, 2), (12, 6)], lowest=0)
 
     def detect_body(self, frame: ImagePyramid, square: RotatedSquare) -> BodyLandmarks | None:
-        """The body whose hips are near the centre of ``square``, if there is one."""
-        values, presence, _, heat, _ = self._body(square.crop(frame, _BODY_PX, cv2.BORDER_CONSTANT))
+        """Return the landmarks of the body whose hips are near the centre of ``square``, or None if there is none."""
+        outputs, presence, _, heatmaps, _ = self._body(square.crop(frame, _BODY_PX, cv2.BORDER_CONSTANT))
         if presence.item() < 0.5:
             return None
-        values = values.reshape(-1, 5).astype(np.float64)
-        points = square.to_frame_coordinates(_refined(values[: _BODY_POINTS + 2, :2], heat[0]), _BODY_PX)
-        hips, rim = points[_BODY_POINTS:]
-        seen = scipy.special.expit(values[:_BODY_POINTS, 3:].min(axis=1))  # not hidden, and inside the square
-        return BodyLandmarks(points[:_BODY_POINTS], seen, RotatedSquare(hips, 1.25 * (rim - hips)))
+        outputs = outputs.reshape(-1, 5).astype(np.float64)
+        points = square.to_frame_coordinates(
+            _refine_with_heatmaps(outputs[: _NUM_BODY_POINTS + 2, :2], heatmaps[0]), _BODY_PX
+        )
+        hips, circle_point = points[_NUM_BODY_POINTS:]
+        # A point must be both unoccluded and inside the square.
+        visibility = scipy.special.expit(outputs[:_NUM_BODY_POINTS, 3:].min(axis=1))
+        return BodyLandmarks(points[:_NUM_BODY_POINTS], visibility, RotatedSquare(hips, 1.25 * (circle_point - hips)))
 
     def detect_hand(self, frame: ImagePyramid, square: RotatedSquare) -> HandLandmarks:
-        """What the network makes of ``square``, in which the fingers should point up."""
-        values, presence, right, _ = self._hand(square.crop(frame, _HAND_PX, cv2.BORDER_REPLICATE))
+        """Run the hand model on ``square``, in which the fingers should point up.
+
+        The model predicts landmarks even if there is no hand, so check the ``presence`` of the result.
+        """
+        coordinates, presence, right_probability, _ = self._hand(square.crop(frame, _HAND_PX, cv2.BORDER_REPLICATE))
         return HandLandmarks(
-            square.to_frame_coordinates(values.reshape(21, 3)[:, :2], _HAND_PX), presence.item(), right.item(), square
+            square.to_frame_coordinates(coordinates.reshape(21, 3)[:, :2], _HAND_PX),
+            presence.item(),
+            right_probability.item(),
+            square,
         )
 
     def detect_palms(self, frame: ImagePyramid, centre: np.ndarray, side: float) -> list[RotatedSquare]:
-        """A square for :meth:`detect_hand` at each palm in the square of ``side`` px around ``centre[2]``, the clearest first."""
-        picture, factor = frame.downscale(side / _PALMS_PX)
+        """Detect palms in the upright square of ``side`` px around ``centre[2]``.
+
+        Returns:
+            For each palm, a square to pass to :meth:`detect_hand`. The most confident detection comes first.
+        """
+        image, factor = frame.downscale(side / _PALMS_PX)
         squares = []
-        for _, found in self._palms.detect(picture, (centre - side / 2) / factor, side / factor, 0.3, 0.5):
-            low, high, wrist, _, knuckle = found[:5] * factor
-            up = _unit(knuckle - wrist)
-            size = max(*(high - low), 1)
-            squares.append(RotatedSquare((low + high) / 2 + size / 2 * up, 1.3 * size * up))
+        for _, palm_points in self._palms.detect(image, (centre - side / 2) / factor, side / factor, 0.3, 0.5):
+            top_left, bottom_right, wrist, _, knuckle = palm_points[:5] * factor
+            up = _normalise_vector(knuckle - wrist)
+            size = max(*(bottom_right - top_left), 1)
+            squares.append(RotatedSquare((top_left + bottom_right) / 2 + size / 2 * up, 1.3 * size * up))
         return squares
 
 
-def _refined(points: np.ndarray, heat: np.ndarray) -> np.ndarray:
-    """Move ``points[N, 2]`` to the centre of the heat near each, where that is clear. ``heat[64, 64, N+]`` has logits."""
+def _refine_with_heatmaps(points: np.ndarray, heatmaps: np.ndarray) -> np.ndarray:
+    """Return the body landmarks, each moved to the centroid of its heatmap nearby if that has a clear peak.
+
+    Args:
+        points: The landmarks, ``[N, 2]``, in px of the body model's input.
+        heatmaps: Logits ``[64, 64, C]``, with one channel for each landmark. Further channels are ignored.
+    """
     refined = points.copy()
-    cell_px = _BODY_PX / _HEAT_CELLS
+    cell_px = _BODY_PX / _HEATMAP_SIZE
     for index, (column, row) in enumerate(np.floor(points / cell_px).astype(int)):
-        if 0 <= column < _HEAT_CELLS and 0 <= row < _HEAT_CELLS:
-            left = max(column - _HEAT_REACH, 0)
-            top = max(row - _HEAT_REACH, 0)
-            near = scipy.special.expit(heat[top : row + _HEAT_REACH + 1, left : column + _HEAT_REACH + 1, index])
-            if near.max() >= 0.5:
-                rows, columns = np.indices(near.shape)
-                centre = np.array([left + np.average(columns, weights=near), top + np.average(rows, weights=near)])
+        if 0 <= column < _HEATMAP_SIZE and 0 <= row < _HEATMAP_SIZE:
+            left = max(column - _HEATMAP_RADIUS, 0)
+            top = max(row - _HEATMAP_RADIUS, 0)
+            probabilities = scipy.special.expit(
+                heatmaps[top : row + _HEATMAP_RADIUS + 1, left : column + _HEATMAP_RADIUS + 1, index]
+            )
+            if probabilities.max() >= 0.5:
+                rows, columns = np.indices(probabilities.shape)
+                centre = np.array(
+                    [left + np.average(columns, weights=probabilities), top + np.average(rows, weights=probabilities)]
+                )
                 refined[index] = centre * cell_px
     return refined
 
 
-def _unit(vector: np.ndarray) -> np.ndarray:
+def _normalise_vector(vector: np.ndarray) -> np.ndarray:
+    """Scale a 2D vector to length 1. For a zero vector, return the direction that points up in the image."""
     length = float(np.hypot(*vector))
     return vector / length if length > 0 else np.array([0.0, -1.0])

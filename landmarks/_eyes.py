@@ -1,4 +1,7 @@
-"""How far the eyes are open, and in which frames of a clip they are open enough for a portrait."""
+"""Measure how far the eyes are open, and select the frames of a clip in which they are open enough for a portrait.
+
+An eye's *opening* is the gap between its lids divided by its width.
+"""
 
 from collections.abc import Sequence
 
@@ -10,23 +13,43 @@ from faceloom.landmarks.topology import EYES
 
 SHUT_EYE_THRESHOLD = 0.15
 """An eye with a smaller opening counts as shut."""
-_WIDE = 0.3  # more counts only if it lasts, or a moment of surprise would be the only choice
-_ENOUGH = 0.85  # of the clip's widest opening, so that narrow eyes are judged by themselves
+_WIDE_OPENING = 0.3
+"""An opening above this serves as the clip's widest only if it lasts. Otherwise, a moment of surprise would be the only
+choice.
+"""
+_MIN_FRACTION_OF_WIDEST = 0.85
+"""The fraction of the clip's widest opening that a frame must reach. It is relative so that narrow eyes are compared
+with themselves.
+"""
 
 
 def measure_eye_opening(points: Floats, size: Sequence[int]) -> NDArray[np.float64]:
-    """The gap between the lids over the eye's width, ``[T]``. The narrower eye counts, so a wink is not open.
+    """Return the gap between the lids divided by the eye's width, for each frame, ``[T]``.
 
-    ``points[T, 478, 3]`` are normalised to a frame of ``size`` (width, height) px. Their depth makes up for a turned head.
+    The narrower eye counts, so a wink is not open. Distances are measured in 3D, which compensates for a turned head.
+
+    Args:
+        points: The landmarks, ``[T, 478, 3]``, normalised to the frame.
+        size: The frame's width and height in px.
     """
-    ends = points[:, np.array([(eye.lids[0], eye.corners) for eye in EYES])] * np.array([*size, size[0]], np.float64)
-    gap, width = np.linalg.norm(ends[..., 0, :] - ends[..., 1, :], axis=-1).T
+    endpoints = points[:, np.array([(eye.lids[0], eye.corners) for eye in EYES])] * np.array(
+        [*size, size[0]], np.float64
+    )
+    gap, width = np.linalg.norm(endpoints[..., 0, :] - endpoints[..., 1, :], axis=-1).T
     return np.asarray((gap / np.maximum(width, 1e-6)).min(axis=0))
 
 
-def select_open_eye_frames(frames: NDArray[np.bool_], opening: Floats) -> NDArray[np.bool_]:
-    """Those of ``frames[T]`` whose ``opening[T]`` is near their widest. At least one stays, even if all eyes are shut."""
-    widest = np.clip(_WIDE, np.median(opening[frames]), opening[frames].max())
+def select_open_eye_frames(is_candidate: NDArray[np.bool_], opening: Floats) -> NDArray[np.bool_]:
+    """Return a mask ``[T]`` of the candidate frames whose eyes are nearly as wide open as in the best candidates.
+
+    At least one frame is selected, even if the eyes are shut in all of them.
+
+    Args:
+        is_candidate: A mask ``[T]`` of the frames to choose from. It must contain at least one.
+        opening: The result of :func:`measure_eye_opening`, ``[T]``.
+    """
+    widest = np.clip(_WIDE_OPENING, np.median(opening[is_candidate]), opening[is_candidate].max())
     return np.asarray(
-        frames & (opening >= max(_ENOUGH * widest, SHUT_EYE_THRESHOLD if widest >= SHUT_EYE_THRESHOLD else 0))
+        is_candidate
+        & (opening >= max(_MIN_FRACTION_OF_WIDEST * widest, SHUT_EYE_THRESHOLD if widest >= SHUT_EYE_THRESHOLD else 0))
     )

@@ -1,6 +1,9 @@
-"""Estimates how the driving face looks with the portrait's expression. Retargeting transfers the difference from it.
+"""Estimate how the driving face looks with the portrait's expression. Retargeting transfers the difference from that
+face.
 
-Faces are metric, as in :mod:`faceloom.landmarks.retarget`. Blendshapes are MediaPipe's.
+Faces are *metric* (in cm, in canonical head space), as in :mod:`faceloom.landmarks.retarget`. Blendshapes are
+MediaPipe's 52 expression coefficients. Some constants were measured on the Face Research Lab London Set, a collection
+of portrait photos.
 """
 
 import numpy as np
@@ -11,84 +14,147 @@ from faceloom.landmarks.geometry import pieces
 from faceloom.landmarks.mouth import lip_gap_cm
 from faceloom.landmarks.topology import EYES, MOUTH_CORNERS
 
-_OF_EYES = [*range(1, 6), 9, 10, *range(19, 23)]  # brows and lids, without the gaze
-_OF_MOUTH = [*range(23, 44), *range(46, 50)]
-_SMILE = [44, 45]
-_SOFTNESS = 0.15  # of the mean distance beyond the nearest frame's
-_SMILE_WEIGHT = 7.0  # the mouth's other blendshapes depend more on the person
-_GAP_WEIGHT = 1.2  # per cm
-_EYE_AND_BROW = 1.3, (2.8, 2.0)  # an ellipse in cm: its height above the corners, and its radii
-_MOUTH_AND_CHIN = -1.5, (4.2, 3.2)
-_RESTING_SMILE = 0.25  # few neutral faces of the London Set measure more
-_PLAIN_SMILE = 0.4  # the least that a smiling face is taken to show
+_EYE_BLENDSHAPES = [*range(1, 6), 9, 10, *range(19, 23)]
+"""The blendshapes of the brows and lids, without those of the gaze."""
+_MOUTH_BLENDSHAPES = [*range(23, 44), *range(46, 50)]
+"""The blendshapes of the jaw and the mouth that are compared, without those of the smile."""
+_SMILE_BLENDSHAPES = [44, 45]
+_SOFTNESS = 0.15
+"""The temperature with which frames are weighted, as a fraction of the mean squared distance beyond the nearest frame's."""
+_SMILE_WEIGHT = 7.0
+"""The weight of the smile in the mouth's distance. It is high because the mouth's other blendshapes depend more on the
+person.
+"""
+_GAP_WEIGHT = 1.2
+"""The weight of the gap between the lips in the mouth's distance, per cm."""
+_EYE_AND_BROW_ELLIPSE = 1.3, (2.8, 2.0)
+"""The region of an eye and its brow, in cm: the height of its centre above the eye's corners, and its two radii."""
+_MOUTH_AND_CHIN_ELLIPSE = -1.5, (4.2, 3.2)
+"""The region of the mouth and the chin, in cm: the height of its centre above the mouth's corners, and its two radii."""
+_RESTING_SMILE = 0.25
+"""The smile blendshape up to which a face counts as neutral. Few neutral faces of the London Set measure more."""
+_MIN_CLEAR_SMILE = 0.4
+"""The smallest smile blendshape that a smiling face is taken to show."""
 _PARTED_CM = 0.3
-_OTHER_FACE_CM = 0.05, 0.12  # mean distance of the points: less for one face read twice, mostly more for two faces
+"""The gap from which the lips count as parted."""
+_IDENTITY_DISTANCE_RANGE_CM = 0.05, 0.12
+"""Two bounds on the mean distance between the points of two faces. One face measured twice stays below the first, and
+the faces of two people are mostly above the second.
+"""
 
 
 def match_expression(
-    driving: Floats, blendshapes: Floats, wanted: Floats, reference: Floats | None
+    driving: Floats, blendshapes: Floats, target_blendshapes: Floats, reference: Floats | None
 ) -> NDArray[np.float64]:
-    """See :func:`faceloom.landmarks.retarget.matching_face`."""
-    usable = np.flatnonzero(np.isfinite(driving).all(axis=(1, 2)) & np.isfinite(blendshapes).all(axis=1))
-    if not len(usable):
+    """Estimate the driving face with a given expression, ``[478, 3]``, as a weighted mean of the driving frames.
+
+    This implements :func:`faceloom.landmarks.retarget.matching_face`, which explains the weights.
+
+    Args:
+        driving: The driving faces, ``[T, 478, 3]``.
+        blendshapes: Their blendshapes, ``[T, 52]``.
+        target_blendshapes: The expression to match, ``[52]``.
+        reference: The face that shows this expression, ``[478, 3]``. If it is given, the gap between its lips is
+            matched too.
+
+    Raises:
+        ValueError: If no driving frame has a face.
+    """
+    usable_frames = np.flatnonzero(np.isfinite(driving).all(axis=(1, 2)) & np.isfinite(blendshapes).all(axis=1))
+    if not len(usable_frames):
         raise ValueError("no frame of the driving record has a face")
-    apart = blendshapes[usable].astype(np.float64) - wanted
-    distance = np.linalg.norm(apart[:, 1:], axis=1)
-    face = _average(driving, usable, np.maximum(distance, 1e-6) ** -4.0)
+
+    # Start with a broad mean of all frames. A frame with exactly the target expression dominates it, and needs no
+    # refinement.
+    differences = blendshapes[usable_frames].astype(np.float64) - target_blendshapes
+    distance = np.linalg.norm(differences[:, 1:], axis=1)
+    face = _average_faces(driving, usable_frames, np.maximum(distance, 1e-6) ** -4.0)
     if not distance.all():
         return face
-    smiles = blendshapes[usable][:, _SMILE].mean(axis=1).clip(0)
-    smile = float(wanted[_SMILE].mean().clip(0))
-    excess = smiles.min() - smile
-    gaps = np.zeros(len(usable))
+
+    driving_smiles = blendshapes[usable_frames][:, _SMILE_BLENDSHAPES].mean(axis=1).clip(0)
+    target_smile = float(target_blendshapes[_SMILE_BLENDSHAPES].mean().clip(0))
+    excess_smile = driving_smiles.min() - target_smile
+    gap_differences = np.zeros(len(usable_frames))
     if reference is not None:
         gap_cm = lip_gap_cm(reference[None])[0]
-        gaps = lip_gap_cm(driving)[usable] - gap_cm
-        # Faint values differ by person, so another face either rests or smiles.
-        is_smiling = smile > (_RESTING_SMILE if gap_cm < _PARTED_CM else _RESTING_SMILE / 2)
-        plain = max(smile, _PLAIN_SMILE) if is_smiling else 0
-        smile += measure_face_difference(face, reference) * (plain - smile)
-    mouths = np.column_stack([apart[:, _OF_MOUTH], _SMILE_WEIGHT * (smiles**0.5 - smile**0.5), _GAP_WEIGHT * gaps])
-    of_eyes, of_mouth = (
-        _average(driving, usable, _weigh_nearest(part)) - face for part in (apart[:, _OF_EYES], mouths)
+        gap_differences = lip_gap_cm(driving)[usable_frames] - gap_cm
+        # Faint smile values differ from person to person, so another person's face is taken to be either neutral or
+        # clearly smiling.
+        is_smiling = target_smile > (_RESTING_SMILE if gap_cm < _PARTED_CM else _RESTING_SMILE / 2)
+        clear_smile = max(target_smile, _MIN_CLEAR_SMILE) if is_smiling else 0
+        target_smile += measure_face_difference(face, reference) * (clear_smile - target_smile)
+
+    # Refine the eyes and the mouth separately, each from the few frames that are nearest for that part.
+    mouth_differences = np.column_stack(
+        [
+            differences[:, _MOUTH_BLENDSHAPES],
+            _SMILE_WEIGHT * (driving_smiles**0.5 - target_smile**0.5),
+            _GAP_WEIGHT * gap_differences,
+        ]
     )
-    for eye in EYES:  # few frames tell an eye's shape, but not its place
-        face += _weigh_region(face, eye.corners, *_EYE_AND_BROW) * (of_eyes - of_eyes[eye.corners, :].mean(axis=0))
-    face += _weigh_region(face, MOUTH_CORNERS, *_MOUTH_AND_CHIN) * of_mouth
-    # A person who never stops smiling shows no frame to match.
-    return np.asarray(face - np.interp(excess, (_RESTING_SMILE, 0.5, 1), (0, 0.5, 1)) * _model_smile(face))
+    eye_offsets, mouth_offsets = (
+        _average_faces(driving, usable_frames, _weigh_nearest(part_differences)) - face
+        for part_differences in (differences[:, _EYE_BLENDSHAPES], mouth_differences)
+    )
+    for eye in EYES:  # A few frames give an eye's shape, but not its position.
+        face += _weigh_region(face, eye.corners, *_EYE_AND_BROW_ELLIPSE) * (
+            eye_offsets - eye_offsets[eye.corners, :].mean(axis=0)
+        )
+    face += _weigh_region(face, MOUTH_CORNERS, *_MOUTH_AND_CHIN_ELLIPSE) * mouth_offsets
+    # A person who never stops smiling has no frame that matches, so subtract a generic smile.
+    return np.asarray(
+        face - np.interp(excess_smile, (_RESTING_SMILE, 0.5, 1), (0, 0.5, 1)) * _compute_smile_offsets(face)
+    )
 
 
 def measure_face_difference(face: Floats, other: Floats) -> float:
-    """From 0 if two faces ``[478, 3]`` are the same, to 1 if they differ as two people do."""
-    return float(np.interp(np.linalg.norm(face - other, axis=1).mean(), _OTHER_FACE_CM, (0, 1)))
+    """Return how different two faces ``[478, 3]`` are, from 0 for the same face to 1 for the faces of two people."""
+    return float(np.interp(np.linalg.norm(face - other, axis=1).mean(), _IDENTITY_DISTANCE_RANGE_CM, (0, 1)))
 
 
 def _weigh_region(
     face: Floats, corners: tuple[int, int], above_cm: float, radii_cm: tuple[float, float]
 ) -> NDArray[np.float64]:
-    """``[478, 1]``: 1 inside an ellipse whose centre lies above the middle of two ``corners``, fading to 0 outside it."""
+    """Return a weight for each point of ``face``, ``[478, 1]``: 1 inside an ellipse, fading to 0 outside it.
+
+    The ellipse's centre lies ``above_cm`` above the midpoint of the two landmarks in ``corners``.
+    """
     offsets = (face[:, :2] - face[corners, :2].mean(axis=0) - (0, above_cm)) / radii_cm
     return np.asarray(np.interp(np.linalg.norm(offsets, axis=1, keepdims=True), (1, 1.3), (1, 0)))
 
 
-def _weigh_nearest(apart: NDArray[np.float64]) -> NDArray[np.float64]:
-    """Weights ``[T]`` for differences ``[T, N]``. Only what exceeds the least distance counts: the rest is identity."""
-    squared = (apart**2).sum(axis=1)
-    least = squared.min()
-    return np.asarray(np.exp((least - squared) / (min(_SOFTNESS * (squared.mean() - least), least) + 1e-12)))
+def _weigh_nearest(differences: NDArray[np.float64]) -> NDArray[np.float64]:
+    """Return weights ``[T]`` that favour the frames with the smallest ``differences[T, N]``.
+
+    Only the part of a distance that exceeds the smallest one counts, because the rest is due to identity.
+    """
+    squared_distances = (differences**2).sum(axis=1)
+    min_distance = squared_distances.min()
+    return np.asarray(
+        np.exp(
+            (min_distance - squared_distances)
+            / (min(_SOFTNESS * (squared_distances.mean() - min_distance), min_distance) + 1e-12)
+        )
+    )
 
 
-def _average(faces: Floats, frames: NDArray[np.intp], weights: NDArray[np.float64]) -> NDArray[np.float64]:
+def _average_faces(faces: Floats, frames: NDArray[np.intp], weights: NDArray[np.float64]) -> NDArray[np.float64]:
+    """Return the weighted mean of ``faces[frames]``, ``[478, 3]``. It is summed in chunks to save memory."""
     mean = np.zeros(faces.shape[1:])
-    shares = weights / weights.sum()
-    for piece in pieces(len(frames)):
-        mean += np.tensordot(shares[piece], faces[frames[piece]].astype(np.float64), axes=1)
+    fractions = weights / weights.sum()
+    for chunk in pieces(len(frames)):
+        mean += np.tensordot(fractions[chunk], faces[frames[chunk]].astype(np.float64), axes=1)
     return mean
 
 
-def _model_smile(face: Floats) -> NDArray[np.float64]:
-    """How a full smile moves the points, ``[478, 3]`` in cm: outwards, up and back, as in the mean of the London Set."""
-    across = np.interp(face[:, 0], np.sort(face[MOUTH_CORNERS, 0]), (-1, 1))
-    moves = np.stack([0.75 * across, 0.2 + 0.5 * across**2, -0.25 - 0.4 * across**2], axis=1)
-    return np.asarray(moves * _weigh_region(face, MOUTH_CORNERS, 0, (4.0, 2.0)))
+def _compute_smile_offsets(face: Floats) -> NDArray[np.float64]:
+    """Return how a full smile moves the points of ``face``, ``[478, 3]`` in cm.
+
+    The mouth moves outwards, up and back, as in the mean of the London Set.
+    """
+    horizontal_position = np.interp(face[:, 0], np.sort(face[MOUTH_CORNERS, 0]), (-1, 1))
+    offsets = np.stack(
+        [0.75 * horizontal_position, 0.2 + 0.5 * horizontal_position**2, -0.25 - 0.4 * horizontal_position**2], axis=1
+    )
+    return np.asarray(offsets * _weigh_region(face, MOUTH_CORNERS, 0, (4.0, 2.0)))

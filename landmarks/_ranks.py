@@ -1,6 +1,6 @@
-"""Percentiles and medians of the few values of a window.
+"""Compute percentiles and medians of small arrays, such as the per-frame values of one short clip.
 
-They have the same bits as NumPy's, which spends far longer on preparing than on sorting so few values.
+The results are bit-identical to NumPy's. For so few values, NumPy spends far longer on preparation than on sorting.
 """
 
 from typing import Any
@@ -9,40 +9,44 @@ import numpy as np
 
 
 def percentile(values: np.ndarray, percent: float) -> float:
-    """As ``np.nanpercentile`` of float64 ``values[N]``. NaN if all are."""
-    known = _ascending(values).tolist()
-    return float(interpolate_percentile(known, percent)) if known else float("nan")
+    """Return ``np.nanpercentile`` of float64 ``values[N]``, or NaN if all values are NaN."""
+    sorted_values = _sort_without_nan(values).tolist()
+    return float(interpolate_percentile(sorted_values, percent)) if sorted_values else float("nan")
 
 
 def median(values: np.ndarray) -> float:
-    """As ``np.nanmedian`` of ``values[N]``, float32 or float64. NaN if all are."""
-    known = _ascending(values)
-    return float(_middle(known)) if len(known) else float("nan")
+    """Return ``np.nanmedian`` of float32 or float64 ``values[N]``, or NaN if all values are NaN."""
+    sorted_values = _sort_without_nan(values)
+    return float(_take_sorted_median(sorted_values)) if len(sorted_values) else float("nan")
 
 
 def column_medians(values: np.ndarray) -> np.ndarray:
-    """As ``np.median(values, axis=0)`` of finite ``values[N, ...]``, float32 or float64."""
-    rows = values.T.copy()  # sorting is much faster along the last axis
+    """Return ``np.median(values, axis=0)`` for finite float32 or float64 ``values[N, ...]``."""
+    rows = values.T.copy()  # Sorting is much faster along the last axis.
     rows.sort()
-    return _middle(rows.T)
+    return _take_sorted_median(rows.T)
 
 
 def interpolate_percentile(values: Any, percent: float) -> Any:
-    """As ``np.percentile(values, percent, axis=0)`` of finite ``values[N, ...]`` that ascend along that axis."""
+    """Return ``np.percentile(values, percent, axis=0)`` for finite ``values[N, ...]`` that are already sorted along
+    that axis.
+    """
     position = (len(values) - 1) * (percent / 100)
-    below = int(position)
-    low = values[below]
-    high = values[min(below + 1, len(values) - 1)]
-    share = position - below
-    return low + (high - low) * share if share < 0.5 else high - (high - low) * (1 - share)
+    lower_index = int(position)
+    low = values[lower_index]
+    high = values[min(lower_index + 1, len(values) - 1)]
+    fraction = position - lower_index
+    return low + (high - low) * fraction if fraction < 0.5 else high - (high - low) * (1 - fraction)
 
 
-def _ascending(values: np.ndarray) -> np.ndarray:
-    known = values[~np.isnan(values)]
-    known.sort()
-    return np.asarray(known)
+def _sort_without_nan(values: np.ndarray) -> np.ndarray:
+    """Return the values that are not NaN, in ascending order."""
+    valid_values = values[~np.isnan(values)]
+    valid_values.sort()
+    return np.asarray(valid_values)
 
 
-def _middle(values: np.ndarray) -> np.ndarray:
-    # NumPy's sum begins with 0, which turns -0 into 0.
+def _take_sorted_median(values: np.ndarray) -> np.ndarray:
+    """Return the median along the first axis of values that are sorted along it."""
+    # NumPy's sum begins with 0, which turns -0 into 0. Add 0 here too, to get the same bits.
     return np.asarray((0 + values[(len(values) - 1) // 2] + values[len(values) // 2]) / 2)

@@ -1,4 +1,9 @@
-"""Moves a retargeted head through the picture as the driving head moves, and holds it where that is not seen."""
+"""Move a retargeted head across the image as the driving head moves, and hold it still while the driving face is not
+seen.
+
+Retargeting itself transfers only expression and rotation, so the head turns in place. This module adds the translation
+and the change of size.
+"""
 
 import numpy as np
 from numpy.typing import NDArray
@@ -9,40 +14,60 @@ from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.record import LandmarkRecord
 
 
-def forward_fill_indices(seen: NDArray[np.bool_]) -> NDArray[np.intp]:
-    """For each frame, the last one up to it that is ``seen`` [T], or else the first one after it."""
-    numbers = np.maximum.accumulate(np.where(seen, np.arange(len(seen)), -1))
-    return np.where(numbers < 0, int(seen.argmax()), numbers)
+def forward_fill_indices(has_face: NDArray[np.bool_]) -> NDArray[np.intp]:
+    """Return for each frame the index of the latest frame up to it in which ``has_face[T]`` is true.
+
+    Frames before the first such frame get the index of that frame.
+    """
+    indices = np.maximum.accumulate(np.where(has_face, np.arange(len(has_face)), -1))
+    return np.where(indices < 0, int(has_face.argmax()), indices)
 
 
 def add_head_translation(
-    points_px: NDArray[np.float32], record: LandmarkRecord, shown: NDArray[np.intp], backend: Backend, picture: Box
+    points_px: NDArray[np.float32],
+    record: LandmarkRecord,
+    frame_indices: NDArray[np.intp],
+    backend: Backend,
+    bounds: Box,
 ) -> None:
-    """Move and scale the heads ``points_px`` [T, 478, 2], which turn in place, as frames ``shown`` [T] of ``record`` do.
+    """Move and scale a retargeted head as the driving head does, modifying ``points_px``.
 
-    The travel is what the driving face loses when it is put on its own first frame. It is measured in sizes of the face, and
-    stops at the edges of the ``picture``.
+    The translation is what the driving face loses when it is retargeted onto its own first frame. It is measured in
+    face sizes, so it scales with the retargeted face.
+
+    Args:
+        points_px: The landmarks of a head that turns in place, ``[T, 478, 2]``.
+        record: The landmarks of the driving video.
+        frame_indices: The frame of ``record`` that drives each frame of ``points_px``, ``[T]``.
+        backend: The backend that does the retargeting.
+        bounds: The head stops at the edges of this box.
     """
     size = (record.width, record.height)
-    first = record.frames(slice(shown[0], shown[0] + 1))
-    true_centre, true_radius = _locate(backend.own(record), shown, size)
-    held_centre, held_radius = _locate(backend.onto(record, first), shown, size)
-    centre, radius = _locate(points_px, np.arange(len(shown)), (1, 1))
-    moved = centre + (true_centre - held_centre) * radius[0] / held_radius[0]
-    low = np.array([picture.x0, picture.y0]) + radius[0]
-    high = np.array([picture.x1, picture.y1]) - radius[0]
+    first_frame = record.frames(slice(frame_indices[0], frame_indices[0] + 1))
+    true_centre, true_radius = _measure_centre_and_radius(backend.own(record), frame_indices, size)
+    fixed_centre, fixed_radius = _measure_centre_and_radius(backend.onto(record, first_frame), frame_indices, size)
+    centre, radius = _measure_centre_and_radius(points_px, np.arange(len(frame_indices)), (1, 1))
+
+    moved_centre = centre + (true_centre - fixed_centre) * radius[0] / fixed_radius[0]
+    min_centre = np.array([bounds.x0, bounds.y0]) + radius[0]
+    max_centre = np.array([bounds.x1, bounds.y1]) - radius[0]
+
     points_px -= centre[:, None]
-    points_px *= (true_radius / held_radius)[:, None]
-    points_px += moved.clip(np.minimum(low, centre), np.maximum(high, centre))[:, None]
+    points_px *= (true_radius / fixed_radius)[:, None]
+    points_px += moved_centre.clip(np.minimum(min_centre, centre), np.maximum(max_centre, centre))[:, None]
 
 
-def _locate(
-    points: NDArray[np.float32], shown: NDArray[np.intp], size: tuple[int, int]
+def _measure_centre_and_radius(
+    points: NDArray[np.float32], frame_indices: NDArray[np.intp], size: tuple[int, int]
 ) -> tuple[np.ndarray, np.ndarray]:
-    """Centre [T, 2] and root mean square radius [T, 1] of the known ``points[shown] * size``."""
-    centre = np.empty((len(shown), 2))
-    radius = np.empty((len(shown), 1))
-    for piece in pieces(len(shown)):
-        px = points[shown[piece]] * size
-        centre[piece], radius[piece, 0] = np.nanmean(px, axis=1), np.sqrt(np.nanvar(px, axis=1).sum(axis=1))
+    """Return the centre ``[T, 2]`` and the root mean square radius ``[T, 1]`` of ``points[frame_indices] * size``.
+
+    Points that are NaN are ignored.
+    """
+    centre = np.empty((len(frame_indices), 2))
+    radius = np.empty((len(frame_indices), 1))
+    for chunk in pieces(len(frame_indices)):
+        points_px = points[frame_indices[chunk]] * size
+        centre[chunk] = np.nanmean(points_px, axis=1)
+        radius[chunk, 0] = np.sqrt(np.nanvar(points_px, axis=1).sum(axis=1))
     return centre, radius

@@ -1,4 +1,8 @@
-"""The interface of landmark backends. A backend puts a record's landmarks into a frame, on its own face or on another."""
+"""Define the interface of landmark backends, and load a backend by name.
+
+A *record* holds the landmarks of one face in every frame of a clip. A *backend* turns a record into 2D points for
+drawing: either on the recorded face itself, or retargeted onto another face.
+"""
 
 from typing import Literal, Protocol
 
@@ -29,33 +33,41 @@ class LandmarksConfig(Section):
 
 
 class Backend(Protocol):
-    """MediaPipe's metric mesh or SMIRK's FLAME head. Both number their points like MediaPipe.
+    """A way to place landmarks in a frame, with MediaPipe's metric mesh or SMIRK's FLAME head.
 
-    Both methods return float32 ``[T, 478, 2]``, normalised to a frame (x by its width, y by its height). Points that the
-    backend does not know are NaN, and so are all points of a frame without a face.
+    Both backends number their points like MediaPipe. Both methods return float32 ``[T, 478, 2]``, normalised to a frame
+    (x by its width, y by its height). Points that the backend does not model are NaN, and so are all points of a frame
+    without a face.
     """
 
     name: str
 
     def own(self, record: LandmarkRecord) -> NDArray[np.float32]:
-        """Mode ``self``: the face where it is in its source frame. Training clips are driven by these landmarks."""
+        """Return the landmarks of the recorded face, at its position in its source frame.
+
+        This is the mode ``self``. Training clips are driven by these landmarks.
+        """
         ...
 
     def onto(self, driving: LandmarkRecord, reference: LandmarkRecord) -> NDArray[np.float32]:
-        """Modes ``relative`` and ``cross``: the motion of ``driving`` on the face of ``reference``, in its frame.
+        """Return the landmarks of the reference face in its own frame, animated with the driving motion.
 
-        ``reference`` has one frame: of the same clip (``relative``) or of another face (``cross``). Its shape, camera and
-        translation are kept. The expression is that of ``driving``. The head starts with the reference's rotation and
-        turns as ``driving`` does from its first frame on, R = R_ref · R_0⁻¹ · R_i. Source: SkyReels-A1's inference, which
-        drops translation and size of ``driving``.
+        The reference's shape, camera and translation are kept, and the expression is that of the driving face. The head
+        starts with the reference's rotation, and turns as the driving head does from its first frame on: R = R_ref ·
+        R_0⁻¹ · R_i. This follows SkyReels-A1's inference, which drops the driving face's translation and size.
+
+        Args:
+            driving: The record that supplies the motion.
+            reference: A record of one frame, from the same clip (mode ``relative``) or of another face (mode ``cross``).
         """
         ...
 
 
 def load_backend(name: BackendName, wanted_by: str) -> Backend:
-    """Load the backend ``name`` with its models; ``wanted_by`` is the command or config key that errors name.
+    """Load a backend with its models. Error messages name ``wanted_by`` as the command or config key that needs them.
 
-    Raises :class:`faceloom.errors.UserError` if a model is missing or unusable.
+    Raises:
+        UserError: If a model is missing or unusable.
     """
     if name == "mediapipe":
         return MediaPipeBackend(read_geometry(bring_to_node({"face_landmarker": wanted_by})["face_landmarker"]))
@@ -65,7 +77,11 @@ def load_backend(name: BackendName, wanted_by: str) -> Backend:
 
 
 def backend_fingerprint(name: BackendName, wanted_by: str) -> str:
-    """One hash over the files that determine what the backend ``name`` draws. Raises like :func:`load_backend`."""
+    """Return one hash over the files that determine what a backend draws.
+
+    Raises:
+        UserError: If SMIRK's files are needed and missing. The message names ``wanted_by``, a command or config key.
+    """
     if name == "mediapipe":
         return sha256_of("face_landmarker")
     from faceloom.landmarks.smirk_backend import head_fingerprint

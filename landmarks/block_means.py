@@ -1,7 +1,7 @@
-"""Shrinks pictures before a crop of them is sampled for a network.
+"""Downscale images by averaging blocks of pixels, before a crop of them is sampled for a model.
 
-Sampling looks at 2 × 2 px for each px of the crop. In a picture that is more than twice as large, it skips pixels, and fine
-patterns such as hair or cloth become coarse ones that are not there.
+Bilinear sampling reads 2 × 2 px for each pixel of the crop. In an image that is more than twice as large, it skips
+pixels, and fine patterns such as hair or cloth alias into coarse ones that are not there.
 """
 
 import cv2
@@ -12,13 +12,19 @@ from faceloom.landmarks.angles import Floats
 
 
 def block_means(picture: NDArray[np.uint8], block: int) -> NDArray[np.uint8]:
-    """The mean of each ``block`` × ``block`` px of ``picture[H, W, 3]``. Black pixels complete the last ones."""
+    """Downscale ``picture[H, W, 3]`` by averaging each square of ``block`` × ``block`` px.
+
+    Incomplete squares at the right and bottom edges are padded with black.
+    """
     height, width = picture.shape[:2]
-    whole = cv2.copyMakeBorder(picture, 0, -height % block, 0, -width % block, cv2.BORDER_CONSTANT, value=(0, 0, 0))
-    size = (whole.shape[1] // block, whole.shape[0] // block)
-    return np.asarray(cv2.resize(whole, size, interpolation=cv2.INTER_AREA), np.uint8)
+    padded = cv2.copyMakeBorder(picture, 0, -height % block, 0, -width % block, cv2.BORDER_CONSTANT, value=(0, 0, 0))
+    size = (padded.shape[1] // block, padded.shape[0] // block)
+    return np.asarray(cv2.resize(padded, size, interpolation=cv2.INTER_AREA), np.uint8)
 
 
 def in_blocks(px: Floats, block: int) -> Floats:
-    """Convert places in px of a picture, counted from the centre of its first, to px of its :func:`block_means`."""
+    """Convert pixel coordinates of an image to those of its :func:`block_means`.
+
+    In both images, 0 is the centre of the first pixel.
+    """
     return np.asarray((px - (block - 1) / 2) / block)

@@ -1,6 +1,7 @@
-"""Draws landmarks as the picture that the landmark guider sees: lines for eyes, brows and lips, dots for pupils and nose.
+"""Draw face landmarks as an image: lines for the eyes, brows and lips, and dots for the pupils and the nose.
 
-A style is a table of landmark numbers and colours, in drawing order, taken from published inference code:
+This image is the input of the *landmark guider*, the network that encodes it for the video model. A *style* is a table
+of landmark indices and colours in drawing order, taken from published inference code:
 
 - ``a1_3d``: SkyReels-A1's driving frames (``media_pipe/draw_util.py``, ``renderer.py``).
 - ``a1_2d``: SkyReels-A1's reference frame (``media_pipe/draw_util_2d.py``), without the head and iris lines, which its
@@ -8,9 +9,9 @@ A style is a table of landmark numbers and colours, in drawing order, taken from
 - ``fye``: Follow-Your-Emoji (``media_pipe/draw_util.py``), which has only the inner lips.
 
 No style shows the oval of the face, which would reveal the identity of the driving face. Follow-Your-Emoji draws one
-first, but in black, so it is visible only over a frame. What SkyReels-A1 calls its oval in 3-D is a black polyline along
-the right eye. Most of it has the colour of the eye, but two edges stay black. It is drawn before the left eye, and the
-rest of the right eye after it.
+first, but in black, so it is visible only over a frame. What SkyReels-A1 calls its oval in 3-D is a black polyline
+along the right eye. Most of it has the colour of the eye, but two edges stay black. It is drawn before the left eye,
+and the rest of the right eye after it.
 """
 
 from dataclasses import dataclass
@@ -23,19 +24,21 @@ from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.record import POINTS
 
 RGB = tuple[int, int, int]
-Line = tuple[RGB, tuple[int, ...]]  # colour, landmarks joined by the line
-Dot = tuple[RGB, int, int]  # colour, landmark, side of the square
+Line = tuple[RGB, tuple[int, ...]]
+"""A polyline: its colour, and the indices of the landmarks that it joins."""
+Dot = tuple[RGB, int, int]
+"""A square dot: its colour, the index of its landmark, and its side in px."""
 
 
 @dataclass(frozen=True)
 class Style:
-    """Lines and dots in drawing order. Sizes are px of a picture with 480 lines."""
+    """The lines and dots of a drawing, in drawing order. Sizes are in px of an image that is 480 px high."""
 
     lines: tuple[Line, ...]
     dots: tuple[Dot, ...]
 
 
-# "Right" and "left" are the person's own. In the picture they are swapped.
+# "Right" and "left" are the person's own. In the image they are swapped.
 _RIGHT_EYE_COLOUR = (10, 200, 180)
 _RIGHT_BROW_COLOUR = (10, 220, 180)
 _RIGHT_PUPIL_COLOUR = (10, 200, 250)
@@ -47,7 +50,7 @@ _GREY = (200, 200, 200)
 _WHITE = (255, 255, 255)
 _RED = (255, 0, 0)
 
-# Each pair of rows is the right half, then the left half.
+# In each lip contour, the first row is the right half and the second is the left half.
 _OUTER_LOWER_LIP: tuple[Line, ...] = (
     ((10, 180, 20), (61, 146, 91, 181, 84, 17)),
     ((20, 10, 180), (17, 314, 405, 321, 375, 291)),
@@ -66,7 +69,7 @@ _INNER_UPPER_LIP: tuple[Line, ...] = (
 )
 _LIPS = _OUTER_LOWER_LIP + _INNER_LOWER_LIP + _OUTER_UPPER_LIP + _INNER_UPPER_LIP
 
-# MediaPipe's own connections: the lower and the upper edge of each.
+# These are MediaPipe's stock connections, with the lower and the upper edge of each eye and brow.
 _STOCK_LEFT_EYE: tuple[Line, ...] = (
     (_LEFT_EYE_COLOUR, (263, 249, 390, 373, 374, 380, 381, 382, 362)),
     (_LEFT_EYE_COLOUR, (263, 466, 388, 387, 386, 385, 384, 398, 362)),
@@ -83,7 +86,7 @@ _STOCK_RIGHT_BROW: tuple[Line, ...] = (
     (_RIGHT_BROW_COLOUR, (46, 53, 52, 65, 55)),
     (_RIGHT_BROW_COLOUR, (70, 63, 105, 66, 107)),
 )
-# From temple to temple below the chin; the forehead is left open.
+# The oval runs from temple to temple below the chin, and leaves the forehead open.
 _OVAL: tuple[Line, ...] = (
     (_BLACK, (251, 389, 356, 454, 323, 361, 288, 397, 365, 379, 378, 400, 377, 152)),
     (_BLACK, (152, 148, 176, 149, 150, 136, 172, 58, 132, 93, 234, 127, 162, 21)),
@@ -126,17 +129,22 @@ STYLES = {
 
 
 def draw(points_px: Floats, height: int, width: int, style: str = "a1_3d") -> NDArray[np.uint8]:
-    """Draw ``points_px[478, 2]`` (px of the picture) on black, like :func:`draw_clip`: ``[height, width, 3]`` RGB."""
+    """Draw one frame's landmarks ``points_px[478, 2]`` on black, and return an RGB image ``[height, width, 3]``.
+
+    :func:`draw_clip` describes the drawing rules.
+    """
     return np.asarray(draw_clip(points_px[None], height, width, style)[0])
 
 
 def draw_clip(points_px: Floats, height: int, width: int, style: str = "a1_3d") -> NDArray[np.uint8]:
-    """Draw each frame of ``points_px[T, 478, 2]`` (px of the picture) on black: ``[T, height, width, 3]`` RGB.
+    """Draw each frame of ``points_px[T, 478, 2]`` on black, and return RGB images ``[T, height, width, 3]``.
 
-    A line is left out if one of its ends is outside the picture or NaN (an unknown landmark or a missing face). The
-    thickness of lines and the side of dots are those of the style times round(height / 480), at least 1. OpenCV draws a
-    line of thickness 2 three pixels wide, and one of thickness 3 five pixels. Raises ``ValueError`` for an unknown style
-    or points of another shape.
+    A line segment is left out if one of its ends is outside the image or NaN (an unknown landmark or a missing face).
+    The thickness of lines is round(height / 480), but at least 1, and the style's dot sizes are multiplied by it.
+    OpenCV draws a line of thickness 2 three pixels wide, and one of thickness 3 five pixels wide.
+
+    Raises:
+        ValueError: If the style is unknown, or the points have another shape.
     """
     canvas = np.zeros((len(points_px), height, width, 3), dtype=np.uint8)
     _draw_in_place(canvas, points_px, style)
@@ -144,37 +152,44 @@ def draw_clip(points_px: Floats, height: int, width: int, style: str = "a1_3d") 
 
 
 def draw_on(frame: NDArray[np.uint8], points_px: Floats, style: str = "a1_3d") -> NDArray[np.uint8]:
-    """Draw ``points_px[478, 2]`` over a copy of ``frame[H, W, 3]``, RGB, by the same rules as :func:`draw_clip`."""
+    """Return a copy of the RGB ``frame[H, W, 3]`` with ``points_px[478, 2]`` drawn over it, by the rules of
+    :func:`draw_clip`.
+    """
     canvas = np.array(frame, order="C")
     _draw_in_place(canvas[None], points_px[None], style)
     return canvas
 
 
 def _draw_in_place(canvas: NDArray[np.uint8], points_px: Floats, style: str, thickness: int = 0) -> None:
-    """Draw ``points_px[T, 478, 2]`` into ``canvas[T, H, W, 3]``, in place. A ``thickness`` of 0 follows the height."""
+    """Draw ``points_px[T, 478, 2]`` into ``canvas[T, H, W, 3]``. With a ``thickness`` of 0, it follows the canvas's
+    height.
+    """
     if style not in STYLES:
         raise ValueError(f"unknown drawing style {style!r}; choose one of {', '.join(STYLES)}")
-    frames, height, width, _ = canvas.shape
-    if points_px.shape != (frames, POINTS, 2):
-        raise ValueError(f"points_px must be {[frames, POINTS, 2]}, not {list(points_px.shape)}")
-    # One pixel at 480 lines; a larger picture then looks the same after it is scaled down.
+    num_frames, height, width, _ = canvas.shape
+    if points_px.shape != (num_frames, POINTS, 2):
+        raise ValueError(f"points_px must be {[num_frames, POINTS, 2]}, not {list(points_px.shape)}")
+    # Lines are one pixel thick at a height of 480 px. A larger image then looks the same after it is scaled down.
     thickness = thickness or max(1, round(height / 480))
     size = np.array([width, height])
-    inside = np.all((points_px >= 0) & (points_px <= size), axis=-1)
-    pixels = np.minimum(np.where(inside[..., None], points_px, 0), size - 1).astype(np.int32)
+    is_inside = np.all((points_px >= 0) & (points_px <= size), axis=-1)
+    pixels = np.minimum(np.where(is_inside[..., None], points_px, 0), size - 1).astype(np.int32)
 
     for colour, line in STYLES[style].lines:
-        ends = np.take(pixels, line, axis=1)
-        known = np.take(inside, line, axis=1)
-        drawn = known[:, :-1] & known[:, 1:]
-        whole = np.asarray(drawn.all(axis=1))
-        for t in range(frames):
-            pieces = [ends[t]] if whole[t] else [ends[t, i : i + 2] for i in np.flatnonzero(drawn[t])]
+        vertices = np.take(pixels, line, axis=1)
+        is_vertex_inside = np.take(is_inside, line, axis=1)
+        is_edge_drawn = is_vertex_inside[:, :-1] & is_vertex_inside[:, 1:]
+        is_complete = np.asarray(is_edge_drawn.all(axis=1))
+        for t in range(num_frames):
+            polylines = (
+                [vertices[t]] if is_complete[t] else [vertices[t, i : i + 2] for i in np.flatnonzero(is_edge_drawn[t])]
+            )
             # One call draws the same pixels as cv2.line on each edge, but has the overhead of a call only once.
-            cv2.polylines(canvas[t], pieces, False, colour, thickness)
-    for colour, landmark, released_side in STYLES[style].dots:
-        side = released_side * thickness
-        for t in np.flatnonzero(inside[:, landmark]).tolist():
+            cv2.polylines(canvas[t], polylines, False, colour, thickness)
+
+    for colour, landmark, base_side in STYLES[style].dots:
+        side = base_side * thickness
+        for t in np.flatnonzero(is_inside[:, landmark]).tolist():
             x, y = pixels[t, landmark].tolist()
             top = y - side // 2
             left = x - side // 2

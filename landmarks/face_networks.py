@@ -1,7 +1,8 @@
-"""MediaPipe's networks for faces, run with LiteRT: BlazeFace, the face mesh and the blendshapes.
+"""Run MediaPipe's face models with LiteRT: the BlazeFace detector, the face mesh and the blendshape model.
 
-They see and return what MediaPipe's ``FaceLandmarker`` gives and gets from them in IMAGE mode, without its graph. On a CPU,
-that graph takes a quarter of the time.
+Their inputs and outputs are the same as inside MediaPipe's ``FaceLandmarker`` in IMAGE mode, but its processing graph
+is not used. On a CPU, that graph takes a quarter of the time. A ``task_file`` is MediaPipe's model bundle,
+``face_landmarker.task``.
 """
 
 import zipfile
@@ -18,17 +19,19 @@ from faceloom.landmarks.record import BLENDSHAPES, POINTS
 from faceloom.storage.location import AnyPath, location
 
 MIN_CONFIDENCE = 0.5
-"""Least score of a face, for the detector and for the mesh."""
+"""The minimum score of a face, for the detector and for the mesh."""
 
 FULL_RANGE_PX = 192
-"""The side of the square that BlazeFace's full-range network sees."""
+"""The side of the square input of BlazeFace's full-range model."""
 
 _MESH_PX = 256
-_MESH_SCALE = 1.5  # the mesh sees more than the detector's box, which ends at the chin and above the brows
+"""The side of the face mesh's input."""
+_MESH_SCALE = 1.5
+"""How much larger the mesh's crop is than the detector's box, which ends at the chin and above the brows."""
 
 # The landmarks that the blendshapes are computed from.
 # fmt: off
-_EXPRESSIVE = np.array([
+_BLENDSHAPE_LANDMARKS = np.array([
     0, 1, 4, 5, 6, 7, 8, 10, 13, 14, 17, 21, 33, 37, 39, 40, 46, 52, 53, 54, 55, 58, 61, 63, 65, 66, 67, 70, 78, 80, 81, 82,
     84, 87, 88, 91, 93, 95, 103, 105, 107, 109, 127, 132, 133, 136, 144, 145, 146, 148, 149, 150, 152, 153, 154, 155, 157,
     158, 159, 160, 161, 162, 163, 168, 172, 173, 176, 178, 181, 185, 191, 195, 197, 234, 246, 249, 251, 263, 267, 269, 270,
@@ -41,7 +44,13 @@ _EXPRESSIVE = np.array([
 
 @dataclass(frozen=True)
 class Detection:
-    """A face that BlazeFace found, in px of the picture: ``corners[2, 2]`` (top left, bottom right) and ``eyes[2, 2]``."""
+    """A face that BlazeFace found, in px of the image.
+
+    Attributes:
+        score: The detector's confidence, from 0 to 1.
+        corners: The top left and bottom right corners of the face's box, ``[2, 2]``.
+        eyes: The positions of the two eyes, ``[2, 2]``.
+    """
 
     score: float
     corners: np.ndarray
@@ -49,68 +58,75 @@ class Detection:
 
 
 class FaceDetector:
-    """BlazeFace, which exists for two ranges."""
+    """The BlazeFace face detector. Create it with :meth:`short_range` or :meth:`full_range`."""
 
     def __init__(self, network: Detector) -> None:
         self._detector = network
 
     @classmethod
     def short_range(cls, task_file: AnyPath) -> "FaceDetector":
-        """The one in MediaPipe's bundle. It finds faces from about 0.2 of the picture's height."""
+        """Load the detector from MediaPipe's bundle. It finds faces from about 0.2 of the image's height upwards."""
         task_file = location(task_file)
-        return cls(Detector(_read(task_file, "face_detector"), side=128, grids=[(16, 2), (8, 6)], lowest=-1))
+        return cls(
+            Detector(_read_bundled_model(task_file, "face_detector"), side=128, grids=[(16, 2), (8, 6)], lowest=-1)
+        )
 
     @classmethod
     def full_range(cls, file: AnyPath) -> "FaceDetector":
-        """The one for small faces. In a square picture, it finds them from about 0.1 of its side."""
+        """Load the detector for small faces. In a square image, it finds them from about 0.1 of the side upwards."""
         return cls(Detector(location(file).read_bytes(), side=FULL_RANGE_PX, grids=[(48, 1)], lowest=-1))
 
     def detect(self, picture: np.ndarray, max_overlap: float, min_score: float = MIN_CONFIDENCE) -> list[Detection]:
-        """The faces in ``picture`` (uint8 RGB ``[H, W, 3]``), best first.
+        """Return the faces in ``picture`` (uint8 RGB ``[H, W, 3]``), the highest score first.
 
         Candidates whose boxes have an IoU above ``max_overlap`` are averaged into one face, weighted by their scores.
         """
         height, width = picture.shape[:2]
         side = max(height, width)
         corner = (np.array([width, height]) - side) / 2
-        found = self._detector.detect(picture, corner, side, max_overlap, min_score)
-        return [Detection(score, points[:2], points[2:4]) for score, points in found]
+        detections = self._detector.detect(picture, corner, side, max_overlap, min_score)
+        return [Detection(score, points[:2], points[2:4]) for score, points in detections]
 
 
 class FaceMesh:
-    """The networks for landmarks and blendshapes. Without ``_blendshapes``, those are zero."""
+    """The models for face landmarks and blendshapes. If ``_blendshapes`` is False, all blendshapes are returned as zero."""
 
     def __init__(self, task_file: AnyPath, _blendshapes: bool = True) -> None:
         task_file = location(task_file)
-        mesh = _read(task_file, "face_landmarks_detector")
-        files = (task_file, _wide_slopes.__file__)
-        self._mesh = load_generated_model(lambda: _wide_slopes.with_wide_slopes(mesh), files)
-        self._blendshapes = load(_read(task_file, "face_blendshapes")) if _blendshapes else None
+        mesh_model = _read_bundled_model(task_file, "face_landmarks_detector")
+        cache_key_files = (task_file, _wide_slopes.__file__)
+        self._mesh = load_generated_model(lambda: _wide_slopes.with_wide_slopes(mesh_model), cache_key_files)
+        self._blendshapes = load(_read_bundled_model(task_file, "face_blendshapes")) if _blendshapes else None
 
     def fit(self, picture: np.ndarray, detection: Detection) -> tuple[np.ndarray, np.ndarray] | None:
-        """The landmarks and blendshapes of a face found in ``picture`` (uint8 RGB ``[H, W, 3]``); None if it is no face.
+        """Predict the landmarks and blendshapes of a face that was detected in ``picture`` (uint8 RGB ``[H, W, 3]``).
 
-        Returns ``[478, 3]``, normalised to the picture, with z in the scale of x, and ``[52]``, both float32.
+        Returns:
+            The landmarks ``[478, 3]`` and the blendshapes ``[52]``, both float32, or None if the mesh model sees no
+            face. The landmarks are normalised to the image, with z in the scale of x.
         """
-        size = (detection.corners[1] - detection.corners[0]) * _MESH_SCALE
-        across = detection.eyes[1] - detection.eyes[0]
-        cos, sin = across / max(float(np.hypot(*across)), 1e-9)
-        turn = np.array([[cos, -sin], [sin, cos]]) * size / _MESH_PX
-        shift = detection.corners.mean(axis=0) - turn @ np.full(2, _MESH_PX / 2)
-        pixels = warp(picture, np.column_stack([turn, shift]), _MESH_PX, cv2.BORDER_REPLICATE)
-        values, presence, *_ = self._mesh(pixels / np.float32(255))
-        if presence.item() <= 0:  # a logit: half of the probability
+        # Crop the face, rotated so that the eyes are level.
+        crop_size = (detection.corners[1] - detection.corners[0]) * _MESH_SCALE
+        eye_to_eye = detection.eyes[1] - detection.eyes[0]
+        cos, sin = eye_to_eye / max(float(np.hypot(*eye_to_eye)), 1e-9)
+        crop_to_image = np.array([[cos, -sin], [sin, cos]]) * crop_size / _MESH_PX
+        crop_origin = detection.corners.mean(axis=0) - crop_to_image @ np.full(2, _MESH_PX / 2)
+        pixels = warp(picture, np.column_stack([crop_to_image, crop_origin]), _MESH_PX, cv2.BORDER_REPLICATE)
+
+        coordinates, presence, *_ = self._mesh(pixels / np.float32(255))
+        if presence.item() <= 0:  # This is a logit, so 0 is a probability of one half.
             return None
-        landmarks = values.reshape(POINTS, 3)
-        places = landmarks[:, :2] @ turn.T + shift
+        landmarks = coordinates.reshape(POINTS, 3)
+        points_px = landmarks[:, :2] @ crop_to_image.T + crop_origin
         blendshapes = np.zeros(BLENDSHAPES, np.float32)
         if self._blendshapes is not None:
-            (blendshapes,) = self._blendshapes(places[_EXPRESSIVE].astype(np.float32))
-        frame = picture.shape[1::-1]
-        depth = landmarks[:, 2] * np.linalg.norm(turn[:, 0] / frame)
-        return np.column_stack([places / frame, depth]).astype(np.float32), blendshapes.ravel()
+            (blendshapes,) = self._blendshapes(points_px[_BLENDSHAPE_LANDMARKS].astype(np.float32))
+        image_size = picture.shape[1::-1]
+        depth = landmarks[:, 2] * np.linalg.norm(crop_to_image[:, 0] / image_size)
+        return np.column_stack([points_px / image_size, depth]).astype(np.float32), blendshapes.ravel()
 
 
-def _read(task_file: Path, name: str) -> bytes:
+def _read_bundled_model(task_file: Path, name: str) -> bytes:
+    """Return the bytes of the ``.tflite`` model called ``name`` in MediaPipe's bundle, which is a zip file."""
     with zipfile.ZipFile(task_file) as bundle:
         return bundle.read(f"{name}.tflite")

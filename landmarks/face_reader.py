@@ -1,4 +1,8 @@
-"""Reads faces in pictures and videos as records that a backend can use, and loads the models for that."""
+"""Load the face models, and extract landmark records from images and videos.
+
+A *record* holds the landmarks of one face in every frame. A *backend* (MediaPipe or SMIRK) places those landmarks for
+drawing. The SMIRK backend needs FLAME parameters in the record, which this module adds.
+"""
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
@@ -17,14 +21,20 @@ from faceloom.landmarks.record import LandmarkRecord, from_region, interpolate_m
 from faceloom.storage.location import AnyPath
 
 _FACE_PX = 200
-"""Height of a face in the picture that the network for landmarks sees. Of a face twice as high, it would skip pixels."""
+"""The height of a face in the landmark model's input. From a face twice as high, sampling would skip pixels."""
 
 
 class FaceReader:
-    """The models of a process that reads faces. Use it in a ``with`` statement, or :meth:`close` it.
+    """The face models of one process. Use it in a ``with`` statement, or call :meth:`close`.
 
-    ``wanted_by`` is the command that errors name. ``folders`` may hold files that users supply. Raises
-    :class:`faceloom.errors.UserError` if a model is missing and cannot be fetched.
+    Args:
+        backend: The backend for which records are made. It is available as the attribute ``backend``.
+        wanted_by: The command that error messages name.
+        folders: Further folders that may hold the model files that users supply.
+        _task_file: MediaPipe's model bundle. By default, it is located or downloaded.
+
+    Raises:
+        UserError: If a model is missing and cannot be fetched.
     """
 
     def __init__(
@@ -43,32 +53,39 @@ class FaceReader:
         self.landmarker = Landmarker(task_file)
 
     def still(self, picture: NDArray[np.uint8]) -> LandmarkRecord:
-        """The largest face in ``picture``, uint8 ``[H, W, 3]``, as a record of one frame.
+        """Return a one-frame record of the largest face in ``picture``, uint8 RGB ``[H, W, 3]``.
 
-        Raises :class:`faceloom.errors.UserError` if there is none. The message has no file name.
+        Raises:
+            UserError: If there is no face. The message has no file name.
         """
         record = extract([picture], self.landmarker, self._canonical)
+
+        # Measure a large face again in a downscaled image, to avoid aliasing.
         box = landmark_box(record.points[0], record.width, record.height)
-        block = int(max(box.width, box.height) / _FACE_PX)
-        if block > 1:
-            record = self._of_means(picture, block) or record
-        return self._with_smirk(record, lambda: [picture], averaged=True)
+        block_px = int(max(box.width, box.height) / _FACE_PX)
+        if block_px > 1:
+            record = self._extract_downscaled(picture, block_px) or record
+        return self._add_smirk_parameters(record, lambda: [picture], averaged=True)
 
-    def _record_face(self, picture: NDArray[np.uint8], face: Face) -> LandmarkRecord:
-        """Make the record of a ``face`` that another search has found in ``picture``."""
-        record = extract([picture], self.landmarker, self._canonical, _correct=lambda *_: face)
-        return self._with_smirk(record, lambda: [picture], averaged=True)
+    def _record_face(self, image: NDArray[np.uint8], face: Face) -> LandmarkRecord:
+        """Return the one-frame record of a face that the caller has already found in ``image``."""
+        record = extract([image], self.landmarker, self._canonical, _correct=lambda *_: face)
+        return self._add_smirk_parameters(record, lambda: [image], averaged=True)
 
-    def _of_means(self, picture: NDArray[np.uint8], block: int) -> LandmarkRecord | None:
-        """The record of ``picture``, but found in its :func:`block_means`; None if they show no face."""
-        height, width = picture.shape[:2]
-        whole = (0, 0, width // block * block, height // block * block)
-        means = block_means(picture[: whole[3], : whole[2]], block)
+    def _extract_downscaled(self, image: NDArray[np.uint8], block_px: int) -> LandmarkRecord | None:
+        """Find the face in a copy of ``image`` that is downscaled by the factor ``block_px``.
+
+        Returns:
+            The record in the coordinates of the full image, or None if the copy shows no face.
+        """
+        height, width = image.shape[:2]
+        covered_region = (0, 0, width // block_px * block_px, height // block_px * block_px)
+        downscaled = block_means(image[: covered_region[3], : covered_region[2]], block_px)
         try:
-            record = extract([means], self.landmarker, self._canonical)
+            record = extract([downscaled], self.landmarker, self._canonical)
         except UserError:
             return None
-        points = from_region(record.points, whole, width, height)
+        points = from_region(record.points, covered_region, width, height)
         return replace(record, points=points, width=width, height=height)
 
     def moving(
@@ -78,17 +95,25 @@ class FaceReader:
         _max_gap: int = 3,
         _in_place: bool = False,
     ) -> LandmarkRecord:
-        """The face in a video, as a record; :func:`faceloom.landmarks.extract.extract` says which face.
+        """Track the face in a video, and return its record. :func:`faceloom.landmarks.extract.extract` chooses the face.
 
-        ``frames()`` returns all frames from the first on, uint8 ``[H, W, 3]``. It is called a second time for SMIRK, so
-        that no frame has to be kept. Gaps of up to three frames are filled; longer ones are NaN.
+        Args:
+            frames: A function that returns all frames from the first on, uint8 RGB ``[H, W, 3]``. It is called a second
+                time for SMIRK, so that no frame has to be kept in memory.
+            _correct: Chooses the face of each frame, in place of a search of the whole frame.
+            _max_gap: Gaps of up to this many frames without a face are filled. Longer ones stay NaN.
+            _in_place: Skip the detector while the face stays where it was last detected.
         """
         record = interpolate_missing(extract(frames(), self.landmarker, self._canonical, _in_place, _correct), _max_gap)
-        return self._with_smirk(record, frames)
+        return self._add_smirk_parameters(record, frames)
 
-    def _with_smirk(
+    def _add_smirk_parameters(
         self, record: LandmarkRecord, frames: Callable[[], Iterable[NDArray[np.uint8]]], *, averaged: bool = False
     ) -> LandmarkRecord:
+        """Return the record with SMIRK's parameters added, or unchanged if the backend is not SMIRK.
+
+        With ``averaged``, large faces are downscaled by averaging before SMIRK's crop is sampled.
+        """
         if self._encoder is None:
             return record
         return replace(record, smirk=self._encoder.encode(frames(), record.points, record.found, averaged=averaged))

@@ -1,6 +1,8 @@
-"""MediaPipe's two networks for hands, run with LiteRT: the palm detector, and the landmarks of a hand.
+"""Run MediaPipe's two hand models with LiteRT: the palm detector, and the model for a hand's landmarks.
 
-They see and return what MediaPipe's ``HandLandmarker`` gives and gets from them in IMAGE mode, without its graph.
+Their inputs and outputs are the same as inside MediaPipe's ``HandLandmarker`` in IMAGE mode, but its processing graph
+is not used. A detected *palm* is an array ``[2 + 7, 2]``: the top left and bottom right corners of its box, and seven
+key points.
 """
 
 import cv2
@@ -10,13 +12,19 @@ from faceloom.landmarks.litert import Detector, load, warp
 from faceloom.storage.location import AnyPath, location
 
 _MAX_OVERLAP = 0.3
+"""Palm candidates whose boxes have a higher IoU are merged."""
 _LANDMARKS_PX = 224
-_LANDMARKS_SCALE = 2.6  # the palm's box ends where the fingers begin
-_WRIST, _MIDDLE_KNUCKLE = 2, 4  # among the detector's points, after the two corners
+"""The side of the landmark model's input."""
+_LANDMARKS_SCALE = 2.6
+"""How much larger the landmark model's crop is than the palm's box, which ends where the fingers begin."""
+_WRIST = 2
+"""The index of the wrist in a detected palm. The two corners of the box come first."""
+_MIDDLE_KNUCKLE = 4
+"""The index of the middle finger's knuckle in a detected palm."""
 
 
 class HandFinder:
-    """Finds hands in a part of a picture."""
+    """Finds hands in a square region of an image."""
 
     def __init__(self, palm_file: AnyPath, landmark_file: AnyPath) -> None:
         palm_file = location(palm_file)
@@ -34,34 +42,42 @@ class HandFinder:
         most: int = 2,
         least_px: float = 0.0,
     ) -> list[np.ndarray]:
-        """The landmarks of each hand in the square of ``size`` px at ``corner[2]`` of ``picture`` (uint8 RGB ``[H, W, 3]``).
+        """Return the landmarks of each hand in a square region, as arrays ``[21, 2]`` in px of the image.
 
-        Returns arrays ``[21, 2]`` in px of the picture, the clearest palm first. At most the ``most`` best palms with a score
-        of at least ``min_score`` are looked at. The landmark network must then find a hand with a probability of at least
-        ``min_presence``. The defaults are MediaPipe's. No time is spent on palms whose hand cannot measure ``least_px`` from
-        corner to corner of its box.
+        The hand with the most confident palm comes first. The default thresholds are MediaPipe's.
+
+        Args:
+            picture: The image, uint8 RGB ``[H, W, 3]``.
+            corner: The top left corner of the square, ``[2]``, in px.
+            size: The side of the square in px.
+            min_score: The minimum score of a palm.
+            min_presence: The minimum probability with which the landmark model must confirm a hand.
+            most: The maximum number of palms to examine.
+            least_px: To save time, skip palms so small that the diagonal of the hand's box cannot reach this length.
         """
         palms = self._palms.detect(picture, corner, size, _MAX_OVERLAP, min_score)[:most]
-        found = (self._fit(picture, points) for _, points in palms if _side(points) >= least_px)
-        return [places for presence, places in found if presence >= min_presence]
+        fitted_hands = (self._fit(picture, palm) for _, palm in palms if _compute_crop_side(palm) >= least_px)
+        return [landmarks for presence, landmarks in fitted_hands if presence >= min_presence]
 
     def _fit(self, picture: np.ndarray, palm: np.ndarray) -> tuple[float, np.ndarray]:
-        """The probability that there is a hand at ``palm[2 + 7, 2]``, and its landmarks ``[21, 2]``."""
+        """Run the landmark model on a detected palm. Return the probability of a hand, and its landmarks ``[21, 2]`` in
+        px.
+        """
         height = palm[1, 1] - palm[0, 1]
         x, y = palm[_MIDDLE_KNUCKLE] - palm[_WRIST]
         x, y = np.array([x, y]) / max(float(np.hypot(x, y)), 1e-9)
-        # The network sees the hand upright: the way from the wrist to the knuckle is up.
-        turn = np.array([[-y, -x], [x, -y]]) * _side(palm) / _LANDMARKS_PX
+        # The model expects an upright hand, so rotate the direction from the wrist to the knuckle to point up.
+        crop_to_image = np.array([[-y, -x], [x, -y]]) * _compute_crop_side(palm) / _LANDMARKS_PX
         centre = palm[:2].mean(axis=0) + height / 2 * np.array([x, y])
-        shift = centre - turn @ np.full(2, _LANDMARKS_PX / 2)
-        pixels = warp(picture, np.column_stack([turn, shift]), _LANDMARKS_PX, cv2.BORDER_REPLICATE)
-        values, presence, *_ = self._landmarks(pixels / np.float32(255))
-        return presence.item(), values.reshape(21, 3)[:, :2] @ turn.T + shift
+        crop_origin = centre - crop_to_image @ np.full(2, _LANDMARKS_PX / 2)
+        pixels = warp(picture, np.column_stack([crop_to_image, crop_origin]), _LANDMARKS_PX, cv2.BORDER_REPLICATE)
+        coordinates, presence, *_ = self._landmarks(pixels / np.float32(255))
+        return presence.item(), coordinates.reshape(21, 3)[:, :2] @ crop_to_image.T + crop_origin
 
 
-def _side(palm: np.ndarray) -> float:
-    """The side in px of the square in which the hand of ``palm[2 + 7, 2]`` is looked at.
+def _compute_crop_side(palm: np.ndarray) -> float:
+    """Return the side in px of the square that the landmark model sees for a detected palm.
 
-    The diagonal of the box around the landmarks was never longer, in 239 looks at faces and hands.
+    In 239 test detections on faces and hands, the diagonal of the box around the landmarks was never longer than this.
     """
     return float(_LANDMARKS_SCALE * max(palm[1] - palm[0]))

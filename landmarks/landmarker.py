@@ -1,4 +1,9 @@
-"""Finds faces in part of a frame: 478 points and 52 blendshapes per face, placed in the whole frame."""
+"""Find faces in a region of a frame, with 478 landmarks and 52 blendshapes each, in the coordinates of the whole frame.
+
+A detector (BlazeFace) proposes boxes, and the face mesh model is fitted to each. To track a face, the next frame is
+searched only around its previous box. This module also defines :class:`Box` and :data:`Region`, the rectangles that the
+rest of the project uses.
+"""
 
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -13,24 +18,39 @@ from faceloom.landmarks.record import from_region
 from faceloom.storage.location import AnyPath, location
 from faceloom.weights.node_models import bring_to_node
 
-Region = tuple[int, int, int, int]  # x, y, w, h in px of the frame
+Region = tuple[int, int, int, int]
+"""A rectangle as x, y, width and height, in whole px of the frame."""
 Runtime = Literal["litert", "mediapipe"]
+"""What runs the face models: LiteRT directly, or Google's ``mediapipe`` package."""
 
-TILES, TILE_OVERLAP = 3, 0.34
-"""On a whole frame, BlazeFace misses faces below about 0.2 of its height. On 3 × 3 tiles, it finds them from 0.10 up."""
+TILES = 3
+"""The number of tiles along each side of a frame. On a whole frame, BlazeFace misses faces below about 0.2 of its
+height. On 3 × 3 tiles, it finds them from 0.10 upwards.
+"""
 
-_FOLLOW_SCALE = 2.0  # leaves BlazeFace the margin it was trained with
-_MOST = 2  # faces per region
-_MAX_OVERLAP = 0.5  # between the boxes of two faces, as in MediaPipe's landmarker
-# How far the sides of a face's box may have moved since it was detected, as shares of its size: in the frame before, and in
-# this one.
-_DRIFT_BEFORE = 0.06
-_DRIFT = 0.1
+TILE_OVERLAP = 0.34
+"""The fraction of a tile's side that it shares with its neighbour."""
+_FOLLOW_SCALE = 2.0
+"""The side of the region in which a tracked face is searched, in face sizes. It leaves BlazeFace the margin that it was
+trained with.
+"""
+_MAX_FACES = 2
+"""The largest number of faces that are returned for one region."""
+_MAX_OVERLAP = 0.5
+"""The largest IoU between the boxes of two different faces, as in MediaPipe's landmarker."""
+_MAX_PREVIOUS_DRIFT = 0.06
+"""A detection is reused only if, by the previous frame, no side of the face's box had moved more than this fraction of
+its size.
+"""
+_MAX_DRIFT = 0.1
+"""Landmarks from a reused detection are discarded if a side of the face's box has moved more than this fraction of its
+size.
+"""
 
 
 @dataclass(frozen=True)
 class Box:
-    """A rectangle in px of the source frame, x to the right, y down."""
+    """A rectangle in px of the source frame, with x to the right and y down."""
 
     x0: float
     y0: float
@@ -39,82 +59,97 @@ class Box:
 
     @property
     def width(self) -> float:
-        """Width in px."""
+        """The width in px."""
         return self.x1 - self.x0
 
     @property
     def height(self) -> float:
-        """Height in px."""
+        """The height in px."""
         return self.y1 - self.y0
 
     @property
     def area(self) -> float:
-        """Area in px²; 0 for an inverted box."""
+        """The area in px², or 0 for an inverted box."""
         return max(0.0, self.width) * max(0.0, self.height)
 
     @property
     def centre(self) -> tuple[float, float]:
-        """Centre x, y in px."""
+        """The centre as (x, y), in px."""
         return (self.x0 + self.x1) / 2, (self.y0 + self.y1) / 2
 
     def iou(self, other: "Box") -> float:
-        """Intersection over union."""
+        """Return the intersection over union of the two boxes."""
         width = min(self.x1, other.x1) - max(self.x0, other.x0)
         height = min(self.y1, other.y1) - max(self.y0, other.y0)
-        shared = max(0.0, width) * max(0.0, height)
-        union = self.area + other.area - shared
-        return shared / union if union > 0 else 0.0
+        intersection = max(0.0, width) * max(0.0, height)
+        union = self.area + other.area - intersection
+        return intersection / union if union > 0 else 0.0
 
     def holds(self, point: tuple[float, float]) -> bool:
-        """Whether ``point`` lies inside."""
+        """Return whether ``point`` (x, y) lies inside the box or on its edge."""
         return self.x0 <= point[0] <= self.x1 and self.y0 <= point[1] <= self.y1
 
     def continues(self, other: "Box") -> bool:
-        """Whether two boxes can be one face some frames apart.
+        """Return whether the two boxes can show the same face a few frames apart.
 
-        True if their IoU is at least 0.3, or if their centres are within half a box and their size ratio is 0.7 to 1.43.
+        That is the case if their IoU is at least 0.3, or if their centres are within half the larger box and their size
+        ratio is between 0.7 and 1.43.
         """
         if self.iou(other) >= 0.3:
             return True
         size = max(self.width, self.height)
-        others = max(other.width, other.height)
+        other_size = max(other.width, other.height)
         distance = float(np.hypot(*np.subtract(self.centre, other.centre)))
-        return distance <= 0.5 * max(size, others) and 0.7 <= size / others <= 1.43
+        return distance <= 0.5 * max(size, other_size) and 0.7 <= size / other_size <= 1.43
 
     def square(self, scale: float, width: int, height: int) -> Region:
-        """The square around the centre whose side is ``scale`` times the longer side, clipped to the frame.
+        """Return a square region around the centre, clipped to a frame of ``width`` × ``height`` px.
 
-        It has at least one px of the frame, even if the box is outside.
+        Its side is ``scale`` times the box's longer side. The region contains at least one pixel of the frame, even if
+        the box is outside.
         """
         side = scale * max(self.width, self.height)
         cx, cy = self.centre
-        x0, y0 = (min(max(round(c - side / 2), 0), limit - 1) for c, limit in ((cx, width), (cy, height)))
+        x0, y0 = (min(max(round(centre - side / 2), 0), limit - 1) for centre, limit in ((cx, width), (cy, height)))
         x1, y1 = (
-            min(max(round(c + side / 2), low + 1), limit) for c, low, limit in ((cx, x0, width), (cy, y0, height))
+            min(max(round(centre + side / 2), start + 1), limit)
+            for centre, start, limit in ((cx, x0, width), (cy, y0, height))
         )
         return x0, y0, x1 - x0, y1 - y0
 
 
 @dataclass(frozen=True)
 class _FittedDetection:
-    """A ``detection`` in ``region`` of a frame, and the ``box`` of the landmarks that were fitted to it."""
+    """A detection that is kept so that later frames can reuse it instead of running the detector.
+
+    Attributes:
+        region: The region of the frame that was searched.
+        detection: The detector's result, in px of that region.
+        box: The bounding box of the landmarks that were fitted to it, in px of the frame.
+    """
 
     region: Region
     detection: Detection
     box: Box
 
     def drift(self, box: Box) -> float:
-        """The largest move of a side from the sighting to ``box``, as a share of the face's size."""
-        was = self.box
-        moves = box.x0 - was.x0, box.y0 - was.y0, box.x1 - was.x1, box.y1 - was.y1
-        return max(map(abs, moves)) / max(was.width, was.height)
+        """Return how far any side of ``box`` has moved at most since the detection, as a fraction of the face's size."""
+        original = self.box
+        side_shifts = box.x0 - original.x0, box.y0 - original.y0, box.x1 - original.x1, box.y1 - original.y1
+        return max(map(abs, side_shifts)) / max(original.width, original.height)
 
 
 @dataclass(frozen=True)
 class Face:
-    """One face in one frame: ``points[478, 3]`` float32, normalised to the source frame; ``blendshapes[52]`` float32.
+    """One face in one frame.
 
-    ``enlarged`` says that it was found in an enlarged picture, where landmarks come out a little different.
+    Attributes:
+        points: The landmarks, float32 ``[478, 3]``, normalised to the source frame.
+        blendshapes: MediaPipe's blendshapes, float32 ``[52]``.
+        box: The bounding box of the landmarks, in px of the source frame.
+        score: A confidence. :class:`Landmarker` always sets it to 1.
+        enlarged: Whether the face was found in an enlarged image, where landmarks come out slightly different.
+        _sighting: The detection behind these landmarks, if the next frame may reuse it.
     """
 
     points: np.ndarray
@@ -126,97 +161,130 @@ class Face:
 
 
 class Landmarker:
-    """The landmarker of one process. Each frame is processed on its own, without smoothing.
+    """The face detector and landmark models of one process. Each frame is processed on its own, without smoothing.
 
-    ``runtime`` is what runs the networks for :meth:`faces`. ``detector``, which only proposes places, always runs on LiteRT.
+    Args:
+        task_file: MediaPipe's model bundle.
+        runtime: What runs the models for :meth:`faces`. The attribute ``detector``, which only proposes boxes, always
+            runs on LiteRT.
+        _blendshapes: If False, LiteRT skips the blendshape model, and the blendshapes are zero.
     """
 
     def __init__(self, task_file: AnyPath, runtime: Runtime = "litert", _blendshapes: bool = True) -> None:
         task_file = location(task_file)
         self.detector = FaceDetector.short_range(task_file)
-        self._mesh = FaceGraph(task_file, _MOST) if runtime == "mediapipe" else FaceMesh(task_file, _blendshapes)
+        self._mesh = FaceGraph(task_file, _MAX_FACES) if runtime == "mediapipe" else FaceMesh(task_file, _blendshapes)
 
     def close(self) -> None:
-        """End MediaPipe's graph, if there is one. LiteRT's networks are freed with this object."""
+        """Shut down MediaPipe's graph, if there is one. LiteRT's models are freed with this object."""
         if isinstance(self._mesh, FaceGraph):
             self._mesh.close()
 
     def faces(self, frame: np.ndarray, region: Region, min_px: int = 0) -> list[Face]:
-        """Up to two faces in ``region`` of ``frame`` (uint8 RGB ``[H, W, 3]``).
+        """Return up to two faces in ``region`` of ``frame`` (uint8 RGB ``[H, W, 3]``).
 
-        A smaller region is enlarged until its longer side has ``min_px``.
+        If the region's longer side is below ``min_px``, it is first enlarged to that size.
         """
         x, y, w, h = region
         crop = frame[y : y + h, x : x + w]
-        enlarged = max(w, h) < min_px
-        if enlarged:
+        is_enlarged = max(w, h) < min_px
+        if is_enlarged:
             scale = min_px / max(w, h)
             crop = cv2.resize(crop, (round(w * scale), round(h * scale)), interpolation=cv2.INTER_CUBIC)
         faces = []
         for (points, blendshapes), detection in self._fit(crop):
-            placed, box = _in_frame(points, region, frame)
-            sighting = None if enlarged or detection is None else _FittedDetection(region, detection, box)
-            faces.append(Face(placed, blendshapes, box, 1.0, enlarged, sighting))
+            frame_points, box = _map_to_frame(points, region, frame)
+            fitted_detection = None if is_enlarged or detection is None else _FittedDetection(region, detection, box)
+            faces.append(Face(frame_points, blendshapes, box, 1.0, is_enlarged, fitted_detection))
         return faces
 
-    def _fit(self, picture: np.ndarray) -> list[tuple[tuple[np.ndarray, np.ndarray], Detection | None]]:
-        if isinstance(self._mesh, FaceGraph):
-            return [(fitted, None) for fitted in self._mesh.fit(picture)]
-        detections = self.detector.detect(picture, _MAX_OVERLAP)[:_MOST]
-        return [(fitted, each) for each in detections if (fitted := self._mesh.fit(picture, each)) is not None]
+    def _fit(self, image: np.ndarray) -> list[tuple[tuple[np.ndarray, np.ndarray], Detection | None]]:
+        """Return ``((landmarks, blendshapes), detection)`` for each face in ``image``.
 
-    def _track_without_detector(self, frame: np.ndarray, before: Face) -> Face | None:
-        """The face ``before`` in the next ``frame``, without the detector; None if it has left the place of its detection."""
-        seen = before._sighting
-        if seen is None or isinstance(self._mesh, FaceGraph) or seen.drift(before.box) > _DRIFT_BEFORE:
+        The landmarks are normalised to the image. The detection is None if Google's package is the runtime.
+        """
+        if isinstance(self._mesh, FaceGraph):
+            return [(mesh_result, None) for mesh_result in self._mesh.fit(image)]
+        detections = self.detector.detect(image, _MAX_OVERLAP)[:_MAX_FACES]
+        return [
+            (mesh_result, detection)
+            for detection in detections
+            if (mesh_result := self._mesh.fit(image, detection)) is not None
+        ]
+
+    def _track_without_detector(self, frame: np.ndarray, previous_face: Face) -> Face | None:
+        """Find a face again in the next frame by reusing its last detection, which saves running the detector.
+
+        Returns None if there is no detection to reuse, if the mesh model sees no face there, or if the face has moved
+        too far from where it was detected.
+        """
+        fitted_detection = previous_face._sighting
+        if (
+            fitted_detection is None
+            or isinstance(self._mesh, FaceGraph)
+            or fitted_detection.drift(previous_face.box) > _MAX_PREVIOUS_DRIFT
+        ):
             return None
-        x, y, w, h = seen.region
-        if (fitted := self._mesh.fit(frame[y : y + h, x : x + w], seen.detection)) is None:
+        x, y, w, h = fitted_detection.region
+        if (mesh_result := self._mesh.fit(frame[y : y + h, x : x + w], fitted_detection.detection)) is None:
             return None
-        points, box = _in_frame(fitted[0], seen.region, frame)
-        return Face(points, fitted[1], box, 1.0, False, seen) if seen.drift(box) <= _DRIFT else None
+        points, box = _map_to_frame(mesh_result[0], fitted_detection.region, frame)
+        return (
+            Face(points, mesh_result[1], box, 1.0, False, fitted_detection)
+            if fitted_detection.drift(box) <= _MAX_DRIFT
+            else None
+        )
 
     def follow(self, frame: np.ndarray, expected: Box) -> Face | None:
-        """The face of ``frame`` (uint8 RGB ``[H, W, 3]``) that continues ``expected``, or None."""
+        """Search ``frame`` (uint8 RGB ``[H, W, 3]``) around the box ``expected``, and return the face that matches it
+        best.
+
+        Returns None if no face there passes :meth:`Box.continues`.
+        """
         faces = self.faces(frame, expected.square(_FOLLOW_SCALE, frame.shape[1], frame.shape[0]))
-        fitting = [face for face in faces if face.box.continues(expected)]
-        return max(fitting, key=lambda face: face.box.iou(expected), default=None)
+        matching_faces = [face for face in faces if face.box.continues(expected)]
+        return max(matching_faces, key=lambda face: face.box.iou(expected), default=None)
 
 
-def _in_frame(points: np.ndarray, region: Region, frame: np.ndarray) -> tuple[np.ndarray, Box]:
-    """Landmarks of ``region``, normalised to the whole ``frame``, and their box."""
-    placed = from_region(points, region, frame.shape[1], frame.shape[0])
-    return placed, landmark_box(placed, frame.shape[1], frame.shape[0])
+def _map_to_frame(points: np.ndarray, region: Region, frame: np.ndarray) -> tuple[np.ndarray, Box]:
+    """Convert landmarks that are normalised to ``region`` to the whole frame, and return them with their box in px."""
+    frame_points = from_region(points, region, frame.shape[1], frame.shape[0])
+    return frame_points, landmark_box(frame_points, frame.shape[1], frame.shape[0])
 
 
 def landmarker_file(wanted_by: str) -> Path:
-    """MediaPipe's model bundle, fetched if it is missing; ``wanted_by`` is the command or config key that needs it.
+    """Return the path of MediaPipe's model bundle, and fetch it if it is missing.
 
-    Call this before starting processes that find faces, so that errors are reported here and not by them. Raises
-    :class:`faceloom.errors.UserError`.
+    Call this before starting processes that find faces, so that errors are reported here and not by them.
+
+    Raises:
+        UserError: If the bundle is unavailable. The message names ``wanted_by``, the command or config key that needs it.
     """
     return bring_to_node({"face_landmarker": wanted_by})["face_landmarker"]
 
 
 def landmark_box(points: np.ndarray, width: int, height: int) -> Box:
-    """Bounding box, in px of the source frame, of ``points[..., 3]`` normalised to that frame."""
+    """Return the bounding box in px of ``points[..., 3]``, which are normalised to a frame of ``width`` × ``height`` px."""
     x = points[..., 0] * width
     y = points[..., 1] * height
     return Box(float(x.min()), float(y.min()), float(x.max()), float(y.max()))
 
 
 def tile_regions(width: int, height: int, tiles: int, overlap: float) -> list[Region]:
-    """Split a frame of ``width`` × ``height`` px into ``tiles`` × ``tiles`` regions that share ``overlap`` of their sides."""
-    span = tiles - (tiles - 1) * overlap
-    w = int(np.ceil(width / span))
-    h = int(np.ceil(height / span))
+    """Split a frame of ``width`` × ``height`` px into a grid of ``tiles`` × ``tiles`` regions, row by row.
+
+    ``overlap`` is the fraction of a region's side that it shares with its neighbour.
+    """
+    frame_in_tiles = tiles - (tiles - 1) * overlap
+    w = int(np.ceil(width / frame_in_tiles))
+    h = int(np.ceil(height / frame_in_tiles))
     xs = np.linspace(0, width - w, tiles).round().astype(int)
     ys = np.linspace(0, height - h, tiles).round().astype(int)
     return [(int(x), int(y), w, h) for y in ys for x in xs]
 
 
 def mediapipe_image(pixels: np.ndarray) -> Any:
-    """``pixels[H, W, 3]`` (uint8 RGB) as an image for the package ``mediapipe``, which must be installed."""
+    """Wrap ``pixels[H, W, 3]`` (uint8 RGB) as an image for the ``mediapipe`` package, which must be installed."""
     import mediapipe as mp
 
     return mp.Image(image_format=mp.ImageFormat.SRGB, data=np.ascontiguousarray(pixels))

@@ -1,4 +1,9 @@
-"""The default backend: MediaPipe's 478 points, retargeted as a metric mesh under a perspective camera."""
+"""The default landmark backend, which retargets MediaPipe's 478 points as a metric mesh under a perspective camera.
+
+A *record* holds the landmarks of one face in every frame of a clip. To retarget, the driving and the reference record
+are converted to *metric* faces (in cm, without the head pose). Expression and rotation are transferred there, and the
+result is projected into the reference's frame.
+"""
 
 from collections.abc import Iterator
 
@@ -14,7 +19,7 @@ from faceloom.landmarks.topology import EYES
 
 
 class MediaPipeBackend:
-    """Implements :class:`faceloom.landmarks.backend.Backend`; all 478 points are known."""
+    """The implementation of :class:`faceloom.landmarks.backend.Backend` for MediaPipe's mesh. It provides all 478 points."""
 
     name = "mediapipe"
 
@@ -22,57 +27,78 @@ class MediaPipeBackend:
         self._canonical = canonical
 
     def own(self, record: LandmarkRecord) -> NDArray[np.float32]:
-        """The detected landmarks themselves."""
+        """Return the x and y of the detected landmarks, ``[T, 478, 2]``, normalised to their source frame."""
         return record.points[..., :2].copy()
 
     def onto(self, driving: LandmarkRecord, reference: LandmarkRecord) -> NDArray[np.float32]:
-        """The motion of ``driving`` on the face of ``reference``; see :meth:`faceloom.landmarks.backend.Backend.onto`.
+        """Return the reference face animated with the driving motion, ``[T, 478, 2]``, normalised to the reference's
+        frame.
 
-        Raises ``ValueError`` if ``reference`` is not one frame with a face, or if no frame of ``driving`` has a face.
+        :meth:`faceloom.landmarks.backend.Backend.onto` describes what is transferred.
+
+        Raises:
+            ValueError: If ``reference`` is not one frame with a face, or if no frame of ``driving`` has a face.
         """
         if len(reference) != 1 or not np.isfinite(reference.points).all():
             raise ValueError(f"the reference must be one frame with a face; it has {len(reference)} frames")
-        face, place = _measure_centred_faces(reference, self._canonical)
-        motion, _ = _measure_centred_faces(driving, self._canonical)
-        pose = transfer_rotation(motion.pose, face.pose[0])
+        reference_face, reference_position = _measure_centred_faces(reference, self._canonical)
+        driving_faces, _ = _measure_centred_faces(driving, self._canonical)
+        pose = transfer_rotation(driving_faces.pose, reference_face.pose[0])
         size = reference.width, reference.height
-        onto = np.empty((len(driving), POINTS, 2), np.float32)
-        for piece, points in _transfer_motion_in_chunks(motion, driving.blendshapes, face, reference.blendshapes[0]):
-            onto[piece] = reproject(points, pose[piece], *size) / size + place[0] - 0.5
-        return onto
+        retargeted = np.empty((len(driving), POINTS, 2), np.float32)
+        for chunk, points in _transfer_motion_in_chunks(
+            driving_faces, driving.blendshapes, reference_face, reference.blendshapes[0]
+        ):
+            retargeted[chunk] = reproject(points, pose[chunk], *size) / size + reference_position[0] - 0.5
+        return retargeted
 
 
 def _transfer_motion_in_chunks(
-    motion: MetricFace, blendshapes: Floats, face: MetricFace, wanted: Floats
+    driving_faces: MetricFace, driving_blendshapes: Floats, reference_face: MetricFace, reference_blendshapes: Floats
 ) -> Iterator[tuple[slice, NDArray[np.float64]]]:
-    """The one frame of ``face`` with the expressions and gaze of ``motion``: frames, and their metric points."""
-    matched = matching_face(motion.points, blendshapes, wanted, face.points[0])
-    # A clip's own frame needs no correction. Layers of latents are drawn from it, and must keep their bytes.
-    is_own = bool((blendshapes == wanted).all(axis=1).any())
-    shifts = np.zeros((2, 2))
-    if not is_own:
-        some = list_frames_near_first_yaw(motion.pose)
-        driven = worn(motion.points[some], matched, face.points[0], wanted)
-        shifts = find_pupil_shifts(driven, motion.pose[some[0]], face, matched)
-    for piece in pieces(len(blendshapes)):
-        points = worn(motion.points[piece], matched, face.points[0], wanted, is_own)
-        points[:, [eye.iris for eye in EYES], :2] += shifts[:, None]
-        yield piece, points
+    """Transfer the expressions and the gaze of the driving faces to the one frame of the reference face.
+
+    Yields:
+        A slice of the driving frames, and the reference's metric points in those frames, ``[n, 478, 3]``.
+    """
+    matched = matching_face(driving_faces.points, driving_blendshapes, reference_blendshapes, reference_face.points[0])
+    # A reference that is a frame of the driving clip needs no correction. Stored training latents are drawn from such
+    # references, so their result must also stay the same to the byte.
+    is_own_frame = bool((driving_blendshapes == reference_blendshapes).all(axis=1).any())
+    pupil_shifts = np.zeros((2, 2))
+    if not is_own_frame:
+        sample_frames = list_frames_near_first_yaw(driving_faces.pose)
+        retargeted_samples = worn(
+            driving_faces.points[sample_frames], matched, reference_face.points[0], reference_blendshapes
+        )
+        pupil_shifts = find_pupil_shifts(
+            retargeted_samples, driving_faces.pose[sample_frames[0]], reference_face, matched
+        )
+    for chunk in pieces(len(driving_blendshapes)):
+        points = worn(
+            driving_faces.points[chunk], matched, reference_face.points[0], reference_blendshapes, is_own_frame
+        )
+        points[:, [eye.iris for eye in EYES], :2] += pupil_shifts[:, None]
+        yield chunk, points
 
 
 def _measure_centred_faces(record: LandmarkRecord, canonical: CanonicalFace) -> tuple[MetricFace, NDArray[np.float64]]:
-    """Each face as if it were in the frame's centre and as large as the first; and its true normalised place ``[T, 2]``.
+    """Compute metric faces as if the face were always in the frame's centre, and as large as in its first frame.
 
-    The network sees only a crop around the face. The nominal camera would turn a pan or a zoom into a change of shape.
+    The landmark model sees only a crop around the face. Without this step, the nominal camera would turn a pan or a
+    zoom into a change of shape.
+
+    Returns:
+        The metric faces, and the head's true position in each frame, ``[T, 2]``, normalised to the frame.
     """
     size = record.width, record.height
     pose = metric_landmarks(record.points, *size, canonical, only=()).pose
-    places = reproject(np.zeros((len(record), 1, 3)), pose, *size) / size
+    positions = reproject(np.zeros((len(record), 1, 3)), pose, *size) / size
     distances = pose[:, 2:3, 3:]
     zooms = distances / distances[np.isfinite(distances).argmax()]
     face = MetricFace(np.empty_like(pose), np.empty_like(record.points))
-    for piece in pieces(len(record)):
-        points = record.points[piece] * zooms[piece].astype(np.float64)
-        points[..., :2] += 0.5 - places[piece] * zooms[piece]
-        face.pose[piece], face.points[piece] = metric_landmarks(points, *size, canonical)
-    return face, places[:, 0]
+    for chunk in pieces(len(record)):
+        points = record.points[chunk] * zooms[chunk].astype(np.float64)
+        points[..., :2] += 0.5 - positions[chunk] * zooms[chunk]
+        face.pose[chunk], face.points[chunk] = metric_landmarks(points, *size, canonical)
+    return face, positions[:, 0]

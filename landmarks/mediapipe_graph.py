@@ -1,4 +1,7 @@
-"""Landmarks from Google's own ``mediapipe`` package, for those who must match it exactly. The package is an extra."""
+"""Compute face landmarks with Google's own ``mediapipe`` package, for users who must match it exactly.
+
+The package is an optional dependency. By default, the same models run on LiteRT (``face_networks.py``).
+"""
 
 from typing import Any
 
@@ -12,7 +15,7 @@ _SETTING = "landmarks.runtime=mediapipe"
 
 
 def import_mediapipe() -> Any:
-    """The package. Raises :class:`UserError` if it cannot be imported."""
+    """Import and return the ``mediapipe`` package. Raise :class:`UserError` if it cannot be imported."""
     try:
         import mediapipe
     except ImportError as error:
@@ -23,9 +26,14 @@ def import_mediapipe() -> Any:
 
 
 class FaceGraph:
-    """MediaPipe's ``FaceLandmarker`` in IMAGE mode, for up to ``most`` faces.
+    """MediaPipe's ``FaceLandmarker`` in IMAGE mode.
 
-    Raises :class:`UserError` if the package or a library that it needs is missing.
+    Args:
+        task_file: MediaPipe's model bundle.
+        most: The maximum number of faces to find in an image.
+
+    Raises:
+        UserError: If the package, or a library that it needs, is missing.
     """
 
     def __init__(self, task_file: AnyPath, most: int) -> None:
@@ -39,19 +47,25 @@ class FaceGraph:
         try:
             with held_back():
                 self._graph = tasks.vision.FaceLandmarker.create_from_options(options)
-        except OSError as error:  # the package opens its native library only now
+        except OSError as error:  # The package opens its native library only now.
             raise UserError(
                 f"{_SETTING}: a library cannot be loaded ({error}); on Debian and Ubuntu: apt-get install libegl1 libgles2"
             ) from None
 
     def fit(self, picture: np.ndarray) -> list[tuple[np.ndarray, np.ndarray]]:
-        """For each face in ``picture`` (uint8 RGB ``[H, W, 3]``): normalised points ``[478, 3]``, blendshapes ``[52]``."""
-        found = self._graph.detect(self._mp.Image(self._mp.ImageFormat.SRGB, np.ascontiguousarray(picture)))
+        """Return the normalised landmarks ``[478, 3]`` and the blendshapes ``[52]`` of each face in an image.
+
+        ``picture`` is uint8 RGB ``[H, W, 3]``.
+        """
+        result = self._graph.detect(self._mp.Image(self._mp.ImageFormat.SRGB, np.ascontiguousarray(picture)))
         return [
-            (np.array([(p.x, p.y, p.z) for p in points], np.float32), np.array([s.score for s in shapes], np.float32))
-            for points, shapes in zip(found.face_landmarks, found.face_blendshapes, strict=True)
+            (
+                np.array([(point.x, point.y, point.z) for point in points], np.float32),
+                np.array([blendshape.score for blendshape in blendshapes], np.float32),
+            )
+            for points, blendshapes in zip(result.face_landmarks, result.face_blendshapes, strict=True)
         ]
 
     def close(self) -> None:
-        """End the graph's threads."""
+        """Stop the threads of MediaPipe's graph."""
         self._graph.close()

@@ -1,7 +1,8 @@
-"""How far the mouth is open and how much the face moves: the expression measures of the motion filter.
+"""Measure how far the mouth is open and how much the face moves, for the filter that rejects clips with little motion.
 
-jawOpen alone misses a laugh with parted lips and a still jaw, and the aspect ratio shrinks with yaw and pucker, so the
-filter uses all three mouth measures. A frame without a face is NaN, and so are its results.
+The blendshape jawOpen alone misses a laugh with parted lips and a still jaw, and the mouth's aspect ratio shrinks with
+yaw and pucker. The filter therefore uses all three mouth measurements. A frame without a face is NaN, and so are its
+results.
 """
 
 import numpy as np
@@ -9,43 +10,49 @@ from numpy.typing import NDArray
 
 from faceloom.landmarks.angles import Floats
 
-JAW_OPEN = 25  # position of jawOpen among MediaPipe's 52 blendshapes; position 0 is `_neutral`
-_CORNERS = (78, 308)  # inner lips
+JAW_OPEN = 25
+"""The index of jawOpen among MediaPipe's 52 blendshapes. Index 0 is ``_neutral``."""
+_CORNERS = (78, 308)
+"""The landmarks at the corners of the inner lips."""
 _LIP_MIDDLES = (13, 14)
-_LIP_PAIRS = ((82, 87), _LIP_MIDDLES, (312, 317))  # inner lips: upper, lower
+_LIP_PAIRS = ((82, 87), _LIP_MIDDLES, (312, 317))
+"""Three (upper, lower) pairs of landmarks on the inner lips."""
 
 
 def mouth_aspect_ratio(points: Floats, width: int, height: int) -> NDArray[np.float64]:
-    """Mean opening of the inner lips divided by the distance between their corners, ``[T]``.
+    """Return the mean opening of the inner lips divided by the distance between their corners, ``[T]``.
 
-    ``points[T, 478, 3]`` are normalised to a frame of ``width`` × ``height`` px like MediaPipe's (z by the width).
+    ``points[T, 478, 3]`` are normalised to a frame of ``width`` × ``height`` px like MediaPipe's, with z divided by the
+    width.
     """
     size = np.array([width, height, width], dtype=np.float64)
-    corners, *gaps = (_distance(points.take(pair, axis=1) * size, 0, 1) for pair in (_CORNERS, *_LIP_PAIRS))
-    return np.asarray(np.mean(gaps, axis=0) / corners)
+    mouth_width, *gaps = (_distance(points.take(pair, axis=1) * size, 0, 1) for pair in (_CORNERS, *_LIP_PAIRS))
+    return np.asarray(np.mean(gaps, axis=0) / mouth_width)
 
 
 def lip_gap_cm(metric: Floats) -> NDArray[np.float64]:
-    """Distance between the middles of the inner lips in cm, ``[T]``, independent of head pose and size.
+    """Return the distance between the middles of the inner lips in cm, ``[T]``. It is independent of head pose and size.
 
-    ``metric[T, 478, 3]`` are the canonical-aligned points of :func:`faceloom.landmarks.geometry.metric_landmarks`.
+    ``metric[T, 478, 3]`` are the aligned points of :func:`faceloom.landmarks.geometry.metric_landmarks`.
     """
     return _distance(metric, *_LIP_MIDDLES)
 
 
 def jaw_open(blendshapes: Floats) -> NDArray[np.float64]:
-    """MediaPipe's jawOpen, 0..1, of ``blendshapes[T, 52]``, as ``[T]``."""
+    """Return MediaPipe's jawOpen coefficient, from 0 to 1, for each frame of ``blendshapes[T, 52]``."""
     return np.asarray(blendshapes[:, JAW_OPEN], dtype=np.float64)
 
 
 def expression_activity(blendshapes: Floats) -> float:
-    """How lively the face is: the standard deviation of ``blendshapes[T, 52]`` over time, averaged without ``_neutral``.
+    """Return how lively a face is: the standard deviation of ``blendshapes[T, 52]`` over time, averaged over all but
+    ``_neutral``.
 
-    Frames without a face are left out; NaN if there are no others.
+    Frames without a face are ignored. The result is NaN if no frame has one.
     """
-    found = blendshapes[np.isfinite(blendshapes).all(axis=1), 1:].astype(np.float64)
-    return float(found.std(axis=0).mean()) if len(found) else float("nan")
+    valid_blendshapes = blendshapes[np.isfinite(blendshapes).all(axis=1), 1:].astype(np.float64)
+    return float(valid_blendshapes.std(axis=0).mean()) if len(valid_blendshapes) else float("nan")
 
 
 def _distance(points: Floats, a: int, b: int) -> NDArray[np.float64]:
+    """Return the distance between the points with the indices ``a`` and ``b`` in each frame of ``points[T, N, 3]``."""
     return np.asarray(np.linalg.norm(points[:, a].astype(np.float64) - points[:, b], axis=-1))

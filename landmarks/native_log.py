@@ -1,4 +1,4 @@
-"""Hides what LiteRT and MediaPipe print while a network is loaded; none of their settings turns that off."""
+"""Hide what the native code of LiteRT and MediaPipe prints while a model is loaded. None of their settings turns it off."""
 
 import os
 import tempfile
@@ -8,10 +8,13 @@ from contextlib import contextmanager
 
 @contextmanager
 def held_back() -> Iterator[None]:
-    """Hold back what any thread writes to file descriptor 2. If the block raises an error, it is written after all."""
+    """Capture what any thread writes to file descriptor 2 (stderr) during the ``with`` block.
+
+    The output is discarded, unless the block raises an exception. In that case it is written to stderr after all.
+    """
     try:
         stderr = os.dup(2)
-    except OSError:  # closed
+    except OSError:  # The process has no stderr, so there is nothing to hide.
         yield
         return
     with tempfile.TemporaryFile() as log:

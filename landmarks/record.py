@@ -1,8 +1,10 @@
-"""The landmark record of a clip, its storage format, and its conversions between frames and crops.
+"""Define the landmark *record* of a clip, its storage format, and conversions between frames and crops.
 
-Landmark coordinates follow MediaPipe: x in units of the frame's width and y of its height, both from the top left corner;
-z in units of the frame's *width*, away from the camera, zero near the head's centre. Pixel coordinates are continuous:
-pixel i covers [i, i + 1), so a resize is a plain multiplication.
+A record holds the landmarks, blendshapes and head pose of one face in every frame.
+
+Landmark coordinates follow MediaPipe: x is in units of the frame's width and y of its height, both from the top left
+corner. z is in units of the frame's *width*, points away from the camera, and is zero near the head's centre. Pixel
+coordinates are continuous: pixel i covers [i, i + 1), so a resize is a plain multiplication.
 """
 
 from collections.abc import Sequence
@@ -17,49 +19,58 @@ from faceloom.landmarks.smirk_motion import SmirkMotion
 POINTS = 478
 BLENDSHAPES = 52
 # Stored coordinates span this range, so a face may extend beyond the frame by half the frame's size.
-_LOW = -0.5
-_HIGH = 1.5
+_MIN_COORDINATE = -0.5
+_MAX_COORDINATE = 1.5
 
 
 @dataclass(frozen=True, eq=False)
 class LandmarkRecord:
     """One face over the T frames of a clip.
 
-    A frame where no face was found is NaN until :func:`interpolate_missing` fills it; ``found`` still tells which frames
-    had a face. Raises ``ValueError`` if a shape or dtype is wrong, or if a found frame is not finite.
+    A frame in which no face was found is NaN until :func:`interpolate_missing` fills it.
+
+    Raises:
+        ValueError: If a shape or dtype is wrong, or if a frame that is marked as found is not finite.
     """
 
-    points: NDArray[np.float32]  # [T, 478, 3] normalised to the source frame
-    blendshapes: NDArray[np.float32]  # [T, 52], 0..1
-    pose: NDArray[np.float32]  # [T, 4, 4] canonical head space (cm) to camera space (cm), of the source frame
-    found: NDArray[np.bool_]  # [T]
-    width: int  # of the source frame, px
+    points: NDArray[np.float32]
+    """The landmarks, ``[T, 478, 3]``, normalised to the source frame."""
+    blendshapes: NDArray[np.float32]
+    """MediaPipe's expression coefficients, ``[T, 52]``, from 0 to 1."""
+    pose: NDArray[np.float32]
+    """The transforms from canonical head space to the source frame's camera space, both in cm, ``[T, 4, 4]``."""
+    found: NDArray[np.bool_]
+    """Whether a face was found in each frame, ``[T]``. It stays False for interpolated frames."""
+    width: int
+    """The width of the source frame in px."""
     height: int
-    smirk: SmirkMotion | None = None  # where the backend is SMIRK
+    """The height of the source frame in px."""
+    smirk: SmirkMotion | None = None
+    """The parameters of the FLAME head, if the record was made for the SMIRK backend."""
 
     def __post_init__(self) -> None:
-        frames = len(self.found)
+        num_frames = len(self.found)
         expected: dict[str, tuple[type, tuple[int, ...]]] = {
-            "points": (np.float32, (frames, POINTS, 3)),
-            "blendshapes": (np.float32, (frames, BLENDSHAPES)),
-            "pose": (np.float32, (frames, 4, 4)),
-            "found": (np.bool_, (frames,)),
+            "points": (np.float32, (num_frames, POINTS, 3)),
+            "blendshapes": (np.float32, (num_frames, BLENDSHAPES)),
+            "pose": (np.float32, (num_frames, 4, 4)),
+            "found": (np.bool_, (num_frames,)),
         }
         for name, (dtype, shape) in expected.items():
             array = getattr(self, name)
             if array.dtype != dtype or array.shape != shape:
                 raise ValueError(f"{name} must be {dtype.__name__}{list(shape)}, not {array.dtype}{list(array.shape)}")
-            # The check needs no copy of the frames, which would double the memory that an hour of them takes.
+            # Reduce before masking. A copy of the found frames would double the memory that an hour-long record takes.
             if dtype is np.float32 and not np.isfinite(array).all(axis=tuple(range(1, array.ndim)))[self.found].all():
                 raise ValueError(f"{name} is not finite in a frame marked as found")
-        if self.smirk is not None and len(self.smirk) != frames:
-            raise ValueError(f"smirk must have {frames} frames like the rest, not {len(self.smirk)}")
+        if self.smirk is not None and len(self.smirk) != num_frames:
+            raise ValueError(f"smirk must have {num_frames} frames like the rest, not {len(self.smirk)}")
 
     def __len__(self) -> int:
         return len(self.found)
 
     def frames(self, index: slice | NDArray[np.integer]) -> "LandmarkRecord":
-        """The record of some frames, given as a slice or as frame numbers."""
+        """Return the record of some frames, which are selected by a slice or by an array of indices."""
         return LandmarkRecord(
             self.points[index],
             self.blendshapes[index],
@@ -72,70 +83,91 @@ class LandmarkRecord:
 
 
 def quantise(points: Floats) -> NDArray[np.uint16]:
-    """Normalised coordinates as the stored uint16: ``round((v + 0.5) / 2 · 65535)``, clipped to [-0.5, 1.5].
+    """Encode normalised coordinates as uint16 for storage: ``round((v + 0.5) / 2 · 65535)``, with v clipped to [-0.5,
+    1.5].
 
-    The error is at most 1.53e-5 of the frame, or 0.011 px at a width of 720; float16 would take the same space and be
-    about fifteen times coarser. Raises ``ValueError`` for NaN or infinity, which cannot be stored.
+    The error is at most 1.53e-5 of the frame, or 0.011 px at a width of 720. float16 would take the same space and be
+    about fifteen times coarser.
+
+    Raises:
+        ValueError: For NaN or infinity, which cannot be stored.
     """
     if not np.isfinite(points).all():
         raise ValueError("only finite landmarks can be stored; interpolate or drop the missing frames first")
-    unit = (np.clip(points, _LOW, _HIGH).astype(np.float64) - _LOW) / (_HIGH - _LOW)
-    return np.rint(unit * 65535).astype(np.uint16)
+    fractions = (np.clip(points, _MIN_COORDINATE, _MAX_COORDINATE).astype(np.float64) - _MIN_COORDINATE) / (
+        _MAX_COORDINATE - _MIN_COORDINATE
+    )
+    return np.rint(fractions * 65535).astype(np.uint16)
 
 
 def dequantise(codes: NDArray[np.uint16]) -> NDArray[np.float32]:
-    """Undo :func:`quantise`."""
-    return (codes.astype(np.float64) / 65535 * (_HIGH - _LOW) + _LOW).astype(np.float32)
+    """Decode the uint16 values of :func:`quantise` to normalised float32 coordinates."""
+    return (codes.astype(np.float64) / 65535 * (_MAX_COORDINATE - _MIN_COORDINATE) + _MIN_COORDINATE).astype(np.float32)
 
 
 def interpolate_missing(record: LandmarkRecord, max_gap: int = 3) -> LandmarkRecord:
-    """Fill gaps of up to ``max_gap`` frames linearly between their neighbours; at either end, repeat the nearest frame.
+    """Return the record with gaps of up to ``max_gap`` frames filled linearly between their neighbours.
 
-    Longer gaps stay NaN, so they cannot be mistaken for data. Poses stay rigid: rotations are interpolated entry by entry
-    and replaced by the nearest rotation.
+    Such a gap at either end repeats the nearest frame. Longer gaps stay NaN, so they cannot be mistaken for data. Poses
+    stay rigid: rotations are interpolated entry by entry, and replaced by the nearest rotation.
     """
-    found = np.flatnonzero(record.found)
-    missing = np.flatnonzero(~record.found)
-    if not len(found) or not len(missing):
+    found_frames = np.flatnonzero(record.found)
+    missing_frames = np.flatnonzero(~record.found)
+    if not len(found_frames) or not len(missing_frames):
         return record
-    following = np.searchsorted(found, missing)
-    bounded = np.concatenate([[-1], found, [len(record)]])
-    gap = bounded[following + 1] - bounded[following] - 1
-    missing, following = missing[gap <= max_gap], following[gap <= max_gap]
 
-    before = found[np.maximum(following - 1, 0)]
-    after = found[np.minimum(following, len(found) - 1)]
-    weight = np.where(after > before, (missing - before) / np.maximum(after - before, 1), 0.0)
+    # Keep the missing frames that lie in a short gap, and find the frames with a face on either side of each.
+    next_found = np.searchsorted(found_frames, missing_frames)
+    gap_bounds = np.concatenate([[-1], found_frames, [len(record)]])
+    gap_lengths = gap_bounds[next_found + 1] - gap_bounds[next_found] - 1
+    missing_frames = missing_frames[gap_lengths <= max_gap]
+    next_found = next_found[gap_lengths <= max_gap]
+
+    previous_frames = found_frames[np.maximum(next_found - 1, 0)]
+    next_frames = found_frames[np.minimum(next_found, len(found_frames) - 1)]
+    weight = np.where(
+        next_frames > previous_frames,
+        (missing_frames - previous_frames) / np.maximum(next_frames - previous_frames, 1),
+        0.0,
+    )
 
     def fill(values: NDArray[np.float32]) -> NDArray[np.float32]:
         filled = values.copy()
         w = weight.reshape(-1, *[1] * (values.ndim - 1))
-        filled[missing] = (1 - w) * values[before] + w * values[after]
+        filled[missing_frames] = (1 - w) * values[previous_frames] + w * values[next_frames]
         return filled
 
     pose = fill(record.pose)
-    pose[missing, :3, :3] = nearest_rotation(pose[missing, :3, :3])
+    pose[missing_frames, :3, :3] = nearest_rotation(pose[missing_frames, :3, :3])
     return replace(record, points=fill(record.points), blendshapes=fill(record.blendshapes), pose=pose)
 
 
 def from_region(points: Floats, region_xywh: ArrayLike, width: int, height: int) -> NDArray[np.float32]:
-    """Landmarks found in a region of the frame, normalised to the whole frame.
+    """Convert landmarks that are normalised to a region of the frame, so that they are normalised to the whole frame.
 
-    ``points[T, 478, 3]`` (or ``[478, 3]``) are normalised to the region ``region_xywh[T, 4]`` (or ``[4]``), which is in px
-    of the ``width`` × ``height`` frame and may reach beyond it.
+    Args:
+        points: The landmarks, ``[T, 478, 3]`` or ``[478, 3]``.
+        region_xywh: The region in px of the frame, ``[T, 4]`` or ``[4]``. It may reach beyond the frame.
+        width: The frame's width in px.
+        height: The frame's height in px.
     """
     x, y, w, h = np.moveaxis(np.asarray(region_xywh, dtype=np.float64), -1, 0)[..., None]
-    px, py, pz = np.moveaxis(np.asarray(points, dtype=np.float64), -1, 0)
-    return np.stack([(x + px * w) / width, (y + py * h) / height, pz * w / width], axis=-1).astype(np.float32)
+    point_x, point_y, point_z = np.moveaxis(np.asarray(points, dtype=np.float64), -1, 0)
+    return np.stack([(x + point_x * w) / width, (y + point_y * h) / height, point_z * w / width], axis=-1).astype(
+        np.float32
+    )
 
 
 def to_crop(
     points: Floats, source_wh: Sequence[int], crop_xywh: Sequence[float], output_wh: Sequence[int]
 ) -> NDArray[np.float32]:
-    """Landmarks in px of a crop: the window ``crop_xywh`` of the source (px), resized to ``output_wh``.
+    """Convert normalised landmarks ``[..., 478, 3]`` to px of a resized crop, ``[..., 478, 2]``.
 
-    The window may reach beyond the frame. ``points[..., 478, 3]`` are normalised to the source frame of ``source_wh``
-    px; returns ``[..., 478, 2]``.
+    Args:
+        points: The landmarks, normalised to the source frame.
+        source_wh: The size of the source frame in px.
+        crop_xywh: The crop in px of the source frame. It may reach beyond the frame.
+        output_wh: The size to which the crop is resized.
     """
     source = np.asarray(source_wh, dtype=np.float64)
     output = np.asarray(output_wh, dtype=np.float64)

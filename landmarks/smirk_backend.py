@@ -1,8 +1,13 @@
-"""The landmark backend of SkyReels-A1's release: SMIRK's parameters on a FLAME head, under a weak-perspective camera.
+"""The landmark backend of SkyReels-A1's released code: SMIRK's parameters on a FLAME head, under a weak-perspective
+camera.
 
-There is one difference. The release fits the affine map that places a pupil by RANSAC, in px of the picture that it draws:
-:func:`carry_robustly`. This backend uses all 16 points of the eye, by least squares. The release also smooths the head's
-rotation before it draws: :meth:`faceloom.landmarks.smirk_motion.SmirkMotion.steadied`.
+SMIRK predicts the parameters of the FLAME head model from a crop of the face. They are stored in the *record*, which
+holds the landmarks of one face in every frame. The pupils are taken from MediaPipe's landmarks, and mapped into each
+FLAME eye by an affine map.
+
+That map is the one difference from the release, which fits it by RANSAC, in px of the image that it draws
+(:func:`carry_robustly`). This backend fits all 16 points of the eye by least squares. The release also smooths the
+head's rotation before it draws; see :meth:`faceloom.landmarks.smirk_motion.SmirkMotion.steadied`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -29,13 +34,16 @@ if TYPE_CHECKING:
     from faceloom.landmarks.smirk_encoder import SmirkEncoder
 
 _CHECKPOINT = "smirk-encoder"
-_HEAD = ("flame", "smirk-landmarks", "smirk-left-eyelid", "smirk-right-eyelid")
+"""The name of the encoder's checkpoint in Faceloom's list of models."""
+_HEAD_FILES = ("flame", "smirk-landmarks", "smirk-left-eyelid", "smirk-right-eyelid")
+"""The names of the files that define the head model, in the order of the arguments of :func:`read_flame`."""
 
 
 class SmirkBackend:
-    """Landmarks of the FLAME head: 105 points of the face mesh, and the pupils 468 and 473. The others are NaN.
+    """Places the landmarks of the FLAME head: 105 points of the face mesh, and the pupils 468 and 473. The others are
+    NaN.
 
-    A frame counts as one without a face if the record's own landmarks are NaN.
+    A frame counts as having no face if the record's MediaPipe landmarks are NaN.
     """
 
     name = "smirk"
@@ -44,35 +52,45 @@ class SmirkBackend:
         self._flame = flame
 
     def own(self, record: LandmarkRecord) -> NDArray[np.float32]:
-        """The face where it is in its source frame; see :class:`faceloom.landmarks.backend.Backend`.
+        """Return the landmarks of the recorded face, ``[T, 478, 2]``, normalised to its source frame.
 
-        Raises ``ValueError`` if the record was not made by SMIRK.
+        Raises:
+            ValueError: If the record was not made with SMIRK.
         """
-        motion = _motion_of(record)
+        motion = _get_smirk_motion(record)
         rotation = rotation_matrices(motion.parameters[:, POSE])
-        return self._place(record, rotation, motion, record.width, record.height)
+        return self._place_landmarks(record, rotation, motion, record.width, record.height)
 
     def onto(self, driving: LandmarkRecord, reference: LandmarkRecord) -> NDArray[np.float32]:
-        """The motion of ``driving`` on the face of ``reference``; see :class:`faceloom.landmarks.backend.Backend`.
+        """Return the reference face animated with the driving motion, ``[T, 478, 2]``, normalised to the reference's
+        frame.
 
-        Raises ``ValueError`` if either record was not made by SMIRK, or if ``reference`` is not one frame with a face.
+        :meth:`faceloom.landmarks.backend.Backend.onto` describes what is transferred.
+
+        Raises:
+            ValueError: If either record was not made with SMIRK, or if ``reference`` is not one frame with a face.
         """
-        motion = _motion_of(driving)
-        still = _motion_of(reference)
+        driving_motion = _get_smirk_motion(driving)
+        reference_motion = _get_smirk_motion(reference)
         if len(reference) != 1 or not np.isfinite(reference.points).all():
             raise ValueError(f"the reference must be one frame with a face; it has {len(reference)} frames")
-        R = rotation_matrices(motion.parameters[:, POSE])
-        R_ref = rotation_matrices(still.parameters[0, POSE])
-        return self._place(driving, R_ref @ R[0].T @ R, still, reference.width, reference.height)
+        R = rotation_matrices(driving_motion.parameters[:, POSE])
+        R_ref = rotation_matrices(reference_motion.parameters[0, POSE])
+        return self._place_landmarks(driving, R_ref @ R[0].T @ R, reference_motion, reference.width, reference.height)
 
-    def _place(
+    def _place_landmarks(
         self, driving: LandmarkRecord, rotation: Floats, target: SmirkMotion, width: int, height: int
     ) -> NDArray[np.float32]:
-        """Expression and pupils of ``driving`` on the shape, camera and crop of ``target``, turned by ``rotation``.
+        """Pose the FLAME head, and return its landmarks ``[T, 478, 2]``, normalised to the target's frame.
 
-        ``target`` has one frame or as many as ``driving``; ``width`` and ``height`` are those of its source frame.
+        Args:
+            driving: Supplies the expression, the jaw, the eyelids and the pupils.
+            rotation: The head's rotation, ``[T, 3, 3]``.
+            target: Supplies the shape, the camera and the crop. It has one frame, or T.
+            width: The width of the target's source frame in px.
+            height: The height of the target's source frame in px.
         """
-        parameters = _motion_of(driving).parameters
+        parameters = _get_smirk_motion(driving).parameters
         head = self._flame.landmarks(
             target.shape, parameters[:, EXPRESSION], rotation, parameters[:, JAW], parameters[:, EYELIDS]
         )
@@ -82,63 +100,76 @@ class SmirkBackend:
 
         has_face = np.isfinite(driving.points).all(axis=(1, 2))
         points[~has_face] = np.nan
-        seen = driving.points[has_face, :, :2]
-        drawn = points[has_face]
+
+        # Map each pupil from MediaPipe's eye contour to FLAME's.
+        mediapipe_points = driving.points[has_face, :, :2]
+        flame_points = points[has_face]
         for eye in EYES:
             pupil = eye.iris[0]
-            points[has_face, pupil] = carry(seen[:, pupil], seen[:, eye.contour], drawn[:, eye.contour])
+            points[has_face, pupil] = carry(
+                mediapipe_points[:, pupil], mediapipe_points[:, eye.contour], flame_points[:, eye.contour]
+            )
         return points.astype(np.float32)
 
 
 @dataclass(frozen=True, eq=False)
 class Smirk:
-    """The encoder, which makes SMIRK's part of a record, and the backend, which uses it."""
+    """SMIRK's encoder, which computes the FLAME parameters of a record, and the backend that uses them."""
 
     encoder: "SmirkEncoder"
     backend: SmirkBackend
-    fingerprint: str  # of :func:`smirk_fingerprint`
+    fingerprint: str
+    """The hash of the model files, as :func:`smirk_fingerprint` computes it."""
 
 
 def load_smirk(wanted_by: str, device: str = "cpu", folders: Sequence[AnyPath] = ()) -> Smirk:
-    """Load encoder and backend from the user's files; ``wanted_by`` is the config key that needs them.
+    """Load the encoder and the backend from the files that the user has supplied.
 
-    ``folders`` are further places of these files (:func:`faceloom.weights.models.user_paths`).
+    Args:
+        wanted_by: The config key that needs them, which error messages name.
+        device: The device on which the encoder runs.
+        folders: Further folders to search for the files; see :func:`faceloom.weights.models.user_paths`.
 
-    Raises :class:`faceloom.errors.UserError` that lists all missing files, or names a file with wrong content.
+    Raises:
+        UserError: If files are missing, which are then all listed, or if a file has wrong content.
     """
     from faceloom.landmarks.smirk_encoder import SmirkEncoder
 
-    paths = _user_paths((_CHECKPOINT, *_HEAD), wanted_by, folders)
+    paths = _locate_user_files((_CHECKPOINT, *_HEAD_FILES), wanted_by, folders)
     return Smirk(
         encoder=SmirkEncoder(paths[_CHECKPOINT], device),
-        backend=SmirkBackend(read_flame(*(paths[name] for name in _HEAD))),
-        fingerprint=_fingerprint(paths),
+        backend=SmirkBackend(read_flame(*(paths[name] for name in _HEAD_FILES))),
+        fingerprint=_hash_files(paths),
     )
 
 
 def smirk_fingerprint(wanted_by: str) -> str:
-    """One hash over the user's files, without loading them. Users may have different copies.
+    """Return one hash over the user's SMIRK and FLAME files, without loading the models. Users may have different copies.
 
-    Raises like :func:`load_smirk` if files are missing.
+    Raises:
+        UserError: If files are missing.
     """
-    return _fingerprint(_user_paths((_CHECKPOINT, *_HEAD), wanted_by))
+    return _hash_files(_locate_user_files((_CHECKPOINT, *_HEAD_FILES), wanted_by))
 
 
 def head_fingerprint(wanted_by: str) -> str:
-    """One hash over the files of :func:`load_smirk_backend`. Raises like that function if files are missing."""
-    return _fingerprint(_user_paths(_HEAD, wanted_by))
+    """Return one hash over the files that :func:`load_smirk_backend` reads. Raise :class:`UserError` if files are
+    missing.
+    """
+    return _hash_files(_locate_user_files(_HEAD_FILES, wanted_by))
 
 
 def load_smirk_backend(wanted_by: str) -> SmirkBackend:
-    """Load only the backend, for existing records. This needs FLAME, but neither the checkpoint nor torch."""
-    paths = _user_paths(_HEAD, wanted_by)
-    return SmirkBackend(read_flame(*(paths[name] for name in _HEAD)))
+    """Load only the backend, to draw existing records. This needs FLAME, but neither the encoder's checkpoint nor torch."""
+    paths = _locate_user_files(_HEAD_FILES, wanted_by)
+    return SmirkBackend(read_flame(*(paths[name] for name in _HEAD_FILES)))
 
 
 def project(head: Floats, camera: Floats) -> Floats:
-    """Weak perspective: ``head[T, N, 3]`` under ``camera[T or 1, 3]`` (s, tx, ty) to px of SMIRK's crop, ``[T, N, 2]``.
+    """Project ``head[T, N, 3]`` with a weak-perspective camera to px of SMIRK's crop, ``[T, N, 2]``.
 
-    x' = s·(x + tx), y' = s·(y + ty); the crop spans −1 to 1, and its y axis points down.
+    ``camera[T or 1, 3]`` holds (s, tx, ty), and x' = s·(x + tx), y' = s·(y + ty). The crop spans −1 to 1 in these
+    coordinates, and its y axis points down.
     """
     scale = camera[:, None, :1].astype(np.float64)
     shift = camera[:, None, 1:]
@@ -151,10 +182,10 @@ def to_frame(crop_px: Floats, crop: Floats) -> Floats:
 
 
 def carry(point: Floats, source: Floats, target: Floats) -> NDArray[np.float64]:
-    """Move ``point[T, 2]`` by the affine map that is closest to ``source[T, N, 2]`` → ``target[T, N, 2]``.
+    """Map ``point[T, 2]`` with the affine map that best takes ``source[T, N, 2]`` to ``target[T, N, 2]`` in each frame.
 
-    The map is fitted by least squares. Units do not matter, and may differ between the sides and between x and y: the fit
-    is the same.
+    The map is fitted by least squares. Units do not affect the fit, so they may differ between source and target, and
+    between x and y.
     """
     ones = np.ones((*source.shape[:2], 1))
     affine = np.linalg.pinv(np.concatenate([source, ones], axis=2, dtype=np.float64)) @ target
@@ -162,16 +193,21 @@ def carry(point: Floats, source: Floats, target: Floats) -> NDArray[np.float64]:
 
 
 def carry_robustly(point: Floats, source: Floats, target_px: Floats) -> NDArray[np.float64]:
-    """Move ``point[2]`` by the affine map from ``source[N, 2]`` to most of ``target_px[N, 2]``; NaN if there is none.
+    """Map ``point[2]`` with the affine map that takes most of ``source[N, 2]`` to ``target_px[N, 2]``.
 
-    Points that the map misses by more than 3 px do not count, as in SkyReels-A1's release (OpenCV's RANSAC).
+    Points that the map misses by more than 3 px are ignored, as in SkyReels-A1's release (OpenCV's RANSAC). The result
+    is NaN if no map is found.
     """
     affine, _ = cv2.estimateAffine2D(source.astype(np.float32), target_px.astype(np.float32))
     return np.full(2, np.nan) if affine is None else np.asarray(affine @ [*point, 1])
 
 
-def _user_paths(names: Sequence[str], wanted_by: str, folders: Sequence[AnyPath] = ()) -> dict[str, Path]:
-    """Like ``models.user_paths``, but the error also says which download has all of them, and how to do without."""
+def _locate_user_files(names: Sequence[str], wanted_by: str, folders: Sequence[AnyPath] = ()) -> dict[str, Path]:
+    """Return the path of each model file that the user has supplied, by name.
+
+    Raises:
+        UserError: If files are missing. The message also says which download has all of them, and how to do without them.
+    """
     try:
         return models.user_paths(names, wanted_by, folders)
     except UserError as error:
@@ -181,7 +217,8 @@ def _user_paths(names: Sequence[str], wanted_by: str, folders: Sequence[AnyPath]
         ) from None
 
 
-def _motion_of(record: LandmarkRecord) -> SmirkMotion:
+def _get_smirk_motion(record: LandmarkRecord) -> SmirkMotion:
+    """Return the SMIRK parameters of a record, or raise ``ValueError`` if it has none."""
     if record.smirk is None:
         raise ValueError(
             "this record was made with the backend mediapipe, but smirk can only draw records made with smirk"
@@ -189,5 +226,6 @@ def _motion_of(record: LandmarkRecord) -> SmirkMotion:
     return record.smirk
 
 
-def _fingerprint(paths: Mapping[str, Path]) -> str:
+def _hash_files(paths: Mapping[str, Path]) -> str:
+    """Return one hash over the names and contents of the files."""
     return fingerprint(**{name: models.file_sha256(path) for name, path in paths.items()})

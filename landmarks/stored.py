@@ -1,4 +1,4 @@
-"""Restores the landmark record of a clip from the arrays in a dataset."""
+"""Restore a clip's landmark *record*, the landmarks of its face in every frame, from the arrays stored in a dataset."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -10,21 +10,23 @@ from faceloom.landmarks.smirk_motion import SmirkMotion
 
 
 def record_of(sample: Mapping[str, Any]) -> LandmarkRecord:
-    """The record of a sample's own frames, without those that only repeat the last one.
+    """Return the landmark record of a sample, without the padding frames that only repeat its last frame.
 
-    ``sample`` maps the names of its fields to their decoded values.
+    ``sample`` maps the names of the sample's fields to their decoded values.
     """
     meta = sample["meta.json"]
-    own = slice(meta["n_valid"])
+    valid_frames = slice(meta["n_valid"])
     width, height = meta["source_wh"]
     smirk = None
     if "smirk.npy" in sample:
-        smirk = SmirkMotion(sample["smirk.npy"][own], sample["smirk_shape.npy"], sample["smirk_crop.npy"][own])
+        smirk = SmirkMotion(
+            sample["smirk.npy"][valid_frames], sample["smirk_shape.npy"], sample["smirk_crop.npy"][valid_frames]
+        )
     return LandmarkRecord(
-        points=dequantise(sample["landmarks.u16.npy"][own]),
-        blendshapes=sample["blendshapes.npy"][own].astype(np.float32),
-        pose=sample["pose.npy"][own],
-        found=np.array(meta["found"][own]),
+        points=dequantise(sample["landmarks.u16.npy"][valid_frames]),
+        blendshapes=sample["blendshapes.npy"][valid_frames].astype(np.float32),
+        pose=sample["pose.npy"][valid_frames],
+        found=np.array(meta["found"][valid_frames]),
         width=width,
         height=height,
         smirk=smirk,

@@ -1,16 +1,20 @@
-"""Which of MediaPipe's 478 points make up the eyes and the lips. Left and right are the person's."""
+"""List which of MediaPipe's 478 face landmarks make up the eyes and the lips. Left and right are the person's own."""
 
 from typing import NamedTuple
 
 
 class Eye(NamedTuple):
-    """One eye."""
+    """The landmark indices of one eye."""
 
     contour: tuple[int, ...]
+    """The 16 landmarks around the eye, in order."""
     corners: tuple[int, int]
-    lids: tuple[tuple[int, int], ...]  # (upper, lower), without the corners
-    iris: tuple[int, ...]  # centre first
-    blink: int  # position among the blendshapes
+    lids: tuple[tuple[int, int], ...]
+    """The (upper, lower) pairs of landmarks on the lids, starting with the middle pair. The corners are not included."""
+    iris: tuple[int, ...]
+    """The landmarks of the iris, starting with its centre."""
+    blink: int
+    """The index of this eye's blink among the blendshapes."""
 
 
 RIGHT_EYE = Eye(
@@ -30,8 +34,8 @@ LEFT_EYE = Eye(
 EYES = (RIGHT_EYE, LEFT_EYE)
 
 MOUTH_CORNERS = (61, 291)
-# Each row has a column of the upper lip and the column of the lower lip that it meets, both from the outer edge to the
-# inner.
+# Each row pairs a column of landmarks across the upper lip with the column of the lower lip that it meets. Both columns
+# run from the lip's outer edge to its inner edge.
 LIPS = (
     ((0, 11, 12, 13), (17, 16, 15, 14)),
     ((37, 72, 38, 82), (84, 85, 86, 87)),
