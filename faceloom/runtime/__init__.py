@@ -1,1 +1,1 @@
-"""Runs work: the engine on Ray, its workers, leases, progress and logs."""
+"""Run distributed work on Ray: the engine, its worker pools, the lock on the output, progress reports and logs."""

@@ -1,4 +1,8 @@
-"""Keeps the jobs of one source on one node, so that the source is fetched once."""
+"""Keep the jobs that read the same remote source file on one node, so that the file is downloaded only once.
+
+A *job* is one item on its way through the worker pools. Sources are identified by URL, and nodes by Ray's node id. The
+``now`` arguments are seconds on the monotonic clock.
+"""
 
 from collections import OrderedDict, deque
 from collections.abc import Collection, Mapping
@@ -7,59 +11,81 @@ from typing import Generic, TypeVar
 JobT = TypeVar("JobT")
 
 PATIENCE_S = 10.0
-"""A job waits this long for its node before an idle worker elsewhere may take it."""
-_REMEMBERED = 65_536
+"""How long a job waits for its node before an idle worker on another node may take it."""
+_MAX_RECENT_SOURCES = 65_536
+"""The number of recently used sources whose node is remembered."""
 
 
 class SourceAffinity(Generic[JobT]):
-    """The node of each recent source, and the jobs that wait for their node. ``kept`` are sources that nodes already have."""
+    """The node of each recent source, and the jobs that are waiting for a worker on their source's node.
 
-    def __init__(self, kept: Mapping[str, str]) -> None:
+    Args:
+        cached_sources: Maps the URL of each source that is already cached to a node that has it.
+
+    Attributes:
+        waiting: The number of waiting jobs, over all nodes.
+    """
+
+    def __init__(self, cached_sources: Mapping[str, str]) -> None:
         self.waiting = 0
-        self._kept = kept
+        self._kept = cached_sources
+        """A node for each source that was already cached at the start."""
         self._recent: OrderedDict[str, str | None] = OrderedDict()
         self._queues: dict[str, deque[tuple[float, JobT]]] = {}
-        self._absent: set[str] = set()
+        """The waiting jobs of each node, each with the time at which it began to wait."""
+        self._absent_nodes: set[str] = set()
+        """Nodes whose jobs were released because they had no worker."""
 
     def find_node(self, source: str) -> str | None:
-        """The node that has ``source``; None if any node will do."""
+        """Return the node that has ``source``, or None if any node will do."""
         node = self._recent.get(source) or self._kept.get(source)
-        return None if node in self._absent else node
+        return None if node in self._absent_nodes else node
 
     def record_node(self, source: str, node: str | None) -> None:
         """Remember that ``node`` works on ``source``."""
         self._recent[source] = node
         self._recent.move_to_end(source)
-        if len(self._recent) > _REMEMBERED:
+        if len(self._recent) > _MAX_RECENT_SOURCES:
             self._recent.popitem(last=False)
 
     def hold(self, job: JobT, node: str, now: float) -> None:
-        """Let ``job`` wait for a worker of ``node``."""
+        """Queue ``job`` until a worker on ``node`` is free."""
         self._queues.setdefault(node, deque()).append((now, job))
         self.waiting += 1
 
     def pop_job(self, node: str | None) -> JobT | None:
-        """The next job that waits for ``node``."""
+        """Remove and return the next job that is waiting for ``node``, or return None if there is none."""
         if node is None or not (queue := self._queues.get(node)):
             return None
         self.waiting -= 1
         return queue.popleft()[1]
 
     def hand_over(self, node: str | None, now: float) -> None:
-        """Give ``node``, which has nothing to do, half of the longest overdue queue. That splits one source at most."""
-        queue = max((each for each in self._queues.values() if _is_overdue(each, now)), key=len, default=None)
-        if node is not None and queue is not None:
-            later = [queue.pop() for _ in range((len(queue) + 1) // 2)]
-            self._queues.setdefault(node, deque()).extend(reversed(later))
+        """Move the later half of the longest overdue queue to ``node``, which has nothing to do.
 
-    def release(self, staffed: Collection[str | None], now: float) -> list[JobT]:
-        """Take out the overdue jobs of nodes that are not ``staffed``. Those nodes get no more until they have a worker."""
-        gone = [node for node, queue in self._queues.items() if node not in staffed and _is_overdue(queue, now)]
-        self._absent = self._absent.union(gone).difference(staffed)
-        jobs = [job for node in gone for _, job in self._queues.pop(node)]
+        Taking consecutive jobs splits at most one source between the two nodes.
+        """
+        queue = max(
+            (node_queue for node_queue in self._queues.values() if _is_overdue(node_queue, now)), key=len, default=None
+        )
+        if node is not None and queue is not None:
+            moved_entries = [queue.pop() for _ in range((len(queue) + 1) // 2)]
+            self._queues.setdefault(node, deque()).extend(reversed(moved_entries))
+
+    def release(self, nodes_with_workers: Collection[str | None], now: float) -> list[JobT]:
+        """Remove and return the jobs of each node that has no worker and whose queue is overdue.
+
+        :meth:`find_node` does not return such a node until a later call finds that it has a worker again.
+        """
+        absent_nodes = [
+            node for node, queue in self._queues.items() if node not in nodes_with_workers and _is_overdue(queue, now)
+        ]
+        self._absent_nodes = self._absent_nodes.union(absent_nodes).difference(nodes_with_workers)
+        jobs = [job for node in absent_nodes for _, job in self._queues.pop(node)]
         self.waiting -= len(jobs)
         return jobs
 
 
 def _is_overdue(queue: deque[tuple[float, JobT]], now: float) -> bool:
+    """Return whether the first job in ``queue`` has waited for at least :data:`PATIENCE_S`."""
     return bool(queue) and now - queue[0][0] >= PATIENCE_S

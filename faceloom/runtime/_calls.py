@@ -1,4 +1,7 @@
-"""What the functions ``faceloom.build`` and ``faceloom.measure`` do in place of a shell and a terminal."""
+"""Helpers for the Python functions ``faceloom.build`` and ``faceloom.measure``.
+
+They do what the shell and the terminal do for a command: expand paths, format settings and provide a console.
+"""
 
 import json
 import os
@@ -18,34 +21,41 @@ from faceloom.storage.location import is_remote, location
 _Path = TypeVar("_Path", bound=str | Path)
 
 
-def list_paths(given: _Path | Iterable[_Path] | None) -> list[_Path]:
-    """Of an argument that takes one path or several. A path in a bucket is no ``os.PathLike``, so its type does not tell."""
-    if given is None:
+def list_paths(paths: _Path | Iterable[_Path] | None) -> list[_Path]:
+    """Normalise an argument that takes one path, several paths or None to a list.
+
+    A path in a bucket is not an ``os.PathLike``, so anything that is a string or is not iterable counts as one path.
+    """
+    if paths is None:
         return []
-    return list(given) if isinstance(given, Iterable) and not isinstance(given, str) else [cast(_Path, given)]
+    return list(paths) if isinstance(paths, Iterable) and not isinstance(paths, str) else [cast(_Path, paths)]
 
 
-def expand_path(given: str | Path) -> Path:
-    """A path or URL. No shell has expanded ``~`` here."""
-    path = location(given)
+def expand_path(path_or_url: str | Path) -> Path:
+    """Convert a path or URL to a path object, and expand ``~`` in a local path as a shell would."""
+    path = location(path_or_url)
     return path if is_remote(path) else Path(os.path.expanduser(path))  # noqa: PTH111 - leaves an unknown ~name as it is
 
 
 def format_overrides(settings: Mapping[str, object] | None) -> list[str]:
-    """``settings`` as ``--set`` takes them."""
+    """Format ``settings`` as the ``key=value`` strings that ``--set`` accepts, with the values in JSON."""
     return [f"{key}={json.dumps(value, default=str, ensure_ascii=False)}" for key, value in (settings or {}).items()]
 
 
 @contextmanager
 def api_call_context(quiet: bool) -> Iterator[PlainConsole]:
-    """A console on standard error. A connection to Ray that the block makes ends with it."""
+    """Set up one call of the Python API, and yield a console that writes to standard error.
+
+    The block runs in a :func:`requirement_scope`. If it connects to Ray, that connection is closed when it ends.
+    """
     refuse_windows("building or measuring")
-    connected = ray.is_initialized()
+    was_connected = ray.is_initialized()
     try:
-        # Plain lines in a notebook. Rich would ask for widgets there, or take it for a terminal because it sets FORCE_COLOR.
-        plain: dict[str, Any] = {"force_jupyter": False, "force_terminal": sys.stderr.isatty()}
+        # Print plain lines in a notebook. Rich would otherwise ask for widgets there, or mistake the notebook for a
+        # terminal because it sets FORCE_COLOR.
+        console_options: dict[str, Any] = {"force_jupyter": False, "force_terminal": sys.stderr.isatty()}
         with requirement_scope():
-            yield PlainConsole(markup=False, emoji=False, stderr=True, quiet=quiet, **plain)
+            yield PlainConsole(markup=False, emoji=False, stderr=True, quiet=quiet, **console_options)
     finally:
-        if not connected:
+        if not was_connected:
             ray.shutdown()

@@ -1,7 +1,7 @@
-"""Keeps the work of a pool away from GPUs that fail.
+"""Keep the work of a worker pool away from GPUs that fail.
 
-Ray cannot be told to avoid a GPU, and gives the place of a lost worker to the next one. So a worker that starts on a bad GPU
-stays there and gets no work.
+Ray cannot be told to avoid a GPU, and it assigns the GPU of a lost worker to the next worker. A worker that starts on a
+bad GPU is therefore left there to occupy it, and gets no work.
 """
 
 import functools
@@ -17,13 +17,19 @@ from faceloom.host._gpu_errors import is_caused_by_gpu, summarise_gpu_error
 
 logger = getLogger("faceloom.pool")
 
-_STRIKES = 3
-"""A GPU is bad when so many new workers in a row were lost on it before any had finished an item."""
+_MAX_CONSECUTIVE_FAILURES = 3
+"""A GPU counts as bad once this many new workers in a row were lost on it before any had finished an item."""
 
 
 @dataclass(frozen=True)
 class GpuLocation:
-    """The GPUs of a worker, as its node numbers them."""
+    """The GPUs that one worker uses.
+
+    Attributes:
+        node: Ray's id of the worker's node.
+        host: The node's host name.
+        ids: The ids of the GPUs, as that node numbers them.
+    """
 
     node: str
     host: str
@@ -33,48 +39,70 @@ class GpuLocation:
         return f"GPU {', '.join(self.ids)} of {self.host}"
 
 
-def make_gpu_actor(work: type) -> Any:
-    """Like ``ray.remote(work)``, but an actor whose GPU fails while it starts lives on, to say which GPU that is."""
-    load = work.__init__  # type: ignore[misc]
+def make_gpu_actor(worker_class: type) -> Any:
+    """Make a Ray actor class whose actors survive a GPU error in their constructor.
 
-    @functools.wraps(load)
-    def start(self: Any, *arguments: Any, **named: Any) -> None:
+    Such an actor stores the error, so that :func:`locate_worker` can report which GPU failed. Other errors are raised
+    as usual, and so are GPU errors in an actor that has no GPU.
+    """
+    original_init = worker_class.__init__  # type: ignore[misc]
+
+    @functools.wraps(original_init)
+    def start(self: Any, *arguments: Any, **keywords: Any) -> None:
         try:
-            load(self, *arguments, **named)
+            original_init(self, *arguments, **keywords)
         except Exception as error:
             if not (is_caused_by_gpu(error) and ray.get_gpu_ids()):
                 raise
             self._gpu_fault = summarise_gpu_error(error)
 
-    return ray.remote(type(work.__name__, (work,), {"__init__": start, "__module__": work.__module__}))
+    return ray.remote(
+        type(worker_class.__name__, (worker_class,), {"__init__": start, "__module__": worker_class.__module__})
+    )
 
 
 def locate_worker(worker: object) -> tuple[str, GpuLocation | None, str | None]:
-    """The node of a worker, its GPU, and how that failed while the worker started. The worker itself calls this."""
+    """Report where a worker runs. This must be called inside the worker's process.
+
+    Returns:
+        The node id, the worker's GPUs (None if it has none), and the GPU error that its constructor met (None if it met
+        none).
+    """
     node = str(ray.get_runtime_context().get_node_id())
-    ids = tuple(map(str, ray.get_gpu_ids()))
-    return node, GpuLocation(node, socket.gethostname(), ids) if ids else None, getattr(worker, "_gpu_fault", None)
+    gpu_ids = tuple(map(str, ray.get_gpu_ids()))
+    return (
+        node,
+        GpuLocation(node, socket.gethostname(), gpu_ids) if gpu_ids else None,
+        getattr(worker, "_gpu_fault", None),
+    )
 
 
 class GpuHealth:
-    """What the pool ``name`` has learnt about its GPUs. ``fault`` describes the last one that was found bad."""
+    """The record of recent failures on the GPUs of one pool.
+
+    Args:
+        name: The pool's name, for log messages.
+
+    Attributes:
+        fault: A description of the last GPU that was found to be bad, or None.
+    """
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._strikes: Counter[GpuLocation | None] = Counter()
+        self._failure_counts: Counter[GpuLocation | None] = Counter()
         self.fault: str | None = None
 
     def record_success(self, gpu: GpuLocation | None) -> None:
-        """A worker has finished an item on ``gpu``."""
-        self._strikes.pop(gpu, None)
+        """Reset the failure count of ``gpu``, because a worker has finished an item on it."""
+        self._failure_counts.pop(gpu, None)
 
-    def record_failure(self, gpu: GpuLocation, told: str) -> None:
-        """A new worker was lost on ``gpu``."""
-        self._strikes[gpu] += 1
-        if self._strikes[gpu] == _STRIKES:
-            self.fault = f"{gpu} keeps failing ({told})"
+    def record_failure(self, gpu: GpuLocation, message: str) -> None:
+        """Count the loss of a new worker on ``gpu``, and log a warning when that makes the GPU count as bad."""
+        self._failure_counts[gpu] += 1
+        if self._failure_counts[gpu] == _MAX_CONSECUTIVE_FAILURES:
+            self.fault = f"{gpu} keeps failing ({message})"
             logger.warning("%s; the %s pool does without it", self.fault, self._name, extra={"stage": self._name})
 
     def is_bad(self, gpu: GpuLocation | None) -> bool:
-        """Whether a worker that starts on ``gpu`` should get no work."""
-        return self._strikes[gpu] >= _STRIKES
+        """Return whether ``gpu`` has failed so often that a worker that starts on it should get no work."""
+        return self._failure_counts[gpu] >= _MAX_CONSECUTIVE_FAILURES

@@ -1,6 +1,11 @@
-"""The state of a whole command, from its first step to its last: a lease whose file stays unless the command finishes.
+"""Record whether a command is running, has failed, was stopped or has finished.
 
-So an output without such a file is finished, like the outputs of earlier releases. The steps take their own leases to write.
+A *job* here is a whole command, from its first step to its last. It holds a *lease*, a lock file that the *driver* (the
+process that runs the command) rewrites regularly. Unlike other leases, this file, ``NAME.unfinished``, stays behind
+unless the command finishes. An output without such a file is therefore finished, which also holds for the outputs of
+earlier releases.
+
+The individual steps take their own leases in order to write.
 """
 
 import time
@@ -35,39 +40,47 @@ logger = getLogger("faceloom.lease")
 
 SUFFIX = ".unfinished"
 State = Literal["running", "failed", "stopped", "complete"]
-_URGENCY: tuple[State, ...] = ("running", "failed", "stopped", "complete")
+_STATES_BY_URGENCY: tuple[State, ...] = ("running", "failed", "stopped", "complete")
 
 
 def job_path(folder: Path, name: str) -> Path:
-    """The file of the command that makes ``name`` in ``folder``: ``build``, ``export`` or a layer."""
+    """Return the path of the job file for the command that makes ``name`` (``build``, ``export`` or a dataset layer)."""
     return folder / f"{name}{SUFFIX}"
 
 
 def exclude_job_files(names: Iterable[str]) -> set[str]:
-    """Leave out the files of jobs, and their temporary files, from the ``names`` in a folder."""
+    """Return the file names in ``names`` that are neither job files nor their temporary files."""
     return {name for name in names if not (name.endswith(SUFFIX) or (name[0] == "." and f"{SUFFIX}." in name))}
 
 
 class JobLease(Lease):
-    """Records the state of the command ``doing`` during its ``with`` block. Entering raises :class:`UserError` if it runs.
+    """A context manager that records the state of a command in its job file.
 
-    ``stamp`` returns something that changes with the output. If it is the same after a :class:`UserError`, the command was
-    only refused, and leaves no trace. Where nothing can be written, nothing is recorded: the command may only need to read.
+    Entering raises :class:`UserError` if another driver is running the job. If the file cannot be written, nothing is
+    recorded, because the command may only need to read.
+
+    Args:
+        path: The job file.
+        doing: The name of the command.
+        stamp: Returns a value that changes whenever the output does. If it is unchanged after a :class:`UserError`, and
+            no earlier job was resumed, the command was merely refused and leaves no job file.
     """
 
     def __init__(self, path: Path, doing: str, stamp: Callable[[], object]) -> None:
         super().__init__(path, doing)
         self._stamp = stamp
         self._first_stamp: object = None
-        self._made: list[Path] = []
-        self._ending: dict[str, Any] | None = None
+        self._created_folders: list[Path] = []
+        """The folders that were created for the job file, innermost first."""
+        self._final_fields: dict[str, Any] | None = None
+        """The fields of :class:`Holder` to write on release, or None to remove the file."""
         self._is_refused = self._is_resumed = False
 
     def __enter__(self) -> Self:
         self._first_stamp = self._read_stamp()
         if not is_remote(self.path):
             with suppress(OSError):
-                self._made = [folder for folder in self.path.absolute().parents if not folder.exists()]
+                self._created_folders = [folder for folder in self.path.absolute().parents if not folder.exists()]
                 make_folder(self.path.parent)
         try:
             super().__enter__()
@@ -84,28 +97,32 @@ class JobLease(Lease):
         if self._me is None:
             return
         try:
-            self._ending = {"ended": "stopped"}  # in case of a second Ctrl-C
-            self._ending = self._describe_end(error)
+            self._final_fields = {"ended": "stopped"}  # This stands if a second Ctrl-C interrupts the next line.
+            self._final_fields = self._describe_end(error)
         finally:
             super().__exit__(kind, error, trace)
-        if error is not None and self._ending is None:
+        if error is not None and self._final_fields is None:
             self._remove_folders()
 
     def update_state(self, **state: Any) -> None:
-        """Add to the state. The next renewal writes it."""
+        """Add entries to the job's state. They are written with the next renewal of the lease."""
         self.tell({**self._state, **state})
 
     def save_state(self, **state: Any) -> None:
-        """Add to the state, and write it now, so that it outlasts a kill. Raises :class:`UserError` if that fails."""
+        """Add entries to the job's state and write it at once, so that it survives if the process is killed.
+
+        Raises:
+            UserError: If the lease is held but cannot be renewed.
+        """
         self.update_state(**state)
-        if self._me is None:  # the output may have become writable
+        if self._me is None:  # Nothing was recorded so far, but the output may have become writable.
             self.__enter__()
         if self._me is not None:
             self._has_news = True
             self.check()
 
     def _describe_end(self, error: BaseException | None) -> dict[str, Any] | None:
-        """What the file says from now on; None if it is to go."""
+        """Return the fields that record how the command ended, or None if the job file should be removed."""
         if error is None or isinstance(error, CheckFailed):
             return None
         if _is_interruption(error):
@@ -116,59 +133,69 @@ class JobLease(Lease):
         return {"ended": "failed", "error": scrubbed(f"{type(error).__name__}: {error}" if is_defect else str(error))}
 
     def _read_stamp(self) -> object:
+        """Return the output's change stamp, or the type of the error that prevented reading it."""
         try:
             return self._stamp()
         except Exception as error:  # every fsspec backend has exceptions of its own, and the command reports them
             return type(error)
 
     def _remove_folders(self) -> None:
+        """Remove the folders that were created for the job file, as far as they are empty."""
         with suppress(OSError):
-            for folder in self._made:
+            for folder in self._created_folders:
                 folder.rmdir()
 
     def _succeed(self, me: Holder, earlier: Holder | None) -> Holder:
+        """Return the holder to write with the current state, after inheriting the state of an unfinished earlier job."""
         if earlier is not None and earlier.token != me.token and earlier.ended != "complete":
             self._is_resumed = True
             self._inherit(earlier.state)
         return replace(me, state=self._state)
 
     def _inherit(self, state: Mapping[str, Any]) -> None:
-        """Take over what still holds of the ``state`` of a command that did not finish."""
+        """Take over what is still valid in the state of an unfinished earlier job. This hook does nothing by default."""
 
     def _is_holder_dead(self, holder: Holder) -> bool:
-        # An earlier call in this process may have been unable to write its end.
+        """Return whether ``holder`` has ended, or belongs to this process but no longer holds its lease."""
+        # An earlier call in this process may have been unable to record that it ended.
         is_held = any(lease._me is not None and lease._me.token == holder.token for lease in _held_leases)
-        is_own = holder.process == Holder.this_process("").process
-        return super()._is_holder_dead(holder) or (is_own and not is_held)
+        is_this_process = holder.process == Holder.this_process("").process
+        return super()._is_holder_dead(holder) or (is_this_process and not is_held)
 
     def _tell_of_takeover(self, holder: Holder | None) -> None:
+        """Log that an earlier job is being resumed."""
         logger.info("resuming %s", holder or self._doing)
 
     def _raise_in_use(self, holder: Holder | None) -> NoReturn:
+        """Raise :class:`UserError` because another driver runs the job, and make sure that ``__enter__`` passes it on."""
         self._is_refused = True
         super()._raise_in_use(holder)
 
     def _claim(self) -> None:
-        """Workers write under the leases of the steps, and need not know of this one."""
+        """Do nothing: workers write under the leases of the steps, and need not know about this one."""
 
     @suspend_guard()
     def _release(self) -> None:
+        """Remove the job file or record the ending in it, unless another driver has taken it over."""
         assert self._me is not None
         with self._block_renewals(), exclusively(self.path):
             if token_of(read(self.path)) != self._me.token:
                 return
-            last = replace(self._me, renewed_at=time.time(), state=self._state)
-            if self._ending is not None:
-                write(self.path, replace(last, **self._ending))
+            final_holder = replace(self._me, renewed_at=time.time(), state=self._state)
+            if self._final_fields is not None:
+                write(self.path, replace(final_holder, **self._final_fields))
                 return
             try:
                 remove(self.path)
-            except PermissionError:  # a key may be allowed to write the file, but not to delete it
-                write(self.path, replace(last, ended="complete"))
+            except PermissionError:  # The credentials may allow writing but not deleting.
+                write(self.path, replace(final_holder, ended="complete"))
 
 
 def _is_interruption(error: BaseException) -> bool:
-    """Libraries turn Ctrl-C and SIGTERM into errors of their own."""
+    """Return whether ``error`` results from Ctrl-C, SIGTERM or ``SystemExit``.
+
+    Libraries turn these signals into errors of their own, so the driver's state and the chain of exceptions are checked.
+    """
     if (driver := find_driver()) and driver.stopped.is_set():
         return driver._gave_up is None
     cause: BaseException | None = error
@@ -178,24 +205,28 @@ def _is_interruption(error: BaseException) -> bool:
 
 
 def remove_ended_job(path: Path) -> None:
-    """Remove the file of a command that is over, because another command has finished or deleted its work."""
+    """Remove a job file whose work another command has finished or deleted, unless its driver is still running."""
     with suppress(PermissionError):
-        if (found := sighting(path)) is not None and not found.at_work:
+        if (lease_status := sighting(path)) is not None and not lease_status.at_work:
             remove(path)
 
 
 def erase_job_error(path: Path) -> None:
-    """Remove the message from the file of a command that has failed."""
+    """Overwrite the error message in the file of a failed job, as part of a takedown (a removal of footage)."""
     if (holder := read_holder(path)) is not None and holder.error:
         write(path, replace(holder, error="the message was erased by a takedown"))
 
 
 @dataclass(frozen=True)
 class JobStatus:
-    """How the ``command`` stands that makes ``name``.
+    """The status of one command, as read from its job file.
 
-    ``since`` is when it began to run, or stopped or failed, in seconds since the epoch and by its driver's clock. After a
-    kill, that is its last sign of life.
+    Attributes:
+        name: What the command makes, which is the name of the job file without its suffix.
+        since: When the command started, stopped or failed, in seconds since the epoch on its driver's clock. If it was
+            killed, this is its last sign of life.
+        step: The step that the command last reported.
+        holder: The content of the job file, or None if that could not be parsed.
     """
 
     name: str
@@ -207,20 +238,22 @@ class JobStatus:
     holder: Holder | None = field(default=None, repr=False)
 
     @classmethod
-    def from_lease(cls, name: str, found: Sighting) -> "JobStatus":
-        """Tell it from a lease."""
-        holder = found.holder
-        step = found.holder.state.get("step")
-        state: State = "running" if found.at_work else holder.ended or "stopped"
-        since = holder.taken_at if found.at_work else holder.renewed_at
+    def from_lease(cls, name: str, lease_status: Sighting) -> "JobStatus":
+        """Derive the status from an observation of the job file. A driver that died without recording its end counts as
+        stopped.
+        """
+        holder = lease_status.holder
+        step = lease_status.holder.state.get("step")
+        state: State = "running" if lease_status.at_work else holder.ended or "stopped"
+        since = holder.taken_at if lease_status.at_work else holder.renewed_at
         return cls(name, holder.doing, state, since, holder.error, step if isinstance(step, str) else None, holder)
 
     def as_json(self) -> dict[str, Any]:
-        """``state``, ``since`` in ISO 8601, and ``error``."""
+        """Return the state, its start time in ISO 8601 and the error as JSON values."""
         return {"state": self.state, "since": self._format_since("%Y-%m-%dT%H:%M:%SZ"), "error": self.error}
 
     def describe(self) -> str:
-        """Say it in a line, or in as many as the error has."""
+        """Describe the status for the user. The result is one line, unless the error message has several."""
         title = self.command if self.command.startswith(self.name) else f"{self.command} ({self.name})"
         since = self._format_since(" since %Y-%m-%d %H:%M:%S UTC") or ""
         step = f", while {self.step}" if self.step else ""
@@ -231,26 +264,34 @@ class JobStatus:
             return f"{title}: failed{since.replace('since', 'at')}{step}: {self.error}"
         return f"{title}: stopped{since}{step}; the same command resumes it"
 
-    def _format_since(self, form: str) -> str | None:
+    def _format_since(self, time_format: str) -> str | None:
+        """Format the time ``since`` in UTC, or return None if it is unknown or out of range."""
         with suppress(OverflowError, ValueError, OSError):
-            return None if self.since is None else time.strftime(form, time.gmtime(self.since))
+            return None if self.since is None else time.strftime(time_format, time.gmtime(self.since))
         return None
 
 
 def find_unfinished_jobs(folder: Path) -> list[JobStatus]:
-    """The commands that have not finished in ``folder``. May take as long as :func:`sighting` for each."""
+    """Return the status of each command that has not finished in ``folder``.
+
+    For a job of another machine, this may watch the file for about ten seconds (see :func:`sighting`).
+    """
     jobs = []
     for name in sorted(name for name in file_names(folder) if name.endswith(SUFFIX)):
-        if (found := sighting(folder / name)) is not None:
-            jobs.append(JobStatus.from_lease(name.removesuffix(SUFFIX), found))
-        elif read(folder / name) is not None:  # a machine that loses power may leave it empty
+        if (lease_status := sighting(folder / name)) is not None:
+            jobs.append(JobStatus.from_lease(name.removesuffix(SUFFIX), lease_status))
+        elif read(folder / name) is not None:  # A power cut may have left the file empty.
             jobs.append(JobStatus(name.removesuffix(SUFFIX), name.removesuffix(SUFFIX), "stopped"))
     return [job for job in jobs if job.state != "complete"]
 
 
 def summarise_jobs(jobs: Iterable[JobStatus]) -> dict[str, Any]:
-    """The keys that ``status --json`` has for any output. Running counts before failed, and failed before stopped."""
-    ranked = sorted(jobs, key=lambda job: (_URGENCY.index(job.state), -(job.since or 0.0)))
-    first = ranked[0] if ranked else JobStatus("", "", "complete")
-    listed = [{"command": job.command, "name": job.name, **job.as_json(), "step": job.step} for job in ranked]
-    return {"complete": not ranked, **first.as_json(), "jobs": listed}
+    """Return the keys that ``status --json`` reports for every kind of output.
+
+    The overall state is that of the most urgent job. Running jobs rank before failed ones, and failed before stopped
+    ones.
+    """
+    ranked_jobs = sorted(jobs, key=lambda job: (_STATES_BY_URGENCY.index(job.state), -(job.since or 0.0)))
+    most_urgent = ranked_jobs[0] if ranked_jobs else JobStatus("", "", "complete")
+    job_entries = [{"command": job.command, "name": job.name, **job.as_json(), "step": job.step} for job in ranked_jobs]
+    return {"complete": not ranked_jobs, **most_urgent.as_json(), "jobs": job_entries}

@@ -1,6 +1,7 @@
-"""An actor on each node keeps the sources that workers fetch, for a later step of the same command.
+"""Cache the source files that workers download on their node, so that a later step of the same command can reuse them.
 
-Nothing depends on them: without its keeper, a node fetches a source again.
+A *keeper* is a Ray actor that runs the :class:`DownloadCache` of one node. Nothing depends on the keepers: a node
+without one downloads the source again.
 """
 
 from collections.abc import Iterator
@@ -16,49 +17,61 @@ from faceloom.runtime._nodes.placing import list_checked_nodes
 from faceloom.storage._kept_copies import DownloadCache
 from faceloom.storage.transfers import StorageConfig
 
-_ANSWER_S = 30.0
+_REPLY_TIMEOUT_S = 30.0
 _keepers: dict[str, Any] = {}
+"""The keeper actors that this process has started, by node id."""
 
 
 @contextmanager
 def cache_sources_on_nodes(config: StorageConfig) -> Iterator[None]:
-    """Let the nodes that are there now keep their copies until the block ends."""
-    keeper: Any = ray.remote(DownloadCache)
+    """Run a keeper until the block ends on each present node that has CPUs and has passed its check."""
+    keeper_class: Any = ray.remote(DownloadCache)
     try:
-        for node in (each for each, has in list_checked_nodes().items() if has.get("CPU")):
-            place = NodeAffinitySchedulingStrategy(node, soft=False)
-            options = {"name": _name(node), "get_if_exists": True, "num_cpus": 0, "scheduling_strategy": place}
-            _keepers[node] = keeper.options(**options).remote(config)
+        for node in (node_id for node_id, resources in list_checked_nodes().items() if resources.get("CPU")):
+            placement = NodeAffinitySchedulingStrategy(node, soft=False)
+            options = {
+                "name": _make_keeper_name(node),
+                "get_if_exists": True,
+                "num_cpus": 0,
+                "scheduling_strategy": placement,
+            }
+            _keepers[node] = keeper_class.options(**options).remote(config)
         yield
     finally:
-        if ray.is_initialized():  # a call would start another cluster
-            _ask_all("close")
+        if ray.is_initialized():  # Without a connection, a call would start another cluster.
+            _call_all_keepers("close")
             for actor in _keepers.values():
                 ray.kill(actor)
         _keepers.clear()
 
 
-def offer_to_node_cache(url: str, copy: Path) -> None:
-    """In a worker: hand the ``copy`` of ``url`` to this node's keeper, if there is one."""
-    if "://" in url:  # a local archive is as quick to read as a kept copy
+def offer_to_node_cache(url: str, local_copy: Path) -> None:
+    """Offer a worker's downloaded copy of ``url`` to the keeper of its node, if there is one."""
+    if "://" in url:  # A local archive is as quick to read as a cached copy.
         with suppress(ValueError, RayError):
-            keeper: Any = ray.get_actor(_name(ray.get_runtime_context().get_node_id()))
-            ray.get(keeper.keep.remote(url, str(copy)), timeout=_ANSWER_S)
+            keeper: Any = ray.get_actor(_make_keeper_name(ray.get_runtime_context().get_node_id()))
+            ray.get(keeper.keep.remote(url, str(local_copy)), timeout=_REPLY_TIMEOUT_S)
 
 
 def find_cached_sources() -> dict[str, str]:
-    """In the driver: a node for each URL that is kept."""
-    return {url: node for node, urls in _ask_all("list_urls").items() for url in urls}
+    """Map each cached URL to a node that has it. Call this in the process that started the keepers."""
+    return {url: node for node, urls in _call_all_keepers("list_urls").items() for url in urls}
 
 
-def _ask_all(method: str) -> dict[str, Any]:
-    calls = {getattr(actor, method).remote(): node for node, actor in _keepers.items()}
+def _call_all_keepers(method: str) -> dict[str, Any]:
+    """Call ``method`` on every keeper and return the results by node id, omitting keepers that fail or time out."""
+    nodes_by_call = {getattr(actor, method).remote(): node for node, actor in _keepers.items()}
     answers = {}
-    for call in ray.wait(list(calls), num_returns=len(calls), timeout=_ANSWER_S)[0] if calls else ():
+    for call in (
+        ray.wait(list(nodes_by_call), num_returns=len(nodes_by_call), timeout=_REPLY_TIMEOUT_S)[0]
+        if nodes_by_call
+        else ()
+    ):
         with suppress(RayError):
-            answers[calls[call]] = ray.get(call)
+            answers[nodes_by_call[call]] = ray.get(call)
     return answers
 
 
-def _name(node: str) -> str:
+def _make_keeper_name(node: str) -> str:
+    """Return the actor name of the keeper on ``node``, which is specific to the current Ray job."""
     return f"faceloom-keeper-{ray.get_runtime_context().get_job_id()}-{node}"

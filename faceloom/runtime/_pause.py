@@ -1,4 +1,8 @@
-"""Holds back one kind of work while its storage is away."""
+"""Hold back one kind of work during a storage outage, and retry it after a delay.
+
+An *outage* is a period in which remote storage is unreachable, is busy or refuses the credentials. Workers report it by
+raising :class:`OutageError`. Times in this module are seconds on the monotonic clock.
+"""
 
 import math
 import time
@@ -13,12 +17,12 @@ from faceloom.storage._outage import OutageError, OutageTimer
 
 
 def is_outage(error: BaseException) -> bool:
-    """Whether a call on Ray has failed because its storage is away."""
+    """Return whether a Ray call failed because of a storage outage."""
     return isinstance(error, RayTaskError) and isinstance(error.cause, OutageError)
 
 
 class OutagePause:
-    """Says when work that has met an outage may be tried again."""
+    """A back-off timer that says when work that failed in a storage outage may be tried again."""
 
     def __init__(self) -> None:
         self._outage = OutageTimer()
@@ -26,20 +30,25 @@ class OutagePause:
 
     @property
     def is_active(self) -> bool:
-        """Whether no work has succeeded since the last outage."""
+        """Whether an outage was recorded and no work has succeeded since."""
         return self._outage.reason is not None
 
     @property
     def remaining_s(self) -> float:
-        """0 if work may start."""
+        """The seconds until work may be tried again, or 0 if it may start now."""
         return max(0.0, self._until - time.monotonic())
 
     def has_outage_since(self, since: float) -> bool:
-        """Whether there was an outage after this time."""
+        """Return whether a pause lasted beyond the time ``since``."""
         return since < self._until
 
     def begin(self, error: BaseException) -> bool:
-        """Pause if ``error`` is an outage, and say whether it is. Raises :class:`UserError` after ``storage.wait_s``."""
+        """Start or extend the pause if ``error`` is an outage, and return whether it is one.
+
+        Raises:
+            UserError: If the outage has lasted for ``storage.wait_s``, or if no worker has ever been able to use the
+                storage.
+        """
         if not is_outage(error):
             return False
         if not self.is_active:
@@ -48,22 +57,30 @@ class OutagePause:
         return True
 
     def end(self, since: float = math.inf) -> None:
-        """Work that began at ``since`` has succeeded. That proves nothing if it began before the outage."""
+        """Record that the outage is over.
+
+        Args:
+            since: When the work that succeeded began. Work that began before the outage proves nothing, and is ignored.
+                By default, the outage ends unconditionally.
+        """
         if since > self._began:
             self._outage.end()
 
 
-def run_task_with_retries(start: Callable[[], ray.ObjectRef]) -> Any:
-    """The result of the task that ``start`` starts. After an outage or on an unfit node, it is started again."""
+def run_task_with_retries(start_task: Callable[[], ray.ObjectRef]) -> Any:
+    """Start a Ray task and return its result.
+
+    The task is started again after a storage outage, and if it may have run on a node that has not passed its check.
+    """
     pause = OutagePause()
     try:
         while True:
-            since = time.monotonic()
+            started_at = time.monotonic()
             check_nodes()
             try:
-                return ray.get(start())
+                return ray.get(start_task())
             except RayTaskError as error:
-                if not (pause.begin(error) or was_misplaced(error, since)):
+                if not (pause.begin(error) or was_misplaced(error, started_at)):
                     raise
             time.sleep(pause.remaining_s)
     finally:

@@ -1,4 +1,9 @@
-"""Does the same work on every item, with one pool of workers: for encode, add, measure, captions, exports and batches."""
+"""The base class for commands that do the same work on every item with a single pool of workers.
+
+It is used for encoding, adding layers, measures, captions, exports and batches. An *item* is one unit of work, such as
+a sample, and a *block* is a group of items that are committed together. For each item, a worker returns a small
+*result*, and a *payload* with the bulk data, which stays in Ray's object store.
+"""
 
 import math
 from abc import ABC, abstractmethod
@@ -23,22 +28,33 @@ from faceloom.runtime.workers import PoolConfig
 
 
 class _Result(Protocol):
+    """The result of one item, as far as the runner needs to know it."""
+
     @property
-    def failure(self) -> Failure | None: ...
+    def failure(self) -> Failure | None:
+        """Why the item failed, or None if it succeeded."""
+        ...
 
 
 ResultT = TypeVar("ResultT", bound=_Result)
 
 
 class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
-    """The engine's procedure for a run of ``command`` that writes to ``output``. It works inside ``with self._watch``."""
+    """The engine's ``Procedure`` for a run with one worker pool. Subclasses do their work inside ``with self._watch``.
+
+    Args:
+        command: The name of the command, for the lease, logs and metrics.
+        lease: The lease that keeps other runs away from the output, or the path of its file.
+        output: Where the run writes.
+        report: Called to display the progress.
+    """
 
     _noun = "sample"
-    """What messages call an item."""
+    """The word that messages use for an item."""
     _label: str
-    """How items are counted that did not fail."""
+    """The outcome under which successful items are counted."""
     _remedies: Mapping[str, str]
-    """By the error for which an item was given up; "" is any other."""
+    """Advice for the user, keyed by the error for which an item was given up. The key ``""`` covers all other errors."""
 
     def __init__(
         self, command: str, lease: Path | Lease, output: Path, report: Callable[[Progress], None], progress: Progress
@@ -49,50 +65,56 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
 
     @abstractmethod
     def identity(self, item: ItemT, /) -> str:
-        """The id by which logs name the item."""
+        """Return the id by which logs name the item."""
 
     @abstractmethod
     def _make_failed_result(self, item: ItemT, failure: Failure, /) -> ResultT:
-        """The result of an item that failed."""
+        """Create the result of an item that failed."""
 
     @abstractmethod
     def _commit(self, block: int, results: list[ResultT], payloads: list[ray.ObjectRef], /) -> ray.ObjectRef | None:
-        """Commit a block, or start a task that commits it and returns the bytes that it wrote."""
+        """Commit a block and return None, or return a task that commits it and whose result is the number of bytes
+        written.
+        """
 
     def name(self, item: ItemT, /) -> str:
-        """The item's name for people."""
+        """Return the item's name for messages, which is its id by default."""
         return self.identity(item)
 
     def verdict(self, result: ResultT, /) -> Verdict:
-        """How the result is counted, and whether its worker should be replaced."""
+        """Return how a result is counted, and whether its worker should be replaced."""
         if result.failure is not None:
             return Verdict.failed(result.failure)
         return Verdict(self._label, passed=True, worn=getattr(result, "worn", False))
 
     def given_up(self, item: ItemT, _result: ResultT | None, loss: Loss, /) -> ResultT:
-        """The result of an item over which workers were lost."""
+        """Return a failed result for an item that the engine has given up because of ``loss``."""
         return self._make_failed_result(item, Failure(loss.pool, loss.error, loss.message(self._noun, self._remedies)))
 
     def decided(self, item: ItemT, result: ResultT, /) -> None:
-        """Log an item that failed."""
+        """Log the item if it has failed."""
         if result.failure is not None:
             self._watch.failed(self.identity(item), self.name(item), result.failure)
 
     def write(self, block: int, results: list[ResultT], payloads: list[ray.ObjectRef], /) -> ray.ObjectRef | None:
-        """Commit a block, unless another driver has taken over."""
+        """Commit a block, or start the task that does so and return its reference.
+
+        Raises:
+            UserError: If another run has taken over the output, or if the output cannot be written.
+        """
         self._watch.check()
         try:
             return self._commit(block, results, payloads)
         except OSError as error:
             raise make_write_error(self._output, error) from None
 
-    def committed(self, _block: int, told: Any, /) -> None:
-        """Update the metrics."""
-        if isinstance(told, int):
-            self._watch.metrics.committed(told)
+    def committed(self, _block: int, write_result: Any, /) -> None:
+        """Add the size of a committed block to the metrics, if its write task returned a number of bytes."""
+        if isinstance(write_result, int):
+            self._watch.metrics.committed(write_result)
 
     def _reopen(self, _block: int, /) -> None:
-        """A commit replaces the files of an earlier attempt."""
+        """Do nothing when a block is redone, because a commit replaces the files of an earlier attempt."""
 
     def _make_single_pool_engine(
         self,
@@ -113,11 +135,26 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
         files: Callable[[ItemT], Sequence[str]] | None = None,
         deputy: Callable[[], DelegableProcedure] | None = None,
     ) -> Engine[ItemT, ResultT]:
-        """An engine whose workers are the actors that ``start`` makes. Their ``method`` returns an item's result and payload.
+        """Create the engine that runs this procedure on one pool of workers.
 
-        ``size`` is the number of workers for a cluster's resources; the run begins with ``workers``, if that is given.
-        ``item_mib`` is the size of a payload, and ``held_mib`` limits those that wait to be written. With a ``deputy``,
-        the blocks are dealt out to the nodes of a cluster.
+        Args:
+            name: The name of the pool.
+            blocks: Yields the number and the items of each block.
+            start: Creates one worker actor.
+            method: The name of the actor's method that takes an item and returns its result and payload.
+            pool: The deadline and the resources of each worker.
+            size: Returns the number of workers for a cluster's total resources.
+            wait_s: How long the pool may have work but no worker before the run ends.
+            workers: The initial number of workers. By default, it is computed with ``size``.
+            recycle_after: The number of items after which a worker is replaced.
+            item_mib: The size of one payload.
+            held_mib: The memory budget for payloads that are not written yet.
+            close: Called on an idle actor before it is stopped, so that it can remove its files.
+            source: Returns the URL that must be downloaded for an item, or None. Items with the same URL prefer the
+                same node.
+            files: Returns the files that a worker opens for an item.
+            deputy: Creates the copy of this procedure that is sent to the nodes. If it is passed, the blocks may be
+                distributed to an engine on each node of a cluster.
         """
         spec: PoolSpec[ItemT, ResultT] = PoolSpec(
             name,
@@ -131,8 +168,10 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
             source=source,
             _files=files,
         )
-        engine: Callable[..., Engine[ItemT, ResultT]] = partial(BlockScheduler, deputy=deputy) if deputy else Engine
-        return engine(
+        make_engine: Callable[..., Engine[ItemT, ResultT]] = (
+            partial(BlockScheduler, deputy=deputy) if deputy else Engine
+        )
+        return make_engine(
             self,
             (spec,),
             blocks,
@@ -147,5 +186,5 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
 
 
 def make_write_error(output: Path, error: OSError) -> UserError:
-    """The error for an ``output`` that cannot be written."""
+    """Create the error that tells the user that ``output`` cannot be written."""
     return UserError(f"cannot write to {output}: {error.strerror}; fix its permissions or free some space")

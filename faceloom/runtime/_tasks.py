@@ -1,4 +1,4 @@
-"""Runs a function over many items as Ray tasks. For work that needs no model, and so no pool of the engine."""
+"""Apply a function to many items as Ray tasks. This is for work that needs no model, and therefore no pool of workers."""
 
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sized
@@ -19,16 +19,22 @@ def map_tasks(
     memory_bytes: int = 0,
     retries: int = 3,
 ) -> Iterator[_Result]:
-    """Yield ``function`` of each item, in order, and count them as ``unit`` if given. An iterator of ``items`` has ``total``.
+    """Return an iterator over ``function(item)`` for each item, in order.
 
-    This process does the work if it has joined no cluster, or if there is only one item. A task may be repeated after its
-    node is lost or its storage was away, and paths in it must be absolute. Raises what ``function`` raises, or
-    :class:`UserError` if Ray fails. Each task reserves ``memory_bytes``, and has ``retries`` after its worker has died.
+    The work is done in this process if it has not joined a cluster, or if there is at most one item. On a cluster, a
+    task may be repeated after the loss of its node or a storage outage, and its paths must be absolute. The iterator
+    raises what ``function`` raises, or :class:`UserError` if Ray fails.
+
+    Args:
+        unit: What the progress display calls the items. None shows no progress.
+        total: The number of items. It is used only if ``items`` has no length.
+        memory_bytes: The memory that each task reserves.
+        retries: How often Ray repeats a task whose worker has died.
     """
     total = len(items) if isinstance(items, Sized) else total
-    on_cluster = total not in (0, 1) and is_connected()
-    if on_cluster:
-        from faceloom.runtime._task_queue import TaskQueue  # which imports Ray
+    use_cluster = total not in (0, 1) and is_connected()
+    if use_cluster:
+        from faceloom.runtime._task_queue import TaskQueue  # Imported late, because it imports Ray.
 
         results = TaskQueue(function, iter(items), total, memory_bytes, retries).run()
     else:
@@ -37,11 +43,12 @@ def map_tasks(
 
 
 def is_connected() -> bool:
-    """Whether this process has joined a cluster. Does not import Ray."""
+    """Return whether this process has joined a Ray cluster, without importing Ray."""
     return "ray" in sys.modules and bool(sys.modules["ray"].is_initialized())
 
 
 def _map_here(function: Callable[[_Item], _Result], items: Iterator[_Item]) -> Iterator[_Result]:
+    """Yield ``function(item)`` for each item in this process, with the function's own progress display turned off."""
     for item in items:
         with use_progress_display(None):
             result = function(item)

@@ -1,4 +1,4 @@
-"""SIGTERM, by which a scheduler stops a job, unwinds the main thread as Ctrl-C does."""
+"""Make SIGTERM, with which a scheduler stops a job, unwind the main thread in the same way as Ctrl-C."""
 
 import math
 import signal
@@ -10,12 +10,18 @@ from typing import Any, ClassVar
 from faceloom.storage._runs import find_driver
 
 SIGTERM_EXIT_CODE = 128 + signal.SIGTERM
-_ECHO_S = 10.0
-"""Slurm signals each process of a job, and wrappers pass the signal on. Such an echo must not interrupt the clean-up."""
+_IGNORE_REPEATS_S = 10.0
+"""How long further signals are ignored after a SIGTERM.
+
+Slurm signals each process of a job, and wrappers pass the signal on. Such a repeat must not interrupt the clean-up.
+"""
 
 
 class SigtermHandler:
-    """In its ``with`` block, SIGTERM raises ``KeyboardInterrupt``. Within another one, or in a thread, it does nothing."""
+    """A context manager in which SIGTERM raises ``KeyboardInterrupt``.
+
+    It does nothing if it is nested in another one, or is entered outside the main thread.
+    """
 
     _is_handled: ClassVar[bool] = False
 
@@ -26,7 +32,10 @@ class SigtermHandler:
 
     @property
     def received(self) -> bool:
-        """Whether it has handled the signal. Libraries may have turned the interruption into errors of their own."""
+        """Whether this handler has received SIGTERM.
+
+        The exception does not show that, because libraries may turn the interruption into errors of their own.
+        """
         return self._received_at > -math.inf
 
     def __enter__(self) -> "SigtermHandler":
@@ -42,9 +51,10 @@ class SigtermHandler:
             signal.signal(signal.SIGTERM, signal.SIG_DFL if self._before is None else self._before)
 
     def _interrupt(self, _number: int, _frame: FrameType | None) -> None:
-        if time.monotonic() - self._received_at < _ECHO_S:
+        """Raise ``KeyboardInterrupt`` and wake the run's waiting threads, unless the signal repeats a recent one."""
+        if time.monotonic() - self._received_at < _IGNORE_REPEATS_S:
             return
         self._received_at = time.monotonic()
         if driver := find_driver():
             driver.stopped.set()  # other threads may be waiting for the storage
-        raise KeyboardInterrupt  # Ray would lose the code of a SystemExit
+        raise KeyboardInterrupt  # Ray would lose the exit code of a SystemExit.

@@ -1,4 +1,10 @@
-"""The state of a run: its open blocks, what is known about each item, and the jobs in progress."""
+"""The engine's bookkeeping for the work in progress.
+
+- An *item* is one unit of work, such as a clip. The first worker pool may split it into several *parts*.
+- A *block* is a group of items that are written together.
+- Each part ends with a small *result*, and is then *decided*. If it passed the last pool, it also has a *payload*, its
+  bulk data in Ray's object store.
+"""
 
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
@@ -13,9 +19,14 @@ ResultT = TypeVar("ResultT")
 
 @dataclass
 class Case(Generic[ItemT, ResultT]):
-    """One item of a block, with the results and payloads of its parts so far.
+    """One item of a block, with the results and payloads that its parts have so far.
 
-    ``parts`` is None until their number is known. Meanwhile, it counts as ``most``.
+    Attributes:
+        position: The item's index in its block.
+        most: The number of parts to assume while ``parts`` is unknown.
+        parts: The number of parts, or None until it is known.
+        results: The final results, by part index.
+        payloads: The payloads of the parts that passed the last pool, by part index.
     """
 
     item: ItemT
@@ -32,13 +43,20 @@ class Case(Generic[ItemT, ResultT]):
 
     @property
     def held(self) -> int:
-        """How many payloads are in memory, or may still be produced."""
+        """The number of this item's payloads that are in memory or may still be produced."""
         return (self.parts or self.most) - len(self.results) + len(self.payloads)
 
 
 @dataclass
 class Block(Generic[ItemT, ResultT]):
-    """One block. Its counts are updated rather than recomputed, because they are read with every result."""
+    """A group of items that are written together.
+
+    Its counts are updated incrementally, because they are read after every result.
+
+    Attributes:
+        undecided: The number of items that still lack the result of a part.
+        held: The number of payloads that are in memory or may still be produced.
+    """
 
     number: int
     cases: list[Case[ItemT, ResultT]]
@@ -47,7 +65,7 @@ class Block(Generic[ItemT, ResultT]):
 
     @classmethod
     def of(cls, number: int, items: list[ItemT], most: int) -> "Block[ItemT, ResultT]":
-        """Create a block whose items have no results yet."""
+        """Create a block whose items have no results yet, and count as ``most`` parts each until their parts are known."""
         cases: list[Case[ItemT, ResultT]] = [Case(item, position, most) for position, item in enumerate(items)]
         return cls(number, cases, len(items), most * len(items))
 
@@ -67,7 +85,9 @@ class Block(Generic[ItemT, ResultT]):
         self.undecided -= case.decided
 
     def restart(self, case: Case[ItemT, ResultT]) -> Case[ItemT, ResultT]:
-        """Replace the case of an undecided item by a new one, and return that. Jobs of the old case become stale."""
+        """Discard the results of an undecided item, and return the new case that replaces it. Jobs of the old case
+        become stale.
+        """
         self.held += case.most - case.held
         self.cases[case.position] = Case(case.item, case.position, case.most)
         return self.cases[case.position]
@@ -75,10 +95,16 @@ class Block(Generic[ItemT, ResultT]):
 
 @dataclass
 class Job(Generic[ItemT, ResultT]):
-    """One item, or one part of it, on its way through the pools.
+    """One item, or one part of it, on its way through the worker pools.
 
-    ``losses`` counts the workers of its current pool that were lost while working on it. The first few that were lost
-    together with their node count in ``nodes`` instead.
+    Attributes:
+        part: The index of the part.
+        pool: The index of the job's current pool.
+        losses: The number of workers of that pool whose loss is blamed on this job.
+        nodes: The number of workers that were lost together with their node. The first few such losses count here
+            instead of in ``losses``.
+        result: The result from the previous pool, or None in the first pool.
+        payload: The payload from the previous pool, or None in the first pool.
     """
 
     block: Block[ItemT, ResultT]
@@ -90,17 +116,17 @@ class Job(Generic[ItemT, ResultT]):
     result: ResultT | None = None
     payload: ray.ObjectRef | None = None
     failed_on: list[GpuLocation | None] = field(default_factory=list)
-    """The GPU of each worker that was lost, whoever was to blame."""
+    """The GPU (or None) of each worker of the current pool that was lost on this job, whatever the cause."""
     _full_disks: int = field(default=0, init=False)
-    """How often it has met a full disk."""
+    """How often the job was set aside because of a full disk."""
 
     @property
     def stale(self) -> bool:
-        """Whether its item was restarted in the meantime, which makes the result of this job useless."""
+        """Whether the job's item was restarted in the meantime, which makes this job's result useless."""
         return self.block.cases[self.case.position] is not self.case
 
     def advance(self, result: ResultT, payload: ray.ObjectRef) -> None:
-        """Move to the next pool, with the result and payload of the current one."""
+        """Move the job to the next pool with the output of the current one, and reset its counts of lost workers."""
         self.pool = self.pool + 1
         self.result = result
         self.payload = payload

@@ -1,4 +1,7 @@
-"""The Ray cluster of a run: an existing one that it joins, or a new one on this machine."""
+"""Connect to the Ray cluster of a run: join an existing one, or start a new one on this machine.
+
+The *driver* is the process that connects and hands out the work. This module also sets the environment of its workers.
+"""
 
 import json
 import os
@@ -25,11 +28,14 @@ from faceloom.runtime._nodes.outside import explain_external_driver, refuse_exte
 from faceloom.runtime._nodes.slow_start import extend_startup_timeouts
 
 _SOCKET_PATH_SUFFIX = "/session_2026-12-31_23-59-59_999999_4194304/sockets/plasma_store"
-_STARTS = 4
-_ALLOCATOR = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(64 << 20)}
-"""glibc would give the memory of each frame back to the system, and fetch it again page by page. These are the limits that
-it reaches by itself once a block of 32 MiB was freed."""
-_TUNABLES = (
+"""The part of a socket's path that Ray appends to its temporary folder, with the longest possible process id."""
+_MAX_START_ATTEMPTS = 4
+_ALLOCATOR_VARIABLES = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(64 << 20)}
+"""Environment variables that keep glibc from returning each frame's memory to the system and refetching it page by page.
+
+The values are the limits that glibc reaches by itself once a block of 32 MiB has been freed.
+"""
+_GLIBC_TUNABLES = (
     "glibc.malloc.hugetlb=1",  # transparent huge pages; none need be reserved
     # The thread cache would give the padding around an aligned frame to small objects. The next frame needs padding, too,
     # so it would not fit into the hole, and the heap would grow frame by frame (glibc bug 14581).
@@ -38,78 +44,89 @@ _TUNABLES = (
 
 
 def connect(address: str | None) -> dict[str, float]:
-    """Join the cluster at ``address``, or start one on this machine. Returns its resources (CPU, GPU, ...).
+    """Join the cluster at ``address``, or start one on this machine, and return its total resources (CPU, GPU, ...).
 
-    Without ``address``, ``RAY_ADDRESS`` is used, which Ray sets for submitted jobs. Raises :class:`UserError` if there is no
-    cluster at the address, if this machine is not one of its nodes, or if none can be started.
+    An existing connection is kept. Without ``address``, ``RAY_ADDRESS`` is used, which Ray sets for submitted jobs.
+
+    Raises:
+        UserError: If there is no cluster at the address, if it needs a token, if this machine is not one of its nodes,
+            or if no cluster can be started.
     """
     refuse_external_driver(address)
     if not ray.is_initialized():
-        # "local", because with None Ray would join the cluster that `ray start` last recorded here, or wait minutes for it.
+        # Fall back to "local". With None, Ray would join the cluster that `ray start` last recorded here, or wait
+        # minutes for it.
         address = address or os.environ.get("RAY_ADDRESS") or "local"
         _refuse_dead_address(address)
+
         # Hide GPUs from actors that reserve none. Otherwise `device: auto` would use a GPU that Ray gives to somebody else.
-        hidden = {"RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO": "1"}
-        os.environ.update(hidden)
+        gpu_variables = {"RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO": "1"}
+        os.environ.update(gpu_variables)
         # Workers use the driver's models folder if their node has it. Files that are missing there go into the node's cache.
-        models = os.environ.get("FACELOOM_MODELS")
-        shared = {"FACELOOM_MODELS": os.path.abspath(models)} if models else {}  # noqa: PTH100 - no symlinks resolved
-        shared |= {name: os.environ[name] for name in ("FACELOOM_THIRD_PARTY_MODELS",) if name in os.environ}
-        shared["PYTHONUTF8"] = "1"  # a node may have another locale, and would then not find files by their names
-        shared |= {name: os.environ.get(name, value) for name, value in _ALLOCATOR.items()}
-        shared["GLIBC_TUNABLES"] = _merge_tunables(os.environ.get("GLIBC_TUNABLES", ""))
+        models_folder = os.environ.get("FACELOOM_MODELS")
+        worker_variables = {"FACELOOM_MODELS": os.path.abspath(models_folder)} if models_folder else {}  # noqa: PTH100 - no symlinks resolved
+        worker_variables |= {name: os.environ[name] for name in ("FACELOOM_THIRD_PARTY_MODELS",) if name in os.environ}
+        # a node may have another locale, and would then not find files by their names
+        worker_variables["PYTHONUTF8"] = "1"
+        worker_variables |= {name: os.environ.get(name, value) for name, value in _ALLOCATOR_VARIABLES.items()}
+        worker_variables["GLIBC_TUNABLES"] = _merge_tunables(os.environ.get("GLIBC_TUNABLES", ""))
         # Under `uv run`, Ray would pack the project's folder, footage and all, and install it again for the workers.
         if "RAY_ENABLE_UV_RUN_RUNTIME_ENV" not in os.environ:
             ray_constants.RAY_ENABLE_UV_RUN_RUNTIME_ENV = False
+
         try:
             if address == "local":
-                _start_here(hidden | shared)
+                _start_local_cluster(gpu_variables | worker_variables)
             else:
-                with _own_modules_only():
-                    _start(address=address, runtime_env={"env_vars": _unless_of_job(hidden | shared)})
+                with _hide_working_folder():
+                    _start(
+                        address=address, runtime_env={"env_vars": _drop_job_variables(gpu_variables | worker_variables)}
+                    )
         except AuthenticationError:
             raise UserError(
                 f"the Ray cluster at {address} needs its token; copy ~/.ray/auth_token from its head to this machine, or set "
                 "RAY_AUTH_TOKEN, and set RAY_AUTH_MODE=token; for a cluster without a token, set RAY_AUTH_MODE=disabled"
             ) from None
         except (ConnectionError, ValueError) as error:
-            raise explain_external_driver(address, error) or _no_cluster(address, error) from None
+            raise explain_external_driver(address, error) or _make_no_cluster_error(address, error) from None
     return dict(ray.cluster_resources())
 
 
-def _merge_tunables(given: str) -> str:
-    """``GLIBC_TUNABLES`` for workers: the ``given`` tunables, and each of ours that they do not name."""
-    by_name = {each.partition("=")[0]: each for each in (*_TUNABLES, *given.split(":")) if each}
+def _merge_tunables(user_tunables: str) -> str:
+    """Return ``GLIBC_TUNABLES`` for the workers: the user's tunables, and each of ours that the user has not set."""
+    by_name = {
+        tunable.partition("=")[0]: tunable for tunable in (*_GLIBC_TUNABLES, *user_tunables.split(":")) if tunable
+    }
     return ":".join(by_name.values())
 
 
-def _start_here(variables: dict[str, str]) -> None:
-    """Start a cluster on this machine, whose workers have the environment ``variables``."""
+def _start_local_cluster(variables: dict[str, str]) -> None:
+    """Start a cluster on this machine whose workers have ``variables`` in their environment."""
     folders = _folders()
     with (
         extend_startup_timeouts(),
         restrict_node_access(),
         use_lean_startup(variables, Path.cwd()),
-        _own_modules_only(),
+        _hide_working_folder(),
     ):
         _start(address="local", **folders, **find_limits_ray_misses())
 
 
-def _unless_of_job(variables: dict[str, str]) -> dict[str, str]:
-    """Those ``variables`` that the job which this process belongs to does not set. Ray refuses to have one set twice.
+def _drop_job_variables(variables: dict[str, str]) -> dict[str, str]:
+    """Return ``variables`` without those that the enclosing Ray job already sets, because Ray refuses duplicates.
 
-    Workers have the job's, as this process does.
+    The workers get the job's values, as this process does.
     """
-    job = json.loads(os.environ.get("RAY_JOB_CONFIG_JSON_ENV_VAR", "{}"))
-    of_job = (job.get("runtime_env") or {}).get("env_vars") or {}
-    return {name: value for name, value in variables.items() if name not in of_job}
+    job_config = json.loads(os.environ.get("RAY_JOB_CONFIG_JSON_ENV_VAR", "{}"))
+    job_variables = (job_config.get("runtime_env") or {}).get("env_vars") or {}
+    return {name: value for name, value in variables.items() if name not in job_variables}
 
 
 def _start(**arguments: Any) -> None:
-    """``ray.init``, several times if need be: no setting gives a new node more than 30 s to register."""
-    for _ in range(_STARTS):
+    """Call ``ray.init``, and retry if it times out, because no setting gives a new node more than 30 s to register."""
+    for _ in range(_MAX_START_ATTEMPTS):
         try:
-            with _keeping_sigterm():
+            with _preserve_sigterm_handler():
                 ray.init(include_dashboard=False, log_to_driver=False, logging_level="error", **arguments)
             return
         except Exception as error:
@@ -117,83 +134,93 @@ def _start(**arguments: Any) -> None:
             if "timed out during startup" not in str(error):
                 raise
     raise UserError(
-        f"Ray did not start on this machine within 30 s, {_STARTS} times in a row, probably because its processors or disks "
-        "are busy; try again later, or join a running cluster with --address HOST:PORT"
+        f"Ray did not start on this machine within 30 s, {_MAX_START_ATTEMPTS} times in a row, probably because "
+        "its processors or disks are busy; try again later, or join a running cluster with --address HOST:PORT"
     )
 
 
 @contextmanager
-def _keeping_sigterm() -> Iterator[None]:
-    """If this process handles SIGTERM, keep ``ray.init`` from replacing its handler.
+def _preserve_sigterm_handler() -> Iterator[None]:
+    """Keep ``ray.init`` from replacing this process's SIGTERM handler during the block, if there is one.
 
-    Ray would set two: one in Python, which exits with code 15, and its native crash handler, which aborts the process.
-    ``ray.shutdown`` would then reset the signal to its default.
+    Ray would install two handlers: one in Python, which exits with code 15, and its native crash handler, which aborts
+    the process. ``ray.shutdown`` would then reset the signal to its default.
     """
     handler = signal.getsignal(signal.SIGTERM)
     if not callable(handler) or threading.current_thread() is not threading.main_thread():
         yield
         return
-    native = "RAY_DISABLE_FAILURE_SIGNAL_HANDLER"  # not as a variable, which the workers would inherit
+    native_switch = "RAY_DISABLE_FAILURE_SIGNAL_HANDLER"  # Set as a constant, since workers would inherit a variable.
     set_handler = utils.set_sigterm_handler
-    was_disabled = getattr(ray_constants, native, False)
+    was_disabled = getattr(ray_constants, native_switch, False)
     utils.set_sigterm_handler = lambda *_: None
-    setattr(ray_constants, native, True)
+    setattr(ray_constants, native_switch, True)
     try:
         yield
     finally:
         utils.set_sigterm_handler = set_handler
-        setattr(ray_constants, native, was_disabled)
+        setattr(ray_constants, native_switch, was_disabled)
         signal.signal(signal.SIGTERM, handler)  # for versions of Ray without that switch
 
 
-def _own_modules_only() -> AbstractContextManager[None]:
-    """Keep this process's folder off the workers' ``sys.path``, unless it is on the ``sys.path`` of this process.
+def _hide_working_folder() -> AbstractContextManager[None]:
+    """Return a context that keeps the working folder off the workers' ``sys.path``, unless it is on this process's.
 
-    Ray puts the folder in which a driver connects at the front of that path. Workers would then import a ``random.py`` that
-    lies there, or another checkout of Faceloom. So the driver connects in a folder without modules.
+    Ray puts the folder in which a driver connects at the front of that path. Workers would then import a ``random.py``
+    that lies there, or another checkout of Faceloom. The context therefore changes to a folder without modules.
     """
-    on_path = any(Path(entry).resolve() == Path.cwd() for entry in sys.path)
-    return nullcontext() if on_path else chdir(sys.prefix)
+    is_on_path = any(Path(entry).resolve() == Path.cwd() for entry in sys.path)
+    return nullcontext() if is_on_path else chdir(sys.prefix)
 
 
 def _folders() -> dict[str, str]:
-    """The arguments that tell Ray where to keep the files of a new cluster.
+    """Return the arguments of ``ray.init`` that say where a new cluster keeps its files.
 
-    Ray would take ``TMPDIR``, and fail if that cannot be written or if the paths of its sockets there are too long. If
-    they are, only large objects go there, because it may be the larger disk.
+    Ray would use ``TMPDIR``, and fail if that is not writable or makes the paths of its sockets too long. If they are
+    too long, only large objects are spilled there, because it may be the larger disk.
+
+    Raises:
+        UserError: If no candidate folder is both writable and short enough.
     """
-    temporary = tempfile.gettempdir()
-    wanted = os.environ.get("RAY_TMPDIR") or temporary
-    for folder in (wanted, temporary, "/tmp", "/var/tmp"):  # noqa: S108 - Ray makes a folder of its own there
+    system_temp = tempfile.gettempdir()
+    preferred_folder = os.environ.get("RAY_TMPDIR") or system_temp
+    for folder in (preferred_folder, system_temp, "/tmp", "/var/tmp"):  # noqa: S108 - Ray makes a folder of its own there
         ray_folder = Path(folder).absolute() / "ray"
-        fits = len(os.fsencode(ray_folder)) + len(_SOCKET_PATH_SUFFIX) <= MAX_SOCKET_PATH_BYTES
-        if fits and os.access(ray_folder if ray_folder.exists() else ray_folder.parent, os.W_OK):
-            large = {} if folder in (wanted, temporary) else {"object_spilling_directory": temporary}
-            return {"_temp_dir": str(ray_folder), **large}
+        is_short_enough = len(os.fsencode(ray_folder)) + len(_SOCKET_PATH_SUFFIX) <= MAX_SOCKET_PATH_BYTES
+        if is_short_enough and os.access(ray_folder if ray_folder.exists() else ray_folder.parent, os.W_OK):
+            spill_arguments = (
+                {} if folder in (preferred_folder, system_temp) else {"object_spilling_directory": system_temp}
+            )
+            return {"_temp_dir": str(ray_folder), **spill_arguments}
     raise UserError(
-        f"Ray cannot keep its files in {wanted}; set RAY_TMPDIR to a folder that can be written and whose path has at most "
-        f"{MAX_SOCKET_PATH_BYTES - len(_SOCKET_PATH_SUFFIX) - len('/ray')} characters"
+        f"Ray cannot keep its files in {preferred_folder}; set RAY_TMPDIR to a folder that can be written and "
+        f"whose path has at most {MAX_SOCKET_PATH_BYTES - len(_SOCKET_PATH_SUFFIX) - len('/ray')} characters"
     )
 
 
 def _refuse_dead_address(address: str) -> None:
-    """Raise :class:`UserError` if nothing listens where Ray would dial ``address``. Ray would keep trying for minutes."""
+    """Raise :class:`UserError` if nothing listens where Ray would dial ``address``, because Ray would retry for minutes.
+
+    An address without a host and a port, such as ``local``, is not checked.
+    """
     host, _, port = address.rpartition(":")
     host = host.rpartition("//")[2]
     if not ((host := host.strip("[]")) and port.isdigit()):
         return
-    dialled = services.resolve_ip_for_localhost(host)
-    if (error := _refusal(dialled, int(port))) is None:
+    dialled_host = services.resolve_ip_for_localhost(host)
+    if (error := _probe_port(dialled_host, int(port))) is None:
         return
-    if dialled != host and _refusal(host, int(port)) is None:
+    if dialled_host != host and _probe_port(host, int(port)) is None:
         raise UserError(
-            f"Ray cannot use {address}: it dials this machine's address {dialled} instead, and port {port} is open only on "
-            f"{host}; a run cannot join through an ssh tunnel, so start it on a node of the cluster, or with: ray job submit"
+            f"Ray cannot use {address}: it dials this machine's address {dialled_host} instead, and port {port} is "
+            f"open only on {host}; a run cannot join through an ssh tunnel, so start it on a node of the cluster, or "
+            "with: ray job submit"
         )
-    raise _no_cluster(address, error)
+    raise _make_no_cluster_error(address, error)
 
 
-def _refusal(host: str, port: int) -> Exception | None:
+def _probe_port(host: str, port: int) -> Exception | None:
+    """Try to open a TCP connection, and return the error, or None if it succeeds."""
     try:
         socket.create_connection((host, port), timeout=10).close()
     except (OSError, OverflowError) as error:
@@ -201,11 +228,12 @@ def _refusal(host: str, port: int) -> Exception | None:
     return None
 
 
-def _no_cluster(address: str, error: Exception) -> UserError:
+def _make_no_cluster_error(address: str, error: Exception) -> UserError:
+    """Create the error that says that there is no cluster at ``address``, and how to start one."""
     # In Ray 2.60, a cluster asks for a token if there is one, but a driver sends it only to clusters that Ray finds itself.
-    token = (
+    token_advice = (
         "" if os.environ.get("RAY_AUTH_MODE") else "; if it is running and asks for a token, set RAY_AUTH_MODE=token"
     )
     # Ray 2.52 makes a token only in this mode, and 2.61 starts no head without one.
-    start = "export RAY_AUTH_MODE=token; ray get-auth-token --generate; ray start --head"
-    return UserError(f"no Ray cluster at {address}: {error}{token}; start one with: {start}")
+    start_command = "export RAY_AUTH_MODE=token; ray get-auth-token --generate; ray start --head"
+    return UserError(f"no Ray cluster at {address}: {error}{token_advice}; start one with: {start_command}")

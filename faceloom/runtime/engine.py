@@ -1,17 +1,25 @@
-"""The engine of a run on Ray: one ``ray.wait`` loop sends blocks of items through a chain of actor pools, one item per call.
+"""The engine of a run on Ray: a single ``ray.wait`` loop that sends items through a chain of actor pools.
 
-It opens blocks in order and gives each item to a worker of the first pool. Items that pass go on to the next pool.
-When all items of a block have a result, the block is written. Payloads travel between workers through the object store; the
-engine sees only results. On a cluster, each node runs an engine: see :mod:`faceloom.runtime._dealing.dealer`.
+- An *item* is one unit of work, and each call of a worker handles one. The first pool may split it into *parts*.
+- A *job* is an item or a part on its way through the pools.
+- A *block* is a group of items that are written together. It is *open* from when its items are queued until it is
+  written.
+- A worker returns a small *result* and a *payload* with the bulk data. The engine reads only the result, and payloads
+  travel between workers through the object store. An item is *decided* once all its parts have their final result.
 
-Workers start when there is work for them. Only where a later pool might then find no room does it start in advance.
+A :class:`Procedure` defines what these are, and what happens to them. For curation, an item is a clip, its parts are
+the windows that passed the filters, and a payload is a partly or fully computed training sample.
 
-If a worker is lost, its item is tried once more, and given up after a second loss. The first three losses of a whole node
-do not count, and no error of a GPU does. While the storage is away, items and blocks wait. Only checked nodes work:
-see :mod:`faceloom.runtime._nodes.roster`.
+The engine opens blocks in order, and gives each item to a worker of the first pool. Items that pass go on to the next
+pool. When all items of a block are decided, the block is written. Workers start when there is work for them, except
+that a later pool starts in advance if it might otherwise find no room.
 
-A :class:`Procedure` defines what items and results are, and what happens to them. For curation, an item is a clip, its parts
-are the windows that passed, and a payload is a draft or a finished sample.
+If a worker is lost, its item is tried once more, and is given up after a second loss. The first three losses of a whole
+node do not count, and neither do GPU errors. During a storage outage, items and blocks wait.
+
+On a cluster, each node can run its own engine (see :mod:`faceloom.runtime._dealing.dealer`). A node must pass a check
+before it gets work, and one that fails is *barred* (see :mod:`faceloom.runtime._nodes.roster`). A job that meets a full
+disk there is *parked* until it is clear whether to retry it.
 """
 
 import math
@@ -50,34 +58,49 @@ from faceloom.runtime.ray_errors import lost_object, reason
 
 logger = getLogger("faceloom.engine")
 
-_LOSSES = 2
-_NODES = 3
+_MAX_WORKER_LOSSES = 2
+"""A job is given up when this many lost workers are blamed on it."""
+_MAX_EXCUSED_NODE_LOSSES = 3
+"""This many lost nodes are not blamed on a job."""
 _GPU_FAULTS = 20
-_FULL_DISKS = 8
-"""So often an item is redone when there is room again. After that, a full disk is a loss like any other."""
-_MOST_PARKED = 20
+"""The run ends if a GPU error brings the number of workers that were lost on one job to this."""
+_MAX_FULL_DISK_RETRIES = 8
+"""How often a job is parked because of a full disk. After that, a full disk counts like any other loss."""
+_MAX_PARKED_JOBS = 20
+"""No further block is opened while this many jobs are parked."""
 _WRITERS_PER_NODE = 2
 _WRITER_OPTIONS: dict[str, Any] = {"num_cpus": 0, "scheduling_strategy": "SPREAD"}
-"""For the task that writes a block. The pools may reserve all CPUs, so a writer that asked for one might never start."""
+"""Ray's options for the task that writes a block. The pools may reserve all CPUs, so a writer that asked for one might
+never start.
+"""
 _MANY_CALLS = 64
-"""A turn of the loop visits every call that is under way. From so many on, it handles all that have ended."""
+"""With at least this many pending calls, each pass of the loop handles all that have ended, because each wait visits
+them all.
+"""
 _TICK_S = 0.5
+"""The interval at which deadlines are checked and progress is reported."""
 _RESIZE_INTERVAL_S = 5.0
+"""The interval at which the pools are adapted to the cluster and parked jobs are reconsidered."""
 _STARVED_S = 30.0
+"""How long a pool that lacks resources for any worker waits before another pool must give up a worker."""
 _SLOW_START_S = 60.0
+"""A pool that has had work but no worker for this long is reported as waiting, even if no cause is known."""
 _LOADING_TIMEOUT_S = 180.0
-_DOUBT_S = 120.0
+"""How long a pool's first worker may take to load its models before the engine tries to make room for it."""
+_UNREACHABLE_TIMEOUT_S = 120.0
+"""How long a worker may be unreachable before its node counts as lost."""
 _FINAL_WRITE_TIMEOUT_S = 30.0
+"""How long an engine that is stopping waits for the blocks that are being written."""
 _LOADING_MESSAGE = "it is loading its models, or other jobs use the cluster"
 
 ItemT_contra = TypeVar("ItemT_contra", contravariant=True)
 
 
 class Procedure(Protocol[ItemT_contra, ResultT]):
-    """The work that the engine carries out."""
+    """The interface through which the engine learns what its items and results mean, and writes them."""
 
     def name(self, item: ItemT_contra) -> str:
-        """Return the name of the item for people."""
+        """Return the item's name for messages."""
         ...
 
     def identity(self, item: ItemT_contra) -> str:
@@ -85,37 +108,48 @@ class Procedure(Protocol[ItemT_contra, ResultT]):
         ...
 
     def verdict(self, result: ResultT) -> Verdict:
-        """Return what the engine needs to know about a result."""
+        """Return how a result is counted, whether its payload is passed on, and whether its worker should be replaced."""
         ...
 
     def given_up(self, item: ItemT_contra, result: ResultT | None, loss: Loss) -> ResultT:
-        """Return the result of an item, or of one part of it, that is given up.
+        """Return the final result for an item, or a part of one, that the engine has given up.
 
-        ``result`` comes from the previous pool. If it is None, it is not known whether the item has parts.
+        The returned result must not depend on anything that differs between runs, such as process ids.
 
-        The returned result must not depend on anything that differs between runs, such as process numbers.
+        Args:
+            result: The result from the previous pool. If it is None, it is not known whether the item has parts.
+            loss: Why the item was given up.
         """
         ...
 
     def write(self, block: int, results: list[ResultT], payloads: list[ray.ObjectRef]) -> ray.ObjectRef | None:
-        """Start the task that writes and commits a block, and return its reference; or commit it at once, and return None.
+        """Start the task that writes and commits a block and return its reference, or commit the block at once and
+        return None.
 
-        ``results`` are in the order of the block's items, and for each item in the order of its parts. ``payloads`` have the
-        same order, but only for results that passed the last pool.
+        Args:
+            block: The number of the block.
+            results: The results in the order of the block's items, and for each item in the order of its parts.
+            payloads: The payloads in the same order, but only for results that passed the last pool.
         """
         ...
 
     def decided(self, item: ItemT_contra, result: ResultT) -> None:
-        """Take note of the result of an item, or of one of its parts."""
+        """Handle the final result of an item or of one of its parts, for example by logging it."""
         ...
 
     def committed(self, block: int, told: Any) -> None:
-        """Take note that a block is committed. ``told`` is the return value of the task that :meth:`write` started."""
+        """Handle the news that a block has been committed.
+
+        Args:
+            told: The return value of the task that :meth:`write` started, or None if it started none.
+        """
         ...
 
 
-class _Parked(NamedTuple):
-    """A job that has met a full disk on ``node``, and waits for a :class:`FullDiskRuling`."""
+class _ParkedJob(NamedTuple):
+    """A job that met a full disk on ``node`` at the monotonic time ``since``, and is waiting for a
+    :class:`FullDiskRuling`.
+    """
 
     job: Job[Any, Any]
     node: str
@@ -123,16 +157,22 @@ class _Parked(NamedTuple):
 
 
 class Engine(Generic[ItemT, ResultT]):
-    """Carries out a :class:`Procedure` on the Ray cluster that this process is connected to.
+    """A scheduler that carries out a :class:`Procedure` on the Ray cluster to which this process is connected.
 
-    ``blocks`` yields the number and the items of each block to do. It is read only as far as memory allows: an item counts as
-    ``item_mib`` while it is undecided or its payload waits to be written, and no further block is opened while ``held_mib``
-    are reached. Each part of an item counts separately. Until the number of parts is known, the first pool's ``most``
-    counts. ``report`` is called with ``progress`` up to twice per second. ``where`` tells users where blocks are written to.
-
-    ``sizes`` returns the number of workers for each pool, given the resources of the cluster (Ray's totals). It is called
-    again when nodes have joined or left. A pool that has work but no worker takes the place of another pool's worker. If no
-    pool can spare one, the run ends after ``wait_s``.
+    Args:
+        procedure: Interprets and writes the results.
+        pools: The worker pools, in the order in which an item passes through them.
+        blocks: Yields the number and the items of each block. It is read only as far as memory allows.
+        item_mib: The memory that each part counts as while it is undecided or its payload waits to be written. Until an
+            item's parts are known, the first pool's ``most`` is assumed as their number.
+        held_mib: The memory budget. No further block is opened while it is used up, unless none is open.
+        where: The destination of the blocks, for error messages.
+        progress: Kept up to date by the engine.
+        report: Called with the progress up to twice per second, and once at the end.
+        sizes: Returns the number of workers for each pool, given the cluster's total resources. It is called when nodes
+            have joined or left.
+        wait_s: How long a pool may have work but no worker before the run ends. Before that, it takes the place of
+            another pool's worker if one can be spared.
     """
 
     def __init__(
@@ -151,7 +191,7 @@ class Engine(Generic[ItemT, ResultT]):
     ) -> None:
         self._procedure = procedure
         self._specs = pools
-        self._blocks = self._require_first(blocks)
+        self._blocks = self._check_first_source(blocks)
         self._item_mib = item_mib
         self._held_mib = held_mib
         self._where = where
@@ -161,15 +201,21 @@ class Engine(Generic[ItemT, ResultT]):
         self._wait_s = wait_s
         self._pools: list[Pool[ItemT, ResultT]] = []
         self._open: dict[int, Block[ItemT, ResultT]] = {}
+        """The open blocks by number, except for those that are being written."""
         self._complete: deque[Block[ItemT, ResultT]] = deque()
+        """The open blocks whose items are all decided, and which are waiting to be written."""
         self._writing: dict[ray.ObjectRef, Block[ItemT, ResultT]] = {}
+        """The blocks that are being written, by the reference of their task."""
         self._resources: dict[str, float] = {}
         self._nodes = 1
-        self._barred: set[str] = set()
-        self._parked: list[_Parked] = []
+        """The number of nodes."""
+        self._barred_nodes: set[str] = set()
+        self._parked_jobs: list[_ParkedJob] = []
         self._judge = FullDiskJudge()
-        self._starved: dict[str, float] = {}
+        self._starved_since: dict[str, float] = {}
+        """For each pool that has work but no worker, the time at which its wait began."""
         self._pause = OutagePause()
+        """Delays writes during a storage outage. Each pool has its own pause for its items."""
         self._write_began: dict[int, float] = {}
         self._all_opened = False
         self._ticked = self._resized = 0.0
@@ -177,9 +223,11 @@ class Engine(Generic[ItemT, ResultT]):
     def run(self) -> None:
         """Process all blocks.
 
-        Raises :class:`UserError` when workers cannot start, when 20 items in a row fail and workers may be to blame, when a
-        pool has had work but no worker for ``wait_s``, or when a block cannot be written. Committed blocks are kept, and
-        those that are being written are finished.
+        After an error, committed blocks are kept, and those that are being written get time to finish.
+
+        Raises:
+            UserError: If workers cannot start, if 20 items in a row fail and the workers may be to blame, if a pool has
+                had work but no worker for ``wait_s``, or if a block cannot be written.
         """
         try:
             if not self._pools:
@@ -188,119 +236,136 @@ class Engine(Generic[ItemT, ResultT]):
         finally:
             self._stop()
 
-    def _require_first(self, blocks: Iterator[tuple[int, list[ItemT]]]) -> Iterator[tuple[int, list[ItemT]]]:
-        """Yield ``blocks``, once the nodes were checked for the files of the first item."""
-        files = self._specs[0]._files if is_checking_nodes() else None
+    def _check_first_source(self, blocks: Iterator[tuple[int, list[ItemT]]]) -> Iterator[tuple[int, list[ItemT]]]:
+        """Yield ``blocks`` unchanged, but first check that the nodes can read the files of the first item."""
+        list_files = self._specs[0]._files if is_checking_nodes() else None
         for number, items in blocks:
-            if files and items:
-                require_on_nodes("source", *files(items[0]))
+            if list_files and items:
+                require_on_nodes("source", *list_files(items[0]))
                 self._check_nodes()
-                files = None
+                list_files = None
             yield number, items
 
     def _check_nodes(self) -> set[str]:
-        unfit = check_nodes(*(spec.needs for spec in self._specs), wait_s=self._wait_s)
-        before = self._barred
-        self._barred = set(list_barred_nodes())
+        """Run the node checks that are due, and return the ids of the nodes that may not work.
+
+        Idle workers on barred nodes are killed. If a bar was lifted, workers that are still starting are restarted.
+        """
+        unfit_nodes = check_nodes(*(spec.needs for spec in self._specs), wait_s=self._wait_s)
+        previously_barred = self._barred_nodes
+        self._barred_nodes = set(list_barred_nodes())
         for pool in self._pools:
-            pool._kill_idle([worker for worker in pool.idle if worker.node in self._barred])
-            if before - self._barred:
+            pool._kill_idle([worker for worker in pool.idle if worker.node in self._barred_nodes])
+            if previously_barred - self._barred_nodes:
                 pool._restart_pending_workers()
-        return unfit
+        return unfit_nodes
 
     def _count_resources(self) -> dict[str, float]:
-        """Ray's totals, without the nodes that may not work."""
-        unfit = self._check_nodes()
+        """Return the cluster's total resources, without those of the nodes that may not work."""
+        unfit_nodes = self._check_nodes()
         totals = Counter(ray.cluster_resources())
-        for node, has in list_nodes().items() if unfit else ():
-            totals.subtract(has if node in unfit else ())
+        for node, node_resources in list_nodes().items() if unfit_nodes else ():
+            totals.subtract(node_resources if node in unfit_nodes else ())
         return dict(totals)
 
     def _stop(self) -> None:
+        """Kill all workers, and wait for the blocks that are being written."""
         self._pause.end()
         for pool in self._pools:
             pool.stop()
-        if self._writing:  # after an error or Ctrl-C; the end of this process would leave half a block
+        if self._writing:  # After an error or Ctrl-C, the end of this process would leave half a block.
             ray.wait(list(self._writing), num_returns=len(self._writing), timeout=_FINAL_WRITE_TIMEOUT_S)
 
     def start(self) -> list[ray.ObjectRef]:
-        """Start all workers at once, not when there is work for them. The references are ready when the workers are."""
+        """Start all workers now instead of on demand, and return references that become ready when the workers do."""
         self._make_pools(on_demand=False)
         return [ref for pool in self._pools for ref in pool.starting]
 
     def _make_pools(self, on_demand: bool) -> None:
-        self._check_nodes()
-        self._resources, self._nodes = ray.cluster_resources(), _count_nodes()
-        may_wait = self._places_are_safe([spec.workers for spec in self._specs])
-        # Back to front: if not all workers fit, an earlier pool must not take the last place from a later one.
-        for spec in reversed(self._specs):
-            self._pools.insert(0, Pool(spec, on_demand and (may_wait or spec is self._specs[0])))
-
-    def _places_are_safe(self, sizes: Sequence[int]) -> bool:
-        """Whether workers of later pools will find room whenever they start: there is one node, and all workers fit.
-
-        Among several nodes, the first pool might take the CPUs of just those that have GPUs.
+        """Create the pools. With ``on_demand``, workers start only when there is work, except in later pools that might
+        then not fit.
         """
-        fit = all(
+        self._check_nodes()
+        self._resources = ray.cluster_resources()
+        self._nodes = _count_nodes()
+        can_start_later = self._can_start_later_pools_on_demand([spec.workers for spec in self._specs])
+        # Create the last pool first. If not all workers fit, an earlier pool must not take the last place from a later
+        # one.
+        for spec in reversed(self._specs):
+            self._pools.insert(0, Pool(spec, on_demand and (can_start_later or spec is self._specs[0])))
+
+    def _can_start_later_pools_on_demand(self, sizes: Sequence[int]) -> bool:
+        """Return whether the workers of later pools will find room whenever they start.
+
+        That requires a single node on which pools of these ``sizes`` all fit. With several nodes, the first pool might
+        take the CPUs of exactly those nodes that have GPUs.
+        """
+        do_all_fit = all(
             amount <= self._resources.get(kind, 0.0) + 1e-6
             for kind, amount in self._sum_requested_resources(sizes).items()
         )
-        return fit and self._nodes == 1
+        return do_all_fit and self._nodes == 1
 
     def _sum_requested_resources(self, sizes: Sequence[int]) -> dict[str, float]:
-        """What pools of these sizes need together, by resource."""
-        asked: dict[str, float] = defaultdict(float)
+        """Return the total amount of each resource that the pools need if they have these numbers of workers."""
+        requested: dict[str, float] = defaultdict(float)
         for spec, size in zip(self._specs, sizes, strict=True):
             for kind, amount in spec.needs.items():
-                asked[kind] += amount * size
-        return asked
+                requested[kind] += amount * size
+        return requested
 
     def _loop(self) -> None:
+        """Open blocks, dispatch jobs, handle results and write blocks until :meth:`_is_done` returns True."""
         while True:
             self._admit_blocks()
-            # Back to front: items that are closest to being written go first, which frees memory soonest.
-            self._write_complete()
+            # Serve the last stage first: the items that are closest to being written free their memory soonest.
+            self._write_complete_blocks()
             for pool in reversed(self._pools):
                 pool.dispatch()
-            self._employ_idle()
+            self._find_work_for_idle_workers()
             if self._is_done():
                 self._report_progress(time.monotonic())
                 return
-            ready, others = _wait_for_any(self._list_pending_refs())
+
+            ready_refs, pending_refs = _wait_for_any(self._list_pending_refs())
             now = time.monotonic()
-            is_due = now - self._ticked >= _TICK_S
-            # This loop may have stood still for hours. A call that has ended meanwhile has missed no deadline.
-            if ready and others and (is_due or len(others) + 1 >= _MANY_CALLS):
-                ready += ray.wait(others, num_returns=len(others), timeout=0)[0]
-            for ref in ready:
+            is_tick_due = now - self._ticked >= _TICK_S
+            # This loop may have stood still for hours. Collect all calls that have ended before checking deadlines,
+            # because those have not missed theirs.
+            if ready_refs and pending_refs and (is_tick_due or len(pending_refs) + 1 >= _MANY_CALLS):
+                ready_refs += ray.wait(pending_refs, num_returns=len(pending_refs), timeout=0)[0]
+            for ref in ready_refs:
                 self._handle_ready_ref(ref)
-            self._write_complete()  # an interruption from here on finishes what is being written
-            if is_due:
+            self._write_complete_blocks()  # If an interruption follows, these writes are still finished.
+
+            if is_tick_due:
                 self._ticked = now
-                self._tick(now)
+                self._run_periodic_tasks(now)
 
     def _is_done(self) -> bool:
+        """Return whether the main loop should end, which is when all blocks have been written."""
         return self._all_opened and not self._open and not self._writing
 
-    def _employ_idle(self) -> None:
-        """Open more blocks for idle workers. Only if that fails do they take the sources of other nodes."""
-        first = self._pools[0]
-        while first.idle and not first.queue:
+    def _find_work_for_idle_workers(self) -> None:
+        """Open more blocks for idle workers. Workers that are still idle then take overdue jobs from other nodes' queues."""
+        first_pool = self._pools[0]
+        while first_pool.idle and not first_pool.queue:
             self._admit_blocks()
-            if not first.queue:
+            if not first_pool.queue:
                 break
-            first.dispatch()
+            first_pool.dispatch()
         for pool in self._pools:
             pool.share_out()
 
     def _list_pending_refs(self) -> list[ray.ObjectRef]:
+        """Return the references that the main loop waits for: the write tasks and the calls of all workers."""
         return [*self._writing, *(ref for pool in reversed(self._pools) for ref in pool.refs)]
 
-    def _tick(self, now: float) -> None:
-        """Do what is due from time to time: check deadlines, follow the cluster, report."""
+    def _run_periodic_tasks(self, now: float) -> None:
+        """Enforce deadlines, query unreachable workers, requeue stranded jobs, adapt the pools and report the progress."""
         for pool in self._pools:
             for worker in pool.overdue(now):
-                if pool._pause.has_outage_since(worker.since):  # the storage may have taken its time
+                if pool._pause.has_outage_since(worker.since):  # The delay may be the storage's fault, not the item's.
                     pool.replace(worker, worker.job)
                 else:
                     self._handle_lost_worker(
@@ -312,62 +377,68 @@ class Engine(Generic[ItemT, ResultT]):
         self._report_progress(now)
 
     def _staff(self, now: float) -> None:
+        """Adapt the pools to the cluster and to the remaining work, and reconsider the parked jobs when that is due."""
         if now - self._resized >= _RESIZE_INTERVAL_S:
             self._resized = now
             self._unpark(self._judge.make_rulings(self._list_full_disk_events()))
             self._follow_cluster()
-        self._feed_starved(now)
-        self._dismiss_spare()
+        self._relieve_starved_pools(now)
+        self._dismiss_spare_workers()
 
     def _park(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], told: str) -> bool:
-        """If ``told`` is of a full disk on a cluster, set the worker's job aside, and say so."""
+        """Set the worker's job aside if the error message ``told`` reports a full disk, and return whether it was set
+        aside.
+
+        This applies only on a cluster whose nodes are checked, and only a limited number of times per job.
+        """
         job = worker.job
         if (
             DISK_FULL_MESSAGE not in told
             or job is None
             or worker.node is None
-            or job._full_disks >= _FULL_DISKS
+            or job._full_disks >= _MAX_FULL_DISK_RETRIES
             or not is_checking_nodes()
         ):
             return False
         job._full_disks += 1
-        self._parked.append(_Parked(job, worker.node, time.monotonic()))
-        self._retry(job, pool, "a disk is full")
-        if worker.node in self._barred:
+        self._parked_jobs.append(_ParkedJob(job, worker.node, time.monotonic()))
+        self._record_retry(job, pool, "a disk is full")
+        if worker.node in self._barred_nodes:
             pool.replace(worker, None)
         else:
             pool.keep(worker)
         return True
 
     def _list_full_disk_events(self) -> list[FullDiskEvent]:
-        lacks = []
-        for job, node, since in self._parked:
+        """Return one :class:`FullDiskEvent` for each parked job, in order."""
+        events = []
+        for job, node, since in self._parked_jobs:
             spec = self._specs[job.pool]
             files = spec._files(job.case.item) if spec._files else ()
-            lacks.append(FullDiskEvent(node, spec.needs, files, time.monotonic() - since))
-        return lacks
+            events.append(FullDiskEvent(node, spec.needs, files, time.monotonic() - since))
+        return events
 
     def _unpark(self, rulings: Sequence[FullDiskRuling]) -> None:
-        """Carry out one ruling for each parked job."""
-        ruled = list(zip(self._parked, rulings, strict=True))
-        self._parked = []
-        for parked, ruling in ruled:
-            job = parked.job
-            pool = self._pools[parked.job.pool]
+        """Requeue each parked job, keep it waiting or give it up, according to the ruling at the same position."""
+        jobs_with_rulings = list(zip(self._parked_jobs, rulings, strict=True))
+        self._parked_jobs = []
+        for parked_job, ruling in jobs_with_rulings:
+            job = parked_job.job
+            pool = self._pools[parked_job.job.pool]
             if job.stale:
                 continue
             if ruling.action == "redo":
                 pool.queue.appendleft(job)
             elif ruling.action == "wait":
-                self._parked.append(parked)
-                pool._free_scratch(parked.node)
+                self._parked_jobs.append(parked_job)
+                pool._free_scratch(parked_job.node)
             else:
-                if pool._worked_at < parked.since:  # else other items succeed there
+                if pool._worked_at < parked_job.since:  # No item has succeeded since, so the pool may be at fault.
                     pool.count_failure(f"{pool.spec.name} ({ruling.told})")
                 self._give_up(job, _OversizedItemLoss(pool.spec.name, job._full_disks, "OSError", ruling.told))
 
-    def _dismiss_spare(self) -> None:
-        """Let workers go that no more work can reach, so that later pools have their memory."""
+    def _dismiss_spare_workers(self) -> None:
+        """Stop idle workers of earlier pools that no more work can reach, so that later pools can have their memory."""
         if not self._all_opened:
             return
         for pool in self._pools[:-1]:
@@ -380,89 +451,111 @@ class Engine(Generic[ItemT, ResultT]):
         """Adjust the number of workers when nodes have joined or left."""
         resources = self._count_resources()
         self._nodes = _count_nodes()
-        before = self._resources
+        previous_resources = self._resources
         self._resources = resources
-        for spec in self._specs:  # on a new node, workers need their time to start
-            if any(before.get(kind, 0.0) < amount <= resources.get(kind, 0.0) for kind, amount in spec.needs.items()):
-                self._starved.pop(spec.name, None)
+        for spec in self._specs:  # Workers on a new node need time to start, so restart the wait.
+            if any(
+                previous_resources.get(kind, 0.0) < amount <= resources.get(kind, 0.0)
+                for kind, amount in spec.needs.items()
+            ):
+                self._starved_since.pop(spec.name, None)
+
         kinds = {kind for spec in self._specs for kind in spec.needs}
-        if self._sizes is None or all(resources.get(kind, 0.0) == before.get(kind, 0.0) for kind in kinds):
+        if self._sizes is None or all(resources.get(kind, 0.0) == previous_resources.get(kind, 0.0) for kind in kinds):
             return
         try:
             sizes = self._sizes(resources)
         except UserError:
-            return  # there is no room for one worker of each pool; see _feed_starved
+            return  # There is no room for one worker of each pool, which `_relieve_starved_pools` handles.
         for pool in self._pools[1:]:
-            pool.on_demand = self._places_are_safe(sizes)
+            pool.on_demand = self._can_start_later_pools_on_demand(sizes)
         for pool, size in reversed(list(zip(self._pools, sizes, strict=True))):
             if size != pool.target:
                 logger.info("%s workers: %d now, %d before", pool.spec.name, size, pool.target)
             pool.resize(size)
 
-    def _feed_starved(self, now: float) -> None:
-        """Give a pool that has work but no worker the place of another pool's worker. If none can be spared, the run ends.
+    def _relieve_starved_pools(self, now: float) -> None:
+        """Stop a worker of another pool to make room for a pool that has had work but no worker for some time.
 
-        After a node was lost, the replacements of its workers may have taken all the room that is left.
+        This can be necessary after the loss of a node, when the replacements of its workers have taken all the
+        remaining room. The reasons for waiting are recorded in the progress.
+
+        Raises:
+            UserError: If a pool has waited for ``wait_s``.
         """
-        before = self._progress.waiting
+        previous_reasons = self._progress.waiting
         self._progress.waiting = {}
         for pool in self._pools:
             name = pool.spec.name
             if pool.living or pool.doubted or pool.unheard or not pool.queued:
-                self._starved.pop(name, None)
+                self._starved_since.pop(name, None)
                 continue
-            since = self._starved.setdefault(name, now)
-            lacking = describe_barred_nodes(pool.spec.needs) or self._describe_shortage(pool)
-            told = pool.gpus.fault or lacking or _LOADING_MESSAGE
-            if pool.gpus.fault or lacking or now - since >= _SLOW_START_S:
-                self._report_waiting(name, told, before)
-            if now - since >= self._wait_s:
+
+            starved_since = self._starved_since.setdefault(name, now)
+            shortage = describe_barred_nodes(pool.spec.needs) or self._describe_shortage(pool)
+            wait_reason = pool.gpus.fault or shortage or _LOADING_MESSAGE
+            if pool.gpus.fault or shortage or now - starved_since >= _SLOW_START_S:
+                self._report_waiting(name, wait_reason, previous_reasons)
+            if now - starved_since >= self._wait_s:
                 raise UserError(
-                    f"no {name} worker could start within {self._wait_s:g} s: {told}; fix this, then run the same "
+                    f"no {name} worker could start within {self._wait_s:g} s: {wait_reason}; fix this, then run the same "
                     "command again"
                 )
-            donor = max((other for other in self._pools if other is not pool), key=lambda p: p.living, default=None)
-            patience_s = _STARVED_S if lacking else _LOADING_TIMEOUT_S
-            if donor is not None and donor.living > 1 and now - since >= patience_s:
-                logger.warning("stopping a %s worker to make room for a %s worker: %s", donor.spec.name, name, told)
+
+            # Take the place from the pool with the most workers, but leave it at least one.
+            donor = max(
+                (other_pool for other_pool in self._pools if other_pool is not pool),
+                key=lambda candidate: candidate.living,
+                default=None,
+            )
+            patience_s = _STARVED_S if shortage else _LOADING_TIMEOUT_S
+            if donor is not None and donor.living > 1 and now - starved_since >= patience_s:
+                logger.warning(
+                    "stopping a %s worker to make room for a %s worker: %s", donor.spec.name, name, wait_reason
+                )
                 donor.resize(donor.living - 1)
-                self._starved[name] = now
+                self._starved_since[name] = now
 
-    def _report_waiting(self, pool: str, told: str, before: Mapping[str, str]) -> None:
-        self._progress.waiting[pool] = told
-        if told != before.get(pool):
-            logger.info("no %s worker yet: %s", pool, told, extra={"stage": pool})
+    def _report_waiting(self, pool: str, wait_reason: str, previous_reasons: Mapping[str, str]) -> None:
+        """Record in the progress why ``pool`` has no worker, and log the reason if it has changed."""
+        self._progress.waiting[pool] = wait_reason
+        if wait_reason != previous_reasons.get(pool):
+            logger.info("no %s worker yet: %s", pool, wait_reason, extra={"stage": pool})
 
-    def _describe_shortage(self, starved: Pool[ItemT, ResultT]) -> str | None:
-        """Say which resource is too scarce for one worker beside those of the other pools. None if there is enough."""
-        asked = self._sum_requested_resources([1 if pool is starved else pool.size for pool in self._pools])
-        for kind, amount in starved.spec.needs.items():
+    def _describe_shortage(self, starved_pool: Pool[ItemT, ResultT]) -> str | None:
+        """Describe the resource that is too scarce for one worker of this pool beside the others, or return None if
+        none is.
+        """
+        requested = self._sum_requested_resources([1 if pool is starved_pool else pool.size for pool in self._pools])
+        for kind, amount in starved_pool.spec.needs.items():
             total = self._resources.get(kind, 0.0)
             if total < amount:
                 return f"it needs {amount:g} {kind}, but the cluster has {total:g}"
-            if amount and asked[kind] > total + 1e-6:
+            if amount and requested[kind] > total + 1e-6:
                 return f"it needs {amount:g} {kind}, but other workers occupy the cluster's {total:g}"
         return None
 
     def _admit_blocks(self) -> None:
-        """Open blocks while memory allows, until an item is waiting, and one for each worker that is still to come.
-
-        If no block is open, the next one is always opened.
-        """
-        first = self._pools[0]
-        while not self._all_opened and first.wants_jobs and self._has_room():
-            following = next(self._blocks, None)
-            if following is None:
+        """Open blocks while the first pool wants more jobs and the memory budget allows."""
+        first_pool = self._pools[0]
+        while not self._all_opened and first_pool.wants_jobs and self._has_room():
+            next_block = next(self._blocks, None)
+            if next_block is None:
                 self._all_opened = True
                 return
-            first.queue.extend(self._open_block(*following))
+            first_pool.queue.extend(self._open_block(*next_block))
 
     def _has_room(self) -> bool:
-        # Blocks without payloads would pile up for hours.
-        if (self._pause.is_active and self._complete) or len(self._parked) >= _MOST_PARKED:
+        """Return whether another block may be opened.
+
+        The memory budget must allow it, unless no block is open. Nothing is opened while an outage holds up the writes,
+        or while many jobs are parked.
+        """
+        # The memory budget does not limit blocks without payloads, which would otherwise pile up for hours.
+        if (self._pause.is_active and self._complete) or len(self._parked_jobs) >= _MAX_PARKED_JOBS:
             return False
-        held = sum(block.held for block in [*self._open.values(), *self._writing.values()])
-        return not self._open or held * self._item_mib < self._held_mib
+        num_payloads = sum(block.held for block in [*self._open.values(), *self._writing.values()])
+        return not self._open or num_payloads * self._item_mib < self._held_mib
 
     def _open_block(self, number: int, items: list[ItemT]) -> list[Job[ItemT, ResultT]]:
         """Open a block and return its jobs."""
@@ -473,54 +566,63 @@ class Engine(Generic[ItemT, ResultT]):
         return [Job(block, case) for case in block.cases]
 
     def _handle_ready_ref(self, ref: ray.ObjectRef) -> None:
+        """Handle a reference that has become ready: a write, a job, a worker's start, or a query about an unreachable
+        worker.
+        """
         if ref in self._writing:
             self._handle_finished_write(ref)
             return
         for pool in self._pools:
             if ref in pool.busy:
-                self._returned(pool, ref)
+                self._handle_finished_call(pool, ref)
             elif ref in pool.starting:
                 pool.started(ref)
             elif ref in pool.doubted:
-                self._answered(pool, ref)
+                self._handle_liveness_reply(pool, ref)
             else:
                 continue
             return
 
-    def _returned(self, pool: Pool[ItemT, ResultT], ref: ray.ObjectRef) -> None:
-        """Handle a call that has ended, with a result or with the loss of its worker."""
+    def _handle_finished_call(self, pool: Pool[ItemT, ResultT], ref: ray.ObjectRef) -> None:
+        """Handle the end of a worker's job, whether it returned a result or failed."""
         worker = pool.busy.pop(ref)
         job = worker.job
         assert job is not None
         try:
-            returned = self._collect(worker, ref)
+            return_value = self._collect(worker, ref)
         except RayError as error:
             if pool._pause.begin(error):
                 pool.keep(worker)
-                pool.idle.sort(key=lambda other: other.node != worker.node)  # the next try goes to another node
+                # the next try goes to another node
+                pool.idle.sort(key=lambda idle_worker: idle_worker.node != worker.node)
                 pool.queue.appendleft(job)
             elif lost_object(error):
                 # The node that held the payload is gone; neither the item nor the worker is to blame.
                 pool.keep(worker)
                 if not job.stale:
-                    self._restart(job)
+                    self._restart_item(job)
             elif isinstance(error, ActorUnavailableError):
-                pool.doubt(worker, time.monotonic() + _DOUBT_S)
+                pool.doubt(worker, time.monotonic() + _UNREACHABLE_TIMEOUT_S)
             else:
-                self._died(pool, worker, error)
+                self._handle_worker_error(pool, worker, error)
             return
+
         payloads = worker.payloads
-        results: list[ResultT] = [returned] if pool.spec.most is None else returned
+        results: list[ResultT] = [return_value] if pool.spec.most is None else return_value
         if pool.spec.attach is not None:
             results[0] = pool.spec.attach(results[0], payloads[-1])
+
+        # If the disk or the node is to blame for a failure, the job is retried and its results are discarded.
         verdicts = [self._procedure.verdict(result) for result in results]
-        errors = {verdict.label.removeprefix("failed: ") for verdict in verdicts}
+        error_names = {verdict.label.removeprefix("failed: ") for verdict in verdicts}
         suspicions = " ".join(verdict.suspicion or "" for verdict in verdicts)
-        if self._park(pool, worker, suspicions) or self._moves_elsewhere(pool, worker, errors):
+        if self._park(pool, worker, suspicions) or self._requeue_if_node_at_fault(pool, worker, error_names):
             return
         pool.release(worker, next((verdict for verdict in verdicts if verdict.suspicion), verdicts[0]))
         if job.stale:
             return
+
+        # Pass each part on to the next pool, or record its final result.
         for part, result, verdict, payload in zip(
             self._split_job(job, len(results)), results, verdicts, payloads, strict=False
         ):
@@ -530,39 +632,58 @@ class Engine(Generic[ItemT, ResultT]):
             else:
                 self._record_result(part, result, payload if verdict.passed else None)
 
-    def _moves_elsewhere(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], errors: set[str]) -> bool:
-        """If the worker's node is barred, or has caused one of ``errors``, queue its job again, and say so."""
-        is_blamed = worker.node in self._barred
-        if not is_blamed and (errors := errors & NODE_ERRORS) and worker.job and worker.node and is_checking_nodes():
+    def _requeue_if_node_at_fault(
+        self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error_names: set[str]
+    ) -> bool:
+        """Replace the worker and requeue its job if its node is barred or has caused one of the errors. Return whether
+        it was.
+        """
+        is_blamed = worker.node in self._barred_nodes
+        if (
+            not is_blamed
+            and (error_names := error_names & NODE_ERRORS)
+            and worker.job
+            and worker.node
+            and is_checking_nodes()
+        ):
             files = pool.spec._files(worker.job.case.item) if pool.spec._files else ()
-            is_blamed = self._blame(worker.node, min(errors), files, pool.spec.needs)
+            is_blamed = self._blame(worker.node, min(error_names), files, pool.spec.needs)
         if is_blamed:
             pool.replace(worker, worker.job)
             self._check_nodes()
         return is_blamed
 
     def _blame(self, node: str, error: str, files: Sequence[str], needs: Resources) -> bool:
+        """Return whether to redo a job because ``node`` may have caused its error. This may bar the node."""
         return blame_node(node, error, files, needs)
 
     def _collect(self, worker: Worker[ItemT, ResultT], ref: ray.ObjectRef) -> Any:
+        """Fetch the result of a worker's finished call. Subclasses may also move its payloads."""
         return worker.returned(ref)
 
-    def _split_job(self, job: Job[ItemT, ResultT], count: int) -> list[Job[ItemT, ResultT]]:
-        """Return the jobs that continue from a result: this one and, after the first pool, one for each further part."""
+    def _split_job(self, job: Job[ItemT, ResultT], num_parts: int) -> list[Job[ItemT, ResultT]]:
+        """Return the jobs that continue after a result.
+
+        If the item's parts were not known yet, this records their number and adds a job for each further part.
+        """
         if job.case.parts is not None:
             return [job]
-        job.block.divide(job.case, count)
-        return [job, *(Job(job.block, job.case, part) for part in range(1, count))]
+        job.block.divide(job.case, num_parts)
+        return [job, *(Job(job.block, job.case, part) for part in range(1, num_parts))]
 
-    def _restart(self, job: Job[ItemT, ResultT]) -> None:
-        """Send the whole item back to the first pool, because its parts are known only from there."""
+    def _restart_item(self, job: Job[ItemT, ResultT]) -> None:
+        """Send the job's whole item back to the first pool after a payload was lost, because only that pool produces
+        its parts.
+        """
         if 0 in job.case.results:
             self._progress.outcomes[self._label(job.case)] -= 1
-        self._retry(job, self._pools[0], "its payload was lost")
+        self._record_retry(job, self._pools[0], "its payload was lost")
         self._pools[0].queue.appendleft(Job(job.block, job.block.restart(job.case)))
 
-    def _answered(self, pool: Pool[ItemT, ResultT], ref: ray.ObjectRef) -> None:
-        """Handle Ray's answer about a worker whose connection broke."""
+    def _handle_liveness_reply(self, pool: Pool[ItemT, ResultT], ref: ray.ObjectRef) -> None:
+        """Handle Ray's answer about a worker whose connection broke. The worker is either queried again or treated as
+        lost.
+        """
         worker = pool.doubted.pop(ref)
         try:
             ray.get(ref)
@@ -570,79 +691,100 @@ class Engine(Generic[ItemT, ResultT]):
             if time.monotonic() < worker.until:
                 pool.doubt(worker, worker.until)
             else:
-                self._handle_lost_worker(pool, worker, "NodeLost", f"it did not respond for {_DOUBT_S:g} s")
+                self._handle_lost_worker(
+                    pool, worker, "NodeLost", f"it did not respond for {_UNREACHABLE_TIMEOUT_S:g} s"
+                )
         except RayError as error:
-            self._died(pool, worker, error)
+            self._handle_worker_error(pool, worker, error)
         else:
             self._handle_lost_worker(pool, worker, "NodeLost", "the connection to it broke")
 
-    def _died(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error: RayError) -> None:
-        """Handle a worker that is gone, or that raised an error."""
-        kind = "WorkerDied"
-        told = reason(error)
+    def _handle_worker_error(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error: RayError) -> None:
+        """Classify the error of a worker that has died or raised, and then park its job, move it, or count the worker
+        as lost.
+        """
+        error_name = "WorkerDied"
+        message = reason(error)
         if isinstance(error, RayTaskError) and is_gpu_error(error.cause):
-            kind = GpuError.__name__
-            told = summarise_gpu_error(error.cause)
+            error_name = GpuError.__name__
+            message = summarise_gpu_error(error.cause)
         elif isinstance(error, RayTaskError):
-            kind = type(error.cause or error).__name__
+            error_name = type(error.cause or error).__name__
         elif isinstance(error, RayActorError):
-            kind = "NodeLost" if error.preempted or worker.node not in list_nodes() else kind
-        is_parked = isinstance(error, RayTaskError) and self._park(pool, worker, told)
-        if not is_parked and not self._moves_elsewhere(pool, worker, {kind}):
-            self._handle_lost_worker(pool, worker, kind, told)
+            error_name = "NodeLost" if error.preempted or worker.node not in list_nodes() else error_name
+        is_parked = isinstance(error, RayTaskError) and self._park(pool, worker, message)
+        if not is_parked and not self._requeue_if_node_at_fault(pool, worker, {error_name}):
+            self._handle_lost_worker(pool, worker, error_name, message)
 
     def _handle_lost_worker(
-        self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error: str, told: str
+        self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error: str, message: str
     ) -> None:
-        """Handle the loss of a worker. Its job is tried again, or given up if the item is likely to blame."""
+        """Replace a lost worker, and retry its job, or give the job up if the item is probably to blame.
+
+        Raises:
+            UserError: If GPUs keep failing on this job, or if too many items in a row have failed.
+        """
         job = worker.job
-        name = pool.spec.name
+        pool_name = pool.spec.name
         assert job is not None
-        self._progress.losses[f"{name}: {error}"] += 1
+        self._progress.losses[f"{pool_name}: {error}"] += 1
         logger.warning(
-            *("the %s worker of %s was lost (%s): %s", name, self._procedure.name(job.case.item), error, told),
-            extra=self._extra(job, name, error) | {"node": worker.node},
+            "the %s worker of %s was lost (%s): %s",
+            pool_name,
+            self._procedure.name(job.case.item),
+            error,
+            message,
+            extra=self._make_log_fields(job, pool_name, error) | {"node": worker.node},
         )
-        if error == "NodeLost":  # or the job would go from one dead worker to the next, and be blamed for it
-            alive = list_nodes().keys() - {worker.node}
-            pool._kill_idle([other for other in pool.idle if other.node not in alive])
-        of_gpu = error == GpuError.__name__
-        pool.suspect_gpu(worker, told, certain=of_gpu)
+        if error == "NodeLost":  # Otherwise the job would go from one dead worker to the next, and be blamed for each.
+            live_nodes = list_nodes().keys() - {worker.node}
+            pool._kill_idle([idle_worker for idle_worker in pool.idle if idle_worker.node not in live_nodes])
+
+        # Decide whether the GPU, the node or the item is to blame.
+        is_gpu_fault = error == GpuError.__name__
+        pool.suspect_gpu(worker, message, certain=is_gpu_fault)
         job.failed_on.append(worker.gpu)
-        if of_gpu:
+        if is_gpu_fault:
             if len(job.failed_on) >= _GPU_FAULTS:
                 ray.kill(worker.actor)
                 raise UserError(
-                    f"GPUs have failed {_GPU_FAULTS} times on {self._procedure.name(job.case.item)} ({told}); fix the "
+                    f"GPUs have failed {_GPU_FAULTS} times on {self._procedure.name(job.case.item)} ({message}); fix the "
                     "cause or leave it out, then run the same command again"
                 )
-        elif error == "NodeLost" and job.nodes < _NODES:
-            job.nodes += 1  # after that, the item itself may be what brings nodes down
+        elif error == "NodeLost" and job.nodes < _MAX_EXCUSED_NODE_LOSSES:
+            job.nodes += 1  # Beyond this limit, the item itself may be what brings nodes down.
         else:
             job.losses += 1
+
         if job.stale:
             pool.replace(worker, None)
-        elif job.losses < _LOSSES:
-            self._retry(job, pool, error)
+        elif job.losses < _MAX_WORKER_LOSSES:
+            self._record_retry(job, pool, error)
             pool.replace(worker, job)
         else:
-            pool.count_failure(f"{name} ({told})")
+            pool.count_failure(f"{pool_name} ({message})")
             pool.replace(worker, None)
-            self._give_up(job, Loss(name, job.losses, error, told))
+            self._give_up(job, Loss(pool_name, job.losses, error, message))
 
     def _give_up(self, job: Job[ItemT, ResultT], loss: Loss) -> None:
+        """Record the procedure's result for a job that will not be tried again."""
         self._split_job(job, 1)
         self._record_result(job, self._procedure.given_up(job.case.item, job.result, loss), None)
 
-    def _retry(self, job: Job[ItemT, ResultT], pool: Pool[ItemT, ResultT], cause: str) -> None:
+    def _record_retry(self, job: Job[ItemT, ResultT], pool: Pool[ItemT, ResultT], cause: str) -> None:
+        """Count and log a retry of ``job``. The caller requeues it."""
         name = pool.spec.name
         self._progress.retries[name] += 1
         logger.info(
-            *("retrying %s in the %s pool: %s", self._procedure.name(job.case.item), name, cause),
-            extra=self._extra(job, name, cause),
+            "retrying %s in the %s pool: %s",
+            self._procedure.name(job.case.item),
+            name,
+            cause,
+            extra=self._make_log_fields(job, name, cause),
         )
 
-    def _extra(self, job: Job[ItemT, ResultT], pool: str, cause: str) -> dict[str, str]:
+    def _make_log_fields(self, job: Job[ItemT, ResultT], pool: str, cause: str) -> dict[str, str]:
+        """Return the structured fields of a log line about ``job``."""
         item = job.case.item
         return {
             "clip_id": self._procedure.identity(item),
@@ -652,6 +794,7 @@ class Engine(Generic[ItemT, ResultT]):
         }
 
     def _record_result(self, job: Job[ItemT, ResultT], result: ResultT, payload: ray.ObjectRef | None) -> None:
+        """Store a job's final result, update the progress, and queue its block for writing if that is now complete."""
         block = job.block
         case = job.case
         block.decide(case, job.part, result, payload)
@@ -664,30 +807,38 @@ class Engine(Generic[ItemT, ResultT]):
             self._complete.append(block)
 
     def _label(self, case: Case[ItemT, ResultT]) -> str:
-        """Return what an item is counted as, which depends on its first part."""
+        """Return the outcome under which an item is counted, which is that of its first part."""
         return self._procedure.verdict(case.results[0]).label
 
     def _may_write(self) -> bool:
+        """Return whether another write may start, given the limit per node and any pause for a storage outage."""
         return len(self._writing) < _WRITERS_PER_NODE * self._nodes and not self._pause.remaining_s
 
-    def _write_complete(self) -> None:
+    def _write_complete_blocks(self) -> None:
+        """Start writing the complete blocks, as far as :meth:`_may_write` allows."""
         while self._complete and self._may_write():
             block = self._complete.popleft()
             del self._open[block.number]
             results = [case.results[part] for case in block.cases for part in sorted(case.results)]
             payloads = [case.payloads[part] for case in block.cases for part in sorted(case.payloads)]
             if (task := self._procedure.write(block.number, results, payloads)) is not None:
-                self._writing[task], self._write_began[block.number] = block, time.monotonic()
+                self._writing[task] = block
+                self._write_began[block.number] = time.monotonic()
             else:
                 self._committed(block.number, None)
 
     def _handle_finished_write(self, ref: ray.ObjectRef) -> None:
+        """Handle the end of a write task.
+
+        The write is repeated after a storage outage, or if it may have run on an unfit node. If payloads were lost, the
+        whole block is processed again. Any other failure raises :class:`UserError`.
+        """
         block = self._writing.pop(ref)
-        began = self._write_began.pop(block.number)
+        started_at = self._write_began.pop(block.number)
         try:
-            told = ray.get(ref)
+            write_result = ray.get(ref)
         except RayError as error:
-            if self._pause.begin(error) or was_misplaced(error, began):
+            if self._pause.begin(error) or was_misplaced(error, started_at):
                 self._open[block.number] = block
                 self._complete.appendleft(block)
                 return
@@ -704,27 +855,29 @@ class Engine(Generic[ItemT, ResultT]):
                 reversed(self._open_block(block.number, [case.item for case in block.cases]))
             )
             return
-        self._pause.end(began)
-        self._committed(block.number, told)
+        self._pause.end(started_at)
+        self._committed(block.number, write_result)
 
     def _committed(self, block: int, told: Any) -> None:
+        """Count a committed block, and pass ``told``, the result of its write, to the procedure."""
         record_work_started()
         self._progress.blocks_committed += 1
         self._procedure.committed(block, told)
 
     def _report_progress(self, now: float) -> None:
+        """Update the progress with the current state of the pools and blocks, and pass it to the ``report`` callback."""
         progress = self._progress
-        busy = [(worker, pool.spec.name) for pool in self._pools for worker in pool.busy.values()]
-        oldest, where = min(busy, key=lambda one: one[0].since, default=(None, ""))
+        busy_workers = [(worker, pool.spec.name) for pool in self._pools for worker in pool.busy.values()]
+        oldest_worker, oldest_pool = min(busy_workers, key=lambda entry: entry[0].since, default=(None, ""))
         progress.in_work = {pool.spec.name: len(pool.busy) for pool in self._pools}
         progress.workers = {pool.spec.name: pool.living for pool in self._pools}
         progress.recycled = {pool.spec.name: pool.recycled for pool in self._pools}
         progress.oldest = None
-        if oldest is not None and oldest.job is not None:
-            item = oldest.job.case.item
+        if oldest_worker is not None and oldest_worker.job is not None:
+            item = oldest_worker.job.case.item
             name = self._procedure.name(item)
             clip_id = self._procedure.identity(item)
-            progress.oldest = Oldest(name, clip_id, where, now - oldest.since)
+            progress.oldest = Oldest(name, clip_id, oldest_pool, now - oldest_worker.since)
         progress.blocks_open = len(self._open) + len(self._writing)
         progress.pace.note(progress.decided, now)
         progress._footage_pace.note(progress._decided_s, now)
@@ -732,13 +885,14 @@ class Engine(Generic[ItemT, ResultT]):
 
 
 def _wait_for_any(calls: list[ray.ObjectRef]) -> tuple[list[ray.ObjectRef], list[ray.ObjectRef]]:
-    """A call that ends within a tick, if any, and the others."""
+    """Wait up to one tick for a call to end, and return a list with at most one ended call, and a list of the others."""
     if not calls:
         time.sleep(_TICK_S)
         return [], []
-    ended, others = ray.wait(calls, num_returns=1, timeout=_TICK_S)
-    return ended, others
+    ready_refs, pending_refs = ray.wait(calls, num_returns=1, timeout=_TICK_S)
+    return ready_refs, pending_refs
 
 
 def _count_nodes() -> int:
+    """Return the number of live nodes in the cluster."""
     return sum(node["Alive"] for node in ray.nodes())

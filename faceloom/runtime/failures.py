@@ -1,4 +1,8 @@
-"""Failed items of a run on Ray: what a worker reports, how the engine judges it, and what the command prints at the end."""
+"""Describe the items that fail in a run on Ray, and decide whether the item or the machine is to blame.
+
+An *item* is one unit of work, such as a clip. A worker reports an item's error as a :class:`Failure`. If workers are
+lost on an item, the engine eventually gives it up and records a :class:`Loss`.
+"""
 
 import errno
 import traceback
@@ -8,14 +12,16 @@ from typing import Any, Self
 
 from faceloom.host._gpu_errors import GpuError, is_caused_by_gpu, is_gpu_error
 
-_LISTED = 20
+_MAX_LISTED_FAILURES = 20
 
 
 @dataclass(frozen=True)
 class Failure:
-    """An item that failed in ``stage`` with ``error`` (the name of a class) and ``message``.
+    """The reason why an item failed.
 
-    ``stage`` is a step or, if a worker was lost while working on the item, the worker's pool.
+    Attributes:
+        stage: The step that failed or, if a worker was lost while working on the item, the worker's pool.
+        error: The name of the error's class.
     """
 
     stage: str
@@ -24,13 +30,17 @@ class Failure:
     of_item: bool = False
     """Whether the item is certainly to blame. Otherwise the worker may be, and it is replaced."""
     traceback: str | None = None
-    """For the driver's log."""
+    """The formatted traceback, for the log of the run."""
 
     @classmethod
     def of(cls, error: Exception, stage: str, message: str | None = None, *, of_item: bool) -> Self:
-        """Return ``error`` as a failure. Call this in the ``except`` block, because it records the traceback.
+        """Convert ``error`` to a failure. Call this in the ``except`` block, because it records the current traceback.
 
-        Raises ``error`` again if the machine is to blame, so that the engine tries the item on another worker.
+        If the machine is to blame, the error is raised instead, so that the engine tries the item on another worker.
+
+        Args:
+            message: Replaces the error's own message.
+            of_item: Whether the item is certainly to blame, rather than possibly the worker.
         """
         _raise_if_machine_fault(error)
         return cls(stage, type(error).__name__, message or message_of(error), of_item, traceback.format_exc())
@@ -38,24 +48,29 @@ class Failure:
 
 @dataclass(frozen=True)
 class Loss:
-    """Why an item was given up: ``times`` workers of ``pool`` were lost while working on it.
+    """The reason why the engine gave up an item: workers were repeatedly lost while working on it.
 
-    ``error`` says how the last one was lost: ``WorkerDied``, ``NodeLost``, ``DeadlineExceeded``, or the class of an error for
-    which the machine is to blame (see :func:`machine_is_at_fault`).
+    Attributes:
+        pool: The name of the workers' pool.
+        times: The number of workers that were lost.
+        error: How the last one was lost: ``WorkerDied``, ``NodeLost``, ``DeadlineExceeded``, or the class of an error
+            for which the machine is to blame (see :func:`machine_is_at_fault`).
     """
 
     pool: str
     times: int
     error: str
     told: str = ""
-    """The last worker's own words, if it had any."""
+    """The message of the last loss, if there was one."""
 
     def message(self, item: str, remedies: Mapping[str, str]) -> str:
-        """Say what happened on this ``item`` (``clip``, ``pair``), and what to do about it.
+        """Return a message that says what happened and what the user can do about it.
 
-        ``remedies`` maps errors to remedies. The one under ``""`` is for all other errors.
+        Args:
+            item: The word for the item, such as ``clip`` or ``pair``.
+            remedies: Advice for the user, keyed by error. The key ``""`` is required, and covers all other errors.
         """
-        why = {
+        cause = {
             "DeadlineExceeded": "it missed its deadline",
             "MemoryLimitError": "it exceeded its memory limit",
             "OutOfMemoryError": "it ran out of memory",
@@ -63,14 +78,15 @@ class Loss:
             "NodeLost": "its node was lost",
         }.get(self.error, f"of {self.error}")
         times = "twice" if self.times == 2 else f"{self.times} times"
-        lost = f"the {self.pool} worker was lost {times} on this {item}, the last time because {why}"
-        return f"{lost}; {remedies.get(self.error, remedies[''])}"
+        summary = f"the {self.pool} worker was lost {times} on this {item}, the last time because {cause}"
+        return f"{summary}; {remedies.get(self.error, remedies[''])}"
 
 
 class _OversizedItemLoss(Loss):
-    """An item whose files are too large for every node, as ``told`` says."""
+    """The loss of an item whose files do not fit on the disk of any node. The field ``told`` holds the explanation."""
 
     def message(self, item: str, remedies: Mapping[str, str]) -> str:  # noqa: ARG002
+        """Return the explanation, followed by the default remedy."""
         return f"{self.told}; {remedies['']}"
 
 
@@ -80,29 +96,40 @@ def message_of(error: Exception) -> str:
 
 
 def machine_is_at_fault(error: Exception) -> bool:
-    """Whether the machine is to blame for ``error``, not the item: out of memory, disk full, a device lost.
+    """Return whether the machine rather than the item is to blame for ``error``, as for a full disk, no memory or a
+    lost device.
 
     A worker raises such an error instead of returning a result, and the engine tries the item on another worker.
     """
-    full = isinstance(error, OSError) and error.errno in {errno.ENOSPC, errno.EIO, errno.ESTALE, errno.EMFILE}
-    by_name = type(error).__name__ in {"OutOfMemoryError", "AcceleratorError"}
-    return full or isinstance(error, MemoryError) or by_name or is_caused_by_gpu(error)
+    is_system_error = isinstance(error, OSError) and error.errno in {
+        errno.ENOSPC,
+        errno.EIO,
+        errno.ESTALE,
+        errno.EMFILE,
+    }
+    is_known_by_name = type(error).__name__ in {"OutOfMemoryError", "AcceleratorError"}
+    return is_system_error or isinstance(error, MemoryError) or is_known_by_name or is_caused_by_gpu(error)
 
 
 def _raise_if_machine_fault(error: Exception) -> None:
-    """Pass ``error`` on to the engine if the machine is to blame, so that it tries the item on another worker."""
+    """Raise ``error`` if the machine is to blame, so that the engine tries the item on another worker.
+
+    An error that merely results from a GPU error is raised as a :class:`GpuError`.
+    """
     if is_caused_by_gpu(error) and not is_gpu_error(error):
-        raise GpuError(message_of(error)) from error  # the driver does not get the errors that led to this one
+        raise GpuError(message_of(error)) from error  # The engine does not receive the chain of causes.
     if machine_is_at_fault(error):
         raise error
 
 
 def failure_lines(failed: Sequence[Mapping[str, Any]], name: str) -> Iterator[str]:
-    """Yield one line for each of the first twenty ``failed`` rows, then one with the number of further rows.
+    """Yield one line for each of the first twenty failed items, and then the number of further ones, if there are any.
 
-    Rows have the columns ``stage``, ``error`` and ``message``, and the name of the item in the column ``name``.
+    Args:
+        failed: One row per item, with the columns ``stage``, ``error`` and ``message``.
+        name: The column that holds the item's name.
     """
-    for row in failed[:_LISTED]:
+    for row in failed[:_MAX_LISTED_FAILURES]:
         yield f"failed in {row['stage']}: {row[name]}: {row['error']}: {row['message']}"
-    if len(failed) > _LISTED:
-        yield f"and {len(failed) - _LISTED} more"
+    if len(failed) > _MAX_LISTED_FAILURES:
+        yield f"and {len(failed) - _MAX_LISTED_FAILURES} more"

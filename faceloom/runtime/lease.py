@@ -1,14 +1,17 @@
-"""A lease keeps a second driver away from an output. It is a file there, which a dead driver cannot hold for ever.
+"""Keep a second driver away from an output, with a lock that a dead driver cannot hold for ever.
 
-The file names its driver. The driver rewrites it every few seconds, together with the state of the run, so that ``faceloom
-status`` can read it from anywhere. A new driver that finds another driver's file first looks for that process. If it ran on
-this machine and has ended, the lease is free. Otherwise, the new driver watches the file. If the file changes, the lease is
-held; if it stays the same for a minute, the new driver takes over. The clocks of two machines are never compared. A driver
+The *driver* is the process that runs a command, and its *lease* is a file in the output that names it. The driver
+*renews* the lease by rewriting the file every few seconds, together with the state of the run, so that
+``faceloom status`` can read that from anywhere.
+
+A new driver that finds another driver's file first looks for that process. If it ran on this machine and has ended, the
+lease is free. If the process cannot be seen, the new driver watches the file. If the file changes, the lease is held;
+if it stays the same for a minute, the new driver takes over. The clocks of two machines are never compared. A driver
 that was suspended or cut off, and lost its lease meanwhile, stops before it writes anything more.
 
-Where folders can be locked (on a local disk), taking over is atomic. Elsewhere (NFS, object stores), the new driver writes
-the file, waits and reads it back. If two drivers take over at once, the last one to write has the lease. If a write takes
-longer than that wait, both may continue until the next renewal. S3 rules this out with conditional writes.
+Where folders can be locked (on a local disk), taking over is atomic. Elsewhere (NFS, object stores), the new driver
+writes the file, waits and reads it back. If two drivers take over at once, the last one to write has the lease. If a
+write takes longer than that wait, both may continue until the next renewal. S3 rules this out with conditional writes.
 """
 
 import math
@@ -49,30 +52,45 @@ logger = getLogger("faceloom.lease")
 EXPIRY_S = 60.0
 """How long a file must stay unchanged before its driver counts as dead."""
 _SETTLE_S = 2.0
+"""How long a driver that cannot lock the folder waits after writing the file before it reads it back."""
 _held_leases: list["Lease"] = []
+"""The leases that this process has entered and not yet left."""
 
 
 def _check_held_leases() -> None:
-    """Call :meth:`Lease.check` for every lease that this process holds, or that its run has lost."""
+    """Raise :class:`UserError` if a lease of this process, or an earlier remote lease of its run, was lost or cannot be
+    renewed.
+    """
     for lease in _held_leases.copy():
         lease.check()
     if driver := find_driver():
         driver.check_leases()
 
 
-def _find_silence(holder: Holder, renew_s: float) -> float | None:
-    """Since when ``holder`` is silent, by our clock, if another lease of its process has expired. One wait serves all."""
-    for dead, seen in filter(None, (lease._outlived for lease in _held_leases.copy())):
-        later_s = holder.renewed_at - dead.renewed_at
-        if dead.process == holder.process and abs(later_s) < 2 * renew_s:
-            return seen + max(0.0, later_s)
+def _infer_last_renewal(holder: Holder, renew_s: float) -> float | None:
+    """Estimate on our clock when ``holder`` last renewed its lease, from another lease of its process that we saw expire.
+
+    This lets one wait serve for all leases of a dead driver. Return None if no such lease was last renewed at about the
+    same time.
+    """
+    for dead_holder, first_seen_at in filter(None, (lease._expired_holder for lease in _held_leases.copy())):
+        offset_s = holder.renewed_at - dead_holder.renewed_at
+        if dead_holder.process == holder.process and abs(offset_s) < 2 * renew_s:
+            return first_seen_at + max(0.0, offset_s)
     return None
 
 
 class Lease:
-    """Holds the lease ``path`` during its ``with`` block. Entering raises :class:`UserError` if another driver holds it.
+    """A context manager that holds a lease on an output, and renews it in a background thread.
 
-    If the last driver ran on another machine and left its file behind, entering takes up to ``expiry_s``. A warning says so.
+    Entering raises :class:`UserError` if another driver holds the lease, or if the file cannot be written. If the last
+    driver ran on another machine and left its file behind, entering logs a warning and waits for the lease to expire.
+
+    Args:
+        path: The lease file.
+        doing: The name of the command, which is shown to other drivers.
+        renew_s: The interval between renewals.
+        expiry_s: How long another driver's file must stay unchanged before it is taken over.
     """
 
     def __init__(self, path: AnyPath, doing: str, *, renew_s: float = RENEW_S, expiry_s: float = EXPIRY_S) -> None:
@@ -82,29 +100,35 @@ class Lease:
         self._expiry_s = expiry_s
         self._state: Mapping[str, Any] = {}
         self._me: Holder | None = None
+        """This driver's entry in the file, or None until the lease is acquired."""
         self._taken_over_by: Holder | str | None = None
-        self._has_failed = self._is_released = self._has_news = False
-        self._outlived: tuple[Holder, float] | None = None
-        """The holder whose lease expired, and when we first saw its last renewal."""
+        self._has_failed = False
+        """Whether the last renewal failed."""
+        self._is_released = False
+        self._has_news = False
+        """Whether the next check must write the state at once."""
+        self._expired_holder: tuple[Holder, float] | None = None
+        """The holder whose lease we saw expire, and the time at which we first saw its last renewal."""
         self._renewed = 0.0
-        self._renewing = threading.Lock()
+        """When the last successful renewal began, according to :func:`clock`."""
+        self._renewal_lock = threading.Lock()
         self._ended = threading.Event()
 
     def __enter__(self) -> "Lease":
-        me = Holder.this_process(self._doing)
+        own_holder = Holder.this_process(self._doing)
         if driver := find_driver():
             driver.check_leases()
         try:
-            # After an outage, the watch begins anew, because the holder could not renew either.
-            current()._retry(f"writing {self.path}", lambda: self._acquire(me), only_in_run=True)
+            # After an outage, the wait for expiry starts again, because the holder could not renew its lease either.
+            current()._retry(f"writing {self.path}", lambda: self._acquire(own_holder), only_in_run=True)
         except UserError:
             raise
         except Exception as error:  # every fsspec backend has exceptions of its own
-            told = f"{error}; free some space or fix the permissions"
+            explanation = f"{error}; free some space or fix the permissions"
             if is_remote(self.path):
-                told = f"{reason(error)}; {remedy(error)}"
-            raise UserError(f"cannot write {self.path}: {told}") from None
-        self._me = me
+                explanation = f"{reason(error)}; {remedy(error)}"
+            raise UserError(f"cannot write {self.path}: {explanation}") from None
+        self._me = own_holder
         self._claim()
         _held_leases.append(self)
         threading.Thread(target=self._run_renewal_loop, name="lease", daemon=True).start()
@@ -116,7 +140,7 @@ class Lease:
         self._ended.set()
         _held_leases.remove(self)
         try:
-            if _error is None:  # the next step of the run may need this lease again
+            if _error is None:  # The next step of the run may need this lease again.
                 self._retry_during_outage(self._release)
             else:
                 self._release()
@@ -126,17 +150,18 @@ class Lease:
             )
 
     def tell(self, state: Mapping[str, Any]) -> None:
-        """Set the state of the run, anything that JSON can represent. The next renewal writes it."""
+        """Set the state of the run, which must be serialisable as JSON. It is written with the next renewal."""
         self._state = state
 
     def check(self) -> None:
-        """Raise :class:`UserError` unless this driver still holds the lease. Costs nothing while renewals succeed.
+        """Raise :class:`UserError` unless this driver still holds the lease.
 
-        In a run, this waits out an outage.
+        This costs nothing while renewals succeed. Otherwise it renews the lease at once and, during a run, waits out a
+        storage outage.
         """
         if self._is_in_doubt() or self._has_news:
             try:
-                self._retry_during_outage(self._confirm)
+                self._retry_during_outage(self._renew_if_needed)
             except Exception as error:  # every fsspec backend has exceptions of its own
                 raise UserError(
                     f"cannot renew {self.path} ({error}), so another driver may take over; fix this, then run the same "
@@ -149,18 +174,24 @@ class Lease:
             )
 
     def _is_in_doubt(self) -> bool:
-        """Whether this process was suspended or cut off, so that another driver may take it for dead."""
+        """Return whether this process was suspended or cut off, so that another driver may regard it as dead.
+
+        That is the case after half the expiry time without a renewal. For a remote lease during a run, one failed
+        renewal is enough.
+        """
         can_wait = self._has_failed and is_remote(self.path) and find_driver() is not None
         return self._taken_over_by is None and (can_wait or clock() - self._renewed > self._expiry_s / 2)
 
     def _retry_during_outage(self, step: Callable[[], None]) -> None:
+        """Call ``step``. For a remote lease during a run, repeat it for as long as it fails because of a storage outage."""
         driver = find_driver() if is_remote(self.path) else None
         while True:
             try:
                 step()
                 break
             except Exception as error:
-                # A key may be allowed to write the file, but not to delete it.
+                # The credentials may allow writing the file but not deleting it. A refusal therefore counts as an
+                # outage only if renewing has failed too.
                 if not driver or not (_may_be_outage(error) or (is_refused(error) and self._has_failed)):
                     raise
                 driver.pause("lease", f"renewing {self.path}", error)
@@ -168,6 +199,7 @@ class Lease:
             driver.end_pause("lease")
 
     def _claim(self) -> None:
+        """Register a remote lease and its last renewal with the run, so that workers can verify it before they write."""
         assert self._me is not None
         if is_remote(self.path) and (driver := find_driver()):
             renewed_at = 0.0 if self._has_failed or self._taken_over_by else self._me.renewed_at
@@ -178,43 +210,57 @@ class Lease:
 
     @suspend_guard()
     def _acquire(self, me: Holder) -> None:
-        watched: bytes | None = None
-        begun = 0.0
+        """Take the lease, and first wait for it to expire if it is unclear whether its holder is alive.
+
+        Raises:
+            UserError: If another driver holds the lease.
+        """
+        watched_content: bytes | None = None
+        watch_began_at = 0.0
         while True:
-            with exclusively(self.path) as locked:
+            with exclusively(self.path) as is_locked:
                 self._renewed = clock()
-                version = _read_version(self.path) if watched and clock() - begun >= self._expiry_s else None
-                found = read(self.path)
-                holder = parse(found)
-                is_mine = holder is not None and holder.token == me.token  # the answer to a write was lost
-                expired = found is not None and found == watched and clock() - begun >= self._expiry_s
-                free = found is None or is_mine or expired or (holder is not None and self._is_holder_dead(holder))
-                if free:
+                version = (
+                    _read_version(self.path) if watched_content and clock() - watch_began_at >= self._expiry_s else None
+                )
+                content = read(self.path)
+                holder = parse(content)
+                # An earlier write of ours succeeded, but its reply was lost.
+                is_mine = holder is not None and holder.token == me.token
+                is_expired = (
+                    content is not None and content == watched_content and clock() - watch_began_at >= self._expiry_s
+                )
+                is_free = (
+                    content is None or is_mine or is_expired or (holder is not None and self._is_holder_dead(holder))
+                )
+                if is_free:
                     me = self._succeed(me, holder)
-                if found is None:
+                if content is None:
                     create(self.path, me)
                 elif is_mine:
                     self._renewed = -math.inf
-                elif free:
+                elif is_free:
                     self._tell_of_takeover(holder)
-                    if expired and holder is not None:
-                        self._outlived = holder, begun
-                    self._write(me, version, found)
+                    if is_expired and holder is not None:
+                        self._expired_holder = holder, watch_began_at
+                    self._write(me, version, content)
                     if holder is not None:
                         remove_leftover(self.path, holder)
-            if free:
-                if not locked:
+            if is_free:
+                if not is_locked:
                     time.sleep(min(_SETTLE_S, self._renew_s))
                 if token_of(read(self.path)) == me.token:
                     return
                 continue
-            if (holder is not None and holder.alive) or (watched is not None and found != watched):
+
+            # Somebody else's file is there. Give up if its driver is alive or renews it, and otherwise keep watching.
+            if (holder is not None and holder.alive) or (watched_content is not None and content != watched_content):
                 self._raise_in_use(holder)
-            if watched is None:
-                watched = found
-                begun = clock()
-                if holder is not None and (since := _find_silence(holder, self._renew_s)) is not None:
-                    begun = min(begun, since)
+            if watched_content is None:
+                watched_content = content
+                watch_began_at = clock()
+                if holder is not None and (last_renewal := _infer_last_renewal(holder, self._renew_s)) is not None:
+                    watch_began_at = min(watch_began_at, last_renewal)
                     continue
                 logger.warning(
                     "%s belongs to %s; waiting up to %.0f s to see whether that driver is still running",
@@ -225,23 +271,27 @@ class Lease:
             time.sleep(self._renew_s / 10)
 
     def _is_holder_dead(self, holder: Holder) -> bool:
+        """Return whether ``holder`` is known to have ended, so that its lease can be taken over without waiting."""
         return holder.alive is False
 
     def _succeed(self, me: Holder, _earlier: Holder | None) -> Holder:
-        """What to write in place of the earlier holder."""
+        """Return the entry to write in place of the earlier holder's. Subclasses can override this to inherit its state."""
         return me
 
     def _tell_of_takeover(self, holder: Holder | None) -> None:
+        """Warn that the lease is being taken over from a dead driver."""
         logger.warning("taking over %s from a dead driver: %s", self.path, holder or "unknown")
 
     def _raise_in_use(self, holder: Holder | None) -> NoReturn:
-        who = str(holder) if holder is not None else "another driver"
-        stop = f"stop it there (kill {holder.pid})" if holder is not None else "stop it"
+        """Raise the :class:`UserError` that says who holds the lease."""
+        holder_text = str(holder) if holder is not None else "another driver"
+        stop_advice = f"stop it there (kill {holder.pid})" if holder is not None else "stop it"
         raise UserError(
-            f"{self.path.parent} is in use: {who}; let it finish, or {stop}, then run the same command again"
+            f"{self.path.parent} is in use: {holder_text}; let it finish, or {stop_advice}, then run the same command again"
         )
 
     def _run_renewal_loop(self) -> None:
+        """Renew the lease regularly until it is released or taken over, and warn once for each series of failures."""
         while not self._ended.wait(self._renew_s) and self._taken_over_by is None:
             had_failed = self._has_failed
             try:
@@ -254,15 +304,16 @@ class Lease:
 
     @contextmanager
     def _block_renewals(self) -> Iterator[None]:
-        """Keep other renewals out during the block. Raises ``TimeoutError`` if one of them hangs."""
-        if not self._renewing.acquire(timeout=self._expiry_s):
+        """Keep other threads from renewing the lease during the block. Raise ``TimeoutError`` if a renewal hangs."""
+        if not self._renewal_lock.acquire(timeout=self._expiry_s):
             raise TimeoutError("the storage does not respond")
         try:
             yield
         finally:
-            self._renewing.release()
+            self._renewal_lock.release()
 
-    def _confirm(self) -> None:
+    def _renew_if_needed(self) -> None:
+        """Renew the lease now if it is in doubt or its state must be saved, unless it has been released."""
         with self._block_renewals():
             if (self._is_in_doubt() or self._has_news) and not self._is_released:
                 self._renew()
@@ -270,20 +321,25 @@ class Lease:
 
     @suspend_guard()
     def _renew(self) -> None:
+        """Rewrite the file with the current state, or record that another driver has taken over the lease."""
         assert self._me is not None
         try:
             with exclusively(self.path):
                 while self._taken_over_by is None:
-                    begun, version, found = clock(), _read_version(self.path), read(self.path)
-                    if found is None and self._is_in_doubt():
+                    started_at = clock()
+                    version = _read_version(self.path)
+                    content = read(self.path)
+                    if content is None and self._is_in_doubt():
                         self._taken_over_by = "a driver that has ended since"
-                    elif found is not None and token_of(found) != self._me.token:
-                        self._taken_over_by = parse(found) or "an unknown driver"
+                    elif content is not None and token_of(content) != self._me.token:
+                        self._taken_over_by = parse(content) or "an unknown driver"
                     else:
-                        me = replace(self._me, renewed_at=time.time(), renewals=self._me.renewals + 1)
-                        if self._write(replace(me, state=self._state, waiting=list_wait_reasons()), version, found):
-                            self._me = me
-                            self._renewed = begun
+                        renewed_holder = replace(self._me, renewed_at=time.time(), renewals=self._me.renewals + 1)
+                        if self._write(
+                            replace(renewed_holder, state=self._state, waiting=list_wait_reasons()), version, content
+                        ):
+                            self._me = renewed_holder
+                            self._renewed = started_at
                             self._has_failed = False
                             return
         except Exception:
@@ -292,17 +348,24 @@ class Lease:
         finally:
             self._claim()
 
-    def _write(self, me: Holder, version: str | None, found: bytes | None) -> bool:
-        if version and found is not None:
-            return _replace_if_unchanged(self.path, me, version, found)
-        write(self.path, me)
+    def _write(self, holder: Holder, version: str | None, content: bytes | None) -> bool:
+        """Write the file, and return False if a conditional write found that it had changed.
+
+        Args:
+            version: The file's ETag on S3. Without one, the write is unconditional.
+            content: The bytes that the file had when it was read, or None if it did not exist.
+        """
+        if version and content is not None:
+            return _replace_if_unchanged(self.path, holder, version, content)
+        write(self.path, holder)
         return True
 
     @suspend_guard()
     def _release(self) -> None:
+        """Remove the file if it still names this driver, and unregister the lease from the run unless it was lost."""
         assert self._me is not None
         if is_remote(self.path):
-            self._confirm()  # nobody may take over between the reading and the removal
+            self._renew_if_needed()  # Nobody may take over between reading the file and removing it.
         with self._block_renewals(), exclusively(self.path):
             if token_of(read(self.path)) == self._me.token:
                 self._is_released = True

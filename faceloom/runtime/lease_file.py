@@ -1,4 +1,8 @@
-"""The file of a lease: its content, and how it is read, written and locked, on a disk or behind a URL."""
+"""Read, write and lock the file of a lease, on a local disk or in remote storage.
+
+A *lease* is a lock on an output. Its JSON file names the *driver* (the process that runs the command), which *renews*
+it by rewriting it regularly. :mod:`faceloom.runtime.lease` implements the protocol.
+"""
 
 import json
 import os
@@ -19,58 +23,75 @@ from faceloom.storage.location import is_remote
 from faceloom.storage.storage_errors import _may_be_outage
 
 RENEW_S = 5.0
-_LOCK_TRIES = 50
+"""The default interval at which a driver renews its lease."""
+_MAX_LOCK_ATTEMPTS = 50
 
 
 @dataclass(frozen=True)
 class Holder:
-    """The driver that holds a lease, as the file describes it. Times are seconds since the epoch, by the driver's clock."""
+    """The content of a lease file: the driver that holds the lease, and the state of its run.
+
+    Times are seconds since the epoch, on the driver's clock.
+    """
 
     doing: str
-    """The command: ``curate``, ``encode`` or ``takedown``."""
+    """The name of the command, such as ``curate``, ``encode`` or ``takedown``."""
     host: str
     machine: str
-    """The boot and the process namespace in which ``pid`` is unique."""
+    """Identifies the boot and the process namespace in which ``pid`` is unique."""
     user: int
+    """The user id of the process."""
     pid: int
     started: int
-    """When the process began, in the kernel's ticks since boot. A later process may have the same ``pid``."""
+    """When the process began, in kernel ticks since boot. This distinguishes it from a later process with the same
+    ``pid``.
+    """
     token: str
+    """A random string that identifies this acquisition of the lease."""
     taken_at: float
     renewed_at: float
     renewals: int = 0
     state: Mapping[str, Any] = field(default_factory=dict)
-    """The state of its run."""
+    """The state that the run has last reported, such as its progress."""
     waiting: tuple[str, ...] = ()
-    """What it waits for."""
+    """Messages that say what the driver is waiting for."""
     ended: Literal["stopped", "failed", "complete"] | None = None
-    """How it ended, at ``renewed_at``. Only the file of a job outlasts its end."""
+    """How the command ended, at the time ``renewed_at``. Only a job file (``NAME.unfinished``) is kept to record this."""
     error: str | None = None
 
     @classmethod
     def this_process(cls, doing: str) -> "Holder":
-        """Create the holder of a new lease for this process."""
+        """Create the holder of a new lease for this process, which runs the command named ``doing``."""
         now = time.time()
-        started = _processes.read_start_ticks(os.getpid())
-        assert started is not None
-        process = (os.getuid(), os.getpid(), started)
-        return cls(doing, socket.gethostname(), _processes.identify_machine(), *process, secrets.token_hex(8), now, now)
+        start_ticks = _processes.read_start_ticks(os.getpid())
+        assert start_ticks is not None
+        return cls(
+            doing,
+            socket.gethostname(),
+            _processes.identify_machine(),
+            os.getuid(),
+            os.getpid(),
+            start_ticks,
+            secrets.token_hex(8),
+            now,
+            now,
+        )
 
     @property
     def process(self) -> tuple[str, int, int]:
-        """Identifies its process among those of all machines."""
+        """A key that identifies the driver's process among those of all machines."""
         return self.machine, self.pid, self.started
 
     @property
     def alive(self) -> bool | None:
-        """Whether it is running. None if we cannot see its process, because it is on another machine or hidden from us."""
+        """Whether the driver is running, or None if its process is on another machine or may be hidden from this user."""
         if self.ended:
             return False
         if self.machine != _processes.identify_machine():
             return None
-        lives = _processes.read_start_ticks(self.pid) == self.started
+        is_running = _processes.read_start_ticks(self.pid) == self.started
         # On macOS, and where /proc is mounted with hidepid, the processes of other users are invisible.
-        return lives if lives or os.getuid() in (0, self.user) else None
+        return is_running if is_running or os.getuid() in (0, self.user) else None
 
     def __str__(self) -> str:
         since = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(self.taken_at))
@@ -78,7 +99,9 @@ class Holder:
 
 
 def lease_path(root: Path, layer: str | None = None) -> Path:
-    """The lease on a dataset or, with ``layer``, on the encoding of that layer."""
+    """Return the path of the lease on the folder ``root`` or, with ``layer``, of the separate lease for writing that
+    layer.
+    """
     return root / (f"driver.{layer}.json" if layer else "driver.json")
 
 
@@ -89,43 +112,50 @@ def read_holder(path: Path) -> Holder | None:
 
 @dataclass(frozen=True)
 class Sighting:
-    """The file of a lease, as another process finds it."""
+    """An observation of a lease by a process that need not hold it.
+
+    Attributes:
+        holder: The content of the file.
+        at_work: Whether the driver appears to be running.
+    """
 
     holder: Holder
     at_work: bool
     seen_s: float
-    """Seconds since the last renewal, from the driver's clock and ours."""
+    """The seconds since the last renewal. This compares the driver's clock with ours."""
 
 
 def sighting(path: Path) -> Sighting | None:
     """Return who holds the lease and whether that driver is running, or None if nobody holds it.
 
-    This takes up to two renewals if the driver is on another machine and did not renew just now.
+    If the driver's process cannot be seen and it has not renewed the lease recently, this watches the file for up to
+    two renewal intervals.
     """
-    first = read_holder(path)
-    if first is None:
+    first_holder = read_holder(path)
+    if first_holder is None:
         return None
-    end = clock() + 2 * RENEW_S
-    holder: Holder | None = first
+    deadline = clock() + 2 * RENEW_S
+    holder: Holder | None = first_holder
     while holder is not None:
         seen_s = time.time() - holder.renewed_at
-        at_work = holder.alive
-        if at_work is None and (holder.renewals != first.renewals or abs(seen_s) < 2 * RENEW_S):
-            at_work = True
-        if at_work is not None or clock() > end:
-            return Sighting(holder, bool(at_work), max(0.0, seen_s))
+        is_running = holder.alive
+        if is_running is None and (holder.renewals != first_holder.renewals or abs(seen_s) < 2 * RENEW_S):
+            is_running = True
+        if is_running is not None or clock() > deadline:
+            return Sighting(holder, bool(is_running), max(0.0, seen_s))
         time.sleep(RENEW_S / 10)
         holder = read_holder(path)
     return None
 
 
 def clock() -> float:
-    """Seconds on a clock that also runs while this machine sleeps."""
+    """Return the time in seconds on a clock that keeps running while this machine sleeps."""
     return _processes.read_uptime_s()
 
 
 @cache
 def _make_parser() -> TypeAdapter[Holder]:
+    """Create the validator for lease files on first use."""
     return TypeAdapter(Holder)
 
 
@@ -145,21 +175,22 @@ def token_of(data: bytes | None) -> str | None:
 
 @contextmanager
 def exclusively(path: Path) -> Iterator[bool]:
-    """Keep other drivers from the file during the block, if its folder can be locked. Yields whether it can."""
+    """Lock the file's folder against other drivers during the block if that is possible, and yield whether it was locked."""
     if is_remote(path):
         yield False
         return
-    folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+    folder_fd = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        yield _locked(folder)
+        yield _locked(folder_fd)
     finally:
-        os.close(folder)
+        os.close(folder_fd)
 
 
-def _locked(folder: int) -> bool:
-    for _ in range(_LOCK_TRIES):
+def _locked(folder_fd: int) -> bool:
+    """Try for about five seconds to lock an open folder, and return whether that succeeded."""
+    for _ in range(_MAX_LOCK_ATTEMPTS):
         try:
-            if _locks.try_lock(folder):
+            if _locks.try_lock(folder_fd):
                 return True
         except OSError:  # NFS cannot lock folders
             return False
@@ -168,7 +199,7 @@ def _locked(folder: int) -> bool:
 
 
 def read(path: Path) -> bytes | None:
-    """Return the present content of the file, or None if there is none."""
+    """Return the current content of a lease file, or None if it does not exist."""
     try:
         return _read_remote(path) if is_remote(path) else path.read_bytes()
     except FileNotFoundError:
@@ -176,84 +207,97 @@ def read(path: Path) -> bytes | None:
 
 
 def _read_remote(path: Any) -> bytes:
+    """Return the content of the file at a remote path."""
     return _read_remote_file(path.fs, path.path)
 
 
-def _read_remote_file(system: Any, key: str) -> bytes:
-    """With one GET. With several connections, s3fs first asks for its size."""
-    return bytes(system.cat_file(key, **({"max_concurrency": 1} if "s3" in system.protocol else {})))
+def _read_remote_file(filesystem: Any, key: str) -> bytes:
+    """Read a remote file with a single GET. If it may use several connections, s3fs first asks for the file's size."""
+    return bytes(filesystem.cat_file(key, **({"max_concurrency": 1} if "s3" in filesystem.protocol else {})))
 
 
 def _read_version(path: Any) -> str | None:
-    """The file's ETag on S3, for :func:`_replace_if_unchanged`. Read it before the content."""
+    """Return the file's ETag on S3, or None if it is missing or stored elsewhere.
+
+    To use it with :func:`_replace_if_unchanged`, read it before the content.
+    """
     with suppress(FileNotFoundError):
         if is_remote(path) and "s3" in path.fs.protocol:
             return path.fs.info(path.path).get("ETag") or None
     return None
 
 
-def _replace_if_unchanged(path: Any, holder: Holder, version: str, found: bytes) -> bool:
-    """Replace the file unless it has changed since it had the bytes ``found``, however late the request arrives."""
+def _replace_if_unchanged(path: Any, holder: Holder, version: str, content: bytes) -> bool:
+    """Replace a file on S3 unless it has changed, however late the request arrives, and return whether it was replaced.
+
+    Args:
+        version: The ETag that the file must still have.
+        content: The bytes that it had. They are compared instead if the store rejects conditional writes.
+    """
     try:
-        path.fs.pipe_file(path.path, _bytes(holder), IfMatch=version)
+        path.fs.pipe_file(path.path, _serialise_holder(holder), IfMatch=version)
     except OSError as error:
         if _may_be_outage(error):
             raise
-        if read(path) != found:
+        if read(path) != content:
             return False
         write(path, holder)  # some stores with S3's interface reject the condition
     return True
 
 
 def create(path: Path, holder: Holder) -> None:
-    """Write the file if there is none. Read it afterwards to see whose it is."""
+    """Create the lease file for ``holder``. The caller must read it afterwards to see who has won.
+
+    An existing file is left alone, except in remote storage other than S3.
+    """
     if is_remote(path):
         _create_remote(path, holder)
         return
-    temporary = _temporary(path, holder)
-    temporary.write_bytes(_bytes(holder))
+    temporary = _get_temporary_path(path, holder)
+    temporary.write_bytes(_serialise_holder(holder))
     try:
-        os.link(temporary, path)  # complete from the first moment, and never replaces another file
+        os.link(temporary, path)  # A link is complete from the start, and never replaces another file.
     except FileExistsError:
         pass
     except OSError:  # a file system without hard links
         with suppress(FileExistsError), path.open("xb") as stream:
-            stream.write(_bytes(holder))
+            stream.write(_serialise_holder(holder))
     finally:
         temporary.unlink(missing_ok=True)
 
 
 def _create_remote(path: Any, holder: Holder) -> None:
-    """On S3, the storage itself refuses to replace a file (If-None-Match)."""
+    """Create a remote lease file. S3 refuses to replace an existing one (If-None-Match), but other stores overwrite it."""
     if "s3" in path.fs.protocol:
         try:
-            path.fs.pipe_file(path.path, _bytes(holder), mode="create")
+            path.fs.pipe_file(path.path, _serialise_holder(holder), mode="create")
             return
         except OSError as error:
             if _may_be_outage(error):
                 raise
             if read(path) is not None:
                 return
-            # Some stores with S3's interface reject the condition. Any other error comes again below.
+            # Some S3-compatible stores reject the condition. Any other error will occur again in the write below.
     write(path, holder)
 
 
 def write(path: Path, holder: Holder) -> None:
-    """Create or replace the file in one step."""
+    """Create or replace the lease file atomically."""
     if is_remote(path):
-        path.fs.pipe_file(path.path, _bytes(holder))  # type: ignore[attr-defined]
+        path.fs.pipe_file(path.path, _serialise_holder(holder))  # type: ignore[attr-defined]
         return
-    temporary = _temporary(path, holder)
-    temporary.write_bytes(_bytes(holder))
+    temporary = _get_temporary_path(path, holder)
+    temporary.write_bytes(_serialise_holder(holder))
     temporary.replace(path)
 
 
-def _temporary(path: Path, holder: Holder) -> Path:
+def _get_temporary_path(path: Path, holder: Holder) -> Path:
+    """Return the hidden file beside ``path`` to which ``holder`` writes first."""
     return path.with_name(f".{path.name}.{holder.token}")
 
 
 def remove(path: Path) -> None:
-    """Remove the file."""
+    """Remove the lease file."""
     if is_remote(path):
         path.fs.rm_file(path.path)  # type: ignore[attr-defined]
     else:
@@ -263,8 +307,9 @@ def remove(path: Path) -> None:
 def remove_leftover(path: Path, holder: Holder) -> None:
     """Remove the temporary file that ``holder`` left if it died while writing."""
     if not is_remote(path):
-        _temporary(path, holder).unlink(missing_ok=True)
+        _get_temporary_path(path, holder).unlink(missing_ok=True)
 
 
-def _bytes(holder: Holder) -> bytes:
+def _serialise_holder(holder: Holder) -> bytes:
+    """Encode ``holder`` as the JSON content of a lease file."""
     return json.dumps(asdict(holder), indent=1).encode()

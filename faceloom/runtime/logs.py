@@ -1,9 +1,11 @@
-"""The log of a run: what happened to clips and workers, in lines that can be searched by clip id.
+"""Set up the log of a run, which records what happened to clips and workers and can be searched by clip id.
 
-There are lines for steps, progress, totals, failures, workers, retries and leases. Which clips were kept or rejected is in
-the ledger. Lines for people go to standard error. With ``FACELOOM_LOG=json`` in the environment, standard error
-gets JSON instead, one object per line, for systems that collect the logs of a cluster. A run also writes its lines as JSON to
-a file. Users filter by the names of loggers, so these stay the same when modules move.
+There are lines for steps, progress, totals, failures, workers, retries and leases (the locks on outputs). Which clips
+were kept or rejected is not logged, but stored in the ledger, the dataset's table of per-clip results.
+
+Human-readable lines go to standard error. With ``FACELOOM_LOG=json`` in the environment, standard error instead gets
+one JSON object per line, for systems that collect the logs of a cluster. A run also writes its lines as JSON to a file.
+Users filter by the names of loggers, so these stay the same when modules move.
 """
 
 import io
@@ -26,17 +28,18 @@ from faceloom.storage.overwriting import begins_with, refuse_foreign
 NOTE = 25
 """The log level of messages that people should see although nothing is wrong."""
 
-_LOGGER = "faceloom"
-_FILE_BYTES = 256 * 2**20
-_OLD_FILES = 3
-_OF_EVERY_RECORD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
+_LOGGER_NAME = "faceloom"
+_MAX_FILE_BYTES = 256 * 2**20
+_NUM_BACKUP_FILES = 3
+_STANDARD_RECORD_FIELDS = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
 _JSON_ONLY = {"_json_only": True}
-"""As ``extra``, it keeps a line from people, who are told in another way."""
-_HELD_LINES = 1000
+"""Pass this as ``extra`` to keep a line out of the human-readable log, when the user is informed in another way."""
+_MAX_BUFFERED_LINES = 1000
 
 
 def _is_for_people(record: logging.LogRecord) -> bool:
+    """Return whether ``record`` belongs in the human-readable log."""
     return not getattr(record, "_json_only", False)
 
 
@@ -46,29 +49,36 @@ if logging.lastResort is not None:  # it prints the warnings of a program that h
 
 
 def _wants_json() -> bool:
+    """Return whether the environment asks for JSON lines on standard error."""
     return os.environ.get("FACELOOM_LOG") == "json"
 
 
 def _choose_level(error: BaseException | None) -> int:
-    """Return the level of the line that tells how a run has ended. A stop is no error."""
+    """Return the log level for the end of a run: INFO for success, WARNING for an interruption, and ERROR for a failure."""
     if error is None:
         return logging.INFO
     return logging.ERROR if isinstance(error, Exception) else logging.WARNING
 
 
 def set_up() -> None:
-    """Show this process's notes and warnings on standard error. With ``FACELOOM_LOG=json``, show everything, as JSON."""
-    handler = _StandardError()
+    """Show this process's notes, warnings and errors on standard error. With ``FACELOOM_LOG=json``, show INFO too, as
+    JSON.
+    """
+    handler = _CurrentStderrHandler()
     if _wants_json():
         handler.setFormatter(JsonLines({}))
         handler.setLevel(logging.INFO)
     else:
-        handler.setFormatter(_ForAPerson())
+        handler.setFormatter(_PlainFormatter())
         handler.setLevel(NOTE)
         handler.addFilter(_is_for_people)
-    logger = logging.getLogger(_LOGGER)
-    for old in [one for one in logger.handlers if isinstance(one, _StandardError)]:
-        logger.removeHandler(old)
+    logger = logging.getLogger(_LOGGER_NAME)
+    for old_handler in [
+        installed_handler
+        for installed_handler in logger.handlers
+        if isinstance(installed_handler, _CurrentStderrHandler)
+    ]:
+        logger.removeHandler(old_handler)
     logger.addHandler(handler)
     logger.setLevel(logging.INFO)
 
@@ -81,10 +91,13 @@ def default_file(output: AnyPath, name: str) -> Path | None:
 
 @contextmanager
 def log_file(path: AnyPath | None, **context: Any) -> Iterator[None]:
-    """Also append every line to ``path``, as JSON with ``context``, host and process. If ``path`` is None, there is no file.
+    """Append the log to ``path`` during the block, as JSON lines that include ``context``, the host and the process id.
 
-    At 256 MiB, the file is renamed to ``path.1``; up to three old files are kept. If the file cannot be written, one warning
-    says so and the run continues without it. Raises :class:`UserError` if the file exists and is not such a log.
+    At 256 MiB, the file is renamed to ``path.1``, and up to three old files are kept. If the file cannot be opened, a
+    warning says so and the run continues without it. If ``path`` is None, no file is written.
+
+    Raises:
+        UserError: If the file exists and is not such a log.
     """
     with _attach_file(None if path is None else location(path), context):
         yield
@@ -92,23 +105,24 @@ def log_file(path: AnyPath | None, **context: Any) -> Iterator[None]:
 
 @contextmanager
 def _attach_file(path: Path | None, context: dict[str, Any]) -> Iterator[logging.Handler | None]:
+    """Write the log to a rotating JSON file during the block, and yield its handler, or None if there is no usable file."""
     if path is None:
         yield None
         return
-    for kept in (path, *(path.with_name(f"{path.name}.{number + 1}") for number in range(_OLD_FILES))):
+    for log_path in (path, *(path.with_name(f"{path.name}.{number + 1}") for number in range(_NUM_BACKUP_FILES))):
         # A pipe or /dev/stdout, which may lead to a file, has no content to lose.
-        if kept.is_file() and Path("/dev") not in kept.parents:
-            refuse_foreign(kept, begins_with(rb'\{"time": "'), "log-file")
+        if log_path.is_file() and Path("/dev") not in log_path.parents:
+            refuse_foreign(log_path, begins_with(rb'\{"time": "'), "log-file")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        handler = _File(path, maxBytes=_FILE_BYTES, backupCount=_OLD_FILES, encoding="utf-8")
+        handler = _QuietFileHandler(path, maxBytes=_MAX_FILE_BYTES, backupCount=_NUM_BACKUP_FILES, encoding="utf-8")
     except OSError as error:
         logging.getLogger("faceloom.logs").warning("cannot write a log to %s: %s", path, error.strerror)
         yield None
         return
     handler.setFormatter(JsonLines({**context, "host": socket.gethostname(), "pid": os.getpid()}))
     handler.setLevel(logging.INFO)
-    logger = logging.getLogger(_LOGGER)
+    logger = logging.getLogger(_LOGGER_NAME)
     logger.addHandler(handler)
     logger.setLevel(logging.INFO)
     try:
@@ -119,38 +133,40 @@ def _attach_file(path: Path | None, context: dict[str, Any]) -> Iterator[logging
 
 
 class _DeferredFileHandler(logging.Handler):
-    """Like :func:`log_file`, but it holds the lines back until :meth:`open`, so that a refused command writes nothing.
+    """A context manager that buffers log lines until :meth:`open` is called, and then writes them to a JSON log file.
 
-    The file also gets the error that ends the ``with`` block.
+    A command that is refused before that therefore writes nothing. Once the file is open, it also records the error
+    that ends the ``with`` block.
     """
 
     def __init__(self, path: Path | None, command: str) -> None:
         super().__init__(logging.INFO)
         self._path = path
         self._command = command
-        self._held: deque[logging.LogRecord] = deque(maxlen=_HELD_LINES)
+        self._held: deque[logging.LogRecord] = deque(maxlen=_MAX_BUFFERED_LINES)
         self._file: logging.Handler | None = None
         self._attached = ExitStack()
 
     def __enter__(self) -> "_DeferredFileHandler":
-        logger = logging.getLogger(_LOGGER)
+        logger = logging.getLogger(_LOGGER_NAME)
         logger.addHandler(self)
         logger.setLevel(logging.INFO)
         return self
 
     def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
-        logging.getLogger(_LOGGER).removeHandler(self)
+        logging.getLogger(_LOGGER_NAME).removeHandler(self)
         with self._attached:
             if error is not None and self._file is not None:
                 message = f"{self._command} ended ({type(error).__name__}: {error})"
-                self._file.handle(_make_record(_LOGGER, _choose_level(error), message))
+                self._file.handle(_make_record(_LOGGER_NAME, _choose_level(error), message))
 
     def emit(self, record: logging.LogRecord) -> None:
+        """Buffer a record, dropping the oldest one if the buffer is full."""
         self._held.append(record)
 
     def open(self) -> None:
-        """Write the lines so far, and all that follow. A second call does nothing."""
-        if self not in (logger := logging.getLogger(_LOGGER)).handlers:
+        """Open the file, and write the buffered lines and all later ones to it. A second call does nothing."""
+        if self not in (logger := logging.getLogger(_LOGGER_NAME)).handlers:
             return
         logger.removeHandler(self)
         self._file = self._attached.enter_context(_attach_file(self._path, {"command": self._command}))
@@ -159,27 +175,30 @@ class _DeferredFileHandler(logging.Handler):
 
 
 class _JsonTextStream(io.StringIO):
-    """A stream that passes text for people to standard error as JSON lines, so that a collector can parse every line."""
+    """A stream that forwards plain text to standard error as JSON lines, so that a log collector can parse every line."""
 
     def write(self, text: str) -> int:
+        """Write each non-blank line of ``text`` as one JSON object, and return the length of the text."""
         for line in filter(str.strip, text.splitlines()):
             sys.stderr.write(JsonLines({}).format(_make_record("faceloom.text", logging.INFO, line)) + "\n")
         return len(text)
 
 
 def _make_record(name: str, level: int, message: str) -> logging.LogRecord:
+    """Create a log record without a source location."""
     return logging.LogRecord(name, level, "", 0, message, None, None)
 
 
-def _is_own(key: str) -> bool:
-    return key not in _OF_EVERY_RECORD and not key.startswith("_")  # Ray adds a field to every record
+def _is_extra_field(key: str) -> bool:
+    """Return whether an attribute of a log record is a public field that was passed as ``extra``."""
+    return key not in _STANDARD_RECORD_FIELDS and not key.startswith("_")  # Ray adds a private field to every record.
 
 
 class JsonLines(logging.Formatter):
-    """Formats a record as one JSON object: time (UTC), level, logger, message, the context, and the record's own fields.
+    """A formatter that writes a record as one JSON object, with time (UTC), level, logger, message and further fields.
 
-    A record's own fields are those that it was given as ``extra``. By convention they are ``clip_id``, ``clip`` (its source
-    key), ``stage``, ``cause`` and ``traceback``.
+    The further fields are those of ``context``, and those that the record was given as ``extra``. By convention, the
+    latter are ``clip_id``, ``clip`` (its source key), ``stage``, ``cause`` and ``traceback``.
     """
 
     def __init__(self, context: dict[str, Any]) -> None:
@@ -187,42 +206,44 @@ class JsonLines(logging.Formatter):
         self._context = context
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return the line."""
-        told: dict[str, Any] = {
+        """Return the record as one line of JSON."""
+        fields: dict[str, Any] = {
             "time": datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds"),
             "level": record.levelname.lower(),
             "logger": record.name,
             "message": record.getMessage(),
             **self._context,
-            **{key: value for key, value in vars(record).items() if _is_own(key) and value is not None},
+            **{key: value for key, value in vars(record).items() if _is_extra_field(key) and value is not None},
         }
         if record.exc_info:
-            told["traceback"] = self.formatException(record.exc_info)
-        return json.dumps(told, ensure_ascii=False, default=str)
+            fields["traceback"] = self.formatException(record.exc_info)
+        return json.dumps(fields, ensure_ascii=False, default=str)
 
 
-class _ForAPerson(logging.Formatter):
-    """Formats a record as one line that says what happened. Tracebacks are in the file."""
+class _PlainFormatter(logging.Formatter):
+    """A formatter that shows only the level and the message. Tracebacks are left to the log file."""
 
     def format(self, record: logging.LogRecord) -> str:
+        """Return the record as ``level: message``."""
         return f"{record.levelname.lower()}: {record.getMessage()}"
 
 
-class _File(RotatingFileHandler):
-    """Ignores errors, so that a full disk ends a run where data is lost, not because of a line in the log."""
+class _QuietFileHandler(RotatingFileHandler):
+    """A rotating file handler that ignores errors, so that a full disk ends a run only where data would be lost."""
 
     def handleError(self, record: logging.LogRecord) -> None:  # noqa: N802
-        pass
+        """Ignore a failure to write a line."""
 
 
-class _StandardError(logging.StreamHandler[TextIO]):
-    """Writes to the present ``sys.stderr``, which a live display replaces by its own stream."""
+class _CurrentStderrHandler(logging.StreamHandler[TextIO]):
+    """A handler that looks up ``sys.stderr`` for each line, because a live display replaces it with its own stream."""
 
     def __init__(self) -> None:
         logging.Handler.__init__(self)
 
     @property
     def stream(self) -> TextIO:
+        """The current ``sys.stderr``. Assignments are ignored."""
         return sys.stderr
 
     @stream.setter

@@ -1,11 +1,11 @@
-"""The memory of a worker process: how much it uses, and a limit that ends the call that exceeds it.
+"""Measure the memory of a worker process, and enforce a limit that ends the call that exceeds it.
 
-The kernel's own limits count address space, or kill without a message. This one looks at resident memory and raises an
-exception in the call. It kills the process only if the exception has no effect.
+The kernel's own limits count address space, or kill without a message. This limit looks at resident memory and raises
+an exception in the call. It kills the process only if the exception has no effect.
 
-Only memory of the process's own counts. Ray's object store is mapped into every worker, and the pages of each object that a
-worker has read stay resident there, although they are in memory once and another process frees them. Ray itself leaves them
-out in the same way when it judges its workers.
+Only the process's private memory counts. Ray's object store is mapped into every worker, and the pages of each object
+that a worker has read stay resident there, although they are in memory only once and another process frees them. Ray
+itself leaves them out in the same way when it monitors its workers.
 """
 
 import os
@@ -17,7 +17,9 @@ from types import FrameType
 from faceloom.host import _processes
 
 _LOOK_S = 0.2
+"""The interval at which the memory is measured."""
 _GRACE_S = 5.0
+"""How long the process may stay above its limit before it is killed."""
 
 
 class MemoryLimitError(MemoryError):
@@ -25,7 +27,7 @@ class MemoryLimitError(MemoryError):
 
 
 def resident_mib() -> float:
-    """Resident memory of this process in MiB, without the pages of files and of memory that is shared."""
+    """Return the resident memory of this process in MiB, without file-backed and shared pages."""
     return _processes.measure_private_bytes() / 2**20
 
 
@@ -44,14 +46,15 @@ def limit_memory(mib: int) -> None:
     threading.Thread(target=_watch, args=(mib, threading.main_thread().ident), daemon=True).start()
 
 
-def _watch(mib: int, thread: int) -> None:
-    since = None
+def _watch(limit_mib: int, main_thread_id: int) -> None:
+    """Poll the memory for ever, signal the main thread while it is above the limit, and kill the process if that lasts."""
+    exceeded_since = None
     while True:
         time.sleep(_LOOK_S)
-        if resident_mib() <= mib:
-            since = None
+        if resident_mib() <= limit_mib:
+            exceeded_since = None
             continue
-        since = since or time.monotonic()
-        if time.monotonic() - since > _GRACE_S:
+        exceeded_since = exceeded_since or time.monotonic()
+        if time.monotonic() - exceeded_since > _GRACE_S:
             os.kill(os.getpid(), signal.SIGKILL)
-        signal.pthread_kill(thread, signal.SIGUSR1)
+        signal.pthread_kill(main_thread_id, signal.SIGUSR1)

@@ -1,8 +1,12 @@
-"""The metrics that a run reports to Prometheus through Ray, and how its driver updates them.
+"""Define the metrics that a run reports to Prometheus through Ray, and keep them up to date.
 
-Ray has an endpoint on each node that ``ray start`` started. No worker reports, so no counts are lost when one dies. On a
-cluster, the seconds of steps and of footage come from each node's engine, and all else from the driver. Counters start at 0
-with each driver: a resumed run counts only the clips that it decides itself.
+Ray has an endpoint on each node that ``ray start`` started. Workers report nothing, so no counts are lost when one
+dies. On a cluster, the seconds of steps and of footage come from each node's engine, and everything else from the
+driver (the process that runs the command). Counters start at 0 with each driver, so a resumed run counts only the clips
+that it processes itself.
+
+A clip is *decided* once it has an outcome, and a *block* is a group of clips that are committed together. The tag
+``stage`` names a worker pool, or ``fetch`` for repeated downloads.
 """
 
 from collections.abc import Iterator, Mapping
@@ -16,7 +20,14 @@ from faceloom.runtime.progress import Progress
 
 @dataclass(frozen=True)
 class Metric:
-    """One metric. Ray adds to its ``name``. All metrics are also tagged with ``command`` and ``dataset``."""
+    """The definition of one metric.
+
+    Attributes:
+        name: The name without the prefix and suffix that Ray adds.
+        meaning: The description that Prometheus shows.
+        tags: The names of its tags, apart from ``command`` and ``dataset``, which every metric has.
+        boundaries: The bucket boundaries of a histogram.
+    """
 
     name: str
     kind: Literal["counter", "gauge", "histogram"]
@@ -70,60 +81,63 @@ METRICS = (
 
 
 class RunMetrics:
-    """The metrics of one run of ``command`` on ``dataset``. Both become tags."""
+    """The recorder of one run's metrics, which are all tagged with ``command`` and ``dataset``."""
 
     def __init__(self, command: str, dataset: str) -> None:
-        self._common = {"command": command, "dataset": dataset}
-        self._recorders = {metric: _recorder(metric) for metric in METRICS}
-        self._counted: dict[tuple[Metric, tuple[str, ...]], float] = {}
-        self._seen: dict[Metric, set[tuple[str, ...]]] = {}
+        self._common_tags = {"command": command, "dataset": dataset}
+        self._recorders = {metric: _make_recorder(metric) for metric in METRICS}
+        self._reported_totals: dict[tuple[Metric, tuple[str, ...]], float] = {}
+        self._last_gauge_tags: dict[Metric, set[tuple[str, ...]]] = {}
 
     def follow(self, progress: Progress) -> None:
         """Update all metrics that come from ``progress``."""
-        for metric, values in _told(progress):
+        for metric, values in _iter_progress_values(progress):
             if metric.kind == "gauge":
-                # A gauge without a new value would keep its last one.
-                gone = self._seen.get(metric, set()) - values.keys()
-                self._seen[metric] = set(values)
-                for tags, value in {**dict.fromkeys(gone, 0.0), **values}.items():
+                # Reset the gauges that have no new value, because they would keep their last one.
+                vanished_tags = self._last_gauge_tags.get(metric, set()) - values.keys()
+                self._last_gauge_tags[metric] = set(values)
+                for tags, value in {**dict.fromkeys(vanished_tags, 0.0), **values}.items():
                     self._recorders[metric].set(value, tags=self._tags(metric, tags))
             else:
                 for tags, value in values.items():
                     self._count_up_to(metric, tags, value)
 
     def spent(self, step_s: Mapping[str, float]) -> None:
-        """Record the seconds that a decided clip, or a further window of one, has cost in each step."""
+        """Record the seconds that each step took for one clip, or for a further sample of a clip."""
         for step, seconds in step_s.items():
             self._recorders[STEP_S].observe(seconds, tags=self._tags(STEP_S, (step,)))
-            self._add(BUSY_S, (step,), seconds)
+            self._increment(BUSY_S, (step,), seconds)
 
     def footage(self, seconds: float) -> None:
-        """Record the length of a decided clip."""
-        self._add(SOURCE_S, (), seconds)
+        """Add the duration of a processed clip to the total of source footage."""
+        self._increment(SOURCE_S, (), seconds)
 
     def committed(self, nbytes: int) -> None:
-        """Record the size of a committed block's shard."""
-        self._add(BYTES, (), nbytes)
+        """Add the size in bytes of a committed block's shard to the total."""
+        self._increment(BYTES, (), nbytes)
 
     def _count_up_to(self, metric: Metric, tags: tuple[str, ...], value: float) -> None:
-        # When a block is redone, progress first loses its clips. A counter can only grow.
-        more = value - self._counted.get((metric, tags), 0.0)
-        if more > 0:
-            self._counted[metric, tags] = value
-            self._add(metric, tags, more)
+        """Raise a counter to ``value``, unless it has already reached it."""
+        # When a block is redone, its clips are first subtracted from the progress, but a counter can only grow.
+        increase = value - self._reported_totals.get((metric, tags), 0.0)
+        if increase > 0:
+            self._reported_totals[metric, tags] = value
+            self._increment(metric, tags, increase)
 
-    def _add(self, metric: Metric, tags: tuple[str, ...], amount: float) -> None:
+    def _increment(self, metric: Metric, tags: tuple[str, ...], amount: float) -> None:
+        """Increase a counter by ``amount`` if that is positive."""
         if amount > 0:
             self._recorders[metric].inc(amount, tags=self._tags(metric, tags))
 
     def _tags(self, metric: Metric, values: tuple[str, ...]) -> dict[str, str]:
-        return {**self._common, **dict(zip(metric.tags, values, strict=True))}
+        """Return the run's tags together with the metric's own, whose ``values`` are in the order of ``metric.tags``."""
+        return {**self._common_tags, **dict(zip(metric.tags, values, strict=True))}
 
 
-def _told(progress: Progress) -> Iterator[tuple[Metric, dict[tuple[str, ...], float]]]:
-    """Yield the present values of each metric, by its tags."""
-    yield CLIPS, {_two(label): count for label, count in progress.outcomes.items()}
-    yield DEATHS, {_two(label): count for label, count in progress.losses.items()}
+def _iter_progress_values(progress: Progress) -> Iterator[tuple[Metric, dict[tuple[str, ...], float]]]:
+    """Yield each metric that is derived from ``progress``, with its current values keyed by their tags."""
+    yield CLIPS, {_split_label(label): count for label, count in progress.outcomes.items()}
+    yield DEATHS, {_split_label(label): count for label, count in progress.losses.items()}
     yield RETRIES, {(stage,): count for stage, count in progress.retries.items()}
     yield RECYCLED, {(stage,): count for stage, count in progress.recycled.items()}
     yield BLOCKS, {(): progress.blocks_committed}
@@ -136,16 +150,18 @@ def _told(progress: Progress) -> Iterator[tuple[Metric, dict[tuple[str, ...], fl
     yield OPEN, {(): progress.blocks_open}
 
 
-def _two(label: str) -> tuple[str, str]:
-    kind, _, because = label.partition(": ")
-    return kind, because
+def _split_label(label: str) -> tuple[str, str]:
+    """Split a label such as ``rejected: motion`` into two tag values. The second is empty if there is no colon."""
+    kind, _, cause = label.partition(": ")
+    return kind, cause
 
 
-def _recorder(metric: Metric) -> Any:
+def _make_recorder(metric: Metric) -> Any:
+    """Create Ray's counter, gauge or histogram for ``metric``."""
     tags = ("command", "dataset", *metric.tags)
     if metric.kind == "histogram":
         return ray_metrics.Histogram(
             metric.name, description=metric.meaning, boundaries=list(metric.boundaries), tag_keys=tags
         )
-    kind = ray_metrics.Counter if metric.kind == "counter" else ray_metrics.Gauge
-    return kind(metric.name, description=metric.meaning, tag_keys=tags)
+    metric_class = ray_metrics.Counter if metric.kind == "counter" else ray_metrics.Gauge
+    return metric_class(metric.name, description=metric.meaning, tag_keys=tags)

@@ -1,7 +1,15 @@
-"""A pool of workers: Ray actors that are started, given one job at a time, and replaced.
+"""Manage a pool of workers: Ray actors that are started, given one job at a time, and replaced.
 
 A worker is replaced when it is lost, misses its deadline, has processed a set number of items or uses too much memory
-(decoders and models leak), and when an item failed and the worker may be to blame.
+(decoders and models leak). It is also replaced when an item has failed and the worker may be to blame.
+
+- A *job* is one item, such as a clip, or one part of it. A worker returns a small *result* for it, and a *payload* with
+  the bulk data, which stays in Ray's object store.
+- A worker is *in doubt* if its connection broke and Ray does not know yet whether it is dead.
+- A worker is *benched* if it is only kept to occupy a bad GPU.
+- A *seat* is room for one worker on a particular node. A *barred* node is one that gets no work.
+
+Points in time are seconds on the monotonic clock.
 """
 
 import math
@@ -30,39 +38,51 @@ from faceloom.runtime.ray_errors import reason
 logger = getLogger("faceloom.pool")
 
 _DOOMED = 20
-_FAILED_STARTS = 3
-_LOST_STARTS = 12
-_CLOSING_S = 5.0
+"""The run ends after this many failures in a row for which the items may not be to blame."""
+_MAX_FAILED_STARTS = 3
+"""The pool shrinks or gives up after this many workers in a row have failed in their constructor."""
+_MAX_LOST_STARTS = 12
+"""The pool shrinks or gives up after this many workers in a row were lost while starting, for any reason."""
+_CLOSE_TIMEOUT_S = 5.0
 _PROMISED_S = 60.0
-"""A job waits this long for a fresh worker. Ray may have no room for that one, or give the room to another."""
-_AHEAD, _AHEAD_PER_WORKER = 4096, 16
-"""So many jobs may wait for their nodes while work is sought for the others."""
+"""How long a job waits for the fresh worker that was started for it. Ray may have no room for that one, or give the
+room to another.
+"""
+_MAX_NODE_BOUND_JOBS = 4096
+"""How many jobs may wait for a particular node while more jobs are read to find work for the other nodes."""
+_MAX_NODE_BOUND_JOBS_PER_WORKER = 16
+"""How much each worker of the pool raises the limit on jobs that wait for a particular node."""
 
 
 class _CannotStaff(UserError):
-    """A pool gets no workers. Other nodes may not have the same fault."""
+    """The error that a pool cannot get any worker. Other nodes may not have the same fault."""
 
     seat: str | None = None
-    """The node that was preferred for the last worker."""
+    """The node that was preferred for the last worker that failed to start."""
 
 
 @dataclass(frozen=True)
 class PoolSpec(Generic[ItemT, ResultT]):
-    """The description of one pool: ``create`` makes an actor, and the pool has ``workers`` of them.
+    """The description of one pool of workers.
 
-    ``submit(actor, item, result, payload)`` calls an actor with an item, and with the result and payload from the previous
-    pool (None in the first pool). It returns references to a new result and a new payload, so that the driver can read the
-    result without fetching the payload.
-
-    With ``most``, which only the first pool may have, an item may turn out to have several parts, up to that number. The
-    first reference is then to a list of results, and the ``most`` others are to their payloads. From then on, each part is
-    processed, blamed and decided separately. If there may be many, ``submit`` returns a stream instead, Ray's generator of
-    the payloads and then the list of results. ``most`` is then only what an item counts as until its parts are known.
-
-    A call may take ``deadline_s`` seconds, plus those that ``allow(actor, item)`` returns. ``allow`` is called on the actor
-    first, because the size of an item may be known only after opening it. A worker is replaced after ``recycle_after`` items.
-    ``needs`` is what Ray reserves for a worker (CPU, GPU, ...). Messages name it if there is no room for a worker.
-    ``close(actor)`` is called before a worker without a job is stopped, so that it can remove its files.
+    Attributes:
+        name: The pool's name in messages and metrics.
+        workers: The number of workers.
+        create: Creates one actor.
+        submit: Called as ``submit(actor, item, result, payload)`` with the result and payload from the previous pool,
+            which are None in the first pool. It calls the actor, and returns references to the new result and the new
+            payload, so that the engine can read the result without fetching the payload.
+        most: If set, an item may have up to this many parts, which are then processed, retried and recorded separately.
+            Only the first pool may set it. The first reference from ``submit`` is then to a list of results, and the
+            others are to their payloads. If there may be many parts, ``submit`` instead returns Ray's generator, which
+            yields the payloads and then the list of results. The number is then only an estimate for the memory budget.
+        deadline_s: How long a call may take.
+        allow: Called as ``allow(actor, item)`` before ``submit``. It returns a reference to the seconds that are added
+            to the deadline. It runs on the actor, because an item's size may be known only after opening it.
+        recycle_after: The number of items after which a worker is replaced.
+        needs: The resources that Ray reserves for each worker (CPU, GPU, ...). Messages name them if there is no room
+            for a worker.
+        close: Called on an actor without a job before it is stopped, so that it can remove its files.
     """
 
     name: str
@@ -78,26 +98,32 @@ class PoolSpec(Generic[ItemT, ResultT]):
     needs: Mapping[str, float] = field(default_factory=dict)
     close: Callable[[Any], ray.ObjectRef] | None = None
     attach: Callable[[ResultT, ray.ObjectRef], ResultT] | None = None
-    """With this, the payloads end with one of the whole item. It gives the first result with a reference to that."""
+    """If set, the last payload belongs to the whole item, and this function returns the first result with a reference
+    to it.
+    """
     backlog: int = 0
-    """So many jobs may wait for each worker before another starts on demand: as many as take the time of a start."""
+    """How many jobs may wait per worker before another worker starts on demand. They should take about as long as a
+    start.
+    """
     source: Callable[[ItemT], str | None] | None = None
-    """The URL that a worker must fetch for an item, if any. Items with the same one go to the same node, unless other nodes
-    would stay idle."""
+    """Returns the URL that a worker must download for an item, or None.
+
+    Items with the same URL go to the same node, unless other nodes would stay idle.
+    """
     _files: Callable[[ItemT], Sequence[str]] | None = None
-    """The files that a worker opens for an item. A node that lacks them gets no work."""
+    """Returns the files that a worker opens for an item. A node that cannot read them gets no work."""
 
 
 Stage = PoolSpec
-"""The name of :class:`PoolSpec` in commit ab3663c."""
+"""The former name of :class:`PoolSpec`, which code written for commit ab3663c uses."""
 
 
 @dataclass(frozen=True)
 class Verdict:
-    """What the engine needs to know about a result."""
+    """The facts about a result that the engine acts on."""
 
     label: str
-    """How the result is counted. The part before a colon is its kind."""
+    """The outcome under which the result is counted, such as ``rejected: motion``. The part before a colon is its kind."""
     passed: bool
     """Whether the payload goes to the next pool or, from the last one, into the block."""
     suspicion: str | None = None
@@ -107,14 +133,25 @@ class Verdict:
 
     @classmethod
     def failed(cls, failure: Failure, worn: bool = False) -> "Verdict":
-        """Return the verdict on an item that failed."""
+        """Return the verdict on a failed item. Its worker is suspected unless the item is certainly to blame."""
         suspicion = None if failure.of_item else f"{failure.stage} ({failure.error}: {failure.message})"
         return cls(f"failed: {failure.error}", passed=False, suspicion=suspicion, worn=worn)
 
 
 @dataclass(eq=False)
 class Worker(Generic[ItemT, ResultT]):
-    """One actor, its node, and its current job. While the actor is starting, the job is the one that it will get first."""
+    """One actor of a pool, and the state of its current job.
+
+    Attributes:
+        node: Ray's id of its node, or None until it has started.
+        job: Its current job. While the actor is starting, this is the job that it will get first.
+        payloads: References to the payloads of its current call.
+        served: The number of jobs that it has been given.
+        since: When its current call began or, before the first call, when it was created.
+        until: The deadline of its call or, while it is in doubt, of Ray's answer.
+        allowance: A reference to the extra seconds that its call may take, until they are added to the deadline.
+        stream: The generator of its current call, if the call streams its payloads.
+    """
 
     actor: Any
     node: str | None = None
@@ -127,32 +164,44 @@ class Worker(Generic[ItemT, ResultT]):
     stream: ray.ObjectRefGenerator | None = None
     gpu: GpuLocation | None = None
     seat: str | None = None
-    """The node that was preferred for it."""
+    """The node that was preferred when the worker was created."""
 
     def returned(self, ref: ray.ObjectRef) -> Any:
-        """The result of its call ``ref``, which has ended. ``payloads`` are then known. Raises the errors of ``ray.get``."""
+        """Return the result of the finished call ``ref``, and collect its payloads if they were streamed.
+
+        This raises the same errors as ``ray.get``.
+        """
         stream = self.stream
         self.stream = None
         try:
             result = ray.get(ref)
             if stream is None:
                 return result
-            *self.payloads, last = stream  # an exception in the worker takes the place of the last
-            return ray.get(last)
+            *self.payloads, results_ref = stream  # If the worker raised, its error takes the place of the results.
+            return ray.get(results_ref)
         except RayTaskError:
             # Ray would print the traceback for each other reference that holds this error unread.
-            others = [*self.payloads, *filter(None, [self.allowance])]
-            for other in ray.wait(others, num_returns=len(others), timeout=0)[0] if others else ():
+            unread_refs = [*self.payloads, *filter(None, [self.allowance])]
+            for unread_ref in ray.wait(unread_refs, num_returns=len(unread_refs), timeout=0)[0] if unread_refs else ():
                 with suppress(RayError):
-                    ray.get(other)
+                    ray.get(unread_ref)
             raise
 
 
 class Pool(Generic[ItemT, ResultT]):
-    """The workers of one pool: idle, busy with one job, starting, or in doubt. ``target`` is how many there should be.
+    """The workers of one pool, and the queue of jobs that are waiting for them.
 
-    A job whose worker was lost goes to any free worker; on GPUs, to another GPU if it can. If the job may be to blame, it
-    first waits a minute for a fresh worker. While ``on_demand`` is true, a worker starts only when a job waits for it.
+    A job whose worker was lost goes to any free worker, on another GPU if possible. If the job may be to blame and the
+    worker had no GPU, it first waits up to a minute for a fresh worker.
+
+    Attributes:
+        on_demand: Whether a worker starts only when a job is waiting for it.
+        target: The number of workers that the pool should have.
+        recycled: The number of workers that were replaced after many items or for using too much memory.
+        busy: The workers that have a job, by the reference of their call.
+        starting: The workers that are starting, by a reference that becomes ready when they are.
+        doubted: Workers whose connection broke and about which Ray has been asked, by the reference of that query.
+        unheard: Workers whose connection broke and about which Ray is still to be asked.
     """
 
     def __init__(self, spec: PoolSpec[ItemT, ResultT], on_demand: bool = False) -> None:
@@ -168,27 +217,29 @@ class Pool(Generic[ItemT, ResultT]):
         self.unheard: list[Worker[ItemT, ResultT]] = []
         self.gpus = GpuHealth(spec.name)
         self._benched: list[Worker[ItemT, ResultT]] = []
-        """They only occupy bad GPUs, and do not count as workers."""
+        """Workers that only occupy a bad GPU. They get no jobs, and do not count towards the pool's size."""
         self._affinity: SourceAffinity[Job[ItemT, ResultT]] = SourceAffinity(
             find_cached_sources() if spec.source else {}
         )
         self._pause = OutagePause()
         self._seats: Mapping[str, int] = {}
-        self._insists = False
-        self._failed_starts = 0
-        self._lost_starts = 0
-        self._failures_in_row = 0
+        """The number of workers to place on each node. It is empty if Ray may place them freely."""
+        self._is_placement_strict = False
+        self._num_failed_starts = 0
+        self._num_lost_starts = 0
+        self._num_consecutive_failures = 0
         self._worked_at = -math.inf
+        """When a worker last finished an item without coming under suspicion."""
         self.resize(spec.workers)
 
     @property
     def living(self) -> int:
-        """Workers that have started and are not known to be lost."""
+        """The number of workers that are idle or busy."""
         return len(self.idle) + len(self.busy)
 
     @property
     def size(self) -> int:
-        """Workers that occupy resources or wait for them."""
+        """The number of workers that occupy resources or are waiting for them, not counting benched ones."""
         return self.living + len(self.starting) + len(self.doubted) + len(self.unheard)
 
     @property
@@ -198,107 +249,120 @@ class Pool(Generic[ItemT, ResultT]):
 
     @property
     def queued(self) -> int:
-        """Jobs that wait for any worker, or for one on a certain node."""
+        """The number of jobs that are waiting, either for any worker or for one on a particular node."""
         return len(self.queue) + self._affinity.waiting
 
     @property
     def wants_jobs(self) -> bool:
-        """Whether no job waits that any worker could take, or fewer than there are workers still to come."""
-        if self._affinity.waiting >= _AHEAD + _AHEAD_PER_WORKER * self.target:
+        """Whether the pool can use more jobs.
+
+        It can if its general queue is empty, or if fewer jobs are waiting than workers are still to come, unless too
+        many jobs are already waiting for particular nodes.
+        """
+        if self._affinity.waiting >= _MAX_NODE_BOUND_JOBS + _MAX_NODE_BOUND_JOBS_PER_WORKER * self.target:
             return False
         return not self.queue or self.queued < self.target - self.living
 
     @property
     def has_jobs(self) -> bool:
-        """Whether any job is queued, in work, or waiting for a certain worker."""
-        promised = any(worker.job is not None for worker in self.starting.values())
-        return bool(self.queued or self.busy or self.doubted or self.unheard or promised)
+        """Whether any job is queued, is running, or is assigned to a worker that is starting or in doubt."""
+        has_reserved_job = any(worker.job is not None for worker in self.starting.values())
+        return bool(self.queued or self.busy or self.doubted or self.unheard or has_reserved_job)
 
     def dispatch(self) -> None:
-        """Give queued jobs to idle workers, and start workers for the other jobs as far as there is room."""
+        """Give queued jobs to idle workers, and start more workers up to the target. Do nothing during a pause for an
+        outage.
+        """
         if self._pause.remaining_s:
             return
         if self._affinity.waiting:
-            self.idle = [worker for worker in self.idle if not self._take_waiting(worker)]
-        postponed = []
+            self.idle = [worker for worker in self.idle if not self._assign_node_bound_job(worker)]
+        postponed_jobs = []
         while self.idle and self.queue:
-            if self._binding_source(self.queue[0]) is not None:
+            if self._get_binding_source(self.queue[0]) is not None:
                 self._dispatch_by_source()
                 continue
             job = self.queue.popleft()
             if job.stale:
                 continue
-            if worker := self._take_idle(job):
+            if worker := self._pop_idle_worker(job):
                 self._submit(worker, job)
             else:
-                postponed.append(job)
-        self.queue.extendleft(reversed(postponed))
+                postponed_jobs.append(job)
+        self.queue.extendleft(reversed(postponed_jobs))
         self._grow()
 
     def share_out(self) -> None:
-        """Let workers for whom no other work was found take jobs that have waited long for another node."""
+        """Let idle workers, for which no other work was found, take jobs that have waited too long for another node."""
         if self._affinity.waiting and self.idle:
             for node in {worker.node for worker in self.idle}:
                 self._affinity.hand_over(node, time.monotonic())
             self.dispatch()
 
     def release_stranded(self, now: float) -> None:
-        """Queue the jobs again that wait for a worker that does not start, or for a node without workers."""
+        """Requeue the jobs that have waited too long for a worker that does not start, or for a node that has no workers."""
         for worker in self.starting.values():
             if worker.job is not None and now - worker.since >= _PROMISED_S:
                 self.queue.appendleft(worker.job)
                 worker.job = None
         if self.spec.source is not None:
-            staffed = {worker.node for worker in (*self.idle, *self.busy.values())}
-            self.queue.extendleft(reversed(self._affinity.release(staffed, now)))
+            nodes_with_workers = {worker.node for worker in (*self.idle, *self.busy.values())}
+            self.queue.extendleft(reversed(self._affinity.release(nodes_with_workers, now)))
 
     def dismiss_idle(self) -> None:
-        """Stop the idle workers. Others start if jobs come after all."""
+        """Stop the idle workers. New ones start on demand if more jobs arrive after all."""
         self.on_demand = True
         self._close(self.idle)
         while self.idle:
             ray.kill(self.idle.pop().actor)
 
     def started(self, ref: ray.ObjectRef) -> None:
-        """Handle a worker that has loaded its models, or died while loading them.
+        """Handle a worker that has loaded its models, or has died while loading them.
 
-        After repeated deaths, the pool shrinks by one worker. Raises :class:`UserError` if it has no other.
+        After repeated deaths, the pool shrinks by one worker. A worker on a node that has not passed its check is
+        replaced.
+
+        Raises:
+            UserError: If workers keep dying and the pool has no other, or if it has no working GPU left.
         """
         worker = self.starting.pop(ref)
         try:
-            worker.node, worker.gpu, fault = ray.get(ref)
+            worker.node, worker.gpu, gpu_fault = ray.get(ref)
         except RayError as error:
             if was_misplaced(error, worker.since):
                 self.replace(worker, worker.job)
                 return
             # A worker may also be lost before it has begun, with its node or because the machine is full.
             if isinstance(error, RayActorError) and error.actor_init_failed:
-                self._failed_starts += 1
-            self._lost_starts += 1
+                self._num_failed_starts += 1
+            self._num_lost_starts += 1
             name = self.spec.name
             logger.warning(
                 "a %s worker did not start: %s", name, reason(error), extra={"stage": name, "cause": "start"}
             )
-            if self._failed_starts >= _FAILED_STARTS or self._lost_starts >= _LOST_STARTS:
+            if self._num_failed_starts >= _MAX_FAILED_STARTS or self._num_lost_starts >= _MAX_LOST_STARTS:
                 if not self.living and not self.starting:
-                    refusal = _CannotStaff(f"{name} workers cannot start: {reason(error)}")
-                    refusal.seat = worker.seat
-                    raise refusal from None
+                    staffing_error = _CannotStaff(f"{name} workers cannot start: {reason(error)}")
+                    staffing_error.seat = worker.seat
+                    raise staffing_error from None
                 self.target -= 1  # perhaps workers cannot start on just one node of many
             self.replace(worker, worker.job)
             return
+
+        # The worker has started, but its node or its GPU may be unusable.
         if not has_passed_check(worker.node):
             self.replace(worker, worker.job)
             return
-        if worker.gpu and fault:
-            self.gpus.record_failure(worker.gpu, fault)
+        if worker.gpu and gpu_fault:
+            self.gpus.record_failure(worker.gpu, gpu_fault)
         if self.gpus.is_bad(worker.gpu):
             self._bench(worker)
             return
-        if fault:
+        if gpu_fault:
             self.replace(worker, None)
             return
-        self._failed_starts = self._lost_starts = 0
+
+        self._num_failed_starts = self._num_lost_starts = 0
         job = worker.job
         worker.job = None
         if job is None or job.stale:
@@ -307,14 +371,14 @@ class Pool(Generic[ItemT, ResultT]):
             self._submit(worker, job)
 
     def release(self, worker: Worker[ItemT, ResultT], verdict: Verdict) -> None:
-        """Take a worker back after its item, or replace it."""
+        """Take a worker back after its job. It is replaced if it may have caused a failure, or is due to be recycled."""
         self._pause.end(worker.since)
         if verdict.suspicion is not None:
             self._close([worker])
             self.count_failure(verdict.suspicion)
             self.replace(worker, None)
             return
-        self._failures_in_row = 0
+        self._num_consecutive_failures = 0
         self._worked_at = time.monotonic()
         self.gpus.record_success(worker.gpu)
         if verdict.worn or worker.served >= (self.spec.recycle_after or math.inf):
@@ -328,7 +392,7 @@ class Pool(Generic[ItemT, ResultT]):
             self.keep(worker)
 
     def keep(self, worker: Worker[ItemT, ResultT]) -> None:
-        """Let a worker wait for its next job, or stop it if the pool has enough workers."""
+        """Make a worker idle, or stop it if the pool has enough workers or must vacate its node."""
         worker.job = None
         worker.payloads = []
         if self.size < self.target and not self._must_leave(worker):
@@ -338,47 +402,67 @@ class Pool(Generic[ItemT, ResultT]):
             ray.kill(worker.actor)
 
     def count_failure(self, suspicion: str) -> None:
-        """Count a failure for which the item may not be to blame. Raises :class:`UserError` after too many in a row."""
-        self._failures_in_row += 1
-        if self._failures_in_row >= _DOOMED:
+        """Count a failure for which the item may not be to blame, and raise :class:`UserError` after too many in a row.
+
+        Args:
+            suspicion: Where and why the item failed, for the error message.
+        """
+        self._num_consecutive_failures += 1
+        if self._num_consecutive_failures >= _DOOMED:
             raise UserError(
                 f"the last {_DOOMED} items all failed in {suspicion}; they are probably not the problem: fix the cause, "
                 "which `faceloom doctor` may name, and run the same command again; give `build` or `curate` --retry-failed"
             )
 
     def suspect_gpu(self, worker: Worker[ItemT, ResultT], told: str, *, certain: bool) -> None:
-        """Count the loss of a worker against its GPU. Unless that is ``certain`` to have failed, the last GPU is spared."""
-        others = any(other.gpu != worker.gpu for other in (*self.idle, *self.busy.values()))
-        # One hiccup ends all workers that share a GPU. Only their successors show whether it lasts.
-        if worker.gpu and worker.served == 1 and (certain or others):
+        """Count the loss of a worker against its GPU, if it was lost on its first job.
+
+        Args:
+            told: The error message.
+            certain: Whether the GPU is known to have failed. If not, the loss counts only while the pool also uses
+                another GPU.
+        """
+        has_other_gpu = any(other_worker.gpu != worker.gpu for other_worker in (*self.idle, *self.busy.values()))
+        # A single glitch ends all workers that share a GPU. Only their successors show whether the fault lasts.
+        if worker.gpu and worker.served == 1 and (certain or has_other_gpu):
             self.gpus.record_failure(worker.gpu, told)
 
     def replace(self, worker: Worker[ItemT, ResultT], job: Job[ItemT, ResultT] | None) -> None:
-        """Start another worker in place of this one. It gets a suspected ``job`` first, unless it may get the same GPU."""
+        """Kill a worker so that another can take its place, and reschedule ``job`` if there is one.
+
+        A job that is blamed for a lost worker is reserved for the replacement, unless the pool is full or the
+        replacement might get the same GPU. Other jobs go to the front of the queue.
+        """
         # It may be unreachable rather than dead, and would then keep its CPU.
         ray.kill(worker.actor)
         if job is None:
             self._grow()
         elif job.losses and self.size < self.target and worker.gpu is None:
-            self._start(job)
+            self._start_worker(job)
         else:
             self.queue.appendleft(job)
 
     def doubt(self, worker: Worker[ItemT, ResultT], until: float) -> None:
-        """Set aside a worker whose connection broke. Nobody is blamed until Ray knows whether it or its node is gone."""
+        """Set aside a worker whose connection broke, until Ray knows whether the worker or its node is gone.
+
+        Args:
+            until: The time after which the engine stops waiting for that answer.
+        """
         worker.until = until
         self.unheard.append(worker)
 
     def ask_again(self) -> None:
-        """Ask Ray about the workers in doubt. It answers when it knows, or says soon that it does not."""
+        """Ask Ray whether the workers in doubt are alive. Ray either answers, or soon reports that it does not know yet."""
         for worker in self.unheard:
             self.doubted[worker.actor.__ray_ready__.remote()] = worker
         self.unheard.clear()
 
     def overdue(self, now: float) -> list[Worker[ItemT, ResultT]]:
         """Take the workers that are past their deadline out of the pool, and return them."""
-        late = [ref for ref, worker in self.busy.items() if worker.until < now and not _extended(worker, now)]
-        return [self.busy.pop(ref) for ref in late]
+        overdue_refs = [
+            ref for ref, worker in self.busy.items() if worker.until < now and not _try_extend_deadline(worker, now)
+        ]
+        return [self.busy.pop(ref) for ref in overdue_refs]
 
     def resize(self, target: int) -> None:
         """Change the number of workers to ``target``.
@@ -404,42 +488,53 @@ class Pool(Generic[ItemT, ResultT]):
             ray.kill(worker.actor)
 
     def _list_workers(self) -> list[Worker[ItemT, ResultT]]:
+        """Return all workers except the benched ones."""
         return [*self.idle, *self.busy.values(), *self.starting.values(), *self.doubted.values(), *self.unheard]
 
     def _set_node_quotas(self, seats: Mapping[str, int], *, insist: bool) -> None:
-        """Have up to so many workers for each node, and always one. With ``insist``, there are none elsewhere.
+        """Resize the pool to a number of workers per node. While it has seats, it starts one worker even without jobs.
 
-        Otherwise a successor may drift to any node with room, because its place is not yet free when it is created.
+        Args:
+            seats: The maximum number of workers for each node.
+            insist: Keep workers off all other nodes. Without this, a replacement may drift to any node with room,
+                because its predecessor's place is not yet free when it is created.
         """
         self._seats = seats
-        self._insists = insist
-        self._close(leaving := list(filter(self._must_leave, self.idle)))
-        self._kill_idle(leaving)
+        self._is_placement_strict = insist
+        self._close(misplaced_workers := list(filter(self._must_leave, self.idle)))
+        self._kill_idle(misplaced_workers)
         self.resize(sum(seats.values()))
 
     def _must_leave(self, worker: Worker[ItemT, ResultT]) -> bool:
-        return self._insists and worker.seat not in self._seats
+        """Return whether placement is strict and the worker was created for a node on which the pool no longer has seats."""
+        return self._is_placement_strict and worker.seat not in self._seats
 
     def _kill_idle(self, workers: Collection[Worker[ItemT, ResultT]]) -> None:
+        """Remove these idle workers from the pool and kill them, without letting them clean up."""
         for worker in workers:
             self.idle.remove(worker)
             ray.kill(worker.actor)
 
     def _free_scratch(self, node: str) -> None:
-        """Replace the idle workers of ``node``, because each holds the copy of its last source."""
-        self._close(holding := [worker for worker in self.idle if worker.node == node and worker.served])
-        self._kill_idle(holding)
+        """Free disk space on ``node`` by stopping its idle workers that have had a job, as each keeps a copy of its
+        last source.
+        """
+        self._close(workers_with_copies := [worker for worker in self.idle if worker.node == node and worker.served])
+        self._kill_idle(workers_with_copies)
 
     def _restart_pending_workers(self) -> None:
-        """A worker that waits for a node would go on avoiding the nodes that were barred when it was created."""
+        """Replace the workers that are still starting, because they would keep avoiding nodes that were barred at their
+        creation.
+        """
         for worker in [self.starting.pop(ref) for ref in list(self.starting)]:
             self.replace(worker, worker.job)
 
-    def _source_of(self, job: Job[ItemT, ResultT]) -> str | None:
+    def _get_source(self, job: Job[ItemT, ResultT]) -> str | None:
+        """Return the URL that must be downloaded for the job's item, or None if there is none."""
         return self.spec.source(job.case.item) if self.spec.source else None
 
-    def _take_waiting(self, worker: Worker[ItemT, ResultT]) -> bool:
-        """Give ``worker`` a job that waits for its node. Returns whether there was one."""
+    def _assign_node_bound_job(self, worker: Worker[ItemT, ResultT]) -> bool:
+        """Give ``worker`` a job that is waiting for its node, and return whether there was one."""
         while (job := self._affinity.pop_job(worker.node)) is not None:
             if not job.stale:
                 self._submit(worker, job)
@@ -447,28 +542,39 @@ class Pool(Generic[ItemT, ResultT]):
         return False
 
     def _dispatch_by_source(self) -> None:
-        """Serve the queue up to the first job that any node may take."""
-        nodes: dict[str | None, list[Worker[ItemT, ResultT]]] = {}
+        """Send queued jobs to the nodes that have their sources, until no worker is idle or the next job may run
+        anywhere.
+
+        A job whose node has no idle worker is set aside to wait for it. A new source goes to the node with the most
+        idle workers.
+        """
+        idle_by_node: dict[str | None, list[Worker[ItemT, ResultT]]] = {}
         for worker in self.idle:
-            nodes.setdefault(worker.node, []).append(worker)
-        while nodes and self.queue and (source := self._binding_source(self.queue[0])) is not None:
+            idle_by_node.setdefault(worker.node, []).append(worker)
+        while idle_by_node and self.queue and (source := self._get_binding_source(self.queue[0])) is not None:
             job = self.queue.popleft()
             node = self._affinity.find_node(source)
-            if node is not None and node not in nodes:
+            if node is not None and node not in idle_by_node:
                 self._affinity.hold(job, node, time.monotonic())
                 continue
-            node = node or max(nodes, key=lambda each: len(nodes[each]))
-            self._submit(nodes[node].pop(), job)
-            if not nodes[node]:
-                del nodes[node]
+            node = node or max(idle_by_node, key=lambda candidate: len(idle_by_node[candidate]))
+            self._submit(idle_by_node[node].pop(), job)
+            if not idle_by_node[node]:
+                del idle_by_node[node]
         self.idle = [worker for worker in self.idle if worker.job is None]
 
-    def _binding_source(self, job: Job[ItemT, ResultT]) -> str | None:
-        """A job that has lost a worker is bound to no node, so that it can avoid a bad GPU."""
-        return None if job.stale or job.failed_on else self._source_of(job)
+    def _get_binding_source(self, job: Job[ItemT, ResultT]) -> str | None:
+        """Return the source that ties ``job`` to a node, or None if any node may take it.
 
-    def _take_idle(self, job: Job[ItemT, ResultT]) -> Worker[ItemT, ResultT] | None:
-        """An idle worker for ``job``; None if it should wait for a busy one, on whose GPU it has not failed yet."""
+        A stale job is not tied. Neither is one that has lost a worker, so that it can avoid a bad GPU.
+        """
+        return None if job.stale or job.failed_on else self._get_source(job)
+
+    def _pop_idle_worker(self, job: Job[ItemT, ResultT]) -> Worker[ItemT, ResultT] | None:
+        """Remove and return an idle worker for ``job``, preferably on a GPU on which the job has not failed.
+
+        Return None if only a busy worker has such a GPU, so that the job waits for that one.
+        """
         for worker in reversed(self.idle):
             if worker.gpu not in job.failed_on:
                 self.idle.remove(worker)
@@ -476,62 +582,78 @@ class Pool(Generic[ItemT, ResultT]):
         return None if any(worker.gpu not in job.failed_on for worker in self.busy.values()) else self.idle.pop()
 
     def _bench(self, worker: Worker[ItemT, ResultT]) -> None:
-        """Let ``worker`` occupy its bad GPU. Raises :class:`UserError` if no GPU is left."""
+        """Keep ``worker`` alive without jobs so that it occupies its bad GPU. Raise :class:`UserError` if no GPU is left."""
         self._benched.append(worker)
-        barred = list_barred_nodes()
-        gpus = {node: has.get("GPU", 0.0) for node, has in list_nodes().items() if node not in barred}
-        bad = {each.gpu for each in self._benched if each.node in gpus and self.gpus.is_bad(each.gpu)}
-        if not self.living and sum(len(gpu.ids) for gpu in bad if gpu) >= sum(gpus.values()):
+        barred_nodes = list_barred_nodes()
+        num_gpus_by_node = {
+            node: resources.get("GPU", 0.0) for node, resources in list_nodes().items() if node not in barred_nodes
+        }
+        bad_gpus = {
+            benched_worker.gpu
+            for benched_worker in self._benched
+            if benched_worker.node in num_gpus_by_node and self.gpus.is_bad(benched_worker.gpu)
+        }
+        if not self.living and sum(len(gpu.ids) for gpu in bad_gpus if gpu) >= sum(num_gpus_by_node.values()):
             raise _CannotStaff(
                 f"the {self.spec.name} pool has no GPU left: {self.gpus.fault}; fix it, or if it is full, end other "
                 "programs or use fewer workers; then run the same command again"
             )
 
     def _close(self, workers: list[Worker[ItemT, ResultT]]) -> None:
+        """Let the workers remove their files before they are stopped, and wait a few seconds at most for that."""
         if self.spec.close is not None and workers:
-            closing = [self.spec.close(worker.actor) for worker in workers]
-            ray.wait(closing, num_returns=len(closing), timeout=_CLOSING_S)
+            close_refs = [self.spec.close(worker.actor) for worker in workers]
+            ray.wait(close_refs, num_returns=len(close_refs), timeout=_CLOSE_TIMEOUT_S)
 
     def _grow(self) -> None:
-        while self.size < self.target and (not self.on_demand or self._is_behind()):
-            self._start(None)
+        """Start workers up to the target or, in on-demand mode, only as many as the queue calls for."""
+        while self.size < self.target and (not self.on_demand or self._needs_another_worker()):
+            self._start_worker(None)
 
-    def _is_behind(self) -> bool:
+    def _needs_another_worker(self) -> bool:
+        """Return whether more jobs are queued than the workers can soon take, or the pool has seats but no worker at all."""
         if self._seats and not self.size:
             return True
         return self.queued > len(self.idle) + len(self.starting) + self.size * self.spec.backlog
 
-    def _start(self, job: Job[ItemT, ResultT] | None) -> None:
-        with prefer_node(seat := self._choose_seat(), insist=self._insists):
+    def _start_worker(self, job: Job[ItemT, ResultT] | None) -> None:
+        """Create a worker, and reserve ``job`` for it if one is passed."""
+        with prefer_node(seat := self._choose_seat(), insist=self._is_placement_strict):
             actor = self.spec.create()
         worker = Worker(actor, job=job, since=time.monotonic(), seat=seat)
         self.starting[actor.__ray_call__.remote(locate_worker)] = worker
 
     def _choose_seat(self) -> str | None:
+        """Return the node that has the smallest fraction of its seats taken, or None if the pool has no seats."""
         if len(self._seats) < 2:
             return next(iter(self._seats), None)
-        taken = Counter(worker.seat for worker in self._list_workers())
-        return min(self._seats, key=lambda node: taken[node] / self._seats[node])
+        num_workers_by_node = Counter(worker.seat for worker in self._list_workers())
+        return min(self._seats, key=lambda node: num_workers_by_node[node] / self._seats[node])
 
     def _submit(self, worker: Worker[ItemT, ResultT], job: Job[ItemT, ResultT]) -> None:
+        """Send ``job`` to ``worker``, set its deadline, and mark the worker as busy."""
         spec = self.spec
-        worker.job, worker.since = job, time.monotonic()
+        worker.job = job
+        worker.since = time.monotonic()
         worker.until = worker.since + spec.deadline_s
         worker.served += 1
-        if (source := self._source_of(job)) is not None:
+        if (source := self._get_source(job)) is not None:
             self._affinity.record_node(source, worker.node)
         worker.allowance = spec.allow(worker.actor, job.case.item) if spec.allow is not None else None
-        called = spec.submit(worker.actor, job.case.item, job.result, job.payload)
-        if isinstance(called, ray.ObjectRefGenerator):
-            result = called.completed()
-            worker.stream = called
+        call_refs = spec.submit(worker.actor, job.case.item, job.result, job.payload)
+        if isinstance(call_refs, ray.ObjectRefGenerator):
+            result_ref = call_refs.completed()
+            worker.stream = call_refs
         else:
-            result, *worker.payloads = called
-        self.busy[result] = worker
+            result_ref, *worker.payloads = call_refs
+        self.busy[result_ref] = worker
 
 
-def _extended(worker: Worker[ItemT, ResultT], now: float) -> bool:
-    """Whether a worker past its deadline gets more time because its item is large. The extra time is looked up only now."""
+def _try_extend_deadline(worker: Worker[ItemT, ResultT], now: float) -> bool:
+    """Add the extra time for a large item to an overdue worker's deadline, and return whether the worker may continue.
+
+    The extra time is looked up only once the ordinary deadline has passed.
+    """
     if worker.allowance is None or not ray.wait([worker.allowance], timeout=0)[0]:
         return False
     allowance = worker.allowance
@@ -539,5 +661,5 @@ def _extended(worker: Worker[ItemT, ResultT], now: float) -> bool:
     try:
         worker.until += ray.get(allowance)
     except RayError:
-        return True  # the call itself will fail, too, which is handled before the next look
+        return True  # The call itself will fail too, and is handled before the next check.
     return worker.until >= now

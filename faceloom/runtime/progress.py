@@ -1,4 +1,9 @@
-"""The progress of a run, and how it is shown: live on a terminal, as lines elsewhere, and as JSON in the lease."""
+"""Track the progress of a run, and show it: live on a terminal, as plain lines elsewhere, and as JSON.
+
+The JSON goes into the run's lease (its lock file), from which ``faceloom status`` reads it. A clip is *decided* once it
+has an outcome, and a *block* is a group of clips that are committed together. A *pool* is a group of workers that do
+the same job.
+"""
 
 import textwrap
 import time
@@ -19,16 +24,24 @@ from typing_extensions import TypedDict  # pydantic takes typing's only from Pyt
 from faceloom.host._plural import pluralize
 
 _PLAIN_EVERY_S = 10.0
-_RECENT_S = 300.0
-_NOTED_EVERY_S = 1.0
-_MOST_OFTEN = 3
-_COLUMNS = 100
-_SLOW_S = 300.0
+"""The interval between progress lines when the output is not a terminal."""
+_RECENT_WINDOW_S = 300.0
+"""The period over which the recent rate is measured."""
+_MIN_SAMPLE_INTERVAL_S = 1.0
+_MAX_LISTED_REASONS = 3
+_LINE_WIDTH = 100
+_SLOW_CLIP_S = 300.0
+"""A plain summary names the slowest clip once it has been running for this long."""
 
 
 @dataclass(frozen=True)
 class Oldest:
-    """The clip that has been with its worker for the longest time."""
+    """The clip that has been with its worker for the longest time.
+
+    Attributes:
+        stage: The name of the worker's pool.
+        seconds: How long the worker has had the clip.
+    """
 
     name: str
     clip_id: str
@@ -37,7 +50,10 @@ class Oldest:
 
 
 class Pace:
-    """How fast clips are decided, in clips per second. Clips that were decided before the first :meth:`note` do not count."""
+    """An estimator of the rate at which a total grows, such as clips per second.
+
+    Whatever was done before the first call of :meth:`note` does not count.
+    """
 
     def __init__(self) -> None:
         self._first: tuple[float, float] | None = None
@@ -45,29 +61,32 @@ class Pace:
         self._recent: deque[tuple[float, float]] = deque()
 
     def note(self, decided: float, now: float) -> None:
-        """Record that ``decided`` clips are decided at the time ``now``, in seconds on any clock."""
+        """Record the total ``decided`` at the time ``now``, which is in seconds on any clock."""
         if self._first is None:
             self._first = now, decided
-        if not self._recent or now - self._recent[-1][0] >= _NOTED_EVERY_S:
+        if not self._recent or now - self._recent[-1][0] >= _MIN_SAMPLE_INTERVAL_S:
             self._recent.append((now, decided))
-        while now - self._recent[0][0] > _RECENT_S:
+        while now - self._recent[0][0] > _RECENT_WINDOW_S:
             self._recent.popleft()
         self._last = now, decided
 
     @property
     def overall(self) -> float | None:
-        """Clips per second since the run began. None until some time has passed."""
+        """The rate per second since the first record, or None until some time has passed."""
         return None if self._first is None else self._compute_rate_since(self._first)
 
     @property
     def recent(self) -> float | None:
-        """Clips per second over the last five minutes."""
+        """The rate per second over the last five minutes, or None until some time has passed."""
         return self._compute_rate_since(self._recent[0]) if self._recent else None
 
     def _compute_rate_since(self, point: tuple[float, float]) -> float | None:
+        """Return the rate from a ``(time, total)`` point to the latest one, but at least 0. Return None if no time has
+        passed.
+        """
         seconds = self._last[0] - point[0]
-        clips = self._last[1] - point[1]
-        return max(0.0, clips / seconds) if seconds > 0 else None
+        increase = self._last[1] - point[1]
+        return max(0.0, increase / seconds) if seconds > 0 else None
 
 
 @dataclass
@@ -75,16 +94,19 @@ class Progress:
     """The progress of a run. The engine keeps it up to date."""
 
     clips: int
+    """The total number of clips, including those that earlier runs have processed."""
     decided: int = 0
+    """The number of clips that have an outcome."""
     outcomes: Counter[str] = field(default_factory=Counter)
     """Number of clips by outcome: ``kept``, ``rejected: motion``, ``failed: EmptyFileError``."""
     in_work: dict[str, int] = field(default_factory=dict)
+    """The number of busy workers in each pool."""
     workers: dict[str, int] = field(default_factory=dict)
     """Number of workers in each pool."""
     losses: Counter[str] = field(default_factory=Counter)
     """Workers that were lost while working on an item, by pool and cause: ``face: WorkerDied``."""
     retries: Counter[str] = field(default_factory=Counter)
-    """By pool, items given to another worker, or sent back to the first pool, because a worker or payload was lost."""
+    """The number of retries in each pool, for example because a worker or an intermediate result was lost."""
     recycled: dict[str, int] = field(default_factory=dict)
     """Workers of each pool that were replaced after many items or for using too much memory."""
     oldest: Oldest | None = None
@@ -98,9 +120,10 @@ class Progress:
     _footage_s: float = 0.0
     """The seconds of footage in all clips, if they are known."""
     _decided_s: float = 0.0
+    """The seconds of footage in the clips that have an outcome."""
     _footage_pace: Pace = field(default_factory=Pace)
     _pool_names: dict[str, str] = field(default_factory=dict)
-    """What :func:`describe` calls a pool. Its key in JSON and metrics stays the same."""
+    """Display names for pools, which :func:`describe` uses. A pool's key in JSON and metrics stays the same."""
 
     def state(self) -> "State":
         """Return the progress as JSON values."""
@@ -134,8 +157,10 @@ class Progress:
         if self._pool_names:
             state["pool_names"] = self._pool_names
         if self._footage_s:
-            state["footage_s"], state["decided_s"] = self._footage_s, self._decided_s
-            if pace := self._footage_pace.recent:  # a piece takes longer than a short clip
+            state["footage_s"] = self._footage_s
+            state["decided_s"] = self._decided_s
+            # Estimate the remaining time from the footage, because a piece of a long video takes longer than a short clip.
+            if pace := self._footage_pace.recent:
                 state["left_s"] = max(0.0, round(self._footage_s - self._decided_s, 3)) / pace
         return state
 
@@ -181,29 +206,36 @@ def read_state(value: object) -> State | None:
 
 
 def describe(state: State) -> list[str]:
-    """Describe a :meth:`Progress.state` in a few lines: pace, outcomes, work, and problems if there are any."""
-    lines = [_footage(state), _pace(state), _outcomes(state["outcomes"]), _work(state), _trouble(state)]
+    """Describe a :meth:`Progress.state` in a few lines: footage, rate, outcomes, current work, and any problems."""
+    lines = [
+        _format_footage(state),
+        _format_pace(state),
+        _format_outcomes(state["outcomes"]),
+        _work(state),
+        _format_trouble(state),
+    ]
     lines += _list_waiting(state)
     return [line for line in lines if line]
 
 
 @contextmanager
 def progress_display(console: Console, doing: str) -> Iterator[Callable[[Progress], None]]:
-    """Yield a function to call with each :class:`Progress`: a live display on a terminal, a line every 10 s otherwise.
+    """Yield a function that displays a :class:`Progress`: live on a terminal, and otherwise as a line every 10 s.
 
-    ``doing`` is the first word of the display, such as "curating".
+    Args:
+        doing: The first word of the display, such as "curating".
     """
     if not console.is_terminal:
-        last = time.monotonic()
+        printed_at = time.monotonic()
 
-        def line(progress: Progress) -> None:
-            nonlocal last
-            if time.monotonic() - last >= _PLAIN_EVERY_S:
-                last = time.monotonic()
+        def print_summary(progress: Progress) -> None:
+            nonlocal printed_at
+            if time.monotonic() - printed_at >= _PLAIN_EVERY_S:
+                printed_at = time.monotonic()
                 for text in _summarise(doing, progress.state()):
                     console.print(text, highlight=False, markup=False, emoji=False, soft_wrap=True)
 
-        yield line
+        yield print_summary
         return
     bar = Bar(
         TextColumn(doing), BarColumn(), MofNCompleteColumn(), TaskProgressColumn(), TimeElapsedColumn(), console=console
@@ -213,76 +245,88 @@ def progress_display(console: Console, doing: str) -> Iterator[Callable[[Progres
 
         def show(progress: Progress) -> None:
             bar.update(task, total=progress.clips, completed=progress.decided)
-            told = Text("\n".join(f"  {line}" for line in describe(progress.state())))
-            live.update(Group(bar, told), refresh=True)
+            details = Text("\n".join(f"  {print_summary}" for print_summary in describe(progress.state())))
+            live.update(Group(bar, details), refresh=True)
 
         yield show
 
 
 def _summarise(doing: str, state: State) -> list[str]:
-    """For a log: one line, and more only for trouble. ``faceloom status`` has the rest."""
+    """Return a one-line summary for a log, and further lines only for problems. ``faceloom status`` shows the rest."""
     left_s = state["left_s"]
     oldest = state["oldest"]
     line = f"{doing}: {state['decided']} of {pluralize(state['clips'], 'clip')}"
     is_idle = not any(state["workers"].values())
-    counts = _outcomes(state["outcomes"]).partition(";")[0]
-    for part in (left_s and f"{duration(left_s)} left", counts, is_idle and _work(state), _footage(state)):
-        if part and len(longer := f"{line}; {part}") <= _COLUMNS:
-            line = longer
-    troubles = [_trouble(state | {"recycled": {}}), *_list_waiting(state)]
-    if oldest and oldest["seconds"] >= _SLOW_S:
-        troubles.append(_tell_slowest(oldest))
-    return [line, *(f"  {part}" for each in troubles for part in textwrap.wrap(each, _COLUMNS - 2))]
+    outcome_counts = _format_outcomes(state["outcomes"]).partition(";")[0]
+    for part in (
+        left_s and f"{duration(left_s)} left",
+        outcome_counts,
+        is_idle and _work(state),
+        _format_footage(state),
+    ):
+        if part and len(extended_line := f"{line}; {part}") <= _LINE_WIDTH:
+            line = extended_line
+    troubles = [_format_trouble(state | {"recycled": {}}), *_list_waiting(state)]
+    if oldest and oldest["seconds"] >= _SLOW_CLIP_S:
+        troubles.append(_format_slowest(oldest))
+    return [line, *(f"  {part}" for trouble in troubles for part in textwrap.wrap(trouble, _LINE_WIDTH - 2))]
 
 
 def _list_waiting(state: State) -> list[str]:
-    return [f"no {_name(state, pool)} worker yet: {lacking}" for pool, lacking in state["waiting"].items()]
+    """Return a line for each pool that is reported as having work but no worker."""
+    return [f"no {_name(state, pool)} worker yet: {reason}" for pool, reason in state["waiting"].items()]
 
 
-def _tell_slowest(oldest: OldestState) -> str:
+def _format_slowest(oldest: OldestState) -> str:
+    """Name the longest-running clip and how long it has taken so far."""
     return f"slowest: {oldest['name']}, {duration(oldest['seconds'])} so far"
 
 
 def duration(seconds: float) -> str:
     """Format a duration in its two largest units: ``45 s``, ``12 min 5 s``, ``3 h 20 min``, ``2 d 4 h``."""
-    whole = round(seconds)
-    for size, unit, small, below in ((86400, "d", 3600, "h"), (3600, "h", 60, "min"), (60, "min", 1, "s")):
-        if whole >= size:
-            rest = whole % size // small
-            return f"{whole // size} {unit}" + (f" {rest} {below}" if rest else "")
-    return f"{whole} s"
+    whole_seconds = round(seconds)
+    for unit_s, unit, subunit_s, subunit in ((86400, "d", 3600, "h"), (3600, "h", 60, "min"), (60, "min", 1, "s")):
+        if whole_seconds >= unit_s:
+            num_subunits = whole_seconds % unit_s // subunit_s
+            return f"{whole_seconds // unit_s} {unit}" + (f" {num_subunits} {subunit}" if num_subunits else "")
+    return f"{whole_seconds} s"
 
 
 def _name(state: State, pool: str) -> str:
+    """Return the display name of ``pool``."""
     return state.get("pool_names", {}).get(pool, pool)
 
 
-def _footage(state: State) -> str:
+def _format_footage(state: State) -> str:
+    """Format the processed and total minutes of footage, or return an empty string if they are unknown."""
     if "footage_s" not in state:
         return ""
     return f"{state.get('decided_s', 0) / 60:,.1f} of {state['footage_s'] / 60:,.1f} min of footage"
 
 
-def _pace(state: State) -> str:
+def _format_pace(state: State) -> str:
+    """Format the processing rate and the remaining time, or return an empty string if there is no rate yet."""
     recent = state["clips_per_s"]
     overall = state["clips_per_s_overall"]
-    left = state["left_s"]
+    left_s = state["left_s"]
     if recent is None or overall is None:
         return ""
-    parts = [_rate(recent)]
-    if _rate(recent) != _rate(overall):
-        parts[0] += f" ({_rate(overall)} since the start)"
-    if left:
-        parts.append(f"{duration(left)} left")
+    parts = [_format_rate(recent)]
+    if _format_rate(recent) != _format_rate(overall):
+        parts[0] += f" ({_format_rate(overall)} since the start)"
+    if left_s:
+        parts.append(f"{duration(left_s)} left")
     return ", ".join(parts)
 
 
-def _rate(clips_per_s: float) -> str:
-    per, unit = (clips_per_s, "s") if clips_per_s >= 1 or not clips_per_s else (60 * clips_per_s, "min")
-    return f"{per:.3g} clips/{unit}"
+def _format_rate(clips_per_s: float) -> str:
+    """Format a rate in clips per second, or per minute if it is between 0 and 1 per second."""
+    rate, unit = (clips_per_s, "s") if clips_per_s >= 1 or not clips_per_s else (60 * clips_per_s, "min")
+    return f"{rate:.3g} clips/{unit}"
 
 
-def _outcomes(outcomes: Mapping[str, int]) -> str:
+def _format_outcomes(outcomes: Mapping[str, int]) -> str:
+    """Format the number of clips of each kind of outcome, and the first few reasons in the order of ``outcomes``."""
     kinds: Counter[str] = Counter()
     for label, count in outcomes.items():
         kinds[label.partition(":")[0]] += count
@@ -290,21 +334,25 @@ def _outcomes(outcomes: Mapping[str, int]) -> str:
     text = ", ".join(f"{kinds[kind]} {kind}" for kind in [*order, *sorted(kinds.keys() - order)])
     reasons = [f"{label.partition(': ')[2]} {count}" for label, count in outcomes.items() if ": " in label]
     if reasons:
-        text += f"; main reasons: {', '.join(reasons[:_MOST_OFTEN])}"
+        text += f"; main reasons: {', '.join(reasons[:_MAX_LISTED_REASONS])}"
     return text
 
 
 def _work(state: State) -> str:
+    """Describe the busy workers of each pool and the slowest clip, or say that the workers are still loading their
+    models.
+    """
     if state["workers"] and not any(state["workers"].values()):
         return "loading models" if state["decided"] < state["clips"] and not state["waiting"] else ""
     parts = [f"{count} in the {_name(state, pool)} pool" for pool, count in state["in_work"].items() if count]
     oldest = state["oldest"]
     if oldest is not None:
-        parts.append(_tell_slowest(oldest))
+        parts.append(_format_slowest(oldest))
     return ", ".join(parts)
 
 
-def _trouble(state: State) -> str:
+def _format_trouble(state: State) -> str:
+    """Format the numbers of lost workers, retries and recycled workers, or return an empty string if there are none."""
     parts = []
     if state["losses"]:
         causes = ", ".join(f"{label} {count}" for label, count in state["losses"].items())

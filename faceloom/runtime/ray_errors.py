@@ -1,4 +1,4 @@
-"""Reads Ray's exceptions."""
+"""Interpret Ray's exceptions, and extract short messages from them."""
 
 from ray.exceptions import ObjectLostError, RayTaskError
 
@@ -6,7 +6,7 @@ from faceloom.host.system_libraries import missing_library
 
 
 def lost_object(error: BaseException) -> bool:
-    """Whether an object was lost together with the node that held it."""
+    """Return whether ``error`` means that an object was lost, as happens when the node that held it is gone."""
     cause = error.cause if isinstance(error, RayTaskError) else error
     return isinstance(cause, ObjectLostError)
 
@@ -14,11 +14,11 @@ def lost_object(error: BaseException) -> bool:
 def reason(error: BaseException) -> str:
     """Return the part of a Ray error that says what happened."""
     cause = error.cause if isinstance(error, RayTaskError) and error.cause else error
-    if lacking := missing_library(str(cause)):
-        return lacking
+    if library_message := missing_library(str(cause)):
+        return library_message
     lines = [line.strip() for line in str(cause).splitlines() if line.strip()]
-    told = [number for number, line in enumerate(lines) if "UserError: " in line]
-    if told:  # its remedy may take several lines
-        return "\n".join(lines[told[-1] :]).partition("UserError: ")[2]
+    user_error_indices = [index for index, line in enumerate(lines) if "UserError: " in line]
+    if user_error_indices:  # Keep the following lines too, because the advice may span several.
+        return "\n".join(lines[user_error_indices[-1] :]).partition("UserError: ")[2]
     # Ray adds a paragraph about the common causes of any death.
     return lines[-1].partition(" Some common causes include")[0] if lines else type(cause).__name__

@@ -1,4 +1,4 @@
-"""Runs work in separate processes, so that an item that crashes or hangs costs only the process that it runs in."""
+"""Run work in separate processes, so that an item that crashes or hangs takes down only its own process."""
 
 import multiprocessing
 import signal
@@ -15,6 +15,7 @@ ItemT = TypeVar("ItemT")
 ResultT = TypeVar("ResultT")
 
 _LOOK_S = 1.0
+"""The longest wait for a result before the deadlines are checked."""
 
 
 def apart(
@@ -24,17 +25,25 @@ def apart(
     deadline_s: float,
     start: Callable[[], None] | None = None,
 ) -> Iterator[ResultT | None]:
-    """Yield ``work(item)`` for each item in order. None for an item whose process died or that took more than ``deadline_s``.
+    """Yield ``work(item)`` for each item in order, computed in subprocesses.
 
-    At most ``workers`` processes run at a time, and each calls ``start`` first. ``work`` and ``start`` must be picklable, and
-    ``work`` must not raise.
+    None is yielded for an item whose process died or exceeded the deadline.
+
+    Args:
+        work: The function to apply. It must be picklable, and must not raise.
+        workers: The maximum number of processes that run at a time.
+        deadline_s: How long one item may take.
+        start: A picklable function that each process calls before its first item.
     """
     with closing(_SubprocessPool(work, start)) as pool:
         yield from pool.map(items, workers, deadline_s)
 
 
 class _SubprocessPool(Generic[ItemT, ResultT]):
-    """The processes of :func:`apart`, for several calls. They start when they are needed, and end with the pool."""
+    """A set of processes that apply ``work`` to items, and can be reused for several calls of :meth:`map`.
+
+    They are started when they are needed, call ``start`` first, and run until :meth:`close`.
+    """
 
     def __init__(self, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None = None) -> None:
         self._work = work
@@ -42,54 +51,57 @@ class _SubprocessPool(Generic[ItemT, ResultT]):
         self._idle: list[_SubprocessWorker[ItemT, ResultT]] = []
 
     def map(self, items: Sequence[ItemT], workers: int, deadline_s: float) -> Iterator[ResultT | None]:
-        """As :func:`apart`."""
-        waiting = deque(enumerate(items))
+        """Yield the result of each item in order, with at most ``workers`` processes busy at a time.
+
+        None is yielded for an item whose process died or took longer than ``deadline_s``.
+        """
+        pending_items = deque(enumerate(items))
         results: dict[int, ResultT | None] = {}
-        busy: list[_SubprocessWorker[ItemT, ResultT]] = []
-        idle = self._idle = [worker for worker in self._idle if worker.lives]
+        busy_workers: list[_SubprocessWorker[ItemT, ResultT]] = []
+        idle_workers = self._idle = [worker for worker in self._idle if worker.lives]
         try:
-            for wanted in range(len(items)):
-                while wanted not in results:
-                    while waiting and len(busy) < workers:
-                        worker = idle.pop() if idle else _SubprocessWorker(self._work, self._start)
-                        worker.send_item(*waiting.popleft())
-                        busy.append(worker)
-                    answered = wait([worker.connection for worker in busy], _LOOK_S)
-                    for worker in list(busy):
-                        if worker.connection in answered:
-                            results[worker.number], lives = worker.receive_result()
-                            (idle if lives else []).append(worker)
+            for next_index in range(len(items)):
+                while next_index not in results:
+                    while pending_items and len(busy_workers) < workers:
+                        worker = idle_workers.pop() if idle_workers else _SubprocessWorker(self._work, self._start)
+                        worker.send_item(*pending_items.popleft())
+                        busy_workers.append(worker)
+                    ready_connections = wait([worker.connection for worker in busy_workers], _LOOK_S)
+                    for worker in list(busy_workers):
+                        if worker.connection in ready_connections:
+                            results[worker.number], is_alive = worker.receive_result()
+                            (idle_workers if is_alive else []).append(worker)
                         elif time.monotonic() - worker.since > deadline_s:
                             results[worker.number] = None
                             worker.kill()
                         else:
                             continue
-                        busy.remove(worker)
-                yield results.pop(wanted)
+                        busy_workers.remove(worker)
+                yield results.pop(next_index)
         finally:
-            for worker in busy:
+            for worker in busy_workers:
                 worker.kill()
 
     def close(self) -> None:
-        """End the processes."""
+        """Kill the idle processes."""
         while self._idle:
             self._idle.pop().kill()
 
 
 class Child:
-    """A new process that runs ``serve(connection, *arguments)``, and our end of that connection.
+    """A new process that runs ``serve(connection, *arguments)``, together with the parent's end of that connection.
 
-    ``serve`` and ``arguments`` must be picklable. When the process dies, for whatever reason, using ``connection`` raises
-    :class:`EOFError` or :class:`OSError`.
+    ``serve`` and ``arguments`` must be picklable. When the process dies, for whatever reason, using ``connection``
+    raises :class:`EOFError` or :class:`OSError`.
     """
 
     def __init__(self, serve: Callable[..., None], *arguments: Any) -> None:
-        processes = multiprocessing.get_context("spawn")
-        self.connection, other_end = processes.Pipe()
-        self._process = processes.Process(target=serve, args=(other_end, *arguments), daemon=True)
+        spawn_context = multiprocessing.get_context("spawn")
+        self.connection, child_end = spawn_context.Pipe()
+        self._process = spawn_context.Process(target=serve, args=(child_end, *arguments), daemon=True)
         self._process.start()
         # If this copy stayed open, we would not notice the death of the process.
-        other_end.close()
+        child_end.close()
 
     @property
     def lives(self) -> bool:
@@ -98,7 +110,9 @@ class Child:
 
     @property
     def was_killed(self) -> bool:
-        """Whether the system ended the process by SIGKILL, which Linux does if memory runs out."""
+        """Whether the process was ended by SIGKILL, which Linux sends if memory runs out. This waits up to a second for
+        its end.
+        """
         self._process.join(1)
         return self._process.exitcode == -signal.SIGKILL
 
@@ -110,20 +124,27 @@ class Child:
 
 
 class _SubprocessWorker(Child, Generic[ItemT, ResultT]):
-    """A process and its current item: the position of the item (``number``), and when it was given (``since``, monotonic)."""
+    """A process that applies a function to one item at a time.
+
+    Attributes:
+        number: The index of its current item.
+        since: When it was given that item, on the monotonic clock.
+    """
 
     def __init__(self, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None) -> None:
-        is_ours = getattr(getattr(work, "func", work), "__module__", "").startswith("faceloom.")
-        with _script_hidden() if is_ours else nullcontext():
+        is_faceloom_function = getattr(getattr(work, "func", work), "__module__", "").startswith("faceloom.")
+        with _hide_main_script() if is_faceloom_function else nullcontext():
             super().__init__(_serve, work, start)
 
     def send_item(self, number: int, item: ItemT) -> None:
-        self.number, self.since = number, time.monotonic()
-        with suppress(OSError):  # the process is already dead, which `answer` reports
+        """Send an item to the process, and record its index and the time."""
+        self.number = number
+        self.since = time.monotonic()
+        with suppress(OSError):  # The process is already dead, which `receive_result` reports.
             self.connection.send(item)
 
     def receive_result(self) -> tuple[ResultT | None, bool]:
-        """Return the result, and whether the process is still running."""
+        """Return the result and True, or None and False if the process has died."""
         try:
             return self.connection.recv(), True
         except (EOFError, OSError):
@@ -132,8 +153,11 @@ class _SubprocessWorker(Child, Generic[ItemT, ResultT]):
 
 
 @contextmanager
-def _script_hidden() -> Iterator[None]:
-    """Keep a new process from importing the user's script. Without a guard for ``__main__``, all of it would run again."""
+def _hide_main_script() -> Iterator[None]:
+    """Keep processes that start in this block from importing the user's script.
+
+    If the script has no ``__main__`` guard, all of it would otherwise run again.
+    """
     script = sys.modules["__main__"]
     sys.modules["__main__"] = ModuleType("__main__")
     try:
@@ -143,7 +167,8 @@ def _script_hidden() -> Iterator[None]:
 
 
 def _serve(connection: Connection, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None) -> None:
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the whole group, and the parent answers it
+    """Run the loop of a subprocess: receive an item and send back its result, until the connection is closed."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the whole process group, and the parent handles it.
     if start is not None:
         start()
     while True:

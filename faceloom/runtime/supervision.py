@@ -1,6 +1,7 @@
-"""What a driver does besides its work: it holds the lease on its output and reports progress.
+"""Supervise a run: hold the lease on its output, handle SIGTERM, and report its progress.
 
-Progress goes to the lease file, for ``faceloom status``, to Prometheus, to the log and to the display.
+The *lease* is a lock file that keeps other drivers (processes that run a command) away from the output. Progress goes
+to that file for ``faceloom status``, and also to Prometheus, the log and the display.
 """
 
 import logging
@@ -27,10 +28,16 @@ _LOG_EVERY_S = 10.0
 
 
 class Watch:
-    """Watches one run of ``command`` during its ``with`` block, and holds its :class:`Lease` meanwhile.
+    """A context manager that supervises one run of a command, and holds its :class:`Lease`.
 
-    SIGTERM ends the run as Ctrl-C does, and the process with exit code 143. ``lease`` is the lease or its file, ``output``
-    names the run in the metrics, and ``show`` is called with the progress. Outages of the storage are waited out.
+    Within the block, storage outages are waited out, and the nodes of a cluster must be able to write to the output.
+    SIGTERM ends the run as Ctrl-C does, and then the process with exit code 143.
+
+    Args:
+        command: The name of the command.
+        lease: The lease, or the path of its file.
+        output: The folder that the run writes to, which also names the run in metrics and logs.
+        show: Called to display the progress.
     """
 
     def __init__(self, command: str, lease: Path | Lease, output: Path, show: Callable[[Progress], None]) -> None:
@@ -39,28 +46,28 @@ class Watch:
         self._lease = lease if isinstance(lease, Lease) else Lease(lease, command)
         self._show = show
         self._progress: Progress | None = None
-        self._logged_s = time.monotonic()
+        self._logged_at = time.monotonic()
         self._needs = [NodeRequirement.from_path("output", output)]
         self._metrics: RunMetrics | None = None
 
     def __enter__(self) -> "Watch":
-        with ExitStack() as entered:
-            entered.enter_context(run_as_driver(current().config.wait_s))
-            entered.enter_context(self._lease)
-            entered.enter_context(requirement_scope(*self._needs))
-            self._termination = entered.enter_context(SigtermHandler())
-            self._entered = entered.pop_all()
+        with ExitStack() as stack:
+            stack.enter_context(run_as_driver(current().config.wait_s))
+            stack.enter_context(self._lease)
+            stack.enter_context(requirement_scope(*self._needs))
+            self._termination = stack.enter_context(SigtermHandler())
+            self._entered = stack.pop_all()
         logger.info("%s of %s started", self._command, self._output)
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        why = "" if error is None else f" ({type(error).__name__}: {error})"
+        error_suffix = "" if error is None else f" ({type(error).__name__}: {error})"
         totals = self._count_progress() | _JSON_ONLY
-        logger.log(_choose_level(error), "%s of %s ended%s", self._command, self._output, why, extra=totals)
+        logger.log(_choose_level(error), "%s of %s ended%s", self._command, self._output, error_suffix, extra=totals)
         self._entered.__exit__(kind, error, trace)
-        if self._termination.received:  # never in a command, which handles the signal itself
+        if self._termination.received:  # A CLI command never gets here, because it handles the signal itself.
             raise SystemExit(SIGTERM_EXIT_CODE) from None
 
     @property
@@ -75,31 +82,43 @@ class Watch:
         self._lease.check()
 
     def report(self, progress: Progress) -> None:
-        """Report the progress everywhere. Raises :class:`UserError` if another driver has taken over."""
+        """Pass the progress to the lease, the metrics, the display and, every ten seconds, the log.
+
+        Raises:
+            UserError: If another driver has taken over.
+        """
         self.check()
         self._lease.tell(progress.state())
         self.metrics.follow(progress)
         self._show(progress)
         self._progress = progress
-        if time.monotonic() - self._logged_s >= _LOG_EVERY_S:
-            self._logged_s = time.monotonic()
+        if time.monotonic() - self._logged_at >= _LOG_EVERY_S:
+            self._logged_at = time.monotonic()
             counts = self._count_progress() | {"left_s": progress.state()["left_s"]}
             logger.info("%s: %d of %d done", self._command, progress.decided, progress.clips, extra=counts)
 
     def _count_progress(self) -> dict[str, Any]:
-        """Return the fields of a line in the log. They name no clip, so a takedown need not erase them."""
+        """Return the progress counts as fields of a log line. They name no clip, so a takedown of footage need not
+        erase them.
+        """
         if (progress := self._progress) is None:
             return {}
         return {"done": progress.decided, "total": progress.clips, "outcomes": dict(+progress.outcomes)}
 
     def spent(self, step_s: Mapping[str, float]) -> None:
-        """Record the seconds that a decided item, or a part of one, has cost in each step."""
+        """Record in the metrics how many seconds each step took for one item, or for a part of one."""
         self.metrics.spent(step_s)
 
     def failed(self, clip_id: str, name: str, failure: Failure) -> None:
-        """Log a failed item: as a warning. If the item is certainly to blame, only the JSON log has it, without traceback."""
+        """Log a failed item as a warning. If the item is certainly to blame, the line goes only to JSON logs, without a
+        traceback.
+        """
         logger.warning(
-            *("%s failed in %s: %s: %s", name, failure.stage, failure.error, failure.message),
+            "%s failed in %s: %s: %s",
+            name,
+            failure.stage,
+            failure.error,
+            failure.message,
             extra={
                 "clip_id": clip_id,
                 "clip": name,

@@ -1,4 +1,4 @@
-"""The workers of a run on Ray: what each of them needs, and how many fit into a cluster."""
+"""Configure the workers of a run on Ray: the resources that each one needs, and how many fit into a cluster."""
 
 from collections.abc import Mapping
 
@@ -21,7 +21,7 @@ class PoolConfig(Section):
 
     @property
     def needs(self) -> dict[str, float]:
-        """What Ray reserves for each worker, by resource."""
+        """The amount of each resource that Ray reserves for one worker."""
         return {"CPU": self.cpus}
 
 
@@ -37,38 +37,46 @@ class WorkersConfig(PoolConfig):
 
     @property
     def needs(self) -> dict[str, float]:
-        """What Ray reserves for each worker, by resource."""
+        """The amount of each resource that Ray reserves for one worker."""
         return {**super().needs, "GPU": self.gpus}
 
 
 def pool_size(config: WorkersConfig, resources: Mapping[str, float], *, worker: str, section: str) -> int:
-    """Return how many workers fit into a cluster with ``resources`` (Ray's totals).
+    """Return how many workers fit into a cluster.
 
-    If ``config.workers`` is set, that number is returned, and workers may have to wait for nodes to join. Otherwise, raises
-    :class:`UserError` if not even one fits. It names the missing resource, and the keys of the configuration's ``section`` to
-    change.
+    If ``config.workers`` is set, that number is returned, and workers may have to wait for nodes to join.
+
+    Args:
+        resources: The cluster's total resources.
+        worker: What the error message calls a worker.
+        section: The section of the configuration whose keys the error message suggests changing.
+
+    Raises:
+        UserError: If the number is not set, and not even one worker fits.
     """
     if config.workers:
         return config.workers
     size = min(fits(resources.get(kind, 0.0), amount) for kind, amount in config.needs.items() if amount)
     if not size:
-        has_cpus = resources.get("CPU", 0.0)
-        has_gpus = resources.get("GPU", 0.0)
+        num_cpus = resources.get("CPU", 0.0)
+        num_gpus = resources.get("GPU", 0.0)
         raise UserError(
             f"{worker} needs {config.cpus:g} CPU and {config.gpus:g} GPU; "
-            f"the cluster has {has_cpus:g} CPU and {has_gpus:g} GPU; "
+            f"the cluster has {num_cpus:g} CPU and {num_gpus:g} GPU; "
             f"lower {section}.cpus or {section}.gpus, add nodes, or set {section}.workers to wait for nodes to join"
         )
     return size
 
 
 def fits(amount: float, each: float) -> int:
-    """Return how many times ``each`` fits into ``amount`` of a resource."""
+    """Return how many workers fit into the available ``amount`` of a resource if every worker needs the amount ``each``."""
     return max(0, int(amount / each + 1e-9))
 
 
 def refuse_unreserved_gpu(device: Device, gpus: float, *, device_key: str, gpus_key: str) -> None:
-    """Raise :class:`UserError` if workers should compute on GPUs but reserve none."""
+    """Raise :class:`UserError` if workers should compute on GPUs but reserve none. The keys name the settings in the
+    message.
+    """
     if device == "cuda" and not gpus:
         raise UserError(
             f"{device_key} is cuda, but {gpus_key} is 0: a worker sees only the GPUs that it reserves; set {gpus_key}"
@@ -76,7 +84,14 @@ def refuse_unreserved_gpu(device: Device, gpus: float, *, device_key: str, gpus_
 
 
 def idle_gpus_note(device: Device, gpus: float, resources: Mapping[str, float], gpus_key: str) -> str | None:
-    """A note if a network will run on CPUs only because its workers reserve none of the cluster's GPUs; else None."""
+    """Return a note if a model will run on CPUs only because its workers reserve none of the cluster's GPUs, and
+    otherwise None.
+
+    Args:
+        gpus: The number of GPUs that each worker reserves.
+        resources: The cluster's total resources.
+        gpus_key: The name of the setting for ``gpus``.
+    """
     if device == "cpu" or gpus or not resources.get("GPU"):
         return None
     return f"the cluster has GPUs, but the workers use CPUs because {gpus_key} is 0; add --set {gpus_key}=1"
