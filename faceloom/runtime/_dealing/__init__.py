@@ -1,1 +1,1 @@
-"""On a cluster, the driver deals out blocks, and an engine on each node carries them out."""
+"""Distribute a run over a cluster: the driver hands out blocks of items, and an engine on each node processes them."""

@@ -1,4 +1,7 @@
-"""Adds the reports of the crews up to the progress of the run."""
+"""Combine the reports of the node engines into the progress of the whole run.
+
+A *node engine* is an actor that processes blocks of items on one node. It sends a report after each turn of work.
+"""
 
 import time
 from collections import Counter
@@ -8,31 +11,35 @@ from faceloom.runtime._dealing.crew import TurnReport
 from faceloom.runtime.progress import Progress
 
 
-def add_report_counts(total: Progress, before: TurnReport | None, report: TurnReport) -> None:
-    """Add what a crew has counted between two reports."""
-    old = before.progress if before else Progress(0)
-    new = report.progress
-    total.decided += new.decided - old.decided
+def add_report_counts(total: Progress, previous_report: TurnReport | None, report: TurnReport) -> None:
+    """Add to ``total`` what one node engine has counted since its previous report, or since its start if there is none."""
+    old_progress = previous_report.progress if previous_report else Progress(0)
+    new_progress = report.progress
+    total.decided += new_progress.decided - old_progress.decided
     total.blocks_committed += len(report.committed)
     for name in ("outcomes", "losses", "retries", "recycled"):
         counts = Counter(getattr(total, name))
-        counts.update(getattr(new, name))
-        counts.subtract(getattr(old, name))
+        counts.update(getattr(new_progress, name))
+        counts.subtract(getattr(old_progress, name))
         setattr(total, name, counts)
 
 
-def subtract_uncommitted(total: Progress, last: TurnReport) -> None:
-    """Take back what a lost crew had decided but not committed."""
-    total.decided -= last.open_decided
-    total.outcomes.subtract(last.open_outcomes)
+def subtract_uncommitted(total: Progress, last_report: TurnReport) -> None:
+    """Subtract from ``total`` the items that a lost node engine had finished but not committed."""
+    total.decided -= last_report.open_decided
+    total.outcomes.subtract(last_report.open_outcomes)
 
 
 def update_live_progress(total: Progress, pools: Sequence[str], reports: Sequence[TurnReport]) -> None:
-    """Set what is going on now, from the last report of each crew."""
-    crews = [report.progress for report in reports]
+    """Update the worker counts, the slowest item and the rates in ``total``, from the latest report of each node engine."""
+    node_progresses = [report.progress for report in reports]
     now = time.monotonic()
-    total.in_work = {pool: sum(each.in_work.get(pool, 0) for each in crews) for pool in pools}
-    total.workers = {pool: sum(each.workers.get(pool, 0) for each in crews) for pool in pools}
-    total.oldest = max((each.oldest for each in crews if each.oldest), key=lambda one: one.seconds, default=None)
+    total.in_work = {pool: sum(progress.in_work.get(pool, 0) for progress in node_progresses) for pool in pools}
+    total.workers = {pool: sum(progress.workers.get(pool, 0) for progress in node_progresses) for pool in pools}
+    total.oldest = max(
+        (progress.oldest for progress in node_progresses if progress.oldest),
+        key=lambda oldest: oldest.seconds,
+        default=None,
+    )
     total.pace.note(total.decided, now)
     total._footage_pace.note(total._decided_s, now)
