@@ -1,1 +1,1 @@
-"""Ray's nodes: starting them, their resources, and placing work on them."""
+"""Start and check the nodes of a Ray cluster, find their resources, and place work on them."""

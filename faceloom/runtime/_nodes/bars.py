@@ -1,4 +1,8 @@
-"""The nodes that get no work: why, and when each is checked again. Imports no Ray."""
+"""Track the nodes that are excluded from work, with the reason and the time at which each is checked again.
+
+Such a node is *barred*. Its *bar* is lifted when it passes the node check, which compares its code and its view of the
+storage with those of the driver (the process that runs the command). This module does not import Ray.
+"""
 
 import math
 import time
@@ -12,14 +16,26 @@ from faceloom.storage import _board
 logger = getLogger("faceloom.engine")
 
 MAX_BAR_S = 1800.0
+"""The longest pause before a barred node is checked again."""
 _FIRST_S = 10.0
-_AGAIN_S = 60.0
-_NAMED = 3
+"""The shortest pause before a barred node is checked again, and the shortest interval between its checks."""
+_MAX_RECHECK_INTERVAL_S = 60.0
+_MAX_LISTED_NODES = 3
 
 
 @dataclass
 class Bar:
-    """To be lifted, the node must pass its whole check, and also see ``sights``."""
+    """The exclusion of one node. Times are on the monotonic clock.
+
+    Attributes:
+        host: The node's host name.
+        told: The reason, worded to follow the host name.
+        sights: Paths that the node must see as the driver does, in addition to passing its whole check.
+        since: When the node was barred.
+        pause_s: How long to wait before checking it, unless no other node can do its work.
+        checked_at: When its last check began or, before the first one, when it was barred.
+        is_told: Whether the warning about it has been logged.
+    """
 
     host: str
     told: str
@@ -31,7 +47,12 @@ class Bar:
 
 
 class BarredNodes(dict[str, Bar]):
-    """By node. Crews and tasks read them on the board."""
+    """The current bars, by node id. Changes are published in the cluster's key-value store, where actors and tasks read
+    them.
+
+    Attributes:
+        newest_at: When a node was last barred, on the monotonic clock.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -40,14 +61,20 @@ class BarredNodes(dict[str, Bar]):
         _board.put_shared_value("barred", [])
 
     def add(self, node: str, host: str, told: str, sights: Sequence[PathSnapshot] = (), pause_s: float = 0.0) -> None:
-        """Bar ``node`` for at least ``pause_s``. If it is barred already, only the reason changes."""
+        """Bar ``node`` with a pause of at least ``pause_s``. If it is barred already, only the reason is updated.
+
+        Args:
+            told: The reason, worded to follow the host name.
+            sights: Snapshots of paths that the node must also match before the bar is lifted.
+        """
         if node in self:
             self[node].told = told
             return
         now = self.newest_at = time.monotonic()
-        # A node that passes its check but fails its work would else spoil a block every few seconds.
-        if (last := self._lifted.pop(node, None)) and now - last.checked_at < MAX_BAR_S:
-            pause_s = max(pause_s, min(2 * last.pause_s, MAX_BAR_S))
+        # Double the pause if the node was barred recently. A node that passes its check but fails its work would
+        # otherwise spoil a block of items every few seconds.
+        if (previous_bar := self._lifted.pop(node, None)) and now - previous_bar.checked_at < MAX_BAR_S:
+            pause_s = max(pause_s, min(2 * previous_bar.pause_s, MAX_BAR_S))
         self[node] = Bar(host, told, sights, now, max(pause_s, _FIRST_S), now)
         self._post(node)
 
@@ -58,26 +85,34 @@ class BarredNodes(dict[str, Bar]):
         logger.info("%s has passed its check, and gets work again", self._lifted[node].host, extra={"node": node})
 
     def is_due(self, node: str, is_missed: bool) -> bool:
-        """Whether to check ``node`` again now. One that ``is_missed`` has no other to stand in for it."""
+        """Return whether a barred node should be checked again now.
+
+        Args:
+            is_missed: Whether no other node can do its work. It is then checked frequently, regardless of its pause.
+        """
         bar = self[node]
         now = time.monotonic()
         if is_missed:
             return now - bar.checked_at >= _FIRST_S
         age_s = now - bar.since
-        return age_s >= bar.pause_s and now - bar.checked_at >= min(max(age_s / 4, _FIRST_S), _AGAIN_S)
+        return age_s >= bar.pause_s and now - bar.checked_at >= min(max(age_s / 4, _FIRST_S), _MAX_RECHECK_INTERVAL_S)
 
     def describe(self, nodes: Iterable[str]) -> str:
-        """Say why these barred ``nodes`` get no work."""
+        """Return the reasons why these nodes are barred, one per line. Only the first few are listed."""
         lines = sorted({f"{self[node].host} {self[node].told}" for node in nodes})
-        return "\n".join(lines[:_NAMED] + [f"and {len(lines) - _NAMED} more"] * (len(lines) > _NAMED))
+        return "\n".join(
+            lines[:_MAX_LISTED_NODES]
+            + [f"and {len(lines) - _MAX_LISTED_NODES} more"] * (len(lines) > _MAX_LISTED_NODES)
+        )
 
     def log_new_bars(self) -> None:
-        """Warn once of each bar."""
+        """Log a warning for each bar that has not been reported yet."""
         for node, bar in self.items():
             if not bar.is_told:
                 bar.is_told = True
                 logger.warning("a node gets no work: %s", self.describe([node]), extra={"node": node})
 
     def _post(self, node: str) -> None:
+        """Publish the list of barred nodes, and whether ``node`` may work."""
         _board.put_shared_value("barred", list(self))
         _board.put_shared_value(f"passed/{node}", node not in self)

@@ -1,7 +1,11 @@
-"""The check of a node or a rank: does it have the driver's code, and does it see what the driver sees? Imports no Ray.
+"""Check that a cluster node or a training rank has the driver's code, and sees the same files as the driver.
 
-The driver takes a :class:`PathSnapshot` of each :class:`NodeRequirement`, and the node compares. In an output, the driver leaves a marker with
-a random text, so that another folder of the same name cannot pass.
+The *driver* is the process that runs the command. It takes a :class:`PathSnapshot` of each :class:`NodeRequirement`,
+and the node compares that with its own view. In an output folder, the driver leaves a *marker* file with random
+content, so that another folder of the same name cannot pass. A node that reads remote files also needs space in its
+*scratch* folder, where workers keep their downloads.
+
+Messages about a fault are worded to follow the node's host name. This module does not import Ray.
 """
 
 import errno
@@ -31,197 +35,255 @@ from faceloom.storage.storage_errors import _is_throttled, is_refused, reason, s
 from faceloom.storage.transfers import plain
 
 NFS_CACHE_S = 65.0
-"""An NFS client may deny a new file for a minute (``acdirmax``)."""
+"""How long to wait for a file to appear, because an NFS client may not see a new file for a minute (``acdirmax``)."""
 _HANGS_S = 300.0
-_DISKS = frozenset({"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "overlay"})
+"""A check that takes longer than this counts as hanging."""
+_LOCAL_FILESYSTEMS = frozenset({"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "overlay"})
 _HEAD_BYTES = 1 << 16
+"""How much of the start of a file is hashed."""
 MIN_SCRATCH_BYTES = 1 << 20
-_SHARE = "use a shared folder or a bucket"
-_ADDRESS = "the storage's address (for S3, AWS_ENDPOINT_URL)"
-_KEYS = "the driver's variables do not reach it; set the credentials there before it starts, or in the job's env_vars"
+"""The space that a scratch folder must have to count as usable."""
+_SHARING_ADVICE = "use a shared folder or a bucket"
+_ENDPOINT_PHRASE = "the storage's address (for S3, AWS_ENDPOINT_URL)"
+_CREDENTIALS_ADVICE = (
+    "the driver's variables do not reach it; set the credentials there before it starts, or in the job's env_vars"
+)
 
 
 class PathSnapshot(NamedTuple):
-    """What the driver sees of a ``need``."""
+    """The driver's view of one required path, with which a node compares its own.
+
+    Attributes:
+        need: The requirement.
+        file: The file that the node should read: the source, the marker, or a folder's ``dataset.json``.
+        is_marked: Whether that file is a marker, in which case the node must also be able to write.
+        disk: The identity of ``folder`` if it is on a local disk of the driver's machine, and otherwise None.
+    """
 
     need: NodeRequirement
     file: str | None = None
     digest: str | None = None
-    """Of the start of ``file``."""
+    """The hash of the start of ``file``, with its size if it is local and not a marker. None if the driver could not
+    read it.
+    """
     is_marked: bool = False
     folder: str | None = None
     """The local folder, or its nearest parent while it does not exist."""
     disk: str | None = None
     room: int = 0
-    """The bytes that it takes in the scratch folder."""
+    """The bytes that the node must have available in its scratch folder."""
 
 
 class NodeFault(NamedTuple):
-    """``told`` follows the host's name. If there is a ``sight``, the fault counts only while the driver still has it."""
+    """The reason why a node fails its check.
+
+    Attributes:
+        told: The message, worded to follow the host name.
+        sight: The snapshot that did not match, if any. The fault then counts only while the driver itself still matches
+            it.
+    """
 
     told: str
     sight: PathSnapshot | None = None
 
 
 class ScratchSpace(NamedTuple):
-    """The bytes on the disk of a scratch folder. ``most`` is what would be free without the copies of workers."""
+    """The space on the disk of a node's scratch folder.
+
+    Attributes:
+        free: The bytes that are free now.
+        most: The bytes that would be free without the workers' downloads.
+        total: The size of the disk in bytes.
+    """
 
     folder: str
     free: int = 0
     most: int = 0
     total: int = 0
     fault: str | None = None
-    """Why the folder cannot be used."""
+    """Why the folder cannot be used at all, or None."""
 
     def describe(self, purpose: str = "") -> str:
-        """Say that it is too little, after the host's name."""
-        has = f"has only {self.free / 2**20:.1f} MiB free in its scratch folder {self.folder}"
-        return self.fault or f"{has}{purpose}; free some space, or set storage.scratch"
+        """Return a message, to follow the host name, that the folder is unusable or too full. ``purpose`` is inserted
+        after its path.
+        """
+        shortage = f"has only {self.free / 2**20:.1f} MiB free in its scratch folder {self.folder}"
+        return self.fault or f"{shortage}{purpose}; free some space, or set storage.scratch"
 
 
 def get_code_versions() -> dict[str, str]:
-    """The version and the revisions of this installation."""
-    own = {f"{name.lower()} revision": value for name, value in vars(revisions).items() if name.isupper()}
-    return {"Faceloom": faceloom.__version__, **own}
+    """Return the Faceloom version and the revision numbers of this installation, keyed by their names in messages."""
+    revision_numbers = {f"{name.lower()} revision": value for name, value in vars(revisions).items() if name.isupper()}
+    return {"Faceloom": faceloom.__version__, **revision_numbers}
 
 
-def take_path_snapshot(need: NodeRequirement) -> PathSnapshot:
-    """Look at ``need`` in the driver, which must call :func:`remove_marker` later. What it lacks is asked of no node."""
-    sight = PathSnapshot(need)
+def take_path_snapshot(requirement: NodeRequirement) -> PathSnapshot:
+    """Record how the driver sees a required path. What the driver cannot read or write itself is not asked of the nodes.
+
+    For an output, this writes a marker, which the caller must later remove with :func:`remove_marker`.
+    """
+    snapshot = PathSnapshot(requirement)
     with suppress(OSError, ValueError, UserError):
-        if is_remote(path := location(need.path)) and need.kind != "folder":
-            sight = PathSnapshot(need, room=MIN_SCRATCH_BYTES)
-        if need.kind == "source":
-            file = location(inside[0]) if (inside := split_member_path(need.path)) else path
-            return _add_file(sight, file) if is_remote(file) or file.is_file() else sight
+        if is_remote(path := location(requirement.path)) and requirement.kind != "folder":
+            snapshot = PathSnapshot(requirement, room=MIN_SCRATCH_BYTES)
+        if requirement.kind == "source":
+            file = (
+                location(archive_and_member[0]) if (archive_and_member := split_member_path(requirement.path)) else path
+            )
+            return _add_file(snapshot, file) if is_remote(file) or file.is_file() else snapshot
         if not is_remote(path):
-            folder = _find_nearest(path)
-            sight = sight._replace(folder=str(folder), disk=_identify_disk(folder))
-        if need.kind == "output":
+            folder = _find_nearest_folder(path)
+            snapshot = snapshot._replace(folder=str(folder), disk=_identify_disk(folder))
+        if requirement.kind == "output":
             token = secrets.token_hex(8)
-            # No cache knows a new name. In a bucket, the next run replaces the marker of a driver that was killed.
+            # Locally, use a new name, which no cache knows. In a bucket, use a fixed one, so that the next run replaces
+            # the marker of a driver that was killed.
             marker = path / f".check{'' if is_remote(path) else token}{_TEMPORARY_SUFFIX}"
             write_atomic(marker, token.encode())
-            return sight._replace(file=str(marker), digest=_digest(token.encode()), is_marked=True)
-        sight = sight._replace(file=str(path / "dataset.json"))
-        return _add_file(sight, path / "dataset.json")
-    return sight
+            return snapshot._replace(file=str(marker), digest=_hash_bytes(token.encode()), is_marked=True)
+        snapshot = snapshot._replace(file=str(path / "dataset.json"))
+        return _add_file(snapshot, path / "dataset.json")
+    return snapshot
 
 
-def remove_marker(sight: PathSnapshot) -> None:
-    """A key may be allowed to write, but not to delete."""
-    if sight.is_marked and sight.file:
+def remove_marker(snapshot: PathSnapshot) -> None:
+    """Delete the snapshot's marker if it has one. Errors are ignored, because credentials may allow writing but not
+    deleting.
+    """
+    if snapshot.is_marked and snapshot.file:
         with suppress(Exception):  # every fsspec backend has its own exceptions
-            remove_files([location(sight.file)])
+            remove_files([location(snapshot.file)])
 
 
 def find_node_fault(
     code: Mapping[str, str], sights: Iterable[PathSnapshot], scratch: str | None = None, cache_s: float = NFS_CACHE_S
 ) -> NodeFault | None:
-    """Compare this node with the driver's ``code`` and ``sights``. A network folder gets ``cache_s`` to show a file."""
-    own = get_code_versions()
-    until = time.monotonic() + cache_s
+    """Compare this node with the driver, and return the first fault, or None if there is none.
+
+    Args:
+        code: The driver's result of :func:`get_code_versions`.
+        sights: The driver's snapshots of the required paths.
+        scratch: The root of the scratch folder, or None for the default.
+        cache_s: How long to wait in total for network folders to show their files.
+    """
+    node_versions = get_code_versions()
+    deadline = time.monotonic() + cache_s
     for name, value in code.items():
-        if own.get(name) != value:
-            return NodeFault(f"has {name} {own.get(name)}, the driver {value}; install the driver's version there")
-    for sight in sights:
-        if told := compare_path_snapshot(sight, until):
-            return NodeFault(scrubbed(told), sight)
-        if sight.room and (room := measure_scratch_space(scratch)).most < sight.room:
-            return NodeFault(room.describe())
+        if node_versions.get(name) != value:
+            return NodeFault(
+                f"has {name} {node_versions.get(name)}, the driver {value}; install the driver's version there"
+            )
+    for snapshot in sights:
+        if message := compare_path_snapshot(snapshot, deadline):
+            return NodeFault(scrubbed(message), snapshot)
+        if snapshot.room and (space := measure_scratch_space(scratch)).most < snapshot.room:
+            return NodeFault(space.describe())
     return None
 
 
 def find_fault_with_timeout(
-    code: Mapping[str, str], sights: Sequence[PathSnapshot], scratch: str | None
+    driver_versions: Mapping[str, str], snapshots: Sequence[PathSnapshot], scratch: str | None
 ) -> NodeFault | None:
-    """As :func:`find_node_fault`, but a mount that hangs is a fault too."""
-    pool = ThreadPoolExecutor(1)
+    """Run :func:`find_node_fault` in a thread and return its result, or a fault if it hangs, as it may on a dead mount."""
+    executor = ThreadPoolExecutor(1)
     try:
-        return pool.submit(find_node_fault, code, sights, scratch).result(_HANGS_S)
+        return executor.submit(find_node_fault, driver_versions, snapshots, scratch).result(_HANGS_S)
     except TimeoutError:
         return NodeFault(
-            f"gets no answer from {' or '.join(each.need.path for each in sights)}; check its mounts and network"
+            f"gets no answer from {' or '.join(snapshot.need.path for snapshot in snapshots)}; check its mounts and network"
         )
     finally:
-        pool.shutdown(wait=False)
+        executor.shutdown(wait=False)
 
 
-def compare_path_snapshot(sight: PathSnapshot, until: float = 0.0) -> str | None:
-    """Say how this node differs, and what to do. Waits for caches ``until`` that time of the monotonic clock."""
+def compare_path_snapshot(snapshot: PathSnapshot, until: float = 0.0) -> str | None:
+    """Return a message that says how this node's view differs from the snapshot and what to do, or None if it does not.
+
+    Args:
+        until: The time on the monotonic clock until which to wait for the cache of a network folder. By default, there
+            is no wait.
+    """
     try:
-        file = location(sight.file) if sight.file else None
+        file = location(snapshot.file) if snapshot.file else None
     except UserError as error:  # the storage's package is missing
-        return f"cannot reach {sight.need.path}: {error}"
+        return f"cannot reach {snapshot.need.path}: {error}"
     if file is not None and is_remote(file):
-        return _compare_remote(sight, file)
-    while (told := _compare_local(sight)) and time.monotonic() < until and _may_lag(sight):
+        return _compare_remote(snapshot, file)
+    while (message := _compare_local(snapshot)) and time.monotonic() < until and _may_lag(snapshot):
         time.sleep(1)
-    if sight.is_marked and not told:
+    if snapshot.is_marked and not message:
         try:
             with tempfile.NamedTemporaryFile(
-                buffering=0, dir=sight.folder, prefix=".", suffix=_TEMPORARY_SUFFIX
-            ) as own:
-                own.write(b"check")
+                buffering=0, dir=snapshot.folder, prefix=".", suffix=_TEMPORARY_SUFFIX
+            ) as test_file:
+                test_file.write(b"check")
         except OSError as error:
-            return _explain_error("write to", sight, error)
-    return told
+            return _explain_error("write to", snapshot, error)
+    return message
 
 
-def _compare_local(sight: PathSnapshot) -> str | None:
-    path = sight.need.path
-    is_source = sight.need.kind == "source"
-    fix = "mount it at the same path there, or use a bucket" if is_source else _SHARE
+def _compare_local(snapshot: PathSnapshot) -> str | None:
+    """Compare a local path with its snapshot once, and return a message if it is missing, unreadable or different."""
+    path = snapshot.need.path
+    is_source = snapshot.need.kind == "source"
+    advice = "mount it at the same path there, or use a bucket" if is_source else _SHARING_ADVICE
     try:
-        if sight.folder is not None:
-            disk = _identify_disk(Path(sight.folder))
-            if not sight.is_marked and disk and sight.disk and disk != sight.disk:
+        if snapshot.folder is not None:
+            disk = _identify_disk(Path(snapshot.folder))
+            if not snapshot.is_marked and disk and snapshot.disk and disk != snapshot.disk:
                 raise FileNotFoundError
-        if sight.file and sight.digest and _add_file(sight, Path(sight.file)) != sight:
-            return f"has another {path} than the driver; {fix}"
+        if snapshot.file and snapshot.digest and _add_file(snapshot, Path(snapshot.file)) != snapshot:
+            return f"has another {path} than the driver; {advice}"
     except (FileNotFoundError, NotADirectoryError):
-        twin = ", only another folder of that name" * os.path.isdir(path)  # noqa: PTH112 - never raises
-        return f"does not see {path}{twin}; {fix}"
+        namesake_note = ", only another folder of that name" * os.path.isdir(path)  # noqa: PTH112 - never raises
+        return f"does not see {path}{namesake_note}; {advice}"
     except OSError as error:
-        return _explain_error("read", sight, error)
+        return _explain_error("read", snapshot, error)
     return None
 
 
-def _compare_remote(sight: PathSnapshot, file: Path) -> str | None:
-    """Each request is made once: only the driver can tell an outage from a node's trouble."""
-    system, key = file.fs, file.path  # type: ignore[attr-defined]
-    path = sight.need.path
+def _compare_remote(snapshot: PathSnapshot, file: Path) -> str | None:
+    """Compare a remote file with its snapshot, rewrite it if it is a marker, and return a message if either fails.
+
+    Each request is made only once, because only the driver can tell an outage from a fault of the node. Throttling is
+    not a fault.
+    """
+    filesystem = file.fs  # type: ignore[attr-defined]
+    key = file.path  # type: ignore[attr-defined]
+    path = snapshot.need.path
     verb = "read"
     head = b""
     try:
         with suspend_guard():
             with suppress(FileNotFoundError):
-                head = system.cat_file(key, start=0, end=_HEAD_BYTES, **plain(system))[:_HEAD_BYTES]
-            if sight.digest and _digest(head) != sight.digest:
-                return f"has another {path} than the driver; check {_ADDRESS} there"
-            if sight.is_marked:
+                head = filesystem.cat_file(key, start=0, end=_HEAD_BYTES, **plain(filesystem))[:_HEAD_BYTES]
+            if snapshot.digest and _hash_bytes(head) != snapshot.digest:
+                return f"has another {path} than the driver; check {_ENDPOINT_PHRASE} there"
+            if snapshot.is_marked:
                 verb = "write to"
-                system.pipe_file(key, head)
+                filesystem.pipe_file(key, head)
     except Exception as error:  # every fsspec backend has its own exceptions
         if is_refused(error):
-            return f"cannot {verb} {path}: {reason(error)}; {_KEYS}"
+            return f"cannot {verb} {path}: {reason(error)}; {_CREDENTIALS_ADVICE}"
         if not _is_throttled(error):
-            return f"cannot reach {path}: {reason(error)}; check its network, and {_ADDRESS} there"
+            return f"cannot reach {path}: {reason(error)}; check its network, and {_ENDPOINT_PHRASE} there"
     return None
 
 
 def measure_scratch_space(root: str | None) -> ScratchSpace:
-    """The room in this node's scratch folder below ``root``. What killed workers have left there is removed first."""
+    """Measure the space for this node's scratch folder below ``root``, after removing what killed workers left there."""
     try:
         with Scratch(root) as scratch:
             disk = shutil.disk_usage(scratch.folder)
-            copies: dict[int, int] = {}
+            sizes_by_inode: dict[int, int] = {}
             for folder in scratch.folder.parent.iterdir():
-                with suppress(OSError):  # its worker has let go of a copy, or has ended
+                with suppress(OSError):  # The folder's worker may have deleted a file or ended.
                     for copy in folder.iterdir():
                         status = copy.stat()
-                        copies[status.st_ino] = status.st_size
-        return ScratchSpace(root or tempfile.gettempdir(), disk.free, disk.free + sum(copies.values()), disk.total)
+                        sizes_by_inode[status.st_ino] = status.st_size
+        return ScratchSpace(
+            root or tempfile.gettempdir(), disk.free, disk.free + sum(sizes_by_inode.values()), disk.total
+        )
     except UserError as error:
         return ScratchSpace("", fault=str(error))
     except OSError as error:  # Python has found no folder for temporary files
@@ -230,42 +292,59 @@ def measure_scratch_space(root: str | None) -> ScratchSpace:
         )
 
 
-def _explain_error(verb: str, sight: PathSnapshot, error: OSError) -> str:
+def _explain_error(verb: str, snapshot: PathSnapshot, error: OSError) -> str:
+    """Return a message with advice for an error that occurred while trying to ``verb`` the snapshot's path."""
     if error.errno in (errno.EACCES, errno.EPERM):
-        return f"may not {verb} {sight.need.path} with uid {os.getuid()}; run it as the driver's user, or fix the permissions"
-    return f"cannot {verb} {sight.need.path}: {error.strerror}; check its mount"
+        return (
+            f"may not {verb} {snapshot.need.path} with uid {os.getuid()}; run it as the driver's user, or fix the "
+            "permissions"
+        )
+    return f"cannot {verb} {snapshot.need.path}: {error.strerror}; check its mount"
 
 
-def _add_file(sight: PathSnapshot, file: Path) -> PathSnapshot:
-    digest = _digest(read_range(file, 0, _HEAD_BYTES))
-    size = "" if is_remote(file) or sight.is_marked else f":{file.stat().st_size}"  # a copy may be unfinished
-    return sight._replace(file=str(file), digest=digest + size)
+def _add_file(snapshot: PathSnapshot, file: Path) -> PathSnapshot:
+    """Return the snapshot with ``file`` and its current digest filled in."""
+    digest = _hash_bytes(read_range(file, 0, _HEAD_BYTES))
+    # Include the size, because a node's copy may be incomplete.
+    size_suffix = "" if is_remote(file) or snapshot.is_marked else f":{file.stat().st_size}"
+    return snapshot._replace(file=str(file), digest=digest + size_suffix)
 
 
-def _digest(head: bytes) -> str:
+def _hash_bytes(head: bytes) -> str:
+    """Return the SHA-256 of ``head`` in hexadecimal."""
     return hashlib.sha256(head).hexdigest()
 
 
-def _may_lag(sight: PathSnapshot) -> bool:
+def _may_lag(snapshot: PathSnapshot) -> bool:
+    """Return whether the path may be on a network file system, whose cache can hide recent changes."""
     with suppress(OSError):
-        return _identify_disk(_find_nearest(Path(sight.need.path))) is None
+        return _identify_disk(_find_nearest_folder(Path(snapshot.need.path))) is None
     return True
 
 
-def _find_nearest(path: Path) -> Path:
+def _find_nearest_folder(path: Path) -> Path:
+    """Return ``path`` if it is a folder, and otherwise its nearest ancestor that is one."""
     return next(filter(os.path.isdir, (path, *path.parents)))
 
 
 def _identify_disk(folder: Path) -> str | None:
-    """What tells ``folder`` from all others if it is on this machine's own disk, else None. Raises ``OSError``."""
+    """Return a string that identifies ``folder`` across machines if it is on a local disk, and otherwise None.
+
+    Raises:
+        OSError: If the folder cannot be accessed.
+    """
     status = folder.stat()
-    real = folder.resolve()
-    kinds = {}
+    real_path = folder.resolve()
+    filesystems_by_depth = {}
+
+    # The longest mount point that contains the folder determines its file system. Mount points have octal escapes.
     with suppress(OSError):  # only Linux has these files
         for line in Path("/proc/self/mounts").read_bytes().splitlines():
-            point, system = line.split(b" ")[1:3]
-            if real.is_relative_to(os.fsdecode(re.sub(rb"\\([0-7]{3})", lambda code: bytes([int(code[1], 8)]), point))):
-                kinds[len(point)] = system.decode()
-        if kinds and kinds[max(kinds)] in _DISKS:
+            mount_point, filesystem = line.split(b" ")[1:3]
+            if real_path.is_relative_to(
+                os.fsdecode(re.sub(rb"\\([0-7]{3})", lambda escape: bytes([int(escape[1], 8)]), mount_point))
+            ):
+                filesystems_by_depth[len(mount_point)] = filesystem.decode()
+        if filesystems_by_depth and filesystems_by_depth[max(filesystems_by_depth)] in _LOCAL_FILESYSTEMS:
             return f"{Path('/proc/sys/kernel/random/boot_id').read_text()} {status.st_dev} {status.st_ino}"
     return None

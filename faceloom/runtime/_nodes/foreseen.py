@@ -1,4 +1,4 @@
-"""The resources that a run would have, for ``--plan``. No Ray is started to find them."""
+"""Predict the resources that a run would have, for ``--plan``, without starting Ray."""
 
 import os
 from collections import defaultdict
@@ -13,25 +13,29 @@ from faceloom.runtime.cluster import connect
 
 
 def predict_node_resources(address: str | None) -> list[Resources]:
-    """Ray's resources of each node that may work. A cluster that is running is joined and checked."""
+    """Return Ray's resources for each node on which a run could work.
+
+    If a cluster is already connected or has an address, it is joined and its nodes are checked. Otherwise, the result
+    describes the single node that would be started on this machine.
+    """
     if ray.is_initialized() or (address or os.environ.get("RAY_ADDRESS") or "local") != "local":
         connect(address)
         check_nodes(wait=True)
         return list(list_checked_nodes().values())
-    # As a new node counts them, with the limits of a container and CUDA_VISIBLE_DEVICES.
+    # Count the resources as a new node would, with the limits of a container and CUDA_VISIBLE_DEVICES.
     limits = {name.lstrip("_"): amount for name, amount in find_limits_ray_misses().items()}  # ray.init has `_memory`
-    found = ResourceAndLabelSpec(**limits).resolve(is_head=True).to_resource_dict()
-    return [{kind: float(amount) for kind, amount in found.items()}]
+    resources = ResourceAndLabelSpec(**limits).resolve(is_head=True).to_resource_dict()
+    return [{kind: float(amount) for kind, amount in resources.items()}]
 
 
 def list_barred_resources() -> list[Resources]:
-    """Ray's resources of each barred node, which may yet come back."""
-    barred = list_barred_nodes()
-    return [has for node, has in list_nodes().items() if node in barred] if barred else []
+    """Return Ray's resources for each live node that is barred (excluded from work), and may yet come back."""
+    barred_nodes = list_barred_nodes()
+    return [resources for node, resources in list_nodes().items() if node in barred_nodes] if barred_nodes else []
 
 
 def predict_total_resources(address: str | None) -> dict[str, float]:
-    """The sums over :func:`predict_node_resources`."""
+    """Return the total of each resource over the nodes of :func:`predict_node_resources`."""
     totals: defaultdict[str, float] = defaultdict(float)
     for node in predict_node_resources(address):
         for kind, amount in node.items():

@@ -1,9 +1,13 @@
-"""Takes the place of the agent that exports a node's metrics. A node of Ray ends if it has no such process."""
+"""A script that does nothing, and replaces the agent that exports a Ray node's metrics.
+
+A node shuts down if it has no such process.
+"""
 
 import os
 import time
 
 if __name__ == "__main__":
-    node = os.getppid()
-    while os.getppid() == node != 1:  # a node that is killed cannot end its agents
+    node_pid = os.getppid()
+    # Exit when the parent is gone, because a node that is killed cannot end its agents.
+    while os.getppid() == node_pid != 1:
         time.sleep(1)

@@ -1,7 +1,7 @@
-"""The address at which the other nodes of a Slurm job reach this one.
+"""Find the address at which the other nodes of a Slurm job can reach this one.
 
-Ray takes the address that leads to the internet or, without such a route, that of the host name. Many hosts files give
-127.0.0.1 for that, and a head with this address listens nowhere else.
+Ray uses the address that leads to the internet or, without such a route, that of the host name. Many hosts files map
+the host name to 127.0.0.1, and a head node with that address listens nowhere else.
 """
 
 import ipaddress
@@ -15,45 +15,55 @@ from ray._private import services
 
 from faceloom.errors import UserError
 
-_ANSWER_S = 60
-_ASKED_NODES = 3
+_SCONTROL_TIMEOUT_S = 60
+_MAX_NODES_TO_TRY = 3
 
 
 def find_own_address() -> str:
-    """The address that leads to another node of the job step, or else Ray's choice. Sends nothing to those nodes.
+    """Return this machine's address on the route to another node of the job step, or else the address that Ray would
+    choose.
 
-    Raises :class:`UserError` if no other node is found, and none could reach Ray's choice.
+    Nothing is sent to those nodes.
+
+    Raises:
+        UserError: If no route is found, and Ray's choice is a loopback address.
     """
-    listed = os.environ.get("SLURM_STEP_NODELIST", "")
-    names = _scontrol("hostnames", listed).split() if listed else []
-    others = [name for name in names if name != os.environ.get("SLURMD_NODENAME")]
-    for name in others[:_ASKED_NODES]:
+    node_list = os.environ.get("SLURM_STEP_NODELIST", "")
+    names = _run_scontrol_show("hostnames", node_list).split() if node_list else []
+    other_nodes = [name for name in names if name != os.environ.get("SLURMD_NODENAME")]
+    for name in other_nodes[:_MAX_NODES_TO_TRY]:
         # A node's name need not be a host name. Some clusters show their nodes only to operators.
-        recorded = re.search(r"\bNodeAddr=(\S+)", _scontrol("node", name))
-        if found := _leading_to(recorded[1] if recorded else name):
+        address_match = re.search(r"\bNodeAddr=(\S+)", _run_scontrol_show("node", name))
+        if local_address := _find_source_address(address_match[1] if address_match else name):
             # Loopback means that both nodes are on this machine.
-            return str(services.get_node_ip_address()) if _is_loopback(found) else found
-    chosen = str(services.get_node_ip_address())
-    if _is_loopback(chosen):
+            return str(services.get_node_ip_address()) if _is_loopback(local_address) else local_address
+    ray_address = str(services.get_node_ip_address())
+    if _is_loopback(ray_address):
         host = socket.gethostname()
         raise UserError(
-            f"{host} finds no route to the job's other nodes ({listed}), and they cannot reach it at {chosen}; make sure "
-            f"that scontrol works there and that their names resolve, or give {host} its real address in /etc/hosts"
+            f"{host} finds no route to the job's other nodes ({node_list}), and they cannot reach it at "
+            f"{ray_address}; make sure that scontrol works there and that their names resolve, or give {host} its real "
+            "address in /etc/hosts"
         )
-    return chosen
+    return ray_address
 
 
-def _scontrol(*shown: str) -> str:
-    """The output of ``scontrol show``; empty if that fails, as in a container without Slurm's programs."""
+def _run_scontrol_show(*arguments: str) -> str:
+    """Return the output of ``scontrol show``, or an empty string if that fails, as in a container without Slurm's
+    programs.
+    """
     try:
-        command = ["scontrol", "show", *shown]
-        return subprocess.run(command, capture_output=True, text=True, timeout=_ANSWER_S, check=True).stdout
+        command = ["scontrol", "show", *arguments]
+        return subprocess.run(command, capture_output=True, text=True, timeout=_SCONTROL_TIMEOUT_S, check=True).stdout
     except (OSError, subprocess.SubprocessError):
         return ""
 
 
-def _leading_to(host: str) -> str | None:
-    """The IPv4 address from which this machine would send to ``host``. Connecting a UDP socket only looks up the route."""
+def _find_source_address(host: str) -> str | None:
+    """Return the IPv4 address from which this machine would send to ``host``, or None if there is no route.
+
+    Connecting a UDP socket only looks up the route, and sends nothing.
+    """
     with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         probe.connect((host, 9))
         return str(probe.getsockname()[0])
@@ -61,4 +71,5 @@ def _leading_to(host: str) -> str | None:
 
 
 def _is_loopback(address: str) -> bool:
+    """Return whether an IP address is a loopback address."""
     return ipaddress.ip_address(address).is_loopback

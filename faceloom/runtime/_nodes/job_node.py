@@ -1,6 +1,8 @@
-"""A node of Ray for one job on a machine that other jobs use, too: it has its own ports and folder, and stops only itself.
+"""Run a Ray node for one job on a machine that other jobs use too. It has its own ports and folder, and stops only
+itself.
 
-``ray start`` has fixed ports, and gives up on a machine that imports slowly (see :mod:`faceloom.runtime._nodes.slow_start`).
+``ray start`` is not suitable, because it has fixed ports, and gives up on a machine that imports slowly (see
+:mod:`faceloom.runtime._nodes.slow_start`).
 """
 
 import os
@@ -22,21 +24,28 @@ from faceloom.runtime._nodes.node_size import divide_node_memory
 from faceloom.runtime._nodes.slow_start import extend_startup_timeouts
 from faceloom.runtime.cluster import _SOCKET_PATH_SUFFIX
 
-_ANSWER_S = 10
-_NO_GPU = ("", "-1", "NoDevFiles")  # the last is from old versions of Slurm
+_CONNECT_TIMEOUT_S = 10
+_NO_GPU_VALUES = ("", "-1", "NoDevFiles")
+"""Values of ``CUDA_VISIBLE_DEVICES`` that name no GPU. The last one comes from old versions of Slurm."""
 
 
-class _Node(Node):  # type: ignore[misc,unused-ignore]
+class _NodeWithoutDashboard(Node):  # type: ignore[misc,unused-ignore]
+    """A Ray node that does not start the dashboard's server."""
+
     def start_api_server(self, **_: object) -> None:
-        """No dashboard. With ``include_dashboard=False``, Ray would still start its server, for usage reports."""
+        """Do nothing. With ``include_dashboard=False``, Ray would still start the server, for usage reports."""
 
 
 class JobNode:
-    """Runs during its ``with`` block: as a head that listens on ``port``, or as a member of the cluster at ``head``.
+    """A context manager that runs a Ray node, either as a head or as a member of an existing cluster.
 
-    Other nodes reach it at ``ip``, which Ray chooses by default. It offers the cores and memory that this process may use,
-    and the GPUs of ``CUDA_VISIBLE_DEVICES``. Its end is that of all processes that this one has started. Raises
-    :class:`UserError` if it does not start.
+    The node offers the cores and memory that this process may use, and the GPUs in ``CUDA_VISIBLE_DEVICES``. Entering
+    raises :class:`UserError` if it does not start. Leaving kills all descendants of this process.
+
+    Args:
+        port: The port on which a head listens.
+        head: The address of the cluster to join. Without it, the node is a head.
+        ip: The address at which other nodes reach this one. By default, Ray chooses it.
     """
 
     def __init__(self, *, port: int | None = None, head: str | None = None, ip: str | None = None) -> None:
@@ -47,13 +56,13 @@ class JobNode:
 
     def __enter__(self) -> "JobNode":
         with ExitStack() as undo:
-            self._folder = tempfile.mkdtemp(prefix="ray-", dir=_short_folder())
+            self._folder = tempfile.mkdtemp(prefix="ray-", dir=_choose_temp_folder())
             undo.callback(self._remove_folder)
-            spilled = undo.enter_context(tempfile.TemporaryDirectory(prefix="ray-", ignore_cleanup_errors=True))
+            spill_folder = undo.enter_context(tempfile.TemporaryDirectory(prefix="ray-", ignore_cleanup_errors=True))
             undo.callback(_kill_descendants)
             try:
-                self._node = self._start(spilled)
-            except Exception as error:  # Ray raises plain ones
+                self._node = self._start_node(spill_folder)
+            except Exception as error:  # Ray raises plain exceptions.
                 self.keep_logs()
                 raise UserError(f"Ray did not start on {socket.gethostname()}: {error}") from None
             self._undo = undo.pop_all()
@@ -68,39 +77,41 @@ class JobNode:
         return str(self._node.address)
 
     def cluster_size(self) -> int:
-        """The number of nodes that have joined. Raises :class:`UserError` if the head does not answer."""
+        """Return the number of nodes that have joined, or raise :class:`UserError` if the head does not answer."""
         try:
-            return len(self._node.get_gcs_client().get_all_node_info(timeout=6 * _ANSWER_S))
+            return len(self._node.get_gcs_client().get_all_node_info(timeout=6 * _CONNECT_TIMEOUT_S))
         except RpcError as error:
             raise UserError(f"Ray's head at {self.address} does not answer: {error}") from None
 
     def keep_logs(self) -> None:
-        """Keep the node's folder at the end, and print where it is."""
+        """Keep the node's folder with its logs when the block ends, and print its location then."""
         self._keeps_logs = True
 
-    def _start(self, spilled: str) -> Node:
+    def _start_node(self, spill_folder: str) -> Node:
+        """Start the node's processes, with ``spill_folder`` for objects that do not fit into memory."""
         head = None if self._head is None else services.canonicalize_bootstrap_address(self._head)
-        memory, store = divide_node_memory()
-        gpus = [gpu for gpu in os.environ.get("CUDA_VISIBLE_DEVICES", "").split(",") if gpu not in _NO_GPU]
+        worker_bytes, store_bytes = divide_node_memory()
+        gpus = [gpu for gpu in os.environ.get("CUDA_VISIBLE_DEVICES", "").split(",") if gpu not in _NO_GPU_VALUES]
         parameters = RayParams(
             gcs_address=head,
             gcs_server_port=self._port,
             node_ip_address=self._ip or services.get_node_ip_address(head),
-            dashboard_agent_listen_port=0,  # a free one, as all others are by default
+            dashboard_agent_listen_port=0,  # Any free port, as for all others by default.
             include_log_monitor=False,
             no_monitor=True,  # the autoscaler
             temp_dir=self._folder,
-            object_spilling_directory=spilled,
+            object_spilling_directory=spill_folder,
             num_cpus=machine.cores(),
             num_gpus=len(gpus),
-            memory=memory,
-            object_store_memory=store,
+            memory=worker_bytes,
+            object_store_memory=store_bytes,
         )
         # With spawn_reaper, the node's processes die with this one. shutdown_at_exit would take over SIGTERM.
         with extend_startup_timeouts():
-            return _Node(parameters, head=head is None, shutdown_at_exit=False, spawn_reaper=True)
+            return _NodeWithoutDashboard(parameters, head=head is None, shutdown_at_exit=False, spawn_reaper=True)
 
     def _remove_folder(self) -> None:
+        """Delete the node's folder or, if its logs are kept, print where they are."""
         if self._keeps_logs:
             sys.stderr.write(f"Ray's logs are in {self._folder}/session_latest/logs on {socket.gethostname()}\n")
         else:
@@ -108,10 +119,12 @@ class JobNode:
 
 
 def is_connection_refused(address: tuple[str, int]) -> bool | None:
-    """Whether the machine at ``address`` says that nothing listens there. None if it cannot be reached."""
+    """Return True if a connection to ``address`` is refused, False if it is accepted, and None if the host is
+    unreachable.
+    """
     try:
-        # One address only: of a host with several, another one's error could hide the refusal.
-        socket.create_connection((socket.gethostbyname(address[0]), address[1]), timeout=_ANSWER_S).close()
+        # Try only one address. If the host has several, another one's error could hide the refusal.
+        socket.create_connection((socket.gethostbyname(address[0]), address[1]), timeout=_CONNECT_TIMEOUT_S).close()
     except ConnectionRefusedError:
         return True
     except OSError:
@@ -120,7 +133,10 @@ def is_connection_refused(address: tuple[str, int]) -> bool | None:
 
 
 def _kill_descendants() -> None:
-    """Ray would kill only its own children. An agent that is still starting would live on, and make its folder again."""
+    """Kill all descendants of this process, and wait briefly for them to end.
+
+    Ray would kill only its own children, so an agent that is still starting would live on and recreate its folder.
+    """
     import psutil  # Ray has put its own copy on the path
 
     processes = psutil.Process().children(recursive=True)
@@ -130,8 +146,8 @@ def _kill_descendants() -> None:
     psutil.wait_procs(processes, timeout=5)
 
 
-def _short_folder() -> str:
-    """The folder for temporary files, unless the paths of Ray's sockets would be too long there."""
+def _choose_temp_folder() -> str:
+    """Return the folder for temporary files, or ``/tmp`` if the paths of Ray's sockets would be too long there."""
     folder = tempfile.gettempdir()
-    fits = len(os.fsencode(f"{folder}/ray-12345678{_SOCKET_PATH_SUFFIX}")) <= MAX_SOCKET_PATH_BYTES
-    return folder if fits else "/tmp"  # noqa: S108 - the node makes a folder of its own there
+    is_short_enough = len(os.fsencode(f"{folder}/ray-12345678{_SOCKET_PATH_SUFFIX}")) <= MAX_SOCKET_PATH_BYTES
+    return folder if is_short_enough else "/tmp"  # noqa: S108 - the node makes a folder of its own there

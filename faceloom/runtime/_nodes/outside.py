@@ -1,4 +1,7 @@
-"""Tells a driver that is on no node of its cluster where to run."""
+"""Detect a driver that is not on any node of its Ray cluster, and tell the user how to run it there.
+
+The *driver* is the process that runs the command and hands out the work.
+"""
 
 import os
 import shlex
@@ -12,31 +15,41 @@ import ray
 from faceloom.errors import UserError
 from faceloom.storage.storage_errors import scrubbed
 
-_ANSWER_S = 3
+_CONNECT_TIMEOUT_S = 3
 # How Ray 2.60 and 2.52 say, after a minute, that they found no node here. They have no exception class for it.
-_NO_NODE = ("No node info found", "node_ip_address.json")
+_NO_NODE_MESSAGES = ("No node info found", "node_ip_address.json")
 
 
 def refuse_external_driver(address: str | None) -> None:
-    """Raise :class:`UserError` if this process cannot drive the cluster at ``address``, or at ``RAY_ADDRESS``.
+    """Raise :class:`UserError` if this process cannot drive the cluster at ``address``, or else at ``RAY_ADDRESS``.
 
-    It joins nothing, so call it before slow preparations. An address without a cluster is left to ``connect``.
+    This does not join the cluster, so it can be called before slow preparations. An address at which no cluster runs is
+    left for ``connect`` to report.
     """
     address = address or os.environ.get("RAY_ADDRESS") or ""
     is_joined = ray.is_initialized()
     if ray.util.client.ray.is_connected() if is_joined else address.startswith("ray://"):
-        raise _advise(address, "Faceloom cannot work through Ray Client (ray://), which does not stream results")
-    host, port = _split(address)
+        raise _make_advice_error(
+            address, "Faceloom cannot work through Ray Client (ray://), which does not stream results"
+        )
+    host, port = _split_address(address)
     if not is_joined and host and port and not _has_node() and _may_listen(host, port):
-        raise _advise(address)
+        raise _make_advice_error(address)
 
 
 def explain_external_driver(address: str, error: Exception) -> UserError | None:
-    """Translate Ray's ``error`` if it means that the nodes on this machine belong to other clusters."""
-    return _advise(address) if any(words in f"{error} {error.__cause__}" for words in _NO_NODE) else None
+    """Return an error with advice if Ray's ``error`` means that the cluster has no node on this machine, and otherwise
+    None.
+    """
+    return (
+        _make_advice_error(address)
+        if any(phrase in f"{error} {error.__cause__}" for phrase in _NO_NODE_MESSAGES)
+        else None
+    )
 
 
-def _split(address: str) -> tuple[str | None, int | None]:
+def _split_address(address: str) -> tuple[str | None, int | None]:
+    """Return the host and the port of an address, with None for what is missing or invalid."""
     try:
         parts = urlsplit(address if "://" in address else f"//{address}")
         return parts.hostname, parts.port
@@ -45,34 +58,41 @@ def _split(address: str) -> tuple[str | None, int | None]:
 
 
 def _has_node() -> bool:
-    """Whether any node runs here. A head that is still starting has only its ``gcs_server``."""
+    """Return whether any Ray node runs on this machine. A head that is still starting has only its ``gcs_server``."""
     import psutil  # Ray has put its own copy on the path
 
     return any(process.info["name"] in ("raylet", "gcs_server") for process in psutil.process_iter(["name"]))
 
 
 def _may_listen(host: str, port: int) -> bool:
+    """Return whether a connection to the port succeeds or times out, either of which may mean that a cluster is there."""
     try:
-        socket.create_connection((host, port), timeout=_ANSWER_S).close()
+        socket.create_connection((host, port), timeout=_CONNECT_TIMEOUT_S).close()
     except OSError as error:
-        return isinstance(error, TimeoutError)  # the cluster's firewall
+        return isinstance(error, TimeoutError)  # The cluster's firewall may drop the packets.
     return True
 
 
-def _advise(address: str, cause: str | None = None) -> UserError:
+def _make_advice_error(address: str, cause: str | None = None) -> UserError:
+    """Create the error that explains how to run the current command on the cluster. ``cause`` replaces its default
+    opening.
+    """
     cause = cause or f"this machine is not a node of the Ray cluster at {address}"
-    host, port = _split(address)
+    host, port = _split_address(address)
     head = host if host and port and host not in ("localhost", "127.0.0.1", "::1") else "HEAD"
-    unset = "env -u RAY_ADDRESS " if os.environ.get("RAY_ADDRESS") else ""  # Ray prefers it to --address
+    unset_prefix = "env -u RAY_ADDRESS " if os.environ.get("RAY_ADDRESS") else ""  # Ray prefers it to --address
     return UserError(
         f"{cause}; run this on the head with --address auto, or submit it, with URLs or absolute paths that the nodes see:\n"
         f"  ssh -fNL 8265:127.0.0.1:8265 {shlex.quote(head)}\n"
-        f"  {unset}ray job submit --address http://127.0.0.1:8265 -- {scrubbed(shlex.join(_recall_command()))}"
+        f"  {unset_prefix}ray job submit --address http://127.0.0.1:8265 -- {scrubbed(shlex.join(_reconstruct_command()))}"
     )
 
 
-def _recall_command() -> list[str]:
-    """The command of this process without ``--address``, which a job gets from Ray."""
+def _reconstruct_command() -> list[str]:
+    """Return this process's command line without ``--address``, which a submitted job gets from Ray.
+
+    If the program is not Faceloom's CLI, return a placeholder.
+    """
     program = Path(sys.argv[0])
     if program.name != "faceloom" and program.parts[-2:] != ("faceloom", "__main__.py"):
         return ["python", "YOUR_PROGRAM.py"]

@@ -1,4 +1,8 @@
-"""Decides what becomes of an item that has met a full disk on a cluster: is the node too full, or the file too large?"""
+"""Decide what happens to an item that has met a full disk on a cluster: is the node too full, or the file too large?
+
+Workers download remote files to their node's *scratch* folder. Depending on the space there and on other nodes, the
+item is retried, waits or fails, and the node may be *barred* (excluded from work).
+"""
 
 import errno
 import math
@@ -23,15 +27,23 @@ from faceloom.storage.transfers import current
 
 DISK_FULL_MESSAGE = os.strerror(errno.ENOSPC)
 _MOMENT_S = 120.0
-"""So long may other programs fill the disks before a file counts as too large."""
-_CROWDED_S = 3600.0
-"""The same for the copies of other workers."""
-_ANSWER_S = 30.0
+"""How long other programs may fill the disks before a file counts as too large."""
+_MAX_WAIT_FOR_WORKERS_S = 3600.0
+"""How long an item may wait for other workers on its node to delete their downloads."""
+_MEASURE_TIMEOUT_S = 30.0
 _MEASURE: Any = ray.remote(num_cpus=0, max_retries=0)(measure_scratch_space)
+"""The Ray task that measures a node's scratch space."""
 
 
 class FullDiskEvent(NamedTuple):
-    """A worker with these ``needs`` found no room on ``node`` for an item with these ``files``, ``waited_s`` ago."""
+    """The report that a worker ran out of disk space for an item.
+
+    Attributes:
+        node: The id of the worker's node.
+        needs: The resources that the worker reserves, which determine the other nodes that could take the item.
+        files: The item's files.
+        waited_s: How long ago it happened.
+    """
 
     node: str
     needs: Resources
@@ -40,68 +52,90 @@ class FullDiskEvent(NamedTuple):
 
 
 class FullDiskRuling(NamedTuple):
-    """What to do with the item. ``told`` says why it fails."""
+    """The decision on an item that met a full disk.
+
+    Attributes:
+        action: Whether the item keeps waiting, is retried or fails.
+        told: The error message if it fails.
+    """
 
     action: Literal["wait", "redo", "fail"]
     told: str = ""
 
 
 class FullDiskJudge:
-    """Works in the driver. It bars a node that is full, or too small for a file that fits on another."""
+    """The driver's arbiter for full disks. It bars a node that is full, or too small for a file that fits on another
+    node.
+    """
 
     def __init__(self) -> None:
         self._sizes: dict[str, int] = {}
-        self._rooms: dict[str, ScratchSpace | None] = {}
+        self._scratch_by_node: dict[str, ScratchSpace | None] = {}
+        """The measurements for the current batch of events. None stands for a node that did not answer."""
 
-    def make_rulings(self, lacks: Sequence[FullDiskEvent]) -> list[FullDiskRuling]:
-        """One ruling for each lack, by the disks as they are now."""
-        self._rooms = {}
-        return list(map(self._rule_on, lacks))
+    def make_rulings(self, events: Sequence[FullDiskEvent]) -> list[FullDiskRuling]:
+        """Return one ruling for each event, based on fresh measurements of the disks."""
+        self._scratch_by_node = {}
+        return list(map(self._rule_on, events))
 
-    def _rule_on(self, lack: FullDiskEvent) -> FullDiskRuling:
-        if lack.node in list_barred_nodes() or not (rooms := self._measure([lack.node])):
+    def _rule_on(self, event: FullDiskEvent) -> FullDiskRuling:
+        """Decide whether one item is retried, waits or fails, and bar its node if that is at fault."""
+        if event.node in list_barred_nodes() or not (spaces := self._measure([event.node])):
             return FullDiskRuling("redo")
-        room = rooms[0]
-        size = sum(map(self._find_size, lack.files))
-        named = f"{scrubbed(' and '.join(lack.files))} ({size / 2**20:.1f} MiB)"
-        if room.free >= size + MIN_SCRATCH_BYTES:
-            return FullDiskRuling("redo")
-        if room.most >= size + MIN_SCRATCH_BYTES and lack.waited_s < _CROWDED_S:
-            return FullDiskRuling("wait")
-        if room.most < MIN_SCRATCH_BYTES or not size:
-            return self._bar(lack.node, room.describe())
-        checked = list_checked_nodes()
-        others = {node for node, has in list_nodes().items() if node != lack.node and can_host_worker(has, lack.needs)}
-        rooms = self._measure(others & checked.keys())
-        if any(other.most >= size + MIN_SCRATCH_BYTES for other in rooms):
-            return self._bar(lack.node, room.describe(f", too little for {named}"))
-        largest = max(each.total for each in (room, *rooms)) if len(rooms) == len(others) else math.inf
-        if largest > size and lack.waited_s < _MOMENT_S:
-            return FullDiskRuling("wait")
-        return FullDiskRuling("fail", f"no node has room for {named} in its scratch folder (storage.scratch)")
 
-    def _bar(self, node: str, told: str) -> FullDiskRuling:
+        # First consider the node itself: it may have space now, or once other workers delete their downloads.
+        space = spaces[0]
+        needed_bytes = sum(map(self._find_size, event.files))
+        files_text = f"{scrubbed(' and '.join(event.files))} ({needed_bytes / 2**20:.1f} MiB)"
+        if space.free >= needed_bytes + MIN_SCRATCH_BYTES:
+            return FullDiskRuling("redo")
+        if space.most >= needed_bytes + MIN_SCRATCH_BYTES and event.waited_s < _MAX_WAIT_FOR_WORKERS_S:
+            return FullDiskRuling("wait")
+        if space.most < MIN_SCRATCH_BYTES or not needed_bytes:
+            return self._bar(event.node, space.describe())
+
+        # The files do not fit on this node, so see whether another one has space for them.
+        checked_nodes = list_checked_nodes()
+        other_nodes = {
+            node
+            for node, resources in list_nodes().items()
+            if node != event.node and can_host_worker(resources, event.needs)
+        }
+        spaces = self._measure(other_nodes & checked_nodes.keys())
+        if any(other_space.most >= needed_bytes + MIN_SCRATCH_BYTES for other_space in spaces):
+            return self._bar(event.node, space.describe(f", too little for {files_text}"))
+
+        # Wait a little if some disk is large enough in principle, or if a node could not be measured.
+        largest_disk_bytes = (
+            max(any_space.total for any_space in (space, *spaces)) if len(spaces) == len(other_nodes) else math.inf
+        )
+        if largest_disk_bytes > needed_bytes and event.waited_s < _MOMENT_S:
+            return FullDiskRuling("wait")
+        return FullDiskRuling("fail", f"no node has room for {files_text} in its scratch folder (storage.scratch)")
+
+    def _bar(self, node: str, reason: str) -> FullDiskRuling:
+        """Bar ``node`` until it has scratch space again, and return the ruling to retry the item."""
         bar_node(
-            node, told, sights=[PathSnapshot(NodeRequirement("folder", "its scratch folder"), room=MIN_SCRATCH_BYTES)]
+            node, reason, sights=[PathSnapshot(NodeRequirement("folder", "its scratch folder"), room=MIN_SCRATCH_BYTES)]
         )
         return FullDiskRuling("redo")
 
     def _measure(self, nodes: Collection[str]) -> list[ScratchSpace]:
-        """Without the nodes that give no answer."""
+        """Return the scratch space of each node that answers in time. A node is measured only once per batch of events."""
         calls: dict[str, ray.ObjectRef] = {}
         for node in nodes:
-            if node not in self._rooms:
-                there = NodeAffinitySchedulingStrategy(node, soft=False)
-                calls[node] = _MEASURE.options(scheduling_strategy=there).remote(current().config.scratch)
-        until = time.monotonic() + _ANSWER_S
+            if node not in self._scratch_by_node:
+                on_node = NodeAffinitySchedulingStrategy(node, soft=False)
+                calls[node] = _MEASURE.options(scheduling_strategy=on_node).remote(current().config.scratch)
+        deadline = time.monotonic() + _MEASURE_TIMEOUT_S
         for node, call in calls.items():
-            self._rooms[node] = None
+            self._scratch_by_node[node] = None
             with suppress(RayError):
-                self._rooms[node] = ray.get(call, timeout=max(0.0, until - time.monotonic()))
-        return [room for node in nodes if (room := self._rooms[node]) is not None]
+                self._scratch_by_node[node] = ray.get(call, timeout=max(0.0, deadline - time.monotonic()))
+        return [space for node in nodes if (space := self._scratch_by_node[node]) is not None]
 
     def _find_size(self, file: str) -> int:
-        """The bytes of its copy; 0 if it is read in place, or if the driver cannot tell."""
+        """Return the bytes that a download of ``file`` takes, or 0 if it is read in place or its size cannot be found."""
         if file not in self._sizes:
             with suppress(Exception), suspend_guard():  # every fsspec backend has its own exceptions
                 self._sizes[file] = path.stat().st_size if is_remote(path := location(file)) else 0
