@@ -1,1 +1,1 @@
-"""``faceloom.open``: a dataset as trainers and auditors use it from Python."""
+"""The implementation of :func:`faceloom.open`, which gives trainers and auditors access to a dataset from Python."""

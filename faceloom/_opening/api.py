@@ -1,4 +1,8 @@
-"""``faceloom.open``."""
+"""The entry point :func:`faceloom.open`, which picks the right class for a dataset, an export or a list of them.
+
+A *build* is the output folder of ``faceloom build``, which contains a dataset. An *export* holds clips that were cut
+from a dataset for another trainer. A *mix* reads several datasets or exports as one.
+"""
 
 import os
 from collections.abc import Sequence
@@ -10,17 +14,20 @@ _Path = str | os.PathLike[str]
 
 
 def open(path: _Path | Sequence[_Path], weights: Sequence[float] | None = None) -> Dataset:  # noqa: A001
-    """Open a build, a dataset or an export for ``webdataset``, in a folder or at a URL. A list of them is mixed.
+    """Open a build, a dataset or an export in ``webdataset`` format, or mix several of them.
 
-    Without ``weights``, an epoch of a mix has each sample once. With them, each dataset gets its share of the samples that
-    are drawn, whatever its size. A list of one gives that dataset.
+    Args:
+        path: A folder or URL, or a list of them to mix. A list with one entry opens just that dataset.
+        weights: One positive number per dataset. Each dataset then supplies that proportion of the samples that are
+            drawn, whatever its size. Without weights, an epoch of a mix contains each sample once.
 
-    Raises :class:`UserError` if there is no dataset, a file is lost, a dataset comes twice, or the weights do not fit.
+    Raises:
+        UserError: If there is no dataset, a file is lost, a dataset is listed twice, or the weights are invalid.
     """
     paths = path if isinstance(path, Sequence) and not isinstance(path, str | bytes) else [path]
     if not paths:
         raise UserError("the list of datasets is empty; give one or more")
-    datasets = [_open_one(each) for each in paths]
+    datasets = [_open_dataset_or_export(dataset_path) for dataset_path in paths]
     if len(datasets) == 1 and weights is None:
         return datasets[0]
     from faceloom._opening.mixing.mix import DatasetMix
@@ -29,15 +36,16 @@ def open(path: _Path | Sequence[_Path], weights: Sequence[float] | None = None) 
     return mix if len(datasets) > 1 else datasets[0]
 
 
-def _open_one(path: _Path) -> Dataset:
+def _open_dataset_or_export(path: _Path) -> Dataset:
+    """Open ``path`` as a dataset, or as an export if it holds no dataset. If it is neither, raise the dataset's error."""
     try:
         return Dataset(path)
     except UserError as error:
         if not str(error).startswith("no readable dataset"):
             raise
-        refusal = error
+        dataset_error = error
     from faceloom._opening.export import find_export
 
     if (export := find_export(_parse_location(path))) is None:
-        raise refusal
+        raise dataset_error
     return export

@@ -1,4 +1,8 @@
-"""What ``.torch()`` returns: decoded samples by number."""
+"""The map-style PyTorch dataset that ``Dataset.torch()`` returns.
+
+The *shape* of a sample is its ``(frames, height, width)``. A dataset has one shape, but an export or a mix of datasets
+may have several, so batches need a sampler that keeps the shapes apart.
+"""
 
 import operator
 from collections.abc import Mapping, Sequence
@@ -12,11 +16,15 @@ from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
 
 Shapes = Mapping[tuple[int, int, int], tuple[int, ...]]
-"""By frames, height and width, in the order of the samples' numbers: how many samples each shard has."""
+"""Maps each ``(frames, height, width)`` to the number of such samples in each shard, in the order of sample indices."""
 
 
 class ClipDataset(torch.utils.data.Dataset[dict[str, Any]]):
-    """A map-style dataset. ``shapes`` counts its samples by frames, height and width."""
+    """A map-style dataset of decoded samples.
+
+    Attributes:
+        shapes: The number of samples of each ``(frames, height, width)``.
+    """
 
     def __init__(self, reader: ShardedDataset, shapes: Shapes, decoder: SampleDecoder) -> None:
         self._reader = reader
@@ -27,14 +35,19 @@ class ClipDataset(torch.utils.data.Dataset[dict[str, Any]]):
 
     @property
     def _members(self) -> Sequence["ClipDataset"]:
-        """The clips of each dataset; a mix has several."""
+        """The datasets that this one consists of: just itself, unless it is a mix."""
         return [self]
 
     def __len__(self) -> int:
         return len(self._reader)
 
     def __getitem__(self, index: int) -> dict[str, Any]:
-        """The fields of a sample, and its clip id as ``__key__``. Raises ``IndexError`` and :class:`DamageError`."""
+        """Return the decoded fields of a sample, with its clip id under ``__key__``.
+
+        Raises:
+            IndexError: If there is no such sample.
+            DamageError: If the sample's data is damaged.
+        """
         return self._decoder(self._reader[operator.index(index)])
 
     def sampler(
@@ -46,23 +59,31 @@ class ClipDataset(torch.utils.data.Dataset[dict[str, Any]]):
         rank: int | None = None,
         world: int | None = None,
     ) -> ShapeSampler:
-        """A ``batch_sampler`` for a ``DataLoader``: batches of one shape, shuffled by ``seed`` and ``set_epoch``.
+        """Return a ``batch_sampler`` for a ``DataLoader`` that yields shuffled batches of one shape each.
 
-        A pass has every sample. The last batch of a shape may be short, and up to ``world - 1`` batches come twice, so that
-        all ranks get equally many. With ``drop_last``, short and surplus batches are left out instead.
-        ``rank`` and ``world`` default to the values of ``torch.distributed`` when a pass begins. If Accelerate splits the
-        batches, they are ignored, and a short batch is filled with samples of its shape. Once there is an
-        ``Accelerator``, the length before its ``prepare`` counts the batches of all ranks, unless the two are given.
+        By default, a pass contains every sample. The last batch of a shape may be short, and up to ``world - 1``
+        batches are repeated so that all ranks get equally many. In a mix with weights, a pass still has as many samples
+        as the mix, but draws them in proportion to the weights, and each dataset continues where it stopped in the
+        previous pass.
 
-        In a mix with weights, a pass has as many samples, but in those shares. Each dataset goes on where it has stopped.
+        If Accelerate splits the batches over the ranks, ``rank`` and ``world`` are ignored, and a short batch is filled
+        with samples of its shape. Once an ``Accelerator`` exists, the sampler's length before ``prepare`` counts the
+        batches of all ranks, unless ``rank`` and ``world`` are passed.
+
+        Args:
+            seed: Determines the order, together with the epoch that is chosen with ``set_epoch``.
+            drop_last: Omit short batches, and omit surplus batches instead of repeating others.
+            rank: The rank of this process. By default, it is taken from ``torch.distributed`` when a pass begins.
+            world: The number of ranks, with the same default.
         """
         return ShapeSampler(self._groups, batch_size, seed, drop_last, rank, world)
 
     def _make_plan(self, seed: int, batch: int) -> Plan:
-        whole = [DatasetShape(self._reader.digest, self._reader.shard_sizes)]
+        """Create the plan, or endless sample order, that a loader follows. ``batch`` is the global batch size."""
+        datasets = [DatasetShape(self._reader.digest, self._reader.shard_sizes)]
         if len(self.shapes) > 1:
-            return ShapePlan(whole, self._groups, seed, batch)
-        return Plan(whole, seed, fixed_windows=False)
+            return ShapePlan(datasets, self._groups, seed, batch)
+        return Plan(datasets, seed, fixed_windows=False)
 
     def __repr__(self) -> str:
         shapes = (f"{count:,} of {t} frames, {h} px high and {w} wide" for (t, h, w), count in self.shapes.items())

@@ -1,4 +1,7 @@
-"""Teaches PyTorch's default collation our two kinds of dictionary. A user's own ``collate_fn`` sees plain ones."""
+"""Register collate functions for decoded samples and their metadata with PyTorch's ``default_collate``.
+
+Both are subclasses of ``dict``, so a user's own ``collate_fn`` can treat them as plain dictionaries.
+"""
 
 from collections import OrderedDict
 from collections.abc import Sequence
@@ -13,33 +16,42 @@ from torch.utils.data._utils.collate import default_collate_fn_map  # PyTorch do
 from faceloom.errors import UserError
 
 
-class _Plain(dict[str, Any]):
+class _PortableDict(dict[str, Any]):
+    """A dictionary that can be unpickled without Faceloom's classes."""
+
     def __reduce__(self) -> tuple[Any, ...]:
-        """``torch.load`` refuses unknown classes, but knows this one."""
+        """Pickle as an ``OrderedDict``, because ``torch.load`` accepts that class and refuses unknown ones."""
         return OrderedDict, (), None, None, iter(self.items())
 
 
-class DecodedClip(_Plain):
-    """A decoded sample."""
+class DecodedClip(_PortableDict):
+    """The decoded fields of one sample, by name. ``default_collate`` batches these with :func:`collate_clips`."""
 
     def __missing__(self, key: object) -> NoReturn:
-        """A collation asks for item 0 if it takes one sample for a list of them."""
-        lost = "the DataLoader has lost its batch_sampler; give Ray's prepare_data_loader add_dist_sampler=False"
-        raise KeyError(lost if key == 0 else key)
+        """Raise ``KeyError``, with advice for key 0, which a collate function requests if it mistakes a sample for a
+        batch.
+        """
+        message = "the DataLoader has lost its batch_sampler; give Ray's prepare_data_loader add_dist_sampler=False"
+        raise KeyError(message if key == 0 else key)
 
 
-class MetaDict(_Plain):
-    """A ``meta.json``. Values may be null, and keys differ between samples."""
+class MetaDict(_PortableDict):
+    """The contents of a sample's ``meta.json``. Values may be null, and the keys may differ between samples."""
 
 
 def collate_clips(clips: Sequence[DecodedClip], **_: object) -> dict[str, Any]:
-    """A batch. Audio is padded with silence, because frame rates may differ. Raises :class:`UserError` for mixed shapes."""
+    """Collate decoded samples into a batch. Audio is padded with silence, because frame rates and so durations may
+    differ.
+
+    Raises:
+        UserError: If any other tensor has different shapes within the batch.
+    """
     batch = {}
-    for field, first in clips[0].items():
+    for field, first_value in clips[0].items():
         values = [clip[field] for clip in clips]
-        shapes = sorted({tuple(each.shape) for each in values}) if isinstance(first, torch.Tensor) else []
+        shapes = sorted({tuple(tensor.shape) for tensor in values}) if isinstance(first_value, torch.Tensor) else []
         if len(shapes) < 2:
-            batch[field] = _stack(field, values)
+            batch[field] = _collate_field(field, values)
         elif field == "audio":
             batch[field] = pad_sequence(values, batch_first=True)
         else:
@@ -50,7 +62,8 @@ def collate_clips(clips: Sequence[DecodedClip], **_: object) -> dict[str, Any]:
     return batch
 
 
-def _stack(field: str, values: list[Any]) -> Any:
+def _collate_field(field: str, values: list[Any]) -> Any:
+    """Apply ``default_collate`` to the values of one field, and add advice to the error if shared memory runs out."""
     try:
         return default_collate(values)
     except RuntimeError as error:
@@ -62,7 +75,9 @@ def _stack(field: str, values: list[Any]) -> Any:
 
 
 def _collate_metas(metas: Sequence[MetaDict], **_: object) -> dict[str, Any]:
-    """What PyTorch cannot stack stays a list."""
+    """Collate ``meta.json`` dictionaries key by key. A missing key counts as None, and values that PyTorch cannot stack
+    stay a list.
+    """
     batch = {key: [meta.get(key) for meta in metas] for key in {key: None for meta in metas for key in meta}}
     for key, values in batch.items():
         with suppress(TypeError, KeyError, ValueError, RuntimeError):

@@ -1,4 +1,16 @@
-"""The object that :func:`faceloom.open` returns. Each method imports what it needs, since a reader has few packages."""
+"""The object that :func:`faceloom.open` returns for a single dataset.
+
+Terms:
+
+- A *build* is the output folder of ``faceloom build``, and an *export* holds clips that were cut for another trainer.
+- The *ledger* is the table of per-clip results and statistics.
+- A *scope* selects samples by their review status, see :class:`Dataset`. The other samples are *left out*.
+- A *layer* is a group of fields with its own tar files. The *base* layer is the one that curation writes.
+- A *measure* is a plug-in that scores samples, and a *takedown* removes footage from a dataset for good.
+
+Methods import their dependencies on first use, because a machine that only reads datasets may have few packages
+installed.
+"""
 
 import os
 from collections.abc import Mapping, Sequence
@@ -31,31 +43,35 @@ if TYPE_CHECKING:
     from faceloom.shards.cache import ShardCache
     from faceloom.shards.loader import Loader
 
-_FIRST = ("clip_id", "source_key", *META_JSON_COLUMNS, LEFT_OUT_COLUMN)
+_LEADING_COLUMNS = ("clip_id", "source_key", *META_JSON_COLUMNS, LEFT_OUT_COLUMN)
+"""The columns that come first when all columns are read."""
 _USUAL = ("video", "landmarks", "valid", "prompt")
+"""The fields that :meth:`Dataset.torch` reads by default."""
 
 
 class NothingFound(UserError):
-    """A dataset has none of the wanted samples. Another one in a mix may have some."""
+    """Raised when a dataset has none of the requested samples. A mix catches it, because another dataset may have some."""
 
 
 class Dataset:
-    """A dataset with its captions, people and reviews. Each call reads it as it is at that moment.
+    """A dataset with its captions, people and review decisions. Each call reads the dataset's current state.
 
-    ``scope`` says which samples a call is about:
+    Many methods take a ``scope``, which selects the samples:
 
-    - ``"training"``: what ``faceloom train`` gets, and an export as far as they suit its trainer;
-    - ``"not_dropped"``: also worse copies, and people whom ``--person`` did not choose;
-    - ``"stored"``: also the samples that were dropped in review, or replaced when their source was decided again.
+    - ``"training"``: the samples that ``faceloom train`` reads, and that an export contains if they suit its trainer;
+    - ``"not_dropped"``: also the worse copies of duplicated footage, and people whom ``--person`` did not choose;
+    - ``"stored"``: also the samples that were dropped in review, or replaced when their source was curated again.
 
-    ``where`` is a SQL condition on the columns of :meth:`samples`, and needs DuckDB. Everything here raises
-    :class:`UserError` for a wrong argument or a lost or damaged table, and :class:`DamageError` for a damaged shard.
+    Many also take ``where``, a SQL condition on the columns of :meth:`samples`, which requires DuckDB.
+
+    Methods raise :class:`UserError` for an invalid argument or a lost or damaged table, and :class:`DamageError` for a
+    damaged shard.
     """
 
     path: Path
-    """The folder of the dataset; for a build, its ``dataset``."""
+    """The folder of the dataset. For a build, this is its subfolder ``dataset``."""
     _copies: pa.Table | None = None
-    """In a mix: the samples that training leaves out because another dataset has a better copy."""
+    """Set by a mix: the samples that are left out of training because another dataset has a better copy."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
         with explain_missing_package("this storage"):
@@ -63,30 +79,31 @@ class Dataset:
         warn_of_missing_steps(self.path, SampleTable(self.path).record.checksum)
 
     def count(self, scope: Scope = "training") -> int:
-        """The number of samples."""
+        """Return the number of samples in ``scope``."""
         return self._read_table().count(scope)
 
     def samples(
         self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
     ) -> pa.Table:
-        """A row for each sample, in the order of the tars, with these ``columns`` or with all.
+        """Return a table with one row per sample, in the order of the tar files. By default, it has all columns.
 
-        Besides the ledger's columns and added measures, there are ``caption``, ``prompt`` (the caption with the build's
-        trigger), ``person``, ``person_name`` and ``left_out`` (why training does not get the sample, or null).
+        Besides the columns of the ledger (the per-clip results) and of added measures, there are ``caption``,
+        ``prompt`` (the caption with the build's trigger word), ``person``, ``person_name`` and ``left_out`` (why the
+        sample is excluded from training, or null).
         """
         return self.batches(columns, where=where, scope=scope).read_all()
 
     def batches(
         self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
     ) -> pa.RecordBatchReader:
-        """Like :meth:`samples`, some rows at a time, for tables that do not fit into memory."""
+        """Stream the rows of :meth:`samples` in record batches, for tables that do not fit into memory."""
         table = self._read_table()
-        table.read_left_out(scope)  # refuses an unknown scope
+        table.read_left_out(scope)  # This raises for an unknown scope.
         if columns is None:
-            columns = [name for name in (*_FIRST, *table.schema.names) if name in table.schema.names]
+            columns = [name for name in (*_LEADING_COLUMNS, *table.schema.names) if name in table.schema.names]
         schema = table.read([columns] if isinstance(columns, str) else columns, scope, ()).schema
         tables = table.iter_batches([*schema.names, "clip_id"], scope)
-        if (ids := _select(table, where, scope)) is not None:
+        if (ids := _select_ids_where(table, where, scope)) is not None:
             tables = (rows.filter(pc.is_in(rows["clip_id"], ids)) for rows in tables)
         batches = (batch for rows in tables for batch in rows.select(schema.names).to_batches())
         return pa.RecordBatchReader.from_batches(schema, batches)
@@ -101,32 +118,47 @@ class Dataset:
         where: str | None = None,
         scope: Scope = "training",
     ) -> pa.Table:
-        """The ``limit`` samples that fit ``phrase``, or look ``like`` the clip with that id, best first; None gives all.
+        """Return the samples that best match a phrase or an example clip, best first.
 
-        Needs ``faceloom add DATASET search``; samples that failed there are left out. After the ``columns`` comes
-        ``match``: the log-odds of the phrase against any person, or the cosine to the example. The model stays in memory,
-        and so do remote vectors up to 1 GiB.
+        This requires ``faceloom add DATASET search``; samples for which that command failed are omitted. The model
+        stays in memory after the call, and so do the vectors of a remote dataset, up to 1 GiB.
+
+        Args:
+            phrase: A description of what to look for. Pass either this or ``like``.
+            like: The clip id of an example.
+            limit: The maximum number of rows, or None for all samples.
+
+        Returns:
+            The requested columns, followed by ``match``. For a phrase, that is its log-odds against a neutral
+            description of a person. For an example, it is the cosine similarity.
         """
         if limit is not None and not (isinstance(limit, Integral) and limit > 0):
             raise UserError(f"limit must be a whole number above 0, or None for all samples, not {limit!r}")
         table = SampleTable(self.path)
         scores = score_samples(self.path, get_query_vector(self.path, phrase, like))
-        if (ids := _select(table, where, scope)) is not None:
+        if (ids := _select_ids_where(table, where, scope)) is not None:
             scores = scores.filter(pc.is_in(scores["clip_id"], ids))
         return read_best_matches(table, scores, [columns] if isinstance(columns, str) else columns, scope, limit)
 
     def sql(self, query: str) -> pa.Table:
-        """Answer one SELECT over the views of ``faceloom audit sql``, such as ``ledger``, ``stretches`` and ``people``."""
+        """Run one SELECT statement on the views of ``faceloom audit sql``, such as ``ledger``, ``stretches`` and
+        ``people``.
+        """
         with explain_missing_package("sql()", "faceloom"):
             from faceloom.audit.sql import _execute_query
 
-        with _execute_query(self.path, query) as found:
-            return found.to_arrow_table()
+        with _execute_query(self.path, query) as result:
+            return result.to_arrow_table()
 
     def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
-        """One sample, by its row in :meth:`samples` or by its clip id in any scope. In a notebook, it plays.
+        """Read one sample, which plays as a video in a notebook. Arrays and JSON are decoded; videos and images stay
+        bytes.
 
-        Arrays and JSON are decoded; videos and images are bytes. Raises ``IndexError`` if there is no such row.
+        Args:
+            which: A row number in :meth:`samples`, or a clip id. A clip id is looked up regardless of ``scope``.
+
+        Raises:
+            IndexError: If there is no such row.
         """
         table = self._read_table()
         if isinstance(which, str):
@@ -153,20 +185,27 @@ class Dataset:
         audio_rate: int = 16_000,
         cache: "ShardCache | None" = None,
     ) -> "ClipDataset":
-        """Decoded samples with a length and an index, for a ``DataLoader``.
+        """Return a map-style dataset of decoded samples, for use with a ``DataLoader``.
 
-        Only ``fields`` are read, by default the first three of these and ``prompt``:
+        Only the requested fields are read. These are available:
 
         - ``video``: uint8 RGB ``[T, H, W, 3]``;
-        - ``landmarks``: float32 ``[T, 478, 3]``, in px of that video, with z scaled like x;
-        - ``valid``: bool ``[T]``, false for padding and where no face was measured;
-        - ``audio``: float32 ``[N]``, mono at ``audio_rate``, as long as the video;
-        - ``control``, like ``video``; ``face_mask`` and ``lip_mask``: uint8 ``[T, H, W]``, 255 inside;
-        - any other stored field, decoded if it is named without its extension: ``reference``, ``pose``, ``flow``;
-        - any column of :meth:`samples` with texts or numbers, such as ``prompt``. Null becomes ``""`` or NaN.
-          An export has the keys of its ``meta.json`` instead.
+        - ``landmarks``: float32 ``[T, 478, 3]``, in pixels of that video, with z scaled like x;
+        - ``valid``: bool ``[T]``, False for padding and where no face was measured;
+        - ``audio``: float32 ``[N]``, mono, as long as the video;
+        - ``control``: the drawn landmarks, uint8 RGB ``[T, H, W, 3]``;
+        - ``face_mask`` and ``lip_mask``: uint8 ``[T, H, W]``, 255 inside;
+        - any other stored field, such as ``reference``, ``pose`` or ``flow``, decoded if it is named without its
+          extension;
+        - any text or number column of :meth:`samples`, such as ``prompt``. Null becomes ``""`` or NaN. An export offers
+          the keys of its ``meta.json`` instead.
 
-        Later reviews change nothing, but takedowns do, as in :class:`ShardedDataset`. ``cache`` is as in :meth:`loader`.
+        Later reviews do not affect the returned dataset, but later takedowns do, as described in :class:`ShardedDataset`.
+
+        Args:
+            fields: The fields to read. The default is ``video``, ``landmarks``, ``valid`` and ``prompt``.
+            audio_rate: The sample rate of ``audio``, in Hz.
+            cache: The cache through which a remote dataset is read. The default is the one that ``faceloom train`` uses.
         """
         fields = _USUAL if fields is None else [fields] if isinstance(fields, str) else list(fields)
         return self._open_clips(fields, where, scope, audio_rate, cache, None)
@@ -181,13 +220,19 @@ class Dataset:
         rank: int | None = None,
         world: int | None = None,
     ) -> "SampleStream":
-        """A ``webdataset.WebDataset``, whose ``meta.json`` has each sample's caption, prompt and person.
+        """Return a ``webdataset.WebDataset`` whose ``meta.json`` includes each sample's caption, prompt and person.
 
-        Values are bytes until you call its ``decode()``. Only ``fields`` are read: by default the base's, with added flow and
-        face tokens. A pass gives each sample once, split evenly over the ranks and their ``DataLoader`` workers. ``rank`` and
-        ``world`` default to the values of ``torch.distributed``. ``shuffle`` is a seed, the same on all ranks, for the order
-        of the shards and of the samples in each. In a process group, up to ``world - 1`` samples come twice, so that all
-        ranks get equally many.
+        Values are bytes until you call ``decode()`` on it. A pass yields each sample once, split evenly over the ranks
+        and their ``DataLoader`` workers. In a process group, up to ``world - 1`` samples are repeated so that all ranks
+        get equally many.
+
+        Args:
+            fields: The stored fields to read. The default is those of the base layer, plus flow and face tokens if they
+                were added later.
+            shuffle: A seed for the order of the shards and of the samples within each. It must be the same on all
+                ranks. None keeps the stored order.
+            rank: The rank of this process. By default, it is taken from ``torch.distributed``.
+            world: The number of ranks, with the same default.
         """
         with explain_missing_package("webdataset()"):
             from faceloom._opening.streaming import SampleStream
@@ -208,11 +253,15 @@ class Dataset:
         cache: "ShardCache | None" = None,
         **options: Any,
     ) -> "Loader":
-        """Endless shuffled batches of ``fields``, which are named as in :meth:`torch`. Its threads read and decode.
+        """Return an endless, resumable iterator over shuffled batches, which background threads read and decode.
 
-        Given its ``state()``, a run resumes exactly, with the samples that it began with. ``options`` go to the
-        :class:`Loader`; ``rank`` and ``world`` default to the values of ``torch.distributed``. A remote dataset is read
-        through ``cache``, by default the one that ``faceloom train`` uses.
+        Args:
+            fields: The fields to read, named as in :meth:`torch`.
+            global_batch: The batch size summed over all ranks.
+            state: The result of an earlier loader's ``state()``. The run then resumes exactly, with the set of samples
+                that it began with.
+            cache: The cache through which a remote dataset is read. The default is the one that ``faceloom train`` uses.
+            options: Passed to :class:`Loader`. ``rank`` and ``world`` default to the values of ``torch.distributed``.
         """
         from faceloom._opening.loading import ClipLoader
 
@@ -221,18 +270,21 @@ class Dataset:
         return ClipLoader(open_clips, global_batch, state, seed, options)
 
     def _read_table(self) -> SampleTable:
+        """Open the current table of samples. In a mix, the worse copies of other datasets' footage count as left out."""
         table = SampleTable(self.path)
         if self._copies is not None:
             vars(table.sources)["left_out"] = pa.concat_tables([table.sources.left_out, self._copies])
         return table
 
     def _read_checksum(self) -> str:
+        """Read the checksum of the dataset's record, by which a mix recognises a dataset that is listed twice."""
         return DatasetRecord.load(self.path).checksum
 
     def _select_samples(self, fields: Sequence[str] | None, where: str | None, scope: Scope) -> SelectedSamples:
+        """Select the samples for :meth:`webdataset`. Raises :class:`NothingFound` if there are none."""
         table = self._read_table()
-        if not len(selection := SelectedSamples(table, scope, _select(table, where, scope), fields)):
-            raise _no_samples(table, where)
+        if not len(selection := SelectedSamples(table, scope, _select_ids_where(table, where, scope), fields)):
+            raise _make_no_samples_error(table, where)
         return selection
 
     def _open_clips(
@@ -244,41 +296,55 @@ class Dataset:
         cache: "ShardCache | None",
         state: Mapping[str, Any] | None,
     ) -> "ClipDataset":
+        """Open the decoded samples for :meth:`torch` and :meth:`loader`.
+
+        Args:
+            state: The state of a loader to resume. If it is passed, it selects the samples instead of ``where`` and
+                ``scope``.
+
+        Raises:
+            NothingFound: If there are no samples to read.
+        """
         with explain_missing_package("torch()"):
             from faceloom._opening.labelled import make_decoder, open_clips
 
         table = self._read_table()
         decoder = make_decoder(table, fields, audio_rate)
         if not len(
-            clips := open_clips(table, scope, None if state else _select(table, where, scope), decoder, cache, state)
+            clips := open_clips(
+                table, scope, None if state else _select_ids_where(table, where, scope), decoder, cache, state
+            )
         ):
-            raise _no_samples(table, where)
+            raise _make_no_samples_error(table, where)
         return clips
 
     def __len__(self) -> int:
         return self.count()
 
     def __bool__(self) -> bool:
-        """True, even without samples."""
+        """Return True, even if the dataset has no samples."""
         return True
 
     def __contains__(self, clip_id: object) -> bool:
-        """Whether training gets the sample with this id."""
+        """Return whether the sample with this clip id is in the scope ``"training"``."""
         return any(clip_id in batch[0].to_pylist() for batch in self.batches(["clip_id"]))
 
     def __getitem__(self, which: int | str) -> NotebookSample:
-        """As :meth:`sample`. It opens the dataset each time, so train with :meth:`torch`."""
+        """Read one sample with :meth:`sample`. This opens the dataset on every call, so use :meth:`torch` for training."""
         return self.sample(which)
 
     def __repr__(self) -> str:
         return f"faceloom.open({str(self.path)!r})"
 
     def _repr_html_(self) -> str:
+        """Render a summary of the dataset for notebooks."""
         table = SampleTable(self.path)
         record = table.record
         left_out = table.read_left_out()
-        lanes = table.sources.people
-        people = table.sources.replaced.drop_replaced(lanes.rename_columns({"track": "clip_id"}))["person"].unique()
+        people_rows = table.sources.people
+        people = table.sources.replaced.drop_replaced(people_rows.rename_columns({"track": "clip_id"}))[
+            "person"
+        ].unique()
         size = f"{sum(file.bytes for file in record.shards) / 1e9:,.2f} GB" if record.complete else "unfinished"
         summary = {
             "dataset": self.path,
@@ -294,12 +360,14 @@ class Dataset:
 
 
 def _parse_location(path: str | os.PathLike[str]) -> Path:
-    if not isinstance(path, str | os.PathLike) and not hasattr(path, "iterdir"):  # a remote path may have only that
+    """Convert a user's path or URL to a path object, and expand ``~``. Raises :class:`UserError` for any other type."""
+    if not isinstance(path, str | os.PathLike) and not hasattr(path, "iterdir"):  # Remote paths may not be PathLike.
         raise UserError(f"{path!r} is no path or URL; to mix datasets, write faceloom.open([a, b], weights=[3, 1])")
     return location(os.path.expanduser(path) if isinstance(path, str | Path) else path)  # noqa: PTH111
 
 
-def _select(table: SampleTable, where: str | None, scope: Scope) -> pa.Array | None:
+def _select_ids_where(table: SampleTable, where: str | None, scope: Scope) -> pa.Array | None:
+    """Return the ids of the samples in ``scope`` that satisfy a SQL condition, or None if there is no condition."""
     if where is None:
         return None
     with explain_missing_package("where="):
@@ -308,6 +376,7 @@ def _select(table: SampleTable, where: str | None, scope: Scope) -> pa.Array | N
     return select_ids(table, where, scope)
 
 
-def _no_samples(table: SampleTable, where: str | None = None) -> UserError:
-    why = f"none meets: {where}" if where else table.describe_training_subset() or "no clip was kept"
-    return NothingFound(f"{table.root} has no samples to read: {why}")
+def _make_no_samples_error(table: SampleTable, where: str | None = None) -> UserError:
+    """Create the error that explains why a dataset has no samples to read."""
+    reason = f"none meets: {where}" if where else table.describe_training_subset() or "no clip was kept"
+    return NothingFound(f"{table.root} has no samples to read: {reason}")

@@ -1,4 +1,10 @@
-"""Turns the stored fields of a sample into what a model takes: frames, audio, and landmarks in px."""
+"""Decode the stored fields of a sample into model inputs: frames, audio, and landmarks in pixels.
+
+A *stored field* is a member of a tar file and has an extension, such as ``video.mp4``. A user requests its decoded form
+by omitting the extension. Other fields are derived: ``audio`` comes from the video, and keys of ``meta.json`` are
+fields too. For a dataset, the control video and the masks are drawn from the landmarks. An export (clips that were cut
+for another trainer) has them only if they were stored.
+"""
 
 import difflib
 from collections.abc import Collection, Mapping, Sequence
@@ -17,18 +23,34 @@ from faceloom.shards.index import DamageError
 from faceloom.shards.schema import HEIGHT, WIDTH
 
 META_FIELD = "meta.json"
-_VIDEO = "video.mp4"
-_CODES = "landmarks.u16.npy"
-_DRAWN = {"control": "landmarks", "face_mask": "face-mask", "lip_mask": "lip-mask"}
-"""With the word of ``--control`` that adds each to an export."""
-_MEDIA = (".mp4", ".jpg")
+"""The stored field that holds a sample's metadata."""
+_VIDEO_FIELD = "video.mp4"
+_QUANTISED_LANDMARKS_FIELD = "landmarks.u16.npy"
+"""The field in which a dataset stores its landmarks, as uint16."""
+_DRAWN_FIELDS = {"control": "landmarks", "face_mask": "face-mask", "lip_mask": "lip-mask"}
+"""Maps each field that is drawn from landmarks to the value of ``--control`` that adds it to an export."""
+_MEDIA_EXTENSIONS = (".mp4", ".jpg")
 
 
 class SampleDecoder:
-    """Makes ``fields`` from samples of ``root`` that can have the ``stored`` fields, and these ``keys`` in their meta.
+    """A callable that turns the stored fields of a sample into the fields that the user requested.
 
-    ``keys`` maps each to what stands for null. A field that is named with its extension stays as it is stored.
-    Raises :class:`UserError` for an unknown field.
+    A field that is requested with its extension is passed through as the reader returns it.
+
+    Args:
+        root: The dataset or export, for error messages.
+        fields: The requested fields.
+        stored: The stored fields that samples can have.
+        keys: The keys of ``meta.json`` that can be requested, each with the value that replaces null.
+        audio_rate: The sample rate of decoded audio, in Hz.
+
+    Attributes:
+        fields: The requested fields, without duplicates.
+        keys: The requested keys of ``meta.json``, each with the value that replaces null.
+        is_needed: Whether any requested field differs from a stored one, and so has to be decoded.
+
+    Raises:
+        UserError: If a field without an extension is unknown, ``audio_rate`` is invalid, or PyAV is needed but missing.
     """
 
     def __init__(
@@ -36,31 +58,44 @@ class SampleDecoder:
     ) -> None:
         if not isinstance(audio_rate, int) or audio_rate < 1:
             raise UserError(f"audio_rate={audio_rate!r}: give the samples per second, such as 16000")
-        own = {name.partition(".")[0]: name for name in stored}
-        own = own | {"audio": _VIDEO, "valid": own.get("valid", META_FIELD)}
-        own |= dict.fromkeys(_DRAWN if _CODES in stored else (), _CODES)
-        sources = dict.fromkeys(keys, META_FIELD) | own
+
+        # Map each field that can be requested to the stored field that it is made from.
+        builtin_sources = {name.partition(".")[0]: name for name in stored}
+        builtin_sources = builtin_sources | {"audio": _VIDEO_FIELD, "valid": builtin_sources.get("valid", META_FIELD)}
+        builtin_sources |= dict.fromkeys(
+            _DRAWN_FIELDS if _QUANTISED_LANDMARKS_FIELD in stored else (), _QUANTISED_LANDMARKS_FIELD
+        )
+        sources = dict.fromkeys(keys, META_FIELD) | builtin_sources
         for field in (field for field in fields if "." not in field and field not in sources):
-            if field in _DRAWN:
-                raise UserError(f"{root} has no {field}; make an export with --control {_DRAWN[field]}")
-            near = "".join(f" (did you mean {each}?)" for each in difflib.get_close_matches(field, sources, 1))
-            others = "a column of samples()" if _CODES in stored else f"a key of its {META_FIELD}"
-            raise UserError(f"{root} has no field {field!r}{near}; give {', '.join(own)}, or {others}")
+            if field in _DRAWN_FIELDS:
+                raise UserError(f"{root} has no {field}; make an export with --control {_DRAWN_FIELDS[field]}")
+            suggestion = "".join(f" (did you mean {match}?)" for match in difflib.get_close_matches(field, sources, 1))
+            other_choices = (
+                "a column of samples()" if _QUANTISED_LANDMARKS_FIELD in stored else f"a key of its {META_FIELD}"
+            )
+            raise UserError(
+                f"{root} has no field {field!r}{suggestion}; give {', '.join(builtin_sources)}, or {other_choices}"
+            )
+
         self._root = str(root)
         self._audio_rate = audio_rate
         self._sources = {field: sources.get(field, field) for field in fields}
         self.fields = tuple(self._sources)
-        self.keys = {field: keys[field] for field in fields if field in keys and field not in own}
-        decoded = [source for field, source in self._sources.items() if field != source]
-        self.is_needed = bool(decoded)
-        self.stored = list(dict.fromkeys([*self._sources.values(), *[META_FIELD] * (_CODES in decoded)]))
-        """The fields that it must be given."""
-        if any(source.endswith(_MEDIA) for source in decoded):
+        self.keys = {field: keys[field] for field in fields if field in keys and field not in builtin_sources}
+        decoded_sources = [source for field, source in self._sources.items() if field != source]
+        self.is_needed = bool(decoded_sources)
+        self.stored = list(
+            dict.fromkeys([*self._sources.values(), *[META_FIELD] * (_QUANTISED_LANDMARKS_FIELD in decoded_sources)])
+        )
+        """The stored fields that must be read for each sample."""
+        if any(source.endswith(_MEDIA_EXTENSIONS) for source in decoded_sources):
             with explain_missing_package("decoding"):
                 import_module("av")
 
     def __call__(self, sample: Mapping[str, Any]) -> DecodedClip:
-        """Raises :class:`DamageError` if a video or image cannot be decoded."""
+        """Decode one sample, and convert its arrays to tensors. Raises :class:`DamageError` if a video or image is
+        corrupt.
+        """
         clip = DecodedClip(__key__=sample["__key__"])
         for field, source in self._sources.items():
             value = self._decode(field, source, sample)
@@ -68,29 +103,33 @@ class SampleDecoder:
         return clip
 
     def _decode(self, field: str, source: str, sample: Mapping[str, Any]) -> Any:
+        """Compute one requested field from the stored field ``source`` of a sample."""
         value = sample[source]
         if field in self.keys:
-            null = self.keys[field]
-            found = value.get(field)
-            if isinstance(found, list):
-                return np.array(found)
-            return null if found is None else float(found) if isinstance(null, float) else found
+            null_value = self.keys[field]
+            meta_value = value.get(field)
+            if isinstance(meta_value, list):
+                return np.array(meta_value)
+            return (
+                null_value if meta_value is None else float(meta_value) if isinstance(null_value, float) else meta_value
+            )
         if source == META_FIELD and field == "valid":
             return np.array(value["found"], bool) & (np.arange(len(value["found"])) < value["n_valid"])
         if source.endswith(".json"):
             return MetaDict(value)
         if field == source:
             return value
-        if source.endswith(_MEDIA):
+        if source.endswith(_MEDIA_EXTENSIONS):
             return self._decode_media(field, source, sample)
-        if source == _CODES:
-            points = _place(np.asarray(value), sample[META_FIELD])
-            return _draw(field, points) if field in _DRAWN else points
-        if field == "blendshapes":  # a dataset has them as float16
+        if source == _QUANTISED_LANDMARKS_FIELD:
+            points = _landmarks_to_pixels(np.asarray(value), sample[META_FIELD])
+            return _draw_from_landmarks(field, points) if field in _DRAWN_FIELDS else points
+        if field == "blendshapes":  # A dataset stores them as float16.
             return np.asarray(value).astype(np.float32)
         return value.decode() if source.endswith(".txt") else value
 
     def _decode_media(self, field: str, source: str, sample: Mapping[str, Any]) -> npt.NDArray[Any]:
+        """Decode the audio, image or frames of the stored field ``source``. Masks are decoded to one channel."""
         import av
 
         from faceloom.shards import video
@@ -105,18 +144,18 @@ class SampleDecoder:
             raise DamageError(f"{self._root}: {sample['__key__']}.{source} cannot be decoded: {error}") from None
 
 
-def _place(codes: npt.NDArray[np.uint16], meta: Mapping[str, Any]) -> npt.NDArray[np.float32]:
-    """Stored landmarks in px of the sample's video. z is scaled like x."""
-    points = dequantise(codes)
+def _landmarks_to_pixels(quantised: npt.NDArray[np.uint16], meta: Mapping[str, Any]) -> npt.NDArray[np.float32]:
+    """Dequantise stored landmarks, and map them to pixels of the sample's cropped video. z is scaled like x."""
+    points = dequantise(quantised)
     points[..., :2] = to_crop(points, meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))
     points[..., 2] *= meta["source_wh"][0] * WIDTH / meta["crop_xywh"][2]
     return points
 
 
-def _draw(field: str, points: npt.NDArray[np.float32]) -> npt.NDArray[np.uint8]:
-    """A dataset stores no control video and no masks."""
+def _draw_from_landmarks(field: str, points: npt.NDArray[np.float32]) -> npt.NDArray[np.uint8]:
+    """Draw the control video ``[T, H, W, 3]`` or a mask ``[T, H, W]`` from landmarks, because a dataset stores neither."""
     with explain_missing_package(field):
         from faceloom.landmarks._control import draw_control
 
-    frames = (draw_control(field, each, (WIDTH, HEIGHT)) for each in points)
+    frames = (draw_control(field, frame_points, (WIDTH, HEIGHT)) for frame_points in points)
     return np.stack([frame if field == "control" else frame[..., 0] for frame in frames])

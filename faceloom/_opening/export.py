@@ -1,4 +1,9 @@
-"""What :func:`faceloom.open` returns for the shards of ``--for webdataset``."""
+"""The object that :func:`faceloom.open` returns for an export that was made with ``--for webdataset``.
+
+An *export* holds clips that were cut from a dataset for another trainer, and this kind packs them into tar shards. A
+*build* is the output folder of ``faceloom build``, which contains the dataset. A *scope* selects samples by their
+review status; an export contains only the scope ``"training"``.
+"""
 
 import json
 from collections import Counter
@@ -26,7 +31,12 @@ if TYPE_CHECKING:
 
 
 def find_export(path: Path) -> "ExportDataset | None":
-    """None if ``path`` is no export. Raises :class:`UserError` if it has loose files, or is unfinished."""
+    """Open the export at ``path``, or return None if the folder is not recognisable as one.
+
+    Raises:
+        UserError: If the export has loose files instead of shards, or its list of shards is missing, damaged or
+            unfinished.
+    """
     try:
         if (
             _lacks_file(path, SHARDS_NAME)
@@ -43,25 +53,28 @@ def find_export(path: Path) -> "ExportDataset | None":
 
 
 class ExportDataset(Dataset):
-    """It needs no dataset, and has only the scope ``training``. For its columns, see :class:`ExportTable`."""
+    """An export's shards behind the interface of :class:`Dataset`. It works without the dataset that it was cut from.
+
+    The only scope is ``"training"``. :class:`ExportTable` describes the columns.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path.absolute()
         self._read_shard_list()
 
     def count(self, scope: Scope = "training") -> int:
-        """The number of samples."""
+        """Return the number of samples in the export."""
         return sum(shard.samples for shard in self._read_shard_list(scope).shards)
 
     def batches(
         self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
     ) -> pa.RecordBatchReader:
-        """The rows of :meth:`samples`, in the order of :meth:`torch`."""
+        """Stream the rows of :meth:`samples`, in the order in which :meth:`torch` indexes the samples."""
         table = ExportTable(self.path, self._read_shard_list(scope))
         return table.read([columns] if isinstance(columns, str) else columns, where).to_reader()
 
     def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
-        """One sample, by its row in :meth:`samples` or by its clip id."""
+        """Read one sample, by its row number in :meth:`samples` or by its clip id."""
         row = self.samples("clip_id")[0].index(which).as_py() if isinstance(which, str) else which
         if isinstance(which, str) and row < 0:
             raise NothingFound(f"{self.path} has no sample {which!r}; samples(['clip_id']) lists them")
@@ -71,15 +84,15 @@ class ExportDataset(Dataset):
         )
 
     def _select_samples(self, *_: Any, **__: Any) -> NoReturn:
-        """Refuses, because the tars need no filter."""
+        """Raise :class:`UserError`, because an export's tars need no filtering and ``webdataset`` can read them directly."""
         raise UserError(f"give the tars in {self.path / 'shards'} to webdataset.WebDataset itself, or use torch()")
 
     def search(self, *_: Any, **__: Any) -> NoReturn:
-        """Refuses, because the vectors are a dataset's."""
+        """Raise :class:`UserError`, because only a dataset stores the vectors for searching."""
         raise UserError(f"{self.path} is an export; open its build for search()")
 
     def sql(self, query: str) -> NoReturn:  # noqa: ARG002
-        """Refuses, because the views are a dataset's."""
+        """Raise :class:`UserError`, because only a dataset has the SQL views."""
         raise UserError(f"{self.path} is an export; use samples(where=…), or open its build for sql()")
 
     def _open_clips(
@@ -91,22 +104,33 @@ class ExportDataset(Dataset):
         cache: ShardCache | None,
         state: Mapping[str, Any] | None,
     ) -> "ClipDataset":
+        """Open the decoded samples for :meth:`torch` and :meth:`loader`.
+
+        Args:
+            state: The state of a loader to resume. If it is passed, it selects the samples instead of ``where``.
+
+        Raises:
+            NothingFound: If a new run has no samples to read.
+            UserError: If none of the samples of a resumed run is left.
+        """
         with explain_missing_package("torch()"):
             from faceloom._opening.clips import ClipDataset
             from faceloom._opening.decoding import SampleDecoder
             from faceloom._opening.packed import ExportShardReader, ShardRun, restore_shard_runs
 
-        table = ExportTable(self.path, listed := self._read_shard_list(scope))
+        table = ExportTable(self.path, shard_list := self._read_shard_list(scope))
         runs = restore_shard_runs(state) if state else None
         if not state and where is not None:
-            runs = [ShardRun(*each) for each in table.iter_shard_runs(where)]
-        if not state and (runs == [] or not listed.shards):
+            runs = [ShardRun(*run_fields) for run_fields in table.iter_shard_runs(where)]
+        if not state and (runs == [] or not shard_list.shards):
             raise NothingFound(f"{self.path} has no samples to read" + f": none meets: {where}" * bool(where))
-        members = {"audio", *listed.fields, *(name.partition(".")[0] for name in listed.fields)}
-        keys = {} if members.issuperset(fields) else dict.fromkeys(table.meta_keys)
-        decoder = SampleDecoder(self.path, fields, listed.fields, keys, audio_rate)
+
+        # Listing the keys of `meta.json` reads a shard, so do it only if a requested field is not a stored one.
+        stored_names = {"audio", *shard_list.fields, *(name.partition(".")[0] for name in shard_list.fields)}
+        keys = {} if stored_names.issuperset(fields) else dict.fromkeys(table.meta_keys)
+        decoder = SampleDecoder(self.path, fields, shard_list.fields, keys, audio_rate)
         cache = cache or (shared_cache() if is_remote(self.path) else None)
-        reader = ExportShardReader(self.path, listed, runs, decoder.stored, cache)
+        reader = ExportShardReader(self.path, shard_list, runs, decoder.stored, cache)
         if not reader.sample_nbytes:
             raise UserError(
                 f"{self.path} has none of the samples that this run began with; open its data, or start a new run"
@@ -114,15 +138,20 @@ class ExportDataset(Dataset):
         return ClipDataset(reader, reader.shapes, decoder)
 
     def _read_checksum(self) -> str:
+        """Read the checksum of the list of shards, by which a mix recognises an export that is listed twice."""
         return self._read_shard_list().checksum
 
     def _read_shard_list(self, scope: Scope = "training") -> ClipShardList:
+        """Read the export's current ``shards.json``. Raises :class:`UserError` for any scope but ``"training"``."""
         if scope != "training":
             raise UserError(f"an export has only what training gets; for the scope {scope!r}, open its build")
         return read_clip_shards(self.path)
 
     def _repr_html_(self) -> str:
-        listed = self._read_shard_list()
-        counts = sum((Counter(dict(shard.shapes)) for shard in listed.shards), Counter[ClipShape]())
+        """Render a summary of the export for notebooks."""
+        shard_list = self._read_shard_list()
+        counts = sum((Counter(dict(shard.shapes)) for shard in shard_list.shards), Counter[ClipShape]())
         shapes = {f"clips of {w}×{h}, {t} frames": f"{count:,}" for (t, h, w), count in sorted(counts.items())}
-        return render_html_table({"export": self.path, **shapes, "fps": listed.fps, "fields": ", ".join(listed.fields)})
+        return render_html_table(
+            {"export": self.path, **shapes, "fps": shard_list.fps, "fields": ", ".join(shard_list.fields)}
+        )

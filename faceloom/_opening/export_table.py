@@ -1,4 +1,9 @@
-"""The table of the samples in an export's shards, for ``samples()`` and ``where=``."""
+"""The table of the samples in an export's shards, which backs ``samples()`` and ``where=``.
+
+An *export* holds clips that were cut from a dataset for another trainer. Its folder ``contents/`` lists them, in one
+Parquet file per *volume* (group of clips). If the export lies inside a *build*, the output folder of
+``faceloom build``, the columns of the build's dataset are available too.
+"""
 
 import json
 from collections.abc import Iterator, Sequence
@@ -22,45 +27,58 @@ from faceloom.shards._side_tables.measures import mentions_columns
 from faceloom.shards.index import read_field, read_index
 from faceloom.storage._whole_files import read_bytes
 
-_SHAPE = ("frames", "height", "width")
-_ORDER = (*_SHAPE, "shard", "clip_id")
-_LISTED = pa.schema(
-    (name, pa.int64() if name in _SHAPE else pa.string())
-    for name in ("clip_id", "prompt", "person", "person_name", *_SHAPE, "shard")
+_SHAPE_COLUMNS = ("frames", "height", "width")
+_SORT_COLUMNS = (*_SHAPE_COLUMNS, "shard", "clip_id")
+"""The columns by which samples are sorted."""
+_CONTENTS_SCHEMA = pa.schema(
+    (name, pa.int64() if name in _SHAPE_COLUMNS else pa.string())
+    for name in ("clip_id", "prompt", "person", "person_name", *_SHAPE_COLUMNS, "shard")
 )
+"""The columns that are read from ``contents/``."""
 
 
 class ExportTable:
-    """The columns of ``contents/``; if they are named, also the keys of ``meta.json`` and the columns of the build around.
+    """The metadata of an export's samples, one row per sample.
 
-    Everything here raises :class:`UserError`, and :class:`DamageError` for a damaged shard.
+    By default, it has the columns of ``contents/``. The keys of ``meta.json`` and the columns of the enclosing build's
+    dataset are joined if a query names them. Methods raise :class:`UserError` for an invalid query or an unreadable
+    table, and :class:`DamageError` for a damaged shard.
     """
 
-    def __init__(self, root: Path, listed: ClipShardList) -> None:
+    def __init__(self, root: Path, shard_list: ClipShardList) -> None:
         self._root = root
-        self._shards = {Path(each.file).stem: each for each in listed.shards}
+        self._shards = {Path(shard.file).stem: shard for shard in shard_list.shards}
 
     @cached_property
     def meta_keys(self) -> list[str]:
-        """Of every ``meta.json``."""
+        """The keys of the first sample's ``meta.json``, which stand for those of all samples."""
         return next((list(meta) for shard in self._shards.values() for meta in self._read_metas(shard)), [])
 
     def read(self, columns: Sequence[str] | None, where: str | None) -> pa.Table:
-        """The samples that meet the condition, sorted by shape."""
-        columns = list(dict.fromkeys(_LISTED.names if columns is None else columns))
+        """Return the samples that satisfy the SQL condition ``where``, sorted by shape, shard and clip id."""
+        columns = list(dict.fromkeys(_CONTENTS_SCHEMA.names if columns is None else columns))
         dataset = SampleTable(self._root.parent / DATASET_FOLDER) if is_build(self._root.parent) else None
-        own = dict.fromkeys([*_LISTED.names, *self.meta_keys])
-        known = own | dict.fromkeys(dataset.schema.names if dataset else ())
-        hint = f"{self._root} has the columns {', '.join(own)}, and inside its build those of the dataset"
-        if unknown := [name for name in columns if name not in known]:
-            raise UserError(f"there is no column {unknown[0]!r}; {hint}")
-        named = [name for name in known if name in (*columns, *_ORDER) or mentions_columns(where or "", [name])]
-        rows = self._read_contents([name for name in named if name in _LISTED.names])
-        if keys := [name for name in named if name in self.meta_keys and name not in rows.column_names]:
-            tables = map_ahead(partial(self._read_keys, ["clip_id", *keys]), self._shards.values())
-            rows = _join(rows, pa.concat_tables(tables, promote_options="permissive"))
-        if dataset and (others := [name for name in named if name not in rows.column_names]):
-            rows = _join(rows, dataset.read(["clip_id", *others], "stored"))
+        export_columns = dict.fromkeys([*_CONTENTS_SCHEMA.names, *self.meta_keys])
+        known_columns = export_columns | dict.fromkeys(dataset.schema.names if dataset else ())
+        hint = f"{self._root} has the columns {', '.join(export_columns)}, and inside its build those of the dataset"
+        if unknown_columns := [name for name in columns if name not in known_columns]:
+            raise UserError(f"there is no column {unknown_columns[0]!r}; {hint}")
+
+        # Read only the columns that are requested, sorted by, or mentioned in the condition.
+        needed_columns = [
+            name
+            for name in known_columns
+            if name in (*columns, *_SORT_COLUMNS) or mentions_columns(where or "", [name])
+        ]
+        rows = self._read_contents([name for name in needed_columns if name in _CONTENTS_SCHEMA.names])
+        if meta_columns := [
+            name for name in needed_columns if name in self.meta_keys and name not in rows.column_names
+        ]:
+            tables = map_ahead(partial(self._read_meta_columns, ["clip_id", *meta_columns]), self._shards.values())
+            rows = _join_by_clip_id(rows, pa.concat_tables(tables, promote_options="permissive"))
+        if dataset and (dataset_columns := [name for name in needed_columns if name not in rows.column_names]):
+            rows = _join_by_clip_id(rows, dataset.read(["clip_id", *dataset_columns], "stored"))
+
         if where is not None:
             with explain_missing_package("where="):
                 import duckdb
@@ -71,17 +89,30 @@ class ExportTable:
                     rows = connection.sql(f"SELECT * FROM clips WHERE (\n{where}\n)").to_arrow_table()  # noqa: S608
             except duckdb.Error as error:
                 raise UserError(f"where {where}: {str(error).splitlines()[0]}; {hint}") from None
-        return rows.sort_by([(name, "ascending") for name in _ORDER]).select(columns)
+        return rows.sort_by([(name, "ascending") for name in _SORT_COLUMNS]).select(columns)
 
     def iter_shard_runs(self, where: str) -> Iterator[tuple[ClipShape, str, str, int, str]]:
-        """The fields of each :class:`Run` of the samples that meet the condition."""
-        groups = self.read(_ORDER, where).group_by(_ORDER[:-1], use_threads=False).aggregate([("clip_id", "list")])
-        texts = pc.binary_join(groups["clip_id_list"], " ").to_pylist()
-        for row, ids in zip(groups.select(_ORDER[:-1]).to_pylist(), texts, strict=True):
+        """Group the samples that satisfy a SQL condition by shape and tar, and yield the fields of a ``ShardRun`` for
+        each group.
+
+        Yields:
+            The shape, the tar's file name, its SHA-256, the number of samples, and their space-separated clip ids.
+        """
+        groups = (
+            self.read(_SORT_COLUMNS, where)
+            .group_by(_SORT_COLUMNS[:-1], use_threads=False)
+            .aggregate([("clip_id", "list")])
+        )
+        joined_ids = pc.binary_join(groups["clip_id_list"], " ").to_pylist()
+        for row, ids in zip(groups.select(_SORT_COLUMNS[:-1]).to_pylist(), joined_ids, strict=True):
             shard = self._shards[row["shard"]]
             yield (row["frames"], row["height"], row["width"]), shard.file, shard.sha256, ids.count(" ") + 1, ids
 
     def _read_contents(self, columns: list[str]) -> pa.Table:
+        """Read columns of the exported clips from ``contents/``, and check that it lists as many clips as the shards
+        hold.
+        """
+
         def read_volume(number: str) -> pa.Table:
             data = read_bytes(self._root / f"contents/volume-{number}.parquet")
             rows = pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True).read([*columns, "state"])
@@ -94,16 +125,19 @@ class ExportTable:
             raise UserError(f"cannot read {self._root / 'contents'} ({error}); {remedy}") from None
         if sum(map(len, volumes)) != sum(shard.samples for shard in self._shards.values()):
             raise UserError(f"{self._root / 'contents'} lists other clips than the shards have; {remedy}")
-        return pa.concat_tables([_LISTED.empty_table().select(columns), *volumes])
+        return pa.concat_tables([_CONTENTS_SCHEMA.empty_table().select(columns), *volumes])
 
-    def _read_keys(self, keys: list[str], shard: ClipShard) -> pa.Table:
+    def _read_meta_columns(self, keys: list[str], shard: ClipShard) -> pa.Table:
+        """Return a table with the given ``meta.json`` keys for each sample of a shard. A missing key becomes null."""
         return pa.Table.from_pylist([{key: meta.get(key) for key in keys} for meta in self._read_metas(shard)])
 
     def _read_metas(self, shard: ClipShard) -> Iterator[dict[str, Any]]:
-        entries = (each for each in read_index(self._root / shard.index_file).entries if each.field == "meta.json")
+        """Return an iterator over the parsed ``meta.json`` of each sample in a shard."""
+        entries = (entry for entry in read_index(self._root / shard.index_file).entries if entry.field == "meta.json")
         return (json.loads(read_field(self._root / shard.file, entry)) for entry in entries)
 
 
-def _join(rows: pa.Table, more: pa.Table) -> pa.Table:
-    found = _look_up_rows(rows["clip_id"], more)
-    return pa.table([*rows.columns, *found.columns[1:]], [*rows.column_names, *found.column_names[1:]])
+def _join_by_clip_id(rows: pa.Table, extra_columns: pa.Table) -> pa.Table:
+    """Left-join a table whose first column is ``clip_id`` to ``rows``."""
+    matches = _look_up_rows(rows["clip_id"], extra_columns)
+    return pa.table([*rows.columns, *matches.columns[1:]], [*rows.column_names, *matches.column_names[1:]])

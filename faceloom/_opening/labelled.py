@@ -1,4 +1,12 @@
-"""Reads the samples of a dataset by number, with what its table says of each."""
+"""Read a dataset's samples by index, and merge their current labels, such as caption and person, into ``meta.json``.
+
+Labels can change after the tars were written, so they come from the dataset's table of samples.
+
+- The *ledger* is the table of per-clip results. It is stored as one *fragment* per *part*, the files of one group of
+  consecutive clips.
+- A *scope* selects samples by their review status, and the others are *left out*.
+- A *takedown* removes footage from a dataset for good, and a *receipt* records it.
+"""
 
 import copy
 import hashlib
@@ -28,19 +36,24 @@ from faceloom.shards.reader import _MAX_CACHED_INDEXES, ShardedDataset
 from faceloom.shards.schema import BASE_LAYER, FIELDS, FRAMES, HEIGHT, WIDTH, layer_fields
 from faceloom.storage.location import is_remote
 
-_OF_META = {"fps": 0.0, "n_valid": 0, "valid_x0x1": None}
+_STORED_META_KEYS = {"fps": 0.0, "n_valid": 0, "valid_x0x1": None}
+"""The requestable keys that come from the stored ``meta.json`` instead of the table, each with the value that replaces
+null.
+"""
 
 
 def make_decoder(table: SampleTable, fields: Sequence[str], audio_rate: int) -> SampleDecoder:
-    """The decoder for a dataset. Columns with texts or numbers are fields, too."""
+    """Create the decoder for a dataset's samples. The table's text, number and boolean columns can be requested as
+    fields too.
+    """
     keys: dict[str, Any] = {}
     for column in table.schema if any("." not in field for field in fields) else ():
-        if pa.types.is_string(kind := column.type):
+        if pa.types.is_string(column_type := column.type):
             keys[column.name] = ""
-        elif pa.types.is_floating(kind) or pa.types.is_integer(kind) or pa.types.is_boolean(kind):
+        elif pa.types.is_floating(column_type) or pa.types.is_integer(column_type) or pa.types.is_boolean(column_type):
             keys[column.name] = math.nan
-    stored = [field.name for field in layer_fields(BASE_LAYER, FIELDS)]
-    return SampleDecoder(table.root, fields, stored, keys | _OF_META, audio_rate)
+    stored_fields = [field.name for field in layer_fields(BASE_LAYER, FIELDS)]
+    return SampleDecoder(table.root, fields, stored_fields, keys | _STORED_META_KEYS, audio_rate)
 
 
 def open_clips(
@@ -51,76 +64,99 @@ def open_clips(
     cache: ShardCache | None,
     state: Mapping[str, Any] | None = None,
 ) -> ClipDataset:
-    """The samples in ``scope``, or only the ones among ``ids``. With a loader's ``state``, those that it began with."""
+    """Open a dataset's samples as a map-style dataset.
+
+    Args:
+        ids: If not None, only the samples in ``scope`` with these clip ids are read.
+        cache: The shard cache. For a remote dataset, None selects the shared one.
+        state: The state of a loader to resume. The samples that its run began with are read, regardless of ``scope``
+            and ``ids``.
+    """
+    # Express a new selection as a loader's state, from which the reader takes the samples to skip.
     if not state:
-        unwanted = table.read_left_out(scope)
+        skipped_rows = table.read_left_out(scope)
         if ids is not None:
             rows = table.read(["clip_id", "part"], "stored")
-            wanted = pc.and_not(is_among(rows["clip_id"], ids), is_among(rows["clip_id"], unwanted["clip_id"]))
-            unwanted = rows.filter(pc.invert(wanted))
-        state = {skipped.LEFT_OUT_KEY: skipped.serialise_skipped(table.record.checksum, group_ids_by_part(unwanted))}
+            is_wanted = pc.and_not(is_among(rows["clip_id"], ids), is_among(rows["clip_id"], skipped_rows["clip_id"]))
+            skipped_rows = rows.filter(pc.invert(is_wanted))
+        state = {
+            skipped.LEFT_OUT_KEY: skipped.serialise_skipped(table.record.checksum, group_ids_by_part(skipped_rows))
+        }
     reader = _LabelledDataset(table, decoder, cache or (shared_cache() if is_remote(table.root) else None), state)
     return ClipDataset(reader, {(FRAMES, HEIGHT, WIDTH): reader.shard_sizes}, decoder)
 
 
 class _CachedTable(SampleTable):
-    """Every rank needs the ledger of nearly every shard, so a node fetches each fragment once."""
+    """A table of samples that reads the ledger through the shard cache.
+
+    Every rank needs the ledger of nearly every shard. With the cache, a node fetches each fragment only once.
+    """
 
     def __init__(self, table: SampleTable, cache: ShardCache) -> None:
         vars(self).update(vars(table))
         self._cache = cache
 
     def _read_ledger(self, columns: list[str], parts: Iterable[int]) -> Iterator[pa.Table]:
+        """Yield each part's ledger fragment from the cache, or from the dataset if no cached copy has the right checksum."""
         for part in parts:
             data = b""
             sha256 = self.record.ledger[part]
             with (
                 suppress(FetchError),
-                os.fdopen(self._cache.open(str(ledger_path(self.root, part)), sha256), "rb") as copy,
+                os.fdopen(self._cache.open(str(ledger_path(self.root, part)), sha256), "rb") as cached_file,
             ):
-                data = copy.read()
+                data = cached_file.read()
             if hashlib.sha256(data).hexdigest() == sha256:
                 rows = pq.ParquetFile(pa.BufferReader(data)).read(columns=columns, use_threads=False)
                 yield rows.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(rows)))
-            else:  # the copy is damaged, or a takedown has changed the fragment
+            else:  # The cached copy is damaged, or a takedown has changed the fragment.
                 self._cache.discard(sha256)
                 yield from super()._read_ledger(columns, [part])
 
 
 class _LabelledDataset(ShardedDataset):
-    """Its ``meta.json`` has each sample's caption and person."""
+    """A reader whose ``meta.json`` includes each sample's labels from the table, such as its caption and person.
+
+    Args:
+        resume_state: A loader's state, which lists the samples to skip.
+    """
 
     def __init__(
-        self, table: SampleTable, decoder: SampleDecoder, cache: ShardCache | None, begun: Mapping[str, Any]
+        self, table: SampleTable, decoder: SampleDecoder, cache: ShardCache | None, resume_state: Mapping[str, Any]
     ) -> None:
         self._table = table
         self._connected = os.getpid()
+        """The id of the process that opened the table's connections."""
         self._columns = [
             "clip_id",
             *META_JSON_COLUMNS,
             *table.corrected_meta_keys,
-            *(key for key in decoder.keys if key not in _OF_META),
+            *(key for key in decoder.keys if key not in _STORED_META_KEYS),
         ]
-        super().__init__(str(table.root), decoder.stored, cache=cache, resuming=begun)
+        super().__init__(str(table.root), decoder.stored, cache=cache, resuming=resume_state)
         if META_FIELD in decoder.stored:
             # This loads the people, decisions and receipts once, for all workers and all copies of the table.
             table.read(self._columns, "stored", ())
             _ = table.sources.tracks, table.sources.captions
 
     def _reset_open_files(self) -> None:
+        """Reset the open files and the cache of labels, as is needed at the start and in a new worker process."""
         if self._connected != os.getpid() and is_remote(self._table.root):
-            # The connections of fsspec do not survive a fork. A copied path makes new ones.
-            large = (each for each in vars(self._table.sources).values() if isinstance(each, pa.Table | IdIndex))
-            self._table = copy.deepcopy(self._table, {id(each): each for each in large})
+            # fsspec's connections do not survive a fork, but a copied path opens new ones. The memo keeps `deepcopy`
+            # from duplicating the large tables.
+            shared_tables = (
+                value for value in vars(self._table.sources).values() if isinstance(value, pa.Table | IdIndex)
+            )
+            self._table = copy.deepcopy(self._table, {id(shared_table): shared_table for shared_table in shared_tables})
         table = self._table
         columns = self._columns
-        watch = self._watch
+        watcher = self._watch
         cache = self._join.files.cache
-        self._labelling = threading.Lock()  # or each thread would fetch the labels of a new shard
+        self._labelling = threading.Lock()  # Without it, every thread would fetch a new shard's labels.
 
         @lru_cache(maxsize=_MAX_CACHED_INDEXES)
         def read_labels(part: int) -> pa.Table:
-            source = table if cache is None or part in watch.gaps.parts else _CachedTable(table, cache)
+            source = table if cache is None or part in watcher.gaps.parts else _CachedTable(table, cache)
             return source.read(columns, "stored", [part])
 
         self._read_labels = read_labels
@@ -130,18 +166,26 @@ class _LabelledDataset(ShardedDataset):
         return super().__getstate__() | {name: vars(self)[name] for name in ("_table", "_connected", "_columns")}
 
     def _serialise_left_out(self) -> skipped.SkippedSamples:
-        # The checksum alone lets the run resume after the dataset has grown.
+        """Return the skipped samples for a loader's state. The result names the dataset's checksum even if none is
+        skipped.
+        """
+        # The checksum lets the run resume after the dataset has grown.
         return super()._serialise_left_out() or skipped.serialise_skipped(self._join.base, {})
 
     def _read_file(self, i: int, field: str) -> Any:
+        """Read a field of sample ``i`` that is not an array. For ``meta.json``, merge in the sample's labels.
+
+        Raises:
+            UserError: If the sample was taken down, but its old shard has been put back.
+        """
         value = super()._read_file(i, field)
         if field != META_FIELD:
             return value
         shard, row = self._locate(i)
         with self._labelling:
             labels = self._read_labels(self._join.parts[shard.number].base.part)
-        if (at := labels["clip_id"].index(shard.keys[row]).as_py()) < 0:
+        if (label_row := labels["clip_id"].index(shard.keys[row]).as_py()) < 0:
             raise UserError(
                 f"{shard.keys[row]} was taken down, but is back in its shard; run `faceloom takedown {quote_path(self.root)}`"
             )
-        return value | labels.slice(at, 1).to_pylist()[0]
+        return value | labels.slice(label_row, 1).to_pylist()[0]

@@ -1,4 +1,9 @@
-"""Sets up the resumable :class:`Loader`, and lets its threads decode."""
+"""The resumable loader that ``Dataset.loader()`` returns. It extends :class:`Loader` with decoding and framework support.
+
+A *plan* maps each position of an endless sequence to a sample, so a run can resume from the number of positions that it
+has consumed. A *mix* reads several datasets as one. The *shape* of a sample is its ``(frames, height, width)``. A
+*takedown* removes samples for good, possibly while they are being read.
+"""
 
 import math
 import threading
@@ -18,15 +23,23 @@ from faceloom.shards.loader import Loader, _PendingBatch, resume
 from faceloom.shards.reader import ShardedDataset
 
 _State = Mapping[str, Any]
-_ENDLESS = 10**9
+_LIGHTNING_LENGTH = 10**9
+"""The number of batches that the endless loader reports to Lightning."""
 _ROWS = "__rows__"
+"""The temporary key under which a batch collects its decoded samples until they are collated."""
 _BYTES_PER_PIXEL = {"video": 3, "control": 3, "face_mask": 1, "lip_mask": 1}
+"""The decoded size of each video-like field, per pixel and frame."""
 
 
 class ClipLoader(Loader):
-    """See :meth:`faceloom.Dataset.loader`. ``open_clips`` takes the state that is resumed.
+    """An endless iterator over decoded batches; see :meth:`faceloom.Dataset.loader`.
 
-    The shape of a decoded batch is known only when its samples are read, so the thread that reads the last one stacks them.
+    The shape of a decoded batch is known only once its samples have been read, so the thread that reads the last sample
+    collates them.
+
+    Args:
+        open_clips: Opens the samples. It receives the state to resume, or None for a new run.
+        options: Keyword arguments for :class:`Loader`. ``rank`` and ``world`` are removed from this dictionary.
     """
 
     def __init__(
@@ -43,34 +56,42 @@ class ClipLoader(Loader):
         self._options = options
         self._given = options.pop("rank", None), options.pop("world", None)
         self._finishing = threading.Lock()
-        self._open(state, open_clips(state))
+        self._start_reading(state, open_clips(state))
 
-    def _open(self, state: _State | None, clips: ClipDataset) -> None:
-        batch = self._global_batch
-        has_shapes = len(clips.shapes) > 1
-        plan = clips._make_plan(self._seed, batch)
+    def _start_reading(self, state: _State | None, clips: ClipDataset) -> None:
+        """Initialise the base loader for ``clips``, at the position of ``state`` if there is one.
+
+        Raises:
+            UserError: If the state belongs to a run with a different sample order.
+        """
+        global_batch = self._global_batch
+        has_several_shapes = len(clips.shapes) > 1
+        plan = clips._make_plan(self._seed, global_batch)
         if state and state["digest"] != plan.digest:
             if DATASET_STATES_KEY in state:
                 raise UserError(
-                    f"the state is of another mix; open the {len(state[DATASET_STATES_KEY])} datasets of that run in the same order, "
-                    f"with its weights{', layers and global_batch' if has_shapes else ' and layers'}, or start a new run"
+                    f"the state is of another mix; open the {len(state[DATASET_STATES_KEY])} datasets of that run in the "
+                    f"same order, with its weights{', layers and global_batch' if has_several_shapes else ' and layers'}, "
+                    "or start a new run"
                 )
-            if has_shapes:
+            if has_several_shapes:
                 raise UserError("with several shapes, a run resumes only with the global_batch that it began with")
-        self._clips, self._decoders = clips, {each._reader: each._decoder for each in clips._members}
-        self._decodes = has_shapes or any(each.is_needed for each in self._decoders.values())
+        self._clips = clips
+        self._decoders = {member._reader: member._decoder for member in clips._members}
+        self._needs_decoding = has_several_shapes or any(decoder.is_needed for decoder in self._decoders.values())
         self._places = (
             dict(zip(self._decoders, clips._places, strict=True)) if isinstance(clips, MixedClipDataset) else {}
         )
-        listed = clips._listed if isinstance(clips, MixedClipDataset) else ()
-        self._states = [
-            None if each is None else {skipped.LEFT_OUT_KEY: each._reader._serialise_left_out()} for each in listed
+        mix_members = clips._listed if isinstance(clips, MixedClipDataset) else ()
+        self._dataset_states = [
+            None if member is None else {skipped.LEFT_OUT_KEY: member._reader._serialise_left_out()}
+            for member in mix_members
         ]
         rank, world = find_rank(*self._given)
         super().__init__(
             list(self._decoders),
             plan,
-            batch,
+            global_batch,
             rank=rank,
             world=world,
             consumed=resume(state, plan) if state else 0,
@@ -82,78 +103,103 @@ class ClipLoader(Loader):
         return self
 
     def __next__(self) -> dict[str, Any]:
-        # Lightning starts the ranks after the loader was made. A group that has ended changes nothing.
+        # Lightning starts the ranks after the loader was created, so restart if the rank has changed. A process group
+        # that has ended looks like a single rank, and is ignored.
         rank, world = find_rank(*self._given, reads=not self.served)
         if self._pool is not None and world > 1 and (rank, world) != (self._rank, self._world):
             self.close()
-            self._open(self.state(), self._clips)
+            self._start_reading(self.state(), self._clips)
         return super().__next__()
 
     def state(self) -> dict[str, Any]:
-        """As in every loader. A mix keeps apart what its datasets leave out, because all exports use one key for it."""
+        """Return what is needed to resume the run after the batches returned so far.
+
+        A mix stores the selected samples separately for each dataset, because all exports would use the same key for
+        them.
+        """
         state = super().state()
-        if self._states:
+        if self._dataset_states:
             state.pop(skipped.LEFT_OUT_KEY, None)
-            state[DATASET_STATES_KEY] = self._states
+            state[DATASET_STATES_KEY] = self._dataset_states
         return state
 
     def state_dict(self) -> dict[str, Any]:
-        """:meth:`state`, under the name by which Lightning and Accelerate put it into their checkpoints."""
+        """Return :meth:`state`. Lightning and Accelerate call this method when they save a checkpoint."""
         return self.state()
 
     def load_state_dict(self, state: _State) -> None:
-        """Go on from ``state``."""
+        """Reopen the samples, and continue from a state that :meth:`state_dict` returned."""
         self.close()
-        self._open(state, self._open_clips(state))
+        self._start_reading(state, self._open_clips(state))
 
     def __len__(self) -> int:
-        """Without a length, Lightning reads one batch ahead, and loses it at each epoch's end and in each checkpoint."""
+        """Return a huge length to Lightning, and raise ``TypeError`` for other callers, because the loader is endless.
+
+        Without a length, Lightning reads one batch ahead, and loses it at the end of each epoch and in each checkpoint.
+        """
         if not is_called_by_lightning():
             raise TypeError("a loader never ends")
-        return _ENDLESS
+        return _LIGHTNING_LENGTH
 
     def __bool__(self) -> bool:
         return True
 
     def _check_fields(self, datasets: Sequence[ShardedDataset]) -> None:
-        if not self._decodes:  # a dataset and an export decode the same fields from different ones
+        """Check that the datasets' stored fields can share a batch, unless the samples are decoded first."""
+        if not self._needs_decoding:  # A dataset and an export decode the same fields from different stored ones.
             super()._check_fields(datasets)
 
     def _estimate_sample_nbytes(self) -> int:
-        per_pixel = sum(_BYTES_PER_PIXEL.get(field, 0) for field in self._clips._members[0]._decoder.fields)
-        return super()._estimate_sample_nbytes() + per_pixel * max(map(math.prod, self._clips.shapes))
+        """Estimate the memory of one sample: its stored size, plus its decoded videos and masks at the largest shape."""
+        bytes_per_pixel = sum(_BYTES_PER_PIXEL.get(field, 0) for field in self._clips._members[0]._decoder.fields)
+        return super()._estimate_sample_nbytes() + bytes_per_pixel * max(map(math.prod, self._clips.shapes))
 
     def _submit_batch(self, positions: range) -> _PendingBatch:
-        if not self._decodes:
+        """Submit one read task for each of the plan's ``positions``, and return the batch that the tasks will fill."""
+        if not self._needs_decoding:
             return super()._submit_batch(positions)
         assert self._pool is not None
         batch = {"__position__": torch.arange(positions.start, positions.stop), _ROWS: [None] * len(positions)}
         return _PendingBatch(
-            batch, [self._pool.submit(self._fill_row, batch, {}, *each) for each in enumerate(positions)]
+            batch,
+            [
+                self._pool.submit(self._fill_row, batch, {}, *row_and_position)
+                for row_and_position in enumerate(positions)
+            ],
         )
 
     def _read_row(
         self, dataset: ShardedDataset, batch: dict[str, Any], rows: Mapping[str, Any], row: int, sample: int
     ) -> None:
+        """Read one sample into a row of ``batch``. When decoding, the thread that fills the last row also collates the
+        batch.
+
+        Args:
+            rows: The preallocated memory of each array field. It is used only if nothing is decoded.
+            row: The sample's position in the batch.
+            sample: The sample's index in ``dataset``.
+        """
         if self._places:
             batch.setdefault(DATASET_INDEX_KEY, torch.empty_like(batch["__position__"]))[row] = self._places[dataset]
-        if not self._decodes:
+        if not self._needs_decoding:
             super()._read_row(dataset, batch, rows, row, sample)
             return
+
         clip = self._decoders[dataset](dataset._read_sample(sample))
         clips = batch[_ROWS]
         with self._finishing:
             clips[row] = clip
             if not all(clips):
                 return
+
         try:
-            stacked = collate_clips(clips)
+            collated = collate_clips(clips)
         except UserError:
             if self._gaps == self._poll_gaps():
                 raise
-            return  # a takedown has emptied the shape meanwhile, and the batch is read again
-        for field, value in stacked.items():
+            return  # A takedown has just removed all samples of this shape, so the batch will be read again.
+        for field, value in collated.items():
             batch[field] = value.pin_memory() if self._memory.pin and isinstance(value, torch.Tensor) else value
-            if isinstance(clip[field], dict):  # a list, as in every loader
-                batch[field] = [dict(each[field]) for each in clips]
+            if isinstance(clip[field], dict):  # The base loader returns JSON as a list too.
+                batch[field] = [dict(decoded_clip[field]) for decoded_clip in clips]
         del batch[_ROWS]

@@ -1,7 +1,8 @@
-"""Which rank of a training run this process is, and which epoch it reads. Readers ask when a pass begins.
+"""Find out which rank of a training run this process is, and which epoch it should read.
 
-Frameworks tell a dataset neither that they split its batches, nor, in time for its workers, which epoch they resume.
-So this looks at who is calling. A forked worker still has the stack of its parent.
+Readers ask when a *pass* (one iteration over the data) begins. Accelerate and Lightning do not tell a dataset that they
+split its batches over the ranks, nor do they tell it in time for its workers which epoch they resume. This module
+therefore inspects the call stack. That also works in a forked worker, which still has its parent's stack.
 """
 
 import os
@@ -18,35 +19,54 @@ import torch.utils.data
 
 from faceloom.errors import UserError
 
-_SPLITTERS = "BatchSamplerShard", "IterableDatasetShard", "DataLoaderDispatcher"
-_LOOPS = "lightning.pytorch.loops.", "pytorch_lightning.loops."
+_ACCELERATE_SPLITTERS = "BatchSamplerShard", "IterableDatasetShard", "DataLoaderDispatcher"
+"""The classes with which Accelerate distributes data over the ranks."""
+_LIGHTNING_LOOP_MODULES = "lightning.pytorch.loops.", "pytorch_lightning.loops."
+"""The prefixes of the modules that contain Lightning's loops."""
 
 
 class CallingFramework(NamedTuple):
-    """The ``framework`` that is reading, its ``epoch``, and whether it ``splits`` what it gets over the ranks."""
+    """What the call stack reveals about the training framework that is reading the data.
+
+    Attributes:
+        framework: The framework's name, or None if no epoch counter of a framework was found.
+        epoch: The epoch according to the framework.
+        splits: Whether the framework itself distributes the data over the ranks.
+    """
 
     framework: Literal["accelerate", "lightning"] | None = None
     epoch: int = 0
     splits: bool = False
     is_prepared: bool = False
-    """Whether Accelerate has prepared the loader. It adds no splitter if all ranks are to share each batch."""
+    """Whether Accelerate has prepared the loader. If the ranks are meant to share each batch, it does so without
+    splitting.
+    """
 
     def find_effective_rank(self, rank: int | None, world: int | None, *, reads: bool = False) -> tuple[int, int]:
-        """As :func:`find_rank`, but the whole where the framework decides who gets what."""
+        """Return the ``(rank, world)`` by which a reader should split its data.
+
+        This is ``(0, 1)`` if the framework decides which rank gets what. Otherwise, the arguments are passed to
+        :func:`find_rank`.
+        """
         return (0, 1) if self.splits or (self.is_prepared and world is None) else find_rank(rank, world, reads=reads)
 
 
 def find_calling_framework() -> CallingFramework:
-    """Read in ``data_loader.py`` of Accelerate 1.15, and in the loops of Lightning 2.6."""
+    """Inspect the call stack for Accelerate or Lightning.
+
+    This relies on internals, as found in ``data_loader.py`` of Accelerate 1.15 and in the loops of Lightning 2.6.
+    """
     splits = is_prepared = False
     for frame in _walk_stack():
-        if (module := _name_module(frame)) == "accelerate.data_loader":
+        if (module := _get_module_name(frame)) == "accelerate.data_loader":
             owner = frame.f_locals.get("self")
-            splits |= type(owner).__name__ in _SPLITTERS
+            splits |= type(owner).__name__ in _ACCELERATE_SPLITTERS
             is_prepared |= type(owner).__name__ == "DataLoaderShard"
             if (epoch := getattr(owner, "iteration", None)) is not None:
                 return CallingFramework("accelerate", epoch, splits, is_prepared)
-        elif module.startswith(_LOOPS) and (trainer := getattr(frame.f_locals.get("self"), "trainer", None)):
+        elif module.startswith(_LIGHTNING_LOOP_MODULES) and (
+            trainer := getattr(frame.f_locals.get("self"), "trainer", None)
+        ):
             # In a resumed run, `current_epoch` is still one behind when the workers start.
             loop = trainer.fit_loop
             epochs = loop.epoch_progress.current
@@ -56,20 +76,27 @@ def find_calling_framework() -> CallingFramework:
 
 
 def has_accelerator() -> bool:
-    """Whether this process has made an ``Accelerator``."""
+    """Return whether this process has created an ``Accelerator``."""
     return (state := sys.modules.get("accelerate.state")) is not None and bool(state.is_initialized())
 
 
 def is_called_by_script() -> bool:
-    """Whether no framework is asking. Transformers' ``Trainer`` reads a loader as it has measured it."""
+    """Return whether the call stack is free of Accelerate's data loader, Transformers' ``Trainer`` and Lightning.
+
+    The ``Trainer`` counts as a framework because it reads a loader in the same form in which it has measured its length.
+    """
     frameworks = "accelerate.data_loader", "transformers.trainer", "lightning.", "pytorch_lightning."
-    return not any(_name_module(frame).startswith(frameworks) for frame in _walk_stack())
+    return not any(_get_module_name(frame).startswith(frameworks) for frame in _walk_stack())
 
 
 def resume_in_lightning() -> None:
-    """Lightning gives loaders no state from a checkpoint at an epoch's end. An endless loader would start again."""
+    """Make a calling Lightning loop load its pending loader states now. Outside Lightning, this does nothing.
+
+    Lightning does not restore loaders from a checkpoint that was saved at the end of an epoch, so an endless loader
+    would start from the beginning.
+    """
     for frame in _walk_stack():
-        if _name_module(frame).startswith(_LOOPS):
+        if _get_module_name(frame).startswith(_LIGHTNING_LOOP_MODULES):
             loop: Any = frame.f_locals.get("self")
             if (states := getattr(loop, "_combined_loader_states_to_load", None)) and loop._combined_loader is not None:
                 loop._combined_loader_states_to_load = []
@@ -77,27 +104,34 @@ def resume_in_lightning() -> None:
 
 
 def _walk_stack() -> Iterator[FrameType]:
+    """Return an iterator over the stack frames, from the caller outwards."""
     return (frame for frame, _ in traceback.walk_stack(sys._getframe(1)))
 
 
-def _name_module(frame: FrameType) -> str:
+def _get_module_name(frame: FrameType) -> str:
+    """Return the name of the module whose code runs in a stack frame."""
     return str(frame.f_globals.get("__name__"))
 
 
 def is_called_by_lightning() -> bool:
-    """Whether Lightning or its Fabric has called the function that calls this."""
-    return _name_module(sys._getframe(2)).startswith(("lightning", "pytorch_lightning"))
+    """Return whether the function that calls this one was called directly by Lightning or Lightning Fabric."""
+    return _get_module_name(sys._getframe(2)).startswith(("lightning", "pytorch_lightning"))
 
 
 def has_process_group() -> bool:
-    """Whether ranks may wait for each other."""
+    """Return whether ``torch.distributed`` is initialised, in which case ranks may wait for each other."""
     return torch.distributed.is_available() and torch.distributed.is_initialized()
 
 
 def find_rank(rank: int | None = None, world: int | None = None, *, reads: bool = False) -> tuple[int, int]:
-    """The given values, or else what ``torch.distributed`` or ``torchrun`` says. Raises :class:`UserError`.
+    """Return ``(rank, world)``: from the arguments, else from ``torch.distributed`` or ``torchrun``, else ``(0, 1)``.
 
-    Warns if a process ``reads`` as the only one, while its launcher has started several.
+    Args:
+        reads: Whether the caller is about to read data. If so, warn when no rank is known although the launcher has
+            started several processes.
+
+    Raises:
+        UserError: If only one of ``rank`` and ``world`` is passed, or the rank is out of range.
     """
     if rank is None and world is None:
         if has_process_group():
@@ -120,26 +154,40 @@ def find_rank(rank: int | None = None, world: int | None = None, *, reads: bool 
 
 @dataclass
 class EpochCounter:
-    """The epochs of one reader: as the user has set them, else as the framework counts, else one for each pass."""
+    """Tracks the epoch of one reader.
+
+    An epoch that the user has set takes priority. Otherwise, the counter follows the framework's epoch, or advances by
+    one per pass if there is no framework.
+
+    Attributes:
+        upcoming: The epoch of the next pass, unless the framework overrides it.
+        was_set: Whether the user has ever set the epoch.
+    """
 
     upcoming: int = 0
     was_set: bool = False
     _is_pinned: bool = False
+    """Whether the user has set the epoch since the last pass began."""
     _last: int | None = None
-    """The framework's epoch in the last pass."""
+    """The framework's epoch in the last pass, or None if no framework was reading."""
 
     def set(self, epoch: int) -> None:
-        """Choose the next. Accelerate calls this before each pass, and would undo the user's choice."""
+        """Set the epoch of the next pass.
+
+        Calls from Accelerate are ignored, because it makes one before each pass and would undo the user's choice.
+        """
         if find_calling_framework().framework != "accelerate":
             self.upcoming = epoch
             self.was_set = True
             self._is_pinned = True
 
     def begin(self, caller: CallingFramework) -> int:
-        """The epoch of the pass that begins. A pass counts even if it is broken off."""
+        """Start a pass and return its epoch. A pass counts even if it is abandoned early."""
         epoch = self.upcoming
         if caller.framework and not self._is_pinned:
-            # Lightning may begin an epoch twice. Accelerate does not count a broken pass, nor a lasting worker any.
+            # Lightning may begin the same epoch twice, so follow its count exactly. In other cases, an unchanged count
+            # still means a new epoch: Accelerate does not count an abandoned pass, and a persistent worker never sees
+            # the count change.
             is_exact = caller.framework == "lightning" and torch.utils.data.get_worker_info() is None
             if self._last is None:
                 epoch = caller.epoch

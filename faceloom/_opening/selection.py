@@ -1,4 +1,13 @@
-"""Reads chosen samples from the tars by range, so that no other sample and no other field is fetched."""
+"""Read selected samples from a dataset's tars by byte range, so that other samples and fields need not be fetched.
+
+This serves ``Dataset.webdataset()`` and ``Dataset.sample()``.
+
+- A *part* is the files of one group of consecutive clips. It has one tar per *layer* (group of fields). Curation writes
+  the *base* layer, and ``faceloom add`` can add others.
+- A *scope* selects samples by their review status.
+- A *takedown* removes samples for good, possibly while they are being read, and a *receipt* records it. A removed
+  sample leaves a *gap*, so that the others keep their positions.
+"""
 
 import json
 import time
@@ -30,14 +39,15 @@ from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER, FLOW_LAYER, TOKENS_
 from faceloom.storage._whole_files import read_range
 from faceloom.storage.location import is_remote
 
-_META = "meta.json"
-_FLOW_META = "flow.json"
-_Index = dict[str, dict[str, Entry]]
-"""By clip id and field."""
+_META_FIELD = "meta.json"
+_FLOW_META_FIELD = "flow.json"
+"""The metadata of an added flow layer, which is merged into ``meta.json``."""
+_TarIndex = dict[str, dict[str, Entry]]
+"""The members of a tar, by clip id and then by field."""
 
 
 class SampleRange(NamedTuple):
-    """The selected samples of ``part`` from ``start`` up to ``stop``."""
+    """The half-open range ``[start, stop)`` among the selected samples of one part."""
 
     part: int
     start: int
@@ -45,9 +55,18 @@ class SampleRange(NamedTuple):
 
 
 class SelectedSamples:
-    """The samples of ``table`` in ``scope``, or only the ones among ``ids``, with these ``fields``.
+    """A selection of a dataset's samples and fields that can be read sequentially.
 
-    Raises :class:`UserError` if the dataset or a layer is unfinished, or a field is missing.
+    Args:
+        ids: If not None, only the samples in ``scope`` with these clip ids are selected.
+        fields: The stored fields to read besides ``meta.json``. The default is those of the base layer and the added
+            layers.
+
+    Attributes:
+        sizes: The number of selected samples in each part that has any.
+
+    Raises:
+        UserError: If the dataset or a layer is unfinished, or a field is missing.
     """
 
     def __init__(
@@ -57,98 +76,122 @@ class SelectedSamples:
         self._table = table
         self._scope = scope
         record = table.record if table.record.complete else DatasetRecord.load_complete(table.root)
-        base = record.checksum
-        self._watch = TakedownWatcher(str(self.root), base, seen=base, gaps=TakedownGaps(), looked=time.time())
+        checksum = record.checksum
+        self._watch = TakedownWatcher(str(self.root), checksum, seen=checksum, gaps=TakedownGaps(), looked=time.time())
         self.sizes = Counter({file.part: file.samples for file in record.shards})
-        self.sizes -= _count_parts(table.read_left_out(scope))
-        self._chosen = None
+        self.sizes -= _count_rows_per_part(table.read_left_out(scope))
+        self._chosen_rows = None
         if ids is not None:
             rows = table.read(["clip_id", "part"], scope)
-            self._chosen = rows.filter(is_among(rows["clip_id"], ids))
-            self.sizes = _count_parts(self._chosen)
-        # This loads the receipts now. A worker that starts during a takedown would miss the one that is on its way.
+            self._chosen_rows = rows.filter(is_among(rows["clip_id"], ids))
+            self.sizes = _count_rows_per_part(self._chosen_rows)
+        # Load the takedown receipts now. A worker that loaded them during a takedown would miss the one that is being
+        # written.
         table.read(["clip_id"], "stored", ())
         self._files = {BASE_LAYER: {file.part: file for file in record.shards}}
         self._fields = self._resolve_fields(fields) if self.sizes else {}
         for layer in {name.layer for name in self._fields.values()} - {BASE_LAYER}:
-            if not (made := LayerRecord.load(self.root, layer, record)).complete:
+            if not (layer_record := LayerRecord.load(self.root, layer, record)).complete:
                 raise unfinished(self.root, layer)
-            self._files[layer] = {file.part: file for file in made.shards}
+            self._files[layer] = {file.part: file for file in layer_record.shards}
 
     def __len__(self) -> int:
         return self.sizes.total()
 
     def slice(self, start: int, stop: int, parts: Iterable[int] | None = None) -> list[SampleRange]:
-        """The samples from ``start`` up to ``stop``, if the ``parts`` come in this order."""
+        """Convert the range ``[start, stop)`` of the whole selection into ranges within parts.
+
+        Args:
+            parts: The order in which the parts are concatenated. The default is the order of ``sizes``.
+        """
         spans = []
-        before = 0
+        num_before = 0
         for part in self.sizes if parts is None else parts:
-            span = SampleRange(part, max(start - before, 0), min(stop - before, self.sizes[part]))
+            span = SampleRange(part, max(start - num_before, 0), min(stop - num_before, self.sizes[part]))
             spans += [span] if span.start < span.stop else []
-            before += self.sizes[part]
+            num_before += self.sizes[part]
         return spans
 
     def read(self, spans: Sequence[SampleRange], random: Random | None = None) -> Iterator[NotebookSample]:
-        """The samples of ``spans``, shuffled within each by ``random``. A sample that a layer lacks is skipped.
+        """Yield the samples in ``spans``, skipping those that were taken down or that a layer lacks.
 
-        So is one that was taken down. Raises :class:`DamageError` if a byte is not as it was written.
+        Args:
+            random: If not None, it shuffles the samples within each span.
+
+        Raises:
+            DamageError: If the stored data is missing or fails its checksum.
         """
         reads = self._plan_reads(spans, random)
-        guard = self._watch.read_with_retry
-        for sample in map_ahead(guard, reads) if is_remote(self.root) else map(guard, reads):
+        read_with_retry = self._watch.read_with_retry
+        for sample in map_ahead(read_with_retry, reads) if is_remote(self.root) else map(read_with_retry, reads):
             if sample is not None and not self._watch.poll_gaps().is_removed(sample["__key__"]):
                 yield sample
 
     def _plan_reads(
         self, spans: Sequence[SampleRange], random: Random | None
     ) -> Iterator[Callable[[TakedownGaps], NotebookSample | None]]:
-        # One part at a time: for several scattered ones, the table would read a volume of the catalogue for each.
+        """Yield one function per sample that reads it when called with the current takedown gaps."""
+        # Read one part at a time. For several scattered parts, the table would read a whole volume of the catalogue
+        # (its cache of many parts' tables) for each.
         for part, start, stop in spans:
             rows = self._table.read(
                 ["clip_id", *META_JSON_COLUMNS, *self._table.corrected_meta_keys], "stored", [part]
             ).to_pylist()
             labels = {row.pop("clip_id"): row for row in rows}
-            indexes = lru_cache(1)(partial(self._read_indexes, part))
-            keys = self._watch.read_with_retry(partial(self._list_samples, part, indexes))[start:stop]
+            read_indexes = lru_cache(1)(partial(self._read_indexes, part))
+            keys = self._watch.read_with_retry(partial(self._list_samples, part, read_indexes))[start:stop]
             if random is not None:
                 random.shuffle(keys)
-            yield from (partial(self._read_sample, part, key, labels[key], indexes) for key in keys if key in labels)
+            yield from (
+                partial(self._read_sample, part, key, labels[key], read_indexes) for key in keys if key in labels
+            )
 
     def _list_samples(
-        self, part: int, indexes: Callable[[TakedownGaps], dict[str, _Index]], gaps: TakedownGaps
+        self, part: int, read_indexes: Callable[[TakedownGaps], dict[str, _TarIndex]], gaps: TakedownGaps
     ) -> list[str]:
-        """The selected samples of ``part``, with gaps, so that a takedown moves none to another worker."""
-        keys = gaps.restore_keys(self._files[BASE_LAYER][part], indexes(gaps)[BASE_LAYER])
-        rows = self._table.read_left_out(self._scope) if self._chosen is None else self._chosen
-        named = find_matching_keys(keys, rows["clip_id"].filter(pc.equal(rows["part"], part)).to_pylist())
-        return [key for key in keys if (key in named) == (self._chosen is not None)]
+        """List the clip ids of the selected samples in a part, including gaps, so that a takedown moves no sample to
+        another worker.
+        """
+        keys = gaps.restore_keys(self._files[BASE_LAYER][part], read_indexes(gaps)[BASE_LAYER])
 
-    def _read_indexes(self, part: int, gaps: TakedownGaps) -> dict[str, _Index]:
+        # These are the samples to exclude or, if ids were chosen, the samples to include.
+        rows = self._table.read_left_out(self._scope) if self._chosen_rows is None else self._chosen_rows
+        matching_keys = find_matching_keys(keys, rows["clip_id"].filter(pc.equal(rows["part"], part)).to_pylist())
+        return [key for key in keys if (key in matching_keys) == (self._chosen_rows is not None)]
+
+    def _read_indexes(self, part: int, gaps: TakedownGaps) -> dict[str, _TarIndex]:
+        """Read the index of the current version of each of a part's tars, by layer."""
         return {
             layer: read_first_available(gaps.locate(files[part]), self._read_index)
             for layer, files in self._files.items()
         }
 
     def _resolve_fields(self, fields: Sequence[str] | None) -> dict[str, FieldName]:
-        """Where each field is read from. The layers of ``faceloom add`` override the base."""
-        added = [layer for layer in ADDED_LAYERS if has_file(self.root, f"{LAYERS_FOLDER}/{layer}.json")]
-        stored = list(next(iter(self._read_index(self._files[BASE_LAYER][min(self.sizes)]).values())))
-        stored += [field for layer in added for field in ADDED_LAYERS[layer] if field not in (*stored, _FLOW_META)]
+        """Map each field to the layer that it is read from. Layers made by ``faceloom add`` override the base layer."""
+        added_layers = [layer for layer in ADDED_LAYERS if has_file(self.root, f"{LAYERS_FOLDER}/{layer}.json")]
+        stored_fields = list(next(iter(self._read_index(self._files[BASE_LAYER][min(self.sizes)]).values())))
+        stored_fields += [
+            field
+            for layer in added_layers
+            for field in ADDED_LAYERS[layer]
+            if field not in (*stored_fields, _FLOW_META_FIELD)
+        ]
         names = {}
-        for field in stored if fields is None else [*fields, _META]:
-            names[field] = FieldName._resolve(field, lambda layer: layer in added)
-            if names[field].layer == BASE_LAYER and names[field].field not in stored:
-                raise UserError(f"{self.root} has no field {field!r}; it has: {', '.join(stored)}")
+        for field in stored_fields if fields is None else [*fields, _META_FIELD]:
+            names[field] = FieldName._resolve(field, lambda layer: layer in added_layers)
+            if names[field].layer == BASE_LAYER and names[field].field not in stored_fields:
+                raise UserError(f"{self.root} has no field {field!r}; it has: {', '.join(stored_fields)}")
         if any(name.layer == FLOW_LAYER for name in names.values()):
-            names[_FLOW_META] = FieldName(FLOW_LAYER, _FLOW_META)
+            names[_FLOW_META_FIELD] = FieldName(FLOW_LAYER, _FLOW_META_FIELD)
         return names
 
-    def _read_index(self, file: LayerFile) -> _Index:
+    def _read_index(self, file: LayerFile) -> _TarIndex:
+        """Read and verify the index of a tar. Raises :class:`DamageError` if it is damaged."""
         try:
             data = _read_verified_bytes(path := self.root / index_of(file), file.index_sha256)
         except DamageError as error:
             raise DamageError(f"{error}; run: faceloom verify {quote_path(self.root)}") from None
-        entries: _Index = {}
+        entries: _TarIndex = {}
         for entry in _parse_index(path, data).entries:
             entries.setdefault(entry.key, {})[entry.field] = entry
         return entries
@@ -157,37 +200,47 @@ class SelectedSamples:
         self,
         part: int,
         key: str,
-        row: dict[str, Any],
-        indexes: Callable[[TakedownGaps], dict[str, _Index]],
+        labels: dict[str, Any],
+        read_indexes: Callable[[TakedownGaps], dict[str, _TarIndex]],
         gaps: TakedownGaps,
     ) -> NotebookSample | None:
-        entries = {layer: index.get(key, {}) for layer, index in indexes(gaps).items()}
+        """Read the selected fields of one sample as bytes, or return None if one of the layers lacks it.
+
+        Args:
+            key: The sample's clip id.
+            labels: The sample's current values from the table, which are merged into its ``meta.json``.
+            read_indexes: Returns the part's indexes, by layer.
+        """
+        entries = {layer: index.get(key, {}) for layer, index in read_indexes(gaps).items()}
         if not all(entries.values()):
             return None
         data: dict[FieldName, bytes] = {}
         for layer, members in entries.items():
-            wanted = [entry for field, entry in members.items() if FieldName(layer, field) in self._fields.values()]
+            wanted_entries = [
+                entry for field, entry in members.items() if FieldName(layer, field) in self._fields.values()
+            ]
             data |= read_first_available(
-                gaps.locate(self._files[layer][part]), partial(self._read_members, entries=wanted)
+                gaps.locate(self._files[layer][part]), partial(self._read_members, entries=wanted_entries)
             )
         sample = NotebookSample(__key__=key, __url__=str(self.root / self._files[BASE_LAYER][part].file))
         sample.update((field, data[name]) for field, name in self._fields.items())
-        flow = json.loads(sample.pop(_FLOW_META, "null"))
-        sample[_META] = encode_field(
-            _META, amended_meta(json.loads(sample[_META]), flow, TOKENS_LAYER in entries) | row
+        flow = json.loads(sample.pop(_FLOW_META_FIELD, "null"))
+        sample[_META_FIELD] = encode_field(
+            _META_FIELD, amended_meta(json.loads(sample[_META_FIELD]), flow, TOKENS_LAYER in entries) | labels
         )
         return sample
 
     def _read_members(self, file: LayerFile, entries: Sequence[Entry]) -> dict[FieldName, bytes]:
+        """Read members of a tar with one request for each group of neighbours, and verify their checksums."""
         fields = {}
         tar = self.root / file.file
-        members = {TarMember(each.offset, each.nbytes, each.crc32c): each for each in entries}
+        members = {TarMember(entry.offset, entry.nbytes, entry.crc32c): entry for entry in entries}
         for run in coalesce_members(members):
             try:
-                found = read_adjacent_members(partial(read_range, tar), run)
+                member_data = read_adjacent_members(partial(read_range, tar), run)
             except FileNotFoundError:
                 raise DamageError(f"{tar}: missing") from None
-            for member, data in found.items():
+            for member, data in member_data.items():
                 if not member.matches_checksum(data):
                     raise DamageError(
                         f"{tar}: {members[member].member} is damaged or cut short; run: "
@@ -197,5 +250,8 @@ class SelectedSamples:
         return fields
 
 
-def _count_parts(rows: pa.Table) -> Counter[int]:
-    return Counter({each["values"]: each["counts"] for each in pc.value_counts(rows["part"]).to_pylist()})
+def _count_rows_per_part(rows: pa.Table) -> Counter[int]:
+    """Count the rows for each value of the column ``part``."""
+    return Counter(
+        {value_count["values"]: value_count["counts"] for value_count in pc.value_counts(rows["part"]).to_pylist()}
+    )

@@ -1,4 +1,12 @@
-"""Orders samples of several shapes so that each batch has one. The samples of a shape have consecutive numbers."""
+"""Shuffle samples of several shapes so that each batch has a single shape.
+
+A *shape* is ``(frames, height, width)``. Within one dataset, the samples of a shape have consecutive indices. Each
+shape has its own shuffled order, which is cut into batches, and the batches of all shapes are then shuffled together. A
+batch's *turn* is its number among the batches of its shape.
+
+:class:`ShapeSampler` does this for a ``DataLoader``. :class:`ShapePlan` does it for the resumable loader, which follows
+a *plan*: a pure function from each position of an endless sequence to a sample. A *mix* reads several datasets as one.
+"""
 
 import hashlib
 import warnings
@@ -25,33 +33,43 @@ from faceloom.shards.plan import DatasetShape, Draw, Plan, _draw_numbers, _Epoch
 
 
 class ShapeOrder(Protocol):
-    """The samples of one shape, epoch after epoch."""
+    """The endless shuffled order of the samples of one shape, epoch after epoch."""
 
     def __len__(self) -> int:
-        """The positions in an epoch."""
+        """Return the number of positions in an epoch."""
 
     def at(self, position: int) -> tuple[int, int]:
-        """How often the sample at ``position`` has come before, and its number."""
+        """Return the epoch and the index of the sample at ``position``. The epoch is how often the sample has occurred
+        before.
+        """
 
 
-class _Mixed(Protocol):
-    def make_orders(self, seed: int) -> list[ShapeOrder]: ...
+class _OrderFactory(Protocol):
+    """The layout of a mix, which creates its own orders."""
+
+    def make_orders(self, seed: int) -> list[ShapeOrder]:
+        """Create one order per shape, whose indices refer to the whole mix."""
+        ...
 
 
-ShapeGroups = Sequence[tuple[int, ...]] | _Mixed
-"""For each shape, the number of its samples in each shard. A mix makes its own orders."""
-_TOO_SHORT = (
+ShapeGroups = Sequence[tuple[int, ...]] | _OrderFactory
+"""For each shape, the number of its samples in each shard; or the layout of a mix, which creates its own orders."""
+_LENGTH_TOO_SHORT_WARNING = (
     "before Accelerate's prepare, len(loader) gave the batches of one rank, so a schedule of that length ends early; "
     "give the sampler rank=0, world=1"
 )
-_TOO_LONG = (
+_LENGTH_TOO_LONG_WARNING = (
     "len(loader) gave the batches of all ranks, as Accelerate expects, but the loader is read without its prepare; "
     "prepare it, or give the sampler rank= and world="
 )
 
 
-class _BatchSize(int):
-    """Lightning makes a batch sampler anew, from a sampler of its own and this attribute. So it carries the rest."""
+class _BatchSizeWithState(int):
+    """A batch size that also carries a sampler's other arguments.
+
+    Lightning rebuilds a batch sampler from a sampler of its own and the ``batch_size`` attribute, so everything else
+    has to travel in that attribute.
+    """
 
     groups: ShapeGroups
     seed: int
@@ -59,7 +77,12 @@ class _BatchSize(int):
 
 
 class ShapeSampler(torch.utils.data.Sampler[list[int]]):
-    """See :meth:`Clips.sampler`."""
+    """A batch sampler that yields shuffled batches of one shape each; see ``ClipDataset.sampler`` for its behaviour.
+
+    Args:
+        groups: The samples, grouped by shape. When Lightning rebuilds the sampler, it passes its own sampler here. That
+            supplies the rank and world size, and ``batch_size`` carries the groups, seed and epoch.
+    """
 
     def __init__(
         self,
@@ -74,7 +97,7 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
             raise UserError(f"batch_size={batch_size}: give 1 or more")
         self._epochs = EpochCounter()
         if isinstance(groups, torch.utils.data.Sampler):
-            assert isinstance(batch_size, _BatchSize)
+            assert isinstance(batch_size, _BatchSizeWithState)
             rank = getattr(groups, "rank", None)
             world = getattr(groups, "num_replicas", None)
             groups = batch_size.groups
@@ -85,23 +108,29 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
         self._groups = groups
         self._seed = seed
         self._given = (rank, world)
-        self._counts = [self._divide(len(order), batch_size) for order in _make_orders(groups, seed)[0]]
-        self._count_steps(find_calling_framework().find_effective_rank(rank, world)[1])  # refuses early what it can
+        self._batches_per_shape = [self._divide(len(order), batch_size) for order in _make_orders(groups, seed)[0]]
+        self._count_steps(find_calling_framework().find_effective_rank(rank, world)[1])  # Fail early.
         self._has_split = False
-        self._told_all: bool | None = None
-        """Whether a script has got the length for all ranks or for one, if it has asked since the last pass began."""
+        self._reported_total_length: bool | None = None
+        """Whether a script was given the length for all ranks (True) or for one (False). None if it has not asked since
+        the last pass began.
+        """
 
     @property
     def batch_size(self) -> int:
-        """The samples in a full batch."""
+        """The number of samples in a full batch. For Lightning, the value also carries the state that rebuilds the
+        sampler.
+        """
         if not is_called_by_lightning():
             return self._batch_size
-        size = _BatchSize(self._batch_size)
-        size.groups, size.seed, size.epochs = self._groups, self._seed, self._epochs
+        size = _BatchSizeWithState(self._batch_size)
+        size.groups = self._groups
+        size.seed = self._seed
+        size.epochs = self._epochs
         return size
 
     def set_epoch(self, epoch: int) -> None:
-        """Choose the order of the next pass. Without this call, each pass has the next epoch."""
+        """Set the epoch that determines the order of the next pass. Without this call, each pass uses the next epoch."""
         self._epochs.set(epoch)
 
     epoch = property(lambda self: self._epochs.upcoming, set_epoch)
@@ -109,49 +138,61 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
     def __len__(self) -> int:
         _, world = find_calling_framework().find_effective_rank(*self._given)
         if world > 1 and is_called_by_script():
-            # Accelerate's scripts size their schedule before `prepare`, and it then takes a step for each rank.
-            self._told_all = has_accelerator() and self._given == (None, None) and not self._has_split
-            if self._told_all:
+            # Scripts that use Accelerate size their learning-rate schedule before `prepare`, and the prepared scheduler
+            # then takes one step per rank. They therefore need the batches of all ranks.
+            self._reported_total_length = has_accelerator() and self._given == (None, None) and not self._has_split
+            if self._reported_total_length:
                 return self._count_steps(world) * world
         return self._count_steps(world)
 
     def _count_steps(self, world: int) -> int:
-        if not (steps := self._divide(sum(self._counts), world)):
+        """Return the number of batches per rank in one pass. Raises :class:`UserError` if that is zero."""
+        if not (num_steps := self._divide(sum(self._batches_per_shape), world)):
             raise UserError(
                 f"too few samples of one shape to give {pluralize(world, 'rank')} a batch of {self._batch_size}; "
                 "make it smaller, or leave out drop_last"
             )
-        return steps
+        return num_steps
 
     def __iter__(self) -> Iterator[list[int]]:
         epoch = self._epochs.begin(caller := find_calling_framework())
         rank, world = caller.find_effective_rank(*self._given, reads=True)
         self._has_split = world > 1
-        if self._told_all and self._has_split:
-            warnings.warn(_TOO_LONG, stacklevel=2)
-        elif self._told_all is False and not self._has_split and caller.framework == "accelerate":
-            warnings.warn(_TOO_SHORT, stacklevel=2)
-        self._told_all = None
+        if self._reported_total_length and self._has_split:
+            warnings.warn(_LENGTH_TOO_LONG_WARNING, stacklevel=2)
+        elif self._reported_total_length is False and not self._has_split and caller.framework == "accelerate":
+            warnings.warn(_LENGTH_TOO_SHORT_WARNING, stacklevel=2)
+        self._reported_total_length = None
+
         orders, starts = _make_orders(self._groups, self._seed)
-        shapes, turns = _deal(self._counts, self._seed, epoch)
+        shapes, turns = _shuffle_batches(self._batches_per_shape, self._seed, epoch)
         for step in range(self._count_steps(world)):
             batch = (step * world + rank) % len(shapes)
             order = orders[shapes[batch]]
-            start = starts[shapes[batch]]
-            first = int(turns[batch]) * self._batch_size
-            # Accelerate would drop a short batch with its neighbours, or fill it with another shape.
-            stop = first + self._batch_size if caller.splits else min(first + self._batch_size, len(order))
-            yield [start + order.at(epoch * len(order) + place % len(order))[1] for place in range(first, stop)]
+            index_offset = starts[shapes[batch]]
+            first_position = int(turns[batch]) * self._batch_size
+            # Fill up a short batch if Accelerate splits the batches. It would otherwise drop the batch along with its
+            # neighbours, or fill it with samples of another shape.
+            stop = (
+                first_position + self._batch_size
+                if caller.splits
+                else min(first_position + self._batch_size, len(order))
+            )
+            yield [
+                index_offset + order.at(epoch * len(order) + position % len(order))[1]
+                for position in range(first_position, stop)
+            ]
 
-    def _divide(self, count: int, by: int) -> int:
-        return count // by if self.drop_last else -(-count // by)
+    def _divide(self, count: int, divisor: int) -> int:
+        """Divide two integers, rounding down if ``drop_last`` is set, and up otherwise."""
+        return count // divisor if self.drop_last else -(-count // divisor)
 
 
 class ShapePlan(Plan):
-    """A plan in which each run of ``batch`` positions has one shape.
+    """A plan in which each global batch of ``batch`` consecutive positions has a single shape.
 
-    Each shape has its own epochs. It gets as many batches as it needs to keep up with the others, so that a rare shape is
-    neither left out nor, in the long run, seen more often.
+    Each shape has its own epochs, and gets as many batches as it needs to keep up with the others. A rare shape is
+    therefore neither omitted nor, in the long run, seen more often.
     """
 
     def __init__(self, datasets: Sequence[DatasetShape], groups: ShapeGroups, seed: int, batch: int) -> None:
@@ -159,60 +200,94 @@ class ShapePlan(Plan):
         self._batch = batch
         self._shapes, self._starts = _make_orders(groups, seed)
         self._find_batch = lru_cache(64)(self._compute_batch)
-        self._deal = lru_cache(2)(_deal)
+        self._deal = lru_cache(2)(_shuffle_batches)
 
     @property
     def digest(self) -> str:
-        """Here, the size of a batch is part of the order."""
+        """A hash of everything but the seed that determines the order. Unlike in :class:`Plan`, that includes the batch
+        size.
+        """
         return hashlib.sha256(f"{super().digest} {self._starts} {self._batch}".encode()).hexdigest()
 
     def at(self, position: int) -> Draw:
-        """The draw at ``position``."""
+        """Return the sample to read at ``position``."""
         epoch, sample = self._draw(position)
         return Draw(0, sample, epoch)
 
     def _draw(self, position: int) -> tuple[int, int]:
+        """Return the epoch and the index of the sample at ``position``."""
         shape, turn = self._find_batch(position // self._batch)
         epoch, sample = self._shapes[shape].at(turn * self._batch + position % self._batch)
         return epoch, self._starts[shape] + sample
 
     def _draw_replacements(self, position: int, dataset: int) -> Iterator[Draw]:
-        own = self.at(position)
-        for sample in draw_replacements(self._starts, own.sample, "replacement", self.seed, position):
-            yield Draw(dataset, sample, own.epoch)
+        """Yield the other samples in the order in which they replace the one at ``position``, starting with those of
+        its shape.
+        """
+        original = self.at(position)
+        for sample in draw_replacements(self._starts, original.sample, "replacement", self.seed, position):
+            yield Draw(dataset, sample, original.epoch)
 
     def _compute_batch(self, batch: int) -> tuple[int, int]:
-        """Its shape, and how many earlier batches have that."""
+        """Return the index of the shape of batch number ``batch``, and how many earlier batches have that shape."""
         epochs = range(batch * self._batch // sum(map(len, self._shapes)) + 1)
-        epoch = bisect_right(epochs, batch, key=lambda each: sum(self._count_before(each))) - 1
-        before = self._count_before(epoch)
-        shapes, turns = self._deal(tuple(np.subtract(self._count_before(epoch + 1), before)), self.seed, epoch)
-        shape = int(shapes[at := batch - sum(before)])
-        return shape, before[shape] + int(turns[at])
+        epoch = (
+            bisect_right(epochs, batch, key=lambda candidate_epoch: sum(self._count_batches_before(candidate_epoch)))
+            - 1
+        )
+        batches_before = self._count_batches_before(epoch)
+        shapes, turns = self._deal(
+            tuple(np.subtract(self._count_batches_before(epoch + 1), batches_before)), self.seed, epoch
+        )
+        shape = int(shapes[batch_in_epoch := batch - sum(batches_before)])
+        return shape, batches_before[shape] + int(turns[batch_in_epoch])
 
-    def _count_before(self, epoch: int) -> list[int]:
+    def _count_batches_before(self, epoch: int) -> list[int]:
+        """Return how many batches of each shape come before ``epoch``."""
         return [-(-epoch * len(order) // self._batch) for order in self._shapes]
 
 
-def draw_replacements(starts: Sequence[int], own: int, *key: int | str) -> Iterator[int]:
-    """All samples but ``own``, first those of its shape. If that has none left, a whole batch moves on to the next."""
+def draw_replacements(starts: Sequence[int], original: int, *key: int | str) -> Iterator[int]:
+    """Yield the indices of all other samples in the order in which they replace the sample ``original``.
+
+    Samples of the same shape come first, and the other shapes follow cyclically. If a shape has no samples left, a
+    whole batch thus moves on to the same next shape.
+
+    Args:
+        starts: The first index of each shape, followed by the total number of samples.
+        key: The seed of the random order within each shape.
+    """
     for step in range(len(starts) - 1):
-        shape = (bisect_right(starts, own) - 1 + step) % (len(starts) - 1)
+        shape = (bisect_right(starts, original) - 1 + step) % (len(starts) - 1)
         start, stop = starts[shape : shape + 2]
-        yield from (start + each for each in _draw_numbers(stop - start, None if step else own - start, *key))
+        yield from (start + offset for offset in _draw_numbers(stop - start, None if step else original - start, *key))
 
 
 def _make_orders(groups: ShapeGroups, seed: int) -> tuple[Sequence[ShapeOrder], list[int]]:
-    """The order within each shape, and the sample numbers from which the orders count. Their end comes last."""
+    """Create the shuffled order of each shape.
+
+    Returns:
+        The orders, and the offset to add to each order's sample indices. For a single dataset, the offsets are followed
+        by the total number of samples. For a mix, they are all 0.
+    """
     if not isinstance(groups, Sequence):
-        mixed = groups.make_orders(seed)
-        return mixed, [0] * len(mixed)
-    orders = [_EpochOrder(DatasetShape(str(at), sizes), seed, fixed_windows=False) for at, sizes in enumerate(groups)]
+        mix_orders = groups.make_orders(seed)
+        return mix_orders, [0] * len(mix_orders)
+    orders = [
+        _EpochOrder(DatasetShape(str(shape_index), sizes), seed, fixed_windows=False)
+        for shape_index, sizes in enumerate(groups)
+    ]
     return orders, [0, *accumulate(map(len, orders))]
 
 
-def _deal(counts: Sequence[int], seed: int, epoch: int) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.int64]]:
-    """Shuffle the batches of an epoch. Returns the shape of each, and its number among the ``counts`` of that shape."""
+def _shuffle_batches(
+    counts: Sequence[int], seed: int, epoch: int
+) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.int64]]:
+    """Shuffle the batches of one epoch, given the number of batches of each shape.
+
+    Returns:
+        For each batch in the shuffled order, the index of its shape, and its number among the batches of that shape.
+    """
     shapes = np.repeat(np.arange(len(counts)), counts)[permutation(sum(counts), "shapes", seed, epoch)]
     turns = np.empty_like(shapes)
     turns[np.argsort(shapes, kind="stable")] = np.concatenate([np.arange(count) for count in counts])

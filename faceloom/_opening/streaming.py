@@ -1,4 +1,7 @@
-"""A selection of samples as a ``WebDataset``."""
+"""Stream a selection of samples as a ``WebDataset``, split evenly over ranks and ``DataLoader`` workers.
+
+A *pass* is one iteration over a worker's samples. A *takedown* removes samples for good, possibly during a pass.
+"""
 
 import copy
 import os
@@ -19,13 +22,19 @@ from faceloom.storage.location import is_remote
 
 
 class SampleStream(webdataset.WebDataset):  # type: ignore[misc]
-    """The library's own first stages deal out whole tars, which leaves ranks with unequal shares, or with none."""
+    """A ``WebDataset`` that splits its data over ranks and workers by sample.
+
+    The library's own first stages distribute whole tars, which leaves ranks with unequal amounts of data, or with none.
+    """
 
     def __init__(self, selection: SelectedSamples, seed: int | None, rank: int | None, world: int | None) -> None:
-        webdataset.DataPipeline.__init__(self, _Share(selection, seed, rank, world))
+        webdataset.DataPipeline.__init__(self, _WorkerSampleSource(selection, seed, rank, world))
 
     def set_epoch(self, epoch: int) -> None:
-        """Choose the order of the next pass. Call it before each, because workers count in their own copies."""
+        """Set the epoch that determines the order of the next pass.
+
+        Call this before each pass, because workers count epochs only in their own copies of the stream.
+        """
         self.pipeline[0].epochs.set(epoch)
 
     def __iter__(self) -> Any:
@@ -33,18 +42,22 @@ class SampleStream(webdataset.WebDataset):  # type: ignore[misc]
         return super().__iter__()
 
     def decode(self, *handlers: Any, **options: Any) -> Any:
-        """As in the library, but a ``DataLoader`` can batch ``meta.json``. Videos stay bytes; ``.torch()`` decodes them."""
-        return super().decode(*handlers, **options).map(_mark_meta)
+        """Add the library's decoding stage, and make ``meta.json`` collatable by a ``DataLoader``.
+
+        Videos stay bytes by default; use ``Dataset.torch()`` to get them decoded.
+        """
+        return super().decode(*handlers, **options).map(_wrap_meta)
 
 
-def _mark_meta(sample: dict[str, Any]) -> dict[str, Any]:
+def _wrap_meta(sample: dict[str, Any]) -> dict[str, Any]:
+    """Wrap a sample's decoded ``meta.json`` in a :class:`MetaDict`, in place, so that PyTorch can collate it."""
     if type(meta := sample.get("meta.json")) is dict:
         sample["meta.json"] = MetaDict(meta)
     return sample
 
 
-class _Share:
-    """The first stage: the samples of this rank and worker."""
+class _WorkerSampleSource:
+    """The first stage of the pipeline, which yields the samples of this rank and worker."""
 
     def __init__(self, selection: SelectedSamples, seed: int | None, rank: int | None, world: int | None) -> None:
         find_rank(rank, world)
@@ -52,19 +65,24 @@ class _Share:
         self._selection = selection
         self._seed = seed
         self._given = (rank, world)
+        """The rank and world size that the user passed or, in a spawned worker, that the parent process found."""
         self._passes = 0
         self.epochs = EpochCounter()
         self._order = ""
-        self._caller, self._has_group = CallingFramework(), False
-        """What the parent of a spawned worker has found."""
+        """The epoch's contribution to the shuffling seed. It is empty unless a framework or the user sets the epoch."""
+        self._caller = CallingFramework()
+        """In a spawned worker, the framework that the parent process found on its stack."""
+        self._has_group = False
+        """In a spawned worker, whether the parent is one of several ranks in a process group."""
         self._reader = CallingFramework()
+        """Whether a framework splits or has prepared the data in the current epoch."""
 
     def begin(self) -> None:
-        """Start an epoch. With ``with_epoch``, it may have several passes."""
-        found = find_calling_framework()
-        caller = found if found.framework else self._caller
+        """Start an epoch. With the library's ``with_epoch``, one epoch may consist of several passes."""
+        on_stack = find_calling_framework()
+        caller = on_stack if on_stack.framework else self._caller
         self._reader = CallingFramework(
-            splits=found.splits or caller.splits, is_prepared=found.is_prepared or caller.is_prepared
+            splits=on_stack.splits or caller.splits, is_prepared=on_stack.is_prepared or caller.is_prepared
         )
         epoch = self.epochs.begin(caller)
         if caller.framework or self.epochs.was_set:
@@ -72,51 +90,67 @@ class _Share:
             self._passes = 0
 
     def __call__(self) -> Iterator[NotebookSample]:
+        """Yield this worker's samples for one pass. In a process group, other samples make up for any that were skipped."""
         worker = torch.utils.data.get_worker_info()
         rank, world = self._reader.find_effective_rank(*self._given, reads=True)
-        # A rank with a step more than the others would wait for them until the timeout.
-        pads = world > 1 and (self._has_group or has_process_group())
-        share = self._find_worker_range(
-            rank, world, *((worker.id, worker.num_workers) if worker else (0, 1)), pads=pads
+        # Pad the ranks to equal lengths, because a rank with an extra step would wait for the others until the timeout.
+        pad = world > 1 and (self._has_group or has_process_group())
+        sample_range = self._find_worker_range(
+            rank, world, *((worker.id, worker.num_workers) if worker else (0, 1)), pad=pad
         )
         if self._process != os.getpid() and is_remote(self._selection.root):
-            # The connections of fsspec do not survive a fork. A copied path makes new ones.
-            self._selection, self._process = copy.deepcopy(self._selection), os.getpid()
-        # A worker that is started for each epoch counts no passes, but gets a new seed.
+            # fsspec's connections do not survive a fork, but a copied path opens new ones.
+            self._selection = copy.deepcopy(self._selection)
+            self._process = os.getpid()
+        # A worker that is restarted for each epoch cannot count passes, but PyTorch gives it a new seed each time.
         self._passes += 1
-        order = f"{self._seed} {self._passes} {self._order or (worker and worker.seed)}"
-        lacking = len(share)
-        for sample in self._read(share, order):
-            lacking -= 1
+        order_key = f"{self._seed} {self._passes} {self._order or (worker and worker.seed)}"
+        num_missing = len(sample_range)
+        for sample in self._read_range(sample_range, order_key):
+            num_missing -= 1
             yield sample
-        if pads and lacking:  # after a takedown
-            yield from islice(self._read(range(len(self._selection)), f"{order} {share}"), lacking)
+        if pad and num_missing:  # Samples go missing after a takedown.
+            yield from islice(self._read_range(range(len(self._selection)), f"{order_key} {sample_range}"), num_missing)
 
-    def _read(self, share: range, order: str) -> Iterator[NotebookSample]:
+    def _read_range(self, sample_range: range, order_key: str) -> Iterator[NotebookSample]:
+        """Read a range of the selection. If the stream has a seed, ``order_key`` seeds the order within the range."""
         if self._seed is None:
-            return self._selection.read(self._selection.slice(share.start, share.stop))
-        # The shares depend on the seed alone, so they stay apart even if ranks are in different passes.
+            return self._selection.read(self._selection.slice(sample_range.start, sample_range.stop))
+        # Which samples fall into a range depends on the seed alone, so the ranges stay disjoint even if ranks are in
+        # different passes.
         parts = list(self._selection.sizes)
         Random(self._seed).shuffle(parts)  # noqa: S311
-        spans, random = self._selection.slice(share.start, share.stop, parts), Random(order)  # noqa: S311
+        spans = self._selection.slice(sample_range.start, sample_range.stop, parts)
+        random = Random(order_key)  # noqa: S311
         random.shuffle(spans)
         return self._selection.read(spans, random)
 
-    def _find_worker_range(self, rank: int, world: int, worker: int, workers: int, *, pads: bool) -> range:
+    def _find_worker_range(self, rank: int, world: int, worker: int, num_workers: int, *, pad: bool) -> range:
+        """Return the range of the selection that one worker of one rank reads.
+
+        Args:
+            pad: Extend the rank's range into the next rank's where needed, so that all ranks get equally many samples.
+
+        Raises:
+            UserError: If there are fewer samples than ranks.
+        """
         samples = range(len(self._selection))
         # All ranks use equally many workers, so that `with_epoch` gives them equally many samples.
-        if not (workers := min(workers, len(samples) // world)):
+        if not (num_workers := min(num_workers, len(samples) // world)):
             raise UserError(f"{len(samples)} samples cannot be split over {world} ranks; use loader(), or fewer ranks")
-        own = _divide(samples, rank, world)
-        return _divide(samples[own.start :][: -(-len(samples) // world)] if pads else own, worker, workers)
+        rank_range = _split_range(samples, rank, world)
+        return _split_range(
+            samples[rank_range.start :][: -(-len(samples) // world)] if pad else rank_range, worker, num_workers
+        )
 
     def __getstate__(self) -> dict[str, Any]:
-        """A spawned worker has neither the process group nor the stack."""
+        """Add the rank and the calling framework, because a spawned worker has neither the process group nor the stack."""
         caller = find_calling_framework()
-        found = caller.find_effective_rank(*self._given)
-        known = {"_given": found, "_has_group": has_process_group()} if found[1] > 1 else {}
-        return vars(self) | known | {"_caller": caller}
+        rank_and_world = caller.find_effective_rank(*self._given)
+        rank_state = {"_given": rank_and_world, "_has_group": has_process_group()} if rank_and_world[1] > 1 else {}
+        return vars(self) | rank_state | {"_caller": caller}
 
 
-def _divide(samples: range, number: int, count: int) -> range:
-    return samples[len(samples) * number // count : len(samples) * (number + 1) // count]
+def _split_range(samples: range, index: int, num_splits: int) -> range:
+    """Split a range into nearly equal consecutive slices, and return the slice at ``index``."""
+    return samples[len(samples) * index // num_splits : len(samples) * (index + 1) // num_splits]
