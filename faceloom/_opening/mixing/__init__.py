@@ -1,1 +1,1 @@
-"""``faceloom.open([a, b])``: several datasets, read as one."""
+"""Read several datasets as one *mix*, as returned by ``faceloom.open([a, b])``."""

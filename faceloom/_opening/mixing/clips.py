@@ -1,4 +1,8 @@
-"""What ``.torch()`` of a mix returns."""
+"""The map-style PyTorch dataset that ``torch()`` returns for a *mix* (several datasets read as one).
+
+A *layer* is a group of fields with its own tars, such as latents. A *takedown* removes samples for good, possibly while
+they are being read.
+"""
 
 import operator
 import warnings
@@ -19,13 +23,19 @@ from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import _make_all_taken_down_error
 from faceloom.shards.schema import TOKENS_LAYER
 
-_TOKENS = "face_tokens.npy"
+_FACE_TOKENS_FIELD = "face_tokens.npy"
 
 
 class MixedClipDataset(ClipDataset):
-    """The samples of one dataset after the other. Each has the place of its dataset in the list as ``__dataset__``.
+    """The decoded samples of several datasets, concatenated. ``__dataset__`` in each sample is its dataset's index in
+    the list.
 
-    ``listed`` has None for a dataset without samples. Raises :class:`UserError` if one batch cannot hold them all.
+    Args:
+        listed: The opened datasets, with None for each that has no samples.
+        quotas: The datasets' weights as numbers of draws per period of the plan, or None if there are no weights.
+
+    Raises:
+        UserError: If the datasets' fields are incompatible, so that they cannot share a batch.
     """
 
     _groups: MixLayout
@@ -33,80 +43,96 @@ class MixedClipDataset(ClipDataset):
     def __init__(self, listed: Sequence[ClipDataset | None], quotas: Sequence[int] | None) -> None:
         self._listed = listed
         self._has_sampler = False
-        self._places = [place for place, each in enumerate(listed) if each is not None]
-        self._parts = [each for each in listed if each is not None]
+        self._places = [list_index for list_index, dataset in enumerate(listed) if dataset is not None]
+        """For each dataset that has samples, its index in the user's list."""
+        self._parts = [dataset for dataset in listed if dataset is not None]
         _check_fields(self._parts)
-        sizes = [each._sizes for each in self._parts]
+        sizes = [dataset._sizes for dataset in self._parts]
         self._groups = MixLayout(sizes, quotas)
-        self.shapes = dict(sum((Counter(each.shapes) for each in self._parts), Counter()))
+        self.shapes = dict(sum((Counter(dataset.shapes) for dataset in self._parts), Counter()))
 
     @property
     def _members(self) -> Sequence[ClipDataset]:
+        """The datasets of the mix that have samples."""
         return self._parts
 
     def __len__(self) -> int:
         return self._groups.starts[-1]
 
     def __getitem__(self, index: int) -> dict[str, Any]:
-        """As in one dataset. If takedowns have emptied a dataset, another one helps out."""
+        """Return a decoded sample. One that was taken down is replaced by another, from a different dataset if necessary."""
         if not -len(self) <= (index := operator.index(index)) < len(self):
             raise IndexError(f"sample {index} of {len(self)}")
-        own = index % len(self)
-        blend = self._groups
-        for dataset, sample in chain([blend.locate(own)], blend.draw_replacements(own, None, "stand-in", own)):
-            part = self._parts[dataset]
+        mix_index = index % len(self)
+        layout = self._groups
+        for dataset, sample in chain(
+            [layout.locate(mix_index)], layout.draw_replacements(mix_index, None, "stand-in", mix_index)
+        ):
+            member = self._parts[dataset]
             with suppress(TakenDown):
-                clip = part._decoder(part._reader._read_without_fallback(sample, part._reader._read_sample))
+                clip = member._decoder(member._reader._read_without_fallback(sample, member._reader._read_sample))
                 clip[DATASET_INDEX_KEY] = self._places[dataset]
                 return clip
-        raise _make_all_taken_down_error([each._reader for each in self._parts])
+        raise _make_all_taken_down_error([nonempty_dataset._reader for nonempty_dataset in self._parts])
 
     def __getitems__(self, indexes: Sequence[int]) -> list[dict[str, Any]]:
-        """A ``DataLoader`` reads its batches with this."""
+        """Return the samples of a ``DataLoader``'s batch. Warn if the mix has weights but :meth:`sampler` was never
+        called.
+        """
         if self._groups.quotas and not self._has_sampler:
             warnings.warn("the weights count only with DataLoader(clips, batch_sampler=clips.sampler(n))", stacklevel=2)
         return [self[index] for index in indexes]
 
     def sampler(self, *arguments: Any, **options: Any) -> ShapeSampler:
-        """See :meth:`Clips.sampler`."""
+        """Return a batch sampler that applies the mix's weights; see :meth:`ClipDataset.sampler` for the arguments."""
         self._has_sampler = True
         return super().sampler(*arguments, **options)
 
     def _make_plan(self, seed: int, batch: int) -> Plan:
-        datasets = [DatasetShape(each._reader.digest, each._reader.shard_sizes) for each in self._parts]
+        """Create the plan, or endless sample order, that a loader follows. ``batch`` is the global batch size."""
+        datasets = [DatasetShape(member._reader.digest, member._reader.shard_sizes) for member in self._parts]
         return MixPlan(datasets, self._groups, seed, batch)
 
     def __repr__(self) -> str:
         return f"<mix of {', '.join(map(repr, self._parts))}>"
 
 
-def _check_fields(parts: Sequence[ClipDataset]) -> None:
-    for (one, ours), (other, theirs) in combinations([(each, _describe_fields(each)) for each in parts], 2):
-        for name in (name for name in ours if theirs.get(name, ours[name]) != ours[name]):
+def _check_fields(datasets: Sequence[ClipDataset]) -> None:
+    """Raise :class:`UserError` if two datasets disagree on a property of their fields that both report."""
+    for (first, first_facts), (second, second_facts) in combinations(
+        [(dataset, _describe_fields(dataset)) for dataset in datasets], 2
+    ):
+        for name in (name for name in first_facts if second_facts.get(name, first_facts[name]) != first_facts[name]):
             raise UserError(
-                f"{one._reader.root} and {other._reader.root} cannot share a batch: {name} is {ours[name]} in the one, "
-                f"and {theirs[name]} in the other; make them alike, or read other fields"
+                f"{first._reader.root} and {second._reader.root} cannot share a batch: {name} is {first_facts[name]} in the "
+                f"one, and {second_facts[name]} in the other; make them alike, or read other fields"
             )
 
 
 def _describe_fields(clips: ClipDataset) -> Mapping[str, object]:
-    """What must be equal wherever it is known. Latents and tokens of different networks may well have equal shapes."""
+    """Return the properties of a dataset's fields that must match across a mix, by their names for error messages.
+
+    Besides types and shapes, they identify the encoders, because latents and tokens of different models can have the
+    same shape.
+    """
     reader = clips._reader
     facts = dict[str, object]()
-    for key, null in clips._decoder.keys.items():
-        if null is not None:
-            facts[key] = "a text" if isinstance(null, str) else "a number"
+    for key, null_value in clips._decoder.keys.items():
+        if null_value is not None:
+            facts[key] = "a text" if isinstance(null_value, str) else "a number"
     if len(clips.shapes) == 1:
         for field, (dtype, shape) in reader.arrays.items():
             facts[f"{field} of samples {list(*clips.shapes)}"] = f"{dtype} {list(shape)}"
     layers = {field.partition("/")[0] for field in reader.fields if "/" in field}
-    if layers or _TOKENS in reader.fields:
-        base, records, _ = load_records(reader.root, layers)
-        if _TOKENS in reader.fields:
-            is_added = TOKENS_LAYER in reader._join.layers
-            facts["the encoder of face tokens"] = "siglip" if is_added else base.config.get("face", {}).get("encoder")
-        drawn = ["landmarks"] * any("/landmark" in field for field in reader.fields)
+    if layers or _FACE_TOKENS_FIELD in reader.fields:
+        base_record, records, _ = load_records(reader.root, layers)
+        if _FACE_TOKENS_FIELD in reader.fields:
+            has_tokens_layer = TOKENS_LAYER in reader._join.layers
+            facts["the encoder of face tokens"] = (
+                "siglip" if has_tokens_layer else base_record.config.get("face", {}).get("encoder")
+            )
+        landmark_keys = ["landmarks"] * any("/landmark" in field for field in reader.fields)
         for layer, record in records.items():
-            for key in ("codec_fingerprint", "layout", *drawn):
+            for key in ("codec_fingerprint", "layout", *landmark_keys):
                 facts[f"{key} of the layer {layer}"] = record.config.get(key)
     return facts

@@ -1,4 +1,9 @@
-"""Finds the samples of a mix whose footage another of its datasets has, once ``faceloom copies`` has looked."""
+"""Find the samples of a *mix* (several datasets read as one) whose footage also occurs in another of its datasets.
+
+A *copy* is a near-duplicate. This module compares no footage, but uses the *relations* that ``faceloom copies`` has
+stored, in which ``copy_of`` names the better version. A *track* is one face tracked through one shot, and the *ledger*
+is the table of per-clip results.
+"""
 
 from collections.abc import Mapping
 
@@ -10,31 +15,41 @@ from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions import left_out
 from faceloom.shards._format.tracks import get_track_ids
 
-_REASON = f"{left_out.COPY_REASON_PREFIX}a clip in another dataset of the mix"
-_COLUMNS = ("clip_id", "part", "track", "of_clip", "copy_of", "file_checksum")
+_LEFT_OUT_REASON = f"{left_out.COPY_REASON_PREFIX}a clip in another dataset of the mix"
+_NEEDED_COLUMNS = ("clip_id", "part", "track", "of_clip", "copy_of", "file_checksum")
 
 
 def find_cross_dataset_copies(tables: Mapping[int, SampleTable]) -> dict[int, pa.Table]:
-    """By the number of each dataset: rows of :data:`left_out.SCHEMA`. It reads no ledger unless two have relations.
+    """Find the samples to leave out of training because another dataset of the mix has the same footage.
 
-    A copy counts only if training gets its better clip from the mix. Otherwise, the footage would be lost.
+    A copy counts only if the mix trains on its better version, since the footage would otherwise be lost. If several
+    datasets have the same clip of an identical file, the first one keeps it. No ledger is read unless at least two
+    datasets have relations.
+
+    Args:
+        tables: The table of samples of each dataset, by its index in the mix.
+
+    Returns:
+        The samples to leave out, as rows of :data:`left_out.SCHEMA`, by the index of their dataset.
     """
-    related = {number: rows for number, table in tables.items() if (rows := table.sources.relations) is not None}
-    if len(related) < 2:
+    relations = {index: rows for index, table in tables.items() if (rows := table.sources.relations) is not None}
+    if len(relations) < 2:
         return {}
-    samples = {number: tables[number].read(_COLUMNS) for number in related}
-    best = {
-        number: pc.unique(get_track_ids(rows.filter(rows["copy_of"].is_null()))) for number, rows in samples.items()
+    samples = {index: tables[index].read(_NEEDED_COLUMNS) for index in relations}
+    best_tracks = {
+        index: pc.unique(get_track_ids(rows.filter(rows["copy_of"].is_null()))) for index, rows in samples.items()
     }
-    found = {}
-    earlier = pa.array([], pa.string())
-    for number, rows in samples.items():
-        elsewhere = pa.concat_arrays([tracks for other, tracks in best.items() if other != number])
-        # An id comes from a file's name, so another dataset may have it for another video.
-        elsewhere = elsewhere.filter(pc.invert(is_among(elsewhere, related[number]["clip_id"])))
-        # The search does not compare videos of one name. Their checksums tell whether they are the same.
-        names = pc.binary_join_element_wise(rows["clip_id"], rows["file_checksum"].cast(pa.string()), " ")
-        is_copy = pc.or_(is_among(rows["copy_of"], elsewhere), is_among(names, earlier))
-        found[number] = left_out._make_left_out_rows(rows.filter(is_copy), _REASON)
-        earlier = pa.concat_arrays([earlier, names.drop_null().combine_chunks()])
-    return found
+    copies = {}
+    earlier_keys = pa.array([], pa.string())
+    for index, rows in samples.items():
+        best_elsewhere = pa.concat_arrays(
+            [tracks for other_index, tracks in best_tracks.items() if other_index != index]
+        )
+        # Ids are derived from file names, so another dataset may use the same id for a different video.
+        best_elsewhere = best_elsewhere.filter(pc.invert(is_among(best_elsewhere, relations[index]["clip_id"])))
+        # The search for copies does not compare videos with the same name, so compare their checksums here.
+        content_keys = pc.binary_join_element_wise(rows["clip_id"], rows["file_checksum"].cast(pa.string()), " ")
+        is_copy = pc.or_(is_among(rows["copy_of"], best_elsewhere), is_among(content_keys, earlier_keys))
+        copies[index] = left_out._make_left_out_rows(rows.filter(is_copy), _LEFT_OUT_REASON)
+        earlier_keys = pa.concat_arrays([earlier_keys, content_keys.drop_null().combine_chunks()])
+    return copies

@@ -1,6 +1,6 @@
-"""What a mix adds to samples and states."""
+"""The keys that a *mix* (several datasets read as one) adds to samples and to a loader's state."""
 
 DATASET_INDEX_KEY = "__dataset__"
-"""In a sample of a mix: the place of its dataset in the list."""
+"""The key in a sample that holds the index of its dataset in the mix."""
 DATASET_STATES_KEY = "datasets"
-"""In the state of a mix's loader: what each dataset needs to resume, or None if it had no samples."""
+"""The key in a loader's state that lists what each dataset needs to resume, with None for one that had no samples."""

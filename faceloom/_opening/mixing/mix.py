@@ -1,4 +1,8 @@
-"""What :func:`faceloom.open` returns for a list."""
+"""The object that :func:`faceloom.open` returns for a list of datasets, which is called a *mix*.
+
+A *scope* selects samples by their review status; see :class:`Dataset`. A *copy* is a near-duplicate of other footage. A
+member of a mix can also be an *export*, which holds clips that were cut for another trainer.
+"""
 
 import copy
 import logging
@@ -31,94 +35,109 @@ _T = TypeVar("_T")
 
 
 class DatasetMix(Dataset):
-    """Several ``datasets`` as one. ``scope`` and ``where`` apply to each, and ``__dataset__`` numbers them in samples.
+    """Several datasets behind the interface of one.
 
-    Training also lacks the copies that ``faceloom copies`` has found between them. The ``weights`` count where samples are
-    drawn: in :meth:`loader`, and in the sampler of :meth:`torch`.
+    ``scope`` and ``where`` apply to each dataset, and ``__dataset__`` in a sample is the index of its dataset. The
+    scope ``"training"`` also excludes the duplicates that ``faceloom copies`` has found between the datasets.
+
+    Attributes:
+        datasets: The members of the mix.
+        weights: One weight per dataset, or None. They apply only where samples are drawn: in :meth:`loader`, and in the
+            sampler of :meth:`torch`.
     """
 
     def __init__(self, datasets: Sequence[Dataset], weights: Sequence[float] | None) -> None:
         self.datasets = tuple(datasets)
         self.weights = None if weights is None else _check_weights(weights, len(datasets))
-        named = zip(datasets, self.weights or (), strict=False)
+        weighted_datasets = zip(datasets, self.weights or (), strict=False)
         self._quotas = (
-            _compute_quotas([DatasetShape(str(each.path), (), weight) for each, weight in named])
+            _compute_quotas([DatasetShape(str(dataset.path), (), weight) for dataset, weight in weighted_datasets])
             if self.weights
             else None
         )
-        seen: dict[str, Dataset] = {}
-        for each in datasets:
-            if (first := seen.setdefault(each._read_checksum(), each)) is not each:
+        datasets_by_checksum: dict[str, Dataset] = {}
+        for dataset in datasets:
+            if (first := datasets_by_checksum.setdefault(dataset._read_checksum(), dataset)) is not dataset:
                 raise UserError(
-                    f"{first.path} and {each.path} are the same dataset; name it once, and give it a larger weight"
+                    f"{first.path} and {dataset.path} are the same dataset; name it once, and give it a larger weight"
                 )
 
     @property
     def path(self) -> NoReturn:  # type: ignore[override]
-        """Refuses, because there are several."""
+        """Unavailable for a mix, which has several paths. Reading it raises :class:`UserError`."""
         raise UserError("a mix has no path; each of its `datasets` has one")
 
     def count(self, scope: Scope = "training") -> int:
-        """The number of samples, whatever the weights."""
-        return sum(each.count(scope) for each in self._without_copies())
+        """Return the total number of samples in ``scope``, regardless of the weights."""
+        return sum(dataset.count(scope) for dataset in self._exclude_duplicates())
 
     def batches(
         self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
     ) -> pa.RecordBatchReader:
-        """The rows of one dataset after the other. Without ``columns``, what a dataset lacks is null in its rows."""
-        wanted = [columns] if isinstance(columns, str) else columns
-        asked = None if wanted is None else [name for name in wanted if name != DATASET_INDEX_KEY] or ["clip_id"]
+        """Stream the rows of one dataset after another.
+
+        If all columns are read, those that a dataset lacks are null in its rows.
+        """
+        requested_columns = [columns] if isinstance(columns, str) else columns
+        member_columns = (
+            None
+            if requested_columns is None
+            else [name for name in requested_columns if name != DATASET_INDEX_KEY] or ["clip_id"]
+        )
         readers = []
-        for each in self._without_copies():
-            with _naming(each):
-                readers.append(each.batches(asked, where=where, scope=scope))
+        for dataset in self._exclude_duplicates():
+            with _name_dataset_in_errors(dataset):
+                readers.append(dataset.batches(member_columns, where=where, scope=scope))
         try:
-            schema = pa.unify_schemas([each.schema for each in readers], promote_options="permissive")
+            schema = pa.unify_schemas([reader.schema for reader in readers], promote_options="permissive")
         except pa.ArrowException as error:
             raise UserError(f"the tables of {self} do not fit together ({error}); name other columns") from None
         schema = schema.append(pa.field(DATASET_INDEX_KEY, pa.int64()))
-        schema = schema if wanted is None else pa.schema(map(schema.field, dict.fromkeys(wanted)))
-        batches = (_widen(batch, place, schema) for place, each in enumerate(readers) for batch in each)
+        schema = schema if requested_columns is None else pa.schema(map(schema.field, dict.fromkeys(requested_columns)))
+        batches = (_conform_to_schema(batch, index, schema) for index, reader in enumerate(readers) for batch in reader)
         return pa.RecordBatchReader.from_batches(schema, batches)
 
     def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
-        """One sample, by its row in :meth:`samples`, or by a clip id that only one of the datasets has."""
-        datasets = self._without_copies()
-        found = {}
+        """Read one sample, by its row number in :meth:`samples` or by a clip id that exactly one of the datasets has."""
+        datasets = self._exclude_duplicates()
+        matches = {}
         if isinstance(which, str):
-            for place, each in enumerate(datasets):
+            for index, dataset in enumerate(datasets):
                 with suppress(NothingFound):
-                    found[place] = each.sample(which)
-            if len(found) != 1:
-                places = " and ".join(f"datasets[{place}]" for place in found)
-                remedy = f"ask one of {places}" if found else "samples(['clip_id']) lists them"
-                raise UserError(f"{self} has {len(found) or 'no'} samples with the id {which!r}; {remedy}")
-            place, sample = found.popitem()
+                    matches[index] = dataset.sample(which)
+            if len(matches) != 1:
+                dataset_names = " and ".join(f"datasets[{index}]" for index in matches)
+                remedy = f"ask one of {dataset_names}" if matches else "samples(['clip_id']) lists them"
+                raise UserError(f"{self} has {len(matches) or 'no'} samples with the id {which!r}; {remedy}")
+            index, sample = matches.popitem()
         else:
-            counts = [each.count(scope) for each in datasets]
+            counts = [dataset.count(scope) for dataset in datasets]
             if not -sum(counts) <= which < sum(counts):
                 raise IndexError(f"sample {which} of {sum(counts)}")
-            place, row = 0, which % sum(counts)
-            while row >= counts[place]:
-                place, row = place + 1, row - counts[place]
-            sample = datasets[place].sample(row, scope=scope)
-        return NotebookSample(sample | {DATASET_INDEX_KEY: place})
+            index = 0
+            row = which % sum(counts)
+            while row >= counts[index]:
+                row -= counts[index]
+                index += 1
+            sample = datasets[index].sample(row, scope=scope)
+        return NotebookSample(sample | {DATASET_INDEX_KEY: index})
 
     def search(self, *_: Any, **__: Any) -> NoReturn:
-        """Refuses, because the vectors are a dataset's."""
+        """Raise :class:`UserError`, because the vectors for searching belong to the individual datasets."""
         raise UserError("a mix cannot be searched; call search() of each of its `datasets`")
 
     def sql(self, query: str) -> NoReturn:  # noqa: ARG002
-        """Refuses, because the views are a dataset's."""
+        """Raise :class:`UserError`, because the SQL views belong to the individual datasets."""
         raise UserError("a mix has no views; use samples(where=…), or sql() of each of its `datasets`")
 
     def _select_samples(self, fields: Sequence[str] | None, where: str | None, scope: Scope) -> SelectedSamples:
+        """Select the samples of all datasets for :meth:`webdataset`. Raises :class:`UserError` if the mix has weights."""
         if self.weights:
             raise UserError(
                 "a stream has each sample once, and takes no weights; use loader(), or torch() with its sampler"
             )
-        found = self._ask_each(lambda each: each._select_samples(fields, where, scope))
-        return MixedSelection({place: each for place, each in enumerate(found) if each is not None})
+        selections = self._map_datasets(lambda dataset: dataset._select_samples(fields, where, scope))
+        return MixedSelection({index: selection for index, selection in enumerate(selections) if selection is not None})
 
     def _open_clips(
         self,
@@ -129,78 +148,99 @@ class DatasetMix(Dataset):
         cache: "ShardCache | None",
         state: Mapping[str, Any] | None,
     ) -> "ClipDataset":
+        """Open the decoded samples of all datasets for :meth:`torch` and :meth:`loader`.
+
+        Raises:
+            UserError: If ``state``, the state of a loader to resume, does not have an entry for each dataset.
+        """
         with explain_missing_package("torch()"):
             from faceloom._opening.mixing.clips import MixedClipDataset
 
-        def open_clips(dataset: Dataset, begun: Mapping[str, Any] | None = None) -> "ClipDataset":
-            return dataset._open_clips(fields, where, scope, audio_rate, cache, begun)
+        def open_clips(dataset: Dataset, dataset_state: Mapping[str, Any] | None = None) -> "ClipDataset":
+            return dataset._open_clips(fields, where, scope, audio_rate, cache, dataset_state)
 
         if not state:
-            return MixedClipDataset(self._ask_each(open_clips), self._quotas)
+            return MixedClipDataset(self._map_datasets(open_clips), self._quotas)
         states = state.get(DATASET_STATES_KEY, [state])
         if len(states) != len(self.datasets) or (self.weights and not all(states)):
             raise UserError(
                 f"the state is of a run on {pluralize(sum(map(bool, states)), 'dataset')}, not on {self}; open the "
                 "datasets of that run, or start a new one"
             )
-        listed = [open_clips(each, begun) if begun else None for each, begun in zip(self.datasets, states, strict=True)]
-        return MixedClipDataset(listed, self._quotas)
+        clip_datasets = [
+            open_clips(member, dataset_state) if dataset_state else None
+            for member, dataset_state in zip(self.datasets, states, strict=True)
+        ]
+        return MixedClipDataset(clip_datasets, self._quotas)
 
-    def _ask_each(self, ask: Callable[[Dataset], _T]) -> list[_T | None]:
-        """None for a dataset without samples. With weights that is an error, because the dataset cannot get its share."""
-        found: list[_T | None] = []
-        empty = []
-        for each in self._without_copies():
+    def _map_datasets(self, function: Callable[[Dataset], _T]) -> list[_T | None]:
+        """Call a function on each dataset and return the results, with None and a warning for a dataset without samples.
+
+        Raises:
+            UserError: If no dataset has samples. With weights, a single empty dataset is an error too, because it
+                cannot supply its proportion.
+        """
+        results: list[_T | None] = []
+        empty_reasons = []
+        for dataset in self._exclude_duplicates():
             try:
-                with _naming(each):
-                    found.append(ask(each))
+                with _name_dataset_in_errors(dataset):
+                    results.append(function(dataset))
             except NothingFound as error:
                 if self.weights:
                     raise UserError(f"{error}; leave it and its weight out of the mix") from None
-                found.append(None)
-                empty.append(str(error))
-        if len(empty) == len(found):
-            raise UserError("; ".join(empty))
-        for why in empty:
-            logger.warning("%s; the mix goes on without it", why)
-        return found
+                results.append(None)
+                empty_reasons.append(str(error))
+        if len(empty_reasons) == len(results):
+            raise UserError("; ".join(empty_reasons))
+        for reason in empty_reasons:
+            logger.warning("%s; the mix goes on without it", reason)
+        return results
 
-    def _without_copies(self) -> list[Dataset]:
-        datasets = [copy.copy(each) for each in self.datasets]
+    def _exclude_duplicates(self) -> list[Dataset]:
+        """Return shallow copies of the datasets whose training scope excludes the duplicates of other datasets' footage."""
+        datasets = [copy.copy(dataset) for dataset in self.datasets]
         tables = {
-            place: each._read_table() for place, each in enumerate(datasets) if not isinstance(each, ExportDataset)
+            index: dataset._read_table()
+            for index, dataset in enumerate(datasets)
+            if not isinstance(dataset, ExportDataset)
         }
-        for place, rows in find_cross_dataset_copies(tables).items():
-            datasets[place]._copies = rows
+        for index, rows in find_cross_dataset_copies(tables).items():
+            datasets[index]._copies = rows
         return datasets
 
     def __repr__(self) -> str:
         weights = f", weights={list(self.weights)}" if self.weights else ""
-        return f"faceloom.open({[str(each.path) for each in self.datasets]}{weights})"
+        return f"faceloom.open({[str(dataset.path) for dataset in self.datasets]}{weights})"
 
     def _repr_html_(self) -> str:
+        """Render the size and weight of each dataset for notebooks."""
         weights = [f", weight {weight:g}" for weight in self.weights] if self.weights else [""] * len(self.datasets)
-        pairs = zip(self._without_copies(), weights, strict=True)
+        pairs = zip(self._exclude_duplicates(), weights, strict=True)
         return render_html_table(
-            {str(each.path): pluralize(len(each), "sample", grouped=True) + weight for each, weight in pairs}
+            {str(dataset.path): pluralize(len(dataset), "sample", grouped=True) + weight for dataset, weight in pairs}
         )
 
 
-def _check_weights(weights: Any, count: int) -> tuple[float, ...]:
+def _check_weights(weights: Any, num_datasets: int) -> tuple[float, ...]:
+    """Return the weights as floats. Raises :class:`UserError` unless there is one positive, finite number per dataset."""
     numbers: tuple[float, ...] = ()
     if not isinstance(weights, str | bytes | Mapping | set):
         with suppress(TypeError, ValueError):
             numbers = tuple(map(float, weights))
-    if len(numbers) != count or not all(0 < number < math.inf for number in numbers):
+    if len(numbers) != num_datasets or not all(0 < number < math.inf for number in numbers):
         raise UserError(
-            f"weights={weights!r}: give a list of {pluralize(count, 'number')} above 0, one for each dataset"
+            f"weights={weights!r}: give a list of {pluralize(num_datasets, 'number')} above 0, one for each dataset"
         )
     return numbers
 
 
 @contextmanager
-def _naming(dataset: Dataset) -> Iterator[None]:
-    """Say which dataset an error is about, such as one whose table lacks a column of ``where``."""
+def _name_dataset_in_errors(dataset: Dataset) -> Iterator[None]:
+    """Prefix a :class:`UserError` from the ``with`` block with the dataset's path, unless it already mentions the path.
+
+    This shows, for example, which dataset lacks a column that ``where`` uses.
+    """
     try:
         yield
     except UserError as error:
@@ -209,7 +249,13 @@ def _naming(dataset: Dataset) -> Iterator[None]:
         raise
 
 
-def _widen(batch: pa.RecordBatch, place: int, schema: pa.Schema) -> pa.RecordBatch:
-    own = dict(zip(batch.schema.names, batch.columns, strict=True)) | {DATASET_INDEX_KEY: pa.repeat(place, len(batch))}
-    cells = [own[each.name].cast(each.type) if each.name in own else pa.nulls(len(batch), each.type) for each in schema]
-    return pa.RecordBatch.from_arrays(cells, schema=schema)
+def _conform_to_schema(batch: pa.RecordBatch, dataset_index: int, schema: pa.Schema) -> pa.RecordBatch:
+    """Cast a dataset's record batch to the mix's schema, supplying the dataset's index, and nulls for missing columns."""
+    columns = dict(zip(batch.schema.names, batch.columns, strict=True)) | {
+        DATASET_INDEX_KEY: pa.repeat(dataset_index, len(batch))
+    }
+    arrays = [
+        columns[field.name].cast(field.type) if field.name in columns else pa.nulls(len(batch), field.type)
+        for field in schema
+    ]
+    return pa.RecordBatch.from_arrays(arrays, schema=schema)

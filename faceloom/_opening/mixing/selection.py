@@ -1,4 +1,7 @@
-"""The samples of a mix, for its stream."""
+"""The selected samples of a *mix* (several datasets read as one), for streaming with ``webdataset()``.
+
+A *part* is the files of one group of consecutive clips. The parts of all datasets are renumbered into one sequence.
+"""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -13,23 +16,39 @@ from faceloom.storage.location import is_remote
 
 
 class MixedSelection(SelectedSamples):
-    """The parts of several selections, which are given by their place in the list. They must have the same fields."""
+    """The selections of several datasets, concatenated.
+
+    Args:
+        selections: The selection of each dataset, by its index in the mix.
+
+    Raises:
+        UserError: If the selections do not have the same fields.
+    """
 
     def __init__(self, selections: Mapping[int, SelectedSamples]) -> None:
         first, *others = selections.values()
         for other in others:
-            if odd := sorted(first._fields.keys() ^ other._fields.keys()):
-                raise UserError(f"only one of {first.root} and {other.root} has {odd[0]}; name the fields to read")
+            if unshared_fields := sorted(first._fields.keys() ^ other._fields.keys()):
+                raise UserError(
+                    f"only one of {first.root} and {other.root} has {unshared_fields[0]}; name the fields to read"
+                )
         self._selections = selections
-        self._parts = [(place, part) for place, each in selections.items() for part in each.sizes]
-        self.sizes = Counter({at: selections[place].sizes[part] for at, (place, part) in enumerate(self._parts)})
-        # A worker makes new connections if this is remote.
-        self.root = next((each.root for each in others if is_remote(each.root)), first.root)
+        self._parts = [
+            (dataset_index, part) for dataset_index, selection in selections.items() for part in selection.sizes
+        ]
+        self.sizes = Counter(
+            {
+                mix_part: selections[dataset_index].sizes[part]
+                for mix_part, (dataset_index, part) in enumerate(self._parts)
+            }
+        )
+        # Prefer a remote root, because a forked worker opens new connections only if `root` is remote.
+        self.root = next((selection.root for selection in others if is_remote(selection.root)), first.root)
 
     def read(self, spans: Sequence[SampleRange], random: Random | None = None) -> Iterator[NotebookSample]:
-        """As in one dataset."""
-        for place, some in groupby(spans, lambda span: self._parts[span.part][0]):
-            own = [span._replace(part=self._parts[span.part][1]) for span in some]
-            for sample in self._selections[place].read(own, random):
-                sample[DATASET_INDEX_KEY] = place
+        """Yield the samples in ``spans`` from their datasets, each with its dataset's index under ``__dataset__``."""
+        for dataset_index, mix_spans in groupby(spans, lambda span: self._parts[span.part][0]):
+            dataset_spans = [span._replace(part=self._parts[span.part][1]) for span in mix_spans]
+            for sample in self._selections[dataset_index].read(dataset_spans, random):
+                sample[DATASET_INDEX_KEY] = dataset_index
                 yield sample
