@@ -1,33 +1,60 @@
-"""What earlier releases did in curation, as values of today's settings. Nothing else lists this.
+"""The one list of how earlier releases behaved in curation, expressed as values of today's settings.
 
-A fix gets no row and no setting. If a begun build or a repair needs the former behaviour, the code asks ``history.fixes``.
+A *build* is a run of ``faceloom build`` with its output. A build that was begun with an earlier release keeps the
+former values, so that its samples stay consistent. Its *analysis* is the stored shots, faces and landmarks, which
+``--reuse`` and ``what-if`` can use again. A *takedown* removes footage for good, and a *receipt* records it.
+
+A bug fix gets neither a row nor a setting of its own. If an already begun build or a repair needs the former behaviour,
+the code checks the setting ``history.fixes``.
 """
 
 from dataclasses import dataclass
 from typing import Literal
 
 CURRENT_FIX_LEVEL = 1
-"""``history.fixes`` of a new build. The first such fix after a release raises it, and the next ones share it."""
+"""The value of ``history.fixes`` for a new build.
+
+After a release, the first fix whose code checks this setting increments it. Further fixes share the new value.
+"""
 
 
 @dataclass(frozen=True)
 class Former:
-    """The former ``value`` of the setting ``key``, and who keeps it. A begun build always does."""
+    """The value that a setting had in an earlier release, and the cases in which it still applies.
+
+    A build that was begun with the value always keeps it.
+
+    Attributes:
+        key: The setting's dotted name.
+        value: The former value.
+    """
 
     key: str
     value: object = False
     fixed: object = None
-    """A new build's value, if the setting is only history. A user's real choices are in ``configs/build.yaml``."""
+    """The value for new builds if the setting exists only for compatibility, else None.
+
+    Settings that are real choices for users get their values from ``configs/build.yaml`` instead.
+    """
     was_default: bool = False
-    """Whether it was the default of ``curate`` or of a packaged config. A record without the key then means this value."""
+    """Whether ``value`` was the default of ``curate`` or of a packaged config.
+
+    A dataset's record that lacks the key then implies this value.
+    """
     inherited_with: Literal["analysis", "samples", "flow", "cpu flow", "takedowns"] | None = None
-    """``--reuse`` keeps the value if it takes this from the earlier build. Another value would repeat that work."""
+    """``--reuse`` keeps the former value if it takes this kind of result from the earlier build.
+
+    Any other value would force that work to be repeated.
+    """
     is_search: bool = False
-    """Whether another value needs a new analysis, so that ``what-if --config`` keeps it unless the config asks for more."""
+    """Whether changing the value requires a new analysis.
+
+    If so, ``what-if --config`` keeps the former value unless the config asks for another.
+    """
 
     @property
     def override(self) -> str:
-        """The value as ``--set`` takes it."""
+        """The former value as an argument for ``--set``: ``key=value``."""
         return f"{self.key}={'null' if self.value is None else str(self.value).lower()}"
 
 
@@ -43,7 +70,7 @@ FORMER_SETTINGS = (
     Former("shots.min_light_ratio", 0.0, was_default=True),
     Former("window.avoid_extremes", was_default=True),
     Former("window.min_take_frames", None, was_default=True),  # of skyreels_a1
-    Former("sample_video.preset", "veryfast", inherited_with="samples"),  # it brings the next two with it
+    Former("sample_video.preset", "veryfast", inherited_with="samples"),  # It implies the next two rows.
     Former("sample_video.crf", 11),
     Former("sample_video.constant_qp"),
     Former("flow.model", "raft-large", inherited_with="cpu flow"),
@@ -54,7 +81,7 @@ FORMER_SETTINGS = (
     Former("flow.quick", fixed=True, inherited_with="flow"),
     Former("flow.coarse", fixed=True, inherited_with="flow"),
     Former("flow.subtract_camera", inherited_with="flow"),
-    Former("listing.as_shown", fixed=True, inherited_with="takedowns"),  # receipts name sources by their keys
+    Former("listing.as_shown", fixed=True, inherited_with="takedowns"),  # Receipts refer to source keys.
     Former("video.vet", is_search=True),
     Former("overlays.watermarks", is_search=True),
     Former("overlays.probe", is_search=True),
@@ -76,6 +103,7 @@ FORMER_SETTINGS = (
     Former("video.salvage", fixed=True),
     Former("history.fixes", 0, fixed=CURRENT_FIX_LEVEL, is_search=True),
 )
+"""The former value of each setting whose behaviour has changed."""
 
 HISTORY_ONLY_SETTINGS = {row.key: row.fixed for row in FORMER_SETTINGS if row.fixed is not None}
-"""The settings that are only history, with the values of a new build."""
+"""The settings that exist only for compatibility with earlier builds, with their values for a new build."""

@@ -1,11 +1,15 @@
-"""Typed configuration: pydantic sections, YAML files and dotted overrides. Unknown keys are refused by name.
+"""Typed configuration from pydantic sections, YAML files and dotted overrides. Unknown keys are rejected by name.
 
-A section is defined beside the function that it configures (``faceloom.curation.motion._motion.MotionConfig``). This module
-only reads trees of sections and overrides their keys. One file can configure a whole chain: it has a part for each command.
-It may also begin with ``extends: NAME`` and then has only what differs from that packaged configuration.
+Each :class:`Section` is defined beside the code that it configures, such as
+``faceloom.curation.motion._motion.MotionConfig``. This module only loads sections and overrides their keys. A *tree* is
+a nested dictionary of settings, and a *packaged config* is a YAML file that ships with Faceloom and is known by its
+bare name.
 
-What a packaged configuration sets counts as a default: ``model_fields_set`` has only what users have set themselves, in a
-file of their own or with ``--set``.
+One file can configure a whole chain of commands, because it has a top-level *part* for each. It may also begin with
+``extends: NAME``, and then lists only what differs from that packaged config.
+
+Values from a packaged config count as defaults: ``model_fields_set`` contains only what users have set themselves, in
+their own file or with ``--set``.
 """
 
 import ast
@@ -50,15 +54,16 @@ class Section(BaseModel):
     @model_validator(mode="before")
     @classmethod
     def _empty_is_default(cls, data: Any) -> Any:
+        """Treat a section that is empty in YAML, and so is None, as having all its defaults."""
         return {} if data is None else data
 
 
 ConfigT = TypeVar("ConfigT", bound=Section)
 
 PARTS = ("curate", "encode", "train", "animate", "evaluate", "pairs")
-"""The commands that a configuration file can have a part for."""
+"""The commands that can have a top-level part in a configuration file."""
 EXTENDS = "extends"
-"""The key of such a file that names the packaged configuration whose settings apply where the file has none."""
+"""The top-level key that names a packaged config, whose settings apply wherever the file has none."""
 
 
 def load(
@@ -69,82 +74,109 @@ def load(
     *,
     defaults: Sequence[Mapping[str, Any]] = (),
 ) -> ConfigT:
-    """Read ``model``'s part of ``source``, a YAML file or a packaged config such as ``demo``, and apply ``a.b=c`` overrides.
+    """Load and validate a configuration.
 
-    Without a ``source``, the overrides apply to ``base`` or, if there is none, to the defaults. The trees ``defaults``
-    replace those of ``model``, each the one before it. Raises :class:`UserError` that names the key, the nearest valid key
-    and the source.
+    Args:
+        model: The section class to create. If it has a ``part``, only that part of the file is read.
+        source: A YAML file, or the name of a packaged config such as ``demo``.
+        overrides: Assignments of the form ``a.b=c``, which are applied last.
+        base: The configuration to start from if there is no ``source``. Without either, the defaults are used.
+        defaults: Trees of settings that replace the defaults of ``model``. Later trees take priority.
+
+    Raises:
+        UserError: If the configuration is invalid. The message names the source and the key, and for an unknown key the
+            nearest valid one.
     """
     tree: dict[str, Any] = {} if base is None else values(base)
-    chosen = copy.deepcopy(tree)
+    user_settings = copy.deepcopy(tree)
     label = "the defaults" if base is None else "the dataset's configuration"
     if source is not None:
         path = resolve(source)
         label = str(path)
-        tree, chosen = (resolve_raw_settings(each, model) for each in _read_settings(path, model.part))
-    for below in reversed(defaults):
-        tree = _merged(copy.deepcopy(dict(below)), tree)
+        tree, user_settings = (resolve_raw_settings(raw_tree, model) for raw_tree in _read_settings(path, model.part))
+
+    for default_tree in reversed(defaults):
+        tree = _merge_trees(copy.deepcopy(dict(default_tree)), tree)
     for override in overrides:
-        _apply(tree, override)
-        _apply(chosen, override)
+        _apply_override(tree, override)
+        _apply_override(user_settings, override)
     tree = resolve_raw_settings(tree, model) if overrides else tree
+
     try:
-        loaded = model.model_validate(tree)
-        _count_as_set(loaded, chosen)
-        return loaded
+        config = model.model_validate(tree)
+        _restrict_fields_set(config, user_settings)
+        return config
     except ValidationError as error:
-        lines = [_explain(model, item) for item in error.errors()]
-        where = label if not overrides else f"{label} with --set {' --set '.join(overrides)}"
-        raise UserError(f"bad configuration ({where}):\n" + "\n".join(f"  {line}" for line in lines)) from None
+        lines = [_describe_error(model, error_item) for error_item in error.errors()]
+        origin = label if not overrides else f"{label} with --set {' --set '.join(overrides)}"
+        raise UserError(f"bad configuration ({origin}):\n" + "\n".join(f"  {line}" for line in lines)) from None
 
 
 def load_tree(model: type[ConfigT], tree: Mapping[str, Any], key: str) -> ConfigT:
-    """The section ``model`` from its part ``tree`` of a configuration, which is at ``key``. Raises like :func:`load`."""
+    """Validate a tree of settings as the section ``model``.
+
+    Args:
+        key: The dotted name of the tree within its configuration, for error messages.
+
+    Raises:
+        UserError: If the settings are invalid.
+    """
     try:
         return model.model_validate(tree)
     except ValidationError as error:
-        lines = (f"  {key}{'.' if item['loc'] else ': '}{_explain(model, item)}" for item in error.errors())
+        lines = (
+            f"  {key}{'.' if error_item['loc'] else ': '}{_describe_error(model, error_item)}"
+            for error_item in error.errors()
+        )
         raise UserError("bad configuration:\n" + "\n".join(lines)) from None
 
 
 def kind_of(field: FieldInfo) -> dict[str, Any]:
-    """The values that a setting takes.
+    """Describe the values that a setting accepts.
 
-    ``kind`` is ``number``, ``whole`` (a whole number), ``word`` (one of ``words``), ``switch`` or ``other``. ``optional``
-    says whether it may be None. ``least`` and ``most`` are bounds that it may reach, ``above`` and ``below`` those it may
-    not.
+    Returns:
+        A dictionary with these entries:
+
+        - ``kind``: ``number``, ``whole`` (an integer), ``word`` (a literal), ``switch`` (a boolean) or ``other``;
+        - ``optional``: whether the value may be None;
+        - ``words``: the allowed literals, for the kind ``word``;
+        - ``least`` and ``most``: the inclusive bounds, if any;
+        - ``above`` and ``below``: the exclusive bounds, if any.
     """
-    kinds = get_args(field.annotation) if get_origin(field.annotation) in (Union, UnionType) else (field.annotation,)
-    made: dict[str, Any] = {"optional": type(None) in kinds}
-    kind = next((kind for kind in kinds if kind is not type(None)), None)
+    types = get_args(field.annotation) if get_origin(field.annotation) in (Union, UnionType) else (field.annotation,)
+    description: dict[str, Any] = {"optional": type(None) in types}
+    kind = next((kind for kind in types if kind is not type(None)), None)
     if get_origin(kind) is Literal:
-        return made | {"kind": "word", "words": list(get_args(kind))}
-    made["kind"] = "number" if float in kinds else "whole" if kind is int else "switch" if kind is bool else "other"
+        return description | {"kind": "word", "words": list(get_args(kind))}
+    description["kind"] = (
+        "number" if float in types else "whole" if kind is int else "switch" if kind is bool else "other"
+    )
     for bound in field.metadata:
         match bound:
             case Ge(ge=limit):
-                made["least"] = limit
+                description["least"] = limit
             case Gt(gt=limit):
-                made["above"] = limit
+                description["above"] = limit
             case Le(le=limit):
-                made["most"] = limit
+                description["most"] = limit
             case Lt(lt=limit):
-                made["below"] = limit
-    return made
+                description["below"] = limit
+    return description
 
 
 def values(section: Section) -> dict[str, Any]:
-    """Return the values of all settings of a tree as JSON: what to compare, to show and to look up.
+    """Return the values of all settings as a JSON-compatible tree. Use this to compare, display or look up settings.
 
-    ``model_dump`` is for records and fingerprints only, because it leaves out some settings (:mod:`faceloom.revisions`).
+    ``model_dump`` is only for records and fingerprints, because it omits some settings (see :mod:`faceloom.revisions`).
     """
     return {name: _as_json(getattr(section, name)) for name in type(section).model_fields}
 
 
 def _as_json(value: Any) -> Any:
+    """Convert a setting's value to JSON-compatible types, recursively."""
     if isinstance(value, Section):
         return values(value)
-    if isinstance(value, set | frozenset):  # their order differs from process to process
+    if isinstance(value, set | frozenset):  # Sort, because the order of a set differs between processes.
         return sorted(map(_as_json, value), key=repr)
     if isinstance(value, dict):
         return to_jsonable_python({key: _as_json(item) for key, item in value.items()})
@@ -153,7 +185,7 @@ def _as_json(value: Any) -> Any:
 
 @dataclass(frozen=True)
 class Setting:
-    """A key as ``--set`` takes it, its value, and its meaning in a sentence or two."""
+    """One setting: its dotted key as ``--set`` takes it, its value, and its help text."""
 
     key: str
     value: Any
@@ -161,10 +193,11 @@ class Setting:
 
 
 def settings_of(section: Section, prefix: str = "") -> Iterator[Setting]:
-    """Yield every setting of a tree. In a list of sections, the name of each section is part of the key."""
-    meanings = _meanings(type(section))
+    """Yield every setting of a section, recursively. In a list of sections, each section's name becomes part of the key."""
+    meanings = _read_field_docstrings(type(section))
     for name in type(section).model_fields:
-        value, key = getattr(section, name), f"{prefix}{name}"
+        value = getattr(section, name)
+        key = f"{prefix}{name}"
         if isinstance(value, Section):
             yield from settings_of(value, f"{key}.")
         elif isinstance(value, tuple) and value and all(isinstance(item, Section) for item in value):
@@ -174,45 +207,46 @@ def settings_of(section: Section, prefix: str = "") -> Iterator[Setting]:
             yield Setting(key, _as_json(value), meanings.get(name, ""))
 
 
-def _meanings(model: type[BaseModel]) -> dict[str, str]:
-    """Map each field of a section, including inherited ones, to the string below it.
+def _read_field_docstrings(model: type[BaseModel]) -> dict[str, str]:
+    """Map each field of a section, including inherited ones, to the docstring below it.
 
-    The strings are read from the source code only when needed. With ``use_attribute_docstrings``, pydantic would read them at
-    every start.
+    The docstrings are parsed from the source code on demand. With ``use_attribute_docstrings``, pydantic would parse
+    them at every start.
     """
-    found: dict[str, str] = {}
-    for kind in reversed(model.__mro__):
-        if not issubclass(kind, Section):
+    docstrings: dict[str, str] = {}
+    for cls in reversed(model.__mro__):
+        if not issubclass(cls, Section):
             continue
-        (definition,) = ast.parse(textwrap.dedent(inspect.getsource(kind))).body
+        (definition,) = ast.parse(textwrap.dedent(inspect.getsource(cls))).body
         assert isinstance(definition, ast.ClassDef)
-        for field, below in pairwise(definition.body):
-            match field, below:
+        for field, next_statement in pairwise(definition.body):
+            match field, next_statement:
                 case ast.AnnAssign(target=ast.Name(id=name)), ast.Expr(value=ast.Constant(value=str(text))):
-                    found[name] = " ".join(re.sub(r"(:\w+:)?`+", "`", text).split())
-    return found
+                    docstrings[name] = " ".join(re.sub(r"(:\w+:)?`+", "`", text).split())
+    return docstrings
 
 
 def by_part(overrides: Sequence[str]) -> dict[str, list[str]]:
-    """Sort overrides ``part.a.b=c`` of a whole file into overrides ``a.b=c`` of each of its :data:`PARTS`.
+    """Group overrides of the form ``part.a.b=c`` by their part, and strip that prefix.
 
-    Raises :class:`UserError` for an override that does not begin with a part.
+    The result has an entry for each of :data:`PARTS`. Raises :class:`UserError` if an override does not begin with one
+    of them.
     """
-    sorted_: dict[str, list[str]] = {part: [] for part in PARTS}
+    overrides_by_part: dict[str, list[str]] = {part: [] for part in PARTS}
     for override in overrides:
         part, dot, rest = override.partition(".")
-        if not dot or part not in sorted_:
+        if not dot or part not in overrides_by_part:
             raise UserError(f"--set {override}: here, a key begins with one of {', '.join(PARTS)}")
-        sorted_[part].append(rest)
-    return sorted_
+        overrides_by_part[part].append(rest)
+    return overrides_by_part
 
 
 def resolve(source: str) -> Path:
-    """Return the file that ``--config`` names: an existing path, or a packaged config by its bare name."""
+    """Return the file that ``--config`` refers to, which is an existing path or the bare name of a packaged config."""
     path = Path(source)
     if path.is_file():
         return path
-    packaged = _packaged()
+    packaged = _list_packaged_configs()
     if source in packaged:
         return packaged[source]
     names = ", ".join(sorted(packaged)) or "none"
@@ -220,11 +254,11 @@ def resolve(source: str) -> Path:
 
 
 def leaves(tree: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
-    """The settings of a configuration by their dotted names."""
-    found: dict[str, Any] = {}
+    """Flatten a tree of settings into a dictionary with dotted keys."""
+    settings: dict[str, Any] = {}
     for key, value in tree.items():
-        found |= leaves(value, f"{prefix}{key}.") if isinstance(value, Mapping) else {f"{prefix}{key}": value}
-    return found
+        settings |= leaves(value, f"{prefix}{key}.") if isinstance(value, Mapping) else {f"{prefix}{key}": value}
+    return settings
 
 
 def set_leaf(tree: dict[str, Any], key: str, value: Any) -> None:
@@ -236,7 +270,9 @@ def set_leaf(tree: dict[str, Any], key: str, value: Any) -> None:
 
 
 def differences(before: Any, now: Any, prefix: str = "") -> list[str]:
-    """List where two trees differ, one line per leaf: ``flow.scale: 1.0 → 0.5``. ``prefix`` comes before every key."""
+    """List the settings in which two trees differ, as lines such as ``flow.scale: 1.0 → 0.5``. Keys start with
+    ``prefix``.
+    """
     if isinstance(before, Mapping) and isinstance(now, Mapping):
         return [
             line
@@ -247,78 +283,95 @@ def differences(before: Any, now: Any, prefix: str = "") -> list[str]:
 
 
 def _packaged_folder() -> Path:
+    """Return the folder that holds the packaged configs."""
     package = Path(str(importlib.resources.files("faceloom")))
     # In an installed wheel, the configs lie inside the package. In a checkout, they lie beside it.
-    inside = package / "configs"
-    return inside if inside.is_dir() else package.parent / "configs"
+    folder_in_package = package / "configs"
+    return folder_in_package if folder_in_package.is_dir() else package.parent / "configs"
 
 
-def _packaged() -> dict[str, Path]:
+def _list_packaged_configs() -> dict[str, Path]:
+    """Return the file of each packaged config, by its bare name."""
     return {file.stem: file for file in _packaged_folder().glob("*.yaml")}
 
 
 def _packaged_settings(name: str, part: str) -> dict[str, Any]:
-    """The tree that the packaged config ``name`` has for the command ``part``, with what it extends. It is not validated."""
-    return _read_settings(_packaged()[name], part)[0]
+    """Return the unvalidated settings of a packaged config for the command ``part``, including those that it extends."""
+    return _read_settings(_list_packaged_configs()[name], part)[0]
 
 
 def _read_settings(path: Path, part: str | None) -> tuple[dict[str, Any], dict[str, Any]]:
-    """The settings in a file, or in its part ``part``, and a copy of those that a user has written."""
+    """Read the settings in a file, or in one command's part of it.
+
+    Returns:
+        All settings, including those of the config that the file extends, and a copy of the settings that a user wrote.
+        The latter is empty for a packaged config.
+    """
     tree = _read_yaml(path)
-    extended = tree.pop(EXTENDS, None) if part else None
-    own = _part(tree, part, path) if part else tree
-    written = {} if path.resolve().parent == _packaged_folder().resolve() else copy.deepcopy(own)
-    if extended is None:
-        return own, written
-    if extended == "_history":
-        return _merged(_read_history() if part == "curate" else {}, own), written
-    packaged = _packaged()
-    if extended not in packaged:
+    base_name = tree.pop(EXTENDS, None) if part else None
+    file_settings = _get_part(tree, part, path) if part else tree
+    user_settings = {} if path.resolve().parent == _packaged_folder().resolve() else copy.deepcopy(file_settings)
+    if base_name is None:
+        return file_settings, user_settings
+    if base_name == "_history":
+        return _merge_trees(_read_history() if part == "curate" else {}, file_settings), user_settings
+    packaged = _list_packaged_configs()
+    if base_name not in packaged:
         raise UserError(
             f"bad configuration ({path}):\n  {EXTENDS}: must name a packaged config ({', '.join(sorted(packaged))}), not "
-            f"{extended!r}"
+            f"{base_name!r}"
         )
-    return _merged(_read_settings(packaged[extended], part)[0], own), written
+    return _merge_trees(_read_settings(packaged[base_name], part)[0], file_settings), user_settings
 
 
 def _read_history() -> dict[str, Any]:
-    """The tree that the config ``build`` extends: ``quick``, with the settings that are only history."""
+    """Return the settings behind ``extends: _history``, which the packaged config ``build`` uses.
+
+    They are those of the packaged config ``quick``, plus the current values of the settings that exist only for
+    compatibility with earlier builds.
+    """
     tree = _packaged_settings("quick", "curate")
     for key, value in HISTORY_ONLY_SETTINGS.items():
-        if not key.startswith("measures."):  # that would add the measure
+        if not key.startswith("measures."):  # Setting a key of a measure (a scoring plug-in) would enable it.
             set_leaf(tree, key, value)
     return tree
 
 
-def _merged(defaults: dict[str, Any], own: dict[str, Any]) -> dict[str, Any]:
-    """``own``, and what it lacks from ``defaults``. A list is replaced as a whole."""
+def _merge_trees(defaults: dict[str, Any], overrides: dict[str, Any]) -> dict[str, Any]:
+    """Merge two trees of settings recursively, with ``overrides`` taking priority. A list is replaced as a whole."""
     merged = dict(defaults)
-    for key, value in own.items():
-        before = defaults.get(key)
-        if isinstance(before, dict) and isinstance(value, dict | None):
-            value = _merged(before, value or {})
+    for key, value in overrides.items():
+        default = defaults.get(key)
+        if isinstance(default, dict) and isinstance(value, dict | None):
+            value = _merge_trees(default, value or {})
         merged[key] = value
     return merged
 
 
-def _count_as_set(section: Section, chosen: Mapping[str, Any]) -> None:
-    """Let only the settings in the tree ``chosen`` count as set (``model_fields_set``)."""
+def _restrict_fields_set(section: Section, user_settings: Mapping[str, Any]) -> None:
+    """Remove the keys that are not in ``user_settings`` from ``model_fields_set``, in place and in all nested sections."""
     for name in section.model_fields_set:
         value = getattr(section, name)
-        inside = chosen.get(name)
+        user_subtree = user_settings.get(name)
         if isinstance(value, Section):
-            _count_as_set(value, inside if isinstance(inside, Mapping) else {})
-    section.model_fields_set.intersection_update(chosen)
+            _restrict_fields_set(value, user_subtree if isinstance(user_subtree, Mapping) else {})
+    section.model_fields_set.intersection_update(user_settings)
 
 
 _parse_yaml = lru_cache(maxsize=16)(load_yaml)
-"""A build reads its recipe again for each setting that it fits or suggests."""
+"""A cached YAML parser, because ``faceloom build`` reloads its configuration for each setting that it adapts or suggests.
+"""
 
 
 def _read_yaml(path: Path) -> dict[str, Any]:
+    """Read a YAML file as a dictionary. Raises :class:`UserError` if it is unreadable, invalid or not a mapping.
+
+    Values in a user's file keep their spelling, so that :func:`resolve_raw_settings` can later read ``no`` or ``1.10``
+    as text where a setting needs text.
+    """
     try:
-        is_users = path.parent != _packaged_folder()
-        tree = copy.deepcopy(_parse_yaml(path.read_bytes(), str(path), _spelled=is_users))
+        is_user_file = path.parent != _packaged_folder()
+        tree = copy.deepcopy(_parse_yaml(path.read_bytes(), str(path), _spelled=is_user_file))
     except OSError as error:
         raise UserError(f"cannot read {path}: {error.strerror}") from None
     except yaml.YAMLError as error:
@@ -330,27 +383,31 @@ def _read_yaml(path: Path) -> dict[str, Any]:
     return tree
 
 
-def _part(tree: dict[str, Any], part: str, path: Path) -> dict[str, Any]:
-    strangers = [key for key in tree if key not in PARTS]
-    if strangers:
+def _get_part(tree: dict[str, Any], part: str, path: Path) -> dict[str, Any]:
+    """Return one command's settings from a file's tree. Raises :class:`UserError` if a top-level key is not in
+    :data:`PARTS`.
+    """
+    unknown_keys = [key for key in tree if key not in PARTS]
+    if unknown_keys:
         raise UserError(
-            f"bad configuration ({path}):\n  {strangers[0]}: not a part of the file; the parts are {', '.join(PARTS)}. "
+            f"bad configuration ({path}):\n  {unknown_keys[0]}: not a part of the file; the parts are {', '.join(PARTS)}. "
             f"Put the settings of `faceloom {part}` below `{part}:`"
         )
-    found = tree.get(part)
-    if not isinstance(found, dict | None):
+    settings = tree.get(part)
+    if not isinstance(settings, dict | None):
         raise UserError(f"bad configuration ({path}):\n  {part}: must contain a mapping of sections")
-    return found or {}
+    return settings or {}
 
 
-def _apply(tree: dict[str, Any], override: str) -> None:
+def _apply_override(tree: dict[str, Any], override: str) -> None:
+    """Apply an override ``a.b=c`` to a tree in place. The value is parsed as YAML, or kept as text if that fails."""
     key, equals, value = override.partition("=")
     if not equals or not key:
         raise UserError(f"--set takes section.key=value, not {override!r}")
     *parents, leaf = key.split(".")
     node: Any = tree
     for parent in parents:
-        node = _child(node, parent, override)
+        node = _get_child(node, parent, override)
     if not isinstance(node, dict):
         raise UserError(
             f"--set {override}: {parents[-1]!r} is a list; after it, give the name of an entry and then a key"
@@ -361,15 +418,17 @@ def _apply(tree: dict[str, Any], override: str) -> None:
         node[leaf] = value
 
 
-def _child(node: Any, key: str, override: str) -> Any:
-    """Return the section or list ``key`` of a section, created if missing. In a list, ``key`` is the name of a section."""
+def _get_child(node: Any, key: str, override: str) -> Any:
+    """Return the entry ``key`` of a section, and create it if it is missing. In a list, select the entry with that
+    ``name``.
+    """
     if isinstance(node, list):
-        named = {str(item["name"]): item for item in node if isinstance(item, dict) and "name" in item}
-        if key not in named:
+        entries_by_name = {str(item["name"]): item for item in node if isinstance(item, dict) and "name" in item}
+        if key not in entries_by_name:
             raise UserError(
-                f"--set {override}: the list has no {key!r}; it has {', '.join(named) or 'no named entries'}"
+                f"--set {override}: the list has no {key!r}; it has {', '.join(entries_by_name) or 'no named entries'}"
             )
-        return named[key]
+        return entries_by_name[key]
     if node.get(key) is None:
         node[key] = {}
     if not isinstance(node[key], dict | list):
@@ -377,26 +436,30 @@ def _child(node: Any, key: str, override: str) -> Any:
     return node[key]
 
 
-def _explain(model: type[BaseModel], error: Any) -> str:
+def _describe_error(model: type[BaseModel], error: Any) -> str:
+    """Format one of pydantic's validation errors as a line for the user. For an unknown key, suggest the nearest valid
+    one.
+    """
     key = ".".join(str(part) for part in error["loc"])
     if error["type"] != "extra_forbidden":
         message = error["msg"].removeprefix("Value error, ")
         # A check across several keys has the whole section as its input, which would bury the message.
-        given = "" if isinstance(error["input"], dict) else f" (got {error['input']!r})"
-        return f"{key}: {message}{given}" if key else f"{message}{given}"
+        input_note = "" if isinstance(error["input"], dict) else f" (got {error['input']!r})"
+        return f"{key}: {message}{input_note}" if key else f"{message}{input_note}"
     if key in PARTS:
         return f"{key}: no such key; keys do not begin with {key} here"
-    nearest = difflib.get_close_matches(key, _leaves(model), n=1, cutoff=0.0)
+    nearest = difflib.get_close_matches(key, _list_keys(model), n=1, cutoff=0.0)
     return f"{key}: no such key; the nearest is {nearest[0]}" if nearest else f"{key}: no such key"
 
 
-def _leaves(model: type[BaseModel], prefix: str = "") -> list[str]:
+def _list_keys(model: type[BaseModel], prefix: str = "") -> list[str]:
+    """List the dotted keys of all settings and nested sections of a section class."""
     keys: list[str] = []
     for name, field in model.model_fields.items():
-        kind = field.annotation
-        if isinstance(kind, type) and issubclass(kind, BaseModel):
+        annotation = field.annotation
+        if isinstance(annotation, type) and issubclass(annotation, BaseModel):
             keys.append(f"{prefix}{name}")
-            keys.extend(_leaves(kind, f"{prefix}{name}."))
+            keys.extend(_list_keys(annotation, f"{prefix}{name}."))
         else:
             keys.append(f"{prefix}{name}")
     return keys

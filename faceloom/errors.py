@@ -1,12 +1,15 @@
-"""Errors whose message is for the user."""
+"""Exceptions whose message is meant for the user."""
 
 
 class UserError(Exception):
-    """Wrong use or bad input. The message names both the input and the remedy.
+    """Incorrect use or bad input. The message should name both the input and the remedy.
 
-    The command line prints the message without a traceback and exits with 2.
+    The command line prints the message without a traceback, and exits with code 2.
     """
 
 
 class CheckFailed(Exception):
-    """A check that the user asked for (``verify``) did not pass. The command line prints the message and exits with 1."""
+    """A check that the user requested, such as ``verify``, has failed.
+
+    The command line prints the message and exits with code 1.
+    """

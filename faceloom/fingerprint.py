@@ -1,4 +1,4 @@
-"""Fingerprints: one hash of everything that determines the content of a field, so that readers can refuse mixed data."""
+"""Compute fingerprints: hashes of everything that determines a field's content, so that readers can reject mixed data."""
 
 import hashlib
 import json
@@ -6,12 +6,15 @@ from typing import Any
 
 
 def fingerprint(**parts: Any) -> str:
-    """Return the sha256, in hex, of ``parts`` as canonical JSON: sorted keys, no spaces, UTF-8.
+    """Return the hexadecimal SHA-256 of the keyword arguments as canonical JSON, with sorted keys, no spaces, and UTF-8.
 
-    Parts are JSON values, such as ``config.model_dump(mode="json")`` returns. Tuples count as lists. Floats are written with
-    the fewest digits that read back as the same double, so equal numbers have equal hashes on every machine; ``1`` and
-    ``1.0`` differ. Raises ``TypeError`` for anything else, including non-string keys, and ``ValueError`` for NaN and
-    infinities, which have no canonical form.
+    The arguments must be JSON values, such as the result of ``config.model_dump(mode="json")``. Tuples count as lists.
+    Floats are written with the fewest digits that read back as the same double, so equal numbers have equal hashes on
+    every machine. ``1`` and ``1.0`` hash differently.
+
+    Raises:
+        TypeError: If a value is not a JSON value, or a key is not a string.
+        ValueError: For NaN and infinities, which have no canonical form.
     """
     _check_keys(parts)
     canonical = json.dumps(parts, sort_keys=True, separators=(",", ":"), ensure_ascii=False, allow_nan=False)
@@ -19,6 +22,7 @@ def fingerprint(**parts: Any) -> str:
 
 
 def _check_keys(value: Any) -> None:
+    """Raise ``TypeError`` if a dictionary anywhere in ``value`` has a key that is not a string."""
     # JSON would write the key 1 as "1", and two different mappings would get the same fingerprint.
     if isinstance(value, dict):
         for key, item in value.items():
