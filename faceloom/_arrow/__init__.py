@@ -1,1 +1,1 @@
-"""Operations on Arrow tables that PyArrow lacks."""
+"""Operations on Arrow tables and arrays that PyArrow lacks."""

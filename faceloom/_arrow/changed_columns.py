@@ -1,13 +1,13 @@
-"""Changes the columns of a table by their names."""
+"""Add or replace the columns of an Arrow table by name."""
 
 import pyarrow as pa
 
 
 def with_columns(table: pa.Table, **columns: object) -> pa.Table:
-    """``table`` with these arrays as columns. A column that it has already keeps its place and its type."""
+    """Return ``table`` with the given arrays as columns. A column that already exists keeps its position and its type."""
     for name, values in zip(columns, pa.table(columns).columns, strict=True):
-        if (at := table.schema.get_field_index(name)) < 0:
+        if (index := table.schema.get_field_index(name)) < 0:
             table = table.append_column(name, values)
         else:
-            table = table.set_column(at, table.field(at), values.cast(table.field(at).type))
+            table = table.set_column(index, table.field(index), values.cast(table.field(index).type))
     return table

@@ -1,12 +1,13 @@
-"""Arrow's booleans as masks for NumPy."""
+"""Convert Arrow's nullable booleans to NumPy masks."""
 
 import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
 Flags = NDArray[np.bool_]
+"""A boolean NumPy array."""
 
 
 def to_numpy_mask(column: pa.Array | pa.ChunkedArray) -> Flags:
-    """A new array, in which null is False."""
+    """Copy a boolean column into a new NumPy array, in which null becomes False."""
     return np.array(column.fill_null(False), bool)
