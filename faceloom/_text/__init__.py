@@ -1,1 +1,4 @@
-"""What a heading, a cell or a caption says. It opens no file, so storage may use it too."""
+"""Interpret the text of column headings, table cells and captions.
+
+This package opens no files, so the storage package may use it too.
+"""

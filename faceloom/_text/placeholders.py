@@ -1,55 +1,84 @@
-"""The marks that Data-Juicer, LLaVA and similar tools put into a text where a video belongs, or where a chunk ends."""
+"""Handle the special tokens that Data-Juicer, LLaVA and similar tools put into captions.
+
+A *placeholder*, such as ``<video>``, marks where a video belongs. Other tokens end a *chunk*, which is a section of the
+text that describes the videos whose placeholders it contains.
+"""
 
 import re
 
 _CHUNK_END = re.compile(r"<\|(?:__dj__eoc|eoc|endofchunk)\|>")
-_CERTAIN = (
+_UNAMBIGUOUS_TAG = (
     r"<__dj__\w+>|<\|__dj__\w+\|>|<(?:im|vid)_(?:start|end|patch)>"
     r"|<\|(?:(?:video|image|audio)(?:_pad|_\d+)?|(?:vision|im)_(?:start|end)|eoc|endofchunk|endoftext)\|>"
 )
-_BARE = r"<(?:video|image|audio)(?:[ _-]?\d+)?>"
-_MARKS = re.compile(rf"(?:(?:{_CERTAIN}|{_BARE})\s*)+")
-_OF_VIDEO = re.compile(r"<__dj__video>|<video(?:[ _-]?\d+)?>|<\|video(?:_pad|_\d+)?\|>")
-_VIDEOS = re.compile(rf"((?:(?:{_OF_VIDEO.pattern})\s*)+)")
-_ELEMENT = re.compile(r"</(?:video|image|audio)>")
-_BOUNDARY = re.compile(r"(?:\A|[\n.!?。\uff01\uff1f])[^\S\n]*\Z")
+"""A pattern for tokens that cannot be ordinary text, such as ``<|video_pad|>``."""
+_AMBIGUOUS_TAG = r"<(?:video|image|audio)(?:[ _-]?\d+)?>"
+"""A pattern for tags such as ``<video>``, which may be placeholders or part of the caption."""
+_TOKEN_RUN = re.compile(rf"(?:(?:{_UNAMBIGUOUS_TAG}|{_AMBIGUOUS_TAG})\s*)+")
+_VIDEO_PLACEHOLDER = re.compile(r"<__dj__video>|<video(?:[ _-]?\d+)?>|<\|video(?:_pad|_\d+)?\|>")
+_VIDEO_PLACEHOLDER_RUN = re.compile(rf"((?:(?:{_VIDEO_PLACEHOLDER.pattern})\s*)+)")
+_CLOSING_TAG = re.compile(r"</(?:video|image|audio)>")
+_SENTENCE_BOUNDARY = re.compile(r"(?:\A|[\n.!?。\uff01\uff1f])[^\S\n]*\Z")
+"""Matches if a new sentence or line would begin at the end of the searched text."""
 
 
 def strip_placeholders(text: str) -> str:
-    """``text`` without marks. A bare ``<video>`` within a sentence, or with ``</video>``, is part of the caption."""
+    """Remove placeholders and other special tokens from a text.
+
+    A plain tag such as ``<video>`` is kept as part of the caption if it stands within a sentence, or if the text has a
+    closing tag such as ``</video>``.
+    """
     if "<" not in text:
         return text
-    has_elements = _ELEMENT.search(text) is not None
+    has_closing_tags = _CLOSING_TAG.search(text) is not None
 
-    def replace(marks: re.Match[str]) -> str:
-        begins = _BOUNDARY.search(text[max(0, marks.start() - 16) : marks.start()])
-        is_apart = begins or "\n" in marks[0] or marks.end() == len(text)
-        return " " if re.search(_CERTAIN, marks[0]) or (is_apart and not has_elements) else marks[0]
+    def replace(tokens: re.Match[str]) -> str:
+        starts_sentence = _SENTENCE_BOUNDARY.search(text[max(0, tokens.start() - 16) : tokens.start()])
+        stands_apart = starts_sentence or "\n" in tokens[0] or tokens.end() == len(text)
+        return " " if re.search(_UNAMBIGUOUS_TAG, tokens[0]) or (stands_apart and not has_closing_tags) else tokens[0]
 
-    stripped = _MARKS.sub(replace, text)
+    stripped = _TOKEN_RUN.sub(replace, text)
     return text if stripped == text else re.sub(" +", " ", stripped).strip()
 
 
 def split_text_by_video(text: str, videos: int) -> list[str]:
-    """What a text says about each of so many ``videos``, without marks. The nth placeholder stands for the nth video.
+    """Split a text into one description per video, with the special tokens removed.
 
-    As in Data-Juicer, a chunk describes the videos in it. Raises ``ValueError`` if placeholders and videos do not pair up.
+    The n-th placeholder stands for the n-th video and, as in Data-Juicer, a chunk describes the videos in it. Without
+    placeholders, each video gets one chunk, or the whole text if there is only one chunk.
+
+    Args:
+        videos: The number of videos.
+
+    Raises:
+        ValueError: If the placeholders or chunks cannot be matched to the videos.
     """
     chunks = [chunk for chunk in _CHUNK_END.split(text) if chunk.strip()]
-    marks = len(_OF_VIDEO.findall(text))
+    num_placeholders = len(_VIDEO_PLACEHOLDER.findall(text))
     if videos == 1:
-        own = (chunk for chunk in chunks if not marks or _OF_VIDEO.search(chunk) or not re.search(_CERTAIN, chunk))
-        return [" ".join(filter(None, (strip_placeholders(chunk).strip() for chunk in own)))]
-    if marks == videos:
-        return [strip_placeholders(share).strip() for chunk in chunks for share in _share_chunk(chunk)]
-    if marks > 1 or (len(chunks) > 1 and (marks or len(chunks) != videos)):
+        relevant_chunks = (
+            chunk
+            for chunk in chunks
+            if not num_placeholders or _VIDEO_PLACEHOLDER.search(chunk) or not re.search(_UNAMBIGUOUS_TAG, chunk)
+        )
+        return [" ".join(filter(None, (strip_placeholders(chunk).strip() for chunk in relevant_chunks)))]
+    if num_placeholders == videos:
+        return [strip_placeholders(description).strip() for chunk in chunks for description in _split_chunk(chunk)]
+    if num_placeholders > 1 or (len(chunks) > 1 and (num_placeholders or len(chunks) != videos)):
         raise ValueError(f"does not have one placeholder for each of its {videos} videos; give each video its own row")
-    return [strip_placeholders(each).strip() for each in (chunks if len(chunks) == videos else [text] * videos)]
+    return [
+        strip_placeholders(video_text).strip() for video_text in (chunks if len(chunks) == videos else [text] * videos)
+    ]
 
 
-def _share_chunk(chunk: str) -> list[str]:
-    """A text for each placeholder. Neighbouring ones share it: Data-Juicer repeats the mark of a video that it splits."""
-    pieces = _VIDEOS.split(chunk)
+def _split_chunk(chunk: str) -> list[str]:
+    """Return the text that belongs to each video placeholder in a chunk.
+
+    If the chunk starts with a placeholder, each gets the text after it. If it only ends with one, each gets the text
+    before it. Otherwise, all get the whole text. Adjacent placeholders share one text, because Data-Juicer repeats the
+    placeholder of a video that it splits.
+    """
+    pieces = _VIDEO_PLACEHOLDER_RUN.split(chunk)
     texts = pieces[::2]
     runs = pieces[1::2]
     if not strip_placeholders(texts[0]).strip():
@@ -58,4 +87,4 @@ def _share_chunk(chunk: str) -> list[str]:
         texts = texts[:-1]
     else:
         texts = [" ".join(" ".join(texts).split())] * len(runs)
-    return [text for text, run in zip(texts, runs, strict=True) for _ in _OF_VIDEO.findall(run)]
+    return [text for text, run in zip(texts, runs, strict=True) for _ in _VIDEO_PLACEHOLDER.findall(run)]
