@@ -1,1 +1,1 @@
-"""The machine: its hardware, installation, folders and terminal."""
+"""Information about the local machine: its hardware, installation, folders and terminal."""

@@ -1,4 +1,4 @@
-"""Commands that a user can paste."""
+"""Format shell commands that a user can copy from a message and paste."""
 
 import json
 import os
@@ -8,17 +8,22 @@ from collections.abc import Mapping
 from itertools import chain, count
 from pathlib import Path
 
-# What a console would escape, expand or fail to print: controls, line ends, marks of direction, and bytes that are no text.
+# Characters that a console would escape, expand or fail to print: control characters, line separators, marks of text
+# direction, and undecodable bytes.
 _UNPRINTABLE = re.compile(r"([\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\udc80-\udcff]+)")
 
 
 def format_command(*words: object) -> str:
-    """Quote ``faceloom WORDS`` for a shell. A ``Path`` never looks like an option."""
+    """Return the shell command ``faceloom WORDS`` with each word quoted. A ``Path`` is written so that it is not read
+    as an option.
+    """
     return " ".join(["faceloom", *(quote_path(word) if isinstance(word, Path) else quote_word(word) for word in words)])
 
 
 def format_set_options(settings: Mapping[str, str | int | None]) -> list[str]:
-    """The ``--set`` options for the ``settings`` that are not None. Text that YAML could misread is quoted for it."""
+    """Return the arguments ``--set key=value`` for the settings that are not None. Text that YAML could misread is
+    quoted.
+    """
     words = []
     for key, value in settings.items():
         if value is not None:
@@ -28,26 +33,29 @@ def format_set_options(settings: Mapping[str, str | int | None]) -> list[str]:
 
 
 def quote_path(path: object) -> str:
-    """Quote a path or URL for a shell, so that it does not look like an option."""
+    """Quote a path or URL for a shell. If it starts with a dash, prepend ``./`` so that it is not read as an option."""
     return quote_word(f"./{path}" if str(path).startswith("-") else path)
 
 
 def quote_word(word: object) -> str:
-    r"""Quote ``word`` for a shell. What cannot be printed becomes ``$'\t'`` or the like, as bash and zsh read it."""
+    """Quote a word for a shell. Unprintable characters are escaped in the ``$'...'`` syntax of bash and zsh."""
 
     def escape(text: str) -> str:
         return "$" + repr(text.encode(errors="surrogateescape")).removeprefix("b")
 
     parts = enumerate(_UNPRINTABLE.split(str(word)))
-    return "".join(escape(part) if at % 2 else shlex.quote(part) for at, part in parts if part) or "''"
+    return "".join(escape(part) if index % 2 else shlex.quote(part) for index, part in parts if part) or "''"
 
 
 def escape_positional(name: str) -> list[str]:
-    """The last words of a command that takes ``name``, which is no path and may begin with a dash."""
+    """Return the final arguments that pass ``name`` positionally, with ``--`` before it if it starts with a dash.
+
+    This is for names that are not paths, and so cannot be prefixed with ``./``.
+    """
     return ["--", name] if name.startswith("-") else [name]
 
 
 def find_free_name(name: str) -> Path:
-    """Choose ``name``, or else ``name-2`` …, so that no file has it."""
+    """Return the first of ``name``, ``name-2``, ``name-3`` and so on that does not exist as a path."""
     names = chain([name], (f"{name}-{number}" for number in count(2)))
-    return Path(next(each for each in names if not os.path.lexists(each)))
+    return Path(next(candidate for candidate in names if not os.path.lexists(candidate)))

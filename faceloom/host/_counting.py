@@ -1,4 +1,4 @@
-"""Lets a long loop show how far it is, without knowing who displays that."""
+"""Let a long loop report its progress without knowing how that is displayed."""
 
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -8,17 +8,17 @@ from typing import TypeVar
 
 from faceloom.host._plural import pluralize
 
-_EVERY_S = 10.0
+_REPORT_INTERVAL_S = 10.0
 _T = TypeVar("_T")
 Display = Callable[[int, int | None, str], None]
-"""Gets the number that is done, the total if it is known, and the unit in the singular."""
+"""A callback that receives the number of finished items, the total if it is known, and the unit as a singular noun."""
 
 _display: ContextVar[Display | None] = ContextVar("display", default=None)
 
 
 @contextmanager
 def use_progress_display(display: Display | None) -> Iterator[None]:
-    """Send the counts of all loops in the block to ``display``."""
+    """Send the progress of every :func:`iter_with_progress` loop in the ``with`` block to ``display``."""
     token = _display.set(display)
     try:
         yield
@@ -27,30 +27,35 @@ def use_progress_display(display: Display | None) -> Iterator[None]:
 
 
 def iter_with_progress(items: Iterable[_T], total: int | None, unit: str) -> Iterator[_T]:
-    """Yield ``items``, and count each when it is done. A single item is not shown: it would hide the loop around it."""
+    """Yield the items, and report progress to the current display after each has been processed.
+
+    If ``total`` is 1, nothing is reported, because that would hide the progress of an enclosing loop.
+    """
     display = None if total == 1 else _display.get()
-    for done, item in enumerate(items, 1):
+    for num_done, item in enumerate(items, 1):
         yield item
         if display is not None:
-            display(done, total, unit)
+            display(num_done, total, unit)
 
 
 def format_count(done: int, total: int | None, unit: str) -> str:
-    """Such as ``3 of 30 blocks``."""
+    """Format progress as text such as ``3 of 30 blocks``, or ``3 blocks`` if the total is unknown."""
     return pluralize(done, unit) if total is None else f"{done} of {pluralize(total, unit)}"
 
 
 class ProgressThrottle:
-    """Lets a count through every 10 s."""
+    """Limits progress reports to one every 10 seconds."""
 
     def __init__(self) -> None:
         self._shown_s = self._counted_s = time.monotonic()
 
     def is_due(self, done: int) -> bool:
-        """Call it for every count."""
-        before_s = self._counted_s
+        """Return whether to display the count ``done`` now. Call this for every count."""
+        previous_count_s = self._counted_s
         self._counted_s = time.monotonic()
-        if self._counted_s - self._shown_s < _EVERY_S:
+        if self._counted_s - self._shown_s < _REPORT_INTERVAL_S:
             return False
         self._shown_s = self._counted_s
-        return done > 1 or self._counted_s - before_s < 1  # a new loop after other work may be over at once
+
+        # Skip the first count of a loop that follows other work, because that loop may finish at once.
+        return done > 1 or self._counted_s - previous_count_s < 1

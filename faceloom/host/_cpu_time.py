@@ -1,4 +1,4 @@
-"""Says how long CPUs would take for the work of a large model, before a user finds out by waiting."""
+"""Warn how long a large model would take on CPUs, before the user finds out by waiting."""
 
 from functools import cache
 from logging import getLogger
@@ -7,34 +7,41 @@ from timeit import repeat
 from faceloom.host import machine
 
 LARGE_MODEL_PARAMETERS = 500_000_000
-"""Parameters."""
-_SIDE = 768
-_UNITS = ("years", 365 * 86_400), ("days", 86_400), ("hours", 3600), ("minutes", 60)
+"""The number of parameters from which running a model on CPUs deserves the warning."""
+_BENCHMARK_MATRIX_SIZE = 768
+_TIME_UNITS = ("years", 365 * 86_400), ("days", 86_400), ("hours", 3600), ("minutes", 60)
+"""The name and length in seconds of each unit, longest first."""
 
 
 def warn_about_cpu_time(work: str, flops: float, cores: float | None = None) -> None:
-    """Warn that ``work`` runs without a GPU, on so many ``cores`` like this machine's; by default, on all of these."""
+    """Log a warning that a task runs without a GPU, with an estimate of its duration.
+
+    Args:
+        work: The task, as the subject of the message.
+        flops: The task's total number of floating-point operations.
+        cores: The number of cores, which are assumed to be as fast as this machine's. The default is all available cores.
+    """
     cores = cores or machine.cores()
     seconds = flops / (_measure_core() * cores)
-    unit, size = next((each for each in _UNITS if seconds >= 2 * each[1]), ("seconds", 1))
+    unit, unit_s = next((time_unit for time_unit in _TIME_UNITS if seconds >= 2 * time_unit[1]), ("seconds", 1))
     getLogger("faceloom.device").warning(
         "%s runs on CPUs, and takes roughly %s on %g cores, going by their speed in a matrix product; to see why no GPU is "
         "used, run: faceloom doctor",
         work,
-        f"{seconds / size:,.0f} {unit}",
+        f"{seconds / unit_s:,.0f} {unit}",
         cores,
     )
 
 
 @cache
 def _measure_core() -> float:
-    """Operations per second in float32."""
+    """Measure how many float32 operations per second one core achieves in a matrix product."""
     import torch
 
-    matrix = torch.ones(_SIDE, _SIDE, device="cpu")
+    matrix = torch.ones(_BENCHMARK_MATRIX_SIZE, _BENCHMARK_MATRIX_SIZE, device="cpu")
     return (
         2
-        * _SIDE**3
+        * _BENCHMARK_MATRIX_SIZE**3
         / min(repeat(lambda: matrix @ matrix, number=1, repeat=5))
         / min(torch.get_num_threads(), machine.cores())
     )

@@ -1,4 +1,4 @@
-"""Names this installation, and says what to do if it does not work."""
+"""Identify this installation of Faceloom, and tell the user what to do if it is broken."""
 
 import platform
 from contextlib import suppress
@@ -14,22 +14,30 @@ REINSTALL_ADVICE = "install the tested versions from Faceloom's checkout: pip in
 
 @cache
 def identify_installation() -> str:
-    """A short id that changes with the version of Faceloom, of Python and of each library that Faceloom requires."""
+    """Return a short id that changes with the version of Faceloom, of Python, or of any library that Faceloom requires."""
     origin = None
     with suppress(metadata.PackageNotFoundError):
-        origin = metadata.distribution("faceloom").read_text("direct_url.json")  # has the commit, or the wheel's hash
-    libraries = {each.name: version(each.name) for each in _iter_requirements()}
+        # Holds the commit, or the wheel's hash.
+        origin = metadata.distribution("faceloom").read_text("direct_url.json")
+    libraries = {requirement.name: version(requirement.name) for requirement in _iter_requirements()}
     return fingerprint(code=[faceloom.__version__, origin], python=platform.python_version(), libraries=libraries)[:12]
 
 
 def describe_broken_install(task: str, error: Exception) -> str:
-    """The message for a ``task`` that must not fail, but has. It names no folder."""
+    """Return the message for an error in a task that works in any sound installation. Folders are removed from the
+    error's paths.
+    """
     return f"this installation cannot {task} ({type(error).__name__}: {_strip_folders(str(error))}); {REINSTALL_ADVICE}"
 
 
 def describe_missing_package(error: ImportError) -> str | None:
-    """The message for a required package that a smaller installation lacks; None if ``error`` has another cause."""
-    if not isinstance(error, ModuleNotFoundError) or all(version(each.name) for each in _iter_requirements()):
+    """Return the message for an import that failed because Faceloom was installed without all its requirements.
+
+    Returns None if the error is not about a missing module, or if all requirements are installed.
+    """
+    if not isinstance(error, ModuleNotFoundError) or all(
+        version(requirement.name) for requirement in _iter_requirements()
+    ):
         return None
     return (
         f"this command needs the module {error.name}, which is not installed; for the full installation, run in "

@@ -1,40 +1,42 @@
-"""Tells the errors of a GPU from those of its input, without importing torch."""
+"""Distinguish failures of a GPU from errors that its input caused, without importing torch."""
 
 import re
 
 from faceloom.errors import UserError
 
-# Most are plain RuntimeErrors, so only their words tell.
-_WORDS = re.compile(
+# Most GPU errors are plain RuntimeErrors, so only their message identifies them.
+_GPU_ERROR_MESSAGE = re.compile(
     r"\b(CUDA|cuDNN|cuBLAS|cuFFT|cusolver)( \w+){0,2} (error|failed|out of memory)|\bCU[A-Z]+_STATUS_|No CUDA GPUs"
     r"|valid cuDNN algorithm|unable to find an engine to execute|cudaGetDeviceCount|NVIDIA driver"
 )
-_FULL = re.compile(r"CUDA.*out of memory|(CUBLAS|CUDNN|CUSOLVER)\w*_ALLOC_FAILED", re.IGNORECASE)
-_OF_INPUT = "device-side assert"
-"""A kernel has checked its input, such as an index. That fails on every GPU."""
+_OUT_OF_MEMORY_MESSAGE = re.compile(r"CUDA.*out of memory|(CUBLAS|CUDNN|CUSOLVER)\w*_ALLOC_FAILED", re.IGNORECASE)
+_INPUT_ERROR_MESSAGE = "device-side assert"
+"""Marks an error in which a kernel rejected its input, such as an index out of range. That would fail on any GPU."""
 
 
 class GpuError(UserError):
-    """A GPU cannot be used, or has failed. No input is to blame."""
+    """A GPU is unusable or has failed, regardless of the input."""
 
 
 def is_gpu_error(error: BaseException) -> bool:
-    """Whether ``error`` itself says that a GPU has failed or is full."""
-    if not isinstance(error, RuntimeError) or _OF_INPUT in str(error):
+    """Return whether the exception itself, ignoring its causes, says that a GPU has failed or is out of memory."""
+    if not isinstance(error, RuntimeError) or _INPUT_ERROR_MESSAGE in str(error):
         return isinstance(error, GpuError)
-    return type(error).__name__ in {"OutOfMemoryError", "AcceleratorError"} or bool(_WORDS.search(str(error)))
+    return type(error).__name__ in {"OutOfMemoryError", "AcceleratorError"} or bool(
+        _GPU_ERROR_MESSAGE.search(str(error))
+    )
 
 
 def is_gpu_full(error: BaseException) -> bool:
-    """Whether ``error`` says that torch, or a library below it, has run out of GPU memory."""
-    return type(error).__name__ == "OutOfMemoryError" or bool(_FULL.search(str(error)))
+    """Return whether the exception says that torch, or a CUDA library that it uses, has run out of GPU memory."""
+    return type(error).__name__ == "OutOfMemoryError" or bool(_OUT_OF_MEMORY_MESSAGE.search(str(error)))
 
 
 def is_caused_by_gpu(error: BaseException) -> bool:
-    """Whether ``error`` is that of a GPU, or was raised in answer to one."""
+    """Return whether the exception is a GPU error, or was raised while one was being handled."""
     return is_gpu_error(error) or (error.__context__ is not None and is_caused_by_gpu(error.__context__))
 
 
 def summarise_gpu_error(error: BaseException) -> str:
-    """The first line of a GPU's error. The others are torch's advice on debugging."""
+    """Return the first line of a GPU error's message. The remaining lines are torch's advice on debugging."""
     return str(error).strip().partition("\n")[0] or type(error).__name__

@@ -1,4 +1,4 @@
-"""How the ranks of a training run are started, and the command that does so. This needs no torch."""
+"""Detect how the ranks of a training run were started, and format the command that starts them. This does not need torch."""
 
 import os
 from contextlib import suppress
@@ -12,55 +12,75 @@ from faceloom.host._commands import format_command, quote_word
 
 @dataclass(frozen=True)
 class RankLauncher:
-    """What starts the ranks. ``process`` is a plain ``faceloom train``, which is one rank."""
+    """A way of starting the ranks of a training run. The kind ``process`` is a plain ``faceloom train``, with one rank."""
 
     kind: Literal["process", "torchrun", "ray"] = "process"
     ranks: int | None = 1
-    """With Ray, None leaves the number to the cluster."""
+    """The total number of ranks. With Ray, None leaves it to the cluster."""
     address: str | None = None
-    """Ray's ``--address``, or the host at which torchrun's nodes meet."""
+    """Ray's ``--address``, or the rendezvous host of torchrun's nodes."""
     nodes: int = 1
-    """Only torchrun needs it."""
+    """The number of nodes, which only torchrun needs."""
 
 
 def detect_launcher(ranks: int) -> RankLauncher:
-    """Find how this process was started, as one of ``ranks`` that Faceloom did not start on Ray."""
+    """Infer the launcher of this process from the environment, for a run of ``ranks`` ranks that Faceloom did not start
+    on Ray.
+    """
     if ranks == 1:
         return RankLauncher()
-    nodes = int(os.environ.get("GROUP_WORLD_SIZE") or -(-ranks // int(os.environ.get("LOCAL_WORLD_SIZE") or ranks)))
-    return RankLauncher("torchrun", ranks, os.environ.get("MASTER_ADDR") if nodes > 1 else None, nodes)
+    num_nodes = int(os.environ.get("GROUP_WORLD_SIZE") or -(-ranks // int(os.environ.get("LOCAL_WORLD_SIZE") or ranks)))
+    return RankLauncher("torchrun", ranks, os.environ.get("MASTER_ADDR") if num_nodes > 1 else None, num_nodes)
 
 
 def format_train_command(launcher: RankLauncher, *words: object) -> str:
-    """Quote ``faceloom train WORDS`` for a shell, as ``launcher`` starts it. Torchrun's is for each of its nodes."""
+    """Return the shell command that runs ``faceloom train WORDS`` with a launcher. A torchrun command must be run on
+    each node.
+    """
     if launcher.kind == "process":
         return format_command("train", *words)
     if launcher.kind == "ray":
-        workers = ("--workers", launcher.ranks) if launcher.ranks else ()
-        return format_command("train", "--ray", *format_address_option(launcher.address), *workers, *words)
-    per_node, uneven = divmod(launcher.ranks or 1, launcher.nodes)
+        workers_option = ("--workers", launcher.ranks) if launcher.ranks else ()
+        return format_command("train", "--ray", *format_address_option(launcher.address), *workers_option, *words)
+
+    ranks_per_node, remainder = divmod(launcher.ranks or 1, launcher.nodes)
     options: list[object] = ["--standalone"]
     if launcher.nodes > 1:
         host = launcher.address or "HEAD"
         endpoint = f"[{host}]:29500" if ":" in host else f"{host}:29500"
         options = ["--nnodes", launcher.nodes, "--rdzv-backend", "c10d", "--rdzv-endpoint", endpoint]
         options += ["--rdzv-id", "faceloom", "--max-restarts", 3]
-    options += ["--nproc-per-node", "gpu" if uneven else per_node, *_allow_last_checkpoint(), "-m", "faceloom.training"]
+    options += [
+        "--nproc-per-node",
+        "gpu" if remainder else ranks_per_node,
+        *_get_shutdown_timeout_option(),
+        "-m",
+        "faceloom.training",
+    ]
     return " ".join(["torchrun", *map(quote_word, options)]) + format_command(*words).removeprefix("faceloom")
 
 
 def format_address_option(address: str | None) -> tuple[str, ...]:
-    """The option that keeps a command on the cluster at ``address``; empty without one."""
+    """Return the ``--address`` option that points a command to a Ray cluster, or an empty tuple if there is no address."""
     return ("--address", address) if address else ()
 
 
 def list_usable_ranks(gpus: int, size: int, micro: int, replicas: int = 1) -> list[int]:
-    """List the numbers of ranks up to ``gpus`` that can share a batch of ``size`` and form ``replicas`` groups."""
+    """List the numbers of ranks, up to ``gpus``, over which a batch can be split evenly.
+
+    Args:
+        size: The global batch size.
+        micro: The micro-batch size. Each rank must get a whole number of micro-batches.
+        replicas: The number of equal groups that the ranks must form.
+    """
     return [ranks for ranks in range(replicas, gpus + 1, replicas) if not size % (micro * ranks)]
 
 
-def _allow_last_checkpoint() -> list[str]:
-    """The option without which torchrun kills the ranks 30 s after a signal. Older versions would refuse it."""
+def _get_shutdown_timeout_option() -> list[str]:
+    """Return the torchrun option that gives ranks time for a last checkpoint, or an empty list if this version lacks it.
+
+    Without the option, torchrun kills the ranks 30 s after a signal.
+    """
     with suppress(PackageNotFoundError, OSError):
         torchrun = Path(str(distribution("torch").locate_file("torch/distributed/run.py")))
         if "--shutdown-timeout" in torchrun.read_text("utf-8"):

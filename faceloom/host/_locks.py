@@ -1,6 +1,7 @@
-"""Locks on open files and folders (``flock``). The kernel releases them when the process dies, however it dies.
+"""Lock open files and folders with ``flock``. The kernel releases such a lock when the process dies, for whatever reason.
 
-The plain functions raise ``OSError`` where there are no such locks: on some network file systems, and on Windows.
+:func:`lock`, :func:`try_lock` and :func:`unlock` raise ``OSError`` where these locks are unsupported: on Windows, and
+on some network file systems.
 """
 
 import errno
@@ -11,12 +12,15 @@ from faceloom.host._system import WINDOWS
 
 
 def lock(descriptor: int, *, shared: bool = False) -> None:
-    """Wait for the lock. Several may hold a ``shared`` one."""
+    """Block until the lock is acquired. With ``shared``, several holders can have it at once."""
     _flock(descriptor, "LOCK_SH" if shared else "LOCK_EX")
 
 
 def claim_temporary_path(descriptor: int, file: Path) -> Path:
-    """Wait for the lock, and return the name under which to write ``file``. Without locks, each caller gets its own."""
+    """Acquire the lock on ``descriptor``, and return a temporary path at which to write ``file``.
+
+    If locks are unsupported, each caller gets a unique path instead.
+    """
     try:
         lock(descriptor)
     except OSError:
@@ -25,7 +29,7 @@ def claim_temporary_path(descriptor: int, file: Path) -> Path:
 
 
 def try_lock(descriptor: int) -> bool:
-    """Take the exclusive lock. Returns False at once if another holds a lock."""
+    """Try to acquire the exclusive lock without blocking, and return whether that succeeded."""
     try:
         _flock(descriptor, "LOCK_EX", "LOCK_NB")
     except BlockingIOError:
@@ -34,11 +38,12 @@ def try_lock(descriptor: int) -> bool:
 
 
 def unlock(descriptor: int) -> None:
-    """Release the lock, also for forked children. Closing the descriptor would not."""
+    """Release the lock, also for forked children. Merely closing the descriptor would leave it held by them."""
     _flock(descriptor, "LOCK_UN")
 
 
 def _flock(descriptor: int, *flags: str) -> None:
+    """Call ``fcntl.flock`` with flags that are passed by name, because Windows cannot import ``fcntl``."""
     if WINDOWS:
         raise OSError(errno.ENOLCK, "Windows has no flock")
     import fcntl

@@ -1,8 +1,9 @@
-"""Recognises old GPUs: those below compute capability 8.0, such as the T4 and V100.
+"""Recognise old GPUs, meaning those below compute capability 8.0, such as the T4 and V100.
 
-They take bfloat16 without an error, but torch then has neither fused attention (``mem_eff_attention/kernels/cutlassF.h``) nor
-cuDNN's convolutions (``supportsBFloat16ConvolutionWithCuDNNv8``). What it does instead takes many times the memory. It has
-both for float16 and float32. ``torch.cuda.is_bf16_supported()`` says yes on these GPUs, too.
+They accept bfloat16 without an error, and ``torch.cuda.is_bf16_supported()`` returns True for them. But in that dtype,
+torch has neither fused attention (``mem_eff_attention/kernels/cutlassF.h``) nor cuDNN's convolutions
+(``supportsBFloat16ConvolutionWithCuDNNv8``), and its fallbacks take many times the memory. Both are available in
+float16 and float32.
 """
 
 import re
@@ -13,26 +14,36 @@ from faceloom.host import machine
 if TYPE_CHECKING:
     import torch
 
-_AMPERE = 8
-_NAMES = re.compile(r"\b(G?[PV]100S?|T4G?|P40?|M[46]0|(RTX)?20[678]0(Ti|S)?|GTX\w*|Quadro|Titan)\b", re.IGNORECASE)
+_AMPERE_MAJOR_CAPABILITY = 8
+_OLD_GPU_NAME = re.compile(
+    r"\b(G?[PV]100S?|T4G?|P40?|M[46]0|(RTX)?20[678]0(Ti|S)?|GTX\w*|Quadro|Titan)\b", re.IGNORECASE
+)
 
 
 def is_old_gpu(device: "torch.device") -> bool:
-    """Whether ``device`` is an old GPU."""
+    """Return whether ``device`` is a CUDA GPU below compute capability 8.0."""
     import torch
 
-    return device.type == "cuda" and torch.cuda.get_device_capability(device)[0] < _AMPERE
+    return device.type == "cuda" and torch.cuda.get_device_capability(device)[0] < _AMPERE_MAJOR_CAPABILITY
 
 
 def is_old_gpu_name(name: str) -> bool:
-    """Whether ``name`` is that of a well-known old GPU."""
-    return _NAMES.search(name) is not None
+    """Return whether ``name`` belongs to a well-known GPU below compute capability 8.0."""
+    return _OLD_GPU_NAME.search(name) is not None
 
 
 def list_old_gpu_names() -> list[str]:
-    """List this machine's old GPUs, without importing torch. The name decides if the driver tells no capability."""
+    """List the names of this machine's GPUs below compute capability 8.0, without importing torch if ``nvidia-smi``
+    works.
+
+    If the driver does not report capabilities, the GPUs are judged by their names.
+    """
     names = [gpu.name for gpu in machine.gpus()]
     capabilities = machine._read_capabilities()
     if len(capabilities) != len(names):
         return [*filter(is_old_gpu_name, names)]
-    return [name for name, capability in zip(names, capabilities, strict=True) if capability // 10 < _AMPERE]
+    return [
+        name
+        for name, capability in zip(names, capabilities, strict=True)
+        if capability // 10 < _AMPERE_MAJOR_CAPABILITY
+    ]

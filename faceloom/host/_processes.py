@@ -1,4 +1,4 @@
-"""What Linux and macOS tell about processes: their identity, their time and their memory."""
+"""Read the identity, start time and memory use of processes on Linux and macOS."""
 
 import mmap
 import os
@@ -10,14 +10,18 @@ from faceloom.host._system import MACOS
 
 
 def identify_machine() -> str:
-    """What a process number belongs to: the boot and the container. Hosts in different containers may have the same name."""
+    """Return an id of the current boot and, on Linux, of the PID namespace. Process ids are comparable only if it
+    matches.
+
+    A host name would not do, because different containers may have the same one.
+    """
     if MACOS:
         return _macos.read_boot_id()
     return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()} {Path('/proc/self/ns/pid').readlink()}"
 
 
 def read_start_ticks(pid: int) -> int | None:
-    """When a process started, in ticks since boot. None if there is no such process, or only a zombie, or if it is hidden."""
+    """Return when a process started, in ticks since boot, or None if it does not exist, is a zombie or is hidden."""
     try:
         if MACOS:
             usage = _macos.read_usage(pid)
@@ -29,13 +33,13 @@ def read_start_ticks(pid: int) -> int | None:
 
 
 def read_uptime_s() -> float:
-    """Seconds since boot, including those in which the machine slept."""
+    """Return the seconds since boot, including the time during which the machine was suspended."""
     # On macOS, time.monotonic() reads another clock, which stops during sleep.
     return time.clock_gettime(time.CLOCK_MONOTONIC if MACOS else time.CLOCK_BOOTTIME)
 
 
 def measure_private_bytes() -> int:
-    """The memory of this process, without the pages of files and of memory that is shared."""
+    """Return the resident memory of this process, excluding file-backed and shared pages."""
     if MACOS:
         return int(_macos.read_usage(os.getpid()).phys_footprint)
     with open("/proc/self/statm", "rb") as file:  # noqa: PTH123 - called five times per second, for days
@@ -44,7 +48,7 @@ def measure_private_bytes() -> int:
 
 
 def measure_peak_bytes() -> int:
-    """The most resident memory that this process has had."""
+    """Return the peak resident memory of this process."""
     import resource  # Windows lacks it
 
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if MACOS else 1024)

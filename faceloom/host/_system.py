@@ -1,4 +1,4 @@
-"""Which operating system this is. Linux and macOS run everything; Windows only reads local datasets."""
+"""Detect the operating system. Linux and macOS support everything, whereas Windows can only read local datasets."""
 
 import sys
 
@@ -9,7 +9,9 @@ WINDOWS = sys.platform == "win32"
 
 
 def refuse_windows(what: str) -> None:
-    """On Windows, raise a :class:`UserError` that says where to do ``what``."""
+    """Raise a :class:`UserError` that recommends WSL if this is Windows. ``what`` names the unsupported feature in the
+    message.
+    """
     if WINDOWS:
         raise UserError(
             f"{what} does not work on Windows itself; use Faceloom in WSL, which you get with: wsl --install"

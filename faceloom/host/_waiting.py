@@ -1,4 +1,8 @@
-"""What this process waits for. Its leases publish that, and ``faceloom status`` shows it."""
+"""Record what this process is currently waiting for.
+
+The process publishes the reasons in its *leases*, the files that keep a second command from doing the same work, and
+``faceloom status`` displays them.
+"""
 
 from collections.abc import Hashable
 
@@ -6,7 +10,7 @@ _wait_reasons: dict[Hashable, str] = {}
 
 
 def set_wait_reason(key: Hashable, reason: str | None) -> None:
-    """Record a line such as "waiting for 3 nodes" under ``key``. None ends that wait. Any thread may call this."""
+    """Record a reason such as "waiting for 3 nodes" under ``key``, or clear it by passing None. Any thread may call this."""
     if reason is None:
         _wait_reasons.pop(key, None)
     else:
@@ -14,5 +18,5 @@ def set_wait_reason(key: Hashable, reason: str | None) -> None:
 
 
 def list_wait_reasons() -> tuple[str, ...]:
-    """The present reasons, each once."""
+    """Return the current reasons for waiting, without duplicates."""
     return tuple(dict.fromkeys(_wait_reasons.copy().values()))

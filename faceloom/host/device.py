@@ -1,4 +1,4 @@
-"""The device that networks run on, and how their results are made repeatable."""
+"""Choose the device that models run on, and make their results reproducible."""
 
 import os
 import socket
@@ -12,24 +12,31 @@ from typing import TYPE_CHECKING, Literal
 
 from faceloom.host._gpu_errors import GpuError
 
-if TYPE_CHECKING:  # torch costs seconds and hundreds of MB; processes that only read the config never need it
+# Importing torch costs seconds and hundreds of MB, and processes that only read the config do not need it.
+if TYPE_CHECKING:
     import torch
 
 Device = Literal["auto", "cpu", "cuda"]
 
 
 def torch_device(choice: Device, key: str) -> "torch.device":
-    """Return the device for ``choice``. ``auto`` means CUDA if torch sees it. ``key`` is the config key that errors name.
+    """Return the torch device for a setting. ``auto`` selects CUDA if it is available.
 
-    If the machine has a GPU that torch cannot use, ``auto`` warns. In a Ray worker that has reserved one, it raises
-    :class:`UserError`, as ``cuda`` does.
+    If the machine has a GPU that torch cannot use, ``auto`` logs a warning and falls back to the CPU.
+
+    Args:
+        key: The name of the setting, for error messages.
+
+    Raises:
+        GpuError: If CUDA is unavailable although ``cuda`` was chosen, or although ``auto`` was chosen in a Ray worker
+            that has reserved a GPU. This is a :class:`UserError`.
     """
     import torch
 
     if choice == "cpu":
         return torch.device("cpu")
     if torch.cuda.is_available():
-        _warn_of_build()
+        _warn_about_torch_build()
         return torch.device("cuda")
     fault = gpu_fault()
     if choice == "cuda":
@@ -45,8 +52,11 @@ def torch_device(choice: Device, key: str) -> "torch.device":
 
 
 @cache
-def _warn_of_build() -> None:
-    """Torch calls a GPU available even if it has no kernels for it."""
+def _warn_about_torch_build() -> None:
+    """Warn once if this build of torch does not suit the GPU, or has a known bug.
+
+    Torch reports a GPU as available even if it has no kernels for it.
+    """
     from faceloom.host import installation, machine
 
     if rows := machine._query_nvidia_smi("driver_version"):
@@ -55,7 +65,10 @@ def _warn_of_build() -> None:
 
 
 def gpu_fault() -> str | None:
-    """Given that torch sees no GPU: why, and the remedy. None if the machine has none, or if they are hidden on purpose."""
+    """Return the reason and the remedy when torch sees no GPU. Call this only in that case.
+
+    Returns None if the machine has no GPU, or if ``CUDA_VISIBLE_DEVICES`` hides them on purpose.
+    """
     from faceloom.host import installation, machine
 
     if os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1") or not (gpus := machine.gpus()):
@@ -64,7 +77,9 @@ def gpu_fault() -> str | None:
 
 
 def computes_bfloat16() -> bool:
-    """Whether this machine's processor has instructions for bfloat16, which make convolutions faster than in float32."""
+    """Return whether the CPU has bfloat16 instructions, which make convolutions faster than in float32. False outside
+    Linux.
+    """
     try:
         flags = Path("/proc/cpuinfo").read_text().split()
     except OSError:  # not Linux
@@ -74,14 +89,16 @@ def computes_bfloat16() -> bool:
 
 @contextmanager
 def repeatable_inference(*, tf32: bool = False) -> Iterator[None]:
-    """Run without gradients, with deterministic cuDNN kernels and full float32.
+    """Run the ``with`` block without gradients, and with deterministic cuDNN kernels in full float32 precision.
 
-    A GPU then repeats its results bit for bit, and they stay close to the CPU's. The CPU repeats its results bit for bit if
-    the process always uses the same number of threads. With ``tf32``, a GPU that has tensor cores convolves on them, with
-    factors that are rounded to 10 bits.
+    A GPU then reproduces its results bit for bit, and they stay close to the CPU's. The CPU reproduces its results bit
+    for bit if the process always uses the same number of threads.
+
+    Args:
+        tf32: Let a GPU run convolutions on its tensor cores, which round the factors to 10 bits of mantissa.
     """
     import torch
 
-    # `flags` switches cuDNN off by default.
+    # `flags` would disable cuDNN without `enabled=True`.
     with torch.inference_mode(), torch.backends.cudnn.flags(enabled=True, deterministic=True, allow_tf32=tf32):
         yield

@@ -1,6 +1,7 @@
-"""Whether Faceloom is installed as it must be.
+"""Check that Faceloom's dependencies are installed correctly, and that torch suits the machine's GPUs.
 
-Packages are looked up in their metadata, because importing torch alone takes seconds.
+Versions are read from package metadata where possible, because importing torch alone takes seconds. A GPU's compute
+*capability* is written as an integer, such as 80 for 8.0.
 """
 
 import importlib
@@ -18,18 +19,24 @@ from packaging.version import Version
 from faceloom.host import machine
 from faceloom.host.system_libraries import missing_library
 
-_LEAST_DRIVER = {11: 450, 12: 525, 13: 580}
-"""The oldest driver for each major version of CUDA (docs.nvidia.com/deploy/cuda-compatibility)."""
+_MIN_DRIVER_BY_CUDA = {11: 450, 12: 525, 13: 580}
+"""The oldest NVIDIA driver for each major version of CUDA (docs.nvidia.com/deploy/cuda-compatibility)."""
 _TESTED_VERSIONS = {"torch": "2.14.1", "torchvision": "0.29.1"}
-_BUILDS = ("cu130", _LEAST_DRIVER[13], range(75, 130)), ("cu126", _LEAST_DRIVER[12], range(50, 100))
-"""Their builds for x86-64, with the oldest driver and the capabilities (``PYTORCH_RELEASES_CODE_CC`` in ``torch.cuda``)."""
+_TORCH_BUILDS = ("cu130", _MIN_DRIVER_BY_CUDA[13], range(75, 130)), ("cu126", _MIN_DRIVER_BY_CUDA[12], range(50, 100))
+"""The x86-64 builds of the tested torch version: each one's name, oldest driver, and supported compute capabilities.
 
-_LOADED = {"av": "av", "cv2": "opencv-python"}
-"""Modules of other languages that all work on footage needs, which may lack a library of the system. They load quickly."""
+The capabilities come from ``PYTORCH_RELEASES_CODE_CC`` in ``torch.cuda``.
+"""
+
+_NATIVE_MODULES = {"av": "av", "cv2": "opencv-python"}
+"""The compiled modules that all work on footage needs, with their packages.
+
+They are checked by importing them, which is quick, because a system library that they need may be missing.
+"""
 
 
 def version(package: str) -> str | None:
-    """The installed version of ``package``; None if there is none."""
+    """Return the installed version of a package, or None if it is not installed."""
     try:
         return metadata.version(package)
     except metadata.PackageNotFoundError:
@@ -37,19 +44,22 @@ def version(package: str) -> str | None:
 
 
 def faults() -> Iterator[str]:
-    """Yield what is wrong with the installation, with the remedy: packages that are missing, too old, or cannot be loaded."""
-    wrong = set()
+    """Yield a message with a remedy for each required package that is missing, has the wrong version, or cannot be
+    loaded.
+    """
+    faulty_packages = set()
     for requirement in _iter_requirements():
         name = requirement.name
-        found = version(requirement.name)
-        if found is None and name in _LOADED.values():
-            continue  # another package may hold the same module, such as opencv-python-headless
-        if found is None or not requirement.specifier.contains(found, prereleases=True):
-            wrong.add(name)
-            has = "is not installed" if found is None else f"is installed in version {found}"
-            yield f"{name} {has}; get it with: pip install '{name}{requirement.specifier}'"
-    for module, name in _LOADED.items():
-        if name not in wrong:
+        installed_version = version(requirement.name)
+        if installed_version is None and name in _NATIVE_MODULES.values():
+            continue  # Another package, such as opencv-python-headless, may provide the module.
+        if installed_version is None or not requirement.specifier.contains(installed_version, prereleases=True):
+            faulty_packages.add(name)
+            status = "is not installed" if installed_version is None else f"is installed in version {installed_version}"
+            yield f"{name} {status}; get it with: pip install '{name}{requirement.specifier}'"
+
+    for module, name in _NATIVE_MODULES.items():
+        if name not in faulty_packages:
             try:
                 importlib.import_module(module)
             except ImportError as error:
@@ -60,30 +70,36 @@ def faults() -> Iterator[str]:
 
 
 def cuda_fault(driver: str | None) -> str | None:
-    """Why the installed torch cannot use the GPUs here with this ``driver``, and the remedy. None if it probably can."""
-    cuda = _read_torch_cuda_version()
+    """Return why the installed torch cannot use this machine's GPUs and how to fix it, or None if it probably can.
+
+    Args:
+        driver: The version of the NVIDIA driver, or None if it is unknown.
+    """
+    cuda_version = _read_torch_cuda_version()
     capabilities = machine._read_capabilities()
-    major = int(first) if (first := (driver or "").partition(".")[0]).isdecimal() else math.inf
-    remedy = _advise_build(major, capabilities)
-    if cuda is None:
+    driver_major = int(major_text) if (major_text := (driver or "").partition(".")[0]).isdecimal() else math.inf
+    remedy = _recommend_torch_build(driver_major, capabilities)
+    if cuda_version is None:
         return f"this torch cannot use the GPU; {remedy}"
-    if major < (least := _LEAST_DRIVER.get(int(cuda.partition(".")[0]), 0)):
+    if driver_major < (min_driver := _MIN_DRIVER_BY_CUDA.get(int(cuda_version.partition(".")[0]), 0)):
         import torch
 
         with warnings.catch_warnings(action="ignore"):
-            if not torch.cuda.is_available():  # NVIDIA's cuda-compat lets an older driver run it
-                needs = f"whose CUDA {cuda} needs {least} or newer"
-                return f"the GPU's driver, {driver}, is too old for this torch, {needs}; {remedy}"
-    if lacking := [each for each in capabilities if not _has_kernels(each)]:
-        return f"this torch has no kernels for a GPU of compute capability {lacking[0] / 10}; {remedy}"
+            if not torch.cuda.is_available():  # With NVIDIA's cuda-compat, an older driver works too.
+                requirement = f"whose CUDA {cuda_version} needs {min_driver} or newer"
+                return f"the GPU's driver, {driver}, is too old for this torch, {requirement}; {remedy}"
+    if unsupported := [capability for capability in capabilities if not _has_kernels(capability)]:
+        return f"this torch has no kernels for a GPU of compute capability {unsupported[0] / 10}; {remedy}"
     return None
 
 
 def _check_conv3d_bug() -> str | None:
-    """A warning if this torch computes Conv3d in bf16 without cuDNN (PyTorch issue 166643)."""
-    torch = Version(version("torch") or "0")
-    cudnn = version("nvidia-cudnn-cu12") or version("nvidia-cudnn-cu13")
-    if torch.release[:2] != (2, 9) or (torch.micro and Version(cudnn or "0") >= Version("9.15")):
+    """Return a warning if the installed torch computes bfloat16 Conv3d without cuDNN (PyTorch issue 166643), else None."""
+    torch_version = Version(version("torch") or "0")
+    cudnn_version = version("nvidia-cudnn-cu12") or version("nvidia-cudnn-cu13")
+    if torch_version.release[:2] != (2, 9) or (
+        torch_version.micro and Version(cudnn_version or "0") >= Version("9.15")
+    ):
         return None
     return (
         "torch 2.9.0, and 2.9.1 with cuDNN before 9.15, take several times the GPU memory for Conv3d in bf16, which the VAE "
@@ -91,47 +107,54 @@ def _check_conv3d_bug() -> str | None:
     )
 
 
-def _advise_build(driver: float, capabilities: Sequence[int]) -> str:
-    for build, least, fitting in _BUILDS:
-        if driver >= least and all(each in fitting for each in capabilities):
+def _recommend_torch_build(driver: float, capabilities: Sequence[int]) -> str:
+    """Return the command that installs a torch build for this major driver version and these GPUs, or else advice to
+    update.
+    """
+    for build, min_driver, supported in _TORCH_BUILDS:
+        if driver >= min_driver and all(capability in supported for capability in capabilities):
             wheels = " ".join(f"{name}=={release}+{build}" for name, release in _TESTED_VERSIONS.items())
             return f"run: pip install {wheels} --index-url https://download.pytorch.org/whl/{build}"
-    return f"update the driver to {_LEAST_DRIVER[13]} or newer, and see https://pytorch.org/get-started/locally"
+    return f"update the driver to {_MIN_DRIVER_BY_CUDA[13]} or newer, and see https://pytorch.org/get-started/locally"
 
 
 def _has_kernels(capability: int) -> bool:
-    """A kernel also runs on later minor versions, and PTX on all later GPUs."""
-    if all(capability in fitting for *_, fitting in _BUILDS):
-        return True  # without the seconds that importing torch takes
+    """Return whether the installed torch has kernels for a GPU of this compute capability.
+
+    A compiled kernel (``sm``) also runs on later minor versions, and PTX (``compute``) runs on all later GPUs.
+    """
+    if all(capability in supported for *_, supported in _TORCH_BUILDS):
+        return True  # Every tested build supports it, so skip the slow import of torch.
     import torch
 
-    built = re.findall(r"(sm|compute)_(\d+)", torch._C._cuda_getArchFlags() or "")
+    architectures = re.findall(r"(sm|compute)_(\d+)", torch._C._cuda_getArchFlags() or "")
     return any(
-        int(own) <= capability and (kind == "compute" or int(own) // 10 == capability // 10) for kind, own in built
+        int(built_for) <= capability and (kind == "compute" or int(built_for) // 10 == capability // 10)
+        for kind, built_for in architectures
     )
 
 
 def _iter_requirements() -> Iterator[Requirement]:
-    """What Faceloom requires without extras; nothing if it runs from a checkout that is not installed."""
+    """Yield Faceloom's requirements without extras, or nothing if it runs from a checkout that is not installed."""
     try:
-        listed = metadata.requires("faceloom") or []
+        requirement_texts = metadata.requires("faceloom") or []
     except metadata.PackageNotFoundError:
         return
-    for requirement in map(Requirement, listed):
+    for requirement in map(Requirement, requirement_texts):
         if requirement.marker is None or requirement.marker.evaluate({"extra": ""}):
             yield requirement
 
 
 def _read_torch_cuda_version() -> str | None:
-    """The version of CUDA that torch was built with; None if it was built without, or is not installed."""
+    """Return the CUDA version of the installed torch without importing it, or None if torch is missing or has no CUDA."""
     spec = find_spec("torch")
     if spec is None or spec.origin is None:
         return None
     text = Path(spec.origin).with_name("version.py").read_text("utf-8")
-    found = re.search(r"^cuda\b.*= '([\d.]+)'", text, re.MULTILINE)
-    return found and found[1]
+    match = re.search(r"^cuda\b.*= '([\d.]+)'", text, re.MULTILINE)
+    return match and match[1]
 
 
 def _strip_folders(text: str) -> str:
-    """``text`` with the names of files alone, because folders may name users."""
+    """Reduce the absolute paths in a text to their file names, because folders may reveal user names."""
     return re.sub(r"(?:/[^/\s:'\"]+)+/", "", text)

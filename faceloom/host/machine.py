@@ -1,4 +1,4 @@
-"""What this machine gives to a process: cores, memory and GPUs. Does not import torch if it can be avoided."""
+"""Find the cores, memory and GPUs that are available to this process. Torch is imported only if that is unavoidable."""
 
 import csv
 import math
@@ -10,16 +10,18 @@ from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
 _GROUPS = Path("/sys/fs/cgroup")
+"""The mount point of the cgroup file system."""
 _OWN_GROUPS = Path("/proc/self/cgroup")
+"""The file that lists the cgroups of this process."""
 _NVIDIA_DEVICES = (Path("/dev/nvidiactl"), Path("/dev/dxg"))
-"""What lets a process use an NVIDIA GPU, on Linux and in Windows' subsystem for it."""
+"""The device files through which a process uses an NVIDIA GPU, on Linux and in WSL."""
 
-_SMI_S = 10
+_NVIDIA_SMI_TIMEOUT_S = 10
 
 
 @dataclass(frozen=True)
 class Gpu:
-    """A GPU. None stands for what the driver does not tell."""
+    """The name, total and free memory, and driver version of a GPU. A value is None if it is not reported."""
 
     name: str
     memory_mib: int | None
@@ -28,83 +30,105 @@ class Gpu:
 
 
 def cores() -> int:
-    """The number of cores that this process may use, at least 1: less than the machine has, in a container or a Slurm job."""
-    quotas = [tuple(quota.split()) for quota in _limits("cpu", "cpu.max")]
-    quotas += zip(_limits("cpu", "cpu.cfs_quota_us"), _limits("cpu", "cpu.cfs_period_us"), strict=False)
+    """Return the number of cores that this process may use, which is at least 1. It respects container and Slurm limits."""
+    quotas = [tuple(quota.split()) for quota in _iter_cgroup_values("cpu", "cpu.max")]
+    quotas += zip(
+        _iter_cgroup_values("cpu", "cpu.cfs_quota_us"), _iter_cgroup_values("cpu", "cpu.cfs_period_us"), strict=False
+    )
     limits = [int(quota) / int(period) for quota, period in quotas if quota not in ("max", "-1")]
-    allowed = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1  # noqa: TID251
-    return max(1, math.ceil(min([allowed, *limits, _slurm("CPUS_ON_NODE") or math.inf])))
+    num_allowed = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1  # noqa: TID251
+    return max(1, math.ceil(min([num_allowed, *limits, _read_slurm_int("CPUS_ON_NODE") or math.inf])))
 
 
 def memory_bytes() -> int:
-    """The memory that this process may use: less than the machine has, in a container or a Slurm job."""
-    limits = [*_limits("memory", "memory.max"), *_limits("memory", "memory.limit_in_bytes")]
-    installed = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    # Not every Slurm uses control groups. Some kill a job that takes more, and some trust it.
+    """Return the memory that this process may use. It respects container and Slurm limits."""
+    limits = [*_iter_cgroup_values("memory", "memory.max"), *_iter_cgroup_values("memory", "memory.limit_in_bytes")]
+    physical_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    # Read Slurm's limit too, because not every cluster enforces it with cgroups. Some kill a job that exceeds it, and
+    # others trust the job.
     job_mib = (
-        _slurm("MEM_PER_NODE")
-        or _slurm("MEM_PER_CPU") * _slurm("CPUS_ON_NODE")
-        or _slurm("MEM_PER_GPU") * _slurm("GPUS_ON_NODE")
+        _read_slurm_int("MEM_PER_NODE")
+        or _read_slurm_int("MEM_PER_CPU") * _read_slurm_int("CPUS_ON_NODE")
+        or _read_slurm_int("MEM_PER_GPU") * _read_slurm_int("GPUS_ON_NODE")
     )
-    return min([installed, job_mib << 20 or installed, *(int(limit) for limit in limits if limit != "max")])
+    return min([physical_bytes, job_mib << 20 or physical_bytes, *(int(limit) for limit in limits if limit != "max")])
 
 
 def gpus() -> tuple[Gpu, ...]:
-    """The NVIDIA GPUs of this machine. Asks ``nvidia-smi``, or torch if there is a driver but no such program.
+    """Return the NVIDIA GPUs of this machine, according to ``nvidia-smi``, or to torch if that fails although there is
+    a driver.
 
-    If ``CUDA_VISIBLE_DEVICES`` chooses some by number, as Slurm does, only these count.
+    If ``CUDA_VISIBLE_DEVICES`` selects GPUs by number, as Slurm does, only those are returned.
     """
     if (rows := _query_nvidia_smi("name", "memory.total", "memory.free", "driver_version")) is None:
-        return _gpus_of_torch() if any(path.exists() for path in _NVIDIA_DEVICES) else ()
-    return tuple(Gpu(name, _number(total), _number(free), driver) for name, total, free, driver in rows)
+        return _list_gpus_with_torch() if any(path.exists() for path in _NVIDIA_DEVICES) else ()
+    return tuple(Gpu(name, _parse_int(total), _parse_int(free), driver) for name, total, free, driver in rows)
 
 
 def _read_capabilities() -> list[int]:
-    """Such as 80 for an A800. It is a query of its own, because old drivers refuse the field."""
-    return [number for (text,) in _query_nvidia_smi("compute_cap") or () if (number := _number(text.replace(".", "")))]
+    """Return the compute capability of each GPU that reports one, such as 80 for an A800.
+
+    This is a separate query, because old drivers reject the field.
+    """
+    return [
+        number for (text,) in _query_nvidia_smi("compute_cap") or () if (number := _parse_int(text.replace(".", "")))
+    ]
 
 
 def _query_nvidia_smi(*fields: str) -> list[list[str]] | None:
-    """A row for each GPU that counts. ``nvidia-smi --help-query-gpu`` describes the fields. Memory is in MiB."""
+    """Return one row of values per GPU, or None if ``nvidia-smi`` fails.
+
+    If ``CUDA_VISIBLE_DEVICES`` selects GPUs by number, only their rows are returned. ``nvidia-smi --help-query-gpu``
+    describes the fields. Memory is in MiB.
+    """
     command = ["nvidia-smi", f"--query-gpu={','.join(fields)}", "--format=csv,noheader,nounits"]
     try:
-        told = subprocess.run(command, capture_output=True, text=True, timeout=_SMI_S, check=True)
+        result = subprocess.run(command, capture_output=True, text=True, timeout=_NVIDIA_SMI_TIMEOUT_S, check=True)
     except (OSError, subprocess.SubprocessError):
         return None
-    rows = [row for row in csv.reader(told.stdout.splitlines(), skipinitialspace=True) if len(row) == len(fields)]
-    chosen = os.environ.get("CUDA_VISIBLE_DEVICES", "").split(",")
-    if all(number.isdecimal() and int(number) < len(rows) for number in chosen):
-        rows = [rows[int(number)] for number in chosen]
+    rows = [row for row in csv.reader(result.stdout.splitlines(), skipinitialspace=True) if len(row) == len(fields)]
+    visible_devices = os.environ.get("CUDA_VISIBLE_DEVICES", "").split(",")
+    if all(number.isdecimal() and int(number) < len(rows) for number in visible_devices):
+        rows = [rows[int(number)] for number in visible_devices]
     return rows
 
 
-def _gpus_of_torch() -> tuple[Gpu, ...]:
+def _list_gpus_with_torch() -> tuple[Gpu, ...]:
+    """Return the GPUs that torch sees, without a driver version. The result is empty if torch is not installed."""
     try:
         import torch
     except ImportError:
         return ()
-    found = []
-    for number in range(torch.cuda.device_count()):
-        free, total = torch.cuda.mem_get_info(number)
-        found.append(Gpu(torch.cuda.get_device_name(number), total >> 20, free >> 20, None))
-    return tuple(found)
+    devices = []
+    for index in range(torch.cuda.device_count()):
+        free, total = torch.cuda.mem_get_info(index)
+        devices.append(Gpu(torch.cuda.get_device_name(index), total >> 20, free >> 20, None))
+    return tuple(devices)
 
 
-def _number(text: str) -> int | None:
-    """A number of ``nvidia-smi``, which writes ``[N/A]`` for what a GPU does not tell, such as memory that it shares."""
+def _parse_int(text: str) -> int | None:
+    """Parse a non-negative integer, or return None for any other text.
+
+    ``nvidia-smi`` prints ``[N/A]`` for values that a GPU does not report, such as the size of shared memory.
+    """
     return int(text) if text.isdecimal() else None
 
 
-def _slurm(name: str) -> int:
-    """A number that Slurm tells its jobs, as ``man sbatch`` lists them. 0 if there is none, which also means "no limit"."""
-    return _number(os.environ.get(f"SLURM_{name}", "")) or 0
+def _read_slurm_int(name: str) -> int:
+    """Return the integer in the variable ``SLURM_<name>`` (see ``man sbatch``), or 0 if there is none, which also means
+    no limit.
+    """
+    return _parse_int(os.environ.get(f"SLURM_{name}", "")) or 0
 
 
-def _limits(controller: str, file: str) -> Iterator[str]:
-    """Contents of ``file`` in each control group around this process. A limit of any of them holds for it.
+def _iter_cgroup_values(controller: str, file: str) -> Iterator[str]:
+    """Yield the contents of ``file`` in this process's cgroup and in each ancestor, because all their limits apply.
 
-    ``controller`` is that of version 1, which has a hierarchy for each. Within a container, the groups may have paths that
-    only exist outside, but the container's own is always the root.
+    Missing files are skipped. Inside a container, the listed paths may exist only on the host, but the container's own
+    group is always the root.
+
+    Args:
+        controller: The controller's name in cgroup version 1, which has a separate hierarchy for each.
     """
     try:
         groups = _OWN_GROUPS.read_text().splitlines()

@@ -1,20 +1,24 @@
-"""System libraries that OpenCV needs and that slim images lack."""
+"""Recognise missing system libraries that OpenCV needs, which slim container images lack."""
 
 import re
 
 DEBIAN_PACKAGES = "libgl1 libglib2.0-0"
-"""The packages of Debian and Ubuntu that contain them."""
+"""The Debian and Ubuntu packages that provide the libraries that OpenCV needs."""
 
-# The message of the loader, in an ImportError.
-_NOT_FOUND = re.compile(r"\b(lib(?:GL|GLX|GLdispatch|glib-2\.0|gthread-2\.0)\.so[.\d]*): cannot open shared")
+# The dynamic loader's message, as it appears in an ImportError.
+_MISSING_LIBRARY_MESSAGE = re.compile(
+    r"\b(lib(?:GL|GLX|GLdispatch|glib-2\.0|gthread-2\.0)\.so[.\d]*): cannot open shared"
+)
 
 
 def missing_library(text: str) -> str | None:
-    """Return a message with the remedy if ``text`` comes from an error that such a missing library caused, else None."""
-    found = _NOT_FOUND.search(text)
-    if found is None:
+    """Return advice on what to install if an error's text says that one of OpenCV's system libraries is missing, else
+    None.
+    """
+    match = _MISSING_LIBRARY_MESSAGE.search(text)
+    if match is None:
         return None
     return (
-        f"the system has no {found[1]}, which OpenCV needs; on Debian and Ubuntu, get it with: "
+        f"the system has no {match[1]}, which OpenCV needs; on Debian and Ubuntu, get it with: "
         f"apt-get install {DEBIAN_PACKAGES}"
     )

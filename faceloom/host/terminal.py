@@ -1,4 +1,6 @@
-"""Output to the terminal. Control characters in the texts of a dataset are shown, and never reach the terminal."""
+"""Print untrusted text safely. Control characters from a dataset are displayed as escapes instead of reaching the
+terminal.
+"""
 
 import re
 from collections.abc import Iterable
@@ -7,18 +9,20 @@ from rich.console import Console, ConsoleOptions, RenderableType
 from rich.segment import Segment
 
 # C0 except tab and newline, DEL, C1, and characters that change the direction of text.
-_CONTROLS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
+_CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 
 
 def printable(text: str) -> str:
-    """Return ``text`` with its control characters escaped. A file name may contain any, and a terminal would obey them."""
-    return _CONTROLS.sub(lambda found: found[0].encode("unicode_escape").decode(), text)
+    """Escape the control characters in a text, except tabs and newlines. A file name may contain any, and a terminal
+    obeys them.
+    """
+    return _CONTROL_CHARACTER.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
 
 
 class PlainConsole(Console):
-    """A console that sends only its own escape sequences to the terminal."""
+    """A Rich console that escapes control characters in text, so that only its own escape sequences reach the terminal."""
 
     def render(self, renderable: RenderableType, options: ConsoleOptions | None = None) -> Iterable[Segment]:
-        """Render like :meth:`rich.console.Console.render`, with every text made :func:`printable`."""
+        """Render as :meth:`rich.console.Console.render` does, and apply :func:`printable` to each segment of text."""
         for segment in super().render(renderable, options):
             yield segment if segment.control else segment._replace(text=printable(segment.text))

@@ -1,4 +1,4 @@
-"""Names of files and output are UTF-8 in every locale, and no character stops a command from printing."""
+"""Make file names and output UTF-8 in every locale, and keep unencodable characters from crashing a command that prints."""
 
 import io
 import os
@@ -6,10 +6,11 @@ import sys
 
 
 def restart_in_utf8() -> None:
-    """Start this process again in Python's UTF-8 mode, unless it decodes the names of files as UTF-8 already.
+    """Restart this process in Python's UTF-8 mode, unless it already decodes file names as UTF-8.
 
-    Under ISO-8859-1, Python would read other names from the same folder, so clips would get other ids. The encoding cannot
-    be changed in a running process. The new one has the same number and arguments, and its children are in that mode too.
+    Under ISO-8859-1, Python would read different names from the same folder, so clips would get different ids. The
+    encoding cannot be changed in a running process. The restarted process keeps its id and arguments, and its children
+    inherit the mode.
     """
     if sys.getfilesystemencoding() != "utf-8" and os.environ.get("PYTHONUTF8") != "1":
         os.environ["PYTHONUTF8"] = "1"
@@ -17,6 +18,6 @@ def restart_in_utf8() -> None:
 
 
 def escape_unprintable() -> None:
-    """Let standard output write characters that its encoding lacks as escapes, as standard error does."""
+    """Make standard output escape the characters that its encoding lacks, as standard error does."""
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")

@@ -1,4 +1,4 @@
-"""Folders of the user. In containers, many users have no home folder, or one that they cannot write to."""
+"""Find folders that belong to the current user. In containers, the home folder is often missing or read-only."""
 
 import os
 import tempfile
@@ -8,17 +8,26 @@ from faceloom.host._system import refuse_windows
 
 
 def in_home(name: str) -> Path | None:
-    """Return ``~/name``, which need not exist. None if it cannot even be created."""
+    """Return the path ``~/name`` if it exists or could be created, else None. This does not create it."""
     try:
         path = Path.home() / name
-    except RuntimeError:  # neither HOME nor an entry in /etc/passwd
+    except RuntimeError:  # There is neither HOME nor an entry in /etc/passwd.
         return None
-    there = next(folder for folder in (path, *path.parents) if os.access(folder, os.F_OK))
-    return path if there == path or (there.is_dir() and os.access(there, os.W_OK)) else None
+    nearest_existing = next(folder for folder in (path, *path.parents) if os.access(folder, os.F_OK))
+    return (
+        path
+        if nearest_existing == path or (nearest_existing.is_dir() and os.access(nearest_existing, os.W_OK))
+        else None
+    )
 
 
 def temporary_folder(root: str | None = None) -> Path:
-    """Return a folder below ``root``, by default ``TMPDIR``, that nobody but this user can read. Raises ``OSError``."""
+    """Return this user's private folder in ``root``, by default ``TMPDIR``, and create it if necessary.
+
+    Raises:
+        OSError: If the folder cannot be created, or belongs to another user.
+        UserError: On Windows.
+    """
     refuse_windows("keeping copies of archives or remote files")
     folder = Path(root or tempfile.gettempdir()).absolute() / f"faceloom-{os.getuid()}"
     folder.mkdir(mode=0o700, exist_ok=True)
