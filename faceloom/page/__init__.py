@@ -1,1 +1,1 @@
-"""Builds self-contained HTML pages: one file each, which needs no network."""
+"""Build self-contained HTML pages, each of which is a single file that needs no network."""
