@@ -1,1 +1,1 @@
-"""Finds, downloads and verifies model weights."""
+"""Find, download and verify model weights."""

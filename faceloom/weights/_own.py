@@ -1,7 +1,11 @@
-"""The weights that come with Faceloom, in all their versions.
+"""The weights that ship with Faceloom, in all their versions.
 
-``fitted/`` has ``NAME.VERSION.SUFFIX``, and ``NAME.VERSION.about.json`` with its origin. A released version never changes or
-goes away, because datasets name it. ``bench/fitting/refitting.py`` writes a new one.
+The folder ``fitted/`` holds the weights as ``NAME.VERSION.SUFFIX``, and their provenance as
+``NAME.VERSION.about.json``. A released version is never changed or removed, because datasets refer to it.
+``bench/fitting/refitting.py`` writes a new version, called a *refit*.
+
+A *measure* is a plug-in that scores samples. The *stored analysis* is a dataset's cache of shots, faces, landmarks and
+the results of measures.
 """
 
 import json
@@ -16,11 +20,17 @@ from faceloom.config import Section
 from faceloom.weights.models import file_sha256
 
 FOLDER = Path(__file__).with_name("fitted")
+"""The folder that holds the weights and their provenance."""
 PROVENANCE_SUFFIX = ".about.json"
 
 
 class WeightsKind(NamedTuple):
-    """The ``suffix`` of the files of one model, and the names of the ``measures`` that load them."""
+    """How one model's weights are stored and used.
+
+    Attributes:
+        suffix: The extension of the weight files.
+        measures: The names of the measures that load them.
+    """
 
     suffix: str
     measures: tuple[str, ...] = ()
@@ -37,22 +47,24 @@ WEIGHTS_KINDS = {
     "lip_sync": WeightsKind(".json", ("sound", "speaker")),
     "drawn_captions": WeightsKind(".npz"),
 }
+"""The models whose weights ship with Faceloom, by name."""
 
 
 @dataclass(frozen=True)
 class WeightsProvenance:
-    """The hash of one version, and what it was fitted on."""
+    """The checksum of one version of some weights, and the data that they were fitted on."""
 
     sha256: str
     fitted_on: str
     input_licences: str
     inputs: Sequence[Mapping[str, Any]]
     unlisted: str | None = None
-    """What ``inputs`` lacks."""
+    """A description of any data that ``inputs`` does not list."""
 
 
 def _declare_version() -> Any:
-    # Always 1, which is what a record without the key means. configs/build.yaml chooses later versions.
+    """Return the pydantic field for a version of weights. It defaults to 1, and that value is omitted from records."""
+    # The default must stay 1, because a record without the key implies it. configs/build.yaml chooses later versions.
     return Field(1, exclude_if=lambda version: version == 1)
 
 
@@ -81,34 +93,40 @@ class WeightsConfig(Section):
     @field_validator("*")
     @classmethod
     def _refuse_unknown(cls, version: int, info: ValidationInfo) -> int:
-        if version != 1 and version not in (known := list_versions(str(info.field_name))):
-            raise ValueError(f"this Faceloom has only version {' and '.join(map(str, known))} of these weights")
+        """Reject a version that this installation does not have."""
+        if version != 1 and version not in (known_versions := list_versions(str(info.field_name))):
+            raise ValueError(
+                f"this Faceloom has only version {' and '.join(map(str, known_versions))} of these weights"
+            )
         return version
 
     def locate(self, name: str) -> Path:
-        """The file of the chosen version."""
+        """Return the file of the configured version of the weights ``name``."""
         return locate_weights(name, getattr(self, name))
 
     def hash_refits(self, *names: str) -> list[str]:
-        """What these weights add to a key of the stored analysis. Version 1 adds nothing, so that old keys stay valid."""
+        """Return the SHA-256 of each of the named weights whose version is not 1, for a cache key of the stored analysis.
+
+        Version 1 adds nothing, so that old keys stay valid.
+        """
         return [file_sha256(self.locate(name)) for name in names if getattr(self, name) != 1]
 
 
 def locate_weights(name: str, version: int, suffix: str | None = None) -> Path:
-    """The file of one version, or the one with ``suffix`` beside it."""
+    """Return the file of one version of the weights ``name``, or the file beside it that ends in ``suffix`` instead."""
     return FOLDER / f"{name}.{version}{suffix or WEIGHTS_KINDS[name].suffix}"
 
 
 def list_versions(name: str) -> list[int]:
-    """The versions that this Faceloom has, oldest first."""
+    """Return the installed versions of the weights ``name``, oldest first."""
     return sorted(int(file.name.split(".")[1]) for file in FOLDER.glob(f"{name}.*{PROVENANCE_SUFFIX}"))
 
 
 def list_measure_weights(measure: str) -> list[str]:
-    """The names of the weights that one of Faceloom's measures loads."""
+    """Return the names of the weights that one of Faceloom's measures loads."""
     return [name for name, kind in WEIGHTS_KINDS.items() if measure in kind.measures]
 
 
 def read_provenance(name: str, version: int) -> WeightsProvenance:
-    """The origin of one version."""
+    """Read the provenance of one version of the weights ``name``."""
     return WeightsProvenance(**json.loads(locate_weights(name, version, PROVENANCE_SUFFIX).read_bytes()))

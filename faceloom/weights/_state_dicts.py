@@ -1,8 +1,9 @@
-"""Reads a state dict that ``torch.save`` or safetensors wrote, without running code from the file.
+"""Read a state dict that ``torch.save`` or safetensors wrote, without running code from the file.
 
-RAFT, MTCNN and SyncNet are published in the format from before PyTorch 1.6. PyTorch 2.16 reads that only if the file may run
-any code, so it is read here. It has five pickles: a magic number, a version, the writer's system, the state dict, and the
-keys of the storages. Then each storage follows, as its number of elements and their little-endian bytes.
+RAFT, MTCNN and SyncNet are published in the legacy format from before PyTorch 1.6. PyTorch 2.16 reads that format only
+if the file is allowed to run arbitrary code, so this module parses it itself. Such a file starts with five pickles: a
+magic number, a version, the writer's system information, the state dict, and the keys of the storages. Each storage
+then follows as its number of elements and their little-endian bytes.
 """
 
 import io
@@ -15,8 +16,9 @@ import torch
 from safetensors import SafetensorError
 from safetensors.torch import load_file
 
-_OLD_START = pickle.dumps(0x1950A86A20F9469CFC6C, protocol=2)
-_DTYPES = {
+_LEGACY_MAGIC = pickle.dumps(0x1950A86A20F9469CFC6C, protocol=2)
+"""The first pickle of a file in the legacy format."""
+_STORAGE_DTYPES = {
     "DoubleStorage": torch.float64,
     "FloatStorage": torch.float32,
     "HalfStorage": torch.float16,
@@ -31,7 +33,9 @@ _DTYPES = {
 
 
 def load_state_dict(file: Path) -> dict[str, torch.Tensor]:
-    """The tensors in ``file``, on the CPU. For another kind of file, it raises many kinds of error, like ``torch.load``."""
+    """Load the tensors in a file onto the CPU. Like ``torch.load``, this raises various kinds of error for an invalid
+    file.
+    """
     tensors: dict[str, torch.Tensor]
     if Path(file).suffix == ".safetensors":
         try:
@@ -39,55 +43,67 @@ def load_state_dict(file: Path) -> dict[str, torch.Tensor]:
         except SafetensorError as error:
             raise ValueError(str(error)) from None
     with open(file, "rb") as stream:  # noqa: PTH123 - callers may give a string
-        if stream.read(len(_OLD_START)) == _OLD_START:
-            tensors = _read_old_format(stream.read())
+        if stream.read(len(_LEGACY_MAGIC)) == _LEGACY_MAGIC:
+            tensors = _read_legacy_format(stream.read())
         else:
             tensors = torch.load(file, map_location="cpu", weights_only=True)
     return tensors
 
 
-def _read_old_format(data: bytes) -> Any:
+def _read_legacy_format(data: bytes) -> Any:
+    """Parse a state dict in the legacy format from the bytes that follow the magic number."""
     stream = io.BytesIO(data)
     storages = dict[str, torch.Tensor]()
-    _, _, tensors, keys = (_Unpickler(stream, storages, len(data)).load() for _ in range(4))
+    _, _, tensors, keys = (_TensorUnpickler(stream, storages, len(data)).load() for _ in range(4))
     if sorted(keys) != sorted(storages):
         raise pickle.UnpicklingError("the values of some tensors are missing")
+
+    # The tensors are views of storages that are still zero, so fill those in place.
     for key in keys:
         storage = storages[key]
-        count = int.from_bytes(stream.read(8), "little")
-        if count != len(storage) or stream.readinto(storage.view(torch.uint8).numpy().data) != storage.nbytes:
+        num_elements = int.from_bytes(stream.read(8), "little")
+        if num_elements != len(storage) or stream.readinto(storage.view(torch.uint8).numpy().data) != storage.nbytes:
             raise pickle.UnpicklingError("the file is damaged or cut short")
     return tensors
 
 
-class _Unpickler(pickle.Unpickler):
-    """Makes only dictionaries and tensors. Tensors are views of ``storages``, which have at most ``room`` bytes together."""
+class _TensorUnpickler(pickle.Unpickler):
+    """An unpickler that refuses all classes and functions except those needed for dictionaries of tensors.
 
-    def __init__(self, stream: io.BytesIO, storages: dict[str, torch.Tensor], room: int) -> None:
+    Args:
+        storages: Receives a zeroed flat tensor for each storage key. The unpickled tensors are views of these.
+        max_bytes: The limit on the total size of the storages, so that a damaged file cannot exhaust the memory.
+    """
+
+    def __init__(self, stream: io.BytesIO, storages: dict[str, torch.Tensor], max_bytes: int) -> None:
         super().__init__(stream, encoding="utf-8")
         self._storages = storages
-        self._room = room
+        self._remaining_bytes = max_bytes
 
     def find_class(self, module: str, name: str) -> Any:
+        """Return a safe substitute for a global that a state dict needs. Raises ``UnpicklingError`` for any other global."""
         match module, name:
             case "collections", "OrderedDict":
                 return OrderedDict
             case "torch._utils", "_rebuild_tensor" | "_rebuild_tensor_v2":
-                return lambda flat, at, size, stride, *_: flat.as_strided(size, stride, flat.storage_offset() + at)
+                return lambda storage, offset, size, stride, *_: storage.as_strided(
+                    size, stride, storage.storage_offset() + offset
+                )
             case "torch._utils", "_rebuild_parameter":
                 return lambda tensor, *_: tensor
-            case "torch" | "torch.cuda", _ if name in _DTYPES:
-                return _DTYPES[name]
+            case "torch" | "torch.cuda", _ if name in _STORAGE_DTYPES:
+                return _STORAGE_DTYPES[name]
         raise pickle.UnpicklingError(
             f"it refers to {module}.{name}, which weights do not need and which could run code"
         )
 
     def persistent_load(self, saved: Any) -> torch.Tensor:
+        """Return the flat tensor for a reference to a storage, and allocate it on first use."""
         match saved:
             case "storage", torch.dtype() as dtype, str(key), _, int(count), view:
                 if key not in self._storages:
-                    self._room -= count * dtype.itemsize
-                    if self._room < 0:
+                    self._remaining_bytes -= count * dtype.itemsize
+                    if self._remaining_bytes < 0:
                         raise pickle.UnpicklingError("the file is damaged or cut short")
                     self._storages[key] = torch.zeros(count, dtype=dtype, device="cpu")
                 return self._storages[key][view[1] if view else 0 :]

@@ -1,4 +1,7 @@
-"""What all downloads of models share: one process at a time, a short wait for the first answer, and errors in plain words."""
+"""Helpers that all model downloads share: locking, short timeouts for a first response, and readable errors.
+
+The *hub* is the Hugging Face hub.
+"""
 
 import errno
 import os
@@ -15,34 +18,42 @@ from faceloom.errors import UserError
 from faceloom.host import _locks
 
 FIRST_ANSWER_S = 4.0
-"""A server other than the hub is out of reach if it says nothing for this long. Firewalls often drop requests silently."""
+"""How long a server other than the hub may take to accept a connection. Firewalls often drop requests silently."""
 
 PAUSE_S = 30.0
-"""The longest silence of a server that has answered before."""
+"""How long a server may stay silent after it has first responded."""
 
 HUB_REMEDY = "set HF_ENDPOINT to a mirror, or HF_HUB_ETAG_TIMEOUT to the seconds that a slow one needs"
-"""What to do about a hub that cannot be reached."""
+"""The advice for the user when the hub cannot be reached."""
 
-_LONGEST_WAIT_S = 86_400  # much more overflows the timeouts of sockets
-_MOST_BYTES = 2**29  # several times the largest archive in models.toml
+_MAX_TIMEOUT_S = 86_400
+"""The cap on configured timeouts, because much larger values overflow the timeouts of sockets."""
+_MAX_DOWNLOAD_BYTES = 2**29
+"""The limit on one download, which is several times the largest archive in ``models.toml``."""
 
 _T = TypeVar("_T")
 
 
 class Unavailable(Exception):
-    """A place did not give a file. The message continues a sentence that begins with the place."""
+    """A source did not deliver a file. The message continues a sentence that begins with the name of the source."""
 
 
 def hub_waits() -> tuple[float, float]:
-    """Seconds for the hub's first answer, and for a later silence: at least as many as its own client gives it."""
+    """Return the timeouts in seconds for the hub's first response and for a later silence.
+
+    Both are at least as long as those of the hub's own client, up to a limit of one day.
+    """
     from huggingface_hub import constants
 
-    first = min(constants.HF_HUB_ETAG_TIMEOUT, _LONGEST_WAIT_S)
-    return first, min(max(first, PAUSE_S, constants.HF_HUB_DOWNLOAD_TIMEOUT), _LONGEST_WAIT_S)
+    first_response_s = min(constants.HF_HUB_ETAG_TIMEOUT, _MAX_TIMEOUT_S)
+    return first_response_s, min(max(first_response_s, PAUSE_S, constants.HF_HUB_DOWNLOAD_TIMEOUT), _MAX_TIMEOUT_S)
 
 
 def within(seconds: float, ask: Callable[[], _T]) -> _T:
-    """Return ``ask()``, or raise ``TimeoutError``. Timeouts of sockets cover neither name lookups nor a client's retries."""
+    """Call ``ask()`` in a thread and return its result, or raise ``TimeoutError`` after ``seconds``.
+
+    This is needed because socket timeouts cover neither DNS lookups nor a client's retries.
+    """
     answer: Future[_T] = Future()
 
     def run() -> None:
@@ -51,28 +62,31 @@ def within(seconds: float, ask: Callable[[], _T]) -> _T:
         except Exception as error:
             answer.set_exception(error)
 
-    # Python would wait for an executor's thread before it exits.
+    # Use a daemon thread, because Python would wait for an executor's thread before it exits.
     threading.Thread(target=run, daemon=True).start()
     return answer.result(seconds)
 
 
 def download(url: str, folder: Path) -> Path:
-    """Write what ``url`` holds to a file in ``folder``, with a progress bar on terminals.
+    """Download a URL into ``folder`` and return the file. On a terminal, this displays a progress bar.
 
-    Raises :class:`Unavailable` if the server does not give it whole, and ``OSError`` if it cannot be written.
+    Raises:
+        Unavailable: If the server does not deliver the whole file, or the file is too large.
+        OSError: If the file cannot be written.
     """
     import requests
     from huggingface_hub import constants
     from huggingface_hub.utils.tqdm import tqdm
 
     target = folder / "download"
-    of_hub = url.startswith(f"{constants.ENDPOINT}/")
+    is_from_hub = url.startswith(f"{constants.ENDPOINT}/")
     try:
-        response = requests.get(url, stream=True, timeout=hub_waits() if of_hub else (FIRST_ANSWER_S, PAUSE_S))
+        response = requests.get(url, stream=True, timeout=hub_waits() if is_from_hub else (FIRST_ANSWER_S, PAUSE_S))
     except requests.RequestException as error:
         refuse_socks(error)
-        remedy = f"; {HUB_REMEDY}" if of_hub else ""
+        remedy = f"; {HUB_REMEDY}" if is_from_hub else ""
         raise Unavailable(f"cannot be reached ({type(error).__name__}{remedy})") from None
+
     with response, target.open("wb") as file:
         if not response.ok:
             raise Unavailable(f"answers with HTTP {response.status_code}")
@@ -83,7 +97,7 @@ def download(url: str, folder: Path) -> Path:
             with bar:
                 for chunk in response.iter_content(2**18):
                     bar.update(file.write(chunk))
-                    if file.tell() > _MOST_BYTES:
+                    if file.tell() > _MAX_DOWNLOAD_BYTES:
                         raise Unavailable("sends a file that is too large")
         except requests.RequestException:
             raise Unavailable("broke off the download") from None
@@ -91,61 +105,78 @@ def download(url: str, folder: Path) -> Path:
 
 
 def refuse_socks(error: Exception) -> None:
-    """Raise :class:`Unavailable` if a client has sent nothing because it cannot use a SOCKS proxy of the environment."""
-    names = sorted(
+    """Raise :class:`Unavailable` if ``error`` suggests that the HTTP client cannot use a SOCKS proxy set in the
+    environment.
+    """
+    proxy_variables = sorted(
         name for name, url in os.environ.items() if name.lower().endswith("_proxy") and url.lower().startswith("socks")
     )
-    if names and isinstance(error, ImportError | ValueError):
+    if proxy_variables and isinstance(error, ImportError | ValueError):
         raise Unavailable(
-            f"was not asked, because of the SOCKS proxy in {' and '.join(names)}; run `unset {' '.join(names)}`, or write "
-            "it as socks5://HOST:PORT and run `pip install socksio pysocks`"
+            f"was not asked, because of the SOCKS proxy in {' and '.join(proxy_variables)}; run "
+            f"`unset {' '.join(proxy_variables)}`, or write it as socks5://HOST:PORT and run `pip install socksio pysocks`"
         ) from None
 
 
 def download_wheel(wheel: str, folder: Path) -> Path:
-    """Like :func:`download`, for the requirement ``wheel``, with pip and the user's configuration of it."""
+    """Download the wheel for a requirement into ``folder`` and return the file. This uses pip with the user's
+    configuration.
+
+    Raises:
+        Unavailable: If pip fails.
+        OSError: If the disk cannot take the file.
+    """
     # --only-binary, because building a source package would run its code.
     options = ["--no-deps", "--only-binary", ":all:", "--no-input", "--quiet", "--dest", str(folder)]
     # The wheel is only unpacked, so it need not fit this machine. Some packages lack wheels for some machines.
     options += ["--platform", "manylinux_2_28_x86_64", "--python-version", "3.11"]
     result = subprocess.run(
         [sys.executable, "-m", "pip", "download", *options, wheel],
-        env=os.environ | {"TMPDIR": str(folder)},  # so that a full disk is the one that our error names
+        env=os.environ | {"TMPDIR": str(folder)},  # If a disk fills up, it is then the one that our error names.
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
         check=False,
     )
-    downloaded = next(folder.glob("*.whl"), None)
-    if result.returncode or downloaded is None:
+
+    wheel_file = next(folder.glob("*.whl"), None)
+    if result.returncode or wheel_file is None:
         raise_disk_error(result.stderr)
         lines = (result.stderr or result.stdout).strip().splitlines() or [f"exit code {result.returncode}"]
         errors = [line[7:] for line in lines if line.lower().startswith("error: ") and not line.endswith(":")]
         raise Unavailable(f"could not be downloaded (pip: {(errors or lines)[-1]})")
-    return downloaded
+    return wheel_file
 
 
 def raise_disk_error(message: str) -> None:
-    """Raise ``OSError`` if another program's ``message`` says that the disk takes no more."""
-    for number in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EROFS):
-        if os.strerror(number) in message:
-            raise OSError(number, os.strerror(number))
+    """Raise ``OSError`` if another program's message reports a full or read-only disk, an exceeded quota, or too large
+    a file.
+    """
+    for error_number in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EROFS):
+        if os.strerror(error_number) in message:
+            raise OSError(error_number, os.strerror(error_number))
 
 
 @contextmanager
 def writing_to(cache: Path, variable: str) -> Iterator[None]:
-    """Create ``cache``, and turn errors of its disk into :class:`UserError`. The environment's ``variable`` moves it."""
+    """Create the folder ``cache``, and turn an ``OSError`` in the ``with`` block into a :class:`UserError`.
+
+    Args:
+        variable: The environment variable that relocates the cache, which the message recommends.
+    """
     try:
         cache.mkdir(parents=True, exist_ok=True)
         yield
     except OSError as error:
-        room = "make room there, or " if error.errno in (errno.ENOSPC, errno.EDQUOT) else ""
-        raise UserError(f"cannot write to the model cache {cache}: {error.strerror}; {room}set {variable}") from None
+        space_advice = "make room there, or " if error.errno in (errno.ENOSPC, errno.EDQUOT) else ""
+        raise UserError(
+            f"cannot write to the model cache {cache}: {error.strerror}; {space_advice}set {variable}"
+        ) from None
 
 
 @contextmanager
 def one_process_at_a_time(lock_file: Path) -> Iterator[None]:
-    """Wait until no other process is in a block with the same ``lock_file``."""
+    """Hold an exclusive lock on ``lock_file`` during the ``with`` block, if the file system supports locks."""
     lock_file.parent.mkdir(parents=True, exist_ok=True)
     with lock_file.open("w") as lock:
         # File systems without locks differ in their errors: Lustre gives ENOSYS, NFS gives ENOLCK. Several processes may
@@ -156,5 +187,5 @@ def one_process_at_a_time(lock_file: Path) -> Iterator[None]:
 
 
 def in_words(size_bytes: int) -> str:
-    """A size as the progress bars show it, in powers of ten."""
+    """Format a size in decimal MB or GB, as the progress bars do."""
     return f"{size_bytes / 1e9:.1f} GB" if size_bytes >= 1e9 else f"{size_bytes / 1e6:.1f} MB"

@@ -1,7 +1,10 @@
-"""Models on the Hugging Face hub: finds them in the hub's own cache, and fetches them into it at first use.
+"""Find models in the cache of the Hugging Face hub, and download them into it on first use.
 
-A model of ``models.toml`` is fetched at the revision recorded there, any other at its newest. Whatever the cache holds
-is used without asking the hub. A *part* is a folder of a repository, such as ``vae``; the part ``""`` is its top.
+A model that ``models.toml`` lists is fetched at the revision recorded there, and any other at its newest. Whatever the
+cache already holds is used without contacting the hub.
+
+A *part* is a folder of a repository, such as ``vae``, and the part ``""`` is the top level. A *snapshot* is the cache's
+folder for one revision. The *release* is the published weights of SkyReels-A1.
 """
 
 import errno
@@ -27,45 +30,58 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-# Weights, settings, vocabularies and chat templates. Neither code nor pickles.
-_SUFFIXES = (".safetensors", ".json", ".txt", ".model", ".jinja")
-_RELEASE = "Skywork/SkyReels-A1"
-_SCHEDULER = "scheduler"
-_INDEX = ".safetensors.index.json"
-# What transformers and diffusers look for, in their order. They load only the first that is there.
-_DEFAULTS = (
+_DOWNLOADED_SUFFIXES = (".safetensors", ".json", ".txt", ".model", ".jinja")
+"""Weights, configs, vocabularies and chat templates are downloaded, but neither code nor pickles."""
+_RELEASE_HUB_ID = "Skywork/SkyReels-A1"
+_SCHEDULER_PART = "scheduler"
+"""The one part that has a config but no weights."""
+_INDEX_SUFFIX = ".safetensors.index.json"
+"""The suffix of the file that lists the shards of a model's weights."""
+_DEFAULT_WEIGHT_FILES = (
     "model.safetensors",
-    f"model{_INDEX}",
-    f"diffusion_pytorch_model{_INDEX}",
+    f"model{_INDEX_SUFFIX}",
+    f"diffusion_pytorch_model{_INDEX_SUFFIX}",
     "diffusion_pytorch_model.safetensors",
 )
+"""The files that transformers and diffusers look for, in their order. They load only the first that exists."""
 
 
 def recorded(model: str) -> HubModel | None:
-    """The row of ``models.toml`` for the id ``model``, which may be a former one."""
+    """Return the entry of ``models.toml`` with this current or former hub id, or None if there is none."""
     return next((row for row in hub_models().values() if model in row.ids), None)
 
 
 def is_id(model: str) -> bool:
-    """Whether ``model`` is ``owner/name`` on the hub. ``weights/typo`` is not, if there is a folder ``weights``."""
+    """Return whether ``model`` should be read as a hub id, ``owner/name``, instead of a local path.
+
+    For example, ``weights/typo`` is not an id if the folder ``weights`` exists, unless ``models.toml`` lists it.
+    """
     if not re.fullmatch(r"\w[\w.-]*/[\w.-]+", model) or Path(model).exists():
         return False
     return recorded(model) is not None or not Path(model).parent.exists()
 
 
 def cached(model: str, *parts: str) -> Path | None:
-    """The folder of the id ``model`` in the cache, if that has all ``parts`` (default: the top) with their weights."""
+    """Return a cached snapshot of a model that has all ``parts`` with their weights, or None. The default is the top
+    level.
+    """
     parts = parts or ("",)
-    return next((folder for folder in snapshots(model, parts[0]) if all(_whole(folder, part) for part in parts)), None)
+    return next(
+        (folder for folder in snapshots(model, parts[0]) if all(_is_part_complete(folder, part) for part in parts)),
+        None,
+    )
 
 
 def is_ready(row: HubModel) -> bool:
-    """Whether the cache has everything that Faceloom reads of this model."""
+    """Return whether the cache has all parts of this model that Faceloom reads."""
     return all(cached(row.hub_id, part) for part in row.parts or ("",))
 
 
 def snapshots(model: str, part: str = "") -> Iterator[Path]:
-    """The folders of the id ``model`` in the cache that have at least the settings of ``part``; recorded revision first."""
+    """Yield the cached snapshots of a model that have at least the config of ``part``.
+
+    For each of the model's ids, the revision in ``models.toml`` comes before ``main``.
+    """
     from huggingface_hub import try_to_load_from_cache
     from huggingface_hub.errors import HFValidationError
 
@@ -73,19 +89,26 @@ def snapshots(model: str, part: str = "") -> Iterator[Path]:
     for hub_id in dict.fromkeys([model, *(row.ids if row else ())]):
         for revision in (row.revision, "main") if row else ("main",):
             try:
-                found = try_to_load_from_cache(hub_id, _settings(part), revision=revision)
-            except HFValidationError:  # it looks like a path
+                config_file = try_to_load_from_cache(hub_id, _get_config_path(part), revision=revision)
+            except HFValidationError:  # The name looks like a path.
                 return
-            if isinstance(found, str):
-                yield Path(found).parents[1 if part else 0]
+            if isinstance(config_file, str):
+                yield Path(config_file).parents[1 if part else 0]
 
 
 def fetch(model: str, *parts: str, wanted_by: str) -> Path | None:
-    """Like :func:`cached`, but downloads what is missing. None if ``model`` is a folder or otherwise no id.
+    """Return a cached snapshot of a model with all ``parts``, and download whatever is missing.
 
-    One process of a machine downloads, and the others wait. Raises :class:`UserError`, which begins with ``wanted_by``,
-    if the hub does not answer in time or lacks the model, or if the download breaks; and one that names the cache if
-    that is full. Files that arrived whole are kept.
+    One process on a machine downloads while the others wait. Files that have arrived completely are kept after a failure.
+
+    Args:
+        wanted_by: What needs the model, such as a config key. Errors about the hub begin with it.
+
+    Returns:
+        The snapshot's folder, or None if ``model`` is a local folder or is otherwise not a hub id.
+
+    Raises:
+        UserError: If the hub does not respond in time or lacks the model, the download breaks off, or the cache is full.
     """
     from huggingface_hub import constants
 
@@ -93,6 +116,7 @@ def fetch(model: str, *parts: str, wanted_by: str) -> Path | None:
         return None
     if (folder := cached(model, *parts)) or not is_id(model):
         return folder
+
     row = recorded(model)
     cache = Path(constants.HF_HUB_CACHE)
     hub_id, revision = (row.hub_id, row.revision) if row else (model, "main")
@@ -101,10 +125,10 @@ def fetch(model: str, *parts: str, wanted_by: str) -> Path | None:
         lock = cache / ".locks" / f"faceloom--{hub_id.replace('/', '--')}.lock"
         with downloads.writing_to(cache, "HF_HUB_CACHE"), downloads.one_process_at_a_time(lock):
             if cached(model, *parts) is None:
-                files = _needed(hub_id, revision, files)
+                files = _drop_unused_weights(hub_id, revision, files)
                 if row:
                     _take_from_release(files, cache / f"models--{hub_id.replace('/', '--')}" / "snapshots" / revision)
-                _download(hub_id, revision, files, cache)
+                _download_files(hub_id, revision, files, cache)
         if (folder := cached(model, *parts)) is None:
             raise downloads.Unavailable("has only a part of it")
     except downloads.Unavailable as error:
@@ -115,108 +139,129 @@ def fetch(model: str, *parts: str, wanted_by: str) -> Path | None:
 
 
 def weights_in(folder: AnyPath) -> list[Path]:
-    """The files of weights that are loaded from ``folder``. Raises ``ValueError`` if their index is damaged."""
+    """Return the weight files that would be loaded from a folder. Raises ``ValueError`` if their index is damaged."""
     folder = location(folder)
-    names = _weights([file.name for file in folder.glob("*") if file.is_file()], folder.joinpath)
-    return [folder / name for name in names if not name.endswith(_INDEX)]
+    names = _select_weight_files([file.name for file in folder.glob("*") if file.is_file()], folder.joinpath)
+    return [folder / name for name in names if not name.endswith(_INDEX_SUFFIX)]
 
 
-def _weights(names: Collection[str], local: Callable[[str], Path]) -> list[str]:
-    """Of the files of a folder, the weights with their index, but not the same weights in another precision or format."""
-    indexes = sorted(name for name in names if name.endswith(_INDEX))
-    first = next((name for name in (*_DEFAULTS, *indexes) if name in names), None)
-    if first is None:
+def _select_weight_files(names: Collection[str], get_local_path: Callable[[str], Path]) -> list[str]:
+    """Select the weights that would be loaded, and their index if any, from the file names in a folder.
+
+    Copies of the same weights in another precision or format are omitted. If there is neither a standard name nor an
+    index, all safetensors files are selected.
+
+    Args:
+        get_local_path: Returns a readable path for a file name. It is called only for the index.
+    """
+    indexes = sorted(name for name in names if name.endswith(_INDEX_SUFFIX))
+    preferred = next((name for name in (*_DEFAULT_WEIGHT_FILES, *indexes) if name in names), None)
+    if preferred is None:
         return sorted(name for name in names if name.endswith(".safetensors"))
-    if first not in indexes:
-        return [first]
+    if preferred not in indexes:
+        return [preferred]
     try:
-        return [first, *sorted({*json.loads(local(first).read_bytes())["weight_map"].values()})]
+        return [preferred, *sorted({*json.loads(get_local_path(preferred).read_bytes())["weight_map"].values()})]
     except (ValueError, KeyError, TypeError, AttributeError):
-        raise ValueError(f"{first} is no index of weights") from None
+        raise ValueError(f"{preferred} is no index of weights") from None
 
 
-def _settings(part: str) -> str:
-    return str(Path(part, "scheduler_config.json" if part == _SCHEDULER else "config.json"))
+def _get_config_path(part: str) -> str:
+    """Return the path of a part's config file within the repository."""
+    return str(Path(part, "scheduler_config.json" if part == _SCHEDULER_PART else "config.json"))
 
 
-def _whole(snapshot: Path, part: str) -> bool:
-    """An interrupted ``hf download`` leaves the settings without the weights."""
+def _is_part_complete(snapshot: Path, part: str) -> bool:
+    """Return whether a snapshot has a part's config and all its weights. An interrupted ``hf download`` may leave only
+    the config.
+    """
     folder = snapshot / part
-    if not (snapshot / _settings(part)).is_file():
+    if not (snapshot / _get_config_path(part)).is_file():
         return False
     try:
         files = weights_in(folder)
     except ValueError:
         return False
-    is_all = any(folder.glob(f"*{_INDEX}")) or any("-of-" not in file.name for file in files)
-    return part == _SCHEDULER or (is_all and all(file.is_file() for file in files))
+
+    # Without an index, shards named "1-of-3" cannot be known to be complete.
+    has_full_set = any(folder.glob(f"*{_INDEX_SUFFIX}")) or any("-of-" not in file.name for file in files)
+    return part == _SCHEDULER_PART or (has_full_set and all(file.is_file() for file in files))
 
 
 def _listing(hub_id: str, revision: str, parts: Sequence[str]) -> list["RepoFile"]:
-    """The files of ``parts`` in the order in which to download them."""
+    """Ask the hub for the files of ``parts``, and return them in the order in which to download them."""
     from huggingface_hub import HfApi, constants
     from huggingface_hub.hf_api import RepoFile
 
     if constants.HF_HUB_OFFLINE:
         raise downloads.Unavailable("is switched off by HF_HUB_OFFLINE")
     api = HfApi()
-    first_s, pause_s = downloads.hub_waits()
-    with _asking("cannot be reached", f"check the network, or {downloads.HUB_REMEDY}"):
-        downloads.within(first_s, lambda: api.model_info(hub_id, revision=revision))
+    first_response_s, pause_s = downloads.hub_waits()
+    with _translate_hub_errors("cannot be reached", f"check the network, or {downloads.HUB_REMEDY}"):
+        downloads.within(first_response_s, lambda: api.model_info(hub_id, revision=revision))
         tree = downloads.within(pause_s, lambda: list(api.list_repo_tree(hub_id, revision=revision, recursive=True)))
     files = [
         file
         for file in tree
-        if isinstance(file, RepoFile) and file.path.rpartition("/")[0] in parts and file.path.endswith(_SUFFIXES)
+        if isinstance(file, RepoFile)
+        and file.path.rpartition("/")[0] in parts
+        and file.path.endswith(_DOWNLOADED_SUFFIXES)
     ]
     if not any(file.path.endswith(".safetensors") for file in files):
         raise downloads.Unavailable(f"has no {Path(parts[0], '*.safetensors')} under this id")
-    # The settings come last, so that nobody finds a part before its other files are there and checked.
-    last = set(map(_settings, parts))
-    return sorted(files, key=lambda file: file.path in last)
+    # The configs come last, so that no process finds a part before its other files have arrived and been checked.
+    config_paths = set(map(_get_config_path, parts))
+    return sorted(files, key=lambda file: file.path in config_paths)
 
 
-def _needed(hub_id: str, revision: str, files: Sequence["RepoFile"]) -> list["RepoFile"]:
-    """``files`` without the weights that would not be loaded. Downloads the indexes that tell."""
+def _drop_unused_weights(hub_id: str, revision: str, files: Sequence["RepoFile"]) -> list["RepoFile"]:
+    """Return the files without the weights that would not be loaded. This downloads the indexes, which list the needed
+    shards.
+    """
     from huggingface_hub import hf_hub_download
 
-    def local(part: Path, name: str) -> Path:
-        with _asking(f"broke off the download of {part / name}"):
+    def download_file(part: Path, name: str) -> Path:
+        with _translate_hub_errors(f"broke off the download of {part / name}"):
             return Path(hf_hub_download(hub_id, str(part / name), revision=revision))
 
     paths = [Path(file.path) for file in files]
-    loaded = set[Path]()
+    loaded_paths = set[Path]()
     for part in {path.parent for path in paths}:
         try:
-            names = _weights([path.name for path in paths if path.parent == part], partial(local, part))
+            names = _select_weight_files(
+                [path.name for path in paths if path.parent == part], partial(download_file, part)
+            )
         except ValueError as error:
             raise downloads.Unavailable(f"sent a damaged model: {error}") from None
-        loaded.update(part / name for name in names)
-    return [file for file in files if ".safetensors" not in file.path or Path(file.path) in loaded]
+        loaded_paths.update(part / name for name in names)
+    return [file for file in files if ".safetensors" not in file.path or Path(file.path) in loaded_paths]
 
 
 def _take_from_release(files: Sequence["RepoFile"], snapshot: Path) -> None:
-    """Put into ``snapshot`` the ``files`` that this machine's copy of SkyReels-A1's release has, too.
+    """Link or copy files into ``snapshot`` from a local copy of the SkyReels-A1 release, to avoid downloading them.
 
-    The release includes SigLIP and the VAE. Only the very same bytes are taken, so no fingerprint depends on this.
+    The release includes SigLIP and the VAE. Only files with identical bytes are taken, so this affects no fingerprint.
     """
-    releases = [Path(Path(_RELEASE).name), *snapshots(_RELEASE, "transformer")]
-    if (extras := _get_user_models_folder()) and extras.name == "extra_models":
-        releases.append(extras.parent)
-    for file, release in product(files, releases):
+    release_folders = [Path(Path(_RELEASE_HUB_ID).name), *snapshots(_RELEASE_HUB_ID, "transformer")]
+    if (user_folder := _get_user_models_folder()) and user_folder.name == "extra_models":
+        release_folders.append(user_folder.parent)
+    for file, release in product(files, release_folders):
         target = snapshot / file.path
         if not file.lfs or target.exists():
             continue
-        with suppress(OSError, UserError):  # it is then downloaded
-            for copy in release.glob(f"*/{target.name}"):
-                if copy.stat().st_size == file.size and file_sha256(copy) == file.lfs.sha256:
-                    _link_or_copy(copy.resolve(), target)
-                    logger.log(NOTE, "took %s instead of downloading it", copy)
+        with suppress(OSError, UserError):  # After an error, the file is downloaded instead.
+            for candidate in release.glob(f"*/{target.name}"):
+                if candidate.stat().st_size == file.size and file_sha256(candidate) == file.lfs.sha256:
+                    _link_or_copy(candidate.resolve(), target)
+                    logger.log(NOTE, "took %s instead of downloading it", candidate)
                     break
 
 
 def _link_or_copy(source: Path, target: Path) -> None:
-    """Make no symbolic link, because the user may delete ``source``, or copy the cache to another machine."""
+    """Hard-link ``source`` to ``target``, or copy it atomically if that fails.
+
+    A symbolic link would break if the user deleted the source or copied the cache to another machine.
+    """
     target.parent.mkdir(parents=True, exist_ok=True)
     try:
         target.hardlink_to(source)
@@ -228,19 +273,25 @@ def _link_or_copy(source: Path, target: Path) -> None:
             temporary.unlink(missing_ok=True)
 
 
-def _download(hub_id: str, revision: str, files: Sequence["RepoFile"], cache: Path) -> None:
+def _download_files(hub_id: str, revision: str, files: Sequence["RepoFile"], cache: Path) -> None:
+    """Check the free space, download the files into the hub's cache, and verify the SHA-256 of those that are stored in
+    Git LFS.
+    """
     from huggingface_hub import hf_hub_download, try_to_load_from_cache
 
-    size = sum(
+    missing_bytes = sum(
         file.size for file in files if not isinstance(try_to_load_from_cache(hub_id, file.path, revision=revision), str)
     )
-    if size > (free := shutil.disk_usage(cache).free):
+    if missing_bytes > (free_bytes := shutil.disk_usage(cache).free):
         raise OSError(
-            errno.ENOSPC, f"{hub_id} needs {downloads.in_words(size)}, and {downloads.in_words(free)} are free"
+            errno.ENOSPC,
+            f"{hub_id} needs {downloads.in_words(missing_bytes)}, and {downloads.in_words(free_bytes)} are free",
         )
-    logger.log(NOTE, "fetching %s (%s) from the Hugging Face hub into %s", hub_id, downloads.in_words(size), cache)
+    logger.log(
+        NOTE, "fetching %s (%s) from the Hugging Face hub into %s", hub_id, downloads.in_words(missing_bytes), cache
+    )
     for file in files:
-        with _asking(f"broke off the download of {file.path}"):
+        with _translate_hub_errors(f"broke off the download of {file.path}"):
             path = Path(hf_hub_download(hub_id, file.path, revision=revision))
         # The hub's client compares only the size.
         if file.lfs and file_sha256(path) != file.lfs.sha256:
@@ -250,14 +301,19 @@ def _download(hub_id: str, revision: str, files: Sequence["RepoFile"], cache: Pa
 
 
 @contextmanager
-def _asking(failure: str, remedy: str = "check the network and try again") -> Iterator[None]:
-    """Turns the errors of the hub's client into :class:`Unavailable`, and those of the disk into ``OSError``."""
-    client = logging.getLogger("huggingface_hub.file_download")
-    level = client.level
-    client.setLevel(logging.ERROR)  # it warns of every retry
+def _translate_hub_errors(failure: str, remedy: str = "check the network and try again") -> Iterator[None]:
+    """Turn errors of the hub's client into :class:`Unavailable`, and disk errors into ``OSError``.
+
+    Args:
+        failure: What the hub did, in words such as "cannot be reached".
+        remedy: The advice that ends the message.
+    """
+    client_logger = logging.getLogger("huggingface_hub.file_download")
+    level = client_logger.level
+    client_logger.setLevel(logging.ERROR)  # The client would warn about every retry.
     try:
         yield
-    except Exception as error:  # their classes depend on the client's version: requests, httpx, or its Rust extension
+    except Exception as error:  # The classes depend on the client's version: requests, httpx, or its Rust extension.
         downloads.refuse_socks(error)
         downloads.raise_disk_error(str(error))
         if isinstance(error, PermissionError):
@@ -271,4 +327,4 @@ def _asking(failure: str, remedy: str = "check the network and try again") -> It
             reason = f"{failure} ({f'HTTP {status}' if status else type(error).__name__}); {remedy}"
         raise downloads.Unavailable(reason) from None
     finally:
-        client.setLevel(level)
+        client_logger.setLevel(level)

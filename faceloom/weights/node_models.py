@@ -1,6 +1,7 @@
-"""Fetches model files when they are first needed: the first command or worker on a machine that lacks them downloads them.
+"""Fetch model files on demand: the first command or worker that needs them on a machine downloads them.
 
-A new user has none of the files. A node that joins a cluster later, or replaces a lost one, may have an empty cache.
+A new user has none of the files, and a node that joins a cluster later or replaces a lost one may have an empty cache.
+A *pinned* file is one whose SHA-256 is recorded in ``models.toml``.
 """
 
 import socket
@@ -19,12 +20,18 @@ _LOCK_NAME = ".fetch.lock"
 
 
 def bring_to_node(wanted: Mapping[str, str]) -> dict[str, Path]:
-    """Make sure that this machine has the pinned file of each name in ``wanted`` (name → who asks for it). Returns the paths.
+    """Make sure that this machine has the requested pinned files, and return their paths by name.
 
-    Files that are missing, or wrong in the cache, are fetched under a lock in the cache: one process downloads them, and the
-    others wait and then find them. If that process dies, the lock is released and no incomplete file has the name of a model.
-    The log gets one line. Raises :class:`UserError` if fetching fails. It names this machine, all missing files and the
-    command that fetches them.
+    Files that are missing, or wrong in the cache, are fetched under a lock in the cache, so one process downloads them
+    while the others wait. If that process dies, the lock is released, and no incomplete file has a model's name. One
+    line is logged if anything has to be fetched.
+
+    Args:
+        wanted: Maps the name of each file to what needs it, such as a config key, for error messages.
+
+    Raises:
+        UserError: If fetching fails. The message names this machine, all missing files, and the command that fetches
+            them.
     """
     if missing := to_fetch(wanted):
         logger.log(NOTE, "fetching files that this machine does not have yet: %s", ", ".join(missing))
@@ -33,10 +40,10 @@ def bring_to_node(wanted: Mapping[str, str]) -> dict[str, Path]:
                 # `fetch` skips the files that another process has fetched in the meantime.
                 fetch(missing)
         except UserError as error:
-            left = to_fetch(wanted) or missing
-            asked = ", ".join(f"{name} ({wanted[name]})" for name in left)
+            still_missing = to_fetch(wanted) or missing
+            descriptions = ", ".join(f"{name} ({wanted[name]})" for name in still_missing)
             raise UserError(
-                f"this machine, {socket.gethostname()}, lacks the models {asked} and cannot fetch them: {error}\n"
-                f"To get everything that is missing: faceloom models fetch {' '.join(left)}"
+                f"this machine, {socket.gethostname()}, lacks the models {descriptions} and cannot fetch them: {error}\n"
+                f"To get everything that is missing: faceloom models fetch {' '.join(still_missing)}"
             ) from None
     return {name: model_path(name, wanted_by) for name, wanted_by in wanted.items()}

@@ -1,4 +1,4 @@
-"""Reads networks from ONNX files that users supply."""
+"""Load models from ONNX files that users supply."""
 
 import cv2
 
@@ -7,7 +7,14 @@ from faceloom.storage.location import AnyPath, location
 
 
 def read_network(file: AnyPath, wanted_by: str) -> cv2.dnn.Net:
-    """Read the network in ``file`` for the CPU. If OpenCV cannot, raises :class:`UserError` that names ``wanted_by``."""
+    """Load an ONNX model with OpenCV, to run on the CPU.
+
+    Args:
+        wanted_by: What needs the model, such as a config key, for the error message.
+
+    Raises:
+        UserError: If OpenCV cannot read the file.
+    """
     file = location(file)
     try:
         return cv2.dnn.readNetFromONNX(str(file))
