@@ -5,7 +5,7 @@ from pathlib import Path
 
 import numpy as np
 
-from faceloom.curation._analyse.combs import process_with_decombing
+from faceloom.curation._analyse.combs import InterlacingCheck
 from faceloom.curation._analyse.parts import SourceSegment, split_into_segments
 from faceloom.curation._analyse.store import AnalysisStore
 from faceloom.curation.footage.video import VideoConfig, probe
@@ -30,4 +30,4 @@ def weave(pictures: np.ndarray, pairs: np.ndarray, bottom_first: bool = False) -
 def find_parts(path: Path) -> Sequence[SourceSegment]:
     """The parts of the whole file, with their combing."""
     parts = split_into_segments(Clip("set", "talk", str(path)), probe(str(path)), VideoConfig())
-    return process_with_decombing(parts, AnalysisStore("talk"), lambda found: found, decomb=True, watched=False)
+    return InterlacingCheck(parts, AnalysisStore("talk"), decomb=True).deinterlace_parts()

@@ -11,11 +11,10 @@ change.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import chain
-from typing import TypeVar
 
 import av
 import numpy as np
@@ -37,8 +36,6 @@ from faceloom.curation.footage._combing.repair import DecombPlan
 from faceloom.curation.footage.seeking import SAME_INSTANT_S
 from faceloom.curation.footage.video import FrameReader, Probe
 
-T = TypeVar("T")
-
 _COMBED_SHARE_KEY = "combed_share"
 """The name of the statistic that holds the fraction of a part's frames whose letter is not ``.``."""
 _CONTEXT_FRAMES = 45
@@ -57,40 +54,52 @@ class _Combed(Exception):
     """Interrupts the analysis because the frames that it reads are interlaced."""
 
 
-def process_with_decombing(
-    parts: Sequence[SourceSegment],
-    store: AnalysisStore,
-    decide: Callable[[Sequence[SourceSegment]], T],
-    *,
-    decomb: bool,
-    watched: bool,
-    kept_mib: float = 0,
-) -> T:
-    """Call ``decide`` on the parts of a clip, deinterlaced where necessary, and return its result.
+class InterlacingCheck:
+    """Finds out whether the intact parts of one clip are interlaced, either during their analysis or before it.
 
     Args:
-        store: The analysis cache. It is cleared if its results came from differently deinterlaced frames.
-        decide: Processes the parts. It may be interrupted by an exception and called a second time.
+        store: The analysis cache, which may hold the results of an earlier build.
         decomb: Whether to look for interlacing artefacts at all.
-        watched: Whether ``decide`` reads every frame, so that the check can run during the analysis instead of before it.
         kept_mib: The size of the worker's frame cache. With more, a late suspicion decodes fewer frames again.
     """
-    stored_fractions = [part.statistics.get(_COMBED_SHARE_KEY) for _, part in store.list_earlier_results(PARTS)]
-    if decomb:
-        history_bytes = max(_RECENT_BYTES, _HISTORY_FRACTION * kept_mib * 2**20)
-        watchers = [_InterlacingWatcher(part, history_bytes) for part in parts]
-        # Damaged parts lack this statistic, so their entries are None.
-        is_known_clean = 0 in stored_fractions and not any(stored_fractions)
-        if is_known_clean or (watched and not stored_fractions):
-            with suppress(_Combed):
-                return decide([watcher.watched_part() for watcher in watchers])
-            store.clear()
-        parts = [watcher.decombed_part() for watcher in watchers]
 
-    # Stored results are valid only if the earlier build found the same amount of interlacing.
-    if [*filter(None, stored_fractions)] != [*filter(None, (part.statistics.get(_COMBED_SHARE_KEY) for part in parts))]:
-        store.clear()
-    return decide(parts)
+    def __init__(
+        self, parts: Sequence[SourceSegment], store: AnalysisStore, *, decomb: bool, kept_mib: float = 0
+    ) -> None:
+        self._parts = parts
+        self._store = store
+        self._stored_fractions = [
+            part.statistics.get(_COMBED_SHARE_KEY) for _, part in store.list_earlier_results(PARTS)
+        ]
+        """The fraction of interlaced frames in each part of an earlier build. It is None for a damaged or unchecked part."""
+        history_bytes = max(_RECENT_BYTES, _HISTORY_FRACTION * kept_mib * 2**20)
+        self._watchers = [_InterlacingWatcher(part, history_bytes) for part in parts] if decomb else None
+
+    def watch_parts(self, reads_every_frame: bool) -> list[SourceSegment] | None:
+        """Return the parts with hooks that check their frames while the analysis reads them.
+
+        Reading such a part raises :class:`_Combed` if it is interlaced. Returns None if the check is off, or must run
+        before the analysis.
+
+        Args:
+            reads_every_frame: Whether the analysis will read every frame. Otherwise the hooks would miss some, so they are
+                used only for footage that an earlier build found clean.
+        """
+        is_known_clean = 0 in self._stored_fractions and not any(self._stored_fractions)
+        if self._watchers is not None and (is_known_clean or (reads_every_frame and not self._stored_fractions)):
+            return [watcher.watched_part() for watcher in self._watchers]
+        return None
+
+    def deinterlace_parts(self) -> Sequence[SourceSegment]:
+        """Finish the check, and return the parts with a deinterlacing plan where they need one.
+
+        The store is cleared if its results came from differently deinterlaced frames.
+        """
+        parts = self._parts if self._watchers is None else [watcher.decombed_part() for watcher in self._watchers]
+        fractions = [part.statistics.get(_COMBED_SHARE_KEY) for part in parts]
+        if [*filter(None, self._stored_fractions)] != [*filter(None, fractions)]:
+            self._store.clear()
+        return parts
 
 
 def detect_interlacing_around(probed: Probe, indices: Sequence[int] | np.ndarray) -> Probe:
@@ -196,7 +205,7 @@ class _InterlacingWatcher:
         """Inspect a frame that arrives as stored, and finish the examination at the part's last sampled frame.
 
         Args:
-            rest: The frames that follow. Those that still belong to the part are read after its last sampled frame.
+            remaining_frames: The frames that follow. Those within the part are read after its last sampled frame.
         """
         probed = self._part.probed
         columns = sample_luma_columns(frame)

@@ -7,10 +7,8 @@ Some damage shows only during decoding. To avoid decoding clean footage twice, t
 damage inspection decodes, and starts again if the inspection finds damage.
 """
 
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 import numpy as np
 
@@ -22,61 +20,83 @@ from faceloom.curation._clock import StepClock
 from faceloom.curation.footage._damage.decoding import DamageInspection
 from faceloom.curation.footage._damage.packets import Span
 from faceloom.curation.footage.seeking import SAME_INSTANT_S
-from faceloom.curation.footage.video import _MAX_CLIP_HOURS, Probe, VideoConfig, VideoError, in_span, probe
+from faceloom.curation.footage.video import _MAX_CLIP_HOURS, Probe, VideoConfig, in_span, probe
 from faceloom.curation.manifest.clips import Clip
 
-T = TypeVar("T")
 
+class DamageSplitter:
+    """Splits one clip into its intact and its damaged parts.
 
-def process_with_salvage(
-    clip: Clip,
-    probed: Probe,
-    config: VideoConfig,
-    store: AnalysisStore,
-    clock: StepClock,
-    decide: Callable[[Sequence[SourceSegment], Sequence[SourceSegment]], T],
-) -> T:
-    """Split ``clip`` into intact and damaged parts, and return the result of ``decide(intact, damaged)``.
+    Its methods, and the constructor, pass on the errors of :func:`split_into_segments`.
 
-    ``decide`` is called a second time if the first call fails to decode or damage is found meanwhile. The damaged spans
-    are saved in ``store``, unless the clip is a duplicate. The errors of :func:`split_into_segments` are passed on.
+    Args:
+        store: Supplies the damaged spans that an earlier build found, and receives those of this one.
+        clock: Records the time that the search for damage takes, as the step ``probe``.
     """
-    inputs = [clip.t0_s, clip.t1_s]
-    with clock.step("probe"):
-        if probed._packets is None:
-            probed = replace(
-                probe(probed.path, salvage=True), has_audio=probed.has_audio, _audio_file=probed._audio_file
-            )
-        assert probed._packets is not None
-        stored_spans = store.peek(DAMAGE_TABLE, inputs)
-        damaged_spans = probed._packets.find_damaged_spans() if stored_spans is None else stored_spans
-        intact, damaged = _split_at_damage(clip, probed, damaged_spans, config)
 
-    # The packets do not reveal all damage, so the frames must be inspected too.
-    if stored_spans is None and intact and clip.duplicate_of is None:
-        frame_indices = in_span(probed.pts_s, clip.t0_s, clip.t1_s)
-        inspection = DamageInspection(probed, int(frame_indices[0]), int(frame_indices[-1]))
-
-        # The clip looks clean so far. Analyse it on the inspection's frames, and keep the result if it is clean.
-        if len(intact) == 1 and not damaged and not store.list_earlier_results(PARTS):
-            with suppress(VideoError):  # The borrowed frames end at the damage, which raises this error.
-                result = decide(
-                    [replace(intact[0], probed=replace(intact[0].probed, _lend=inspection.lend_frames))], []
-                )
-                with clock.step("probe"):
-                    inspection.finish()
-                if not inspection.has_found_damage:
-                    store.record_result(DAMAGE_TABLE, inputs, [])
-                    return result
-            store.clear()
+    def __init__(self, clip: Clip, probed: Probe, config: VideoConfig, store: AnalysisStore, clock: StepClock) -> None:
+        self._clip = clip
+        self._config = config
+        self._store = store
+        self._clock = clock
+        self._store_key = [clip.t0_s, clip.t1_s]
         with clock.step("probe"):
-            damaged_spans = inspection.finish()
-            intact, damaged = _split_at_damage(clip, probed, damaged_spans, config)
+            if probed._packets is None:
+                probed = replace(
+                    probe(probed.path, salvage=True), has_audio=probed.has_audio, _audio_file=probed._audio_file
+                )
+            assert probed._packets is not None
+            stored_spans = store.peek(DAMAGE_TABLE, self._store_key)
+            self._spans = probed._packets.find_damaged_spans() if stored_spans is None else stored_spans
+            self._intact, self._damaged = _split_at_damage(clip, probed, self._spans, config)
+        self._probed = probed
 
-    result = decide(intact, damaged)
-    if clip.duplicate_of is None:
-        store.record_result(DAMAGE_TABLE, inputs, _clamp_spans_to_clip(damaged_spans, clip, probed))
-    return result
+        # The packets do not reveal all damage, so the frames must be inspected too.
+        self._inspection: DamageInspection | None = None
+        if stored_spans is None and self._intact and clip.duplicate_of is None:
+            frame_indices = in_span(probed.pts_s, clip.t0_s, clip.t1_s)
+            self._inspection = DamageInspection(probed, int(frame_indices[0]), int(frame_indices[-1]))
+
+    def lend_clean_part(self) -> SourceSegment | None:
+        """Return the clip as one part whose frames are borrowed from the inspection, if it looks clean so far.
+
+        Reading that part raises :class:`VideoError` where the inspection meets damage. Its analysis is valid only if
+        :meth:`confirm_clean` agrees. Returns None if there is nothing to inspect, if the clip has damaged parts or several
+        intact ones, or if the store has the parts of an earlier build.
+        """
+        if (
+            self._inspection is None
+            or len(self._intact) > 1
+            or self._damaged
+            or self._store.list_earlier_results(PARTS)
+        ):
+            return None
+        (part,) = self._intact
+        return replace(part, probed=replace(part.probed, _lend=self._inspection.lend_frames))
+
+    def confirm_clean(self) -> bool:
+        """Finish inspecting the part of :meth:`lend_clean_part`, and return whether it is clean. If so, store that."""
+        assert self._inspection is not None
+        with self._clock.step("probe"):
+            self._inspection.finish()
+        if self._inspection.has_found_damage:
+            return False
+        self._store.record_result(DAMAGE_TABLE, self._store_key, [])
+        return True
+
+    def split(self) -> tuple[list[SourceSegment], list[SourceSegment]]:
+        """Finish the inspection, if there is one, and return the intact parts, longest first, and the damaged parts."""
+        if self._inspection is not None:
+            with self._clock.step("probe"):
+                self._spans = self._inspection.finish()
+                self._intact, self._damaged = _split_at_damage(self._clip, self._probed, self._spans, self._config)
+        return self._intact, self._damaged
+
+    def record_damage(self) -> None:
+        """Store the damaged spans that :meth:`split` used, except for a duplicate clip, which is not inspected."""
+        if self._clip.duplicate_of is None:
+            spans = _clamp_spans_to_clip(self._spans, self._clip, self._probed)
+            self._store.record_result(DAMAGE_TABLE, self._store_key, spans)
 
 
 def _clamp_spans_to_clip(spans: Sequence[Span], clip: Clip, probed: Probe) -> list[Span]:

@@ -7,14 +7,13 @@ import pytest
 
 from faceloom import config as configs
 from faceloom.curation._analyse import combs
-from faceloom.curation._analyse.damage import process_with_salvage
 from faceloom.curation._analyse.store import AnalysisStore
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.footage import containers
-from faceloom.curation.footage.video import FrameReader, VideoConfig, probe, sample_indices
+from faceloom.curation.footage.video import FrameReader, probe, sample_indices
 from faceloom.curation.manifest.clips import Clip
 from tests import videos
 from tests.combs import find_parts, pair_fields, weave
@@ -88,20 +87,19 @@ def test_a_worker_with_spare_memory_decodes_nothing_again_for_a_late_suspicion_o
     assert counts[0] > counts[1] == 100
 
 
-def watch(clip):
-    """The part of ``clip``, after an analysis that only watches it."""
+class Watching(ClipPipeline):
+    """Only reads the frames of a part that is watched for interlacing, and returns the part in place of a selection."""
 
-    def analyse(parts):
+    def select_from_segments(self, parts, all_statistics=False):
         if parts[0].probed._lookout:
             list(FrameReader(parts[0].probed)._iter_watched_frames(parts[0].sampling.indices, (8, 8), lambda *_: None))
         return parts[0]
 
-    def decomb(parts, _):
-        return combs.process_with_decombing(parts, AnalysisStore("talk"), analyse, decomb=True, watched=True)
 
-    return process_with_salvage(
-        clip, probe(clip.path, salvage=True), VideoConfig(), AnalysisStore("talk"), StepClock(), decomb
-    )
+def watch(clip):
+    """The part of ``clip``, after an analysis that only watches it."""
+    pipeline = Watching(clip, None, configure(0), StepClock(), AnalysisStore("talk"))
+    return pipeline.select_windows(probe(clip.path, salvage=True))
 
 
 @pytest.mark.parametrize("frames", [98, 100])
